@@ -104,6 +104,9 @@ pub(crate) const FILE_RANGE_CHARGE_BYTES: usize = 16 << 10;
 pub(crate) const SLICED_PARTITIONS_MAX: usize = 8;
 pub(crate) const SHARED_SLICE_BYTES_MIN: usize = thalweg_engine::bounds::COLD_CHUNK_BYTES / 2;
 
+/// Neighbouring pieces of a Fetch response up to this size are copied into one buffer.
+pub(crate) const MERGED_PIECE_BYTES_MAX: usize = 4 << 10;
+
 /// How long a Fetch that has records to send waits for remote reads that have just begun.
 pub(crate) const REMOTE_READ_GRACE: Duration = Duration::from_millis(150);
 
@@ -204,12 +207,11 @@ pub(crate) const REPLICAS_MAX: usize = 1000;
 pub(crate) const CLUSTER_ADDRESSES_MAX: usize = 50_000;
 pub(crate) const CLUSTER_ADDRESS_BYTES_MAX: usize = 8 << 20;
 
-/// Topics that a shard samples for metrics, or lists in a response, before it yields.
+/// Topics that a shard samples for metrics before it yields.
 pub(crate) const TOPICS_PER_TURN: usize = 200;
 
-/// Resources whose settings a shard describes, and bytes of a long list that it encodes, before it yields.
-pub(crate) const CONFIGS_PER_TURN: usize = 16;
-pub(crate) const ENCODED_BYTES_PER_TURN: usize = 32 << 10;
+/// A longer request is decoded in parts of about this size, one in each turn of the event loop.
+pub(crate) const DECODED_BYTES_PER_TURN: usize = 32 << 10;
 
 /// How long a shard's metrics sample is reused.
 pub(crate) const SAMPLE_AGE_MAX: Duration = Duration::from_secs(1);

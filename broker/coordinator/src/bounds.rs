@@ -4,6 +4,9 @@ pub(crate) mod share;
 
 use std::time::Duration;
 
+/// The offsets of a large commit that are prepared before the shard's other tasks run.
+pub(crate) const OFFSETS_PER_YIELD: usize = 512;
+
 /// A batch is closed at this size, or at `max.message.bytes` if that is smaller.
 pub(crate) const BATCH_BYTES: usize = 256 << 10;
 

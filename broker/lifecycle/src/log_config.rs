@@ -17,11 +17,11 @@ pub async fn reconfigure_logs<S: Sharded>(
     topics: Vec<Arc<Topic>>,
     cleaner: CleanerOptions,
 ) {
-    let metadata = Arc::clone(metadata);
+    let (metadata, topics) = (Arc::clone(metadata), Arc::new(topics));
     on_all_shards(service, move |there: Rc<S>| {
         there.storage.set_cleaner_options(cleaner.clone());
         there.storage.set_cordoned_dirs(&metadata.image().config.cordoned_log_dirs);
-        let (metadata, topics) = (Arc::clone(&metadata), topics.clone());
+        let (metadata, topics) = (Arc::clone(&metadata), Arc::clone(&topics));
         async move { reconfigure_here(&there, &metadata, &topics).await }
     })
     .await;

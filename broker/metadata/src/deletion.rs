@@ -44,8 +44,16 @@ impl DeletionError {
 /// Resolves each topic to its name and id. A topic that is being deleted, also by an earlier entry of the
 /// request, counts as unknown.
 pub fn validate(topics: &[TopicRef], catalog: &impl Catalog) -> Vec<Result<(String, Uuid), DeletionError>> {
-    let mut named = HashSet::new();
-    let resolve = |topic: &TopicRef| {
+    validate_each(topics, catalog).collect()
+}
+
+/// Like [`validate`], one topic at a time.
+pub fn validate_each(
+    topics: &[TopicRef],
+    catalog: &impl Catalog,
+) -> impl Iterator<Item = Result<(String, Uuid), DeletionError>> {
+    let mut named = HashSet::with_capacity(topics.len());
+    let resolve = move |topic: &TopicRef| {
         let (name, unknown) = match topic {
             TopicRef::Name(name) => (Some(name.clone()), DeletionError::UnknownName),
             TopicRef::Id(id) => (catalog.name_of(*id), DeletionError::UnknownId),
@@ -56,5 +64,5 @@ pub fn validate(topics: &[TopicRef], catalog: &impl Catalog) -> Vec<Result<(Stri
         tiering::check_list_is_unused(&name, catalog)?;
         Ok((name, there.id))
     };
-    topics.iter().map(resolve).collect()
+    topics.iter().map(resolve)
 }

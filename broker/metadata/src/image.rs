@@ -6,12 +6,15 @@
 mod quorum_state;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
 use std::sync::Arc;
 
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 use thalweg_config::{BrokerConfig, GroupOverrides, GroupSettings, TopicConfig};
 use thalweg_engine::id::PartitionId;
 use thalweg_net::Endpoint;
+use thalweg_runtime::bounds::DISPOSED_ENTRIES_MIN;
+use thalweg_runtime::drop_off_shard;
 use uuid::Uuid;
 
 use crate::acl::Acls;
@@ -72,6 +75,23 @@ impl Topic {
     }
 }
 
+/// The topics of an image.
+#[derive(Debug, Clone, Default)]
+struct Topics {
+    by_name: RedBlackTreeMapSync<String, Arc<Topic>>,
+    by_id: HashTrieMapSync<Uuid, Arc<Topic>>,
+    metric_names: MetricNames,
+}
+
+/// After a change to many topics, the last reader of the old image would have to free them all.
+impl Drop for Topics {
+    fn drop(&mut self) {
+        if self.by_name.size() >= DISPOSED_ENTRIES_MIN {
+            drop_off_shard((take(&mut self.by_name), take(&mut self.by_id), take(&mut self.metric_names)));
+        }
+    }
+}
+
 /// An immutable snapshot of the brokers, topics, settings, ACLs and quotas.
 #[derive(Debug, Clone)]
 pub struct MetadataImage {
@@ -83,9 +103,7 @@ pub struct MetadataImage {
     pub config: Arc<BrokerConfig>,
     /// The configuration of `server.properties` only.
     pub(crate) file: Arc<BrokerConfig>,
-    topics: RedBlackTreeMapSync<String, Arc<Topic>>,
-    ids: HashTrieMapSync<Uuid, Arc<Topic>>,
-    metric_names: MetricNames,
+    topics: Topics,
     /// Every producer id below this may have been allocated.
     pub next_producer_id: i64,
     pub(crate) placements: Placements,
@@ -115,9 +133,7 @@ impl MetadataImage {
             broker,
             config: Arc::clone(&file),
             file,
-            topics: RedBlackTreeMapSync::new_sync(),
-            ids: HashTrieMapSync::new_sync(),
-            metric_names: MetricNames::default(),
+            topics: Topics::default(),
             next_producer_id: 0,
             pending_deletions: PendingDeletions::default(),
             groups: Groups::default(),
@@ -142,11 +158,11 @@ impl MetadataImage {
     }
 
     pub fn topic(&self, name: &str) -> Option<&Arc<Topic>> {
-        self.topics.get(name)
+        self.topics.by_name.get(name)
     }
 
     pub fn topic_by_id(&self, id: Uuid) -> Option<&Arc<Topic>> {
-        self.ids.get(&id)
+        self.topics.by_id.get(&id)
     }
 
     /// The state of a partition, if it exists.
@@ -161,12 +177,12 @@ impl MetadataImage {
 
     /// All topics by name.
     pub fn topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
-        self.topics.values()
+        self.topics.by_name.values()
     }
 
     /// The topics' names by their metric names.
     pub fn metric_names(&self) -> MetricNames {
-        self.metric_names.clone()
+        self.topics.metric_names.clone()
     }
 
     /// The dynamic settings of a broker, or with an empty `id` the cluster's defaults. Those of other brokers are known only under
@@ -287,19 +303,19 @@ impl MetadataImage {
     }
 
     pub(crate) fn insert(&mut self, topic: Arc<Topic>) {
-        match self.topics.get(&topic.name) {
-            Some(replaced) => drop(self.ids.remove_mut(&replaced.id)),
-            None => self.metric_names.insert(&topic.name),
+        match self.topics.by_name.get(&topic.name) {
+            Some(replaced) => drop(self.topics.by_id.remove_mut(&replaced.id)),
+            None => self.topics.metric_names.insert(&topic.name),
         }
-        self.topics.insert_mut(topic.name.clone(), Arc::clone(&topic));
-        self.ids.insert_mut(topic.id, topic);
+        self.topics.by_name.insert_mut(topic.name.clone(), Arc::clone(&topic));
+        self.topics.by_id.insert_mut(topic.id, topic);
     }
 
     pub(crate) fn remove(&mut self, id: Uuid) -> Option<Arc<Topic>> {
-        let topic = Arc::clone(self.ids.get(&id)?);
-        self.ids.remove_mut(&id);
-        self.topics.remove_mut(&topic.name);
-        self.metric_names.remove(&topic.name);
+        let topic = Arc::clone(self.topics.by_id.get(&id)?);
+        self.topics.by_id.remove_mut(&id);
+        self.topics.by_name.remove_mut(&topic.name);
+        self.topics.metric_names.remove(&topic.name);
         Some(topic)
     }
 }

@@ -60,7 +60,9 @@ pub use creation::{
 };
 pub use current::Metadata;
 pub use delegation::Tokens;
-pub use deletion::{DeletionError, TopicRef, validate as validate_deletion};
+pub use deletion::{
+    DeletionError, TopicRef, validate as validate_deletion, validate_each as validate_each_deletion,
+};
 pub use delta::{MetadataDelta, PartitionDelta};
 pub use dialect::{Dialect, ErrorMessage};
 pub use error::{ChangeError, Contradiction, ForwardError};

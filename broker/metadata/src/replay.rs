@@ -163,7 +163,7 @@ impl ImageBuilder {
     pub fn take_delta(&mut self) -> MetadataDelta {
         self.resolve(usize::MAX);
         let MetadataDelta { created, configured, .. } = &mut self.change;
-        configured.retain(|id| !created.contains(id) && self.image.topic_by_id(*id).is_some());
+        configured.retain(|id| !created.contains(id));
         std::mem::take(&mut self.change)
     }
 
@@ -192,6 +192,7 @@ impl ImageBuilder {
         let of_topic =
             PartitionId { topic: id, index: i32::MIN }..=PartitionId { topic: id, index: i32::MAX };
         self.change.partitions.extract_if(of_topic, |_, _| true).for_each(drop);
+        self.change.configured.remove(&id);
         if !self.change.created.remove(&id) {
             self.change.removed.insert(id, topic);
         }

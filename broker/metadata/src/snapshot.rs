@@ -7,11 +7,16 @@ use crate::{acl, creation};
 
 /// The records that reproduce `image` when replayed.
 pub fn records(image: &MetadataImage) -> Vec<MetadataRecord> {
+    each_record(image).collect()
+}
+
+/// Like [`records`], one at a time.
+pub fn each_record(image: &MetadataImage) -> impl Iterator<Item = MetadataRecord> {
     let id = image.broker.id;
     let ids = ProducerIdsRecord { broker_id: id, broker_epoch: 0, next_producer_id: image.next_producer_id };
     let scopes = [&image.config.dynamic, &image.config.unusable]
         .into_iter()
-        .flat_map(|set| [(id.to_string(), &set.broker), (String::new(), &set.cluster)]);
+        .flat_map(move |set| [(id.to_string(), &set.broker), (String::new(), &set.cluster)]);
     let settings = scopes.flat_map(|(resource_name, settings)| {
         settings.iter().map(move |(name, value)| {
             MetadataRecord::from(ConfigRecord {
@@ -22,7 +27,7 @@ pub fn records(image: &MetadataImage) -> Vec<MetadataRecord> {
             })
         })
     });
-    let topics = image.topics().flat_map(|topic| {
+    let topics = image.topics().flat_map(move |topic| {
         creation::records(&topic.name, topic.id, &topic.config, topic.partitions.len(), id)
     });
     // A topic may reuse the name of a deleted one, so the pending deletions come first.
@@ -30,7 +35,7 @@ pub fn records(image: &MetadataImage) -> Vec<MetadataRecord> {
     let clients =
         image.users.records().chain(image.quotas.records()).chain(acl::record::records(&image.acls));
     let clients = clients.chain(image.tokens.records()).chain(image.groups.records());
-    head.chain(clients).chain(image.pending_deletions.records()).chain(topics).collect()
+    head.chain(clients).chain(image.pending_deletions.records()).chain(topics)
 }
 
 #[cfg(test)]

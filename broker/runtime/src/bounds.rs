@@ -34,3 +34,18 @@ pub const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// With up to this many futures, polling all of them on each wake costs less than a waker for each.
 pub const JOIN_POLLS_ALL_MAX: usize = 8;
+
+/// A long loop yields after this time, or after this many steps.
+pub const WORK_PER_TURN: Duration = Duration::from_micros(500);
+pub const STEPS_PER_TURN_MAX: usize = 1024;
+
+/// The short steps of a loop between two readings of the clock.
+pub const STEPS_PER_CLOCK_READING: usize = 16;
+
+const _: () = assert!(STEPS_PER_TURN_MAX.is_multiple_of(STEPS_PER_CLOCK_READING));
+
+/// A table with this many entries is freed [off the shard](crate::drop_off_shard).
+pub const DISPOSED_ENTRIES_MIN: usize = 2000;
+
+/// The thread that frees such tables ends after this time without work.
+pub const DISPOSAL_IDLE_MAX: Duration = Duration::from_secs(5);

@@ -5,9 +5,17 @@
 //! another N each time. `THALWEG_SEEDS=N` runs N seeds, and `THALWEG_SEEDS=20x` twenty times the default. `THALWEG_SEED=N` runs
 //! only that seed, and so does the simulation's own variable, such as `GROUP_SEED=N`.
 
+use std::cell::Cell;
 use std::io::Write;
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use thalweg_engine::io::Monotonic;
+
+use crate::turns::EventLoop;
 
 /// The minimum number of seeds for a meaningful mean.
 const SAMPLE_MIN: usize = 50;
@@ -79,6 +87,34 @@ pub fn assert_coverage(what: &str, mean_min: f64, counts: impl ExactSizeIterator
         seeds < SAMPLE_MIN || mean >= mean_min,
         "the simulation proves too little: {mean:.2} {what} per seed, expected at least {mean_min}"
     );
+}
+
+/// An event loop without other tasks. It counts its pauses, and the test sets its clock.
+#[derive(Default)]
+pub struct FakeLoop {
+    pub elapsed: Cell<Duration>,
+    pub pauses: Cell<usize>,
+}
+
+impl EventLoop for FakeLoop {
+    fn now(&self) -> Monotonic {
+        Monotonic(0).after(self.elapsed.get())
+    }
+
+    async fn pause(&self) {
+        self.pauses.set(self.pauses.get() + 1);
+    }
+}
+
+/// The output of a future that never waits, such as work on a [`FakeLoop`].
+///
+/// # Panics
+/// If it waits.
+pub fn at_once<T>(work: impl Future<Output = T>) -> T {
+    match pin!(work).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(output) => output,
+        Poll::Pending => panic!("the future waits"),
+    }
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ use thalweg_metadata::alteration::{self, Alteration, AlterationError};
 use thalweg_metadata::bounds::PARTITIONS_PER_CREATION_MAX;
 use thalweg_metadata::expansion::{self, Expansion, ExpansionError};
 use thalweg_metadata::{ChangeError, Topic};
+use thalweg_runtime::{InTurns, Turns};
 
 use crate::controller::{Controller, Shards, Source};
 use crate::election;
@@ -31,7 +32,7 @@ impl<S: Source, H: Shards> Controller<S, H> {
         let mut builder = self.builder();
         let (mut records, mut room) = (Vec::new(), PARTITIONS_PER_CREATION_MAX);
         // Returns the topic before the expansion, and its new partitions.
-        let mut plan = |expansion: &Expansion| -> Result<(Arc<Topic>, Vec<PartitionId>), ExpansionError> {
+        let plan = |expansion: &Expansion| -> Result<(Arc<Topic>, Vec<PartitionId>), ExpansionError> {
             let (topic, new) = expansion::plan(expansion, builder.image(), room)?;
             let topic_after = builder.topic_after(topic.id, &new).map_err(ChangeError::from)?;
             room -= new.len();
@@ -39,7 +40,7 @@ impl<S: Source, H: Shards> Controller<S, H> {
             let new = topic_after.partition_ids().skip(topic.partitions.len()).collect();
             Ok((topic, new))
         };
-        let planned: Vec<_> = expansions.iter().map(&mut plan).collect();
+        let planned = expansions.iter().map(plan).collect_in_turns(&self.shards).await;
         if validate_only {
             return planned.into_iter().map(|plan| plan.map(drop)).collect();
         }
@@ -73,11 +74,7 @@ impl<S: Source, H: Shards> Controller<S, H> {
     /// If the records could not be made durable. Nothing has changed then.
     pub(crate) async fn set_clients(&self, records: Vec<MetadataRecord>) -> Result<(), ChangeError> {
         let _lock = self.lock.acquire(1).await;
-        let mut builder = self.builder();
-        builder.apply_all(&records)?;
-        self.source.append(records).await?;
-        self.publish(builder.finish().0).await;
-        Ok(())
+        self.make(records).await
     }
 
     /// Alters configurations, or only validates. One result per alteration, in order.
@@ -107,7 +104,9 @@ impl<S: Source, H: Shards> Controller<S, H> {
             let error = AlterationError::from(error);
             return results.into_iter().map(|result| result.and_then(|()| Err(error.clone()))).collect();
         }
-        for (alteration, _) in alterations.iter().zip(&results).filter(|(_, result)| result.is_ok()) {
+        let mut turns = Turns::new(&self.shards);
+        for (alteration, _) in alterations.into_iter().zip(&results).filter(|(_, result)| result.is_ok()) {
+            turns.step().await;
             let settings: Vec<&str> = alteration.edits.iter().map(|edit| edit.name.as_str()).collect();
             tracing::info!(resource = ?alteration.resource, settings = settings.join(","), "Altered configuration");
         }
@@ -115,7 +114,8 @@ impl<S: Source, H: Shards> Controller<S, H> {
             self.shards.pause().await;
         }
         let (next, change) = builder.finish();
-        let changed = change.configured.iter().filter_map(|id| next.topic_by_id(*id)).cloned().collect();
+        let changed = change.configured.iter().filter_map(|id| next.topic_by_id(*id)).cloned();
+        let changed = changed.collect_in_turns(&self.shards).await;
         let cleaner = next.config.cleaner.clone();
         self.publish(next).await;
         self.shards.reconfigure(changed, cleaner).await;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use thalweg_engine::format::metadata_record::{DecodeError, MetadataRecord};
 use thalweg_metadata::{ChangeError, Contradiction, ImageBuilder, MetadataImage};
 use thalweg_protocol::batch::{BatchBuilder, BatchView, RecordError};
+use thalweg_runtime::{EventLoop, InTurns, Turns};
 
 use crate::bounds::METADATA_SNAPSHOT_BATCH_BYTES;
 use crate::group_setting;
@@ -48,20 +49,40 @@ pub(crate) fn encode(records: &[MetadataRecord], timestamp_ms: i64) -> Result<By
     Ok(Bytes::from(batch.build()))
 }
 
+/// Like [`encode`], for a broker that serves clients meanwhile.
+///
+/// # Errors
+/// If a record cannot be encoded.
+pub(crate) async fn encode_in_turns(
+    event_loop: &impl EventLoop,
+    records: Vec<MetadataRecord>,
+    timestamp_ms: i64,
+) -> Result<Bytes, ChangeError> {
+    let (mut batch, mut value, mut turns) = (BatchBuilder::new(), Vec::new(), Turns::new(event_loop));
+    for record in records {
+        encode_record(&record, &mut value)?;
+        batch.push(timestamp_ms, None, Some(&value), &[]);
+        turns.step().await;
+    }
+    Ok(Bytes::from(batch.build()))
+}
+
 /// The batches of a snapshot, each of about [`METADATA_SNAPSHOT_BATCH_BYTES`] at most.
 ///
 /// # Errors
 /// If a record cannot be encoded.
-pub(crate) fn encode_snapshot(
-    records: &[MetadataRecord],
+pub(crate) async fn encode_snapshot(
+    event_loop: &impl EventLoop,
+    records: impl IntoIterator<Item = MetadataRecord>,
     timestamp_ms: i64,
 ) -> Result<Vec<Bytes>, ChangeError> {
     // Split the records first, because a batch's key depends on whether the snapshot has several batches.
     let mut parts: Vec<Vec<Vec<u8>>> = Vec::new();
-    let mut part_bytes = 0;
+    let (mut part_bytes, mut turns) = (0, Turns::new(event_loop));
     for record in records {
+        turns.step().await;
         let mut value = Vec::new();
-        encode_record(record, &mut value)?;
+        encode_record(&record, &mut value)?;
         part_bytes += value.len();
         match parts.last_mut() {
             Some(part) if part_bytes <= METADATA_SNAPSHOT_BATCH_BYTES => part.push(value),
@@ -78,13 +99,14 @@ pub(crate) fn encode_snapshot(
         place if place == last => LAST,
         _ => MORE,
     };
-    let batch = |(place, values): (usize, Vec<Vec<u8>>)| {
-        let mut batch = BatchBuilder::new();
-        let mut key = Some(key(place));
-        values.iter().for_each(|value| batch.push(timestamp_ms, key.take(), Some(value), &[]));
-        Bytes::from(batch.build())
-    };
-    Ok(parts.into_iter().enumerate().map(batch).collect())
+    let mut batches = Vec::new();
+    for (place, values) in parts.into_iter().enumerate() {
+        let (mut batch, mut key) = (BatchBuilder::new(), Some(key(place)));
+        let push = |value: Vec<u8>| batch.push(timestamp_ms, key.take(), Some(&value), &[]);
+        values.into_iter().for_each_in_turns(event_loop, push).await;
+        batches.push(Bytes::from(batch.build()));
+    }
+    Ok(batches)
 }
 
 fn encode_record(record: &MetadataRecord, value: &mut Vec<u8>) -> Result<(), ChangeError> {
@@ -167,6 +189,7 @@ impl Reader {
 mod tests {
     use thalweg_engine::format::metadata_record::TopicRecord;
     use thalweg_protocol::batch::BatchHeaderWalker;
+    use thalweg_runtime::testing::{FakeLoop, at_once};
     use uuid::Uuid;
 
     use super::*;
@@ -193,7 +216,7 @@ mod tests {
 
     #[test]
     fn a_small_snapshot_is_one_batch_and_replaces_the_earlier_state() {
-        let snapshot = encode_snapshot(&topics(0..5), 0).unwrap();
+        let snapshot = at_once(encode_snapshot(&FakeLoop::default(), topics(0..5), 0)).unwrap();
         assert_eq!(snapshot.len(), 1);
         let all =
             [vec![encode(&topics(0..9), 0).unwrap()], snapshot, vec![encode(&topics(5..7), 0).unwrap()]];
@@ -203,7 +226,7 @@ mod tests {
     /// Without multi-batch snapshots, the log of a large state could never be truncated and would grow without bound.
     #[test]
     fn a_large_snapshot_takes_effect_with_its_last_batch() {
-        let snapshot = encode_snapshot(&topics(0..MANY), 0).unwrap();
+        let snapshot = at_once(encode_snapshot(&FakeLoop::default(), topics(0..MANY), 0)).unwrap();
         assert!(snapshot.len() > 2);
         assert!(snapshot.iter().all(|batch| batch.len() < 2 * METADATA_SNAPSHOT_BATCH_BYTES));
         let before = vec![encode(&topics(0..9), 0).unwrap()];
@@ -221,7 +244,7 @@ mod tests {
 
     #[test]
     fn a_snapshot_part_without_the_first_part_is_an_error() {
-        let snapshot = encode_snapshot(&topics(0..MANY), 0).unwrap();
+        let snapshot = at_once(encode_snapshot(&FakeLoop::default(), topics(0..MANY), 0)).unwrap();
         assert!(matches!(read(&snapshot[1..]), Err(BatchFault::NoFirst)));
         let between = [&snapshot[..1], &[encode(&topics(0..1), 0).unwrap()], &snapshot[1..]].concat();
         assert!(matches!(read(&between), Err(BatchFault::NoFirst)));

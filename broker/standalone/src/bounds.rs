@@ -26,4 +26,7 @@ pub(crate) const PRODUCER_ID_SKIPS: Range<i64> = 1 << 24..1 << 32;
 /// Topics whose logs are created at the same time.
 pub(crate) const TOPIC_CREATIONS_MAX: usize = 64;
 
+/// The tasks that one change has on a shard to create or remove logs, including those that wait for a slot.
+pub(crate) const LOG_TASKS_MAX: usize = 4 * thalweg_lifecycle::bounds::LOG_CHANGES_MAX;
+
 const _: () = assert!(METADATA_SNAPSHOT_BATCH_BYTES * 8 <= METADATA_BATCH_BYTES_MAX as usize);

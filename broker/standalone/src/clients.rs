@@ -5,6 +5,7 @@ use std::sync::Arc;
 use thalweg_metadata::acl::{Binding, Filter, acl_entry, acl_removal};
 use thalweg_metadata::delegation::TokenError;
 use thalweg_metadata::{ChangeError, TokenUpdate};
+use thalweg_runtime::InTurns;
 use uuid::Uuid;
 
 use crate::controller::{Controller, Shards, Source};
@@ -16,9 +17,9 @@ impl<S: Source, H: Shards> Controller<S, H> {
     /// If the ACLs could not be made durable.
     pub(crate) async fn create_acls(&self, bindings: Vec<Binding>) -> Result<(), ChangeError> {
         let _lock = self.lock.acquire(1).await;
-        let missing = self.metadata.image().acls().missing(bindings);
+        let missing = self.metadata.snapshot().acls().missing(&self.shards, bindings).await;
         let record = |binding| acl_entry(Uuid::from_bytes(self.shards.random()), binding);
-        let records: Vec<_> = missing.into_iter().map(record).collect();
+        let records = missing.into_iter().map(record).collect_in_turns(&self.shards).await;
         if records.is_empty() { Ok(()) } else { self.make(records).await }
     }
 
@@ -29,8 +30,9 @@ impl<S: Source, H: Shards> Controller<S, H> {
     pub(crate) async fn delete_acls(&self, filters: Vec<Filter>) -> Result<Vec<Vec<Binding>>, ChangeError> {
         let _lock = self.lock.acquire(1).await;
         let acls = Arc::clone(self.metadata.image().acls());
-        let found = acls.found(&filters);
-        let records: Vec<_> = found.iter().flatten().map(|(id, _)| acl_removal(*id)).collect();
+        let found = acls.found(&self.shards, &filters).await;
+        let records =
+            found.iter().flatten().map(|(id, _)| acl_removal(*id)).collect_in_turns(&self.shards).await;
         if !records.is_empty() {
             self.make(records).await?;
         }

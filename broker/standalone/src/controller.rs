@@ -22,14 +22,14 @@ use thalweg_engine::format::metadata_record::{MetadataRecord, ProducerIdsRecord,
 use thalweg_engine::format::topic_id;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::reactor::sync::Semaphore;
-use thalweg_lifecycle::bounds::{PRODUCER_ID_BLOCK, TOPICS_PER_TURN};
+use thalweg_lifecycle::bounds::PRODUCER_ID_BLOCK;
 use thalweg_lifecycle::take_producer_ids;
 use thalweg_metadata::creation::{self, Creation, CreationError, PartitionBudget, TopicSpec};
 use thalweg_metadata::{
     ChangeError, DeletionError, ImageBuilder, Metadata, MetadataImage, Topic, TopicRef, pending_deletion,
-    snapshot, validate_deletion,
+    validate_each_deletion,
 };
-use thalweg_runtime::join_in_batches;
+use thalweg_runtime::{EventLoop, InTurns, Turns, join_in_batches};
 use uuid::Uuid;
 
 use crate::bounds::TOPIC_CREATIONS_MAX;
@@ -40,18 +40,16 @@ use crate::producer_id::first_block_start;
 pub(crate) trait Source {
     /// Appends `records` atomically, and returns when they are on stable storage.
     async fn append(&self, records: Vec<MetadataRecord>) -> Result<(), ChangeError>;
-    /// Replaces the earlier records by a snapshot of `state` if the log has grown enough. A failure is logged and harmless.
-    async fn snapshot_if_due(&self, state: impl FnOnce() -> Vec<MetadataRecord>);
+    /// Replaces the earlier records by a snapshot of `image` if the log has grown enough. A failure is logged and harmless.
+    async fn snapshot_if_due(&self, image: &MetadataImage);
 }
 
 /// The controller's access to the partition logs on all shards.
-pub(crate) trait Shards {
+pub(crate) trait Shards: EventLoop {
     /// Creates the logs of these partitions, and logs each failure. Returns those that exist, with their leader epochs.
     async fn create(&self, topic: &Topic, partitions: Vec<PartitionId>) -> Vec<(PartitionId, i32)>;
     /// Applies the current topic settings to the logs of `topics`, and `cleaner` to every shard's log cleaner.
     async fn reconfigure(&self, topics: Vec<Arc<Topic>>, cleaner: CleanerOptions);
-    /// Yields to the other tasks of the controller shard.
-    async fn pause(&self);
     /// Removes the logs of `topics`. Returns the topics with a log that could not be removed; the next start retries those.
     async fn remove(&self, topics: &[Arc<Topic>]) -> BTreeSet<Uuid>;
     /// Removes the committed offsets of `topics`, durably for groups that are loaded, so that a later topic of the same name
@@ -133,7 +131,7 @@ impl<S: Source, H: Shards> Controller<S, H> {
         let mut names = builder.image().metric_names();
         let mut budget = PartitionBudget::default();
         let mut all = Vec::new();
-        let mut plan = |spec: &TopicSpec| {
+        let plan = |spec: &TopicSpec| {
             budget.spend(spec, &builder.image().config)?;
             let id = self.new_topic_id(builder.image());
             let records = creation::plan(spec, id, builder.image(), &names)?;
@@ -142,11 +140,7 @@ impl<S: Source, H: Shards> Controller<S, H> {
             all.extend(records);
             Ok(topic)
         };
-        let mut planned = Vec::with_capacity(specs.len());
-        for some in specs.chunks(TOPICS_PER_TURN) {
-            planned.extend(some.iter().map(&mut plan));
-            self.shards.pause().await;
-        }
+        let planned = specs.iter().map(plan).collect_in_turns(&self.shards).await;
         (planned, all)
     }
 
@@ -158,9 +152,8 @@ impl<S: Source, H: Shards> Controller<S, H> {
     ) -> Vec<Result<Creation, CreationError>> {
         let topics = planned.iter().flatten();
         let creations = topics.map(|topic| self.create_logs(topic, 0, topic.partition_ids().collect()));
-        for leaders in join_in_batches(creations, TOPIC_CREATIONS_MAX).await {
-            election::apply(&mut builder, &leaders);
-        }
+        let leaders = join_in_batches(creations, TOPIC_CREATIONS_MAX).await.into_iter();
+        leaders.for_each_in_turns(&self.shards, |leaders| election::apply(&mut builder, &leaders)).await;
         self.publish(builder.finish().0).await;
         let result = |topic: Arc<Topic>| {
             tracing::info!(
@@ -171,7 +164,7 @@ impl<S: Source, H: Shards> Controller<S, H> {
             );
             created(&topic, topic.id)
         };
-        planned.into_iter().map(|plan| plan.map(result)).collect()
+        planned.into_iter().map(|plan| plan.map(result)).collect_in_turns(&self.shards).await
     }
 
     /// Creates the logs of `partitions`, which are the partitions from index `first` on that have no log, and
@@ -225,7 +218,7 @@ impl<S: Source, H: Shards> Controller<S, H> {
     /// Publishes the image of a change that is durable.
     pub(crate) async fn publish(&self, next: MetadataImage) {
         self.metadata.publish(next);
-        self.source.snapshot_if_due(|| snapshot::records(&self.metadata.snapshot())).await;
+        self.source.snapshot_if_due(&self.metadata.snapshot()).await;
     }
 
     /// Deletes the topics that exist as one durable change. One result per topic, in order.
@@ -233,16 +226,17 @@ impl<S: Source, H: Shards> Controller<S, H> {
         let _lock = self.lock.acquire(1).await;
         let mut builder = self.builder();
         let mut records = Vec::new();
-        let found = validate_deletion(&topics, builder.image());
-        let mut delete = |found: Result<(String, Uuid), DeletionError>| {
+        let found = validate_each_deletion(&topics, builder.image()).collect_in_turns(&self.shards).await;
+        let delete = |found: Result<(String, Uuid), DeletionError>| {
             let topic = Arc::clone(builder.image().topic_by_id(found?.1).ok_or(DeletionError::UnknownId)?);
             let removal = RemoveTopicRecord { topic_id: topic.id }.into();
             builder.apply(&removal).map_err(ChangeError::from)?;
             records.push(removal);
             Ok(topic)
         };
-        let results: Vec<Result<Arc<Topic>, DeletionError>> = found.into_iter().map(&mut delete).collect();
-        let deleted: Vec<Arc<Topic>> = results.iter().flatten().map(Arc::clone).collect();
+        let results: Vec<Result<_, DeletionError>> =
+            found.into_iter().map(delete).collect_in_turns(&self.shards).await;
+        let deleted = results.iter().flatten().map(Arc::clone).collect_in_turns(&self.shards).await;
         if deleted.is_empty() {
             return results;
         }
@@ -260,10 +254,12 @@ impl<S: Source, H: Shards> Controller<S, H> {
         // A missing log may be in an offline directory that comes back later.
         let is_gone =
             |topic: &&Arc<Topic>| !left.contains(&topic.id) && topic.missing_logs(0).next().is_none();
-        self.note_gone(deleted.iter().filter(is_gone).map(|topic| topic.id).collect()).await;
-        for topic in &deleted {
+        let gone = deleted.iter().filter(is_gone).map(|topic| topic.id).collect_in_turns(&self.shards).await;
+        self.note_gone(gone).await;
+        let log = |topic: Arc<Topic>| {
             tracing::info!(topic = topic.name, id = topic_id::format(topic.id), "Deleted topic");
-        }
+        };
+        deleted.into_iter().for_each_in_turns(&self.shards, log).await;
         results
     }
 
@@ -272,7 +268,7 @@ impl<S: Source, H: Shards> Controller<S, H> {
         if topics.is_empty() {
             return;
         }
-        let notes: Vec<_> = topics.into_iter().map(pending_deletion::gone).collect();
+        let notes = topics.into_iter().map(pending_deletion::gone).collect_in_turns(&self.shards).await;
         if let Err(error) = self.make(notes).await {
             tracing::warn!(%error, "Failed to record that the logs of deleted topics are removed. The next start looks for them again.");
         }
@@ -280,8 +276,11 @@ impl<S: Source, H: Shards> Controller<S, H> {
 
     /// Stores and publishes a change that consists only of metadata records.
     pub(crate) async fn make(&self, records: Vec<MetadataRecord>) -> Result<(), ChangeError> {
-        let mut builder = self.builder();
-        builder.apply_all(&records)?;
+        let (mut builder, mut turns) = (self.builder(), Turns::new(&self.shards));
+        for record in &records {
+            builder.apply(record)?;
+            turns.step().await;
+        }
         self.source.append(records).await?;
         self.publish(builder.finish().0).await;
         Ok(())

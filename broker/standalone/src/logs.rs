@@ -1,7 +1,7 @@
 //! The controller's access to the logs on all shards.
 
 use std::cell::OnceCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet, VecDeque};
 use std::ops::Deref;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
@@ -9,14 +9,17 @@ use std::sync::Arc;
 use thalweg_config::BrokerConfig;
 use thalweg_engine::clean::CleanerOptions;
 use thalweg_engine::id::{PartitionId, ShardId, TopicPartition};
+use thalweg_engine::io::Monotonic;
 use thalweg_engine::log::LogOptions;
+use thalweg_engine::reactor::Task;
 use thalweg_engine::reactor::sync::Semaphore;
 use thalweg_lifecycle::bounds::LOG_CHANGES_MAX;
 use thalweg_lifecycle::{BrokerContext, Host, reconfigure_logs};
 use thalweg_metadata::{Metadata, Topic, log_options};
-use thalweg_runtime::{Shard, call_on};
+use thalweg_runtime::{EventLoop, InTurns, Shard, call_on};
 use uuid::Uuid;
 
+use crate::bounds::LOG_TASKS_MAX;
 use crate::controller::Shards;
 
 /// Creates and removes the logs of one shard.
@@ -74,9 +77,7 @@ impl MeshShards {
         Fut: Future<Output = R> + 'static,
     {
         let mut owners: BTreeMap<ShardId, Vec<PartitionId>> = BTreeMap::new();
-        for id in ids {
-            owners.entry(self.0.owning_shard(id)).or_default().push(id);
-        }
+        ids.for_each_in_turns(self, |id| owners.entry(self.0.owning_shard(id)).or_default().push(id)).await;
         let mut calls = Vec::new();
         for (owner, ids) in owners {
             let (caller, work) = (Rc::clone(&self.0), work.clone());
@@ -89,6 +90,16 @@ impl MeshShards {
             results.extend(call.await.ok());
         }
         results
+    }
+}
+
+impl EventLoop for MeshShards {
+    fn now(&self) -> Monotonic {
+        self.0.io.now()
+    }
+
+    async fn pause(&self) {
+        self.0.io.yield_now().await;
     }
 }
 
@@ -106,16 +117,14 @@ impl Shards for MeshShards {
 
     async fn forget_offsets(&self, topics: &[Arc<Topic>]) {
         if let Some(host) = self.0.host() {
-            host.topics_deleted(topics.iter().map(|topic| topic.name.clone()).collect()).await;
+            let mut names = HashSet::with_capacity(topics.len());
+            topics.iter().for_each_in_turns(self, |topic| names.extend([topic.name.clone()])).await;
+            host.topics_deleted(names).await;
         }
     }
 
     async fn reconfigure(&self, topics: Vec<Arc<Topic>>, cleaner: CleanerOptions) {
         reconfigure_logs(&self.0, &self.0.metadata, topics, cleaner).await;
-    }
-
-    async fn pause(&self) {
-        self.0.io.yield_now().await;
     }
 
     fn random(&self) -> [u8; 16] {
@@ -151,12 +160,7 @@ async fn create_here(
             }
         })
     };
-    let tasks: Vec<_> = ids.into_iter().map(create).collect();
-    let mut created = Vec::with_capacity(tasks.len());
-    for task in tasks {
-        created.extend(task.await);
-    }
-    created
+    run_all(ids.into_iter().map(create)).await
 }
 
 /// Removes logs on this shard, several at a time. Returns those that could not be removed.
@@ -172,10 +176,16 @@ async fn remove_here(shard: Rc<LogService>, ids: Vec<PartitionId>) -> Vec<Partit
             })
         })
     };
-    let tasks: Vec<_> = ids.into_iter().map(remove).collect();
-    let mut left = Vec::new();
-    for task in tasks {
-        left.extend(task.await);
+    run_all(ids.into_iter().map(remove)).await
+}
+
+/// Collects the outputs of `tasks`, which are spawned as earlier ones end: thousands at once would fill the run queue.
+async fn run_all<T>(mut tasks: impl Iterator<Item = Task<Option<T>>>) -> Vec<T> {
+    let mut running: VecDeque<_> = tasks.by_ref().take(LOG_TASKS_MAX).collect();
+    let mut outputs = Vec::new();
+    while let Some(oldest) = running.pop_front() {
+        outputs.extend(oldest.await);
+        running.extend(tasks.next());
     }
-    left
+    outputs
 }

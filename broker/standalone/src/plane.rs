@@ -21,7 +21,7 @@ use thalweg_metadata::{
     IsrOutcome, IsrProposal, LookupError, Pending, QuotaChange, TokenUpdate, TopicRef, TopicSpec,
     UserSetting,
 };
-use thalweg_runtime::{CONTROLLER_SHARD, Shard, call_on};
+use thalweg_runtime::{CONTROLLER_SHARD, InTurns, Shard, call_on};
 use uuid::Uuid;
 
 use crate::bounds::UNFINISHED_CREATIONS_EVERY;
@@ -112,12 +112,18 @@ impl ControlPlane for StandalonePlane {
 
     fn controller_statistics(&self) -> Option<ControllerStatistics> {
         let image = self.context.metadata.image();
+        let (mut topics, mut partitions, mut offline_partitions) = (0, 0, 0);
+        for topic in image.topics() {
+            topics += 1;
+            partitions += topic.partitions.len();
+            offline_partitions += topic.missing_logs(0).count();
+        }
         Some(ControllerStatistics {
             is_active: true,
             live_brokers: 1,
-            topics: image.topics().count(),
-            partitions: image.topics().map(|topic| topic.partitions.len()).sum(),
-            offline_partitions: image.topics().map(|topic| topic.missing_logs(0).count()).sum(),
+            topics,
+            partitions,
+            offline_partitions,
             imbalanced_partitions: 0,
             unclean_elections: 0,
         })
@@ -220,7 +226,8 @@ impl Admin for StandalonePlane {
     ) -> Pending<'_, Vec<Result<(String, Uuid), DeletionError>>> {
         Box::pin(self.submit_each(topics.len(), async move |controller| {
             let results = controller.delete(topics).await;
-            results.into_iter().map(|result| result.map(|topic| (topic.name.clone(), topic.id))).collect()
+            let named = results.into_iter().map(|result| result.map(|topic| (topic.name.clone(), topic.id)));
+            named.collect_in_turns(&controller.shards).await
         }))
     }
 

@@ -17,7 +17,7 @@ use thalweg_engine::log::{Durability, Log, LogOptions, ReadRequest};
 use thalweg_engine::reactor::Io;
 use thalweg_engine::recovery::preview::LogPreview;
 use thalweg_engine::storage::Storage;
-use thalweg_metadata::{ChangeError, METADATA_TOPIC, MetadataImage};
+use thalweg_metadata::{ChangeError, METADATA_TOPIC, MetadataImage, snapshot};
 use thalweg_protocol::batch::{BatchHeaderWalker, WalkStop};
 
 use crate::batch::{self, Reader, Replay};
@@ -124,9 +124,9 @@ impl EmbeddedLog {
     }
 
     /// Appends a snapshot, and deletes the records before it.
-    async fn replace_by(&self, state: &[MetadataRecord]) -> Result<(), String> {
-        let batches =
-            batch::encode_snapshot(state, self.io.wall_clock_ms()).map_err(|error| error.to_string())?;
+    async fn replace_by(&self, image: &MetadataImage) -> Result<(), String> {
+        let batches = batch::encode_snapshot(&self.io, snapshot::each_record(image), self.io.wall_clock_ms());
+        let batches = batches.await.map_err(|error| error.to_string())?;
         let mut start = None;
         for batch in batches {
             let appended = self.log.append(batch).await.map_err(|error| error.to_string())?;
@@ -149,7 +149,7 @@ impl EmbeddedLog {
 
 impl Source for EmbeddedLog {
     async fn append(&self, records: Vec<MetadataRecord>) -> Result<(), ChangeError> {
-        let batch = batch::encode(&records, self.io.wall_clock_ms())?;
+        let batch = batch::encode_in_turns(&self.io, records, self.io.wall_clock_ms()).await?;
         let bytes = batch.len();
         match self.log.append(batch).await {
             Ok(_) => {
@@ -161,14 +161,14 @@ impl Source for EmbeddedLog {
         }
     }
 
-    async fn snapshot_if_due(&self, state: impl FnOnce() -> Vec<MetadataRecord>) {
+    async fn snapshot_if_due(&self, image: &MetadataImage) {
         let grown_bytes = self.grown_bytes.get();
         if grown_bytes < self.growth_bytes_max {
             return;
         }
         // Reset the count even after a failure, so that the next attempt waits until the log has grown as much again.
         self.grown_bytes.set(0);
-        match self.replace_by(&state()).await {
+        match self.replace_by(image).await {
             Ok(()) => tracing::info!(
                 event = "metadata_snapshot",
                 grown_bytes,

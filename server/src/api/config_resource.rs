@@ -5,6 +5,7 @@ use std::collections::HashMap;
 
 use kafka_protocol::error::ResponseError;
 use thalweg_metadata::{Alteration, AlterationError, ConfigEdit, ConfigResource, SubscriptionChange};
+use thalweg_runtime::{EventLoop, InTurns};
 
 use super::{AdminServices, Request};
 use crate::authorizer::{Access, Operation};
@@ -110,15 +111,20 @@ fn resource(kind: i8, name: &str, broker: i32) -> Result<ConfigResource, Refusal
 
 /// For each resource of a request, whether its type and name are unique. Duplicates are all rejected, because the
 /// client's intent is ambiguous.
-pub(super) fn each_once<'a>(
+pub(super) async fn each_once<'a>(
+    event_loop: &impl EventLoop,
     resources: impl Iterator<Item = (i8, &'a str)> + Clone,
 ) -> Vec<Result<(), Refusal>> {
-    let mut times: HashMap<(i8, &str), usize> = HashMap::new();
-    for resource in resources.clone() {
-        *times.entry(resource).or_default() += 1;
-    }
+    let mut times: HashMap<(i8, &str), usize> = HashMap::with_capacity(resources.size_hint().0);
+    resources
+        .clone()
+        .for_each_in_turns(event_loop, |resource| *times.entry(resource).or_default() += 1)
+        .await;
     let repeated = || (ResponseError::InvalidRequest, "Each resource must appear at most once.".to_owned());
-    resources.map(|resource| if times[&resource] == 1 { Ok(()) } else { Err(repeated()) }).collect()
+    resources
+        .map(|resource| if times[&resource] == 1 { Ok(()) } else { Err(repeated()) })
+        .collect_in_turns(event_loop)
+        .await
 }
 
 /// Checks that `name` is this broker's id.
@@ -136,6 +142,8 @@ pub(super) fn own_id(name: &str, broker: i32) -> Result<(), Refusal> {
 
 #[cfg(test)]
 mod tests {
+    use thalweg_runtime::testing::{FakeLoop, at_once};
+
     use super::*;
 
     #[test]
@@ -153,7 +161,10 @@ mod tests {
 
     #[test]
     fn every_occurrence_of_a_duplicate_resource_is_rejected() {
-        let once = each_once([(TOPIC, "t"), (BROKER, "7"), (TOPIC, "t"), (BROKER_LOGGER, "7")].into_iter());
+        let once = at_once(each_once(
+            &FakeLoop::default(),
+            [(TOPIC, "t"), (BROKER, "7"), (TOPIC, "t"), (BROKER_LOGGER, "7")].into_iter(),
+        ));
         assert_eq!(once.iter().map(Result::is_ok).collect::<Vec<_>>(), [false, true, false, true]);
         let (code, message) = once[2].clone().unwrap_err();
         assert_eq!(code, ResponseError::InvalidRequest);

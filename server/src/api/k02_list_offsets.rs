@@ -30,7 +30,7 @@ use thalweg_messages::list_offsets_response::{ListOffsetsPartitionResponse, List
 use thalweg_messages::{ListOffsetsRequest, ListOffsetsResponse};
 use thalweg_protocol::wire::{Reader, WireError};
 use thalweg_replication::{DEBUGGING_REPLICA, DELETED_END, LogStart};
-use thalweg_runtime::{by_shard, detached_call_on, join_all, join_in_batches, scatter};
+use thalweg_runtime::{Turns, by_shard, detached_call_on, join_all, join_in_batches, scatter};
 
 use super::k01_fetch::isolation;
 use super::{Api, DataServices, Handler, Reply, Request, RequestError, oldest};
@@ -88,11 +88,17 @@ impl From<TimestampedOffset> for QueryResult {
 type Outcome = Result<Option<QueryResult>, ResponseError>;
 
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
-    let mut body =
-        if request.version < OLDEST { read_old(&request.checked_body()?)? } else { request.decode()? };
-    let repeated = remove_repeated(&mut body);
+    let mut body = match request.version {
+        ..OLDEST => request.read_in_turns(&services.io, read_old, |body| &mut body.topics).await?,
+        version => {
+            request
+                .decode_in_turns(&services.io, version, |body: &mut ListOffsetsRequest| &mut body.topics)
+                .await?
+        }
+    };
+    let repeated = remove_repeated(&services, &mut body).await;
     let access = request.access(&services.authorizer);
-    let (mut results, queries) = plan(&services, &access, &body, &repeated, request.version);
+    let (mut results, queries) = plan(&services, &access, &body, &repeated, request.version).await;
     let repeatable = if services.tiered.is_some() { queries.clone() } else { Vec::new() };
     let mut outcomes = scatter(&services, queries, run_queries).await;
     if outcomes.contains(&Some(Ok(None))) {
@@ -103,8 +109,11 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
     for result in results.iter_mut().filter(|result| result.is_none()) {
         *result = Some(outcomes.next().flatten().unwrap_or(Err(ResponseError::NotLeaderOrFollower)));
     }
-    let response = respond(body, results, request.version);
-    if request.version < OLDEST { reply_old(&request, &response) } else { request.reply(&response) }
+    let reply = |topics| {
+        let response = ListOffsetsResponse { topics, ..Default::default() };
+        if request.version < OLDEST { reply_old(&request, &response) } else { request.reply(&response) }
+    };
+    request.reply_in_turns(&services.io, respond(body, results, request.version).map(Some), reply).await
 }
 
 /// The oldest version that `kafka-protocol` supports.
@@ -151,9 +160,11 @@ type Partitions = HashSet<(StrBytes, i32)>;
 
 /// Keeps the first entry of each partition, and returns the duplicated partitions. They get one error each,
 /// as in Kafka.
-fn remove_repeated(body: &mut ListOffsetsRequest) -> Partitions {
-    let (mut seen, mut repeated) = (Partitions::new(), Partitions::new());
+async fn remove_repeated(services: &DataServices, body: &mut ListOffsetsRequest) -> Partitions {
+    let (mut seen, mut repeated) = (Partitions::with_capacity(body.topics.len()), Partitions::new());
+    let mut turns = Turns::new(&services.io);
     for ListOffsetsTopic { name, partitions } in &mut body.topics {
+        turns.step().await;
         partitions.retain(|partition| {
             let is_first = seen.insert((name.clone(), partition.partition_index));
             if !is_first {
@@ -169,14 +180,14 @@ fn remove_repeated(body: &mut ListOffsetsRequest) -> Partitions {
 /// The result of one partition, in request order; `None` if its owning shard still has to look it up.
 type Planned = Option<Result<QueryResult, ResponseError>>;
 
-fn plan(
+async fn plan(
     services: &DataServices,
     access: &Access,
     body: &ListOffsetsRequest,
     repeated: &Partitions,
     version: i16,
 ) -> (Vec<Planned>, Vec<(ShardId, Query)>) {
-    let image = services.metadata.image();
+    let (image, mut turns) = (services.metadata.snapshot(), Turns::new(&services.io));
     let (mut results, mut queries) = (Vec::new(), Vec::new());
     let is_debugging = body.replica_id == DEBUGGING_REPLICA;
     let is_replica = services.replicas.is_replica_id(body.replica_id);
@@ -184,6 +195,7 @@ fn plan(
     for topic in &body.topics {
         let is_allowed = access.allows_topic(Operation::Describe, &topic.name);
         for partition in &topic.partitions {
+            turns.step().await;
             let index = partition.partition_index;
             let known = if !is_allowed {
                 Err(ResponseError::TopicAuthorizationFailed)
@@ -261,7 +273,13 @@ async fn search_remote(
 }
 
 async fn run_queries(services: Rc<DataServices>, queries: Vec<Query>) -> Vec<Outcome> {
-    join_in_batches(queries.into_iter().map(|query| run_query(&services, query, None)), LOOKUPS_MAX).await
+    let (mut outcomes, mut turns) = (Vec::with_capacity(queries.len()), Turns::for_long_steps(&services.io));
+    for some in queries.chunks(LOOKUPS_MAX) {
+        turns.step().await;
+        outcomes
+            .extend(join_all(some.iter().map(|query| run_query(&services, *query, None)).collect()).await);
+    }
+    outcomes
 }
 
 /// The object store is searched only with a `deadline`.
@@ -360,15 +378,18 @@ async fn look_up(
     }
 }
 
-fn respond(body: ListOffsetsRequest, results: Vec<Planned>, version: i16) -> ListOffsetsResponse {
+fn respond(
+    body: ListOffsetsRequest,
+    results: Vec<Planned>,
+    version: i16,
+) -> impl Iterator<Item = ListOffsetsTopicResponse> {
     let mut results = results.into_iter().flatten();
-    let topics = body.topics.into_iter().map(|topic| {
+    body.topics.into_iter().map(move |topic| {
         let partitions = topic.partitions.iter().zip(results.by_ref());
         let partitions =
             partitions.map(|(requested, result)| respond_one(requested.partition_index, result, version));
         ListOffsetsTopicResponse { partitions: partitions.collect(), name: topic.name }
-    });
-    ListOffsetsResponse { topics: topics.collect(), ..Default::default() }
+    })
 }
 
 fn respond_one(
@@ -399,7 +420,9 @@ mod tests {
         for version in OLDEST..=API.versions.1 {
             let outcome = QueryResult { offset: 7, timestamp: 8, leader_epoch: 9 };
             let results = vec![Some(Ok(outcome)), Some(Err(ResponseError::FencedLeaderEpoch))];
-            let encoded = encode_reply(1, false, &respond(body.clone(), results, version), version);
+            let topics = respond(body.clone(), results, version).collect();
+            let encoded =
+                encode_reply(1, false, &ListOffsetsResponse { topics, ..Default::default() }, version);
             assert!(encoded.is_ok(), "version {version}");
         }
     }

@@ -20,12 +20,12 @@ use thalweg_metadata::{
     Broker, CreationError, CreationFault, Endpoint, MetadataImage, Partition, REMOTE_LOG_METADATA_TOPIC,
     Topic, TopicSpec, check_topic_name,
 };
+use thalweg_runtime::{EventLoop, InTurns, Turns};
 use uuid::Uuid;
 
-use super::encoded_list::EncodedList;
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, CLUSTER, Operation, ResourceKind};
-use crate::bounds::{AUTO_CREATIONS_MAX, TOPICS_PER_TURN};
+use crate::bounds::AUTO_CREATIONS_MAX;
 
 pub(crate) const API: Api = Api {
     key: 3,
@@ -46,9 +46,10 @@ const TOPIC_IDS_FROM: i16 = 12;
 const LISTENER_ERROR_FROM: i16 = 6;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let mut requested: MetadataRequest = request.decode()?;
+    let list: fn(&mut MetadataRequest) -> &mut Vec<_> = |body| body.topics.get_or_insert_default();
+    let mut requested = request.decode_in_turns(&services.io, request.version, list).await?;
     clear_names_of_topics_with_ids(&mut requested, request.version);
-    remove_duplicates(&mut requested);
+    remove_duplicates(&services.io, &mut requested).await;
     let access = request.access(&services.authorizer);
     let wanted = wanted(&requested, request.version);
     let may_create = requested.allow_auto_topic_creation && services.config.auto_create_topics;
@@ -56,26 +57,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         Wanted::Listed(topics) if may_create => create_missing(&services, &access, &request, topics).await,
         _ => HashMap::new(),
     };
-    let (image, mut list) =
-        (services.metadata.snapshot(), EncodedList::new(&services.io, request.version, TOPICS_PER_TURN));
-    match wanted {
-        Wanted::All => {
-            for topic in image.topics() {
-                let is_seen = access.would_allow(Operation::Describe, ResourceKind::Topic, &topic.name);
-                list.add(is_seen.then(|| described(&image, topic, &access, &request, &requested))).await?;
-            }
-        }
-        Wanted::Listed(topics) => {
-            for topic in topics {
-                list.add(Some(listed(&image, topic, &access, &request, &requested, &refusals))).await?;
-            }
-        }
-        Wanted::Malformed(topics) => {
-            for topic in topics {
-                list.add(Some(refused(topic, ResponseError::InvalidRequest, request.version))).await?;
-            }
-        }
-    }
+    let image = services.metadata.snapshot();
     let operations = match requested.include_cluster_authorized_operations {
         true => cluster_operations(&access),
         false => NO_OPERATIONS,
@@ -85,7 +67,24 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         .with_cluster_id(Some(StrBytes::from_string(image.broker.cluster_id.clone())))
         .with_controller_id(controller_id(&services, &image, &request.client.listener.name))
         .with_cluster_authorized_operations(if request.version <= 10 { operations } else { NO_OPERATIONS });
-    list.reply(&request, |topics| response.clone().with_topics(topics))
+    let reply = |topics| request.reply(&response.clone().with_topics(topics));
+    match wanted {
+        Wanted::All => {
+            let topics = image.topics().map(|topic| {
+                let is_seen = access.would_allow(Operation::Describe, ResourceKind::Topic, &topic.name);
+                is_seen.then(|| described(&image, topic, &access, &request, &requested))
+            });
+            request.reply_in_turns(&services.io, topics, reply).await
+        }
+        Wanted::Listed(topics) => {
+            let listed = |topic| Some(listed(&image, topic, &access, &request, &requested, &refusals));
+            request.reply_in_turns(&services.io, topics.iter().map(listed), reply).await
+        }
+        Wanted::Malformed(topics) => {
+            let refused = |topic| Some(refused(topic, ResponseError::InvalidRequest, request.version));
+            request.reply_in_turns(&services.io, topics.iter().map(refused), reply).await
+        }
+    }
 }
 
 /// The broker to which clients send admin requests. Where every broker forwards them, that is this one, unless it is fenced and
@@ -116,10 +115,11 @@ fn clear_names_of_topics_with_ids(requested: &mut MetadataRequest, version: i16)
 }
 
 /// Removes duplicate topics, as Kafka does, because a topic's response is much longer than its name.
-fn remove_duplicates(requested: &mut MetadataRequest) {
-    let mut seen = HashSet::new();
-    if let Some(topics) = &mut requested.topics {
-        topics.retain(|topic| seen.insert((topic.name.clone(), topic.topic_id)));
+async fn remove_duplicates(event_loop: &impl EventLoop, requested: &mut MetadataRequest) {
+    if let Some(topics) = requested.topics.take() {
+        let mut seen = HashSet::with_capacity(topics.len());
+        let is_first = |topic: &MetadataRequestTopic| seen.insert((topic.name.clone(), topic.topic_id));
+        requested.topics = Some(topics.into_iter().filter_in_turns(event_loop, is_first).await);
     }
 }
 
@@ -195,7 +195,7 @@ async fn create_missing(
 ) -> HashMap<String, ResponseError> {
     let (mut specs, mut refusals): (Vec<TopicSpec>, _) = (Vec::new(), HashMap::new());
     {
-        let image = services.metadata.image();
+        let (image, mut turns) = (services.metadata.snapshot(), Turns::new(&services.io));
         let creatable = |name: &str| {
             // The broker's defaults would give the list of remote segments too few replicas, and a retention.
             let is_reserved = Topic::is_internal_name(name) || name == REMOTE_LOG_METADATA_TOPIC;
@@ -205,6 +205,7 @@ async fn create_missing(
         let creates_all = access.would_allow(Operation::Create, ResourceKind::Cluster, CLUSTER);
         let mut seen = HashSet::new();
         for name in topics.iter().filter_map(|topic| topic.name.as_ref()) {
+            turns.step().await;
             if specs.len() == AUTO_CREATIONS_MAX {
                 break;
             }
@@ -331,6 +332,8 @@ pub(crate) fn broker_ids(ids: &[i32]) -> Vec<BrokerId> {
 
 #[cfg(test)]
 mod tests {
+    use thalweg_runtime::testing::{FakeLoop, at_once};
+
     use super::*;
 
     #[test]
@@ -380,7 +383,7 @@ mod tests {
         let by_id = |id| MetadataRequestTopic::default().with_topic_id(Uuid::from_u128(id));
         let mut requested =
             request_for(Some(vec![named("a"), by_id(1), named("b"), named("a"), by_id(1), by_id(2)]));
-        remove_duplicates(&mut requested);
+        at_once(remove_duplicates(&FakeLoop::default(), &mut requested));
         assert_eq!(requested.topics, Some(vec![named("a"), by_id(1), named("b"), by_id(2)]));
     }
 

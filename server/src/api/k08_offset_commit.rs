@@ -4,8 +4,10 @@
 //! others. Version 1 carries a commit time, and versions 2 to 4 a retention time. Members of consumer groups (KIP-848)
 //! need version 9, in which the generation is their member epoch. Version 10 names topics by id. The request is decoded without
 //! copying, because consumers send it often. Commits on one connection may overlap, but they reach the log in order.
+//! A large commit yields to other clients, so it overlaps with none.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
@@ -15,6 +17,7 @@ use thalweg_messages::offset_commit_response::{OffsetCommitResponsePartition, Of
 use thalweg_metadata::MetadataImage;
 use thalweg_protocol::coordinator::STRING_BYTES_MAX;
 use thalweg_protocol::wire::{Reader, WireError};
+use thalweg_runtime::{EventLoop, Turns};
 use uuid::Uuid;
 
 use super::shape;
@@ -31,6 +34,9 @@ pub const API: Api = Api {
     overlaps: true,
     handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
+
+/// The API of a request that is too large for one turn of the event loop. No later commit of its connection can overtake it.
+pub(crate) const LARGE: Api = Api { overlaps: false, ..API };
 
 /// First version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 10;
@@ -123,6 +129,8 @@ impl<'a> CommitRequest<'a> {
 }
 
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
+    let event_loop = (!request.api.overlaps).then_some(&services.io);
+    event_loop.pause().await;
     let frame = request.frame.clone();
     let body = frame.get(request.body_at..).unwrap_or_default();
     let requested = CommitRequest::decode(body, request.version)?;
@@ -131,21 +139,31 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
     if !access.allows_group(Operation::Read, requested.group) {
         let partitions = requested.topics.iter().map(|topic| topic.partitions.len()).sum();
         let codes = vec![Some(ResponseError::GroupAuthorizationFailed.code()); partitions];
-        return respond(&request, &requested, &codes, &text);
+        return respond(&event_loop, &request, requested, &codes, &text).await;
     }
-    let (mut codes, commits) = plan(&services, &access, &requested, &text);
+    event_loop.pause().await;
+    let image = services.metadata.image();
+    let (mut codes, commits) = plan(&event_loop, &services, &image, &access, &requested, &text).await;
+    let earlier_image = event_loop.map(|_| Arc::clone(&image));
+    drop(image);
     if !reaches_coordinator(&codes) {
-        return respond(&request, &requested, &codes, &text);
+        return respond(&event_loop, &request, requested, &codes, &text).await;
     }
     let who = Identity {
         member_id: text(requested.member_id),
         instance_id: requested.instance_id.map(text),
         generation: requested.generation,
     };
-    let outcome = group::commit(&services.groups, text(requested.group), who, commits, request.version).await;
+    let (groups, group) = (&services.groups, text(requested.group));
+    let outcome = match earlier_image {
+        None => group::commit(groups, group, who, commits, request.version).await,
+        Some(image) => {
+            Box::pin(group::commit_in_turns(groups, group, who, commits, request.version, image)).await
+        }
+    };
     let code = outcome.err().map_or(errors::NONE, code_of);
     apply_outcome(&mut codes, code);
-    respond(&request, &requested, &codes, &text)
+    respond(&event_loop, &request, requested, &codes, &text).await
 }
 
 /// Gives the partitions the `code` of their commit. Metadata that is too large is reported only if the group accepts the commit.
@@ -190,18 +208,21 @@ fn code_of(error: GroupError) -> i16 {
 
 /// Validates the partitions. Returns each one's error code in request order if it is already known, and the
 /// commits of the other partitions.
-fn plan(
+async fn plan(
+    event_loop: &impl EventLoop,
     services: &GroupServices,
+    image: &MetadataImage,
     access: &Access,
     requested: &CommitRequest<'_>,
     text: &dyn Fn(&str) -> StrBytes,
 ) -> (Vec<Option<i16>>, Vec<Commit>) {
-    let (image, now_ms) = (services.metadata.image(), services.io.wall_clock_ms());
+    let (mut turns, now_ms) = (Turns::new(event_loop), services.io.wall_clock_ms());
     let expire_ms = (requested.retention_ms != -1).then(|| now_ms.saturating_add(requested.retention_ms));
     let metadata_max = services.config.groups.offset_metadata_max;
     let (mut codes, mut commits) = (Vec::new(), Vec::new());
     for CommitTopic { name, id, partitions } in &requested.topics {
-        let name = match readable_topic(&image, access, text(name), *id) {
+        turns.step().await;
+        let name = match readable_topic(image, access, text(name), *id) {
             Ok(name) => name,
             Err(error) => {
                 codes.extend(partitions.iter().map(|_| Some(error.code())));
@@ -209,7 +230,7 @@ fn plan(
             }
         };
         for partition in partitions {
-            let refusal = refusal(&image, &name, partition, metadata_max);
+            let refusal = refusal(image, &name, partition, metadata_max);
             codes.push(refusal.map(|refusal| refusal.code()));
             if refusal.is_none() {
                 commits.push((name.clone(), partition.index, committed(partition, now_ms, expire_ms)));
@@ -270,14 +291,15 @@ fn committed(partition: &CommitPartition<'_>, now_ms: i64, expire_ms: Option<i64
     }
 }
 
-fn respond(
+async fn respond(
+    event_loop: &impl EventLoop,
     request: &Request,
-    requested: &CommitRequest<'_>,
+    requested: CommitRequest<'_>,
     codes: &[Option<i16>],
     text: &dyn Fn(&str) -> StrBytes,
 ) -> Result<Reply, RequestError> {
     let mut codes = codes.iter();
-    let topics = requested.topics.iter().map(|topic| {
+    let topics = requested.topics.into_iter().map(|topic| {
         let responses = topic.partitions.iter().zip(codes.by_ref()).map(|(partition, code)| {
             OffsetCommitResponsePartition {
                 partition_index: partition.index,
@@ -290,9 +312,18 @@ fn respond(
             partitions: responses.collect(),
         }
     });
-    let response = OffsetCommitResponse { topics: topics.collect(), throttle_time_ms: 0 };
     let version = request.version.max(ENCODED_FROM);
-    request.reply_as(&response, version, API.is_flexible(version))
+    let reply = |topics| {
+        request.reply_as(
+            &OffsetCommitResponse { topics, throttle_time_ms: 0 },
+            version,
+            API.is_flexible(version),
+        )
+    };
+    match request.api.overlaps {
+        true => reply(topics.collect()),
+        false => Box::pin(request.reply_in_turns(event_loop, topics.map(Some), reply)).await,
+    }
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ use thalweg_messages::offset_fetch_response::{
 };
 use thalweg_messages::{OffsetFetchRequest, OffsetFetchResponse};
 use thalweg_metadata::MetadataImage;
+use thalweg_runtime::{EventLoop, InTurns, Turns};
 use uuid::Uuid;
 
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
@@ -57,40 +58,54 @@ struct Visibility<'a> {
 
 impl Visibility<'_> {
     /// Moves the partitions that the client may not describe from `wanted` to `denied`.
-    fn of<'a>(access: &'a Access, wanted: &mut Option<Vec<(StrBytes, i32)>>) -> Visibility<'a> {
+    async fn of<'a>(
+        event_loop: &impl EventLoop,
+        access: &'a Access,
+        wanted: &mut Option<Vec<(StrBytes, i32)>>,
+    ) -> Visibility<'a> {
         let mut denied = Vec::new();
         if let Some(wanted) = wanted.as_mut().filter(|_| access.is_restricted()) {
-            denied = wanted
-                .extract_if(.., |(topic, _)| !access.allows_topic(Operation::Describe, topic))
-                .collect();
+            let all = std::mem::take(wanted);
+            let sort =
+                |partition: (StrBytes, i32)| match access.allows_topic(Operation::Describe, &partition.0) {
+                    true => wanted.push(partition),
+                    false => denied.push(partition),
+                };
+            all.into_iter().for_each_in_turns(event_loop, sort).await;
         }
         Visibility { access, denied, is_named: wanted.is_some() }
     }
 
-    fn rows(self, fetched: Vec<Fetched>) -> Vec<Row> {
+    async fn rows(self, event_loop: &impl EventLoop, fetched: Vec<Fetched>) -> Vec<Row> {
         let is_seen = |topic: &str| {
             self.is_named || self.access.would_allow(Operation::Describe, ResourceKind::Topic, topic)
         };
-        let reported =
-            fetched.into_iter().filter(|(topic, ..)| is_seen(topic)).map(|(topic, index, committed)| {
-                (topic, index, committed.map_err(|Unstable| ResponseError::UnstableOffsetCommit))
-            });
+        let seen = fetched.into_iter().filter_in_turns(event_loop, |(topic, ..)| is_seen(topic)).await;
+        let reported = seen.into_iter().map(|(topic, index, committed)| {
+            (topic, index, committed.map_err(|Unstable| ResponseError::UnstableOffsetCommit))
+        });
         let denied = self.denied.into_iter();
         reported
             .chain(denied.map(|(topic, index)| (topic, index, Err(ResponseError::TopicAuthorizationFailed))))
-            .collect()
+            .collect_in_turns(event_loop)
+            .await
     }
 }
 
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
     let version = request.version.max(ENCODED_FROM);
-    let body: OffsetFetchRequest = request.decode_as(version)?;
     let access = request.access(&services.authorizer);
-    let response = match version {
-        BATCHED_FROM.. => several(&services, &access, body, version).await,
-        _ => single(&services, &access, body, request.version).await,
-    };
-    request.reply_as(&response, version, API.is_flexible(version))
+    if version < BATCHED_FROM {
+        let list: fn(&mut OffsetFetchRequest) -> &mut Vec<_> = |body| body.topics.get_or_insert_default();
+        let body = request.decode_in_turns(&services.io, version, list).await?;
+        return single(&services, &access, body, &request).await;
+    }
+    let list: fn(&mut OffsetFetchRequest) -> &mut Vec<_> = |body| &mut body.groups;
+    let body = request.decode_in_turns(&services.io, version, list).await?;
+    let response = several(&services, &access, body, version).await;
+    let reply = request.reply(&response);
+    response.groups.into_iter().flat_map(|group| group.topics).for_each_in_turns(&services.io, drop).await;
+    reply
 }
 
 async fn several(
@@ -102,37 +117,45 @@ async fn several(
     // Use one image to map topic ids to names and back.
     let ids = (version >= TOPIC_IDS_FROM).then(|| services.metadata.snapshot());
     let (mut requested, mut queries, mut seen) = (Vec::new(), Vec::new(), HashSet::new());
-    for mut group in body.groups.into_iter().filter(|group| seen.insert(group.group_id.clone())) {
+    for group in body.groups.into_iter().filter(|group| seen.insert(group.group_id.clone())) {
         if !access.allows_group(Operation::Describe, &group.group_id) {
             requested.push((group.group_id, None));
             continue;
         }
-        let unknown =
-            ids.as_ref().zip(group.topics.as_mut()).map(|(image, topics)| resolve_names(image, topics));
-        let mut partitions = group.topics.map(|topics| {
-            wanted(topics.iter().map(|topic| (&topic.name, topic.partition_indexes.as_slice())))
-        });
-        let visibility = Visibility::of(access, &mut partitions);
+        let (mut unknown, mut partitions) = (Vec::new(), None);
+        if let Some(mut topics) = group.topics {
+            if let Some(image) = &ids {
+                unknown = resolve_names(&services.io, image, &mut topics).await;
+            }
+            let topics = topics.iter().map(|topic| (&topic.name, topic.partition_indexes.as_slice()));
+            partitions = Some(wanted(&services.io, topics).await);
+        }
+        let visibility = Visibility::of(&services.io, access, &mut partitions).await;
         let member = Some((group.member_id, group.member_epoch));
         queries
             .push((group.group_id.clone(), OffsetQuery { partitions, stable: body.require_stable, member }));
-        requested.push((group.group_id, Some((visibility, unknown.unwrap_or_default()))));
+        requested.push((group.group_id, Some((visibility, unknown))));
     }
     let mut fetched = group::fetch_several(&services.groups, queries).await.into_iter();
-    let groups = requested.into_iter().map(|(id, allowed)| {
-        let topics =
-            allowed.ok_or(ResponseError::GroupAuthorizationFailed).and_then(|(visibility, unknown)| {
-                let fetched =
-                    fetched.next().unwrap_or(Err(GroupError::NotAvailable)).map_err(errors::of_group)?;
-                Ok(reported_topics(visibility.rows(fetched), ids.as_deref()).chain(unknown).collect())
-            });
-        reported_group(id, topics)
-    });
-    OffsetFetchResponse { groups: groups.collect(), ..Default::default() }
+    let mut groups = Vec::with_capacity(requested.len());
+    for (id, allowed) in requested {
+        let topics = async {
+            let (visibility, unknown) = allowed.ok_or(ResponseError::GroupAuthorizationFailed)?;
+            let fetched =
+                fetched.next().unwrap_or(Err(GroupError::NotAvailable)).map_err(errors::of_group)?;
+            let rows = visibility.rows(&services.io, fetched).await;
+            let mut topics = reported_topics(&services.io, rows, ids.as_deref()).await;
+            topics.extend(unknown);
+            Ok(topics)
+        };
+        groups.push(reported_group(id, topics.await));
+    }
+    OffsetFetchResponse { groups, ..Default::default() }
 }
 
 /// Fills in the names of topics that are given by id. Takes out those with an unknown id, and returns their responses.
-fn resolve_names(
+async fn resolve_names(
+    event_loop: &impl EventLoop,
     image: &MetadataImage,
     topics: &mut Vec<OffsetFetchRequestTopics>,
 ) -> Vec<OffsetFetchResponseTopics> {
@@ -140,7 +163,8 @@ fn resolve_names(
         let known = image.topic_by_id(topic.topic_id);
         known.map(|known| topic.name = StrBytes::from_string(known.name.clone())).is_none()
     };
-    let unknown = topics.extract_if(.., is_unknown).map(|topic| {
+    let mut are_unknown = topics.iter_mut().map(is_unknown).collect_in_turns(event_loop).await.into_iter();
+    let unknown = topics.extract_if(.., |_| are_unknown.next() == Some(true)).map(|topic| {
         let refused = |index| reported(index, Err(ResponseError::UnknownTopicId));
         let partitions = topic.partition_indexes.into_iter().map(refused).collect();
         OffsetFetchResponseTopics { name: topic.name, topic_id: topic.topic_id, partitions }
@@ -149,17 +173,19 @@ fn resolve_names(
 }
 
 /// Groups the rows by topic. With `ids`, topics that the image lacks are omitted, because the response needs their id.
-fn reported_topics(
+async fn reported_topics(
+    event_loop: &impl EventLoop,
     rows: Vec<Row>,
     ids: Option<&MetadataImage>,
-) -> impl Iterator<Item = OffsetFetchResponseTopics> {
-    by_topic(rows).into_iter().filter_map(move |(name, partitions)| {
+) -> Vec<OffsetFetchResponseTopics> {
+    let topics = by_topic(event_loop, rows).await.into_iter().filter_map(move |(name, partitions)| {
         let topic_id = match ids {
             Some(image) => image.topic(&name)?.id,
             None => Uuid::nil(),
         };
         Some(OffsetFetchResponseTopics { name, topic_id, partitions })
-    })
+    });
+    topics.collect_in_turns(event_loop).await
 }
 
 fn reported_group(
@@ -174,14 +200,17 @@ async fn single(
     services: &Rc<GroupServices>,
     access: &Access,
     body: OffsetFetchRequest,
-    version: i16,
-) -> OffsetFetchResponse {
+    request: &Request,
+) -> Result<Reply, RequestError> {
+    let (io, version) = (&services.io, request.version);
     let rows = if access.allows_group(Operation::Describe, &body.group_id) {
-        let mut partitions = body.topics.as_deref().map(wanted_single);
-        let visibility = Visibility::of(access, &mut partitions);
+        let mut partitions = wanted_single(io, body.topics.as_deref()).await;
+        let visibility = Visibility::of(io, access, &mut partitions).await;
         let wanted = OffsetQuery { partitions, stable: body.require_stable, member: None };
-        let fetched = group::fetch(&services.groups, body.group_id, wanted).await;
-        fetched.map(|fetched| visibility.rows(fetched)).map_err(errors::of_group)
+        match group::fetch(&services.groups, body.group_id, wanted).await {
+            Ok(fetched) => Ok(visibility.rows(io, fetched).await),
+            Err(error) => Err(errors::of_group(error)),
+        }
     } else {
         Err(ResponseError::GroupAuthorizationFailed)
     };
@@ -191,12 +220,12 @@ async fn single(
         Ok(rows) => rows,
         // These versions have no group-level error, so each partition carries it.
         Err(_) if version < GROUP_ERROR_FROM => {
-            let all = body.topics.as_deref().map(wanted_single).unwrap_or_default();
+            let all = wanted_single(io, body.topics.as_deref()).await.unwrap_or_default();
             all.into_iter().map(|(topic, index)| (topic, index, Ok(None))).collect()
         }
         Err(_) => Vec::new(),
     };
-    let topics = by_topic(rows).into_iter().map(|(name, partitions)| {
+    let topics = by_topic(io, rows).await.into_iter().map(|(name, partitions)| {
         let partitions = partitions.into_iter().map(|reported| OffsetFetchResponsePartition {
             partition_index: reported.partition_index,
             committed_offset: reported.committed_offset,
@@ -206,19 +235,31 @@ async fn single(
         });
         OffsetFetchResponseTopic { name, partitions: partitions.collect() }
     });
-    OffsetFetchResponse { topics: topics.collect(), error_code: code, ..Default::default() }
+    let reply = |topics| {
+        request.reply_from_version_1(&OffsetFetchResponse { topics, error_code: code, ..Default::default() })
+    };
+    request.reply_in_turns(io, topics.map(Some), reply).await
 }
 
 /// The requested partitions, without duplicates.
-fn wanted<'a>(topics: impl Iterator<Item = (&'a StrBytes, &'a [i32])>) -> Vec<(StrBytes, i32)> {
-    let mut seen = HashSet::new();
+async fn wanted<'a>(
+    event_loop: &impl EventLoop,
+    topics: impl Iterator<Item = (&'a StrBytes, &'a [i32])>,
+) -> Vec<(StrBytes, i32)> {
+    let mut seen = HashSet::with_capacity(topics.size_hint().0);
     let partitions =
         topics.flat_map(|(name, indexes)| indexes.iter().map(move |index| (name.clone(), *index)));
-    partitions.filter(|partition| seen.insert(partition.clone())).collect()
+    partitions.filter_in_turns(event_loop, |partition| seen.insert(partition.clone())).await
 }
 
-fn wanted_single(topics: &[OffsetFetchRequestTopic]) -> Vec<(StrBytes, i32)> {
-    wanted(topics.iter().map(|topic| (&topic.name, topic.partition_indexes.as_slice())))
+async fn wanted_single(
+    event_loop: &impl EventLoop,
+    topics: Option<&[OffsetFetchRequestTopic]>,
+) -> Option<Vec<(StrBytes, i32)>> {
+    Some(
+        wanted(event_loop, topics?.iter().map(|topic| (&topic.name, topic.partition_indexes.as_slice())))
+            .await,
+    )
 }
 
 fn reported(
@@ -240,10 +281,15 @@ fn reported(
 }
 
 /// Groups the partitions by topic, whatever their order in the request.
-fn by_topic(rows: Vec<Row>) -> Vec<(StrBytes, Vec<OffsetFetchResponsePartitions>)> {
+async fn by_topic(
+    event_loop: &impl EventLoop,
+    rows: Vec<Row>,
+) -> Vec<(StrBytes, Vec<OffsetFetchResponsePartitions>)> {
     let mut places: BTreeMap<StrBytes, usize> = BTreeMap::new();
     let mut topics: Vec<(StrBytes, Vec<_>)> = Vec::new();
+    let mut turns = Turns::new(event_loop);
     for (topic, index, committed) in rows {
+        turns.step().await;
         let place = *places.entry(topic.clone()).or_insert_with(|| {
             topics.push((topic, Vec::new()));
             topics.len() - 1
@@ -255,6 +301,8 @@ fn by_topic(rows: Vec<Row>) -> Vec<(StrBytes, Vec<OffsetFetchResponsePartitions>
 
 #[cfg(test)]
 mod tests {
+    use thalweg_runtime::testing::{FakeLoop, at_once};
+
     use super::super::encode_reply;
     use super::*;
 
@@ -276,7 +324,7 @@ mod tests {
 
     #[test]
     fn partitions_are_grouped_by_topic_in_request_order() {
-        let topics = by_topic(fetched());
+        let topics = at_once(by_topic(&FakeLoop::default(), fetched()));
         let reported: Vec<_> = topics
             .iter()
             .map(|(name, reported)| {
@@ -296,8 +344,10 @@ mod tests {
     fn a_duplicate_partition_is_fetched_once() {
         let name = StrBytes::from_static_str;
         let topics = [(&name("a"), &[1, 0, 1][..]), (&name("b"), &[1]), (&name("a"), &[0, 2])];
-        let wanted: Vec<_> =
-            wanted(topics.into_iter()).into_iter().map(|(topic, index)| (topic.to_string(), index)).collect();
+        let wanted: Vec<_> = at_once(wanted(&FakeLoop::default(), topics.into_iter()))
+            .into_iter()
+            .map(|(topic, index)| (topic.to_string(), index))
+            .collect();
         let expected = [("a", 1), ("a", 0), ("b", 1), ("a", 2)];
         assert_eq!(wanted, expected.map(|(topic, index)| (topic.to_owned(), index)));
     }
@@ -306,8 +356,10 @@ mod tests {
     fn every_batched_version_can_be_encoded() {
         for version in BATCHED_FROM..=API.versions.1 {
             for result in [Ok(fetched()), Err(ResponseError::NotCoordinator)] {
-                let group =
-                    reported_group("g".into(), result.map(|rows| reported_topics(rows, None).collect()));
+                let group = reported_group(
+                    "g".into(),
+                    result.map(|rows| at_once(reported_topics(&FakeLoop::default(), rows, None))),
+                );
                 let response = OffsetFetchResponse { groups: vec![group], ..Default::default() };
                 assert!(encode_reply(1, true, &response, version).is_ok(), "version {version}");
             }

@@ -17,12 +17,10 @@ use kafka_protocol::messages::create_topics_response::{
 use kafka_protocol::protocol::StrBytes;
 use thalweg_config::{BrokerConfig, TopicConfig, describe_topic};
 use thalweg_metadata::{Creation, CreationError, Dialect, TopicSpec};
-use thalweg_runtime::map_in_turns;
+use thalweg_runtime::{InTurns, Turns};
 
-use super::encoded_list::EncodedList;
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, config_warning, oldest};
 use crate::authorizer::{CLUSTER, Operation, ResourceKind};
-use crate::bounds::CONFIGS_PER_TURN;
 use crate::quota;
 
 pub(crate) const API: Api = Api {
@@ -46,19 +44,28 @@ pub(crate) fn decode(request: &Request) -> Result<CreateTopicsRequest, RequestEr
 }
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested = decode(&request)?;
-    let mut named: HashMap<&str, usize> = HashMap::new();
+    let list: fn(&mut CreateTopicsRequest) -> &mut Vec<_> = |body| &mut body.topics;
+    let requested = match request.version {
+        0 => decode(&request)?,
+        version => request.decode_in_turns(&services.io, version.max(OLDEST), list).await?,
+    };
+    let mut named: HashMap<&str, usize> = HashMap::with_capacity(requested.topics.len());
+    let mut turns = Turns::new(&services.io);
     for topic in &requested.topics {
+        turns.step().await;
         *named.entry(topic.name.as_str()).or_default() += 1;
     }
     let access = request.access(&services.authorizer);
-    let unique = |topic: &&CreatableTopic| named[topic.name.as_str()] == 1;
     let creates_all = access.would_allow(Operation::Create, ResourceKind::Cluster, CLUSTER);
-    let may_create =
-        |topic: &&CreatableTopic| creates_all || access.allows_topic(Operation::Create, &topic.name);
-    let (once, refused): (Vec<&CreatableTopic>, Vec<&CreatableTopic>) =
-        requested.topics.iter().filter(unique).partition(may_create);
-    let specs: Vec<TopicSpec> = once.iter().map(|topic| spec(topic)).collect();
+    let (mut once, mut refused) = (Vec::new(), Vec::new());
+    for topic in requested.topics.iter().filter(|topic| named[topic.name.as_str()] == 1) {
+        turns.step().await;
+        match creates_all || access.allows_topic(Operation::Create, &topic.name) {
+            true => once.push(topic),
+            false => refused.push(topic),
+        }
+    }
+    let specs = once.iter().map(|topic| spec(topic)).collect_in_turns(&services.io).await;
     let timeout = Duration::from_millis(u64::try_from(requested.timeout_ms).unwrap_or(0));
     let create = async |specs: Vec<TopicSpec>, dry: bool| {
         services.control_plane.create_topics(specs, dry || requested.validate_only, timeout).await
@@ -92,18 +99,8 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         let has_config_error = request.dialect() == Dialect::Kafka3 && !shows_config(&topic.name);
         if has_config_error { without_config(refused) } else { refused }
     });
-    let (results, with_topics) = (created.chain(twice).chain(unauthorized), |topics| {
-        CreateTopicsResponse::default().with_topics(topics)
-    });
-    if request.version < OLDEST {
-        let results = map_in_turns(&services.io, results, CONFIGS_PER_TURN, |result| result).await;
-        return reply(&request, &with_topics(results));
-    }
-    let mut list = EncodedList::new(&services.io, request.version, CONFIGS_PER_TURN);
-    for result in results {
-        list.add(Some(result)).await?;
-    }
-    list.reply(&request, with_topics)
+    let reply = |topics| reply(&request, &CreateTopicsResponse::default().with_topics(topics));
+    request.reply_in_turns(&services.io, created.chain(twice).chain(unauthorized).map(Some), reply).await
 }
 
 pub(crate) fn reply(request: &Request, response: &CreateTopicsResponse) -> Result<Reply, RequestError> {

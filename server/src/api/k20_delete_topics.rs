@@ -15,6 +15,7 @@ use kafka_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTo
 use kafka_protocol::messages::delete_topics_response::{DeletableTopicResult, DeleteTopicsResponse};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::{ChangeError, DeletionError, TopicRef};
+use thalweg_runtime::{InTurns, Turns};
 use uuid::Uuid;
 
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
@@ -34,21 +35,33 @@ pub(crate) fn decode(request: &Request) -> Result<DeleteTopicsRequest, RequestEr
 }
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested = decode(&request)?;
+    let io = &services.io;
+    let requested = match request.version.max(OLDEST) {
+        version @ ..6 => {
+            request
+                .decode_in_turns(io, version, |body: &mut DeleteTopicsRequest| &mut body.topic_names)
+                .await?
+        }
+        version => {
+            request.decode_in_turns(io, version, |body: &mut DeleteTopicsRequest| &mut body.topics).await?
+        }
+    };
     let named =
         requested.topic_names.into_iter().map(|name| DeleteTopicState::default().with_name(Some(name)));
-    let mut topics: Vec<DeleteTopicState> = requested.topics.into_iter().chain(named).collect();
-    let (mut seen, mut repeated) = (HashSet::new(), HashSet::new());
-    topics.retain(|topic| {
+    let topics = requested.topics.into_iter().chain(named);
+    let (mut seen, mut repeated) = (HashSet::with_capacity(topics.size_hint().0), HashSet::new());
+    let topics = topics.filter_in_turns(io, |topic| {
         let key = (topic.name.clone(), topic.topic_id);
         let is_first = seen.insert(key.clone());
         // Clients of the older versions may rely on Kafka 3.2.0, which deletes a topic that is named twice.
         repeated.extend((!is_first && request.version >= 6).then_some(key));
         is_first
     });
+    let (topics, mut turns) = (topics.await, Turns::new(io));
     let (mut wanted, mut refusals) = (Vec::new(), Vec::with_capacity(topics.len()));
     let access = request.access(&services.authorizer);
     for topic in &topics {
+        turns.step().await;
         let is_repeated = repeated.contains(&(topic.name.clone(), topic.topic_id));
         let checked = checked(&services, topic, is_repeated, request.version).and_then(|topic| {
             if !may_delete(&services, &access, &topic) {
@@ -68,8 +81,8 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         Some((error, message)) => refused(topic, error, message.to_owned()),
         None => result(topic, outcomes.next().unwrap_or(Err(ChangeError::Closing.into()))),
     });
-    let results = results.collect();
-    reply(&request, &DeleteTopicsResponse::default().with_responses(results))
+    let reply = |results| reply(&request, &DeleteTopicsResponse::default().with_responses(results));
+    request.reply_in_turns(io, results.map(Some), reply).await
 }
 
 pub(crate) fn reply(request: &Request, response: &DeleteTopicsResponse) -> Result<Reply, RequestError> {

@@ -21,7 +21,7 @@ use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::volume::Volume;
 use thalweg_metadata::{MetadataImage, tiering};
 use thalweg_replication::{LogStart, ReplicationWait, WaitCondition};
-use thalweg_runtime::{detached_call_on, scatter};
+use thalweg_runtime::{Turns, detached_call_on, scatter};
 
 use super::{Api, DataServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
@@ -44,7 +44,8 @@ type QueryResult = Result<i64, ResponseError>;
 type Deleted = Result<(i64, i32), ResponseError>;
 
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
-    let body: DeleteRecordsRequest = request.decode()?;
+    let list: fn(&mut DeleteRecordsRequest) -> &mut Vec<_> = |body| &mut body.topics;
+    let body = request.decode_in_turns(&services.io, request.version, list).await?;
     if let [topic] = &body.topics[..]
         && let [partition] = &topic.partitions[..]
         && let Some(start) = LogStart::of_request(partition)
@@ -57,9 +58,11 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
     }
     let (mut responses, mut queries) = (Vec::new(), Vec::new());
     let access = request.access(&services.authorizer);
+    let mut turns = Turns::new(&services.io);
     for topic in &body.topics {
         let is_allowed = access.allows_topic(Operation::Delete, &topic.name);
         for partition in &topic.partitions {
+            turns.step().await;
             let known = match is_allowed {
                 true => checked(&services.metadata.image(), &topic.name, partition.partition_index),
                 false => Err(ResponseError::TopicAuthorizationFailed),
@@ -91,7 +94,8 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
             results.map(|(requested, response)| result(requested.partition_index, response)).collect();
         DeleteRecordsTopicResult::default().with_name(topic.name).with_partitions(results)
     });
-    request.reply(&DeleteRecordsResponse::default().with_topics(topics.collect()))
+    let reply = |topics| request.reply(&DeleteRecordsResponse::default().with_topics(topics));
+    request.reply_in_turns(&services.io, topics.map(Some), reply).await
 }
 
 /// Moves a follower's log start offset at another broker's request.
@@ -148,7 +152,9 @@ fn checked(image: &MetadataImage, name: &str, index: i32) -> Result<PartitionId,
 async fn delete_all(services: Rc<DataServices>, queries: Vec<Query>) -> Vec<Deleted> {
     let mut responses = Vec::with_capacity(queries.len());
     let mut touched: Vec<Rc<Volume>> = Vec::new();
+    let mut turns = Turns::new(&services.io);
     for (id, before) in queries {
+        turns.step().await;
         let log = match services.replicas.leader_log(id) {
             Ok(log) => log,
             Err(error) => {

@@ -18,7 +18,7 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::log::EpochEnd;
 use thalweg_protocol::wire::{Reader, WireError};
-use thalweg_runtime::scatter;
+use thalweg_runtime::{InTurns, Turns, scatter};
 
 use super::{Api, DataServices, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Access, CLUSTER, Operation, ResourceKind};
@@ -42,15 +42,21 @@ struct Query {
 type Planned = Option<Result<EpochEnd, ResponseError>>;
 
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
-    let body =
-        if request.version < OLDEST { read_old(&request.checked_body()?)? } else { request.decode()? };
-    let (mut results, queries) = plan(&services, &request.access(&services.authorizer), &body);
+    let topics: fn(&mut OffsetForLeaderEpochRequest) -> &mut Vec<_> = |body| &mut body.topics;
+    let body = match request.version {
+        ..OLDEST => request.read_in_turns(&services.io, read_old, topics).await?,
+        version => request.decode_in_turns(&services.io, version, topics).await?,
+    };
+    let (mut results, queries) = plan(&services, &request.access(&services.authorizer), &body).await;
     let mut outcomes = scatter(&services, queries, run_queries).await.into_iter();
     for result in results.iter_mut().filter(|result| result.is_none()) {
         *result = Some(outcomes.next().flatten().unwrap_or(Err(ResponseError::NotLeaderOrFollower)));
     }
-    let response = respond(body, results);
-    if request.version < OLDEST { reply_old(&request, &response) } else { request.reply(&response) }
+    let reply = |topics| {
+        let response = OffsetForLeaderEpochResponse::default().with_topics(topics);
+        if request.version < OLDEST { reply_old(&request, &response) } else { request.reply(&response) }
+    };
+    request.reply_in_turns(&services.io, respond(body, results).map(Some), reply).await
 }
 
 /// The oldest version that `kafka-protocol` supports.
@@ -92,16 +98,17 @@ fn reply_old(request: &Request, response: &OffsetForLeaderEpochResponse) -> Resu
     })
 }
 
-fn plan(
+async fn plan(
     services: &DataServices,
     access: &Access,
     body: &OffsetForLeaderEpochRequest,
 ) -> (Vec<Planned>, Vec<(ShardId, Query)>) {
-    let image = services.metadata.image();
+    let (image, mut turns) = (services.metadata.snapshot(), Turns::new(&services.io));
     let (mut results, mut queries) = (Vec::new(), Vec::new());
     // Followers send this request too, and have ClusterAction instead of Describe.
     let sees_all = access.would_allow(Operation::ClusterAction, ResourceKind::Cluster, CLUSTER);
     for topic in &body.topics {
+        turns.step().await;
         if !sees_all && !access.allows_topic(Operation::Describe, &topic.topic) {
             let refused = topic.partitions.iter().map(|_| Some(Err(ResponseError::TopicAuthorizationFailed)));
             results.extend(refused);
@@ -128,7 +135,7 @@ async fn run_queries(
     services: Rc<DataServices>,
     queries: Vec<Query>,
 ) -> Vec<Result<EpochEnd, ResponseError>> {
-    queries.iter().map(|query| run_query(&services, query)).collect()
+    queries.iter().map(|query| run_query(&services, query)).collect_in_turns(&services.io).await
 }
 
 fn run_query(services: &DataServices, query: &Query) -> Result<EpochEnd, ResponseError> {
@@ -141,15 +148,17 @@ fn run_query(services: &DataServices, query: &Query) -> Result<EpochEnd, Respons
     Ok(log.epoch_end(query.leader_epoch))
 }
 
-fn respond(body: OffsetForLeaderEpochRequest, results: Vec<Planned>) -> OffsetForLeaderEpochResponse {
+fn respond(
+    body: OffsetForLeaderEpochRequest,
+    results: Vec<Planned>,
+) -> impl Iterator<Item = OffsetForLeaderTopicResult> {
     let mut results = results.into_iter().flatten();
-    let topics = body.topics.into_iter().map(|topic| {
+    body.topics.into_iter().map(move |topic| {
         let partitions = topic.partitions.iter().zip(results.by_ref());
         OffsetForLeaderTopicResult::default().with_topic(topic.topic).with_partitions(
             partitions.map(|(requested, result)| respond_one(requested.partition, result)).collect(),
         )
-    });
-    OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
+    })
 }
 
 fn respond_one(index: i32, result: Result<EpochEnd, ResponseError>) -> EpochEndOffset {
@@ -173,7 +182,9 @@ mod tests {
         for version in OLDEST..=API.versions.1 {
             let end = EpochEnd { epoch: 3, end_offset: 4 };
             let results = vec![Some(Ok(end)), Some(Err(ResponseError::FencedLeaderEpoch))];
-            let encoded = encode_reply(1, false, &respond(body.clone(), results), version);
+            let topics = respond(body.clone(), results).collect();
+            let encoded =
+                encode_reply(1, false, &OffsetForLeaderEpochResponse::default().with_topics(topics), version);
             assert!(encoded.is_ok(), "version {version}");
         }
     }

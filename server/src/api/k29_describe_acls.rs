@@ -10,6 +10,7 @@ use kafka_protocol::messages::DescribeAclsResponse;
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_protocol::wire::Reader;
+use thalweg_runtime::InTurns;
 
 use super::acl::{Fields, is_known};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
@@ -30,48 +31,47 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         DescribeAclsResponse::default().with_error_code(error.code()).with_error_message(Some(message))
     };
     let access = request.access(&services.authorizer);
-    let response = if !access.is_restricted() {
+    let reply = |response| {
+        if request.version == 0 { reply_old(&request, &response) } else { request.reply(&response) }
+    };
+    if !access.is_restricted() {
         let message = StrBytes::from_static_str("No Authorizer is configured on the broker");
-        refused(ResponseError::SecurityDisabled, message)
+        reply(refused(ResponseError::SecurityDisabled, message))
     } else if !access.allows_cluster(Operation::Describe) {
-        refused(ResponseError::ClusterAuthorizationFailed, super::acl::cluster_denied_message())
+        reply(refused(ResponseError::ClusterAuthorizationFailed, super::acl::cluster_denied_message()))
     } else {
         services.control_plane.refresh_acls().await;
         let flexible = API.is_flexible(request.version);
         let filter =
             Fields::read(&mut Reader::new(&body, flexible), request.version)?.filter(request.version);
-        let image = services.metadata.image();
-        let matches = |binding: &&Binding| filter.as_ref().is_some_and(|filter| filter.matches(binding));
-        let found = image.acls().iter().map(|(_, binding)| binding).filter(matches);
-        DescribeAclsResponse::default().with_resources(by_resource(
-            found.filter(|binding| is_known(binding.resource.kind, request.version)),
-        ))
-    };
-    if request.version == 0 { reply_old(&request, &response) } else { request.reply(&response) }
+        let image = services.metadata.snapshot();
+        let matches = |binding: &&Binding| {
+            filter.as_ref().is_some_and(|filter| filter.matches(binding))
+                && is_known(binding.resource.kind, request.version)
+        };
+        let found =
+            image.acls().iter().map(|(_, binding)| binding).filter_in_turns(&services.io, matches).await;
+        let resources = found.chunk_by(|one, next| one.resource == next.resource).map(described);
+        let reply = |resources| reply(DescribeAclsResponse::default().with_resources(resources));
+        request.reply_in_turns(&services.io, resources, reply).await
+    }
 }
 
-/// Groups ACLs by resource. The ACLs of one resource must be adjacent.
-fn by_resource<'a>(found: impl Iterator<Item = &'a Binding>) -> Vec<DescribeAclsResource> {
-    let (mut resources, mut last): (Vec<DescribeAclsResource>, _) = (Vec::new(), None);
-    for Binding { resource, entry } in found {
-        if last != Some(resource) {
-            last = Some(resource);
-            let described = DescribeAclsResource::default()
-                .with_resource_type(resource.kind.code())
-                .with_resource_name(StrBytes::from_string(resource.name.clone()))
-                .with_pattern_type(resource.pattern.code());
-            resources.push(described);
-        }
-        let described = AclDescription::default()
+/// Describes the ACLs of one resource, if there are any.
+fn described(acls: &[&Binding]) -> Option<DescribeAclsResource> {
+    let resource = &acls.first()?.resource;
+    let acls = acls.iter().map(|Binding { entry, .. }| {
+        AclDescription::default()
             .with_principal(StrBytes::from_string(entry.principal.clone()))
             .with_host(StrBytes::from_string(entry.host.clone()))
             .with_operation(entry.operation.code())
-            .with_permission_type(entry.permission.code());
-        if let Some(resource) = resources.last_mut() {
-            resource.acls.push(described);
-        }
-    }
-    resources
+            .with_permission_type(entry.permission.code())
+    });
+    let described = DescribeAclsResource::default()
+        .with_resource_type(resource.kind.code())
+        .with_resource_name(StrBytes::from_string(resource.name.clone()))
+        .with_pattern_type(resource.pattern.code());
+    Some(described.with_acls(acls.collect()))
 }
 
 /// Encodes version 0, which has no pattern types and which `kafka-protocol` does not support.

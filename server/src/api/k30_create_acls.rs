@@ -8,6 +8,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::create_acls_response::{AclCreationResult, CreateAclsResponse};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_protocol::wire::Reader;
+use thalweg_runtime::InTurns;
 use thalweg_runtime::occupancy::Occupancy;
 
 use super::acl::{Fields, refusal};
@@ -31,10 +32,12 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         Some((error, message)) => vec![refused(error, message); count],
         None => {
             let requested = (0..count).map(|_| Fields::read(&mut reader, request.version));
+            let requested = requested.collect_in_turns(&services.io).await.into_iter();
             create(&services, &requested.collect::<Result<Vec<_>, _>>()?, request.version).await
         }
     };
-    request.reply_from_version_1(&CreateAclsResponse::default().with_results(results))
+    let reply = |results| request.reply_from_version_1(&CreateAclsResponse::default().with_results(results));
+    request.reply_in_turns(&services.io, results.into_iter().map(Some), reply).await
 }
 
 async fn create(
@@ -45,20 +48,24 @@ async fn create(
     let bytes = |Binding { resource, entry }: &Binding| {
         resource.name.len() + entry.principal.len() + entry.host.len()
     };
-    let mut occupancy =
-        Occupancy::of(services.metadata.image().acls().iter().map(|(_, binding)| bytes(binding)));
+    let (io, image) = (&services.io, services.metadata.snapshot());
+    let sizes = image.acls().iter().map(|(_, binding)| bytes(binding)).collect_in_turns(io).await;
+    let mut occupancy = Occupancy::of(sizes.into_iter());
     let mut admitted = |binding| {
         if occupancy.admit(bytes(&binding)) { Ok(binding) } else { Err(Occupancy::FULL.to_owned()) }
     };
-    let validated: Vec<_> =
-        requested.iter().map(|fields| fields.binding(version).and_then(&mut admitted)).collect();
-    let created = services.control_plane.create_acls(validated.iter().flatten().cloned().collect()).await;
+    let mut valid = Vec::with_capacity(requested.len());
+    let validate = |fields: &Fields<'_>| {
+        fields.binding(version).and_then(&mut admitted).map(|binding| valid.push(binding))
+    };
+    let validated = requested.iter().map(validate).collect_in_turns(io).await;
+    let created = services.control_plane.create_acls(valid).await;
     let result = |validated: Result<_, String>| match (validated, &created) {
         (Err(message), _) => refused(ResponseError::InvalidRequest, StrBytes::from_string(message)),
         (Ok(_), Ok(())) => AclCreationResult::default(),
         (Ok(_), Err(error)) => refused(error.code(), StrBytes::from_string(error.to_string())),
     };
-    validated.into_iter().map(result).collect()
+    validated.into_iter().map(result).collect_in_turns(io).await
 }
 
 fn refused(error: ResponseError, message: StrBytes) -> AclCreationResult {

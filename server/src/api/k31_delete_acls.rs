@@ -11,6 +11,7 @@ use kafka_protocol::messages::delete_acls_response::{
 };
 use kafka_protocol::protocol::StrBytes;
 use thalweg_protocol::wire::Reader;
+use thalweg_runtime::InTurns;
 
 use super::acl::{Fields, refusal};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
@@ -38,7 +39,10 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         }
     };
     let response = DeleteAclsResponse::default().with_filter_results(results);
-    if request.version == 0 { reply_old(&request, &response) } else { request.reply(&response) }
+    let reply = if request.version == 0 { reply_old(&request, &response) } else { request.reply(&response) };
+    let acls = response.filter_results.into_iter().flat_map(|result| result.matching_acls);
+    acls.for_each_in_turns(&services.io, drop).await;
+    reply
 }
 
 async fn delete(
@@ -62,11 +66,12 @@ async fn delete(
     };
     // A filter with an unsupported value matches nothing.
     let found = filters.into_iter().map(|filter| filter.and_then(|_| deleted.next()).unwrap_or_default());
-    let result = |found: Vec<Binding>| {
-        let acls = found.into_iter().map(matching).collect();
-        DeleteAclsFilterResult::default().with_error_message(None).with_matching_acls(acls)
-    };
-    found.map(result).collect()
+    let mut results = Vec::with_capacity(requested.len());
+    for found in found {
+        let acls = found.into_iter().map(matching).collect_in_turns(&services.io).await;
+        results.push(DeleteAclsFilterResult::default().with_error_message(None).with_matching_acls(acls));
+    }
+    results
 }
 
 fn matching(Binding { resource, entry }: Binding) -> DeleteAclsMatchingAcl {

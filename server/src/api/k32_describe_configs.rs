@@ -18,13 +18,11 @@ use thalweg_config::{
     describe_group, describe_subscription, describe_topic, reveal_unknown,
 };
 use thalweg_metadata::{Dialect, MetadataImage, check_topic_name, durability_key};
-use thalweg_runtime::map_in_turns;
+use thalweg_runtime::{EventLoop, Turns};
 
 use super::config_resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, Refusal, TOPIC, allowed};
-use super::encoded_list::EncodedList;
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::Operation;
-use crate::bounds::CONFIGS_PER_TURN;
 use crate::loggers;
 
 pub(crate) const API: Api = Api {
@@ -46,9 +44,10 @@ const OLDEST: i16 = 1;
 const KINDS_FROM: i16 = 3;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: DescribeConfigsRequest = match request.version {
+    let list: fn(&mut DescribeConfigsRequest) -> &mut Vec<_> = |body| &mut body.resources;
+    let requested = match request.version {
         0 => request.decode_extended(OLDEST, NO_SYNONYMS)?,
-        _ => request.decode()?,
+        version => request.decode_in_turns(&services.io, version, list).await?,
     };
     services.control_plane.refresh_settings().await;
     let documented = requested.include_documentation && request.version >= KINDS_FROM;
@@ -63,17 +62,12 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         let allowed = allowed(&access, Operation::DescribeConfigs, kind, name);
         result(resource, allowed.and_then(|()| describe(&services, resource, request.dialect())), &shown)
     };
-    let (resources, with_results) =
-        (merged(requested.resources), |results| DescribeConfigsResponse::default().with_results(results));
-    if request.version == 0 {
-        let results = map_in_turns(&services.io, &resources, CONFIGS_PER_TURN, outcome).await;
-        return reply_in_version_0(&request, &with_results(results));
-    }
-    let mut list = EncodedList::new(&services.io, request.version, CONFIGS_PER_TURN);
-    for resource in &resources {
-        list.add(Some(outcome(resource))).await?;
-    }
-    list.reply(&request, with_results)
+    let reply = |results| {
+        let response = DescribeConfigsResponse::default().with_results(results);
+        if request.version == 0 { reply_in_version_0(&request, &response) } else { request.reply(&response) }
+    };
+    let resources = merged(&services.io, requested.resources).await.into_iter();
+    request.reply_in_turns(&services.io, resources.map(|resource| Some(outcome(&resource))), reply).await
 }
 
 /// Encodes version 0, which has an `is_default` flag instead of a config source.
@@ -100,10 +94,15 @@ fn reply_in_version_0(request: &Request, response: &DescribeConfigsResponse) -> 
 }
 
 /// Merges duplicate resources, in the order of their first occurrence.
-fn merged(resources: Vec<DescribeConfigsResource>) -> Vec<DescribeConfigsResource> {
-    let mut places: HashMap<(i8, String), usize> = HashMap::new();
-    let mut merged: Vec<DescribeConfigsResource> = Vec::new();
+async fn merged(
+    event_loop: &impl EventLoop,
+    resources: Vec<DescribeConfigsResource>,
+) -> Vec<DescribeConfigsResource> {
+    let mut places: HashMap<(i8, String), usize> = HashMap::with_capacity(resources.len());
+    let mut merged: Vec<DescribeConfigsResource> = Vec::with_capacity(resources.len());
+    let mut turns = Turns::new(event_loop);
     for mut resource in resources {
+        turns.step().await;
         resource.configuration_keys = resource.configuration_keys.filter(|keys| !keys.is_empty());
         let place = *places.entry(identity(&resource)).or_insert(merged.len());
         match merged.get_mut(place) {
@@ -276,7 +275,13 @@ fn synonym(synonym: Synonym) -> DescribeConfigsSynonym {
 
 #[cfg(test)]
 mod tests {
+    use thalweg_runtime::testing::{FakeLoop, at_once};
+
     use super::*;
+
+    fn merged(resources: Vec<DescribeConfigsResource>) -> Vec<DescribeConfigsResource> {
+        at_once(super::merged(&FakeLoop::default(), resources))
+    }
 
     fn resource(name: &'static str, keys: Option<&[&'static str]>) -> DescribeConfigsResource {
         let keys = keys.map(|keys| keys.iter().map(|key| StrBytes::from_static_str(key)).collect());

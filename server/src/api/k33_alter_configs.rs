@@ -9,6 +9,7 @@ use kafka_protocol::messages::alter_configs_request::{AlterConfigsRequest, Alter
 use kafka_protocol::messages::alter_configs_response::{AlterConfigsResourceResponse, AlterConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::{ConfigEdit, EditKind};
+use thalweg_runtime::Turns;
 
 use super::config_resource::{Batch, Refusal, allowed, each_once};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
@@ -24,24 +25,28 @@ pub(crate) const API: Api = Api {
 };
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: AlterConfigsRequest = request.decode()?;
+    let list: fn(&mut AlterConfigsRequest) -> &mut Vec<_> = |body| &mut body.resources;
+    let requested = request.decode_in_turns(&services.io, request.version, list).await?;
     let access = request.access(&services.authorizer);
     let allowed = |resource: &AlterConfigsResource| {
         allowed(&access, Operation::AlterConfigs, resource.resource_type, &resource.resource_name)
     };
     let (mut batch, mut refusals) = (Batch::new(&services, true), Vec::new());
     let named = requested.resources.iter().map(|resource| (resource.resource_type, &*resource.resource_name));
-    for (resource, once) in requested.resources.iter().zip(each_once(named)) {
+    let mut turns = Turns::new(&services.io);
+    for (resource, once) in requested.resources.iter().zip(each_once(&services.io, named).await) {
+        turns.step().await;
         let add = |()| batch.add(resource.resource_type, &resource.resource_name, Ok(edits(resource)));
         refusals.push(once.and_then(|()| allowed(resource)).and_then(add).err());
     }
     let mut results = batch.store(&request, requested.validate_only).await.into_iter();
     let responses = requested
         .resources
-        .iter()
+        .into_iter()
         .zip(refusals)
-        .map(|(resource, refusal)| response(resource, refusal.or_else(|| results.next()?)));
-    request.reply(&AlterConfigsResponse::default().with_responses(responses.collect()))
+        .map(|(resource, refusal)| response(&resource, refusal.or_else(|| results.next()?)));
+    let reply = |responses| request.reply(&AlterConfigsResponse::default().with_responses(responses));
+    request.reply_in_turns(&services.io, responses.map(Some), reply).await
 }
 
 fn edits(requested: &AlterConfigsResource) -> Vec<ConfigEdit> {

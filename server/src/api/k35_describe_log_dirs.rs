@@ -18,10 +18,9 @@ use thalweg_messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use thalweg_messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
-use thalweg_runtime::{map_in_turns, scatter};
+use thalweg_runtime::{InTurns, scatter};
 
 use super::{Api, DataServices, Handler, Reply, Request, RequestError};
-use crate::bounds::TOPICS_PER_TURN;
 
 pub(crate) const API: Api = Api {
     key: 35,
@@ -47,14 +46,19 @@ struct Found {
 }
 
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: DescribeLogDirsRequest = request.decode()?;
-    let wanted: Wanted = requested.topics.map(|topics| {
-        let mut wanted: HashMap<String, HashSet<i32>> = HashMap::new();
-        for topic in topics {
-            wanted.entry(topic.topic.to_string()).or_default().extend(topic.partitions);
-        }
-        Arc::new(wanted)
-    });
+    let list: fn(&mut DescribeLogDirsRequest) -> &mut Vec<_> = |body| body.topics.get_or_insert_default();
+    let requested = request.decode_in_turns(&services.io, request.version, list).await?;
+    let mut wanted: Wanted = None;
+    if let Some(topics) = requested.topics {
+        let mut named: HashMap<String, HashSet<i32>> = HashMap::with_capacity(topics.len());
+        topics
+            .into_iter()
+            .for_each_in_turns(&services.io, |topic| {
+                named.entry(topic.topic.to_string()).or_default().extend(topic.partitions)
+            })
+            .await;
+        wanted = Some(Arc::new(named));
+    }
     let queries = (0..services.shards).map(|owner| (ShardId(owner), wanted.clone())).collect();
     let outcomes = scatter(&services, queries, inspect_all).await;
     let mut dirs: BTreeMap<PathBuf, Found> = BTreeMap::new();
@@ -68,7 +72,10 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
     for dir in &services.config.log_dirs {
         results.push(result(&services.io, dir, dirs.remove(dir), image.config.is_cordoned(dir)).await);
     }
-    request.reply(&DescribeLogDirsResponse { results, ..Default::default() })
+    let response = DescribeLogDirsResponse { results, ..Default::default() };
+    let reply = request.reply(&response);
+    response.results.into_iter().flat_map(|result| result.topics).for_each_in_turns(&services.io, drop).await;
+    reply
 }
 
 async fn inspect_all(services: Rc<DataServices>, queries: Vec<Wanted>) -> Vec<Vec<(PathBuf, Found)>> {
@@ -111,7 +118,7 @@ async fn inspect(services: &DataServices, wanted: &Wanted) -> Vec<(PathBuf, Foun
             report(future.dir(), future.size_bytes(), (log.end() - future.end()).max(0), true);
         }
     };
-    map_in_turns(&services.io, services.storage.logs(), TOPICS_PER_TURN, add).await;
+    services.storage.logs().into_iter().for_each_in_turns(&services.io, add).await;
     dirs.into_iter().collect()
 }
 
@@ -130,11 +137,11 @@ async fn result(io: &Io, dir: &Path, found: Option<Found>, is_cordoned: bool) ->
         found.space.map_or((-1, -1), |(free, total)| (signed(free), signed(total)));
     let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     let add = |(topic, partition)| topics.entry(topic).or_default().push(partition);
-    map_in_turns(io, found.partitions, TOPICS_PER_TURN, add).await;
-    let topics = map_in_turns(io, topics, TOPICS_PER_TURN, |(name, mut partitions)| {
+    found.partitions.into_iter().for_each_in_turns(io, add).await;
+    let topics = topics.into_iter().map(|(name, mut partitions)| {
         partitions.sort_by_key(|partition| partition.partition_index);
         DescribeLogDirsTopic { name: StrBytes::from_string(name), partitions }
     });
-    let topics = topics.await;
+    let topics = topics.collect_in_turns(io).await;
     DescribeLogDirsResult { log_dir, topics, total_bytes, usable_bytes, is_cordoned, ..Default::default() }
 }

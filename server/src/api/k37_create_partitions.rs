@@ -16,6 +16,7 @@ use kafka_protocol::messages::create_partitions_response::{
 };
 use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::Expansion;
+use thalweg_runtime::{InTurns, Turns};
 
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
@@ -31,16 +32,24 @@ pub(crate) const API: Api = Api {
 };
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: CreatePartitionsRequest = request.decode()?;
-    let mut named: HashMap<&str, usize> = HashMap::new();
+    let list: fn(&mut CreatePartitionsRequest) -> &mut Vec<_> = |body| &mut body.topics;
+    let requested = request.decode_in_turns(&services.io, request.version, list).await?;
+    let mut named: HashMap<&str, usize> = HashMap::with_capacity(requested.topics.len());
+    let mut turns = Turns::new(&services.io);
     for topic in &requested.topics {
+        turns.step().await;
         *named.entry(topic.name.as_str()).or_default() += 1;
     }
     let access = request.access(&services.authorizer);
-    let once = requested.topics.iter().filter(|topic| named[topic.name.as_str()] == 1);
-    let (once, refused): (Vec<_>, Vec<_>) =
-        once.partition(|topic| access.allows_topic(Operation::Alter, &topic.name));
-    let expansions: Vec<Expansion> = once.iter().map(|topic| expansion(topic)).collect();
+    let (mut once, mut refused) = (Vec::new(), Vec::new());
+    for topic in requested.topics.iter().filter(|topic| named[topic.name.as_str()] == 1) {
+        turns.step().await;
+        match access.allows_topic(Operation::Alter, &topic.name) {
+            true => once.push(topic),
+            false => refused.push(topic),
+        }
+    }
+    let expansions = once.iter().map(|topic| expansion(topic)).collect_in_turns(&services.io).await;
     let limit = Duration::from_millis(u64::try_from(requested.timeout_ms).unwrap_or(0));
     let validate_only = requested.validate_only;
     let create = async |expansions: Vec<Expansion>, dry: bool| {
@@ -58,27 +67,21 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         quota::change(&request.client.quota_state, strictly, expansions, added, create).await
     };
     let dialect = request.dialect();
-    let mut results: Vec<_> = once
-        .iter()
-        .zip(outcomes)
-        .map(|(topic, response)| match response {
-            Ok(()) => result(topic.name.clone(), None),
-            Err(error) => {
-                result(topic.name.clone(), Some((error.code(), error.message(&topic.name, dialect))))
-            }
-        })
-        .collect();
+    let results = once.iter().zip(outcomes).map(|(topic, response)| match response {
+        Ok(()) => result(topic.name.clone(), None),
+        Err(error) => result(topic.name.clone(), Some((error.code(), error.message(&topic.name, dialect)))),
+    });
     let twice = named.into_iter().filter(|(_, times)| *times > 1).map(|(name, _)| {
         let message = dialect.choose("Duplicate topic in request.", "Duplicate topic name.");
         let refusal = (ResponseError::InvalidRequest, Some(message.to_owned()));
         result(TopicName(StrBytes::from_string(name.to_owned())), Some(refusal))
     });
-    results.extend(twice);
-    results.extend(refused.into_iter().map(|topic| {
+    let refused = refused.into_iter().map(|topic| {
         let message = dialect.choose(Some("The topic authorization is failed.".to_owned()), None);
         result(topic.name.clone(), Some((ResponseError::TopicAuthorizationFailed, message)))
-    }));
-    request.reply(&CreatePartitionsResponse::default().with_results(results))
+    });
+    let reply = |results| request.reply(&CreatePartitionsResponse::default().with_results(results));
+    request.reply_in_turns(&services.io, results.chain(twice).chain(refused).map(Some), reply).await
 }
 
 /// First version that supports THROTTLING_QUOTA_EXCEEDED.

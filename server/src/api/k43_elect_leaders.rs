@@ -14,6 +14,7 @@ use kafka_protocol::messages::elect_leaders_response::{
 };
 use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::{Dialect, Election, ElectionResult, MetadataImage, Partition};
+use thalweg_runtime::InTurns;
 
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
@@ -42,7 +43,9 @@ fn election(kind: i8) -> Option<Election> {
 const CODE_FROM: i16 = 1;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: ElectLeadersRequest = request.decode()?;
+    let list: fn(&mut ElectLeadersRequest) -> &mut Vec<_> =
+        |body| body.topic_partitions.get_or_insert_default();
+    let requested = request.decode_in_turns(&services.io, request.version, list).await?;
     if !request.access(&services.authorizer).allows_cluster(Operation::Alter) {
         return request.reply(&refused(
             &requested,
@@ -54,7 +57,10 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     let unknown_kind = election.is_none();
     let mut controls = services.control_plane.is_controller();
     if let Some(election) = election.filter(|_| controls) {
-        let partitions = requested.topic_partitions.as_deref().map(named);
+        let partitions = match &requested.topic_partitions {
+            Some(topics) => Some(named(topics).collect_in_turns(&services.io).await),
+            None => None,
+        };
         match services.control_plane.elect_leaders(election, partitions).await {
             Some(Ok(elected)) => return reply(&services, &request, reported(elected)),
             // The controller has moved to another broker.
@@ -62,7 +68,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
             None => (),
         }
     }
-    let image = services.metadata.image();
+    let image = services.metadata.snapshot();
     let outcome = |index: i32, topic: &str| match unknown_kind {
         _ if !controls => (ResponseError::NotController, None),
         true => (ResponseError::InvalidRequest, Some("Unknown election type.")),
@@ -82,12 +88,13 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         let results = results.collect();
         ReplicaElectionResult::default().with_topic(topic.topic).with_partition_result(results)
     };
-    let results = requested.topic_partitions.unwrap_or_default().into_iter().map(topic).collect();
-    let mut response = ElectLeadersResponse::default().with_replica_election_results(results);
+    let results = requested.topic_partitions.unwrap_or_default().into_iter().map(topic);
+    let mut response = ElectLeadersResponse::default();
     if controls && unknown_kind && request.version >= CODE_FROM {
         response.error_code = ResponseError::InvalidRequest.code();
     }
-    reply(&services, &request, response)
+    let reply = |results| reply(&services, &request, response.clone().with_replica_election_results(results));
+    request.reply_in_turns(&services.io, results.map(Some), reply).await
 }
 
 /// Encodes the response. Kafka 4 distinguishes an unknown topic from an unknown partition.
@@ -130,12 +137,8 @@ pub(crate) fn refused(
     response
 }
 
-fn named(topics: &[TopicPartitions]) -> Vec<(String, i32)> {
-    let of = |topic: &TopicPartitions| {
-        let name = topic.topic.to_string();
-        topic.partitions.iter().map(move |index| (name.clone(), *index)).collect::<Vec<_>>()
-    };
-    topics.iter().flat_map(of).collect()
+fn named(topics: &[TopicPartitions]) -> impl Iterator<Item = (String, i32)> {
+    topics.iter().flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic.to_string(), *index)))
 }
 
 /// Groups the controller's results by topic.

@@ -16,6 +16,7 @@ use kafka_protocol::messages::incremental_alter_configs_response::{
 };
 use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::{ConfigEdit, EditKind};
+use thalweg_runtime::Turns;
 
 use super::config_resource::{BROKER_LOGGER, Batch, Refusal, allowed, each_once, own_id};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
@@ -32,7 +33,8 @@ pub(crate) const API: Api = Api {
 };
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: IncrementalAlterConfigsRequest = request.decode()?;
+    let list: fn(&mut IncrementalAlterConfigsRequest) -> &mut Vec<_> = |body| &mut body.resources;
+    let requested = request.decode_in_turns(&services.io, request.version, list).await?;
     let broker = services.metadata.image().broker.id;
     let access = request.access(&services.authorizer);
     let allowed = |resource: &AlterConfigsResource| {
@@ -40,7 +42,9 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     };
     let (mut batch, mut outcomes) = (Batch::new(&services, false), Vec::new());
     let named = requested.resources.iter().map(|resource| (resource.resource_type, &*resource.resource_name));
-    for (resource, once) in requested.resources.iter().zip(each_once(named)) {
+    let mut turns = Turns::new(&services.io);
+    for (resource, once) in requested.resources.iter().zip(each_once(&services.io, named).await) {
+        turns.step().await;
         let planned = once.and_then(|()| allowed(resource)).and_then(|()| match resource.resource_type {
             BROKER_LOGGER => alter_loggers(resource, broker, requested.validate_only).map(|()| Outcome::Done),
             kind => batch.add(kind, &resource.resource_name, edits(resource)).map(|()| Outcome::Planned),
@@ -48,15 +52,17 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         outcomes.push(planned.unwrap_or_else(Outcome::Refused));
     }
     let mut results = batch.store(&request, requested.validate_only).await.into_iter();
-    let responses = requested.resources.iter().zip(outcomes).map(|(resource, outcome)| {
+    let responses = requested.resources.into_iter().zip(outcomes).map(|(resource, outcome)| {
         let refusal = match outcome {
             Outcome::Refused(refusal) => Some(refusal),
             Outcome::Done => None,
             Outcome::Planned => results.next().flatten(),
         };
-        response(resource, refusal)
+        response(&resource, refusal)
     });
-    request.reply(&IncrementalAlterConfigsResponse::default().with_responses(responses.collect()))
+    let reply =
+        |responses| request.reply(&IncrementalAlterConfigsResponse::default().with_responses(responses));
+    request.reply_in_turns(&services.io, responses.map(Some), reply).await
 }
 
 /// The state of a resource after local validation, before the changes go to the controller.

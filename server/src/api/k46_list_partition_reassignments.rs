@@ -16,6 +16,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::{MetadataImage, Reassignment, Topic};
+use thalweg_runtime::{EventLoop, InTurns};
 
 use super::k03_metadata::broker_ids;
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
@@ -31,13 +32,18 @@ pub(crate) const API: Api = Api {
 };
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: ListPartitionReassignmentsRequest = request.decode()?;
+    let list: fn(&mut ListPartitionReassignmentsRequest) -> &mut Vec<_> =
+        |body| body.topics.get_or_insert_default();
+    let requested = request.decode_in_turns(&services.io, request.version, list).await?;
     if !services.control_plane.is_controller() {
         return request.reply(&not_controller());
     }
-    let partitions = requested.topics.as_deref().map(named);
+    let partitions = match &requested.topics {
+        Some(topics) => Some(named(topics).collect_in_turns(&services.io).await),
+        None => None,
+    };
     let topics = match services.control_plane.reassignments(partitions).await {
-        None => ongoing(&services.metadata.image(), &requested),
+        None => ongoing(&services.io, &services.metadata.snapshot(), &requested).await,
         Some(Ok(moving)) => by_topic(moving),
         // The controller has moved to another broker.
         Some(Err(_)) => return request.reply(&not_controller()),
@@ -52,13 +58,13 @@ fn not_controller() -> ListPartitionReassignmentsResponse {
         .with_error_message(Some(StrBytes::from_static_str(errors::NOT_CONTROLLER)))
 }
 
-fn named(topics: &[ListPartitionReassignmentsTopics]) -> Vec<(String, i32)> {
+fn named(topics: &[ListPartitionReassignmentsTopics]) -> impl Iterator<Item = (String, i32)> {
     let of = |topic: &ListPartitionReassignmentsTopics| {
         let name = topic.name.to_string();
         let wanted: BTreeSet<i32> = topic.partition_indexes.iter().copied().collect();
         wanted.into_iter().map(move |index| (name.clone(), index))
     };
-    topics.iter().flat_map(of).collect()
+    topics.iter().flat_map(of)
 }
 
 fn by_topic(moving: Vec<Reassignment>) -> Vec<OngoingTopicReassignment> {
@@ -87,19 +93,27 @@ fn reported(index: i32, replicas: &[i32], adding: &[i32], removing: &[i32]) -> O
 }
 
 /// The ongoing reassignments of the requested topics, or of all topics.
-fn ongoing(
+async fn ongoing(
+    event_loop: &impl EventLoop,
     image: &MetadataImage,
     requested: &ListPartitionReassignmentsRequest,
 ) -> Vec<OngoingTopicReassignment> {
     let Some(topics) = &requested.topics else {
         let all = |topic: &Arc<Topic>| moving(topic, topic.partition_ids().map(|id| id.index));
-        return image.topics().filter_map(all).collect();
+        return image
+            .topics()
+            .map(all)
+            .filter_in_turns(event_loop, Option::is_some)
+            .await
+            .into_iter()
+            .flatten()
+            .collect();
     };
-    let named = topics.iter().filter_map(|requested| {
+    let named = topics.iter().map(|requested| {
         let wanted: BTreeSet<i32> = requested.partition_indexes.iter().copied().collect();
         moving(image.topic(&requested.name)?, wanted)
     });
-    named.collect()
+    named.filter_in_turns(event_loop, Option::is_some).await.into_iter().flatten().collect()
 }
 
 /// The topic's ongoing reassignments among `partitions`; None if there are none.
@@ -118,6 +132,7 @@ fn moving(topic: &Topic, partitions: impl IntoIterator<Item = i32>) -> Option<On
 #[cfg(test)]
 mod tests {
     use thalweg_engine::format::metadata_record::PartitionChangeRecord;
+    use thalweg_runtime::testing::{FakeLoop, at_once};
 
     use super::*;
 
@@ -133,7 +148,11 @@ mod tests {
                     .with_partition_indexes(partitions)
             };
             let topics = partitions.map(|partitions| vec![topic(partitions)]);
-            ongoing(&image, &ListPartitionReassignmentsRequest::default().with_topics(topics))
+            at_once(ongoing(
+                &FakeLoop::default(),
+                &image,
+                &ListPartitionReassignmentsRequest::default().with_topics(topics),
+            ))
         };
         let all = listed(None);
         assert_eq!((all.len(), all[0].partitions.len()), (1, 1));

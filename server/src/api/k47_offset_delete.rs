@@ -11,6 +11,7 @@ use kafka_protocol::messages::offset_delete_response::{
     OffsetDeleteResponse, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
 use thalweg_coordinator::group::{self, GroupError};
+use thalweg_runtime::Turns;
 
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
@@ -26,7 +27,8 @@ pub const API: Api = Api {
 };
 
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: OffsetDeleteRequest = request.decode()?;
+    let list: fn(&mut OffsetDeleteRequest) -> &mut Vec<_> = |body| &mut body.topics;
+    let requested = request.decode_in_turns(&services.io, request.version, list).await?;
     let access = request.access(&services.authorizer);
     if !access.allows_group(Operation::Delete, &requested.group_id) {
         let code = ResponseError::GroupAuthorizationFailed.code();
@@ -34,10 +36,11 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
     }
     let (mut known, mut partitions) = (Vec::new(), Vec::new());
     {
-        let image = services.metadata.image();
+        let (image, mut turns) = (services.metadata.snapshot(), Turns::new(&services.io));
         for topic in &requested.topics {
             let is_allowed = access.allows_topic(Operation::Read, &topic.name);
             for partition in &topic.partitions {
+                turns.step().await;
                 let exists = image.partition(&topic.name, partition.partition_index).is_some();
                 known.push(match (is_allowed, exists) {
                     (false, _) => Err(ResponseError::TopicAuthorizationFailed),
@@ -53,7 +56,10 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
     match group::delete_offsets(&services.groups, requested.group_id.0.clone(), partitions, request.dialect())
         .await
     {
-        Ok(results) => request.reply(&respond(requested, &known, results)),
+        Ok(results) => {
+            let reply = |topics| request.reply(&OffsetDeleteResponse::default().with_topics(topics));
+            request.reply_in_turns(&services.io, respond(requested, &known, results).map(Some), reply).await
+        }
         Err(error) => {
             request.reply(&OffsetDeleteResponse::default().with_error_code(errors::of_group(error).code()))
         }
@@ -64,14 +70,14 @@ fn respond(
     requested: OffsetDeleteRequest,
     known: &[Result<(), ResponseError>],
     results: Vec<Result<(), GroupError>>,
-) -> OffsetDeleteResponse {
+) -> impl Iterator<Item = OffsetDeleteResponseTopic> {
     let (mut known, mut results) = (known.iter(), results.into_iter());
-    let mut code = || match known.next() {
+    let mut code = move || match known.next() {
         Some(Ok(())) => errors::group_code(results.next().and_then(Result::err)),
         Some(Err(error)) => error.code(),
         None => ResponseError::UnknownTopicOrPartition.code(),
     };
-    let topics = requested.topics.into_iter().map(|topic| {
+    requested.topics.into_iter().map(move |topic| {
         let partitions = topic.partitions.iter().map(|partition| {
             OffsetDeleteResponsePartition::default()
                 .with_partition_index(partition.partition_index)
@@ -79,6 +85,5 @@ fn respond(
         });
         let partitions = partitions.collect();
         OffsetDeleteResponseTopic::default().with_name(topic.name).with_partitions(partitions)
-    });
-    OffsetDeleteResponse::default().with_topics(topics.collect())
+    })
 }

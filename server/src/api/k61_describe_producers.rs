@@ -15,7 +15,7 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::log::ProducerEntry;
 use thalweg_metadata::check_topic_name;
-use thalweg_runtime::scatter;
+use thalweg_runtime::{InTurns, Turns, scatter};
 
 use super::{Api, DataServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
@@ -33,18 +33,21 @@ pub(crate) const API: Api = Api {
 type QueryResult = Result<Vec<(ProducerEntry, Option<i64>)>, ResponseError>;
 
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
-    let mut requested: DescribeProducersRequest = request.decode()?;
-    let mut seen = HashSet::new();
+    let list: fn(&mut DescribeProducersRequest) -> &mut Vec<_> = |body| &mut body.topics;
+    let mut requested = request.decode_in_turns(&services.io, request.version, list).await?;
+    let (mut seen, mut turns) = (HashSet::with_capacity(requested.topics.len()), Turns::new(&services.io));
     for topic in &mut requested.topics {
+        turns.step().await;
         topic.partition_indexes.retain(|index| seen.insert((topic.name.clone(), *index)));
     }
     let mut queries: Vec<(ShardId, PartitionId)> = Vec::new();
     let mut known = Vec::new();
     {
-        let (access, image) = (request.access(&services.authorizer), services.metadata.image());
+        let (access, image) = (request.access(&services.authorizer), services.metadata.snapshot());
         for topic in &requested.topics {
             let is_allowed = access.allows_topic(Operation::Read, &topic.name);
             for index in &topic.partition_indexes {
+                turns.step().await;
                 let id = image.partition(&topic.name, *index).filter(|_| is_allowed);
                 queries.extend(id.map(|id| (services.owning_shard(id), id)));
                 known.push(match id {
@@ -68,7 +71,8 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
         let partitions = partitions.map(|(index, result)| partition(*index, result)).collect();
         TopicResponse::default().with_name(topic.name).with_partitions(partitions)
     });
-    request.reply(&DescribeProducersResponse::default().with_topics(topics.collect()))
+    let reply = |topics| request.reply(&DescribeProducersResponse::default().with_topics(topics));
+    request.reply_in_turns(&services.io, topics.map(Some), reply).await
 }
 
 async fn inspect_all(services: Rc<DataServices>, queries: Vec<PartitionId>) -> Vec<QueryResult> {
@@ -81,7 +85,7 @@ async fn inspect_all(services: Rc<DataServices>, queries: Vec<PartitionId>) -> V
         };
         Ok(log.active_producers().into_iter().map(with_transaction).collect())
     };
-    queries.into_iter().map(inspect).collect()
+    queries.into_iter().map(inspect).collect_in_turns(&services.io).await
 }
 
 fn partition(index: i32, outcome: QueryResult) -> PartitionResponse {

@@ -12,9 +12,7 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::MetadataImage;
 
 use super::config_resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
-use super::encoded_list::EncodedList;
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
-use crate::bounds::TOPICS_PER_TURN;
 
 pub(crate) const API: Api = Api {
     key: 74,
@@ -45,11 +43,8 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         None => vec![image.broker.id],
     };
     let resources = kinds.flat_map(|kind| names(&image, &brokers, kind).map(move |name| entry(kind, name)));
-    let mut list = EncodedList::new(&services.io, request.version, TOPICS_PER_TURN);
-    for resource in resources {
-        list.add(Some(resource)).await?;
-    }
-    list.reply(&request, |resources| response.clone().with_config_resources(resources))
+    let reply = |resources| request.reply(&response.clone().with_config_resources(resources));
+    request.reply_in_turns(&services.io, resources.map(Some), reply).await
 }
 
 fn names<'a>(

@@ -15,6 +15,7 @@ use kafka_protocol::messages::describe_topic_partitions_response::{
 use kafka_protocol::messages::{BrokerId, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::{MetadataImage, Partition, Topic, check_topic_name};
+use thalweg_runtime::{InTurns, Turns};
 
 use super::k03_metadata::{NO_OPERATIONS, broker_ids};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
@@ -30,21 +31,31 @@ pub(crate) const API: Api = Api {
 };
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: DescribeTopicPartitionsRequest = request.decode()?;
-    let image = services.metadata.image();
+    let list: fn(&mut DescribeTopicPartitionsRequest) -> &mut Vec<_> = |body| &mut body.topics;
+    let requested = request.decode_in_turns(&services.io, request.version, list).await?;
+    let image = services.metadata.snapshot();
     let from = requested.cursor.as_ref().map(|cursor| (cursor.topic_name.as_str(), cursor.partition_index));
     let first = from.map_or("", |(name, _)| name);
     let access = request.access(&services.authorizer);
     let is_seen = |name: &&str| access.would_allow(Operation::Describe, ResourceKind::Topic, name);
-    let names: BTreeSet<&str> = match requested.topics.is_empty() {
-        true => image.topics().map(|topic| topic.name.as_str()).filter(is_seen).collect(),
-        false => requested.topics.iter().map(|topic| topic.name.as_str()).collect(),
+    let names = if requested.topics.is_empty() {
+        image.topics().map(|topic| topic.name.as_str()).filter_in_turns(&services.io, is_seen).await
+    } else {
+        let mut sorted = BTreeSet::new();
+        requested
+            .topics
+            .iter()
+            .for_each_in_turns(&services.io, |topic| sorted.extend([topic.name.as_str()]))
+            .await;
+        sorted.into_iter().collect()
     };
     let limit = usize::try_from(requested.response_partition_limit)
         .unwrap_or(0)
         .clamp(1, image.config.described_partitions_max);
     let mut page = Page { image: &image, access: &access, left: limit, topics: Vec::new(), next: None };
-    for name in names.range(first..) {
+    let mut turns = Turns::new(&services.io);
+    for name in &names[names.partition_point(|name| *name < first)..] {
+        turns.step().await;
         let start = from.filter(|(at, _)| at == name).map_or(0, |(_, index)| index);
         if !page.add(name, usize::try_from(start).unwrap_or(0)) {
             break;

@@ -212,7 +212,7 @@ impl Request {
         Ok(body)
     }
 
-    fn body(&self) -> Result<Bytes, RequestError> {
+    pub(super) fn body(&self) -> Result<Bytes, RequestError> {
         let body = self.frame.slice(self.body_at.min(self.frame.len())..);
         if body.len() > bounds::DECODED_REQUEST_BYTES_MAX {
             return Err(RequestError::Malformed(format!(

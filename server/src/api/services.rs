@@ -12,7 +12,7 @@ use thalweg_coordinator::{GroupCoordinator, ShareCoordinator, TransactionCoordin
 use thalweg_engine::reactor::Io;
 use thalweg_metadata::{Alteration, AlterationError, Caller, ChangeError, ControlPlane, Metadata, Pending};
 use thalweg_replication::ReplicaManager;
-use thalweg_runtime::Shard;
+use thalweg_runtime::{InTurns, Shard};
 use thalweg_share::SharePartitions;
 use thalweg_tiered::service::RemoteLogs;
 
@@ -120,8 +120,8 @@ impl AdminServices {
         let Some(writer) = self.config_writer.get().and_then(Weak::upgrade) else {
             return alterations.iter().map(|_| Err(ChangeError::Closing.into())).collect();
         };
-        let warnings: Vec<_> =
-            alterations.iter().map(|one| config_warning::of_alteration(&self.config, one)).collect();
+        let warnings = alterations.iter().map(|one| config_warning::of_alteration(&self.config, one));
+        let warnings = warnings.collect_in_turns(&self.io).await;
         let results = writer.alter_configs(Some(caller), alterations, validate_only).await;
         let stored = warnings.iter().zip(&results).filter(|(_, result)| result.is_ok() && !validate_only);
         for warning in stored.flat_map(|(warnings, _)| warnings) {

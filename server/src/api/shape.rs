@@ -78,15 +78,51 @@ pub(super) fn invalid_strings(
 }
 
 fn scan(shape: &Shape, body: &[u8], version: i16, flexible: bool) -> Result<Vec<InvalidString>, Fault> {
-    let mut walk = Walk {
-        reader: Reader::new(body, flexible),
-        version,
-        elements_left: REQUEST_ELEMENTS_MAX,
-        name_bytes_left: REPEATED_NAME_BYTES_MAX,
-        invalid_strings: Vec::new(),
-    };
+    let mut walk = Walk::new(body, version, flexible);
     walk.fields(shape, None)?;
     Ok(walk.invalid_strings)
+}
+
+/// The place of a request's first array in its body.
+pub(super) struct SplitArray {
+    /// The array with its count.
+    pub whole: Range<usize>,
+    /// Runs of elements, each with their number.
+    pub parts: Vec<(usize, Range<usize>)>,
+}
+
+/// Splits the first array of a checked body after every `part_bytes`. None if it has no array, or if that is null.
+pub(super) fn split_first_array(
+    api: &Api,
+    body: &[u8],
+    version: i16,
+    part_bytes: usize,
+) -> Option<SplitArray> {
+    let mut walk = Walk::new(body, version, api.is_flexible(version));
+    let mut fields =
+        of_request(api.key)?.iter().filter(|field| (field.first..=field.last).contains(&version));
+    let array = loop {
+        let field = fields.next()?;
+        match field.kind {
+            Kind::Array(_) | Kind::Plain(_) => break field,
+            _ => walk.field(field, 0).ok()?,
+        };
+    };
+    let (count_at, mut parts) = (walk.reader.position(), Vec::<(usize, Range<usize>)>::new());
+    for _ in 0..walk.reader.nullable_count().ok()?? {
+        let start = walk.reader.position();
+        match array.kind {
+            Kind::Array(element) => walk.fields(element, None).ok()?,
+            Kind::Plain(element) => walk.field(element, 0).ok()?,
+            _ => return None,
+        };
+        let end = walk.reader.position();
+        match parts.last_mut() {
+            Some((count, part)) if part.len() < part_bytes => (*count, part.end) = (*count + 1, end),
+            _ => parts.push((1, start..end)),
+        }
+    }
+    Some(SplitArray { whole: count_at..walk.reader.position(), parts })
 }
 
 /// Checks the names of a request that is decoded by hand against [`REPEATED_NAME_BYTES_MAX`]. `bytes` counts
@@ -105,6 +141,16 @@ pub(crate) fn check_repeated_names(bytes: usize) -> Result<(), RequestError> {
 /// Each method returns the bytes of the strings that it has scanned. `above` is the bytes of the strings in
 /// the enclosing elements.
 impl Walk<'_> {
+    fn new(body: &[u8], version: i16, flexible: bool) -> Walk<'_> {
+        Walk {
+            reader: Reader::new(body, flexible),
+            version,
+            elements_left: REQUEST_ELEMENTS_MAX,
+            name_bytes_left: REPEATED_NAME_BYTES_MAX,
+            invalid_strings: Vec::new(),
+        }
+    }
+
     /// `above` is None for the request itself: its own strings, such as a group's name, are looked up once.
     fn fields(&mut self, shape: &Shape, above: Option<usize>) -> Result<usize, Fault> {
         let (version, mut own) = (self.version, 0);

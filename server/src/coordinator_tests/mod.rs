@@ -2,6 +2,7 @@
 
 mod consumer;
 mod durability;
+mod large_commit;
 mod member;
 mod memory;
 mod migration;

@@ -22,11 +22,11 @@ use thalweg_protocol::wire::WireError;
 use crate::api::table::Quorum;
 use crate::api::{
     self, AdminServices, Api, AuthenticationServices, Client, DataServices, GroupServices, Handler,
-    HandlerFuture, InterBrokerServices, Request, ShareServices, TransactionServices, k18_api_versions,
-    k36_sasl_authenticate, text,
+    HandlerFuture, InterBrokerServices, Request, ShareServices, TransactionServices, k08_offset_commit,
+    k18_api_versions, k36_sasl_authenticate, text,
 };
 use crate::authorizer::Authorizer;
-use crate::bounds::LOGGED_BYTES_MAX;
+use crate::bounds::{DECODED_BYTES_PER_TURN, LOGGED_BYTES_MAX};
 use crate::quota::QuotaManager;
 use crate::statistics::RequestKind;
 
@@ -111,7 +111,7 @@ pub(crate) fn name_of(key: i16) -> Option<String> {
     ApiKey::try_from(key).ok().map(|api| format!("{api:?}"))
 }
 
-/// Identifies the API of a frame from its first bytes, so that the connection can decide when to start it.
+/// Identifies the API of a frame from its first bytes and its size, so that the connection can decide when to start it.
 ///
 /// # Errors
 /// If the API or version is not supported. ApiVersions is always accepted.
@@ -122,7 +122,8 @@ pub(crate) fn api_of(frame: &[u8]) -> Result<&'static Api, DispatchError> {
         return Err(DispatchError::Api { key, version, client_id: client_id_of(frame) });
     };
     if api.supports(peek.api_version) || api.key == k18_api_versions::API.key {
-        return Ok(api);
+        let is_large_commit = api.key == k08_offset_commit::API.key && frame.len() > DECODED_BYTES_PER_TURN;
+        return Ok(if is_large_commit { &k08_offset_commit::LARGE } else { api });
     }
     let (first, last) = api.versions;
     let (name, version) = (api.name, peek.api_version);

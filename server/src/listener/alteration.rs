@@ -12,7 +12,7 @@ use thalweg_metadata::{
     self, Alteration, AlterationError, CONTROLLER_SHARD, Caller, ChangeError, ConfigEdit, ConfigResource,
     EditKind,
 };
-use thalweg_runtime::detached_call_on;
+use thalweg_runtime::{Turns, detached_call_on};
 use thalweg_security::placeholder;
 use thalweg_startup::Setup;
 
@@ -41,7 +41,9 @@ async fn alter_configs(
 ) -> Vec<Result<(), AlterationError>> {
     let (mut results, mut others) = (Vec::new(), Vec::new());
     let mut stored = listeners.metadata.image().config.stored();
+    let mut turns = Turns::new(&listeners.io);
     for alteration in alterations {
+        turns.step().await;
         if matches!(alteration.resource, ConfigResource::Broker | ConfigResource::Cluster) {
             thalweg_metadata::edit_stored(&mut stored, &alteration);
             read_providers(listeners, &stored).await;

@@ -18,7 +18,7 @@ use thalweg_engine::reactor::Stalls;
 use thalweg_engine::volume::Volume;
 use thalweg_metadata::Metadata;
 use thalweg_replication::ReplicaManager;
-use thalweg_runtime::{Shard, first_of};
+use thalweg_runtime::{InTurns, Shard, first_of};
 use thalweg_share::{SharePartitions, ShareStatistics};
 use thalweg_tiered::service::{RemoteLogs, TopicStatistics};
 use uuid::Uuid;
@@ -139,9 +139,10 @@ pub(super) async fn take_sample(sampler: &Sampler, traffic: &mut TrafficSums) ->
         sampler.shard.io.yield_now().await;
     }
     traffic.all += sampler.shard.storage.take_removed_traffic();
-    {
-        let image = sampler.metadata.image();
-        traffic.by_topic.retain(|topic, _| image.topic_by_id(*topic).is_some());
+    let image = sampler.metadata.snapshot();
+    let is_deleted = |topic: &Uuid| image.topic_by_id(*topic).is_none();
+    for topic in traffic.by_topic.keys().copied().filter_in_turns(&sampler.shard.io, is_deleted).await {
+        traffic.by_topic.remove(&topic);
     }
     Sample {
         connections: sampler.connections.open(),

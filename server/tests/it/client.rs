@@ -28,11 +28,19 @@ impl Client {
     }
 
     pub fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
+        self.send(version, request);
+        self.receive::<R>(version)
+    }
+
+    pub fn send<R: Request>(&mut self, version: i16, request: &R) {
         let mut body = BytesMut::new();
         let header = RequestHeader::default().with_request_api_key(R::KEY).with_request_api_version(version);
         header.encode(&mut body, R::header_version(version)).unwrap();
         request.encode(&mut body, version).unwrap();
         self.0.write_all(&[&(body.len() as u32).to_be_bytes(), &body[..]].concat()).unwrap();
+    }
+
+    pub fn receive<R: Request>(&mut self, version: i16) -> R::Response {
         let mut length = [0; 4];
         self.0.read_exact(&mut length).unwrap();
         let mut response = vec![0; u32::from_be_bytes(length) as usize];

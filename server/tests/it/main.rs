@@ -7,6 +7,7 @@ mod client;
 mod embedded;
 mod engine_directory;
 mod invalid_text;
+mod large_requests;
 
 use std::process::Command;
 

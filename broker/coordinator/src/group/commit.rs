@@ -7,6 +7,7 @@ use std::rc::Rc;
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::reactor::sync::oneshot;
 use thalweg_metadata::Dialect;
+use thalweg_runtime::InTurns;
 use thalweg_runtime::budget::Claimant;
 
 use super::classic::Identity;
@@ -110,12 +111,7 @@ fn submit(
     offsets: Vec<Commit>,
     version: i16,
 ) -> Result<Option<Stored>, GroupError> {
-    let slot = match partition.slot(group) {
-        Some(slot) => slot,
-        None if member.generation < 0 => groups.get_or_create(partition, group)?,
-        None if version < NOT_FOUND_FROM => return Err(GroupError::IllegalGeneration),
-        None => return Err(GroupError::NotFound),
-    };
+    let slot = slot_for_commit(groups, partition, group, member, version)?;
     check_sender(groups, partition, &slot, member, CommitKind::Plain { version }, &offsets)?;
     if offsets.is_empty() {
         return Ok(None);
@@ -130,6 +126,22 @@ fn submit(
     Ok(Some(stored))
 }
 
+/// The group that a commit is for. A commit without a generation creates it.
+pub(super) fn slot_for_commit(
+    groups: &Rc<GroupCoordinator>,
+    partition: &Rc<GroupPartition>,
+    group: &str,
+    member: &Identity,
+    version: i16,
+) -> Result<Rc<Slot>, GroupError> {
+    match partition.slot(group) {
+        Some(slot) => Ok(slot),
+        None if member.generation < 0 => groups.get_or_create(partition, group),
+        None if version < NOT_FOUND_FROM => Err(GroupError::IllegalGeneration),
+        None => Err(GroupError::NotFound),
+    }
+}
+
 /// Encodes the records of a commit.
 ///
 /// # Errors
@@ -140,7 +152,17 @@ pub(super) fn encode(
     group: &str,
     offsets: &[Commit],
 ) -> Result<RecordSet, GroupError> {
-    let (mut records, bytes_max) = (RecordSet::default(), partition.record_set_bytes_max());
+    encode_after(RecordSet::default(), partition, group, offsets)
+}
+
+/// Like [`encode`], behind the commit's earlier `records`.
+pub(super) fn encode_after(
+    mut records: RecordSet,
+    partition: &GroupPartition,
+    group: &str,
+    offsets: &[Commit],
+) -> Result<RecordSet, GroupError> {
+    let bytes_max = partition.record_set_bytes_max();
     for (topic, index, committed) in offsets {
         records.push_offset(group, topic, *index, committed);
         if records.batch_bytes() > bytes_max {
@@ -156,12 +178,22 @@ pub(super) fn check_memory(
     slot: &Slot,
     commits: &[Commit],
 ) -> Result<(), GroupError> {
-    let offsets = slot.offsets.borrow();
-    // A group with members counts as established for the memory budget: if it can consume, it must be able to commit.
-    let is_new = offsets.is_empty() && slot.group.borrow().member_count() == 0;
-    let claimant = if is_new { Claimant::New } else { Claimant::Established };
-    let fits =
-        groups.budget.offsets.admits(claimant, offsets.growth(commits), &slot.name, groups.io.cached_now());
+    check_growth(groups, slot, claimant(slot), slot.offsets.borrow().growth(commits))
+}
+
+/// A group with members counts as established for the memory budget: if it can consume, it must be able to commit.
+pub(super) fn claimant(slot: &Slot) -> Claimant {
+    let is_new = slot.offsets.borrow().is_empty() && slot.group.borrow().member_count() == 0;
+    if is_new { Claimant::New } else { Claimant::Established }
+}
+
+pub(super) fn check_growth(
+    groups: &GroupCoordinator,
+    slot: &Slot,
+    claimant: Claimant,
+    bytes: usize,
+) -> Result<(), GroupError> {
+    let fits = groups.budget.offsets.admits(claimant, bytes, &slot.name, groups.io.cached_now());
     if fits { Ok(()) } else { Err(GroupError::NotAvailable) }
 }
 
@@ -238,20 +270,23 @@ pub async fn delete_offsets(
     }
     let deleted = groups.with_partition(groups.locate_group(&group)?, move |owner, partition| async move {
         let slot = partition.slot(&group).ok_or(GroupError::NotFound)?;
+        let found = look_up(&owner, &slot, &requested).await;
+        // Nothing waits from here until the tombstones are queued.
+        let partition = owner.partition(partition.id)?;
+        let slot = partition.slot(&group).ok_or(GroupError::NotFound)?;
         if unsupported::owner(&owner, &partition, &group) == Some(Unsupported::InUse) {
             return Err(GroupError::NonEmpty);
         }
         let mut results = check_deletions(&slot.group.borrow(), &requested)?;
-        let mut seen = HashSet::new();
-        let existing: Vec<_> = requested
-            .into_iter()
-            .zip(&results)
-            .filter(|((topic, index), result)| {
-                result.is_ok() && slot.offsets.borrow().contains(topic, *index)
-            })
-            .map(|(key, _)| key)
-            .filter(|key| seen.insert(key.clone()))
-            .collect();
+        let needs_tombstone = |(topic, index): &(StrBytes, i32), found| match found {
+            Lookup::Repeated => false,
+            Lookup::Found => true,
+            Lookup::Missing => slot.offsets.borrow().contains(topic, *index),
+        };
+        let (mut existing, mut checked) = (requested, found.into_iter().zip(&results));
+        existing.retain(|key| {
+            checked.next().is_some_and(|(found, result)| result.is_ok() && needs_tombstone(key, found))
+        });
         let (done, stored) = oneshot();
         // With Kafka 4 behaviour the empty group is kept, because a script may delete it next, which must then succeed.
         let empty_group = dialect.choose(removal::EmptyGroup::Removed, removal::EmptyGroup::Kept);
@@ -262,6 +297,25 @@ pub async fn delete_offsets(
         Ok(results)
     });
     deleted.await
+}
+
+/// What a group had for a partition of an OffsetDelete request, possibly some turns ago.
+enum Lookup {
+    /// The request has named the partition before.
+    Repeated,
+    /// If the offset has been removed since, one more tombstone is harmless.
+    Found,
+    Missing,
+}
+
+async fn look_up(groups: &GroupCoordinator, slot: &Slot, requested: &[(StrBytes, i32)]) -> Vec<Lookup> {
+    let mut seen = HashSet::with_capacity(requested.len());
+    let found = requested.iter().map(|key| match seen.insert(key) {
+        false => Lookup::Repeated,
+        true if slot.offsets.borrow().contains(&key.0, key.1) => Lookup::Found,
+        true => Lookup::Missing,
+    });
+    found.collect_in_turns(&groups.io).await
 }
 
 fn check_deletions(

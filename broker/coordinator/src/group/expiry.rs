@@ -9,14 +9,13 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::id::ShardId;
 use thalweg_engine::reactor::sync::oneshot;
 use thalweg_metadata::OFFSETS_TOPIC;
-use thalweg_runtime::scatter;
+use thalweg_runtime::{Turns, scatter};
 
 use super::coordinator::{GroupCoordinator, GroupPartition};
 use super::removal::{EmptyGroup, remove_group, remove_offsets};
 use super::share;
 use super::slot::{Group, Slot};
 use super::write::{Stored, wait_for};
-use crate::bounds::GROUPS_PER_YIELD;
 
 /// Checks all groups of the shard. It runs every `offsets.retention.check.interval.ms`.
 pub(super) async fn expire_all(groups: &Rc<GroupCoordinator>) {
@@ -94,17 +93,15 @@ async fn topics_deleted_local(groups: &Rc<GroupCoordinator>, topics: &HashSet<St
     if topics.contains(OFFSETS_TOPIC) {
         return groups.unload_stale().await;
     }
-    let mut removals = Vec::new();
+    let (mut removals, mut turns) = (Vec::new(), Turns::for_long_steps(&groups.io));
     for partition in groups.partitions() {
         if partition.is_loading() {
             partition.state.deleted_topics.borrow_mut().extend(topics.iter().cloned());
         }
-        for (index, slot) in partition.all_slots().iter().enumerate() {
+        for slot in &partition.all_slots() {
+            turns.step().await;
             let offsets = slot.offsets.borrow().keys_where(|topic| topics.contains(topic));
             removals.extend(remove_deleted(groups, &partition, slot, &offsets));
-            if index % GROUPS_PER_YIELD == GROUPS_PER_YIELD - 1 {
-                groups.io.yield_now().await;
-            }
         }
     }
     for stored in removals {

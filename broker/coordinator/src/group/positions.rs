@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::protocol::StrBytes;
+use thalweg_runtime::Turns;
 
 use super::coordinator::GroupCoordinator;
 use super::slot::{Kind, Slot};
-use crate::bounds::{GROUP_POSITIONS_MAX, GROUPS_PER_YIELD};
+use crate::bounds::GROUP_POSITIONS_MAX;
 
 /// A snapshot of one shard's groups and their committed offsets.
 #[derive(Debug, Default)]
@@ -37,12 +38,12 @@ pub struct Position {
 pub async fn positions(groups: &GroupCoordinator) -> Positions {
     let rebalances = Kind::ALL.map(|kind| (kind, groups.state.rebalances[kind as usize].get()));
     let mut found = Positions { rebalances: rebalances.into(), ..Positions::default() };
-    let mut room = GROUP_POSITIONS_MAX;
+    let (mut room, mut turns) = (GROUP_POSITIONS_MAX, Turns::for_long_steps(&groups.io));
     for partition in groups.ready_partitions() {
         found.unsupported += partition.state.unsupported.borrow().len();
-        for some in partition.all_slots().chunks(GROUPS_PER_YIELD) {
-            some.iter().for_each(|slot| found.add(slot, &mut room));
-            groups.io.yield_now().await;
+        for slot in partition.all_slots() {
+            turns.step().await;
+            found.add(&slot, &mut room);
         }
     }
     found

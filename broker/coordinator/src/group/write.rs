@@ -116,10 +116,11 @@ pub(super) fn complete(
     let result = stored.map(drop);
     match effect {
         Effect::Commit { slot, offsets, done } => {
-            for (topic, index, committed) in offsets {
-                let stored = stored.ok().map(|at| (committed, at));
-                groups.update_offsets(&slot, |offsets| offsets.complete(&topic, index, stored));
-            }
+            groups.update_offsets(&slot, |all| {
+                for (topic, index, committed) in offsets {
+                    all.complete(&topic, index, stored.ok().map(|at| (committed, at)));
+                }
+            });
             done.send(result);
         }
         Effect::TransactionalCommit { commit, done } => {

@@ -4,10 +4,13 @@
 //! AlterConfigs implies DescribeConfigs. A DENY implies nothing. A host may be a range of addresses (KIP-1276).
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::mem::take;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
+use thalweg_runtime::bounds::DISPOSED_ENTRIES_MIN;
+use thalweg_runtime::{EventLoop, InTurns, Turns, drop_off_shard};
 use uuid::Uuid;
 
 use super::binding::{
@@ -30,6 +33,15 @@ pub struct Acls {
     ids: HashTrieMapSync<Uuid, (u64, Arc<Binding>)>,
     /// The number of changes so far.
     version: u64,
+}
+
+/// After a change to many ACLs, the last reader of the old set would have to free them all.
+impl Drop for Acls {
+    fn drop(&mut self) {
+        if self.ids.size() >= DISPOSED_ENTRIES_MIN {
+            drop_off_shard((take(&mut self.resources), take(&mut self.ids)));
+        }
+    }
 }
 
 /// The client that is being authorized.
@@ -91,7 +103,7 @@ impl Acls {
 
     /// An empty set with a higher version, which invalidates the authorizations that connections have cached.
     pub(crate) fn emptied(&self) -> Acls {
-        Acls { version: self.version + 1, ..Acls::default() }
+        Acls { version: self.version + 1, resources: Resources::new(), ids: HashTrieMapSync::default() }
     }
 
     /// The version of the set, which increases with each change.
@@ -113,17 +125,25 @@ impl Acls {
     }
 
     /// Returns the `bindings` that do not exist yet, without duplicates.
-    pub fn missing(&self, bindings: Vec<Binding>) -> Vec<Binding> {
-        let resources: HashSet<&Resource> = bindings.iter().map(|binding| &binding.resource).collect();
-        let mut seen: HashSet<&Binding> =
-            resources.into_iter().flat_map(|resource| self.of(resource)).map(|(_, known)| known).collect();
-        bindings.iter().filter(|binding| seen.insert(binding)).cloned().collect()
+    pub async fn missing(&self, event_loop: &impl EventLoop, bindings: Vec<Binding>) -> Vec<Binding> {
+        let (mut resources, mut seen) =
+            (HashSet::with_capacity(bindings.len()), HashSet::with_capacity(bindings.len()));
+        let is_new = bindings.iter().map(|binding| {
+            if resources.insert(&binding.resource) {
+                seen.extend(self.of(&binding.resource).map(|(_, known)| known));
+            }
+            seen.insert(binding)
+        });
+        let mut is_new = is_new.collect_in_turns(event_loop).await.into_iter();
+        bindings.into_iter().filter_in_turns(event_loop, |_| is_new.next() == Some(true)).await
     }
 
     /// The ACLs that each filter matches. An ACL that several filters match belongs to the first.
-    pub fn found(&self, filters: &[Filter]) -> Vec<Vec<(Uuid, Binding)>> {
+    pub async fn found(&self, event_loop: &impl EventLoop, filters: &[Filter]) -> Vec<Vec<(Uuid, Binding)>> {
         let (mut found, index) = (vec![Vec::new(); filters.len()], FilterIndex::new(filters));
+        let mut turns = Turns::new(event_loop);
         for (id, binding) in self.iter() {
+            turns.step().await;
             if let Some(first) = index.first(binding) {
                 found[first].push((id, binding.clone()));
             }

@@ -5,13 +5,15 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-use thalweg_metadata::CreationFault;
+use thalweg_engine::io::Monotonic;
 use thalweg_metadata::acl::{
     Binding, Entry, Filter, Operation, PatternFilter, PatternKind, Permission, Resource, ResourceKind,
 };
 use thalweg_metadata::alteration::{Alteration, AlterationError, ConfigEdit, ConfigResource, EditKind};
 use thalweg_metadata::bounds::PARTITIONS_PER_CREATION_MAX;
 use thalweg_metadata::expansion::{Expansion, ExpansionError};
+use thalweg_metadata::{CreationFault, snapshot};
+use thalweg_runtime::bounds::STEPS_PER_TURN_MAX;
 
 use super::*;
 
@@ -37,7 +39,7 @@ impl Source for FakeSource {
         Ok(())
     }
 
-    async fn snapshot_if_due(&self, _state: impl FnOnce() -> Vec<MetadataRecord>) {}
+    async fn snapshot_if_due(&self, _image: &MetadataImage) {}
 }
 
 struct FakeShards {
@@ -51,6 +53,16 @@ struct FakeShards {
     full: Cell<bool>,
     /// Makes every log removal fail.
     stuck: Cell<bool>,
+}
+
+impl EventLoop for FakeShards {
+    fn now(&self) -> Monotonic {
+        Monotonic(0)
+    }
+
+    async fn pause(&self) {
+        self.pauses.set(self.pauses.get() + 1);
+    }
 }
 
 impl Shards for FakeShards {
@@ -70,10 +82,6 @@ impl Shards for FakeShards {
                 format!("options of {} ({:?}, shown: {shown:?})", topic.name, topic.config.log.retention_ms);
             self.calls.borrow_mut().push(line);
         }
-    }
-
-    async fn pause(&self) {
-        self.pauses.set(self.pauses.get() + 1);
     }
 
     async fn remove(&self, topics: &[Arc<Topic>]) -> BTreeSet<Uuid> {
@@ -347,7 +355,7 @@ fn a_config_change_is_durable_before_it_is_visible_and_applied_before_the_respon
 fn planning_a_long_request_yields_to_other_tasks() {
     let (controller, ..) = controller();
     let pauses = || controller.shards.pauses.replace(0);
-    let specs = (0..3 * TOPICS_PER_TURN).map(|number| spec(&format!("t{number}"))).collect();
+    let specs = (0..3 * STEPS_PER_TURN_MAX).map(|number| spec(&format!("t{number}"))).collect();
     now(controller.create(specs, true));
     assert_eq!(pauses(), 3);
     let all = (0..50).map(|number| retention(ConfigResource::Topic(format!("t{number}")), "5")).collect();

@@ -121,7 +121,7 @@ pub(super) async fn delete(
 ) -> Result<Vec<Vec<Binding>>, ChangeError> {
     let cluster = member.cluster.get().ok_or(ChangeError::Closing)?;
     reload_changed(member, cluster).await.map_err(failed)?;
-    let found = member.metadata.image().acls().found(&filters);
+    let found = member.metadata.snapshot().acls().found(&member.io, &filters).await;
     let resources: BTreeSet<Resource> =
         found.into_iter().flatten().map(|(_, binding)| binding.resource).collect();
     let mut deleted = vec![Vec::new(); filters.len()];

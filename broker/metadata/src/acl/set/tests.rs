@@ -1,5 +1,7 @@
 //! Compares authorization with Kafka 3.2.0's decisions on the same ACLs.
 
+use thalweg_runtime::testing::{FakeLoop, at_once};
+
 use super::*;
 
 const KAFKAS: &str = include_str!("../decisions.txt");
@@ -66,7 +68,10 @@ fn a_removed_acl_has_no_effect_and_duplicates_are_not_added() {
     let other = binding(&["Topic", "Prefixed", "t", "User:a", "*", "Read", "Allow"]);
     let mut acls = Acls::default();
     acls.insert(Uuid::from_u128(1), one.clone());
-    assert_eq!(acls.missing(vec![one.clone(), other.clone(), other.clone()]), std::slice::from_ref(&other));
+    assert_eq!(
+        at_once(acls.missing(&FakeLoop::default(), vec![one.clone(), other.clone(), other.clone()])),
+        std::slice::from_ref(&other)
+    );
     let who = Requester::new("User:a".to_owned(), "h".to_owned());
     let authorize = |acls: &Acls| acls.authorize(&who, Operation::Describe, ResourceKind::Topic, "t");
     assert_eq!(authorize(&acls), Verdict::Allowed);

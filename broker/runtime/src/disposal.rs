@@ -1,0 +1,56 @@
+//! Frees large values on a thread of the process, for owners that cannot yield, such as a destructor.
+//!
+//! No task waits for that thread, so it does not affect a simulation.
+
+use std::sync::mpsc::{SendError, Sender, channel};
+use std::sync::{Mutex, PoisonError};
+use std::thread;
+
+use crate::bounds::DISPOSAL_IDLE_MAX;
+
+type Garbage = Box<dyn Send>;
+
+static QUEUE: Mutex<Option<Sender<Garbage>>> = Mutex::new(None);
+
+/// Drops `value` on another thread, or here if none can be started. Its destructor must do nothing but free memory.
+pub fn drop_off_shard(value: impl Send + 'static) {
+    let _refused = enqueue(Box::new(value));
+}
+
+fn enqueue(mut garbage: Garbage) -> Result<(), SendError<Garbage>> {
+    let mut queue = QUEUE.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(sender) = &*queue {
+        let Err(SendError(refused)) = sender.send(garbage) else { return Ok(()) };
+        garbage = refused;
+    }
+    let (sender, receiver) = channel();
+    let free = move || while receiver.recv_timeout(DISPOSAL_IDLE_MAX).is_ok() {};
+    // A failure drops the receiver, so the send fails too.
+    let _detached = thread::Builder::new().name("disposal".to_owned()).spawn(free);
+    queue.insert(sender).send(garbage)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct Witness(Sender<thread::ThreadId>);
+
+    impl Drop for Witness {
+        fn drop(&mut self) {
+            self.0.send(thread::current().id()).unwrap();
+        }
+    }
+
+    #[test]
+    fn values_are_dropped_on_another_thread_also_after_it_has_ended() {
+        let (sender, dropped_on) = channel();
+        for has_ended in [false, false, true] {
+            if has_ended {
+                *QUEUE.lock().unwrap() = Some(channel().0);
+            }
+            drop_off_shard(Witness(sender.clone()));
+            assert_ne!(dropped_on.recv().unwrap(), thread::current().id());
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! Decodes and encodes a message with one list that may be very long, such as that of all topics.
+//!
+//! The codecs take only whole messages. So each turn of the event loop handles a message with a part of the list, and the parts are
+//! joined. A short list is one part, and takes no further turn.
+
+use bytes::{Bytes, BytesMut};
+use kafka_protocol::protocol::{self, Decodable};
+use thalweg_protocol::wire::{WireError, Writer};
+use thalweg_runtime::{EventLoop, Turns};
+
+use super::shape::{self, SplitArray};
+use super::{Api, Reply, Request, RequestError};
+use crate::bounds::DECODED_BYTES_PER_TURN;
+
+/// The bytes of a frame's size field.
+const SIZE_BYTES: usize = 4;
+
+impl Request {
+    /// Like [`decode_as`](Self::decode_as). `list` selects the message's first array.
+    ///
+    /// # Errors
+    /// The same as for `decode`.
+    pub(super) async fn decode_in_turns<M: Decodable + protocol::Request, E>(
+        &self,
+        event_loop: &impl EventLoop,
+        version: i16,
+        list: fn(&mut M) -> &mut Vec<E>,
+    ) -> Result<M, RequestError> {
+        assert_eq!(M::KEY, self.api.key, "the shape that is checked must be the decoder's");
+        let decode = |mut body| {
+            M::decode(&mut body, version).map_err(|error| RequestError::Malformed(error.to_string()))
+        };
+        decode_parts(event_loop, self.api, version, self.body()?, list, decode).await
+    }
+
+    /// Like [`decode_in_turns`](Self::decode_in_turns), with a hand-written decoder.
+    ///
+    /// # Errors
+    /// The same as for `decode`.
+    pub(super) async fn read_in_turns<M, E>(
+        &self,
+        event_loop: &impl EventLoop,
+        read: fn(&[u8]) -> Result<M, WireError>,
+        list: fn(&mut M) -> &mut Vec<E>,
+    ) -> Result<M, RequestError> {
+        decode_parts(event_loop, self.api, self.version, self.body()?, list, |body| Ok(read(&body)?)).await
+    }
+
+    /// The response with `elements`, which never exist all at once. None is one that the client may not see, which has also taken
+    /// time. `reply` encodes the response around a given list; nothing else in it may change between calls.
+    ///
+    /// # Errors
+    /// Those of `reply`, and if the response is too long for a frame.
+    pub(super) async fn reply_in_turns<E>(
+        &self,
+        event_loop: &impl EventLoop,
+        elements: impl Iterator<Item = Option<E>>,
+        reply: impl Fn(Vec<E>) -> Result<Reply, RequestError>,
+    ) -> Result<Reply, RequestError> {
+        encode_parts(event_loop, self.api.is_flexible(self.version), elements, reply).await
+    }
+}
+
+async fn decode_parts<M, E>(
+    event_loop: &impl EventLoop,
+    api: &Api,
+    version: i16,
+    body: Bytes,
+    list: fn(&mut M) -> &mut Vec<E>,
+    decode: impl Fn(Bytes) -> Result<M, RequestError>,
+) -> Result<M, RequestError> {
+    if body.len() <= DECODED_BYTES_PER_TURN {
+        shape::check(api, &body, version)?;
+        return decode(body);
+    }
+    // Dispatch has scanned the body in this turn, and each further scan gets its own.
+    event_loop.pause().await;
+    shape::check(api, &body, version)?;
+    event_loop.pause().await;
+    let array = shape::split_first_array(api, &body, version, DECODED_BYTES_PER_TURN);
+    // Each part repeats the other fields, so they must be short.
+    let array = array.filter(|array| body.len() - array.whole.len() <= DECODED_BYTES_PER_TURN);
+    let Some(SplitArray { whole, parts }) = array else { return decode(body) };
+    let decode_part = |count, elements: &[u8]| {
+        let count = encoded_count(count, api.is_flexible(version))?;
+        decode([&body[..whole.start], &count, elements, &body[whole.end..]].concat().into())
+    };
+    let mut message = decode_part(0, &[])?;
+    list(&mut message).reserve_exact(parts.iter().map(|(count, _)| count).sum());
+    for (count, part) in parts {
+        event_loop.pause().await;
+        list(&mut message).append(list(&mut decode_part(count, &body[part])?));
+    }
+    Ok(message)
+}
+
+async fn encode_parts<E>(
+    event_loop: &impl EventLoop,
+    is_flexible: bool,
+    elements: impl Iterator<Item = Option<E>>,
+    reply: impl Fn(Vec<E>) -> Result<Reply, RequestError>,
+) -> Result<Reply, RequestError> {
+    let encode = |list: Vec<E>| match (list.len(), reply(list)?) {
+        (count, Reply::Frame(mut frame)) if frame.pieces.len() == 1 => {
+            Ok((count, frame.pieces.remove(0).split_off(SIZE_BYTES)))
+        }
+        _ => Err(failed("a part of a list is not one piece")),
+    };
+    let (mut turns, mut parts, mut open) = (Turns::for_long_steps(event_loop), Vec::new(), Vec::new());
+    for element in elements {
+        open.extend(element);
+        if turns.count_step() {
+            if !open.is_empty() {
+                parts.push(encode(std::mem::take(&mut open))?);
+            }
+            event_loop.pause().await;
+        }
+    }
+    if parts.is_empty() {
+        return reply(open);
+    }
+    parts.push(encode(open)?);
+    Ok(Reply::Frame(join(&encode(Vec::new())?.1, &parts, is_flexible)?.into()))
+}
+
+/// Joins messages without size fields into one frame. `empty` has no element, and the first of `parts` has some.
+fn join(empty: &Bytes, parts: &[(usize, Bytes)], is_flexible: bool) -> Result<Vec<Bytes>, RequestError> {
+    let count = |count| encoded_count(count, is_flexible);
+    let common =
+        |one: &[u8], other: &[u8]| one.iter().zip(other).take_while(|(one, other)| one == other).count();
+    // Two messages first differ where their counts do.
+    let (zero, (first_count, first)) = (count(0)?, &parts[0]);
+    let count_at = common(empty, first) - common(&zero, &count(*first_count)?);
+    let tail = empty.slice(count_at + zero.len()..);
+    let mut pieces = Vec::with_capacity(parts.len() + 2);
+    for (elements, part) in parts {
+        pieces.push(part.slice(count_at + count(*elements)?.len()..part.len() - tail.len()));
+    }
+    pieces.push(tail);
+    pieces.retain(|piece| !piece.is_empty());
+    let total = count(parts.iter().map(|(count, _)| count).sum())?;
+    let size = count_at + total.len() + pieces.iter().map(Bytes::len).sum::<usize>();
+    let size = i32::try_from(size).map_err(failed)?.to_be_bytes();
+    pieces.insert(0, [&size, &empty[..count_at], &total].concat().into());
+    Ok(pieces)
+}
+
+fn encoded_count(count: usize, is_flexible: bool) -> Result<BytesMut, RequestError> {
+    let mut encoded = BytesMut::new();
+    Writer::new(&mut encoded, is_flexible).count(Some(count)).map_err(failed)?;
+    Ok(encoded)
+}
+
+fn failed(error: impl std::fmt::Display) -> RequestError {
+    RequestError::Encode(format!("{error:#}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
+    use kafka_protocol::messages::metadata_response::{MetadataResponseBroker, MetadataResponseTopic};
+    use kafka_protocol::messages::{MetadataRequest, MetadataResponse, TopicName};
+    use kafka_protocol::protocol::{Encodable, StrBytes};
+    use thalweg_messages::ListOffsetsRequest;
+    use thalweg_messages::list_offsets_request::ListOffsetsTopic;
+    use thalweg_runtime::bounds::STEPS_PER_TURN_MAX;
+    use thalweg_runtime::testing::{FakeLoop, at_once};
+
+    use super::*;
+    use crate::api::{encode_reply, k02_list_offsets, k03_metadata};
+
+    fn name(number: usize) -> StrBytes {
+        StrBytes::from_string(format!("{number:030}"))
+    }
+
+    fn bytes(reply: Result<Reply, RequestError>) -> Vec<u8> {
+        let Ok(Reply::Frame(frame)) = reply else { panic!("{reply:?}") };
+        frame.pieces.concat()
+    }
+
+    /// Metadata has fields before and after its list, and they change with the version.
+    #[test]
+    fn the_frame_equals_that_of_the_whole_message_in_every_version() {
+        const TURN: usize = STEPS_PER_TURN_MAX;
+        let api = k03_metadata::API;
+        let topic = |number| MetadataResponseTopic::default().with_name(Some(TopicName(name(number))));
+        let response = MetadataResponse::default().with_brokers(vec![MetadataResponseBroker::default()]);
+        for version in api.versions.0..=api.versions.1 {
+            let is_flexible = api.is_flexible(version);
+            let reply = |topics| encode_reply(9, is_flexible, &response.clone().with_topics(topics), version);
+            for (hidden, count) in [
+                (0, 0),
+                (0, 1),
+                (0, TURN),
+                (TURN, TURN),
+                (TURN - 1, 2 * TURN + 7),
+                (2 * TURN - 127, 3 * TURN),
+            ] {
+                let (fake, elements) =
+                    (FakeLoop::default(), (0..count).map(|at| (at >= hidden).then(|| topic(at))));
+                let joined = bytes(at_once(encode_parts(&fake, is_flexible, elements, reply)));
+                assert!(
+                    joined == bytes(reply((hidden..count).map(topic).collect())),
+                    "{count} in version {version}"
+                );
+                assert_eq!(fake.pauses.get(), count / TURN);
+            }
+        }
+    }
+
+    /// Compares with the decoder of the whole message, and returns the number of pauses.
+    fn pauses<M: Encodable + Decodable + PartialEq, E>(
+        api: &Api,
+        version: i16,
+        message: &M,
+        trailing_bytes: usize,
+        list: fn(&mut M) -> &mut Vec<E>,
+    ) -> usize {
+        let (mut body, fake) = (BytesMut::new(), FakeLoop::default());
+        message.encode(&mut body, version).unwrap();
+        let truncated = Bytes::copy_from_slice(&body[..body.len() - 1]);
+        body.resize(body.len() + trailing_bytes, 0);
+        let decode = |mut body: Bytes| M::decode(&mut body, version).map_err(failed);
+        assert!(at_once(decode_parts(&FakeLoop::default(), api, version, truncated, list, decode)).is_err());
+        let joined = at_once(decode_parts(&fake, api, version, body.clone().freeze(), list, decode));
+        assert!(joined.unwrap() == decode(body.freeze()).unwrap(), "version {version}");
+        fake.pauses.get()
+    }
+
+    #[test]
+    fn a_request_equals_its_parts_in_every_version() {
+        let api = &k02_list_offsets::API;
+        let topic = |number| ListOffsetsTopic { name: name(number), partitions: vec![Default::default(); 2] };
+        for version in 1..=api.versions.1 {
+            for (count, expected) in [(0, 0..1), (100, 0..1), (3000, 7..12)] {
+                let request = ListOffsetsRequest {
+                    replica_id: 7,
+                    topics: (0..count).map(topic).collect(),
+                    ..Default::default()
+                };
+                assert!(expected.contains(&pauses(api, version, &request, 0, |body| &mut body.topics)));
+            }
+        }
+    }
+
+    #[test]
+    fn a_request_with_many_bytes_outside_its_list_is_not_split() {
+        let topic = |number| MetadataRequestTopic::default().with_name(Some(TopicName(name(number))));
+        for topics in [None, Some((0..3000).map(topic).collect())] {
+            let (api, request) = (&k03_metadata::API, MetadataRequest::default().with_topics(topics));
+            assert_eq!(
+                pauses(api, 12, &request, DECODED_BYTES_PER_TURN, |body| body.topics.get_or_insert_default()),
+                2
+            );
+        }
+    }
+}

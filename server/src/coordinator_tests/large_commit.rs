@@ -1,0 +1,108 @@
+//! Commits that are prepared over many turns, and what may happen in between.
+
+use thalweg_engine::format::metadata_record::RemoveTopicRecord;
+use thalweg_engine::reactor::Task;
+
+use super::*;
+
+const OFFSETS: usize = 3000;
+
+fn start(coordinator_bytes: usize) -> Rig {
+    let (world, budget) = (SimWorld::new(SimOptions::new(1)), MemoryBudget::new(0, Some(coordinator_bytes)));
+    let rig = Rig::with_settings(&world, budget, &[("message.max.bytes", "1000000")]);
+    rig.run(async |shard| shard.groups.start());
+    rig.runner.run_for(Duration::from_secs(1)).unwrap();
+    rig.create_long_topic();
+    rig.commit("g", 1);
+    rig
+}
+
+fn spawn_commit(shard: &ShardServices, count: usize) -> Task<Result<(), GroupError>> {
+    let offsets = (0..).take(count).map(|index| (long_topic(), index, committed(""))).collect();
+    let (groups, image) = (Rc::clone(&shard.groups), shard.metadata.snapshot());
+    let nobody = Identity { generation: -1, ..Identity::default() };
+    shard
+        .io
+        .spawn("commit", async move { commit_in_turns(&groups, text("g"), nobody, offsets, 9, image).await })
+}
+
+/// A commit that has allocated some of its entries.
+async fn begun_commit(shard: &ShardServices) -> Task<Result<(), GroupError>> {
+    let (before, commit) = (testing::offset_bytes(&shard.groups), spawn_commit(shard, OFFSETS));
+    for _ in 0..100 {
+        shard.io.yield_now().await;
+        if testing::offset_bytes(&shard.groups) > before {
+            return commit;
+        }
+    }
+    panic!("the commit has not begun: {:?}", commit.await);
+}
+
+fn assert_leaves_nothing(rig: &Rig, attempt: impl AsyncFnOnce(Rc<ShardServices>) + 'static) {
+    let before = testing::offset_bytes(&rig.shard.groups);
+    rig.run(move |shard| async move { attempt(shard).await });
+    rig.runner.run_for(Duration::from_millis(100)).unwrap();
+    assert_eq!((rig.fetch("g").unwrap().len(), testing::offset_bytes(&rig.shard.groups)), (1, before));
+}
+
+#[test]
+fn a_large_commit_becomes_visible_as_a_whole_and_can_be_deleted() {
+    let rig = start(1 << 30);
+    rig.run(async |shard| {
+        let commit = begun_commit(&shard).await;
+        for _ in 0..20 {
+            let fetched = fetch(&shard.groups, text("g"), OffsetQuery::default()).await.unwrap();
+            assert!([1, OFFSETS].contains(&fetched.len()));
+            shard.io.yield_now().await;
+        }
+        assert_eq!(commit.await, Ok(()));
+    });
+    assert_eq!(rig.fetch("g").unwrap().len(), OFFSETS);
+    let keys = (1..).take(OFFSETS).chain([1]).map(|index| (long_topic(), index)).collect();
+    let deleted =
+        rig.run(async |shard| delete_offsets(&shard.groups, text("g"), keys, Default::default()).await);
+    assert_eq!((deleted, rig.fetch("g").unwrap().len()), (Ok(vec![Ok(()); OFFSETS + 1]), 1));
+}
+
+#[test]
+fn a_large_commit_that_is_cancelled_leaves_nothing() {
+    assert_leaves_nothing(&start(1 << 30), async |shard| drop(begun_commit(&shard).await));
+}
+
+#[test]
+fn a_large_commit_is_held_to_the_limits_of_size_and_memory() {
+    assert_leaves_nothing(&start(1 << 20), async |shard| {
+        assert_eq!(spawn_commit(&shard, OFFSETS).await, Err(GroupError::NotAvailable));
+        assert_eq!(spawn_commit(&shard, 2 * OFFSETS).await, Err(GroupError::RecordTooLarge));
+    });
+}
+
+#[test]
+fn a_large_commit_fails_if_a_member_joins_meanwhile() {
+    assert_leaves_nothing(&start(1 << 30), async |shard| {
+        let commit = begun_commit(&shard).await;
+        assert_eq!(join(&shard.groups, text("g"), join_request(), &Latch::new()).await.error, None);
+        assert_eq!(commit.await, Err(GroupError::UnknownMember));
+    });
+}
+
+#[test]
+fn a_large_commit_fails_if_its_topic_is_deleted_meanwhile() {
+    assert_leaves_nothing(&start(1 << 30), async |shard| {
+        let commit = begun_commit(&shard).await;
+        let topic_id = shard.metadata.image().topic(&long_topic()).unwrap().id;
+        shard.metadata.apply(&[RemoveTopicRecord { topic_id }.into()]).unwrap();
+        assert_eq!(commit.await, Err(GroupError::NotAvailable));
+    });
+}
+
+#[test]
+fn a_large_commit_fails_if_its_group_is_deleted_meanwhile() {
+    let rig = start(1 << 30);
+    rig.run(async |shard| {
+        let commit = begun_commit(&shard).await;
+        assert_eq!(delete(&shard.groups, vec![text("g")]).await, [Ok(())]);
+        assert_eq!(commit.await, Err(GroupError::NotAvailable));
+    });
+    assert_eq!((rig.fetch("g").unwrap().len(), testing::offset_bytes(&rig.shard.groups)), (0, 0));
+}
