@@ -12,7 +12,8 @@ use super::segment::FileKind;
 use super::segment_write::{Part, Route, Write};
 use super::tail::Chunk;
 use super::{Log, LogPosition, LogState};
-use crate::bounds::{CHUNK_IDLE_MS, DEFERRED_FLUSH_BYTES_MAX, SEGMENT_WRITES_BYTES_MAX};
+use crate::bounds::{CHUNK_BYTES_MIN, CHUNK_IDLE_MS, DEFERRED_FLUSH_BYTES_MAX, SEGMENT_WRITES_BYTES_MAX};
+use crate::disk::Claim;
 use crate::error::{AppendError, IoFailure};
 use crate::io::{AlignedBuf, PAGE_BYTES};
 use crate::journal::Lane;
@@ -259,7 +260,7 @@ impl Log {
         let position = write.position;
         let failed = |error| IoFailure::new("write", path, error);
         open.file
-            .write_both(write.pages.clone(), write.last_page.clone(), position, false)
+            .write_both(write.pages(), write.last_page.clone(), position, false)
             .await
             .map_err(failed)?;
         self.volume().write_behind.add(open, path, position, room, self.io.now());
@@ -326,6 +327,32 @@ impl Log {
                 return;
             }
         }
+    }
+
+    /// Whether the tail is a single chunk above the size of a slow log's, which a flush makes evictable. A log that is exempt
+    /// from backpressure does not count, because its flushes may never catch up.
+    pub(super) fn has_large_last_chunk(&self) -> bool {
+        let is_large = |state: &LogState| {
+            let chunks = state.tail.chunks();
+            chunks.len() == 1 && chunks[0].capacity() > CHUNK_BYTES_MIN
+        };
+        self.with_state(is_large) && self.claim() == Claim::Spare && !self.is_failing() && !self.is_removed()
+    }
+
+    /// Evicts the whole tail if it is committed and written, and returns whether it did. The last partial page stays in
+    /// memory, so the next append does not wait for a read.
+    pub(super) fn evict_tail(&self) -> bool {
+        let state = &mut *self.state.borrow_mut();
+        let written = state.offsets.written();
+        if written.offset.min(state.offsets.committed()) < state.offsets.end() {
+            return false;
+        }
+        if let Some(open) = state.tail.chunks().back().filter(|last| !last.sealed) {
+            let page = open.filled() / PAGE_BYTES * PAGE_BYTES;
+            state.carry = Some((written, open.view(page, open.filled()).to_vec()));
+        }
+        while self.drop_front(state) {}
+        true
     }
 
     /// Reads the active segment's last partial page, with which the next chunk must start.

@@ -20,7 +20,6 @@ pub(super) struct Write {
     pub segment: i64,
     /// The position in the segment file, on a page boundary.
     pub position: u64,
-    pub pages: Bytes,
     /// The last partial page, padded with zeros. Empty if the write ends on a page boundary.
     pub last_page: Bytes,
     /// Whether the write itself is durable. Otherwise a sync must follow.
@@ -39,6 +38,8 @@ pub(super) struct Part {
     pub to: usize,
     /// The bytes that are written for the first time, for the accounting of disk space.
     pub fresh_bytes: u64,
+    /// The whole pages of the range.
+    pages: Bytes,
 }
 
 impl Write {
@@ -63,44 +64,49 @@ impl Write {
         let whole_pages = to / PAGE_BYTES * PAGE_BYTES;
         let last_page = if to > whole_pages { chunk.padded_page(whole_pages, to) } else { Bytes::new() };
         let fresh_bytes = to.saturating_sub(chunk.written.max(chunk.counted_from)) as u64;
+        let pages = chunk.view(from, whole_pages.max(from));
         Some(Write {
             segment: chunk.segment,
             position: chunk.file_start + from as u64,
-            pages: chunk.view(from, whole_pages.max(from)),
             last_page,
             is_durable: false,
-            first: Part { first_offset: chunk.first_offset(), from, to, fresh_bytes },
+            first: Part { first_offset: chunk.first_offset(), from, to, fresh_bytes, pages },
             merged: Vec::new(),
         })
     }
 
-    /// Adds the `following` writes for as long as each continues the last, and the result is small. That copies their pages.
+    /// Adds the `following` writes for as long as each continues the last, and the result is small.
     pub fn merge(mut self, following: impl Iterator<Item = Write>) -> Write {
-        let (mut pieces, mut bytes) = (Vec::new(), self.pages.len());
+        let mut bytes = self.first.pages.len();
         for next in following {
             let continues = self.last_page.is_empty()
                 && (next.segment, next.position) == (self.segment, self.position + bytes as u64);
             if !continues || bytes + next.bytes() > MERGED_WRITE_BYTES_MAX {
                 break;
             }
-            bytes += next.pages.len();
-            pieces.push(next.pages);
+            bytes += next.first.pages.len();
             self.last_page = next.last_page;
             self.merged.push(next.first);
-        }
-        if bytes > self.pages.len() {
-            let (mut pages, mut filled) = (AlignedBuf::recycled(bytes), 0);
-            for piece in std::iter::once(&self.pages).chain(&pieces) {
-                pages[filled..filled + piece.len()].copy_from_slice(piece);
-                filled += piece.len();
-            }
-            self.pages = pages.freeze().slice(..bytes);
         }
         self
     }
 
+    /// The whole pages. Those of several chunks are copied, so the caller must hold a write slot, which limits that memory.
+    pub fn pages(&self) -> Bytes {
+        let bytes = self.bytes() - self.last_page.len();
+        if bytes == self.first.pages.len() {
+            return self.first.pages.clone();
+        }
+        let (mut joined, mut filled) = (AlignedBuf::recycled(bytes), 0);
+        for Part { pages, .. } in self.parts() {
+            joined[filled..filled + pages.len()].copy_from_slice(pages);
+            filled += pages.len();
+        }
+        joined.freeze().slice(..bytes)
+    }
+
     pub fn bytes(&self) -> usize {
-        self.pages.len() + self.last_page.len()
+        self.parts().map(|part| part.pages.len()).sum::<usize>() + self.last_page.len()
     }
 
     /// The parts, in the order of the log.
@@ -111,7 +117,7 @@ impl Write {
     /// Writes in pieces. On either route, each piece reaches the device before the next starts, so no dirty
     /// pages pile up.
     pub async fn perform(&self, file: &File, route: Route, piece_bytes: usize) -> std::io::Result<()> {
-        let (mut rest, mut position) = (self.pages.clone(), self.position);
+        let (mut rest, mut position) = (self.pages(), self.position);
         loop {
             let piece = rest.split_to(piece_bytes.min(rest.len()));
             let last_page = if rest.is_empty() { self.last_page.clone() } else { Bytes::new() };

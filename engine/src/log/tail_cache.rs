@@ -4,9 +4,12 @@
 //! to the next chunk that is opened (see `io::buf`), so that a busy shard reuses the same pages. If flushing
 //! falls behind, backpressure applies to appends, but only in the log directories that use more than their
 //! share of the memory.
+//!
+//! A log's last chunk is at least as large as a batch, so those of many logs can exceed the budget by themselves. The large
+//! ones are then evicted too, from halfway between the budget and backpressure.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::rc::{Rc, Weak};
 
@@ -25,6 +28,8 @@ pub struct TailShare {
     bytes: Cell<usize>,
     /// The eviction queue: each sealed chunk's log and first offset, oldest first.
     sealed: RefCell<VecDeque<(Weak<Log>, i64)>>,
+    /// The logs that were seen with a large last chunk while the cache was over budget.
+    large: RefCell<BTreeMap<PartitionId, Weak<Log>>>,
 }
 
 impl TailShare {
@@ -37,6 +42,24 @@ impl TailShare {
     /// The logs of the oldest sealed chunks. A log may be listed more than once.
     pub(crate) fn next_to_evict(&self) -> Vec<Rc<Log>> {
         self.sealed.borrow().iter().take(SEGMENT_WRITERS).filter_map(|(log, _)| log.upgrade()).collect()
+    }
+
+    /// Some of this directory's logs that have a large last chunk. It forgets those that no longer have one.
+    fn with_large_last_chunks(&self) -> Vec<Rc<Log>> {
+        let is_current =
+            |log: &Rc<Log>| log.has_large_last_chunk() && std::ptr::eq(self, &log.volume().tails);
+        let (mut large, mut logs, mut stale) = (self.large.borrow_mut(), Vec::new(), Vec::new());
+        for (id, log) in large.iter() {
+            match log.upgrade().filter(is_current) {
+                Some(_) if logs.len() == SEGMENT_WRITERS => break,
+                Some(log) => logs.push(log),
+                None => stale.push(*id),
+            }
+        }
+        for id in stale {
+            large.remove(&id);
+        }
+        logs
     }
 }
 
@@ -166,11 +189,19 @@ impl TailCache {
         self.tracked.borrow_mut().insert(id);
     }
 
+    /// Makes a log's last chunk a candidate for eviction, if it is large and the cache is over budget.
+    pub(super) fn note_last_chunk(&self, log: &Rc<Log>) {
+        if self.is_over() && log.has_large_last_chunk() {
+            log.volume().tails.large.borrow_mut().insert(log.id(), Rc::downgrade(log));
+        }
+    }
+
     /// Drops the chunks that have been idle for long. It visits only logs that hold some, so idle partitions cost nothing.
     /// If there are many, each call continues where the last one has stopped.
     pub(crate) fn trim(&self, log: impl Fn(PartitionId) -> Option<Rc<Log>>) {
         let keeps_chunks = |log: Rc<Log>| {
             log.drop_idle_chunks();
+            self.note_last_chunk(&log);
             log.has_tail()
         };
         let mut tracked = self.tracked.borrow_mut();
@@ -197,10 +228,15 @@ impl TailCache {
         share.sealed.borrow_mut().push_back((Rc::downgrade(log), first_offset));
     }
 
-    /// Under backpressure, queues a flush of the directory's logs with the oldest sealed chunks.
+    /// Under backpressure, queues a flush of the directory's logs with the oldest sealed chunks, or else of those with
+    /// large last chunks.
     pub(super) fn write_oldest(&self, share: &TailShare) {
         if self.is_full() {
-            share.next_to_evict().iter().for_each(Log::enqueue);
+            let oldest = share.next_to_evict();
+            oldest.iter().for_each(Log::enqueue);
+            if oldest.iter().all(|log| log.is_failing()) {
+                share.with_large_last_chunks().iter().for_each(Log::enqueue);
+            }
         }
     }
 
@@ -223,8 +259,22 @@ impl TailCache {
                     share.sealed.borrow_mut().rotate_left(1);
                     continue;
                 }
+                self.note_last_chunk(&log);
             }
             share.sealed.borrow_mut().pop_front();
+        }
+        self.reclaim_last_chunks(share)
+    }
+
+    /// Evicts large last chunks that are flushed. Returns whether appends have to wait for the flush of others.
+    fn reclaim_last_chunks(&self, share: &TailShare) -> bool {
+        let kept_bytes = self.bytes_max.midpoint(self.full_bytes);
+        let has_excess = || self.bytes.get() > kept_bytes && share.bytes.get() > self.share_bytes / 2;
+        while has_excess() {
+            let logs = share.with_large_last_chunks();
+            if logs.iter().filter(|log| has_excess() && log.evict_tail()).count() == 0 {
+                return !logs.is_empty() && self.is_full_for(share);
+            }
         }
         false
     }
