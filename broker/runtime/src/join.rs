@@ -18,36 +18,50 @@ pub async fn first_of(one: impl Future<Output = ()>, other: impl Future<Output =
 
 /// Runs all futures concurrently, and returns their outputs in order. They are first polled in order, and
 /// each wake polls all pending ones, so use it only for as many futures as one request reasonably has.
-pub async fn join_all<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
-    let mut running: Vec<Pin<Box<F>>> = futures.into_iter().map(Box::pin).collect();
-    let mut outputs: Vec<Option<F::Output>> = running.iter().map(|_| None).collect();
-    std::future::poll_fn(|cx| {
-        let mut pending = false;
-        for (future, output) in running.iter_mut().zip(&mut outputs) {
-            if output.is_some() {
-                continue;
-            }
-            match future.as_mut().poll(cx) {
-                Poll::Ready(ready) => *output = Some(ready),
-                Poll::Pending => pending = true,
-            }
-        }
-        if pending { Poll::Pending } else { Poll::Ready(()) }
-    })
-    .await;
-    outputs.into_iter().flatten().collect()
+pub fn join_all<F: Future>(futures: Vec<F>) -> impl Future<Output = Vec<F::Output>> {
+    join_in_batches(futures.into_iter(), usize::MAX)
 }
 
 /// Like [`join_all`], in batches of `at_once`. Use it for many futures that each hold a resource while they wait.
+///
+/// A future is created just before its first poll. One that is ready then leaves its memory to the next.
 pub async fn join_in_batches<F: Future>(futures: impl Iterator<Item = F>, at_once: usize) -> Vec<F::Output> {
     let mut futures = futures.fuse();
-    let mut outputs = Vec::with_capacity(futures.size_hint().0);
-    loop {
-        let some: Vec<F> = futures.by_ref().take(at_once).collect();
-        if some.is_empty() {
-            return outputs;
+    let mut outputs: Vec<Poll<F::Output>> = Vec::with_capacity(futures.size_hint().0);
+    let (mut running, mut spare) = (Vec::new(), None);
+    std::future::poll_fn(|cx| {
+        running.retain_mut(|(index, future): &mut (usize, Pin<Box<F>>)| {
+            outputs[*index] = future.as_mut().poll(cx);
+            outputs[*index].is_pending()
+        });
+        while running.is_empty() {
+            let begun = outputs.len();
+            for future in futures.by_ref().take(at_once) {
+                let output = replace(&mut spare, future).poll(cx);
+                running.extend(spare.take_if(|_| output.is_pending()).map(|future| (outputs.len(), future)));
+                outputs.push(output);
+            }
+            if outputs.len() == begun {
+                return Poll::Ready(());
+            }
         }
-        outputs.extend(join_all(some).await);
+        Poll::Pending
+    })
+    .await;
+    outputs
+        .into_iter()
+        .filter_map(|output| if let Poll::Ready(output) = output { Some(output) } else { None })
+        .collect()
+}
+
+/// Pins `future` in `slot`, whose memory it reuses.
+fn replace<F>(slot: &mut Option<Pin<Box<F>>>, future: F) -> Pin<&mut F> {
+    match slot {
+        Some(pinned) => {
+            pinned.set(future);
+            pinned.as_mut()
+        }
+        None => slot.insert(Box::pin(future)).as_mut(),
     }
 }
 
@@ -133,6 +147,24 @@ mod tests {
         fn wake(self: Arc<Self>) {
             self.0.fetch_add(1, Ordering::Relaxed);
         }
+    }
+
+    #[test]
+    fn a_batch_starts_in_order_once_the_previous_one_has_ended() {
+        let started = &Cell::new(0);
+        let (senders, receivers): (Vec<_>, Vec<_>) = (0..5).map(|_| oneshot()).unzip();
+        let mut senders: Vec<_> = senders.into_iter().map(Some).collect();
+        let futures = receivers.into_iter().enumerate().map(|(index, receiver)| async move {
+            assert_eq!(started.replace(index + 1), index);
+            receiver.await.unwrap()
+        });
+        let mut joined = std::pin::pin!(join_in_batches(futures, 3));
+        let mut end = |index: usize| {
+            senders[index].take().unwrap().send(index);
+            (joined.as_mut().poll(&mut Context::from_waker(Waker::noop())), started.get())
+        };
+        assert_eq!([1, 2, 3, 0].map(&mut end), [3, 3, 3, 5].map(|started| (Poll::Pending, started)));
+        assert_eq!(end(4).0, Poll::Ready(vec![0, 1, 2, 3, 4]));
     }
 
     /// Polling all pending calls for each reply would take 2,144 polls for a request to 64 shards.
