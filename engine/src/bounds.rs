@@ -600,9 +600,23 @@ pub const SPAN_EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 /// While producers are active, bytes read from the page cache count toward the cold read throttle divided by this.
 pub const CACHED_READ_COST_SHARE: usize = 4;
 
-/// Up to this many bytes and batches per second, a shard has CPU to spare for writing through the page cache.
+/// A shard writes through the page cache for future readers up to this many batches per second. The limit on bytes applies only
+/// if its CPU time is unknown.
 pub const MODERATE_BYTE_RATE_MAX: f64 = 160e6;
 pub const MODERATE_BATCH_RATE_MAX: f64 = 20_000.0;
+
+/// Up to this many bytes per second, those writes cost too little to depend on the CPU.
+pub(crate) const LOW_BYTE_RATE_MAX: f64 = 64e6;
+
+/// A shard stops having CPU to spare above the first share of its core, and has it again below the second.
+pub(crate) const BUSY_CPU_SHARE: f64 = 0.85;
+pub(crate) const SPARE_CPU_SHARE: f64 = 0.6;
+/// The time over which that share is measured.
+pub(crate) const CPU_SHARE_WINDOW: Duration = Duration::from_millis(500);
+
+/// The logs of a request or commit that are prefetched together, and the most bytes of each batch. They fit a core's L2 cache.
+pub(crate) const PREFETCHED_LOGS: usize = 32;
+pub(crate) const PREFETCHED_BATCH_BYTES_MAX: usize = 1280;
 
 /// Under moderate load, a log is flushed through the page cache if it gets at least this many bytes per second.
 pub const CACHED_LOG_RATE_MIN: f64 = 100e3;

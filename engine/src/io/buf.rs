@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::prefetch::{prefetch_counted, prefetch_range};
 use super::slab::{Pool, PoolSlot, REGION_BYTES_MAX};
 
 /// Alignment and granularity of direct I/O, bytes. A multiple of every logical block size in use (512, 4096).
@@ -213,6 +214,16 @@ impl SharedRegion {
     pub fn view(&self, start: usize, end: usize) -> Bytes {
         assert!(start <= end && end <= self.filled(), "view of unfilled bytes");
         Bytes::from_owner(FilledView { region: Arc::clone(&self.region), start, end })
+    }
+
+    /// Starts loading the region's address and reference count into the CPU cache.
+    pub(crate) fn prefetch_header(&self) {
+        prefetch_counted(Arc::as_ptr(&self.region));
+    }
+
+    /// Starts loading `bytes` from `start` on, filled or not.
+    pub(crate) fn prefetch(&self, start: usize, bytes: usize) {
+        prefetch_range(self.region.start.as_ptr().wrapping_add(start), bytes);
     }
 
     /// The filled bytes, borrowed.

@@ -352,6 +352,11 @@ pub trait Driver {
         Duration::ZERO
     }
 
+    /// The part of [`cpu_wanted`](Self::cpu_wanted) that was busy polling.
+    fn busy_polled(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// Whether this thread's CPU is contended by other threads that run only briefly.
     fn is_crowded(&self) -> bool;
 

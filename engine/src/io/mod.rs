@@ -13,6 +13,7 @@ mod epoll;
 mod kernel;
 mod link;
 mod memory;
+pub(crate) mod prefetch;
 pub mod privacy;
 mod probe;
 mod shared_file;

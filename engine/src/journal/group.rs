@@ -6,14 +6,19 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 
 use super::commit::Entry;
-use crate::bounds::{COMMIT_BYTES_MAX, COMMIT_ENTRIES_MAX};
+use crate::bounds::{COMMIT_BYTES_MAX, COMMIT_ENTRIES_MAX, PREFETCHED_LOGS};
 use crate::error::IoFailure;
+use crate::io::prefetch::Depth;
 use crate::reactor::sync::OwnedPermit;
 
 /// Is notified, in commit order, when its entries have reached the journal's durability.
 pub trait CommitObserver {
     /// The observer's records below `end_offset` are durable. `bytes` of them have just become so.
     fn committed(self: Rc<Self>, end_offset: i64, bytes: usize);
+
+    /// Starts loading the memory that [`committed`](Self::committed) will touch.
+    #[doc(hidden)]
+    fn prefetch_commit(&self, _depth: Depth) {}
 
     /// The observer's entry is delayed, so requests that wait for it may get an error. It may still be committed later.
     fn delayed(self: Rc<Self>);
@@ -136,8 +141,15 @@ impl Group {
 
     /// Reports the outcome: first to the logs, then to the tasks that wait for the ticket.
     pub fn finish(self, outcome: Result<(), IoFailure>) {
-        for ((observer, end), entry) in self.observers.into_iter().zip(&self.entries) {
-            if outcome.is_ok() { observer.committed(end, entry.bytes.len()) } else { observer.failed() }
+        for (observers, entries) in
+            self.observers.chunks(PREFETCHED_LOGS).zip(self.entries.chunks(PREFETCHED_LOGS))
+        {
+            for depth in Depth::ALL {
+                observers.iter().for_each(|(observer, _)| observer.prefetch_commit(depth));
+            }
+            for ((observer, end), entry) in observers.iter().cloned().zip(entries) {
+                if outcome.is_ok() { observer.committed(end, entry.bytes.len()) } else { observer.failed() }
+            }
         }
         self.ticket.finish(outcome);
     }

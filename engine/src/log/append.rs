@@ -1,13 +1,13 @@
 //! The append path: backpressure, offset assignment, the copy into the tail, and the journal commit.
 
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use thalweg_protocol::batch::{BatchView, MAGIC_AT, NO_TIMESTAMP, stamp, stamp_log_append_time};
 
 use super::lane::effective;
+use super::pending::{PendingAppend, Wait};
 use super::produced::{BatchOffsets, Produced, TransactionMarker};
 use super::producer::{ProducedBatch, Verdict};
 use super::tail::{Chunk, ChunkRequest, Mark};
@@ -20,7 +20,7 @@ use crate::id::METADATA_TOPIC_ID;
 use crate::io::{AlignedBuf, PAGE_BYTES};
 use crate::journal::commit::Entry;
 use crate::journal::{CommitTicket, Journal};
-use crate::reactor::sync::OwnedPermit;
+use crate::reactor::sync::{OwnedPermit, Semaphore};
 
 /// The result of an acknowledged append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +69,8 @@ pub(super) struct NewBatch<'a> {
     pub place: BatchOffsets,
     pub epoch: i32,
     pub produced: Option<Produced>,
+    /// The wall-clock time of the append.
+    pub now_ms: i64,
 }
 
 enum Placed {
@@ -112,9 +114,8 @@ impl Log {
         marker: TransactionMarker,
     ) -> Result<Appended, AppendError> {
         let batch = marker.batch(self.io.wall_clock_ms()).into();
-        let appended =
-            self.append_checked(Origin::Transaction, batch, &AppendOptions::DEFAULT, Some(&marker)).await;
-        appended.map_err(|failure| failure.error)
+        let begun = self.begin(Origin::Transaction, batch, &AppendOptions::DEFAULT, Some(&marker)).await;
+        begun.map_err(|failure| failure.error)?.committed().await
     }
 
     /// Issues a verification guard. Call it before verifying with the coordinator that the partition is in
@@ -145,28 +146,40 @@ impl Log {
         batch: Bytes,
         append_options: &AppendOptions,
     ) -> impl Future<Output = Result<Appended, ProduceError>> {
-        self.append_checked(origin, batch, append_options, None)
+        let begun = self.begin_append(origin, batch, append_options);
+        async move { Ok(begun.await?.committed().await?) }
     }
 
-    /// Validates and appends a batch. `raising` is the marker in `batch`, if that must bump its producer's epoch.
+    /// The first half of [`append_with`](Self::append_with): validates the batch, assigns its offsets and queues it for the
+    /// next commit. Without backpressure, it is ready at its first poll. A duplicate waits for its original here.
     ///
-    /// Every append that waits for the disk keeps one such future in memory, so the rare paths are boxed.
-    async fn append_checked(
+    /// # Errors
+    /// As `append_with`.
+    pub fn begin_append(
+        self: &Rc<Self>,
+        origin: Origin,
+        batch: Bytes,
+        append_options: &AppendOptions,
+    ) -> impl Future<Output = Result<PendingAppend, ProduceError>> {
+        self.begin(origin, batch, append_options, None)
+    }
+
+    /// `raising` is the marker in `batch`, if that must bump its producer's epoch.
+    ///
+    /// This future is moved for every batch, so the rare paths are boxed.
+    async fn begin(
         self: &Rc<Self>,
         origin: Origin,
         mut batch: Bytes,
         append_options: &AppendOptions,
         raising: Option<&TransactionMarker>,
-    ) -> Result<Appended, ProduceError> {
+    ) -> Result<PendingAppend, ProduceError> {
         self.check_appendable()?;
         self.check_size(&batch)?;
         let is_marker = matches!(origin, Origin::Transaction);
         let claim = if is_marker { self.claim().max(Claim::Reserve) } else { self.claim() };
         self.check_room(claim, batch.len())?;
-        let permit = match self.append_lock.try_acquire(1) {
-            Some(permit) => permit,
-            None => Box::pin(self.wait_unless_full(claim, self.append_lock.acquire(1))).await?,
-        };
+        let permit = self.acquire_unless_full(claim, &self.append_lock, 1).await?;
         if self.lane_stale.get() {
             Box::pin(self.change_lane()).await?;
         }
@@ -183,10 +196,7 @@ impl Log {
             Box::pin(self.wait_for_memory(claim)).await?;
         }
         let room = batch.len().min(UNCOMMITTED_BYTES_MAX);
-        let admitted = match self.volume().admission.try_acquire(room) {
-            Some(admitted) => admitted,
-            None => Box::pin(self.wait_unless_full(claim, self.volume().admission.acquire(room))).await?,
-        };
+        let admitted = self.acquire_unless_full(claim, &self.volume().admission, room).await?;
         if !self.is_tail_ready() {
             Box::pin(self.prepare_tail()).await?;
         }
@@ -200,23 +210,15 @@ impl Log {
         }
         let placed = self.assign_and_add(origin, &batch, admitted)?;
         drop(permit);
-        if let Placed::New { appended, .. } = &placed {
-            self.count_appended(appended, batch.len());
-        }
         match placed {
-            Placed::New { ticket: None, appended } => Ok(appended),
-            Placed::New { ticket: Some(ticket), appended } => {
-                match self.is_metadata() {
-                    // A metadata change must not be reported as failed and then take effect, so wait for the
-                    // final outcome.
-                    true => ticket.outcome().await?,
-                    false => ticket.done().await?,
-                }
-                Ok(appended)
+            Placed::New { ticket, appended } => {
+                self.count_appended(&appended, batch.len());
+                let wait = if self.is_metadata() { Wait::FinalOutcome } else { Wait::Commit };
+                Ok(PendingAppend { appended, wait: ticket.map_or(Wait::Nothing, wait) })
             }
             Placed::Duplicate { appended } => {
                 Box::pin(self.wait_committed(appended.last_offset)).await?;
-                Ok(appended)
+                Ok(PendingAppend { appended, wait: Wait::Nothing })
             }
         }
     }
@@ -246,15 +248,19 @@ impl Log {
         }
     }
 
-    /// Waits for `permit`, but fails if the disk becomes full meanwhile.
-    pub(super) async fn wait_unless_full<T>(
+    /// Takes `permits`, but fails if the disk becomes full while it waits for them.
+    pub(super) async fn acquire_unless_full(
         &self,
         claim: Claim,
-        permit: impl Future<Output = T>,
-    ) -> Result<T, AppendError> {
-        match claim {
-            Claim::All => Ok(permit.await),
-            claim => self.volume().wait_while_writable(claim, permit).await,
+        semaphore: &Semaphore,
+        permits: usize,
+    ) -> Result<OwnedPermit, AppendError> {
+        match (semaphore.try_acquire(permits), claim) {
+            (Some(permit), _) => Ok(permit),
+            (None, Claim::All) => Ok(semaphore.acquire(permits).await),
+            (None, claim) => {
+                Box::pin(self.volume().wait_while_writable(claim, semaphore.acquire(permits))).await
+            }
         }
     }
 
@@ -350,14 +356,14 @@ impl Log {
             }
         };
         let place = BatchOffsets { base_offset, last_offset, timestamp_ms };
-        let ticket = self.add(NewBatch { batch, place, epoch, produced }, patch, admitted);
+        let ticket = self.add(NewBatch { batch, place, epoch, produced, now_ms }, patch, admitted);
         Ok(Placed::New { ticket, appended })
     }
 
     /// Copies a batch into the tail and submits it to the journal. Returns None if it is acknowledged from memory.
     pub(super) fn add(
         self: &Rc<Self>,
-        NewBatch { batch, place, epoch, produced }: NewBatch<'_>,
+        NewBatch { batch, place, epoch, produced, now_ms }: NewBatch<'_>,
         patch: impl FnOnce(&mut [u8]),
         admitted: OwnedPermit,
     ) -> Option<CommitTicket> {
@@ -375,7 +381,6 @@ impl Log {
         state.offsets.append(last_offset + 1);
         state.epochs.note_batch(batch[MAGIC_AT].cast_signed(), epoch, base_offset);
         if let Some(produced) = produced {
-            let now_ms = self.io.wall_clock_ms();
             produced.note(&mut state.producers, &mut state.transactions, place, now_ms);
             state.recharge_producers();
         }
@@ -393,6 +398,8 @@ impl Log {
             self.tails.sealed(&volume.tails, self, first_offset);
             self.schedule_flush();
             self.tails.reclaim(&volume.tails);
+        } else if self.tails.is_over() {
+            self.tails.note_last_chunk(self);
         }
         ticket
     }
@@ -437,8 +444,7 @@ impl Log {
         timestamp_ms: i64,
     ) -> Option<i64> {
         let now = self.io.cached_now();
-        let options = Arc::clone(&state.options);
-        if state.active().must_roll(&options, bytes, last_offset, timestamp_ms, now)
+        if state.active().must_roll(&state.options, bytes, last_offset, timestamp_ms, now)
             || state.must_leave_linked_segment()
         {
             state.roll(self.io.random());
@@ -480,7 +486,7 @@ impl Log {
         Ok(())
     }
 
-    fn is_tail_ready(&self) -> bool {
+    pub(super) fn is_tail_ready(&self) -> bool {
         self.segment_of_unknown_age().is_none() && !self.needs_carry()
     }
 
@@ -551,10 +557,10 @@ impl LogState {
             }
             Origin::Transaction => None,
         };
-        let last_marker = self.producers.last_marker(producer_id);
+        let last_marker = || self.producers.last_marker(producer_id);
         match (self.transactions.of_producer(producer_id), is_transactional) {
             (Some(_), false) => Err(Rejection::NotInTransaction { producer_id }),
-            (None, true) if !pass.is_some_and(|pass| pass.is_good(last_marker)) => {
+            (None, true) if !pass.is_some_and(|pass| pass.is_good(last_marker())) => {
                 Err(Rejection::NoTransaction { producer_id })
             }
             _ => Ok(Verdict::New),

@@ -43,15 +43,16 @@ impl Log {
     }
 
     pub(super) fn is_in_tail(&self, offset: i64) -> bool {
-        self.state.borrow().tail.first_offset().is_some_and(|first| first <= offset)
+        self.state.borrow().tail.reaches(offset)
     }
 
     /// Whether a write should go through the page cache. `is_commit` means that producers wait for it.
     pub(super) fn should_cache_write(&self, is_commit: bool) -> bool {
         let now = self.io.cached_now();
+        let cpu_time = || self.io.driver().cpu_wanted().saturating_sub(self.io.driver().busy_polled());
         self.readers.lag(self.end(), now)
             || !is_commit
-                && self.cold.pace.is_load_moderate()
+                && self.cold.pace.is_load_moderate(now, cpu_time)
                 && self.state.borrow().tail.growth_rate(now) >= CACHED_LOG_RATE_MIN
     }
 

@@ -10,9 +10,10 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use super::cpu_load::CpuLoad;
 use crate::bounds::{
-    CATCH_UP_FACTOR, COLD_CHUNK_BYTES, COLD_PACED_FOR, COLD_WAIT_MAX, MODERATE_BATCH_RATE_MAX,
-    MODERATE_BYTE_RATE_MAX, PRODUCED_RATE_WINDOW,
+    CATCH_UP_FACTOR, COLD_CHUNK_BYTES, COLD_PACED_FOR, COLD_WAIT_MAX, LOW_BYTE_RATE_MAX,
+    MODERATE_BATCH_RATE_MAX, MODERATE_BYTE_RATE_MAX, PRODUCED_RATE_WINDOW,
 };
 use crate::io::Monotonic;
 
@@ -28,6 +29,7 @@ pub(super) struct ColdThrottle {
     /// Bytes and batches appended per second in the previous window.
     produced_rate: Cell<f64>,
     batch_rate: Cell<f64>,
+    cpu: CpuLoad,
     /// The earliest time at which the next throttled read may start.
     next_slot: Cell<Monotonic>,
 }
@@ -53,8 +55,11 @@ impl ColdThrottle {
     }
 
     /// Whether appends leave the shard CPU to spare.
-    pub fn is_load_moderate(&self) -> bool {
-        self.produced_rate.get() <= MODERATE_BYTE_RATE_MAX && self.batch_rate.get() <= MODERATE_BATCH_RATE_MAX
+    pub fn is_load_moderate(&self, now: Monotonic, cpu_time: impl FnOnce() -> Duration) -> bool {
+        let rate = self.produced_rate.get();
+        self.batch_rate.get() <= MODERATE_BATCH_RATE_MAX
+            && (rate <= LOW_BYTE_RATE_MAX
+                || self.cpu.has_spare(now, cpu_time).unwrap_or(rate <= MODERATE_BYTE_RATE_MAX))
     }
 
     /// The current read limit in bytes per second. None while reads are not throttled.

@@ -160,7 +160,7 @@ impl Log {
         {
             Box::pin(self.truncate_to(first.header.base_offset)).await?;
         }
-        let permit = self.wait_unless_full(claim, self.append_lock.acquire(1)).await?;
+        let permit = self.acquire_unless_full(claim, &self.append_lock, 1).await?;
         if self.lane_stale.get() {
             Box::pin(self.change_lane()).await?;
         }
@@ -176,7 +176,7 @@ impl Log {
                 }
             };
             let BatchHeader { base_offset, last_offset, total_bytes, .. } = copied.header;
-            let batch = batches.slice(at..at + total_bytes);
+            let batch = &batches[at..at + total_bytes];
             at += total_bytes;
             if last_offset < self.end() {
                 continue;
@@ -185,12 +185,16 @@ impl Log {
                 Box::pin(self.cross_gap(base_offset)).await?;
             }
             if self.should_leave_journal() {
-                self.leave_journal().await;
+                Box::pin(self.leave_journal()).await;
             }
-            self.wait_for_memory(claim).await?;
-            let room = self.volume().admission.acquire(batch.len().min(UNCOMMITTED_BYTES_MAX));
-            let admitted = self.wait_unless_full(claim, room).await?;
-            self.prepare_tail().await?;
+            if self.tails.is_full() {
+                Box::pin(self.wait_for_memory(claim)).await?;
+            }
+            let room = batch.len().min(UNCOMMITTED_BYTES_MAX);
+            let admitted = self.acquire_unless_full(claim, &self.volume().admission, room).await?;
+            if !self.is_tail_ready() {
+                Box::pin(self.prepare_tail()).await?;
+            }
             self.check_appendable()?;
             if !self.disk_space().has_credit(batch.len() as u64) {
                 self.check_room(claim, batch.len())?;
@@ -198,7 +202,8 @@ impl Log {
             has_gaps |= base_offset > self.end();
             let place = BatchOffsets { base_offset, last_offset, timestamp_ms: copied.header.max_timestamp };
             let produced = copied.view().and_then(|view| Produced::of(&view));
-            let new_batch = NewBatch { batch: &batch, place, epoch: copied.header.leader_epoch, produced };
+            let (epoch, now_ms) = (copied.header.leader_epoch, self.io.wall_clock_ms());
+            let new_batch = NewBatch { batch, place, epoch, produced, now_ms };
             last = self.add(new_batch, |_| (), admitted).or(last);
         }
         drop(permit);
@@ -209,9 +214,9 @@ impl Log {
             // When recovery scans the segments, it would mistake an offset gap for lost data, so checkpoint
             // past the gap.
             let permit = self.append_lock.acquire(1).await;
-            self.note_synced(self.flush_and_sync().await?);
+            self.note_synced(Box::pin(self.flush_and_sync()).await?);
             drop(permit);
-            self.volume().try_checkpointed().await?;
+            Box::pin(self.volume().try_checkpointed()).await?;
         }
         outcome.map(|()| self.end()).map_err(AppendError::from)
     }

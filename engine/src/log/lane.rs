@@ -70,7 +70,7 @@ impl Log {
         }
         let change = async {
             // A truncation holds the lock until its checkpoint is written, which a full disk delays indefinitely.
-            let _permit = self.wait_unless_full(self.claim(), self.append_lock.acquire(1)).await?;
+            let _permit = self.acquire_unless_full(self.claim(), &self.append_lock, 1).await?;
             self.change_lane().await
         };
         match change.await {

@@ -19,6 +19,7 @@ mod cold_size;
 mod cold_throttle;
 mod compact;
 mod compress;
+mod cpu_load;
 mod decode_gate;
 mod decoder;
 mod decompress;
@@ -48,6 +49,8 @@ mod lz4_high;
 mod offsets;
 mod old_format;
 pub mod options;
+mod pending;
+mod prefetch;
 mod produced;
 pub mod producer;
 mod producer_budget;
@@ -114,6 +117,8 @@ pub(crate) use local_options::LocalOptions;
 pub use lookup::TimestampedOffset;
 pub use old_format::{decompress_message_set, first_batch, is_legacy_format};
 pub use options::{AppendOptions, CompressionLevels, Durability, LogOptions, TimestampType, Validation};
+pub use pending::PendingAppend;
+pub use prefetch::Upcoming;
 pub use produced::TransactionMarker;
 pub(crate) use produced::{Produced, note_stored};
 pub use producer::{ProducedBatch, ProducerEntry, ProducerMarker, Producers};
@@ -145,6 +150,7 @@ use crate::disk::DiskSpace;
 use crate::error::{AppendError, Corruption, ReadError};
 use crate::format::transaction_index::AbortedTransaction;
 use crate::id::{PartitionId, TopicPartition};
+use crate::io::prefetch::Depth;
 use crate::journal::{CommitObserver, Lane};
 use crate::reactor::Io;
 use crate::reactor::sync::{Notify, Semaphore};
@@ -938,6 +944,10 @@ impl CommitObserver for Log {
             self.schedule_flush();
         }
         self.announce_progress(&self.state.borrow());
+    }
+
+    fn prefetch_commit(&self, depth: Depth) {
+        self.prefetch(depth, Upcoming::Commit);
     }
 
     fn delayed(self: Rc<Self>) {

@@ -8,10 +8,14 @@
 //! An unknown producer whose batch has entered verification may not begin above that batch, and with transaction version 2
 //! it begins at 0 (KIP-890). Otherwise a later batch could overtake one that is being retried.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
+
+// Clients choose their producer ids, so each map has a random seed.
+use foldhash::HashMap;
 
 use crate::bounds::{PRODUCER_BATCHES_MAX, PRODUCERS_PER_PARTITION_MAX};
 use crate::error::Rejection;
+use crate::io::prefetch::prefetch;
 
 /// The metadata of a batch that a producer has appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,6 +126,15 @@ impl Producers {
     /// The producer's current epoch, if it is known.
     pub(crate) fn epoch(&self, producer_id: i64) -> Option<i16> {
         self.entries.get(&producer_id).map(|entry| entry.epoch)
+    }
+
+    pub(super) fn prefetch(&self, producer_id: i64) {
+        if let Some(entry) = self.entries.get(&producer_id) {
+            let (older, newer) = entry.batches.as_slices();
+            prefetch(entry);
+            prefetch(older);
+            prefetch(newer);
+        }
     }
 
     /// The offset of the producer's last marker, -1 if none is known.

@@ -125,8 +125,9 @@ impl Log {
             if let Some(slice) = self.read_tail(&request, isolation, end)? {
                 break slice;
             }
-            if let Some(slice) = self.attempt(async || self.read_cold(&request, isolation, end).await).await?
-            {
+            // Boxed, because a fetch moves this future for each partition, and most read the tail.
+            let cold = Box::pin(self.attempt(async || self.read_cold(&request, isolation, end).await));
+            if let Some(slice) = cold.await? {
                 break slice;
             }
         };

@@ -11,7 +11,8 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use crate::batch::BatchHeader;
-use crate::bounds::{CHUNK_GROWS_WITHIN_MS, GROWTH_CHUNKS};
+use crate::bounds::{CHUNK_GROWS_WITHIN_MS, GROWTH_CHUNKS, PREFETCHED_BATCH_BYTES_MAX};
+use crate::io::prefetch::prefetch_end;
 use crate::io::{AlignedBuf, Monotonic, PAGE_BYTES, SharedRegion};
 
 /// The location of a batch in a chunk.
@@ -38,6 +39,8 @@ pub struct Chunk {
     pub counted_from: usize,
     region: SharedRegion,
     marks: Vec<Mark>,
+    /// The base offset of the first mark, which readers would otherwise fetch from another cache line.
+    base_offset: Option<i64>,
     /// Offset after the last batch.
     pub end_offset: i64,
     /// Whether the chunk is closed to appends.
@@ -53,17 +56,17 @@ pub struct Chunk {
 impl Chunk {
     /// The position in the chunk of the first batch whose base offset is at least `offset`.
     fn start_of(&self, offset: i64) -> usize {
-        let at = self.marks.partition_point(|mark| mark.base_offset < offset);
+        let at = search_from_end(self.marks.len(), |at| self.marks[at].base_offset < offset);
         self.marks.get(at).map_or(self.region.filled(), |mark| mark.start as usize)
     }
 
     /// Index of the batch that contains `offset`, or of the one after it.
     fn mark_at(&self, offset: i64) -> usize {
-        self.marks.partition_point(|mark| mark.base_offset <= offset).saturating_sub(1)
+        search_from_end(self.marks.len(), |at| self.marks[at].base_offset <= offset).saturating_sub(1)
     }
 
     pub fn first_offset(&self) -> i64 {
-        self.marks.first().map_or(self.end_offset, |mark| mark.base_offset)
+        self.base_offset.unwrap_or(self.end_offset)
     }
 
     pub fn filled(&self) -> usize {
@@ -81,6 +84,20 @@ impl Chunk {
 
     pub fn view(&self, start: usize, end: usize) -> Bytes {
         self.region.view(start, end)
+    }
+
+    pub(super) fn prefetch_marks(&self) {
+        prefetch_end(&self.marks);
+        self.region.prefetch_header();
+    }
+
+    pub(super) fn prefetch_room(&self, bytes: usize) {
+        self.region.prefetch(self.filled(), bytes.min(PREFETCHED_BATCH_BYTES_MAX));
+    }
+
+    pub(super) fn prefetch_last_batch(&self) {
+        let start = self.marks.last().map_or(self.filled(), |mark| mark.start as usize);
+        self.region.prefetch(start, (self.filled() - start).min(PREFETCHED_BATCH_BYTES_MAX));
     }
 
     /// The page from `start` on (to at most `end`), copied and padded with zeros.
@@ -191,7 +208,25 @@ impl Tail {
 
     /// Lowest offset that can be read from memory.
     pub fn first_offset(&self) -> Option<i64> {
-        self.chunks.iter().find(|chunk| !chunk.marks.is_empty()).map(Chunk::first_offset)
+        self.chunks.iter().find_map(|chunk| chunk.base_offset)
+    }
+
+    /// Whether the log is in memory from `offset` on.
+    pub(super) fn reaches(&self, offset: i64) -> bool {
+        let is_below = |first: Option<i64>| first.is_some_and(|first| first <= offset);
+        is_below(self.chunks.back().and_then(|last| last.base_offset)) || is_below(self.first_offset())
+    }
+
+    /// The chunks that end after `offset`. None when `offset` lies below the tail.
+    fn chunks_from(&self, offset: i64) -> Option<impl Iterator<Item = &Chunk>> {
+        let from = match self.chunks.back()? {
+            last if last.base_offset.is_some_and(|first| (first..last.end_offset).contains(&offset)) => {
+                self.chunks.len() - 1
+            }
+            _ if self.reaches(offset) => self.chunks.partition_point(|chunk| chunk.end_offset <= offset),
+            _ => return None,
+        };
+        Some(self.chunks.range(from..))
     }
 
     /// Whether the next batch of `bytes` fits the open chunk of this segment.
@@ -242,6 +277,7 @@ impl Tail {
             counted_from,
             region,
             marks: Vec::new(),
+            base_offset: None,
             end_offset: end,
             sealed: false,
             continued: false,
@@ -283,6 +319,7 @@ impl Tail {
         };
         let start = chunk.region.append(batch, patch);
         chunk.marks.push(Mark { start: u32::try_from(start).unwrap_or(u32::MAX), ..mark });
+        chunk.base_offset.get_or_insert(mark.base_offset);
         chunk.end_offset = end;
         chunk.touched = now;
         chunk.region.view(start, start + batch.len())
@@ -311,13 +348,9 @@ impl Tail {
         bytes_max: usize,
         at_least_one: bool,
     ) -> Option<Vec<TailSlice>> {
-        if self.first_offset().is_none_or(|first| offset < first) {
-            return None;
-        }
-        let from = self.chunks.partition_point(|chunk| chunk.end_offset <= offset);
         let mut slices: Vec<TailSlice> = Vec::new();
         let mut left = bytes_max;
-        for chunk in self.chunks.iter().skip(from) {
+        for chunk in self.chunks_from(offset)? {
             if chunk.marks.is_empty() {
                 continue;
             }
@@ -326,11 +359,7 @@ impl Tail {
             let stop = chunk.end_below(limit);
             let end = whole_batches(chunk, first, start, stop, left, at_least_one && slices.is_empty());
             if end > start {
-                let next_offset = chunk
-                    .marks
-                    .iter()
-                    .find(|m| m.start as usize >= end)
-                    .map_or(chunk.end_offset, |m| m.base_offset);
+                let (_, next_offset) = chunk.boundary_at(end);
                 slices.push(TailSlice { bytes: chunk.view(start, end), next_offset });
                 left = left.saturating_sub(end - start);
             }
@@ -343,16 +372,12 @@ impl Tail {
 
     /// Bytes from the batch that contains `offset` on, below `limit`. None when `offset` lies below the tail.
     pub fn bytes_from(&self, offset: i64, limit: i64) -> Option<usize> {
-        if self.first_offset().is_none_or(|first| offset < first) {
-            return None;
-        }
-        let from = self.chunks.partition_point(|chunk| chunk.end_offset <= offset);
         let bytes = |chunk: &Chunk| {
             let start =
                 chunk.marks.get(chunk.mark_at(offset)).map_or(chunk.filled(), |mark| mark.start as usize);
             chunk.end_below(limit).saturating_sub(start)
         };
-        Some(self.chunks.iter().skip(from).map(bytes).sum())
+        Some(self.chunks_from(offset)?.map(bytes).sum())
     }
 
     /// Sequence of the first commit that holds a batch at or above `offset`.
@@ -388,6 +413,21 @@ impl Tail {
     }
 }
 
+/// The first of `count` indexes that is not `is_before`. Unlike a binary search, it stays within the last cache lines
+/// for a reader at the end of the log.
+fn search_from_end(count: usize, is_before: impl Fn(usize) -> bool) -> usize {
+    let (mut low, mut high, mut step) = (0, count, 1);
+    while low < high {
+        let probe = high.saturating_sub(step).max(low.midpoint(high));
+        if is_before(probe) {
+            low = probe + 1;
+        } else {
+            (high, step) = (probe, step * 2);
+        }
+    }
+    low
+}
+
 /// The end position of the whole batches that fit `bytes_max`, from the batch at index `first` on.
 fn whole_batches(
     chunk: &Chunk,
@@ -414,6 +454,19 @@ fn whole_batches(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_search_from_the_end_finds_every_index_in_logarithmic_time() {
+        for (count, wanted) in (0..300).flat_map(|count| (0..=count).map(move |wanted| (count, wanted))) {
+            let probes = std::cell::Cell::new(0);
+            let found = search_from_end(count, |at| {
+                probes.set(probes.get() + 1);
+                at < wanted
+            });
+            assert_eq!(found, wanted);
+            assert!(probes.get() <= 2 * (count - wanted + 1).ilog2() + 2, "{wanted} of {count}");
+        }
+    }
     use crate::bounds::{CHUNK_BYTES_MAX, CHUNK_BYTES_MIN};
 
     const NOW: Monotonic = Monotonic(0);

@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Poll, Waker};
 
 use super::{Isolation, Log, LogRole, LogState, Status};
+use crate::io::prefetch::{prefetch_counted, prefetch_range};
 
 /// The changes that the watches of one reader have reported. Clones share the state.
 #[derive(Clone, Debug, Default)]
@@ -102,6 +103,19 @@ const ISOLATIONS: [Isolation; 3] = [Isolation::Uncommitted, Isolation::Committed
 pub(super) struct Watches {
     armed: [Vec<Weak<Watch>>; 3],
     seen: Seen,
+}
+
+impl Watches {
+    pub(super) fn prefetch_lists(&self) {
+        self.armed
+            .iter()
+            .filter(|armed| armed.capacity() > 0)
+            .for_each(|armed| prefetch_range(armed.as_ptr().cast(), 1));
+    }
+
+    pub(super) fn prefetch_armed(&self) {
+        self.armed.iter().flatten().for_each(|watch| prefetch_counted(watch.as_ptr()));
+    }
 }
 
 #[derive(Default)]

@@ -6,6 +6,7 @@ mod cached;
 mod compaction;
 mod creation;
 mod indexes;
+mod prefetch;
 mod relocate;
 mod removal;
 mod sidecars;

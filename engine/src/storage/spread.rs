@@ -33,7 +33,7 @@ impl Storage {
     async fn flush_deferred(self: Rc<Self>, volume: Rc<Volume>) {
         while !volume.closed.get() {
             volume.deferred.wait().await;
-            let mut logs = if self.tails.reclaim(&volume.tails) {
+            let mut logs = if self.tails.reclaim(&volume.tails) && !volume.tails.next_to_evict().is_empty() {
                 self.io.sleep(DEFERRED_FLUSH_URGENT_STEP).await;
                 volume.tails.next_to_evict()
             } else {

@@ -27,6 +27,10 @@ impl LogTable {
         self.by_id.remove(&id)
     }
 
+    pub fn get(&self, id: PartitionId) -> Option<&Log> {
+        self.by_id.get(&id).map(|log| &**log)
+    }
+
     pub fn values(&self) -> impl Iterator<Item = &Rc<Log>> {
         self.ordered.values()
     }

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use nix::errno::Errno;
+use thalweg_engine::bounds::SEGMENT_BACKLOG_BYTES;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimWorld};
-use thalweg_engine::log::{Durability, LogOptions};
+use thalweg_engine::log::{AppendOptions, Durability, LogOptions, Origin};
 use thalweg_engine::runtime::EngineOptions;
 
 use crate::failing_disks::two_dirs;
@@ -231,4 +232,47 @@ fn the_cached_journal_is_written_back_in_small_steps() {
     let is_step = |line: &&String| line.contains("WriteBack") && line.contains("journal");
     let steps = keyed.world.trace()[from..].iter().filter(is_step).count();
     assert!((40..60).contains(&steps), "{steps}");
+}
+
+#[test]
+fn the_appends_of_a_request_share_a_commit_and_are_durable_when_it_is_reported() {
+    let mut keyed = Keyed::start(Durability::Disk, CACHE_BYTES, 256 << 20);
+    let logs = keyed.server.storages[0].logs();
+    let request = async move {
+        let mut begun = Vec::new();
+        for log in &logs {
+            let append = log.begin_append(Origin::Producer(None), numbered(0, 100), &AppendOptions::DEFAULT);
+            begun.push(append.await.unwrap());
+        }
+        assert!(logs.iter().all(|log| (log.high_watermark(), log.end()) == (0, 1)));
+        begun.remove(0).committed().await.unwrap();
+        assert!(logs.iter().all(|log| log.high_watermark() == 1));
+    };
+    keyed.server.run(keyed.partitions[0], request).unwrap();
+    keyed.sent = PARTITIONS;
+    keyed.assert_survives_a_power_loss(0);
+}
+
+/// A log's last chunk is as large as its batch. One large batch for each of many partitions stayed in memory beyond every limit.
+#[test]
+fn large_last_chunks_are_evicted_and_their_logs_continue_within_the_page() {
+    for durability in [Durability::Disk, Durability::Os] {
+        let mut keyed = Keyed::with(durability, engine_options(1));
+        let storage = keyed.server.storages[0].clone();
+        let memory_max = keyed.options.cache_bytes + SEGMENT_BACKLOG_BYTES;
+        let requests = async move {
+            for (number, bytes) in [(0, 70_000), (1, 100)] {
+                for log in storage.logs() {
+                    log.append(numbered(number, bytes)).await.unwrap();
+                    assert!(storage.cache_bytes() as u64 <= memory_max, "{}", storage.cache_bytes());
+                }
+            }
+        };
+        keyed.server.run(keyed.partitions[0], requests).unwrap();
+        assert!(keyed.partitions.iter().all(|id| ids(&keyed.server, *id) == [0, 1]));
+        keyed.sent = 2 * PARTITIONS;
+        if durability == Durability::Disk {
+            keyed.assert_survives_a_power_loss(0);
+        }
+    }
 }

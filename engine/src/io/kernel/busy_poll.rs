@@ -54,6 +54,8 @@ pub(super) struct BusyPoll {
     backoff: Duration,
     /// The time of the last sample, and the thread's total wait for a CPU at that moment.
     cpu_wait: (Monotonic, Duration),
+    /// The total time spent polling.
+    pub polled: Duration,
 }
 
 impl BusyPoll {
@@ -66,6 +68,7 @@ impl BusyPoll {
             suspended_until: Monotonic(0),
             backoff: Duration::ZERO,
             cpu_wait: (Monotonic(0), Duration::ZERO),
+            polled: Duration::ZERO,
         }
     }
 
@@ -126,6 +129,7 @@ impl BusyPoll {
                 self.back_off(seen);
                 break;
             }
+            self.polled += seen.since(before);
         }
         has_work()
     }

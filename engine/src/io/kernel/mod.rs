@@ -185,6 +185,10 @@ impl<B: Backend> Driver for KernelDriver<B> {
         times.ran + times.waited
     }
 
+    fn busy_polled(&self) -> Duration {
+        self.event_loop.borrow().busy_poll.polled
+    }
+
     fn is_crowded(&self) -> bool {
         self.event_loop.borrow().scheduling.scheduling_mode() == SchedulingMode::Yielding
     }

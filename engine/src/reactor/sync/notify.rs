@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use super::waiters::Waiters;
+use crate::io::prefetch::prefetch_counted;
 
 /// Wakes one or all of the tasks that wait for a change. Clones share the state.
 ///
@@ -39,6 +40,10 @@ impl Notify {
     /// Wakes the oldest waiter. If there is none, the next waiter does not wait.
     pub fn notify_one(&self) {
         State::notify_one(&self.state);
+    }
+
+    pub(crate) fn prefetch(&self) {
+        prefetch_counted(Rc::as_ptr(&self.state));
     }
 
     /// Wakes all current waiters.

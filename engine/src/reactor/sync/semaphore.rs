@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use super::waiters::Waiters;
+use crate::io::prefetch::prefetch_counted;
 
 /// A number of permits, granted in FIFO order: small requests do not overtake a large one. Clones share the state.
 #[derive(Clone)]
@@ -44,6 +45,10 @@ impl Semaphore {
     pub fn try_acquire(&self, permits: usize) -> Option<OwnedPermit> {
         let taken = self.state.borrow_mut().take(permits);
         taken.then(|| OwnedPermit { state: Rc::clone(&self.state), permits })
+    }
+
+    pub(crate) fn prefetch(&self) {
+        prefetch_counted(Rc::as_ptr(&self.state));
     }
 
     /// Whether any task is waiting for permits.

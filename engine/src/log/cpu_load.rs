@@ -1,0 +1,44 @@
+//! Tells whether a shard has CPU to spare, from the time for which its thread has run or waited for its core. Pure.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use crate::bounds::{BUSY_CPU_SHARE, CPU_SHARE_WINDOW, SPARE_CPU_SHARE};
+use crate::io::Monotonic;
+
+#[derive(Default)]
+pub(super) struct CpuLoad {
+    /// When the CPU time was last read, and its value.
+    sample: Cell<Option<(Monotonic, Duration)>>,
+    is_busy: Cell<bool>,
+}
+
+impl CpuLoad {
+    /// None if `cpu_time` is zero, which stands for unknown. That is called once in a window.
+    pub fn has_spare(&self, now: Monotonic, cpu_time: impl FnOnce() -> Duration) -> Option<bool> {
+        if self.sample.get().is_none_or(|(at, _)| now.since(at) >= CPU_SHARE_WINDOW) {
+            let total = cpu_time();
+            if let Some((at, before)) = self.sample.replace(Some((now, total))) {
+                let limit = if self.is_busy.get() { SPARE_CPU_SHARE } else { BUSY_CPU_SHARE };
+                self.is_busy.set(total.saturating_sub(before) > now.since(at).mul_f64(limit));
+            }
+        }
+        self.sample.get().filter(|(_, total)| !total.is_zero()).map(|_| !self.is_busy.get())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_shard_has_cpu_to_spare_again_only_at_a_much_lower_load() {
+        let (load, mut now, mut total) = (CpuLoad::default(), Monotonic(0), Duration::ZERO);
+        let between = BUSY_CPU_SHARE.midpoint(SPARE_CPU_SHARE);
+        let verdicts = [0.0, 0.1, between, 1.0, between, 0.1].map(|share| {
+            (now, total) = (now.after(CPU_SHARE_WINDOW), total + CPU_SHARE_WINDOW.mul_f64(share));
+            load.has_spare(now, || total)
+        });
+        assert_eq!(verdicts, [None, Some(true), Some(true), Some(false), Some(false), Some(true)]);
+    }
+}
