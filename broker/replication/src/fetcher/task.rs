@@ -7,9 +7,10 @@ use std::time::Duration;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::FetchResponse;
 use thalweg_engine::io::Monotonic;
+use thalweg_engine::log::Upcoming;
 use thalweg_net::Endpoint;
 use thalweg_net::Peer;
-use thalweg_runtime::join_all;
+use thalweg_runtime::join_in_batches;
 
 use super::pace::Pace;
 use super::request::{self, PartitionFetch};
@@ -115,18 +116,22 @@ async fn fetch(
         }
         Some(error) => return Err(io::Error::other(format!("the leader responded with {error}"))),
     }
-    let applied = session.results(response).into_iter().map(|(fetch, data)| {
+    let results = context.storage.prefetching(session.results(response), |(fetch, data)| {
+        let records = data.records.as_deref().filter(|records| !records.is_empty());
+        (fetch.replica.id, records.map_or(Upcoming::Commit, Upcoming::Append))
+    });
+    let applied = results.map(|(fetch, data)| {
         selection.note_answered(fetch.replica.id);
         async move {
             if data.records.as_ref().is_some_and(|records| !records.is_empty()) {
-                fetcher.schedule.mark_active(fetch.replica.id, context.io.now());
+                fetcher.schedule.mark_active(fetch.replica.id, context.io.cached_now());
             }
             let next = response::apply(context, &fetch, data).await;
             fetcher.schedule.set_lagging(fetch.replica.id, fetch.replica.lag.get() > 0);
             (fetch, next)
         }
     });
-    let nexts: Vec<(PartitionFetch, Next)> = join_all(applied.collect()).await;
+    let nexts: Vec<(PartitionFetch, Next)> = join_in_batches(applied, usize::MAX).await;
     for (fetch, mut next) in nexts {
         if matches!(next, Next::ResetOffset) {
             next = Box::pin(out_of_range::reset_offset(context, peer, &fetch)).await?;

@@ -11,7 +11,7 @@ use kafka_protocol::error::ResponseError;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::Monotonic;
 use thalweg_engine::log::Isolation;
-use thalweg_runtime::{by_shard, detached_call_on, first_of, join_all, join_independent};
+use thalweg_runtime::{by_shard, detached_call_on, first_of, join_in_batches, join_independent};
 
 use super::ReplicaManager;
 use crate::bounds::{DISK_CHECK_INTERVAL, INTERNAL_APPEND_TIMEOUT};
@@ -82,7 +82,8 @@ impl ReplicaManager {
         let replica = self.table.get(partition).ok_or(ResponseError::NotLeaderOrFollower)?;
         let until = WaitCondition::Replicated { last_offset, in_sync_min: self.min_isr(partition) };
         let awaited = ReplicationWait { partition, leader_epoch: replica.leader_epoch(), until };
-        self.wait(&replica, awaited, self.io.now().after(INTERNAL_APPEND_TIMEOUT)).await
+        let waited = self.io.timeout(INTERNAL_APPEND_TIMEOUT, self.wait(&replica, awaited)).await;
+        waited.unwrap_or(Err(ResponseError::RequestTimedOut))
     }
 
     /// Checks that the topic's `min.insync.replicas` allows the broker to append an internal batch.
@@ -110,29 +111,25 @@ impl ReplicaManager {
         deadline: Monotonic,
     ) -> Vec<Result<(), ResponseError>> {
         let replicas = &*self;
-        let waits = awaited.into_iter().map(|one| async move {
-            match replicas.table.get(one.partition) {
-                Some(replica) => replicas.wait(&replica, one, deadline).await,
+        let mut outcomes = vec![Err(ResponseError::RequestTimedOut); awaited.len()];
+        let waits = awaited.into_iter().zip(&mut outcomes).map(|(one, outcome)| async move {
+            *outcome = match replicas.table.get(one.partition) {
+                Some(replica) => replicas.wait(&replica, one).await,
                 None => Err(ResponseError::NotLeaderOrFollower),
-            }
+            };
         });
-        join_all(waits.collect()).await
+        // One timer serves all partitions of the request.
+        first_of(async { drop(join_in_batches(waits, usize::MAX).await) }, self.io.sleep_until(deadline))
+            .await;
+        outcomes
     }
 
-    async fn wait(
-        &self,
-        replica: &Replica,
-        awaited: ReplicationWait,
-        deadline: Monotonic,
-    ) -> Result<(), ResponseError> {
+    /// The caller limits the time.
+    async fn wait(&self, replica: &Replica, awaited: ReplicationWait) -> Result<(), ResponseError> {
         loop {
             let changed = replica.changed.notified();
             if let Some(outcome) = self.outcome(replica, awaited) {
                 return outcome;
-            }
-            let now = self.io.now();
-            if now >= deadline {
-                return Err(ResponseError::RequestTimedOut);
             }
             match awaited.until {
                 WaitCondition::Replicated { last_offset, .. } => {
@@ -141,17 +138,14 @@ impl ReplicaManager {
                         replica.log.wait_past(last_offset, Isolation::Uncommitted).await;
                         is_closed = replica.log.high_watermark() <= last_offset;
                     };
-                    first_of(replicated, first_of(changed, self.io.sleep_until(deadline))).await;
-                    // On a closed log every wait returns at once, so this loop would spin and block the shard
-                    // until the deadline.
+                    first_of(replicated, changed).await;
+                    // On a closed log every wait returns at once, so this loop would spin and block the shard.
                     if is_closed {
                         return Err(ResponseError::NotLeaderOrFollower);
                     }
                 }
                 // Poll, because the replica is not notified when a follower outside its ISR fails.
-                WaitCondition::DeletedBelow(_) => {
-                    first_of(changed, self.io.sleep_until(deadline.min(now.after(DISK_CHECK_INTERVAL)))).await
-                }
+                WaitCondition::DeletedBelow(_) => first_of(changed, self.io.sleep(DISK_CHECK_INTERVAL)).await,
             }
         }
     }

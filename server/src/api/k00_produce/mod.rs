@@ -9,34 +9,33 @@
 //! the partition belongs to it. From version 12 the coordinator adds the partition implicitly (KIP-890).
 //! From version 10, NOT_LEADER_OR_FOLLOWER names the partition's leader (KIP-951).
 
+mod append;
+mod result;
+
 use std::cell::RefCell;
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 use thalweg_coordinator::transaction::{self, Producer, VerificationError, Verified};
-use thalweg_engine::bounds::REFUSED_RECORDS_MAX;
-use thalweg_engine::error::{AppendError, ProduceError, RecordError, Rejection};
 use thalweg_engine::id::{PartitionId, ShardId};
-use thalweg_engine::log::{AppendOptions, Appended, LogOptions, Origin, VerificationGuard, is_legacy_format};
+use thalweg_engine::log::{LogOptions, is_legacy_format};
 use thalweg_metadata::{Dialect, MetadataImage, Topic};
 use thalweg_protocol::batch::{BatchView, ProduceLimits, validate_produced};
 use thalweg_protocol::produce::{
     PartitionProduceResponse, ProduceRequest, ProduceResponse, RecordRefusal, TopicProduceResponse,
 };
 use thalweg_protocol::{CurrentLeader, NodeEndpoint, TopicRef};
-use thalweg_replication::{ReplicationWait, WaitCondition};
-use thalweg_runtime::{join_all, long_call_on, scatter};
 
+use self::append::{Append, append, wait_for_replicas};
+use self::result::{AppendFailure, PartitionResult, Refusal};
 use super::{
     Api, DataServices, Frame, Handler, Reply, Request, RequestError, leader_hint, refusal_report,
     segment_list,
 };
 use crate::authorizer::{Access, Operation};
 use crate::bounds::{PARTITIONS_WITH_RECORD_ERRORS_MAX, PRODUCE_PARTITIONS_MAX};
-use crate::conversion::ConversionError;
 use crate::errors;
 
 pub(crate) const API: Api = Api {
@@ -50,78 +49,6 @@ pub(crate) const API: Api = Api {
 
 /// Client id of Kafka's own tools, which may write to internal topics.
 const ADMIN_CLIENT_ID: &[u8] = b"__admin_client";
-
-/// The error for a partition whose records are not appended.
-#[derive(Debug)]
-struct Refusal {
-    code: ResponseError,
-    message: Option<String>,
-    /// The invalid records of the batch.
-    records: Option<Vec<RecordError>>,
-    /// The log start offset, if the log rejected the batch. A producer uses it to distinguish lost records from deleted
-    /// ones.
-    log_start: Option<i64>,
-}
-
-impl From<ResponseError> for Refusal {
-    fn from(code: ResponseError) -> Refusal {
-        Refusal { code, message: None, records: None, log_start: None }
-    }
-}
-
-impl Refusal {
-    /// Kafka 4 quotes the first records without a key in the partition's message, and their errors have no full stop. For a batch
-    /// that is too large, its clients print the standard text of the code.
-    fn reword_for_kafka4(&mut self) {
-        self.message.take_if(|_| self.code == ResponseError::MessageTooLarge);
-        let (Some(RECORDS_REJECTED), Some(records)) = (self.message.as_deref(), &mut self.records) else {
-            return;
-        };
-        for record in records.iter_mut().filter(|record| record.message.ends_with('.')) {
-            record.message.pop();
-        }
-        let quote = |record: &RecordError| {
-            format!("RecordError(batchIndex={}, message='{}')", record.index, record.message)
-        };
-        let bound = if records.len() < REFUSED_RECORDS_MAX { "" } else { "at least " };
-        self.message = Some(format!(
-            "{RECORDS_REJECTED} due to {bound}{} record errors in total, and only showing the first three errors at \
-             most: [{}]",
-            records.len(),
-            Vec::from_iter(records.iter().take(3).map(quote)).join(", ")
-        ));
-    }
-}
-
-/// Kafka's message when individual records are invalid.
-const RECORDS_REJECTED: &str = "One or more records have been rejected";
-const TIMESTAMPS_REJECTED: &str = "One or more records have been rejected due to invalid timestamp";
-
-/// A validated batch and where it goes.
-struct Append {
-    partition: PartitionId,
-    batch: Bytes,
-    options: AppendOptions,
-    pass: Option<VerificationGuard>,
-    /// The minimum ISR size, if the request has acks=all.
-    in_sync_min: Option<usize>,
-}
-
-/// Why an append failed. The owning shard returns it to the connection's shard.
-enum AppendFailure {
-    /// This broker does not lead the partition, or its log is not here: its directory has failed.
-    NotLeader(ResponseError),
-    TooFewInSync {
-        minimum: usize,
-        in_sync: usize,
-    },
-    ExceedsSegment {
-        bytes: usize,
-        max: usize,
-    },
-    /// An engine error, with the log start offset.
-    Engine(ProduceError, i64),
-}
 
 /// Every pending request keeps one of these futures in memory, so the rare paths are boxed to keep it small.
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
@@ -327,35 +254,6 @@ async fn convert_up(services: &DataServices, produce: &ProduceRequest) -> Vec<Re
     converted.into_iter().map(|batch| batch.map_err(Refusal::from)).collect()
 }
 
-impl From<ConversionError> for Refusal {
-    fn from(error: ConversionError) -> Refusal {
-        let code = match error {
-            ConversionError::Corrupt(_) => ResponseError::CorruptMessage,
-            ConversionError::Codec { .. } => ResponseError::UnsupportedCompressionType,
-            ConversionError::Invalid(_) => ResponseError::InvalidRecord,
-        };
-        Refusal { code, message: Some(error.to_string()), records: None, log_start: None }
-    }
-}
-
-/// The state of one partition of the request: rejected, or waiting for its append.
-enum PartitionResult {
-    Refused(Refusal),
-    Appended(Appended),
-    Waiting,
-}
-
-impl PartitionResult {
-    fn error(&self) -> Option<ResponseError> {
-        if let PartitionResult::Refused(refusal) = self { Some(refusal.code) } else { None }
-    }
-
-    fn cause(&self) -> Option<refusal_report::Cause<'_>> {
-        let PartitionResult::Refused(refusal) = self else { return None };
-        Some((refusal.code, refusal.message.as_deref(), refusal.records.iter().flatten().next()))
-    }
-}
-
 /// Validates every partition. Returns their states and the pending appends, in order. `converted` has the
 /// up-converted batches, or is empty if the request's batches are used as they are.
 fn plan(
@@ -463,133 +361,6 @@ fn limits(options: &LogOptions, version: i16) -> ProduceLimits {
     }
 }
 
-/// Appends the batches and stores each result. Returns the partitions that must also wait for other replicas.
-async fn append(
-    services: &Rc<DataServices>,
-    mut appends: Vec<(ShardId, Append)>,
-    results: &mut [PartitionResult],
-) -> Vec<(usize, ReplicationWait)> {
-    let awaits = |(_, append): &(ShardId, Append)| Some((append.partition, append.in_sync_min?));
-    let mut awaiting = services.replicas.collect_awaited(appends.iter().map(awaits)).into_iter();
-    let mut appended_indexes = Vec::new();
-    let outcomes = match appends.pop() {
-        // Fast path: most requests have one partition.
-        Some((owner, append)) if appends.is_empty() => {
-            vec![long_call_on(services, owner, append, append_one).await]
-        }
-        Some(last) => {
-            appends.push(last);
-            scatter(services, appends, append_all).await
-        }
-        None => Vec::new(),
-    };
-    let waiting = results.iter_mut().enumerate();
-    let waiting = waiting.filter(|(_, result)| matches!(result, PartitionResult::Waiting));
-    for ((place, result), outcome) in waiting.zip(outcomes) {
-        let awaits = awaiting.next().flatten();
-        *result = match outcome {
-            Some(Ok((appended, leader_epoch))) => {
-                let last_offset = appended.last_offset;
-                appended_indexes.extend(awaits.map(|(partition, in_sync_min)| {
-                    (
-                        place,
-                        ReplicationWait {
-                            partition,
-                            leader_epoch,
-                            until: WaitCondition::Replicated { last_offset, in_sync_min },
-                        },
-                    )
-                }));
-                PartitionResult::Appended(appended)
-            }
-            Some(Err(failure)) => PartitionResult::Refused(failure.into()),
-            None => PartitionResult::Refused(ResponseError::NotLeaderOrFollower.into()),
-        };
-    }
-    appended_indexes
-}
-
-async fn append_all(
-    services: Rc<DataServices>,
-    appends: Vec<Append>,
-) -> Vec<Result<(Appended, i32), AppendFailure>> {
-    join_all(appends.into_iter().map(|append| append_one(Rc::clone(&services), append)).collect()).await
-}
-
-/// Appends one batch. It also returns the leader epoch in which the append began.
-async fn append_one(services: Rc<DataServices>, append: Append) -> Result<(Appended, i32), AppendFailure> {
-    let log = services.replicas.leader_log(append.partition).map_err(AppendFailure::NotLeader)?;
-    if let Some(minimum) = append.in_sync_min.filter(|minimum| *minimum > 1) {
-        let in_sync = services.replicas.isr_size(append.partition);
-        if in_sync < minimum {
-            return Err(AppendFailure::TooFewInSync { minimum, in_sync });
-        }
-    }
-    let leader_epoch = log.leader_epoch();
-    let appended = log.append_with(Origin::Producer(append.pass), append.batch, &append.options).await;
-    appended.map(|appended| (appended, leader_epoch)).map_err(|failure| match failure.error {
-        AppendError::Rejected(Rejection::TooLarge { bytes, max })
-            if max == log.options().segment_bytes as usize
-                && max < log.options().message_bytes_max as usize =>
-        {
-            AppendFailure::ExceedsSegment { bytes, max }
-        }
-        _ => AppendFailure::Engine(failure, log.log_start()),
-    })
-}
-
-impl From<AppendFailure> for Refusal {
-    fn from(failure: AppendFailure) -> Refusal {
-        match failure {
-            AppendFailure::NotLeader(error) => error.into(),
-            AppendFailure::TooFewInSync { minimum, in_sync } => Refusal {
-                code: ResponseError::NotEnoughReplicas,
-                message: Some(too_few(minimum, in_sync)),
-                records: None,
-                log_start: None,
-            },
-            AppendFailure::ExceedsSegment { bytes, max } => Refusal {
-                message: Some(format!("the batch of {bytes} bytes is larger than segment.bytes ({max})")),
-                ..ResponseError::RecordListTooLarge.into()
-            },
-            AppendFailure::Engine(ProduceError { error, records }, log_start) => {
-                let is_rejected = matches!(&error, AppendError::Rejected(why) if !matches!(why, Rejection::TooLarge { .. }));
-                let message = match error {
-                    AppendError::Rejected(Rejection::WithoutKey { .. }) => RECORDS_REJECTED.to_owned(),
-                    AppendError::Rejected(Rejection::Untimely { .. }) => TIMESTAMPS_REJECTED.to_owned(),
-                    _ => error.to_string(),
-                };
-                let (code, records) = (errors::of_append(&error), (!records.is_empty()).then_some(records));
-                Refusal { code, message: Some(message), records, log_start: is_rejected.then_some(log_start) }
-            }
-        }
-    }
-}
-
-fn too_few(minimum: usize, in_sync: usize) -> String {
-    match in_sync {
-        1 => format!("min.insync.replicas={minimum}, but only 1 replica is in sync"),
-        _ => format!("min.insync.replicas={minimum}, but only {in_sync} replicas are in sync"),
-    }
-}
-
-/// Waits until all in-sync replicas have the appended batches.
-async fn wait_for_replicas(
-    services: &Rc<DataServices>,
-    appended: Vec<(usize, ReplicationWait)>,
-    timeout_ms: i32,
-    results: &mut [PartitionResult],
-) {
-    let (places, awaited): (Vec<usize>, Vec<ReplicationWait>) = appended.into_iter().unzip();
-    let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
-    let outcomes = services.replicas.wait_for_all(awaited, timeout).await;
-    for (place, outcome) in places.into_iter().zip(outcomes) {
-        if let Err(error) = outcome {
-            results[place] = PartitionResult::Refused(error.into());
-        }
-    }
-}
-
 /// With acks=0 the only way to report a failure is to close the connection.
 fn silent(results: &[PartitionResult]) -> Result<Reply, RequestError> {
     let refused = results.iter().find_map(|result| match result {
@@ -620,14 +391,16 @@ fn build_response(
         }),
     });
     let response = ProduceResponse { topics, throttle_time_ms: 0, node_endpoints };
-    let mut frame = BytesMut::with_capacity(RESPONSE_BYTES_USUAL);
+    let mut frame =
+        BytesMut::with_capacity(RESPONSE_HEAD_BYTES + RESPONSE_PARTITION_BYTES * produce.partition_count());
     let encoded = response.encode(request.correlation_id, request.version, &mut frame);
     encoded.map_err(|error| RequestError::Encode(error.to_string()))?;
     Ok(Reply::Frame(Frame::from(frame.freeze())))
 }
 
-/// The typical response size per partition, for preallocation.
-const RESPONSE_BYTES_USUAL: usize = 128;
+/// The usual sizes of a response's parts, for preallocation.
+const RESPONSE_HEAD_BYTES: usize = 92;
+const RESPONSE_PARTITION_BYTES: usize = 36;
 
 fn encode_partition(index: i32, result: &PartitionResult) -> PartitionProduceResponse<'_> {
     match result {
