@@ -99,10 +99,13 @@ pub(crate) const SHARD_UNSENT_BYTES_MAX_IF_SMALL: usize = SHARD_UNSENT_BYTES_MAX
 /// What a range of a segment file counts as among a shard's unsent bytes. It holds no records, but it keeps its file open.
 pub(crate) const FILE_RANGE_CHARGE_BYTES: usize = 16 << 10;
 
-/// A slice of records keeps its whole buffer in memory. So a Fetch that reads more partitions than this copies the slices that
-/// are shorter than half of a cold chunk.
+/// A slice of records keeps its whole buffer in memory. So a Fetch that reads more partitions than this, or below the tail,
+/// copies the slices that are shorter than half of a cold chunk.
 pub(crate) const SLICED_PARTITIONS_MAX: usize = 8;
 pub(crate) const SHARED_SLICE_BYTES_MIN: usize = thalweg_engine::bounds::COLD_CHUNK_BYTES / 2;
+
+/// The most record bytes that the probes of one Fetch bring back from other shards.
+pub(crate) const EAGER_READ_BYTES_MAX: usize = 128 << 10;
 
 /// Neighbouring pieces of a Fetch response up to this size are copied into one buffer.
 pub(crate) const MERGED_PIECE_BYTES_MAX: usize = 4 << 10;

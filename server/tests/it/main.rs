@@ -8,6 +8,7 @@ mod embedded;
 mod engine_directory;
 mod invalid_text;
 mod large_requests;
+mod many_partitions;
 
 use std::process::Command;
 

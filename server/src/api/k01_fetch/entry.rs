@@ -93,7 +93,12 @@ pub(super) fn resolve(
     version: i16,
     may_read: impl Fn(&str) -> bool,
 ) -> Vec<Resolved> {
-    entries.iter().map(|entry| resolve_one(image, entry, version, &may_read)).collect()
+    let mut resolved = Vec::with_capacity(entries.len());
+    for of_topic in entries.chunk_by(|one, next| one.topic == next.topic) {
+        let topic = authorized(image, &of_topic[0].topic, &may_read);
+        resolved.extend(of_topic.iter().map(|entry| resolve_partition(topic?, entry.index, version)));
+    }
+    resolved
 }
 
 /// Whether a topic's records are converted for clients that read older formats.
@@ -108,25 +113,28 @@ fn find<'i>(image: &'i MetadataImage, topic: &TopicKey) -> Result<&'i Arc<Topic>
     }
 }
 
-fn resolve_one(
-    image: &MetadataImage,
-    entry: &Entry,
-    version: i16,
+fn authorized<'i>(
+    image: &'i MetadataImage,
+    key: &TopicKey,
     may_read: impl Fn(&str) -> bool,
-) -> Resolved {
+) -> Result<&'i Topic, ResponseError> {
     let check = |name: &str| match may_read(name) {
         true => Ok(()),
         false => Err(ResponseError::TopicAuthorizationFailed),
     };
     // A client without read permission must not learn whether the topic exists.
-    if let TopicKey::Name(name) = &entry.topic {
+    if let TopicKey::Name(name) = key {
         check(name)?;
     }
-    let topic = find(image, &entry.topic)?;
-    if let TopicKey::Id(_) = &entry.topic {
+    let topic = find(image, key)?;
+    if let TopicKey::Id(_) = key {
         check(&topic.name)?;
     }
-    let partition = topic.partition(entry.index).ok_or(ResponseError::UnknownTopicOrPartition)?;
+    Ok(topic)
+}
+
+fn resolve_partition(topic: &Topic, index: i32, version: i16) -> Resolved {
+    let partition = topic.partition(index).ok_or(ResponseError::UnknownTopicOrPartition)?;
     // Clients below version 10 cannot decompress zstd (KIP-110). As in Kafka, only the topic's setting is
     // checked: batches that producers compressed are sent as they are.
     if version < 10 && topic.config.log.compression == Some(Codec::Zstd) {

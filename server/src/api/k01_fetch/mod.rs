@@ -9,7 +9,7 @@
 //! - Responses hold only whole batches. `max_bytes` is distributed in request order, and the first partition
 //!   with data returns at least one batch, however large (KIP-74).
 //! - Record bytes are slices of the log's memory or ranges of its files, and are not copied here. The exceptions are
-//!   short slices that would pin a large buffer, and down-conversion
+//!   short slices, and down-conversion
 //!   for versions below 4, whose clients read only message formats v0 and v1.
 //! - An offset between the log start and the local log start is read from the object store (`remote`), and is never out
 //!   of range. A follower gets OFFSET_MOVED_TO_TIERED_STORAGE there.
@@ -50,7 +50,7 @@ use thalweg_runtime::first_of;
 use super::{Api, DataServices, Handler, Reply, Request, RequestError, leader_hint, shape};
 use crate::authorizer::Operation;
 use crate::bounds::{
-    CONSUMER_FULL_PROBE_INTERVAL, DECODED_REQUEST_BYTES_MAX, FETCH_RESPONSE_BYTES_MAX,
+    CONSUMER_FULL_PROBE_INTERVAL, DECODED_REQUEST_BYTES_MAX, EAGER_READ_BYTES_MAX, FETCH_RESPONSE_BYTES_MAX,
     FETCH_RESPONSE_BYTES_MIN, SHARD_UNSENT_BYTES,
 };
 use crate::response_memory::Reservation;
@@ -170,7 +170,16 @@ async fn find(
                 resolutions.iter().flatten().map(|resolution| services.owning_shard(*resolution)),
             );
         }
-        let mut found = probe_all(services, context, &resolutions, &reader).await;
+        // A follower's connection moves to its partitions' shard. With a higher `min_bytes`, most reads would be in vain.
+        let is_eager = services.shards > 1
+            && request.version >= FORMAT_2_FROM
+            && !is_broker
+            && bytes_min <= 1
+            && !services.response_memory.is_exhausted();
+        let eager_bytes_max = if is_eager { bytes_max(services, fetch).min(EAGER_READ_BYTES_MAX) } else { 0 };
+        let reserved = is_eager.then(|| services.response_memory.reserve(eager_bytes_max));
+        let mut found = probe_all(services, context, &resolutions, &reader, eager_bytes_max).await;
+        drop(reserved);
         let entries = &context.entries;
         let is_held = long_poll.follow_remote_reads(deadline, &found);
         let is_in_vain =
@@ -189,6 +198,7 @@ async fn find(
             }
         }
         let remote_reads = remote::pending_reads(services, &resolutions, &found);
+        services.fetch_sessions.note_probes(context, &found);
         drop(found);
         let remote = remote::any_progress(services, remote_reads, reader.isolation);
         long_poll.wait(first_of(context.watch_set.woken(), remote)).await;

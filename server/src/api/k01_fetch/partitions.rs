@@ -1,25 +1,26 @@
 //! The partitions of one fetch session, and which of them a fetch has to probe.
 //!
-//! A partition is *due* from the time at which the client changes it or its log's watch reports a change, until a response has
-//! left its reader with nothing to fetch or to learn. So a fetch costs what has changed, and not what the session holds. No
+//! A partition is *due* from the time at which the client changes it or its log's watch reports a change, until its
+//! reader has nothing to fetch or to learn. So a fetch costs what has changed, and not what the session holds. No
 //! watch reports a change of metadata or permissions, or a follower's need to show that it is alive. So all partitions are due
 //! after each new image, and at an interval.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use foldhash::HashMap;
 use thalweg_engine::io::Monotonic;
 use thalweg_engine::log::{LogWatch, WatchSet};
 use thalweg_metadata::MetadataImage;
 
 use super::entry::{Entry, TopicKey};
-use super::read::{Found, Reader};
+use super::read::{Bounds, Found, Reader};
 use super::remote::Tier;
 
 #[derive(Default)]
 pub(super) struct SessionPartitions {
     /// By the key of their watch, which is never reused.
-    by_key: BTreeMap<u64, Partition>,
+    by_key: HashMap<u64, Partition>,
     keys: HashMap<(TopicKey, i32), u64>,
     /// The keys of the due partitions, by position.
     due: BTreeMap<u64, u64>,
@@ -38,6 +39,20 @@ struct Partition {
     position: u64,
     high_watermark: i64,
     log_start: i64,
+}
+
+impl Partition {
+    fn has_sent(&self, bounds: &Bounds) -> bool {
+        (self.high_watermark, self.log_start) == (bounds.high_watermark, bounds.log_start)
+    }
+
+    /// Whether the reader has nothing to fetch, and the armed watch will report when that changes.
+    fn is_at_end(&self, found: &Found) -> bool {
+        let is_at_end = |bounds: &Bounds| {
+            bounds.tier == Tier::Local && bounds.is_open && self.entry.fetch_offset >= bounds.visible_end
+        };
+        found.bounds.as_ref().is_ok_and(is_at_end) && !found.is_update()
+    }
 }
 
 /// The circumstances in which all partitions were last made due.
@@ -67,7 +82,7 @@ impl SessionPartitions {
     }
 
     /// Adds or changes a partition, and returns its watch.
-    pub(super) fn put(&mut self, entry: Entry) -> LogWatch {
+    pub(super) fn put(&mut self, entry: Entry) -> &LogWatch {
         let key = *self.keys.entry((entry.topic.clone(), entry.index)).or_insert(self.next_number);
         let partition = self.by_key.entry(key).or_insert_with(|| {
             self.next_number += 1;
@@ -77,7 +92,7 @@ impl SessionPartitions {
         });
         partition.entry = entry;
         self.due.insert(partition.position, key);
-        partition.watch.clone()
+        &partition.watch
     }
 
     pub(super) fn remove(&mut self, topic: &TopicKey, index: i32) {
@@ -86,6 +101,9 @@ impl SessionPartitions {
             self.due.remove(&partition.position);
             self.weight -= weight(topic);
         }
+        // The shard's limit counts only the partitions that are left.
+        self.keys.shrink_to(self.keys.len() * 3 / 2);
+        self.by_key.shrink_to(self.by_key.len() * 3 / 2);
     }
 
     /// Marks the partitions as due whose state may have changed since they were probed.
@@ -122,6 +140,16 @@ impl SessionPartitions {
         all.into_iter().map(|partition| partition.entry).collect()
     }
 
+    /// Takes a probe's result before a wait. A partition with nothing to report is not probed again until its watch lists it.
+    pub(super) fn note_probe(&mut self, key: u64, found: &Found) {
+        if let (Some(partition), Ok(bounds)) = (self.by_key.get(&key), &found.bounds)
+            && partition.has_sent(bounds)
+            && partition.is_at_end(found)
+        {
+            self.due.remove(&partition.position);
+        }
+    }
+
     /// Records a partition's result, and returns whether the response must include it.
     pub(super) fn note(&mut self, key: u64, found: &Found) -> bool {
         let Some(partition) = self.by_key.get_mut(&key) else { return true };
@@ -131,16 +159,14 @@ impl SessionPartitions {
             return true;
         };
         let has_records = found.record_bytes() > 0;
-        let offsets = (bounds.high_watermark, bounds.log_start);
-        let has_changed = (partition.high_watermark, partition.log_start) != offsets;
-        (partition.high_watermark, partition.log_start) = offsets;
-        let is_at_end = bounds.tier == Tier::Local && partition.entry.fetch_offset >= bounds.visible_end;
+        let has_changed = !partition.has_sent(bounds);
+        (partition.high_watermark, partition.log_start) = (bounds.high_watermark, bounds.log_start);
         if has_records {
             self.due.remove(&partition.position);
             partition.position = self.next_number;
             self.next_number += 1;
             self.due.insert(partition.position, key);
-        } else if is_at_end && bounds.is_open && !found.is_update() {
+        } else if partition.is_at_end(found) {
             self.due.remove(&partition.position);
         }
         has_records || has_changed || found.is_update()

@@ -3,6 +3,9 @@
 //! A probe reads a log's bounds and needs no I/O. Only partitions with data beyond the fetch offset are read. Bytes are
 //! leased in request order: each pass gives every partition its allowance until the response is full, and all shards
 //! read concurrently. A partition that is known to have less gets only that. Unused bytes go to later partitions in the next pass.
+//!
+//! A consumer that keeps up would visit each other shard twice for a few small batches. So a probe there also reads them eagerly,
+//! and the result is used if it fits the partition's lease.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -13,9 +16,9 @@ use kafka_protocol::error::ResponseError;
 use thalweg_engine::error::ReadError;
 use thalweg_engine::format::transaction_index::AbortedTransaction;
 use thalweg_engine::id::PartitionId;
-use thalweg_engine::log::{FileRange, Isolation, Log, LogRole, LogWatch, ReadRequest};
+use thalweg_engine::log::{FileRange, Isolation, Log, LogRole, LogWatch, ReadRequest, Upcoming};
 use thalweg_protocol::fetch::{EpochEndOffset, Payload};
-use thalweg_runtime::{join_in_batches, scatter};
+use thalweg_runtime::{InTurns, Turns, join_in_batches, scatter};
 use thalweg_tiered::reader::RemoteRecords;
 
 use super::entry::{Entry, Resolved};
@@ -90,12 +93,21 @@ pub(crate) struct Found {
     pub next_offset: i64,
     /// The read stopped at a size limit, so more records are available.
     pub has_more: bool,
+    /// All readable records, if the probe has read them already.
+    pub(super) eager: Option<Box<RecordsRead>>,
 }
 
 impl Found {
     /// A result with the probed bounds and no records yet.
     pub(crate) fn new(bounds: Result<Bounds, ResponseError>) -> Found {
-        Found { bounds, records: Records::default(), aborted: Vec::new(), next_offset: -1, has_more: false }
+        Found {
+            bounds,
+            records: Records::default(),
+            aborted: Vec::new(),
+            next_offset: -1,
+            has_more: false,
+            eager: None,
+        }
     }
 
     pub(crate) fn error(&self) -> Option<ResponseError> {
@@ -156,17 +168,22 @@ struct Probe {
     log_start: i64,
     reader: Reader,
     watch: LogWatch,
+    /// The probe also reads the records, if all are in memory and no larger than this.
+    eager_bytes_max: usize,
 }
 
-/// Probes every entry that has resolved to a partition, and arms its watch.
+/// Probes every entry that has resolved to a partition, and arms its watch. The probes may read `eager_bytes_max` in total.
 pub(super) async fn probe_all(
     services: &Rc<DataServices>,
     Context { entries, watches, .. }: &Context,
     resolutions: &[Resolved],
     reader: &Reader,
+    eager_bytes_max: usize,
 ) -> Vec<Found> {
+    let share = eager_bytes_max / entries.len().max(1);
     let probes = entries.iter().zip(watches).zip(resolutions).filter_map(|((entry, watch), resolution)| {
         let partition = resolution.ok()?;
+        let owner = services.owning_shard(partition);
         let probe = Probe {
             partition,
             fetch_offset: entry.fetch_offset,
@@ -176,19 +193,61 @@ pub(super) async fn probe_all(
             log_start: entry.log_start,
             reader: reader.clone(),
             watch: watch.clone(),
+            eager_bytes_max: if owner == services.id { 0 } else { share.min(entry.bytes_max) },
         };
-        Some((services.owning_shard(partition), probe))
+        Some((owner, probe))
     });
-    let mut results = scatter(services, probes.collect(), probe_here).await.into_iter();
-    let mut probed = |resolution: &Resolved| match resolution {
-        Err(error) => Err(*error),
-        Ok(_) => results.next().flatten().unwrap_or(Err(ResponseError::NotLeaderOrFollower)),
+    let mut results = scatter(services, collect_up_to(entries.len(), probes), probe_here).await.into_iter();
+    let probed = |resolution: &Resolved| match resolution.map(|_| results.next().flatten()) {
+        Ok(Some((bounds, eager))) => Found { eager, ..Found::new(bounds) },
+        Ok(None) => Found::new(Err(ResponseError::NotLeaderOrFollower)),
+        Err(error) => Found::new(Err(error)),
     };
-    resolutions.iter().map(|resolution| Found::new(probed(resolution))).collect()
+    resolutions.iter().map(probed).collect_in_turns(&services.io).await
 }
 
-async fn probe_here(services: Rc<DataServices>, probes: Vec<Probe>) -> Vec<Result<Bounds, ResponseError>> {
-    probes.iter().map(|probe| self::probe(&services, probe)).collect()
+/// Collects at most `count` items with one allocation.
+fn collect_up_to<T>(count: usize, items: impl Iterator<Item = T>) -> Vec<T> {
+    let mut collected = Vec::with_capacity(count);
+    collected.extend(items);
+    collected
+}
+
+async fn probe_here(
+    services: Rc<DataServices>,
+    probes: Vec<Probe>,
+) -> Vec<(Result<Bounds, ResponseError>, Option<Box<RecordsRead>>)> {
+    let (mut results, mut turns) = (Vec::with_capacity(probes.len()), Turns::new(&services.io));
+    let probes =
+        services.storage.prefetching(probes, |probe| (probe.partition, Upcoming::Fetch(probe.fetch_offset)));
+    for probe in probes {
+        let bounds = self::probe(&services, &probe);
+        let eager = match bounds.as_ref().ok().and_then(|bounds| bounds.readable_bytes) {
+            Some(bytes @ 1..) if bytes <= probe.eager_bytes_max => {
+                read_records(&services, probe.read(bytes)).await.ok()
+            }
+            _ => None,
+        };
+        results.push((bounds, eager.map(Box::new)));
+        turns.step().await;
+    }
+    results
+}
+
+impl Probe {
+    fn read(&self, max_bytes: usize) -> Read {
+        let Reader { isolation, follower, from_any, .. } = self.reader;
+        Read {
+            partition: self.partition,
+            request: ReadRequest { offset: self.fetch_offset, max_bytes, at_least_one: false, once: false },
+            isolation,
+            from_any,
+            allows_sendfile: false,
+            follower,
+            current_leader_epoch: self.current_leader_epoch,
+            releases_buffers: true,
+        }
+    }
 }
 
 fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseError> {
@@ -301,12 +360,13 @@ struct Read {
     allows_sendfile: bool,
     follower: Option<i32>,
     current_leader_epoch: i32,
-    /// Whether the fetch reads more than [`SLICED_PARTITIONS_MAX`] partitions.
-    is_one_of_many: bool,
+    /// Whether short slices are copied; see [`SLICED_PARTITIONS_MAX`].
+    releases_buffers: bool,
 }
 
 /// The result of a read on the owning shard.
-struct RecordsRead {
+#[derive(Debug, Clone)]
+pub(super) struct RecordsRead {
     records: Records,
     aborted: Vec<AbortedTransaction>,
     next_offset: i64,
@@ -328,7 +388,7 @@ pub(super) async fn read_all(
     reader: &Reader,
     found: &mut [Found],
 ) {
-    let readable: Vec<usize> = (0..found.len()).filter(|at| found[*at].is_readable()).collect();
+    let readable = collect_up_to(found.len(), (0..found.len()).filter(|at| found[*at].is_readable()));
     let is_one_of_many = readable.len() > SLICED_PARTITIONS_MAX;
     let mut waiting = readable.as_slice();
     let mut left = bytes_max;
@@ -337,7 +397,10 @@ pub(super) async fn read_all(
         // With each partition's whole limit, a response of many small batches would take hundreds of passes.
         let known_bytes = |at: usize| found[at].readable_bytes().filter(|bytes| is_one_of_many && *bytes > 0);
         let leased = lease(entries, known_bytes, waiting, left, any);
-        let reads = leased.iter().filter_map(|(at, request)| {
+        for (at, request) in &leased {
+            found[*at].eager.take_if(|eager| eager.records.payload_bytes() > request.max_bytes);
+        }
+        let reads = leased.iter().filter(|(at, _)| found[*at].eager.is_none()).filter_map(|(at, request)| {
             let partition = resolutions[*at].ok()?;
             let Reader { isolation, follower, from_any, allows_sendfile, .. } = *reader;
             let current_leader_epoch = entries[*at].current_leader_epoch;
@@ -349,13 +412,17 @@ pub(super) async fn read_all(
                 allows_sendfile,
                 follower,
                 current_leader_epoch,
-                is_one_of_many,
+                releases_buffers: is_one_of_many || found[*at].readable_bytes().is_none(),
             };
             Some((services.owning_shard(partition), read))
         });
-        let records_read = scatter(services, reads.collect(), read_records_here).await;
-        for ((at, _), records_read) in leased.iter().zip(records_read) {
-            let records_read = records_read.unwrap_or(Err(ResponseError::NotLeaderOrFollower));
+        let mut results =
+            scatter(services, collect_up_to(leased.len(), reads), read_records_here).await.into_iter();
+        for (at, _) in &leased {
+            let records_read = match found[*at].eager.take() {
+                Some(eager) => Ok(*eager),
+                None => results.next().flatten().unwrap_or(Err(ResponseError::NotLeaderOrFollower)),
+            };
             settle(&mut found[*at], records_read);
             let bytes = found[*at].record_bytes();
             any |= bytes > 0;
@@ -419,13 +486,13 @@ async fn read_records_here(
     services: Rc<DataServices>,
     reads: Vec<Read>,
 ) -> Vec<Result<RecordsRead, ResponseError>> {
-    join_in_batches(reads.into_iter().map(|read| read_records(Rc::clone(&services), read)), LOOKUPS_MAX).await
+    join_in_batches(reads.into_iter().map(|read| read_records(&services, read)), LOOKUPS_MAX).await
 }
 
-async fn read_records(services: Rc<DataServices>, mut read: Read) -> Result<RecordsRead, ResponseError> {
+async fn read_records(services: &DataServices, mut read: Read) -> Result<RecordsRead, ResponseError> {
     let log = services.replicas.readable_log(read.partition, read.from_any)?;
     if log.is_remote(read.request.offset) {
-        return take_remote(&services, &log, &read);
+        return take_remote(services, &log, &read);
     }
     if read.follower.is_some() {
         // Cap the read at the segment size: a Kafka follower fails a partition if one response has more. The
@@ -438,7 +505,7 @@ async fn read_records(services: Rc<DataServices>, mut read: Read) -> Result<Reco
     };
     // Local retention has passed the offset during the read, and has dropped its aborted transactions too.
     if (fetched.is_err() || read.isolation == Isolation::Committed) && log.is_remote(read.request.offset) {
-        return take_remote(&services, &log, &read);
+        return take_remote(services, &log, &read);
     }
     match fetched {
         Ok((slice, in_file)) => {
@@ -448,7 +515,7 @@ async fn read_records(services: Rc<DataServices>, mut read: Read) -> Result<Reco
                 services.replicas.record_sent_bytes(read.partition, follower, slice.total_bytes);
             }
             let mut records = Records { in_memory: slice.bytes, in_file };
-            if read.is_one_of_many || records.in_file.is_some() {
+            if read.releases_buffers || records.in_file.is_some() {
                 records.release_buffers();
             }
             Ok(RecordsRead {

@@ -1,8 +1,9 @@
 //! Encodes the Fetch response, with zero-copy slices of the log between the encoded fields.
 
+use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use thalweg_engine::format::transaction_index;
-use thalweg_engine::log::Isolation;
+use thalweg_engine::log::{FileRange, Isolation};
 use thalweg_protocol::CurrentLeader;
 use thalweg_protocol::fetch::{
     AbortedTransaction, FetchRequest, FetchResponse, PartitionFetchResponse, Piece, TopicFetchResponse,
@@ -13,6 +14,7 @@ use super::read::{Bounds, Found, Records};
 use super::remote::Tier;
 use super::session::{Context, Visible};
 use crate::api::{DataServices, Frame, Reply, Request, RequestError, leader_hint};
+use crate::bounds::MERGED_PIECE_BYTES_MAX;
 use crate::errors;
 
 const READ_COMMITTED: i8 = 1;
@@ -127,15 +129,69 @@ fn partition(
 fn frame(request: &Request, response: FetchResponse<'_, Records>) -> Result<Reply, RequestError> {
     let encoded = response.encode(request.correlation_id, request.version);
     let encoded = encoded.map_err(|error| RequestError::Encode(error.to_string()))?;
-    let mut frame = Frame::default();
+    let mut frame = FrameBuilder::default();
     for piece in encoded.pieces {
         match piece {
-            Piece::Encoded(bytes) => frame.pieces.push(bytes),
+            Piece::Encoded(bytes) => frame.push(bytes),
             Piece::Payload(Records { in_memory, in_file }) => {
-                frame.pieces.extend(in_memory);
-                frame.files.extend(in_file.map(|range| (frame.pieces.len(), range)));
+                in_memory.into_iter().for_each(|bytes| frame.push(bytes));
+                in_file.into_iter().for_each(|range| frame.push_file(range));
             }
         }
     }
-    Ok(Reply::Frame(frame))
+    frame.merge();
+    Ok(Reply::Frame(frame.frame))
+}
+
+/// Builds a frame in which neighbouring short pieces are one buffer. A send takes only a few dozen buffers, and each costs the
+/// kernel more than the copy of a small batch.
+#[derive(Default)]
+struct FrameBuilder {
+    frame: Frame,
+    /// The number of short pieces at the frame's end.
+    short: usize,
+}
+
+impl FrameBuilder {
+    fn push(&mut self, bytes: Bytes) {
+        if bytes.len() <= MERGED_PIECE_BYTES_MAX {
+            self.short += 1;
+        } else {
+            self.merge();
+        }
+        self.frame.pieces.push(bytes);
+    }
+
+    fn push_file(&mut self, range: FileRange) {
+        self.merge();
+        self.frame.files.push((self.frame.pieces.len(), range));
+    }
+
+    fn merge(&mut self) {
+        let pieces = &mut self.frame.pieces;
+        let first = pieces.len() - std::mem::take(&mut self.short);
+        if pieces.len() > first + 1 {
+            let merged = pieces[first..].concat();
+            pieces.truncate(first);
+            pieces.push(merged.into());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_pieces_are_merged_and_long_ones_are_not_copied() {
+        let long = Bytes::from(vec![7; MERGED_PIECE_BYTES_MAX + 1]);
+        let mut builder = FrameBuilder::default();
+        for bytes in ["a".into(), "b".into(), long.clone(), "c".into(), long.clone(), "d".into(), "e".into()]
+        {
+            builder.push(bytes);
+        }
+        builder.merge();
+        assert_eq!(builder.frame.pieces, [b"ab", &long[..], b"c", &long[..], b"de"]);
+        assert_eq!(builder.frame.pieces[1].as_ptr(), long.as_ptr());
+    }
 }

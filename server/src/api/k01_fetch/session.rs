@@ -165,7 +165,9 @@ impl FetchSessions {
             return Err(ResponseError::FetchSessionIdNotFound);
         }
         let before = session.partitions.weight();
-        changed.into_iter().for_each(|entry| drop(session.partitions.put(entry)));
+        for entry in changed {
+            session.partitions.put(entry);
+        }
         for topic in fetch.forgotten() {
             let key = TopicKey::of(topic.topic);
             topic
@@ -208,7 +210,7 @@ impl FetchSessions {
             }
         };
         let mut partitions = SessionPartitions::default();
-        let watches = entries.iter().map(|entry| partitions.put(entry.clone())).collect();
+        let watches = entries.iter().map(|entry| partitions.put(entry.clone()).clone()).collect();
         self.partitions.set(self.partitions.get() + partitions.weight());
         let session = Session { by_ids, epoch: next_session_epoch(INITIAL_EPOCH), used: now, partitions };
         let context = Context { entries, watches, ..Context::of(id, &session, true) };
@@ -236,6 +238,17 @@ impl FetchSessions {
             }
         });
         selected.is_some()
+    }
+
+    /// Takes the results of a probe after which the fetch waits.
+    pub(super) fn note_probes(&self, context: &Context, found: &[Found]) {
+        self.with_partitions(context.session_id, context.epoch, |partitions| {
+            context
+                .watches
+                .iter()
+                .zip(found)
+                .for_each(|(watch, found)| partitions.note_probe(watch.key(), found));
+        });
     }
 
     /// None unless the session exists and has this epoch.
@@ -456,6 +469,16 @@ mod tests {
         assert_eq!(indexes(&sought), [0, 2]);
         sessions.update(&sought, &[Found::new(Err(ResponseError::OffsetOutOfRange)), found(1, b"")]);
         assert_eq!(indexes(&open(&sessions, &request((id, 3), &[], &[]), NOW).unwrap()), [0]);
+    }
+
+    #[test]
+    fn after_a_wait_only_partitions_with_something_to_report_are_probed_again() {
+        let sessions = FetchSessions::with_capacity(10);
+        let fetch = request((settled(&sessions), 1), &[(0, 3), (1, 4)], &[]);
+        let mut context = open(&sessions, &fetch, NOW).unwrap();
+        sessions.note_probes(&context, &[found(3, b""), found(4, b""), found(3, b"")]);
+        IMAGE.with(|image| sessions.select_due(&mut context, image, &CONSUMER, NOW));
+        assert_eq!(indexes(&context), [1, 2], "a new high watermark, and records");
     }
 
     #[test]
