@@ -126,6 +126,20 @@ impl Node {
         self.ready_ns = Some(self.ready_ns.map_or(batch.ready_ns, |ns| ns.min(batch.ready_ns)));
         self.largest_bytes = self.largest_bytes.max(batch.estimated_bytes(limits));
     }
+
+    /// Finds out when the node is ready after a drain. One batch that is ready already settles that until the next drain.
+    fn note_waiting(&mut self, partitions: &[Partition], limits: &Limits, now_ns: u64) {
+        (self.ready_ns, self.largest_bytes) = (None, 0);
+        let (waiting, start) = (std::mem::take(&mut self.waiting), self.drain_slot);
+        for &slot in waiting.range(start..).chain(waiting.range(..start)) {
+            let Some(first) = partitions[self.partitions[slot]].batches.front() else { continue };
+            self.note(first, limits);
+            if first.ready_ns <= now_ns {
+                break;
+            }
+        }
+        self.waiting = waiting;
+    }
 }
 
 #[derive(Debug)]
@@ -249,12 +263,10 @@ impl Accumulator {
     ) -> io::Result<Vec<Batch>> {
         let node = &mut self.nodes[node];
         let start = node.drain_slot;
-        let slots: Vec<usize> =
-            node.waiting.range(start..).chain(node.waiting.range(..start)).copied().collect();
         // As in Java, the next drain starts at the last partition that this one looked at.
         node.drain_slot = (start + node.partitions.len() - 1) % node.partitions.len();
         let (mut drained, mut request_bytes) = (Vec::new(), 0);
-        for slot in slots {
+        for &slot in node.waiting.range(start..).chain(node.waiting.range(..start)) {
             let partition = &mut self.partitions[node.partitions[slot]];
             let fits = |first: &mut Batch| {
                 drained.is_empty()
@@ -265,9 +277,6 @@ impl Accumulator {
                 break;
             }
             let Some(mut batch) = partition.batches.pop_front() else { continue };
-            if partition.batches.is_empty() {
-                node.waiting.remove(&slot);
-            }
             if !batch.is_retry {
                 (batch.first_sequence, batch.sent_ns, batch.is_closed) =
                     (partition.next_sequence, now_ns, true);
@@ -279,12 +288,12 @@ impl Accumulator {
             request_bytes += batch.bytes.len();
             drained.push(batch);
         }
-        (node.ready_ns, node.largest_bytes) = (None, 0);
-        for slot in node.waiting.clone() {
-            if let Some(first) = self.partitions[node.partitions[slot]].batches.front() {
-                node.note(first, &self.limits);
+        for partition in drained.iter().map(|batch: &Batch| &self.partitions[batch.partition]) {
+            if partition.batches.is_empty() {
+                node.waiting.remove(&partition.slot);
             }
         }
+        node.note_waiting(&self.partitions, &self.limits, now_ns);
         Ok(drained)
     }
 
