@@ -1,11 +1,17 @@
-"""User-space instructions per request and thread, counted by callgrind."""
+"""User-space instructions per request and thread, counted by callgrind.
+
+Valgrind runs one thread at a time, and slowly. With 64 shards, one request then lasts as long as the intervals of the broker's
+periodic work, and would be charged for it. So the broker gets a clock that almost stands still (slow_clock.c).
+"""
 
 import contextlib
+import itertools
 import random
 import re
+import shutil
 import struct
 import subprocess
-import time
+from collections import Counter
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -16,9 +22,12 @@ from system.harness.broker import HarnessError, Server
 TOPIC = "counted"
 PARTITIONS = 64
 BATCH = wire.batch([bytes(900)])
-QUIET_S = 0.5
-# A checkpoint falls into some of the repeats, so the cheapest one counts.
-REPEATS = 3
+# This opens a tail chunk of 128 KiB, which has room for the batches of one round.
+FIRST_BATCH = wire.batch([bytes(64 << 10)])
+# A request for all partitions costs the same from every shard, and takes valgrind a fifth of a second with 64 of them.
+WIDE_CONNECTIONS = 4
+# Callgrind would count each byte of a `rep stosb` or `rep movsb` as an instruction.
+VECTOR_COPIES = ":".join(f"glibc.cpu.x86_rep_{name}_threshold={1 << 30}" for name in ("stosb", "movsb"))
 
 
 class Client:
@@ -50,7 +59,8 @@ class Client:
     def run(self, workload: "Workload", laps: int) -> None:
         """In a lap each connection sends one request, for all partitions or for another one than the other connections."""
         for _ in range(laps):
-            for connection, partition in zip(self.connections, self.random.sample(range(PARTITIONS), PARTITIONS), strict=True):
+            partitions = self.random.sample(range(PARTITIONS), workload.connections)
+            for connection, partition in zip(self.connections, partitions, strict=False):
                 if not workload.request(self, connection, range(PARTITIONS) if workload.is_wide else [partition]):
                     raise HarnessError(f"a request failed: {workload.name}")
 
@@ -61,31 +71,34 @@ class Workload(NamedTuple):
     is_wide: bool
     laps: int
 
+    @property
+    def connections(self) -> int:
+        return WIDE_CONNECTIONS if self.is_wide else PARTITIONS
 
-PRODUCE = Workload("Produce, 1 partition", Client.produce, False, 4)
+
 WORKLOADS = (
-    PRODUCE,
+    Workload("Produce, 1 partition", Client.produce, False, 4),
     Workload("Fetch, 1 partition", Client.fetch, False, 4),
     Workload("Metadata", Client.metadata, False, 2),
-    Workload("Produce, 64 partitions", Client.produce, True, 1),
-    Workload("Fetch, 64 partitions", Client.fetch, True, 1),
+    Workload("Produce, 64 partitions", Client.produce, True, 8),
+    Workload("Fetch, 64 partitions", Client.fetch, True, 4),
 )
-
-
-class Counts(NamedTuple):
-    seconds: float
-    by_thread_name: dict[str, float]
 
 
 class Callgrind:
     """Starts a server under callgrind, and reads its counters."""
 
     def __init__(self, server: Server) -> None:
-        self.server = server
+        self.server, self.home = server, server.log.parent
+        library = self.home / "slow_clock.so"
+        subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", library, Path(__file__).with_name("slow_clock.c")], check=True)
         server.settings |= {"io.driver": "epoll", "idle.poll.us": 0}
-        # Valgrind runs one thread at a time, so shards would log stalls.
-        server.start(("env", "RUST_LOG=error", "valgrind", "--tool=callgrind", "--separate-threads=yes", "--max-threads=2000",
-                      "--fair-sched=yes", "--callgrind-out-file=/dev/null"))
+        threads_max = 200 + 12 * server.settings["num.shards"]
+        server.start(("env", "RUST_LOG=error", f"LD_PRELOAD={library}", f"GLIBC_TUNABLES={VECTOR_COPIES}", "valgrind",
+                      "--tool=callgrind", "--separate-threads=yes", f"--max-threads={threads_max}", "--fair-sched=yes",
+                      f"--callgrind-out-file={self.home}/profile"))
+        if library.name not in Path(f"/proc/{server.pid}/maps").read_text():
+            raise HarnessError("the clock of a statically linked server cannot be slowed; use a build for glibc")
         self.shards = self._shard_threads()
 
     def _command(self, *words: str) -> str:
@@ -103,45 +116,56 @@ class Callgrind:
                 names[int(number)] = Path(f"/proc/{self.server.pid}/task/{task}/comm").read_text().strip()
         return {number: name for number, name in names.items() if name.startswith("shard-")}
 
-    def totals(self) -> Counts:
-        """The clock, and what has run since the start."""
-        counts = dict.fromkeys([*self.shards.values(), "other"], 0.0)
+    def totals(self) -> Counter[str]:
+        """The instructions so far, by the name of the thread."""
+        counts: Counter[str] = Counter()
         for number, count in re.findall(r"^events-(\d+): (\d+)", self._command("status", "internal"), re.MULTILINE):
             counts[self.shards.get(int(number), "other")] += int(count)
-        return Counts(time.monotonic(), counts)
+        return counts
 
-    def cheapest(self, work: Callable[[], None], idle_rates: dict[str, float]) -> Counts:
-        """Of several repeats of `work`, each less what the threads run per second when they are idle."""
-        repeats = []
-        began, before = self.totals()
-        for _ in range(REPEATS):
-            work()
-            ended, after = self.totals()
-            net = {name: after[name] - before[name] - idle_rates.get(name, 0) * (ended - began) for name in after}
-            repeats.append(Counts(ended - began, net))
-            began, before = ended, after
-        return min(repeats, key=lambda repeat: sum(repeat.by_thread_name.values()))
+    def count(self, work: Callable[[], None], profile: Path | None = None) -> Counter[str]:
+        """The instructions during `work`. The directory `profile` gets callgrind's file for each thread."""
+        if profile:
+            self._command("zero")
+        before = self.totals()
+        work()
+        counts = self.totals() - before
+        if profile:
+            self._command("dump")
+            profile.mkdir(parents=True, exist_ok=True)
+            for file in self.home.glob("profile.*-*"):
+                shutil.move(file, profile / f"thread-{file.name.rpartition('-')[2]}")
+        return counts
 
 
-def measure(server: Server, rounds: int) -> dict[str, float]:
+def measure(server: Server, rounds: int, profiles: Path | None) -> dict[str, float]:
     callgrind = Callgrind(server)
     with contextlib.ExitStack() as opened:
         client = Client([opened.enter_context(wire.Connection(server.bootstrap, 60)) for _ in range(PARTITIONS)])
         if error := wire.create_topic(client.connections[0], TOPIC, PARTITIONS, {"durability": "os"}):
             raise HarnessError(f"the topic was refused with error {error}")
-        idle = callgrind.cheapest(lambda: time.sleep(QUIET_S), {})
-        idle_rates = {name: count / idle.seconds for name, count in idle.by_thread_name.items()}
+        if any(wire.produce(client.connections[0], TOPIC, FIRST_BATCH, partition=index)[0] for index in range(PARTITIONS)):
+            raise HarnessError("the first batches were refused")
         figures: dict[str, float] = {}
         for workload in WORKLOADS:
-            figures |= count(callgrind, client, workload, workload.laps * rounds, idle_rates)
+            profile = profiles / re.sub(r"\W+", "-", f"{workload.name} {len(callgrind.shards)} shards") if profiles else None
+            figures |= count(callgrind, client, workload, workload.laps * rounds, profile)
     return figures
 
 
-def count(callgrind: Callgrind, client: Client, workload: Workload, laps: int, idle_rates: dict[str, float]) -> dict[str, float]:
-    # So that fetches find their batches in memory.
-    client.run(PRODUCE, 1)
-    counts = callgrind.cheapest(lambda: client.run(workload, laps), idle_rates).by_thread_name
-    figures = {f"{workload.name}: instructions": sum(counts.values()) / (laps * PARTITIONS)}
-    if others := [count for name, count in counts.items() if name not in ("shard-0", "other")]:
+def count(callgrind: Callgrind, client: Client, workload: Workload, laps: int, profile: Path | None) -> dict[str, float]:
+    # The first requests create files, threads and buffers.
+    client.run(workload, 1)
+    counts = callgrind.count(lambda: client.run(workload, laps), profile)
+    figures = {f"{workload.name}: instructions": counts.total() / (laps * workload.connections)}
+    others = [count for name, count in counts.items() if name not in ("shard-0", "other")]
+    if others and not workload.is_wide:
         figures[f"{workload.name}: shard 0 against the others' mean"] = counts["shard-0"] * len(others) / sum(others)
     return figures
+
+
+def add_slopes(columns: dict[int, dict[str, float]]) -> None:
+    """Adds what each shard costs that a column has more than the previous one. If the cost is linear, these are equal."""
+    for fewer, more in itertools.pairwise(sorted(columns)):
+        for name in (f"{workload.name}: instructions" for workload in WORKLOADS if workload.is_wide):
+            columns[more][f"{name} per further shard"] = (columns[more][name] - columns[fewer][name]) / (more - fewer)
