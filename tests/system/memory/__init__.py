@@ -1,0 +1,1 @@
+"""The memory table of docs/operate.md, held against a broker."""

@@ -1,0 +1,96 @@
+"""The memory that grows with records, partitions and segments."""
+
+import gzip
+
+from system.harness import wire
+from system.harness.expectation import expect
+from system.memory.manual import FULL_LOAD, MIB, Row
+from system.memory.trial import TOPIC, Trial, batch, check
+
+GZIP = 1
+
+
+@check("recent records and read-ahead", "write buffers and free memory")
+def a_log_far_above_the_cache_is_written_and_read_again(trial: Trial, cache: Row, buffers: Row) -> float:
+    trial.start({"cache.bytes": 64 * MIB, "socket.zero.copy.enable": "false"})
+    trial.create(1)
+    trial.produce(batch(500_000), times=400)
+    # A re-read of 20 MB lets the read-ahead grow.
+    for offset in [*range(40), *range(400)]:
+        expect(wire.fetch(trial.client, TOPIC, offset, bytes_max=1)[2], f"offset {offset} was not returned")
+    expect(trial.growth() > cache.setting(trial.settings) * 3 / 4, "the cache did not fill")
+    return trial.for_writing() + trial.for_cache() - buffers.size()
+
+
+@check("unflushed records and latest batches")
+def many_partitions_get_large_batches(trial: Trial, _: Row) -> float:
+    """A log's last chunk stayed in memory whatever the limit, so these took 200 MiB."""
+    partitions, large, small = range(400), batch(270_000), batch(100)
+    trial.start()
+    trial.create(len(partitions))
+    trial.produce(large, partitions)
+    trial.produce(small, partitions)
+    allowed = trial.for_writing(len(partitions))
+    trial.expect_within(allowed)
+    # The second batch continues the last page of an evicted chunk.
+    trial.restart()
+    for partition in partitions[::10]:
+        records = wire.fetch(trial.client, TOPIC, 0, partition=partition)[2]
+        expect(len(records) == len(large) + len(small), f"partition {partition} returned {len(records)} bytes")
+    return allowed
+
+
+@check("write buffers and free memory")
+def many_partitions_get_small_batches(trial: Trial, _: Row) -> float:
+    """Their writes are deferred and merged."""
+    trial.start()
+    trial.create(300)
+    trial.produce(batch(10_000), range(300), times=50)
+    return trial.for_writing(300)
+
+
+@check("partitions")
+def thousands_of_partitions_get_one_record(trial: Trial, each: Row) -> float:
+    partitions = 3000
+    trial.start()
+    trial.create(partitions)
+    expect(trial.growth() <= partitions * each.size("_ each"), f"an empty partition takes {trial.growth() // partitions} bytes")
+    trial.produce(batch(1000), range(partitions))
+    return partitions * (each.size("_ each") + each.size("_ more"))
+
+
+@check("partitions")
+def tiny_segments_fill_quickly(trial: Trial, each: Row) -> float:
+    trial.start()
+    trial.create(1, {"segment.bytes": "1024"})
+    trial.produce(batch(900), times=1000)
+    return trial.for_writing() + 1000 * each.size("_ per segment")
+
+
+@check("a produced batch")
+def a_large_batch_is_produced(trial: Trial, produced: Row) -> float:
+    large = batch(9 * MIB)
+    trial.start({"message.max.bytes": len(large)})
+    trial.create(1, {"durability": "disk"})
+    trial.produce(large)
+    return produced.factor() * len(large) + trial.for_buffers()
+
+
+@check("validating compressed batches")
+def many_producers_send_batches_that_are_compressed_again(trial: Trial, validating: Row) -> float:
+    size, partitions = 16 * MIB, 16
+    trial.start()
+    trial.create(partitions, {"compression.type": "lz4"})
+    trial.produce(wire.batch([bytes(size)], attributes=GZIP, pack=gzip.compress), range(partitions))
+    expect("two at a time" in validating.limit, "the manual has another number of concurrent decompressions")
+    return validating.size("up to _") + 2 * validating.factor() * size + trial.for_buffers()
+
+
+@check()
+def the_defaults_fit_256_mib_under_full_load(trial: Trial) -> float:
+    memory_bytes = 256 * MIB
+    trial.settings.clear()
+    trial.start(memory_bytes=memory_bytes)
+    trial.load("--create-topics", "--partitions", 64, "--producers", 8, "--consumers", 4, "--batch-bytes", "256KiB",
+               "--duration", "3s")
+    return FULL_LOAD.size("about _ under full load") - trial.baseline
