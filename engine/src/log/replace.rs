@@ -73,7 +73,7 @@ impl Log {
         let kinds = [FileKind::Index, FileKind::TimeIndex, FileKind::Log];
         let paths = kinds.map(|kind| staged(&kind.path(&self.directory(), base_offset), FileStage::Cleaned));
         let records = self.io.open(&paths[2], OpenMode::Direct).await.ok();
-        unlink_all(&self.discarder(), paths.into()).await;
+        unlink_all(&self.discarder(), paths).await;
         self.free_in_background(records);
     }
 

@@ -409,7 +409,7 @@ impl WriteTimes<'_> {
     }
 }
 
-pub(crate) async fn unlink_all(discarder: &Discarder, paths: Vec<PathBuf>) {
+pub(crate) async fn unlink_all(discarder: &Discarder, paths: impl IntoIterator<Item = PathBuf>) {
     for path in paths {
         let is_deleted = path.extension().is_some_and(|extension| extension == "deleted");
         let unlinked =

@@ -43,10 +43,14 @@ impl Volume {
     }
 
     /// Takes the tombstones that are obsolete once a durable checkpoint starts the journal replay at the
-    /// sequences `needed`.
-    pub(crate) fn take_expired_tombstones(&self, needed: [u64; 2]) -> Vec<PathBuf> {
+    /// sequences `needed`. There may be thousands, so each path is built when it is needed.
+    pub(crate) fn take_expired_tombstones(
+        &self,
+        needed: [u64; 2],
+    ) -> impl ExactSizeIterator<Item = PathBuf> + use<> {
         let is_expired = |it: &mut Tombstone| needed[0] >= it.below[0] && needed[1] >= it.below[1];
-        let mut tombstones = self.tombstones.borrow_mut();
-        tombstones.extract_if(.., is_expired).map(|it| self.dir().join(it.file_name())).collect()
+        let expired: Vec<_> = self.tombstones.borrow_mut().extract_if(.., is_expired).collect();
+        let dir = self.dir().to_path_buf();
+        expired.into_iter().map(move |it| dir.join(it.file_name()))
     }
 }

@@ -451,7 +451,7 @@ impl Storage {
             }
         }
         let (discarder, expired) = (volume.discarder.clone(), volume.take_expired_tombstones(needed));
-        if !expired.is_empty() {
+        if expired.len() > 0 {
             let removal =
                 self.io.spawn("tombstone removal", async move { unlink_all(&discarder, expired).await });
             if clean { removal.await } else { removal.detach() }
