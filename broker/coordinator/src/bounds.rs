@@ -4,7 +4,7 @@ pub(crate) mod share;
 
 use std::time::Duration;
 
-/// The offsets of a large commit that are prepared before the shard's other tasks run.
+/// The offsets of one group that are read or prepared before the shard's other tasks run.
 pub(crate) const OFFSETS_PER_YIELD: usize = 512;
 
 /// A batch is closed at this size, or at `max.message.bytes` if that is smaller.

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use kafka_protocol::protocol::StrBytes;
 use thalweg_runtime::occupancy;
@@ -110,6 +111,19 @@ impl Offsets {
             slots
                 .iter()
                 .filter_map(move |(partition, slot)| Some((topic, *partition, slot.committed.as_ref()?)))
+        })
+    }
+
+    /// The [`keys`](Self::keys) that follow `last`, each with its offset if that is stored.
+    pub(crate) fn entries_after(
+        &self,
+        last: Option<(StrBytes, i32)>,
+    ) -> impl Iterator<Item = (&StrBytes, i32, Option<&CommittedOffset>)> {
+        let from = last.as_ref().map_or(Unbounded, |(topic, _)| Included(topic));
+        self.topics.range::<StrBytes, _>((from, Unbounded)).flat_map(move |(topic, slots)| {
+            let from =
+                last.as_ref().filter(|last| last.0 == *topic).map_or(Unbounded, |last| Excluded(last.1));
+            slots.range((from, Unbounded)).map(move |(index, slot)| (topic, *index, slot.committed.as_ref()))
         })
     }
 

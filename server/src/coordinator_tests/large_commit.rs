@@ -1,4 +1,4 @@
-//! Commits that are prepared over many turns, and what may happen in between.
+//! Commits, fetches and deletions of offsets that are prepared over many turns, and what may happen in between.
 
 use thalweg_engine::format::metadata_record::RemoveTopicRecord;
 use thalweg_engine::reactor::Task;
@@ -105,4 +105,47 @@ fn a_large_commit_fails_if_its_group_is_deleted_meanwhile() {
         assert_eq!(commit.await, Err(GroupError::NotAvailable));
     });
     assert_eq!((rig.fetch("g").unwrap().len(), testing::offset_bytes(&rig.shard.groups)), (0, 0));
+}
+
+#[test]
+fn many_offsets_are_fetched_and_deleted_in_parts() {
+    let rig = start(1 << 30);
+    rig.run(async |shard| {
+        let keys: Vec<_> = (0..OFFSETS as i32).map(|at| (text(&format!("t{:04}", at / 7)), at % 7)).collect();
+        let offsets = keys.iter().map(|(topic, index)| (topic.clone(), *index, committed(""))).collect();
+        let nobody = Identity { generation: -1, ..Identity::default() };
+        commit(&shard.groups, text("g"), nobody, offsets, 9).await.unwrap();
+        let keys = [keys, vec![(long_topic(), 0)]].concat();
+        let expected: Vec<Fetched> =
+            keys.iter().map(|(topic, index)| (topic.clone(), *index, Ok(Some(committed(""))))).collect();
+        for partitions in [None, Some(keys)] {
+            let query = OffsetQuery { partitions, ..OffsetQuery::default() };
+            assert!(fetch(&shard.groups, text("g"), query.clone()).await.unwrap() == expected);
+            assert!(
+                fetch_several(&shard.groups, vec![(text("g"), query)]).await.remove(0).unwrap() == expected
+            );
+        }
+        assert_eq!(records_during_deletion(&shard).await, OFFSETS + 1);
+    });
+}
+
+/// Deletes the group, and returns the number of records that its log has got meanwhile.
+async fn records_during_deletion(shard: &ShardServices) -> usize {
+    let log = testing::log_of(&shard.groups, "g").unwrap();
+    let before = log.end();
+    assert_eq!(delete(&shard.groups, vec![text("g")]).await, [Ok(())]);
+    usize::try_from(log.end() - before).unwrap()
+}
+
+#[test]
+fn an_offset_that_is_committed_while_its_group_is_being_deleted_gets_a_tombstone() {
+    start(1 << 30).run(async |shard| {
+        spawn_commit(&shard, OFFSETS).await.unwrap();
+        let (groups, nobody) = (Rc::clone(&shard.groups), Identity { generation: -1, ..Identity::default() });
+        // It runs in the deletion's first pause, and its topic sorts before those that are already encoded.
+        let late = shard.io.spawn("commit", async move {
+            commit(&groups, text("g"), nobody, vec![(text("a"), 0, committed(""))], 9).await
+        });
+        assert_eq!((records_during_deletion(&shard).await, late.await), (OFFSETS + 2, Ok(())));
+    });
 }

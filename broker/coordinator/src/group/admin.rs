@@ -12,8 +12,9 @@ use thalweg_runtime::budget::Claimant;
 use thalweg_runtime::{detached_call_on, join_in_batches, scatter};
 
 use super::classic::Described;
-use super::commit::{Fetched, OffsetQuery, fetch_local};
+use super::commit::{Fetched, OffsetQuery, draft_fetch, fetch_local};
 use super::coordinator::{GroupCoordinator, GroupPartition};
+use super::draft::Draft;
 use super::error::{GroupError, Refusal};
 use super::heartbeat::{not_a_consumer_group, not_found};
 use super::slot::{Group, Kind, Slot};
@@ -58,16 +59,34 @@ async fn read_each<Q, R>(
     read: impl Fn(&GroupCoordinator, &GroupPartition, &str, Q) -> Result<R, GroupError>,
     bytes: impl Fn(&R) -> usize,
 ) -> Vec<Result<R, GroupError>> {
+    let read = |groups: &_, partition: &_, group: &_, request, _| read(groups, partition, group, request);
+    read_each_drafted(groups, requests, |_| None, read, bytes).await
+}
+
+/// Like [`read_each`]. If a request has an `offset_query`, `read` may get a draft of its result.
+async fn read_each_drafted<Q, R>(
+    groups: Rc<GroupCoordinator>,
+    requests: Vec<Located<Q>>,
+    offset_query: fn(&Q) -> Option<&OffsetQuery>,
+    read: impl Fn(&GroupCoordinator, &GroupPartition, &str, Q, Option<Draft<Fetched>>) -> Result<R, GroupError>,
+    bytes: impl Fn(&R) -> usize,
+) -> Vec<Result<R, GroupError>> {
     let mut room = GROUPS_RESPONSE_BYTES_MAX;
     let (mut results, mut barriers) = (Vec::with_capacity(requests.len()), Vec::new());
     for (id, group, request) in requests {
         if !results.is_empty() {
             groups.io.yield_now().await;
         }
+        let draft = match (offset_query(&request), groups.known_partition(id)) {
+            (Some(query), Some(partition)) if room > 0 => {
+                draft_fetch(&groups, &partition, &group, query).await
+            }
+            _ => None,
+        };
         let result = match groups.partition(id) {
             _ if room == 0 => Err(GroupError::NotAvailable),
             Ok(partition) => {
-                let result = read(&groups, &partition, &group, request);
+                let result = read(&groups, &partition, &group, request, draft);
                 let barrier = groups.barrier(&partition, &group);
                 barrier
                     .map(|stored| barriers.extend(stored.map(|stored| (results.len(), stored))))
@@ -93,8 +112,10 @@ pub async fn fetch_several(
     queries: Vec<(StrBytes, OffsetQuery)>,
 ) -> Vec<Result<Vec<Fetched>, GroupError>> {
     let work = |owner, queries| {
-        let read = |_: &_, partition: &_, group: &_, query| fetch_local(partition, group, query);
-        read_each(owner, queries, read, |fetched: &Vec<Fetched>| fetched.iter().map(fetched_bytes).sum())
+        let read =
+            |_: &_, partition: &_, group: &_, query, draft| fetch_local(partition, group, query, draft);
+        let bytes = |fetched: &Vec<Fetched>| fetched.iter().map(fetched_bytes).sum();
+        read_each_drafted(owner, queries, |query| Some(query), read, bytes)
     };
     on_owners(groups, queries, work).await
 }
@@ -176,6 +197,10 @@ async fn delete_local(
 ) -> Vec<Result<Deletion, GroupError>> {
     let mut submitted = Vec::with_capacity(requests.len());
     for (id, group, ()) in requests {
+        let draft = match groups.known_partition(id) {
+            Some(partition) => removal::draft_tombstones(&groups, &partition, &group).await,
+            None => None,
+        };
         let submit = || {
             let partition = groups.partition(id)?;
             match unsupported::owner(&groups, &partition, &group) {
@@ -187,7 +212,9 @@ async fn delete_local(
                 None => (),
             }
             let slot = partition.slot(&group).ok_or(GroupError::NotFound)?;
-            (slot.kind() != Kind::Share).then(|| submit_deletion(&groups, &partition, &slot)).transpose()
+            (slot.kind() != Kind::Share)
+                .then(|| submit_deletion(&groups, &partition, &slot, draft))
+                .transpose()
         };
         submitted.push((submit(), id, group));
         groups.io.yield_now().await;
@@ -207,9 +234,10 @@ fn submit_deletion(
     groups: &Rc<GroupCoordinator>,
     partition: &Rc<GroupPartition>,
     slot: &Rc<Slot>,
+    draft: Option<Draft<removal::Chunk>>,
 ) -> Result<Stored, GroupError> {
     let (done, stored) = oneshot();
-    removal::remove_group(groups, partition, slot, Some(done)).map(|()| stored)
+    removal::remove_drafted_group(groups, partition, slot, draft, Some(done)).map(|()| stored)
 }
 
 async fn delete_share_group(
@@ -220,7 +248,7 @@ async fn delete_share_group(
     let partition = groups.partition(id)?;
     let slot = partition.slot(&name).ok_or(GroupError::NotFound)?;
     share::delete_state(&groups, &partition, &slot).await?;
-    wait_for(submit_deletion(&groups, &partition, &slot)?).await
+    wait_for(submit_deletion(&groups, &partition, &slot, None)?).await
 }
 
 /// One group in a ListGroups response.

@@ -13,6 +13,7 @@ use thalweg_runtime::budget::Claimant;
 use super::classic::Identity;
 use super::consumer::CommitKind;
 use super::coordinator::{GroupCoordinator, GroupPartition};
+use super::draft::Draft;
 use super::error::GroupError;
 use super::removal;
 use super::slot::{Group, Kind, Slot};
@@ -208,16 +209,36 @@ pub async fn fetch(
 ) -> Result<Vec<Fetched>, GroupError> {
     let id = groups.locate_group(&group)?;
     let fetched = groups.with_partition(id, move |owner, partition| async move {
-        let fetched = fetch_local(&partition, &group, query);
+        let draft = draft_fetch(&owner, &partition, &group, &query).await;
+        let partition = owner.partition(id)?;
+        let fetched = fetch_local(&partition, &group, query, draft);
         owner.wait_until_stored(&partition, &group).await.and(fetched)
     });
     fetched.await
+}
+
+/// Reads many offsets ahead of [`fetch_local`].
+pub(super) async fn draft_fetch(
+    groups: &GroupCoordinator,
+    partition: &GroupPartition,
+    group: &str,
+    query: &OffsetQuery,
+) -> Option<Draft<Fetched>> {
+    let named = query.partitions.as_deref();
+    let draft = Draft::new(&groups.io, partition.slot(group)?, named, |fetched, entries| {
+        let reported = entries.iter().filter(|(.., committed)| named.is_some() || committed.is_some());
+        fetched.extend(
+            reported.map(|&(topic, index, committed)| (topic.clone(), index, Ok(committed.cloned()))),
+        );
+    });
+    draft.await
 }
 
 pub(super) fn fetch_local(
     partition: &GroupPartition,
     group: &str,
     query: OffsetQuery,
+    draft: Option<Draft<Fetched>>,
 ) -> Result<Vec<Fetched>, GroupError> {
     let slot = partition.slot(group);
     if let (Some(slot), Some((member_id, epoch))) = (&slot, &query.member)
@@ -225,13 +246,26 @@ pub(super) fn fetch_local(
     {
         group.check_fetch(member_id.as_deref(), *epoch)?;
     }
-    Ok(read_offsets(partition, slot, query))
+    Ok(read_offsets(partition, slot, query, draft))
 }
 
-fn read_offsets(partition: &GroupPartition, slot: Option<Rc<Slot>>, query: OffsetQuery) -> Vec<Fetched> {
+fn read_offsets(
+    partition: &GroupPartition,
+    slot: Option<Rc<Slot>>,
+    query: OffsetQuery,
+    draft: Option<Draft<Fetched>>,
+) -> Vec<Fetched> {
     let pending = slot.as_ref().filter(|_| query.stable).map(|slot| partition.state.pending.of_group(slot));
     let pending = pending.unwrap_or_default();
     let live = slot.as_ref().filter(|slot| !slot.group.borrow().is_dead());
+    if let Some(mut fetched) = draft.zip(live).and_then(|(draft, slot)| draft.if_current(slot)) {
+        for (topic, index, committed) in &mut fetched {
+            if !pending.is_empty() && pending.contains(&(topic.clone(), *index)) {
+                *committed = Err(Unstable);
+            }
+        }
+        return fetched;
+    }
     let offsets = live.map(|slot| slot.offsets.borrow());
     match query.partitions {
         Some(requested) => requested

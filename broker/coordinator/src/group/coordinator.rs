@@ -240,6 +240,7 @@ impl GroupCoordinator {
             name: name.to_owned(),
             group: RefCell::new(group),
             offsets: RefCell::new(offsets),
+            offsets_version: Cell::new(0),
             partition: partition.id,
             timer: state.timers.create(),
             unstored: Cell::new(0),
@@ -288,6 +289,7 @@ impl GroupCoordinator {
         let mut offsets = slot.offsets.borrow_mut();
         let before = offsets.bytes();
         update(&mut offsets);
+        slot.offsets_version.set(slot.offsets_version.get() + 1);
         self.state.offset_bytes.replace_part(before, offsets.bytes());
     }
 

@@ -19,6 +19,7 @@ mod classic;
 mod commit;
 mod consumer;
 mod coordinator;
+mod draft;
 mod error;
 mod event;
 mod expiry;

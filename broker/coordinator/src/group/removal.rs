@@ -7,6 +7,7 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_protocol::coordinator::group::Key;
 
 use super::coordinator::{GroupCoordinator, GroupPartition};
+use super::draft::Draft;
 use super::error::GroupError;
 use super::slot::{Group, Kind, Slot};
 use super::write::{self, Done, Effect};
@@ -68,6 +69,30 @@ pub(super) fn remove_group(
     slot: &Rc<Slot>,
     done: Option<Done>,
 ) -> Result<(), GroupError> {
+    remove_drafted_group(groups, partition, slot, None, done)
+}
+
+/// Encodes the tombstones of a group with many offsets, ahead of [`remove_drafted_group`].
+pub(super) async fn draft_tombstones(
+    groups: &GroupCoordinator,
+    partition: &GroupPartition,
+    group: &str,
+) -> Option<Draft<Chunk>> {
+    let draft = Draft::new(&groups.io, partition.slot(group)?, None, |all, entries| {
+        let keys: Vec<_> = entries.iter().map(|&(topic, index, _)| (topic.clone(), index)).collect();
+        all.extend(chunks(group, &keys, Extent::Offsets(EmptyGroup::Kept), chunk_bytes_max(partition)));
+    });
+    draft.await
+}
+
+/// Like [`remove_group`].
+pub(super) fn remove_drafted_group(
+    groups: &Rc<GroupCoordinator>,
+    partition: &Rc<GroupPartition>,
+    slot: &Rc<Slot>,
+    draft: Option<Draft<Chunk>>,
+    done: Option<Done>,
+) -> Result<(), GroupError> {
     if slot.kind() != Kind::Classic {
         if slot.group.borrow().member_count() > 0 {
             return Err(GroupError::NonEmpty);
@@ -75,10 +100,13 @@ pub(super) fn remove_group(
         groups.replace_with_empty_group(partition, slot);
     }
     groups.apply(partition, slot, |group, clock, _| group.begin_deletion(clock))??;
-    let offsets = slot.offsets.borrow().keys();
+    let (drafted, offsets) = match draft.and_then(|draft| draft.if_current(slot)) {
+        Some(drafted) => (drafted, Vec::new()),
+        None => (Vec::new(), slot.offsets.borrow().keys()),
+    };
     // The first metadata record is written with the first generation.
     let extent = Extent::WholeGroup { recorded: slot.group.borrow().epoch() > 0 };
-    write_tombstones(groups, partition, slot, &offsets, extent, done);
+    write_tombstones(groups, partition, slot, drafted, &offsets, extent, done);
     Ok(())
 }
 
@@ -91,21 +119,27 @@ pub(super) fn remove_offsets(
     empty_group: EmptyGroup,
     done: Option<Done>,
 ) {
-    write_tombstones(groups, partition, slot, offsets, Extent::Offsets(empty_group), done);
+    write_tombstones(groups, partition, slot, Vec::new(), offsets, Extent::Offsets(empty_group), done);
 }
 
+fn chunk_bytes_max(partition: &GroupPartition) -> usize {
+    partition.record_set_bytes_max().min(BATCH_BYTES)
+}
+
+/// Writes the chunks that are already `encoded`, and then those of `offsets` and `extent`.
 fn write_tombstones(
     groups: &Rc<GroupCoordinator>,
     partition: &Rc<GroupPartition>,
     slot: &Rc<Slot>,
+    mut encoded: Vec<Chunk>,
     offsets: &[(StrBytes, i32)],
     extent: Extent,
     done: Option<Done>,
 ) {
-    let chunks = chunks(&slot.name, offsets, extent, partition.record_set_bytes_max().min(BATCH_BYTES));
-    let outcome = Outcome::new(chunks.len());
+    encoded.extend(chunks(&slot.name, offsets, extent, chunk_bytes_max(partition)));
+    let outcome = Outcome::new(encoded.len());
     let removal = Rc::new(Removal { slot: Rc::clone(slot), extent, outcome, done: Cell::new(done) });
-    for Chunk { records, offsets } in chunks {
+    for Chunk { records, offsets } in encoded {
         // A write without records is a barrier behind the group's pending writes, so it is unnecessary if
         // there are none.
         if records.is_empty() && slot.unstored.get() == 0 {
@@ -157,7 +191,7 @@ impl Removal {
 
 /// Tombstones that are stored together, and the offsets that they remove.
 #[derive(Default)]
-struct Chunk {
+pub(super) struct Chunk {
     records: RecordSet,
     offsets: Vec<(StrBytes, i32)>,
 }

@@ -110,6 +110,8 @@ pub struct Slot {
     pub(super) name: String,
     pub(super) group: RefCell<Group>,
     pub(super) offsets: RefCell<Offsets>,
+    /// Grows with each change of `offsets`.
+    pub(super) offsets_version: Cell<u64>,
     pub(super) partition: PartitionId,
     pub(super) timer: Timer,
     /// The number of writes in flight whose changes are already applied in memory.
