@@ -8,6 +8,9 @@ use std::thread;
 
 use crate::bounds::DISPOSAL_IDLE_MAX;
 
+/// The thread gets a tenth of a busy shard's core. With the lowest priority, it might not keep up.
+const NICE: i32 = 10;
+
 type Garbage = Box<dyn Send>;
 
 static QUEUE: Mutex<Option<Sender<Garbage>>> = Mutex::new(None);
@@ -24,7 +27,11 @@ fn enqueue(mut garbage: Garbage) -> Result<(), SendError<Garbage>> {
         garbage = refused;
     }
     let (sender, receiver) = channel();
-    let free = move || while receiver.recv_timeout(DISPOSAL_IDLE_MAX).is_ok() {};
+    let free = move || {
+        // A failure is harmless: the thread then competes with the shards.
+        let _priority = rustix::process::setpriority_process(None, NICE);
+        while receiver.recv_timeout(DISPOSAL_IDLE_MAX).is_ok() {}
+    };
     // A failure drops the receiver, so the send fails too.
     let _detached = thread::Builder::new().name("disposal".to_owned()).spawn(free);
     queue.insert(sender).send(garbage)

@@ -79,6 +79,29 @@ impl<'a> CommitRequest<'a> {
     /// # Errors
     /// If the body is malformed.
     pub fn decode(body: &'a [u8], version: i16) -> Result<CommitRequest<'a>, RequestError> {
+        let (mut request, mut reader) = CommitRequest::begin(body, version)?;
+        for _ in 0..reader.count()? {
+            request.topics.push(CommitRequest::read_topic(&mut reader, version)?);
+        }
+        request.finish(reader)
+    }
+
+    async fn decode_in_turns(
+        event_loop: &impl EventLoop,
+        body: &'a [u8],
+        version: i16,
+    ) -> Result<CommitRequest<'a>, RequestError> {
+        let ((mut request, mut reader), mut turns) =
+            (CommitRequest::begin(body, version)?, Turns::new(event_loop));
+        for _ in 0..reader.count()? {
+            request.topics.push(CommitRequest::read_topic(&mut reader, version)?);
+            turns.step().await;
+        }
+        request.finish(reader)
+    }
+
+    /// Reads the fields before the topics.
+    fn begin(body: &'a [u8], version: i16) -> Result<(CommitRequest<'a>, Reader<'a>), RequestError> {
         if body.len() > DECODED_REQUEST_BYTES_MAX {
             return Err(RequestError::Malformed(format!(
                 "the OffsetCommit request is too large ({} bytes)",
@@ -86,54 +109,55 @@ impl<'a> CommitRequest<'a> {
             )));
         }
         let mut reader = Reader::new(body, API.is_flexible(version));
-        let malformed = |error: WireError| RequestError::Malformed(error.to_string());
-        let request = CommitRequest::read(&mut reader, version).map_err(malformed)?;
-        let elements: usize = request.topics.iter().map(|topic| 1 + topic.partitions.len()).sum();
+        let group = reader.string()?;
+        let (generation, member_id) = if version >= 1 { (reader.i32()?, reader.string()?) } else { (-1, "") };
+        let instance_id = if version >= 7 { reader.nullable_string()? } else { None };
+        let retention_ms = if (2..=4).contains(&version) { reader.i64()? } else { -1 };
+        Ok((
+            CommitRequest { group, generation, member_id, instance_id, retention_ms, topics: Vec::new() },
+            reader,
+        ))
+    }
+
+    /// Reads the fields after the topics, and checks the limits.
+    fn finish(self, mut reader: Reader<'a>) -> Result<CommitRequest<'a>, RequestError> {
+        reader.skip_tags()?;
+        let elements: usize = self.topics.iter().map(|topic| 1 + topic.partitions.len()).sum();
         if elements > REQUEST_ELEMENTS_MAX {
             return Err(RequestError::Malformed(format!(
                 "{elements} topics and partitions in one OffsetCommit request exceed the limit of {REQUEST_ELEMENTS_MAX}"
             )));
         }
         shape::check_repeated_names(
-            request.topics.iter().map(|topic| topic.name.len() * topic.partitions.len()).sum(),
+            self.topics.iter().map(|topic| topic.name.len() * topic.partitions.len()).sum(),
         )?;
-        Ok(request)
+        Ok(self)
     }
 
-    fn read(reader: &mut Reader<'a>, version: i16) -> Result<CommitRequest<'a>, WireError> {
-        let group = reader.string()?;
-        let (generation, member_id) = if version >= 1 { (reader.i32()?, reader.string()?) } else { (-1, "") };
-        let instance_id = if version >= 7 { reader.nullable_string()? } else { None };
-        let retention_ms = if (2..=4).contains(&version) { reader.i64()? } else { -1 };
-        let mut topics = Vec::new();
+    fn read_topic(reader: &mut Reader<'a>, version: i16) -> Result<CommitTopic<'a>, WireError> {
+        let (name, id) =
+            if version >= TOPIC_IDS_FROM { ("", Some(reader.uuid()?)) } else { (reader.string()?, None) };
+        let mut partitions = Vec::new();
         for _ in 0..reader.count()? {
-            let (name, id) =
-                if version >= TOPIC_IDS_FROM { ("", Some(reader.uuid()?)) } else { (reader.string()?, None) };
-            let mut partitions = Vec::new();
-            for _ in 0..reader.count()? {
-                partitions.push(CommitPartition {
-                    index: reader.i32()?,
-                    offset: reader.i64()?,
-                    leader_epoch: if version >= 6 { reader.i32()? } else { -1 },
-                    commit_ms: if version == 1 { reader.i64()? } else { -1 },
-                    metadata: reader.nullable_string()?,
-                });
-                reader.skip_tags()?;
-            }
+            partitions.push(CommitPartition {
+                index: reader.i32()?,
+                offset: reader.i64()?,
+                leader_epoch: if version >= 6 { reader.i32()? } else { -1 },
+                commit_ms: if version == 1 { reader.i64()? } else { -1 },
+                metadata: reader.nullable_string()?,
+            });
             reader.skip_tags()?;
-            topics.push(CommitTopic { name, id, partitions });
         }
         reader.skip_tags()?;
-        Ok(CommitRequest { group, generation, member_id, instance_id, retention_ms, topics })
+        Ok(CommitTopic { name, id, partitions })
     }
 }
 
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
     let event_loop = (!request.api.overlaps).then_some(&services.io);
-    event_loop.pause().await;
     let frame = request.frame.clone();
     let body = frame.get(request.body_at..).unwrap_or_default();
-    let requested = CommitRequest::decode(body, request.version)?;
+    let requested = CommitRequest::decode_in_turns(&event_loop, body, request.version).await?;
     let text = |text: &str| slice(&request, text);
     let access = request.access(&services.authorizer);
     if !access.allows_group(Operation::Read, requested.group) {
@@ -141,7 +165,6 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
         let codes = vec![Some(ResponseError::GroupAuthorizationFailed.code()); partitions];
         return respond(&event_loop, &request, requested, &codes, &text).await;
     }
-    event_loop.pause().await;
     let image = services.metadata.image();
     let (mut codes, commits) = plan(&event_loop, &services, &image, &access, &requested, &text).await;
     let earlier_image = event_loop.map(|_| Arc::clone(&image));

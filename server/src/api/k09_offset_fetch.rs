@@ -102,10 +102,9 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
     }
     let list: fn(&mut OffsetFetchRequest) -> &mut Vec<_> = |body| &mut body.groups;
     let body = request.decode_in_turns(&services.io, version, list).await?;
-    let response = several(&services, &access, body, version).await;
-    let reply = request.reply(&response);
-    response.groups.into_iter().flat_map(|group| group.topics).for_each_in_turns(&services.io, drop).await;
-    reply
+    let groups = several(&services, &access, body, version).await;
+    let reply = |groups| request.reply(&OffsetFetchResponse { groups, ..Default::default() });
+    request.reply_nested_in_turns(&services.io, groups, |group| &mut group.topics, reply).await
 }
 
 async fn several(
@@ -113,7 +112,7 @@ async fn several(
     access: &Access,
     body: OffsetFetchRequest,
     version: i16,
-) -> OffsetFetchResponse {
+) -> Vec<OffsetFetchResponseGroup> {
     // Use one image to map topic ids to names and back.
     let ids = (version >= TOPIC_IDS_FROM).then(|| services.metadata.snapshot());
     let (mut requested, mut queries, mut seen) = (Vec::new(), Vec::new(), HashSet::new());
@@ -150,7 +149,7 @@ async fn several(
         };
         groups.push(reported_group(id, topics.await));
     }
-    OffsetFetchResponse { groups, ..Default::default() }
+    groups
 }
 
 /// Fills in the names of topics that are given by id. Takes out those with an unknown id, and returns their responses.

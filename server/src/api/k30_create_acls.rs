@@ -12,7 +12,7 @@ use thalweg_runtime::InTurns;
 use thalweg_runtime::occupancy::Occupancy;
 
 use super::acl::{Fields, refusal};
-use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError, shape};
 use crate::authorizer::Binding;
 
 pub(crate) const API: Api = Api {
@@ -25,7 +25,8 @@ pub(crate) const API: Api = Api {
 };
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let body = request.checked_body()?;
+    let body = request.body()?;
+    shape::check_in_turns(&services.io, &API, &body, request.version).await?;
     let mut reader = Reader::new(&body, API.is_flexible(request.version));
     let count = reader.nullable_count()?.unwrap_or(0);
     let results = match refusal(&request.access(&services.authorizer)) {

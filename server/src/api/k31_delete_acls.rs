@@ -14,7 +14,7 @@ use thalweg_protocol::wire::Reader;
 use thalweg_runtime::InTurns;
 
 use super::acl::{Fields, refusal};
-use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest, shape};
 use crate::authorizer::Binding;
 use crate::bounds::ACL_MATCH_FILTERS_MAX;
 
@@ -28,21 +28,23 @@ pub(crate) const API: Api = Api {
 };
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let body = request.checked_body()?;
+    let body = request.body()?;
+    shape::check_in_turns(&services.io, &API, &body, request.version).await?;
     let mut reader = Reader::new(&body, API.is_flexible(request.version));
     let count = reader.nullable_count()?.unwrap_or(0);
     let results = match refusal(&request.access(&services.authorizer)) {
         Some((error, message)) => vec![refused(error, message); count],
         None => {
             let requested = (0..count).map(|_| Fields::read(&mut reader, request.version));
+            let requested = requested.collect_in_turns(&services.io).await.into_iter();
             delete(&services, &requested.collect::<Result<Vec<_>, _>>()?, request.version).await
         }
     };
-    let response = DeleteAclsResponse::default().with_filter_results(results);
-    let reply = if request.version == 0 { reply_old(&request, &response) } else { request.reply(&response) };
-    let acls = response.filter_results.into_iter().flat_map(|result| result.matching_acls);
-    acls.for_each_in_turns(&services.io, drop).await;
-    reply
+    let reply = |results| {
+        let response = DeleteAclsResponse::default().with_filter_results(results);
+        if request.version == 0 { reply_old(&request, &response) } else { request.reply(&response) }
+    };
+    request.reply_nested_in_turns(&services.io, results, |result| &mut result.matching_acls, reply).await
 }
 
 async fn delete(

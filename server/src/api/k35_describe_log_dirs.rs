@@ -72,10 +72,8 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
     for dir in &services.config.log_dirs {
         results.push(result(&services.io, dir, dirs.remove(dir), image.config.is_cordoned(dir)).await);
     }
-    let response = DescribeLogDirsResponse { results, ..Default::default() };
-    let reply = request.reply(&response);
-    response.results.into_iter().flat_map(|result| result.topics).for_each_in_turns(&services.io, drop).await;
-    reply
+    let reply = |results| request.reply(&DescribeLogDirsResponse { results, ..Default::default() });
+    request.reply_nested_in_turns(&services.io, results, |result| &mut result.topics, reply).await
 }
 
 async fn inspect_all(services: Rc<DataServices>, queries: Vec<Wanted>) -> Vec<Vec<(PathBuf, Found)>> {

@@ -6,6 +6,7 @@
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::{self, Decodable};
 use thalweg_protocol::wire::{WireError, Writer};
+use thalweg_runtime::bounds::STEPS_PER_TURN_MAX;
 use thalweg_runtime::{EventLoop, Turns};
 
 use super::shape::{self, SplitArray};
@@ -59,6 +60,20 @@ impl Request {
     ) -> Result<Reply, RequestError> {
         encode_parts(event_loop, self.api.is_flexible(self.version), elements, reply).await
     }
+
+    /// Like [`reply_in_turns`](Self::reply_in_turns), if the long lists are the `inner` ones of the response's `elements`.
+    ///
+    /// # Errors
+    /// The same as for `reply_in_turns`.
+    pub(super) async fn reply_nested_in_turns<E: Clone, I>(
+        &self,
+        event_loop: &impl EventLoop,
+        elements: Vec<E>,
+        inner: fn(&mut E) -> &mut Vec<I>,
+        reply: impl Fn(Vec<E>) -> Result<Reply, RequestError>,
+    ) -> Result<Reply, RequestError> {
+        encode_nested(event_loop, self.api.is_flexible(self.version), elements, inner, reply).await
+    }
 }
 
 async fn decode_parts<M, E>(
@@ -73,13 +88,10 @@ async fn decode_parts<M, E>(
         shape::check(api, &body, version)?;
         return decode(body);
     }
-    // Dispatch has scanned the body in this turn, and each further scan gets its own.
-    event_loop.pause().await;
-    shape::check(api, &body, version)?;
-    event_loop.pause().await;
-    let array = shape::split_first_array(api, &body, version, DECODED_BYTES_PER_TURN);
+    let array = shape::check_in_turns(event_loop, api, &body, version).await?;
     // Each part repeats the other fields, so they must be short.
-    let array = array.filter(|array| body.len() - array.whole.len() <= DECODED_BYTES_PER_TURN);
+    let array = array
+        .filter(|array| array.parts.len() > 1 && body.len() - array.whole.len() <= DECODED_BYTES_PER_TURN);
     let Some(SplitArray { whole, parts }) = array else { return decode(body) };
     let decode_part = |count, elements: &[u8]| {
         let count = encoded_count(count, api.is_flexible(version))?;
@@ -100,12 +112,7 @@ async fn encode_parts<E>(
     elements: impl Iterator<Item = Option<E>>,
     reply: impl Fn(Vec<E>) -> Result<Reply, RequestError>,
 ) -> Result<Reply, RequestError> {
-    let encode = |list: Vec<E>| match (list.len(), reply(list)?) {
-        (count, Reply::Frame(mut frame)) if frame.pieces.len() == 1 => {
-            Ok((count, frame.pieces.remove(0).split_off(SIZE_BYTES)))
-        }
-        _ => Err(failed("a part of a list is not one piece")),
-    };
+    let encode = |list: Vec<E>| Ok::<_, RequestError>((list.len(), message(reply(list)?)?));
     let (mut turns, mut parts, mut open) = (Turns::for_long_steps(event_loop), Vec::new(), Vec::new());
     for element in elements {
         open.extend(element);
@@ -121,6 +128,39 @@ async fn encode_parts<E>(
     }
     parts.push(encode(open)?);
     Ok(Reply::Frame(join(&encode(Vec::new())?.1, &parts, is_flexible)?.into()))
+}
+
+async fn encode_nested<E: Clone, I>(
+    event_loop: &impl EventLoop,
+    is_flexible: bool,
+    mut elements: Vec<E>,
+    inner: fn(&mut E) -> &mut Vec<I>,
+    reply: impl Fn(Vec<E>) -> Result<Reply, RequestError>,
+) -> Result<Reply, RequestError> {
+    if elements.iter_mut().map(|element| 1 + inner(element).len()).sum::<usize>() <= STEPS_PER_TURN_MAX {
+        return reply(elements);
+    }
+    let (mut turns, mut parts) = (Turns::for_long_steps(event_loop), Vec::new());
+    for mut element in elements {
+        let list = std::mem::take(inner(&mut element)).into_iter().map(Some);
+        let reply_with = |list| {
+            let mut element = element.clone();
+            *inner(&mut element) = list;
+            reply(vec![element])
+        };
+        parts.push((1, message(encode_parts(event_loop, is_flexible, list, reply_with).await?)?));
+        turns.step().await;
+    }
+    Ok(Reply::Frame(join(&message(reply(Vec::new())?)?, &parts, is_flexible)?.into()))
+}
+
+/// The bytes of a response without its size field.
+fn message(reply: Reply) -> Result<Bytes, RequestError> {
+    let Reply::Frame(frame) = reply else { return Err(failed("a part of a list is not a frame")) };
+    Ok(match &frame.pieces[..] {
+        [whole] => whole.slice(SIZE_BYTES..),
+        pieces => Bytes::from(pieces.concat()).slice(SIZE_BYTES..),
+    })
 }
 
 /// Joins messages without size fields into one frame. `empty` has no element, and the first of `parts` has some.
@@ -158,12 +198,13 @@ fn failed(error: impl std::fmt::Display) -> RequestError {
 #[cfg(test)]
 mod tests {
     use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-    use kafka_protocol::messages::metadata_response::{MetadataResponseBroker, MetadataResponseTopic};
+    use kafka_protocol::messages::metadata_response::{
+        MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+    };
     use kafka_protocol::messages::{MetadataRequest, MetadataResponse, TopicName};
     use kafka_protocol::protocol::{Encodable, StrBytes};
     use thalweg_messages::ListOffsetsRequest;
     use thalweg_messages::list_offsets_request::ListOffsetsTopic;
-    use thalweg_runtime::bounds::STEPS_PER_TURN_MAX;
     use thalweg_runtime::testing::{FakeLoop, at_once};
 
     use super::*;
@@ -208,6 +249,26 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_frame_with_long_inner_lists_equals_that_of_the_whole_message() {
+        let partition = |index| MetadataResponsePartition::default().with_partition_index(index);
+        let topics = [2500, 0, 3, 1024].map(|count| {
+            MetadataResponseTopic::default()
+                .with_name(Some(TopicName(name(7))))
+                .with_partitions((0..count).map(partition).collect())
+        });
+        for (version, is_flexible) in [(8, false), (12, true)] {
+            let reply = |topics| {
+                encode_reply(9, is_flexible, &MetadataResponse::default().with_topics(topics), version)
+            };
+            let fake = FakeLoop::default();
+            let joined =
+                encode_nested(&fake, is_flexible, topics.to_vec(), |topic| &mut topic.partitions, reply);
+            assert!(bytes(at_once(joined)) == bytes(reply(topics.to_vec())));
+            assert_eq!(fake.pauses.get(), 3);
+        }
+    }
+
     /// Compares with the decoder of the whole message, and returns the number of pauses.
     fn pauses<M: Encodable + Decodable + PartialEq, E>(
         api: &Api,
@@ -246,11 +307,11 @@ mod tests {
     #[test]
     fn a_request_with_many_bytes_outside_its_list_is_not_split() {
         let topic = |number| MetadataRequestTopic::default().with_name(Some(TopicName(name(number))));
-        for topics in [None, Some((0..3000).map(topic).collect())] {
+        for (topics, scan_pauses) in [(None, 0), (Some((0..3000).map(topic).collect()), 2)] {
             let (api, request) = (&k03_metadata::API, MetadataRequest::default().with_topics(topics));
             assert_eq!(
                 pauses(api, 12, &request, DECODED_BYTES_PER_TURN, |body| body.topics.get_or_insert_default()),
-                2
+                scan_pauses
             );
         }
     }

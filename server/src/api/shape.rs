@@ -11,9 +11,10 @@ use std::ops::Range;
 
 use thalweg_messages::shape::{Field, Kind, Shape, of_request};
 use thalweg_protocol::wire::{Reader, WireError};
+use thalweg_runtime::{EventLoop, Turns};
 
 use super::{Api, RequestError};
-use crate::bounds::{REPEATED_NAME_BYTES_MAX, REQUEST_ELEMENTS_MAX};
+use crate::bounds::{DECODED_BYTES_PER_TURN, REPEATED_NAME_BYTES_MAX, REQUEST_ELEMENTS_MAX};
 
 /// Why a body is not decoded.
 #[derive(Debug, thiserror::Error)]
@@ -54,14 +55,23 @@ pub(super) struct InvalidString {
 /// [`RequestError::Malformed`], naming the truncated field or the exceeded limit. Trailing bytes are ignored,
 /// as in Kafka.
 pub fn check(api: &Api, body: &[u8], version: i16) -> Result<(), RequestError> {
-    let shape =
-        of_request(api.key).ok_or_else(|| RequestError::Malformed(format!("{} has no shape", api.name)))?;
-    walk(shape, body, version, api.is_flexible(version))
+    walk(of(api)?, body, version, api.is_flexible(version))
+}
+
+fn of(api: &Api) -> Result<&'static Shape, RequestError> {
+    of_request(api.key).ok_or_else(|| RequestError::Malformed(format!("{} has no shape", api.name)))
 }
 
 fn walk(shape: &Shape, body: &[u8], version: i16, flexible: bool) -> Result<(), RequestError> {
-    let malformed = |fault: Fault| RequestError::Malformed(fault.to_string());
-    match scan(shape, body, version, flexible).map_err(malformed)?.first() {
+    check_strings(&scan(shape, body, version, flexible).map_err(malformed)?)
+}
+
+fn malformed(fault: Fault) -> RequestError {
+    RequestError::Malformed(fault.to_string())
+}
+
+fn check_strings(invalid: &[InvalidString]) -> Result<(), RequestError> {
+    match invalid.first() {
         Some(invalid) => Err(malformed(WireError::Utf8 { position: invalid.text.start }.into())),
         None => Ok(()),
     }
@@ -91,38 +101,32 @@ pub(super) struct SplitArray {
     pub parts: Vec<(usize, Range<usize>)>,
 }
 
-/// Splits the first array of a checked body after every `part_bytes`. None if it has no array, or if that is null.
-pub(super) fn split_first_array(
+/// Like [`check`], and yields between the elements of the request's own arrays. Returns the first of those arrays, split after
+/// every [`DECODED_BYTES_PER_TURN`].
+///
+/// # Errors
+/// The same as for `check`.
+pub(super) async fn check_in_turns(
+    event_loop: &impl EventLoop,
     api: &Api,
     body: &[u8],
     version: i16,
-    part_bytes: usize,
-) -> Option<SplitArray> {
+) -> Result<Option<SplitArray>, RequestError> {
     let mut walk = Walk::new(body, version, api.is_flexible(version));
-    let mut fields =
-        of_request(api.key)?.iter().filter(|field| (field.first..=field.last).contains(&version));
-    let array = loop {
-        let field = fields.next()?;
-        match field.kind {
-            Kind::Array(_) | Kind::Plain(_) => break field,
-            _ => walk.field(field, 0).ok()?,
-        };
-    };
-    let (count_at, mut parts) = (walk.reader.position(), Vec::<(usize, Range<usize>)>::new());
-    for _ in 0..walk.reader.nullable_count().ok()?? {
-        let start = walk.reader.position();
-        match array.kind {
-            Kind::Array(element) => walk.fields(element, None).ok()?,
-            Kind::Plain(element) => walk.field(element, 0).ok()?,
-            _ => return None,
-        };
-        let end = walk.reader.position();
-        match parts.last_mut() {
-            Some((count, part)) if part.len() < part_bytes => (*count, part.end) = (*count + 1, end),
-            _ => parts.push((1, start..end)),
-        }
-    }
-    Some(SplitArray { whole: count_at..walk.reader.position(), parts })
+    let first = walk.request_in_turns(event_loop, of(api)?).await.map_err(malformed)?;
+    check_strings(&walk.invalid_strings).map(|()| first)
+}
+
+/// Whether [`invalid_strings`] finds any.
+pub(super) async fn has_invalid_strings(
+    event_loop: &impl EventLoop,
+    shape: &Shape,
+    body: &[u8],
+    version: i16,
+    flexible: bool,
+) -> bool {
+    let mut walk = Walk::new(body, version, flexible);
+    walk.request_in_turns(event_loop, shape).await.is_ok() && !walk.invalid_strings.is_empty()
 }
 
 /// Checks the names of a request that is decoded by hand against [`REPEATED_NAME_BYTES_MAX`]. `bytes` counts
@@ -157,13 +161,61 @@ impl Walk<'_> {
         for field in shape.iter().filter(|field| field.first <= version && version <= field.last) {
             own += self.field(field, above.map_or(0, |above| above + own))?;
         }
+        self.tags()?;
+        Ok(own)
+    }
+
+    /// Like [`fields`](Self::fields) for the request itself, but returns its first array.
+    async fn request_in_turns(
+        &mut self,
+        event_loop: &impl EventLoop,
+        shape: &Shape,
+    ) -> Result<Option<SplitArray>, Fault> {
+        let (version, mut first) = (self.version, None);
+        for field in shape.iter().filter(|field| field.first <= version && version <= field.last) {
+            let array = match field.kind {
+                Kind::Array(element) => {
+                    Some(self.split(event_loop, |walk| walk.fields(element, Some(0))).await?)
+                }
+                Kind::Plain(element) => Some(self.split(event_loop, |walk| walk.field(element, 0)).await?),
+                _ => self.field(field, 0).map(|_| None)?,
+            };
+            first = first.or(array);
+        }
+        self.tags()?;
+        Ok(first)
+    }
+
+    async fn split(
+        &mut self,
+        event_loop: &impl EventLoop,
+        element: impl Fn(&mut Self) -> Result<usize, Fault>,
+    ) -> Result<SplitArray, Fault> {
+        let (count_at, count) = (self.reader.position(), self.reader.nullable_count()?.unwrap_or(0));
+        self.count(count)?;
+        let (mut parts, mut turns) = (Vec::<(usize, Range<usize>)>::new(), Turns::new(event_loop));
+        for _ in 0..count {
+            let start = self.reader.position();
+            element(self)?;
+            let end = self.reader.position();
+            match parts.last_mut() {
+                Some((count, part)) if part.len() < DECODED_BYTES_PER_TURN => {
+                    (*count, part.end) = (*count + 1, end)
+                }
+                _ => parts.push((1, start..end)),
+            }
+            turns.step().await;
+        }
+        Ok(SplitArray { whole: count_at..self.reader.position(), parts })
+    }
+
+    fn tags(&mut self) -> Result<(), Fault> {
         let mut tags = 0;
         self.reader.tags(|_, _| {
             tags += 1;
             Ok(())
         })?;
-        self.count(tags)?;
-        Ok(own)
+        self.count(tags)
     }
 
     fn field(&mut self, field: &Field, above: usize) -> Result<usize, Fault> {

@@ -7,9 +7,10 @@ use bytes::{BufMut, Bytes};
 use thalweg_messages::shape::{Shape, array, bytes, fixed, of_request, plain_array, string};
 use thalweg_protocol::varint;
 use thalweg_protocol::wire::WireError;
+use thalweg_runtime::EventLoop;
 
 use super::{Api, Request, k00_produce, k01_fetch, k08_offset_commit, shape};
-use crate::bounds::{DECODED_REQUEST_BYTES_MAX, INVALID_TEXT_BYTES_MAX};
+use crate::bounds::{DECODED_BYTES_PER_TURN, DECODED_REQUEST_BYTES_MAX, INVALID_TEXT_BYTES_MAX};
 
 // The requests that are decoded by hand, and so have no generated shape.
 const PRODUCE: &Shape = &[
@@ -41,11 +42,30 @@ const OFFSET_COMMIT: &Shape = &[
 impl Request {
     /// Replaces the invalid text in the body. Produce and Fetch are not scanned for it: they use [`decode_frame`](Self::decode_frame).
     pub(crate) fn replace_invalid_text(&mut self) {
-        if ![k00_produce::API.key, k01_fetch::API.key].contains(&self.api.key)
-            && self.frame.len() <= DECODED_REQUEST_BYTES_MAX
+        if self.is_scanned()
             && let Some(frame) = replaced(self.api, self.version, &self.frame, self.body_at)
         {
             self.frame = frame;
+        }
+    }
+
+    fn is_scanned(&self) -> bool {
+        ![k00_produce::API.key, k01_fetch::API.key].contains(&self.api.key)
+            && self.frame.len() <= DECODED_REQUEST_BYTES_MAX
+    }
+
+    /// Whether the search for invalid text needs more than one turn of the event loop.
+    pub(crate) fn has_long_scan(&self) -> bool {
+        self.frame.len() > DECODED_BYTES_PER_TURN && self.is_scanned()
+    }
+
+    /// Like [`replace_invalid_text`](Self::replace_invalid_text), but the search yields.
+    pub(crate) async fn replace_invalid_text_in_turns(&mut self, event_loop: &impl EventLoop) {
+        let is_flexible = self.api.is_flexible(self.version);
+        if let Some((shape, body)) = shape_of(self.api).zip(self.frame.get(self.body_at..))
+            && shape::has_invalid_strings(event_loop, shape, body, self.version, is_flexible).await
+        {
+            self.replace_invalid_text();
         }
     }
 
@@ -64,15 +84,19 @@ impl Request {
     }
 }
 
+fn shape_of(api: &Api) -> Option<&'static Shape> {
+    match api.key {
+        key if key == k00_produce::API.key => Some(PRODUCE),
+        key if key == k01_fetch::API.key => Some(FETCH),
+        key if key == k08_offset_commit::API.key => Some(OFFSET_COMMIT),
+        key => of_request(key),
+    }
+}
+
 /// The frame with valid strings. None if it has them already, or if it is malformed or has too much invalid text, which its
 /// decoder then reports.
 pub(super) fn replaced(api: &Api, version: i16, frame: &[u8], body_at: usize) -> Option<Bytes> {
-    let shape = match api.key {
-        key if key == k00_produce::API.key => PRODUCE,
-        key if key == k01_fetch::API.key => FETCH,
-        key if key == k08_offset_commit::API.key => OFFSET_COMMIT,
-        key => of_request(key)?,
-    };
+    let shape = shape_of(api)?;
     let (header, body) = frame.split_at_checked(body_at)?;
     let is_flexible = api.is_flexible(version);
     let invalid = shape::invalid_strings(shape, body, version, is_flexible)?;

@@ -185,11 +185,22 @@ pub(crate) fn start(
         client: Rc::clone(client),
         received: dispatcher.io.cached_now(),
     };
-    request.replace_invalid_text();
-    if dispatcher.authorizer.is_enabled() && cluster_authorization::concerns(&request) {
-        return Ok(Box::pin(cluster_authorization::handle(Rc::clone(dispatcher), request)));
+    if !api.overlaps && request.has_long_scan() {
+        let dispatcher = Rc::clone(dispatcher);
+        return Ok(Box::pin(async move {
+            request.replace_invalid_text_in_turns(&dispatcher.io).await;
+            handle(&dispatcher, request).await
+        }));
     }
-    Ok(throttling::handle(dispatcher, request))
+    request.replace_invalid_text();
+    Ok(handle(dispatcher, request))
+}
+
+fn handle(dispatcher: &Rc<Dispatcher>, request: Request) -> HandlerFuture {
+    if dispatcher.authorizer.is_enabled() && cluster_authorization::concerns(&request) {
+        return Box::pin(cluster_authorization::handle(Rc::clone(dispatcher), request));
+    }
+    throttling::handle(dispatcher, request)
 }
 
 /// The client id for a log line, truncated; empty if the header cannot be read.

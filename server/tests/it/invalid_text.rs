@@ -39,6 +39,11 @@ fn ids_and_names_need_not_be_utf_8() {
     let find = FindCoordinatorRequest::default().with_coordinator_keys(vec!["gr~n".into()]);
     assert_eq!(call(&broker, 4, &find).coordinators[0].key.as_str(), "gr\u{fffd}n");
 
+    let long = "x".repeat(20_000);
+    let find =
+        find.with_coordinator_keys(vec![format!("a{long}").into(), format!("b{long}").into(), "gr~n".into()]);
+    assert!(call(&broker, 4, &find).coordinators.iter().any(|found| found.key.as_str() == "gr\u{fffd}n"));
+
     let partition = FetchPartition::default().with_partition_max_bytes(1000);
     let topic = FetchTopic::default().with_topic(TopicName("t".into())).with_partitions(vec![partition]);
     let fetch = FetchRequest::default().with_topics(vec![topic]).with_rack_id("s~d".into());
