@@ -104,6 +104,12 @@ pub(crate) const FILE_RANGE_CHARGE_BYTES: usize = 16 << 10;
 pub(crate) const SLICED_PARTITIONS_MAX: usize = 8;
 pub(crate) const SHARED_SLICE_BYTES_MIN: usize = thalweg_engine::bounds::COLD_CHUNK_BYTES / 2;
 
+/// The most partitions that a shard's consumers without a fetch session watch while they wait, not counting the first few of each.
+/// Further ones poll at an interval, which is the default of `fetch.max.wait.ms`.
+pub(crate) const SESSIONLESS_WATCHES_MAX: usize = 100_000;
+pub(crate) const UNCOUNTED_WATCHES_MAX: usize = 16;
+pub(crate) const UNWATCHED_POLL_INTERVAL: Duration = Duration::from_millis(500);
+
 /// The most record bytes that the probes of one Fetch bring back from other shards.
 pub(crate) const EAGER_READ_BYTES_MAX: usize = 128 << 10;
 
@@ -134,7 +140,7 @@ pub(crate) const METERS_MAX: usize = 100_000;
 pub(crate) const FETCH_SESSION_PARTITIONS_MAX: usize = 10_000;
 
 /// The memory that a partition takes in a fetch session, in bytes. One with a long topic name counts several times.
-pub(crate) const FETCH_SESSION_PARTITION_BYTES: usize = 400;
+pub(crate) const FETCH_SESSION_PARTITION_BYTES: usize = 480;
 
 /// How often a consumer's fetch probes all partitions of its session. That finds a better read replica (KIP-392) for an idle one.
 pub(crate) const CONSUMER_FULL_PROBE_INTERVAL: Duration = Duration::from_secs(5);

@@ -34,13 +34,18 @@ def consumers_ask_for_twice_the_sessions_that_fit(trial: Trial, sessions: Row) -
 
 @check("waiting fetches")
 def many_consumers_wait_for_many_partitions(trial: Trial, waiting: Row) -> float:
-    consumers, partitions = 200, 500
+    consumers, partitions = 300, 1000
     trial.start()
     trial.create(partitions)
     trial.measure_from_here()
     request = wire.frame(wire.FETCH, 7, fetch_body(partitions, wait_ms=TIMEOUT_S * 1000))
-    trial.push([trial.connect() for _ in range(consumers)], request)
-    return consumers * partitions * waiting.size()
+    connections = [trial.connect() for _ in range(consumers)]
+    trial.push(connections, request)
+    # Those beyond the limit get the record too.
+    trial.produce(batch(100))
+    for connection in connections:
+        expect(batch(100)[16:] in connection.receive()[1].data, "a waiting consumer did not get the new record")
+    return waiting.size() + 2 * consumers * len(request)
 
 
 @check("requests and responses")

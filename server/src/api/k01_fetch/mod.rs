@@ -35,7 +35,7 @@ use std::time::Duration;
 
 use thalweg_engine::io::Monotonic;
 use thalweg_protocol::CurrentLeader;
-use thalweg_protocol::fetch::FetchRequest;
+use thalweg_protocol::fetch::{FINAL_EPOCH, FetchRequest, INITIAL_EPOCH};
 
 use convert::{FORMAT_2_FROM, convert_down};
 use entry::{Entry, Resolved, resolve};
@@ -51,7 +51,7 @@ use super::{Api, DataServices, Handler, Reply, Request, RequestError, leader_hin
 use crate::authorizer::Operation;
 use crate::bounds::{
     CONSUMER_FULL_PROBE_INTERVAL, DECODED_REQUEST_BYTES_MAX, EAGER_READ_BYTES_MAX, FETCH_RESPONSE_BYTES_MAX,
-    FETCH_RESPONSE_BYTES_MIN, SHARD_UNSENT_BYTES,
+    FETCH_RESPONSE_BYTES_MIN, SHARD_UNSENT_BYTES, UNCOUNTED_WATCHES_MAX, UNWATCHED_POLL_INTERVAL,
 };
 use crate::response_memory::Reservation;
 
@@ -199,10 +199,30 @@ async fn find(
         }
         let remote_reads = remote::pending_reads(services, &resolutions, &found);
         services.fetch_sessions.note_probes(context, &found);
-        drop(found);
+        drop((found, resolutions));
         let remote = remote::any_progress(services, remote_reads, reader.isolation);
-        long_poll.wait(first_of(context.watch_set.woken(), remote)).await;
+        long_poll.wait(first_of(any_change(services, fetch, context), remote)).await;
+        if context.entries.is_empty() && is_sessionless(fetch, context) {
+            *context = Context::without_session(entry::entries(fetch));
+        }
     }
+}
+
+/// Whether the context has the partitions of the request, and no session counts them.
+fn is_sessionless(fetch: &FetchRequest, context: &Context) -> bool {
+    context.session_id == 0 && matches!(fetch.session_epoch, INITIAL_EPOCH | FINAL_EPOCH)
+}
+
+/// Resolves when a partition may have changed. A consumer whose watches exceed the shard's limit polls instead. That empties its
+/// context, so that only the request stays in memory.
+async fn any_change(services: &DataServices, fetch: &FetchRequest, context: &mut Context) {
+    let is_limited = is_sessionless(fetch, context) && fetch.replica.replica_id < 0;
+    let counted = if is_limited { context.entries.len().saturating_sub(UNCOUNTED_WATCHES_MAX) } else { 0 };
+    if let Some(_permit) = services.fetch_sessions.sessionless_watches.try_acquire(counted) {
+        return context.watch_set.woken().await;
+    }
+    *context = Context::without_session(Vec::new());
+    services.io.sleep(UNWATCHED_POLL_INTERVAL).await;
 }
 
 fn reader(services: &DataServices, request: &Request, fetch: &FetchRequest) -> Reader {

@@ -18,7 +18,7 @@ use thalweg_engine::format::transaction_index::AbortedTransaction;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::log::{FileRange, Isolation, Log, LogRole, LogWatch, ReadRequest, Upcoming};
 use thalweg_protocol::fetch::{EpochEndOffset, Payload};
-use thalweg_runtime::{InTurns, Turns, join_in_batches, scatter};
+use thalweg_runtime::{join_in_batches, scatter};
 use thalweg_tiered::reader::RemoteRecords;
 
 use super::entry::{Entry, Resolved};
@@ -203,7 +203,7 @@ pub(super) async fn probe_all(
         Ok(None) => Found::new(Err(ResponseError::NotLeaderOrFollower)),
         Err(error) => Found::new(Err(error)),
     };
-    resolutions.iter().map(probed).collect_in_turns(&services.io).await
+    resolutions.iter().map(probed).collect()
 }
 
 /// Collects at most `count` items with one allocation.
@@ -213,11 +213,12 @@ fn collect_up_to<T>(count: usize, items: impl Iterator<Item = T>) -> Vec<T> {
     collected
 }
 
+/// It does not yield: fetches that take turns would all hold their results in memory at once.
 async fn probe_here(
     services: Rc<DataServices>,
     probes: Vec<Probe>,
 ) -> Vec<(Result<Bounds, ResponseError>, Option<Box<RecordsRead>>)> {
-    let (mut results, mut turns) = (Vec::with_capacity(probes.len()), Turns::new(&services.io));
+    let mut results = Vec::with_capacity(probes.len());
     let probes =
         services.storage.prefetching(probes, |probe| (probe.partition, Upcoming::Fetch(probe.fetch_offset)));
     for probe in probes {
@@ -229,7 +230,6 @@ async fn probe_here(
             _ => None,
         };
         results.push((bounds, eager.map(Box::new)));
-        turns.step().await;
     }
     results
 }

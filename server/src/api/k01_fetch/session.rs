@@ -15,6 +15,7 @@ use kafka_protocol::error::ResponseError;
 use thalweg_config::BrokerConfig;
 use thalweg_engine::io::Monotonic;
 use thalweg_engine::log::{LogWatch, WatchSet};
+use thalweg_engine::reactor::sync::Semaphore;
 use thalweg_metadata::MetadataImage;
 use thalweg_protocol::fetch::{FINAL_EPOCH, FetchRequest, INITIAL_EPOCH, next_session_epoch};
 use thalweg_runtime::budget::MemoryBudget;
@@ -24,7 +25,7 @@ use super::partitions::{SessionPartitions, weight};
 use super::read::{Found, Reader};
 use crate::bounds::{
     FETCH_SESSION_PARTITION_BYTES, FETCH_SESSION_PARTITIONS_MAX, FETCH_SESSIONS_PARTITIONS_MAX,
-    USUAL_NAME_BYTES_MAX,
+    SESSIONLESS_WATCHES_MAX, USUAL_NAME_BYTES_MAX,
 };
 
 /// A session that has been idle for this long may be evicted for a new one (Kafka's
@@ -41,6 +42,8 @@ pub(crate) struct FetchSessions {
     partitions: Cell<usize>,
     partitions_max: usize,
     sessions_max: usize,
+    /// One permit for each partition that a fetch without a session watches while it waits.
+    pub(super) sessionless_watches: Semaphore,
 }
 
 /// A session that is moving to another shard.
@@ -67,7 +70,7 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    fn without_session(entries: Vec<Entry>) -> Context {
+    pub(super) fn without_session(entries: Vec<Entry>) -> Context {
         let watch_set = WatchSet::default();
         let watches = entries.iter().map(|_| watch_set.watch(0)).collect();
         Context { session_id: 0, epoch: FINAL_EPOCH, entries, watches, watch_set, is_new: true }
@@ -114,7 +117,14 @@ impl FetchSessions {
 
     fn with_capacity(sessions_max: usize) -> FetchSessions {
         let partitions_max = FETCH_SESSIONS_PARTITIONS_MAX;
-        FetchSessions { sessions: RefCell::default(), partitions: Cell::new(0), partitions_max, sessions_max }
+        let sessionless_watches = Semaphore::new(SESSIONLESS_WATCHES_MAX);
+        FetchSessions {
+            sessions: RefCell::default(),
+            partitions: Cell::new(0),
+            partitions_max,
+            sessions_max,
+            sessionless_watches,
+        }
     }
 
     /// The number of open sessions.
