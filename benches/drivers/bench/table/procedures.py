@@ -130,7 +130,7 @@ PROCEDURES = {
     "behind-load": Procedure(reads.behind_load, NEWEST, (Layout(4, fill_bytes=WARM_UP_BYTES),), NO_WINDOW, 12, warm_s=0, rate=190,
                              replays=True, deployment=Deployment.SLOW_READS, lacks=cloud_lacks),
     "app-replicated": Procedure(keyed.replicated_application, (KAFKA_3, *THALWEGS), (Layout(256, is_keyed=True),), Window(1, 5),
-                                1.5, setup_s=7, warm_s=160, rate=1, deployment=Deployment.CLUSTER),
+                                1.5, setup_s=7, warm_s=320, rate=1, deployment=Deployment.CLUSTER),
     "replicated": Procedure(measure.replicated, (KAFKA_3, *THALWEGS), churning(6), Window(0.5, 3), 1.5, setup_s=7,
                             warm_s=16, deployment=Deployment.CLUSTER),
     "replicated-latency": Procedure(measure.one_request, (KAFKA_3, *THALWEGS), (Layout(1),), Window(0.5, 1.5), 0.4, setup_s=2,
