@@ -12,5 +12,6 @@ use thalweg_control_planes::CONTROL_PLANES;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    thalweg_runtime::enable_disposal_thread();
     thalweg_server::broker::main(std::env::args().skip(1), CONTROL_PLANES, thalweg_commit::commit!())
 }

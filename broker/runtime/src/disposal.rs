@@ -2,6 +2,7 @@
 //!
 //! No task waits for that thread, so it does not affect a simulation.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{SendError, Sender, channel};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
@@ -14,10 +15,18 @@ const NICE: i32 = 10;
 type Garbage = Box<dyn Send>;
 
 static QUEUE: Mutex<Option<Sender<Garbage>>> = Mutex::new(None);
+static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 
-/// Drops `value` on another thread, or here if none can be started. Its destructor must do nothing but free memory.
+/// Allows the thread. Only the server program does: an embedded broker must leave no thread behind when it stops.
+pub fn enable_disposal_thread() {
+    IS_ENABLED.store(true, Ordering::Relaxed);
+}
+
+/// Drops `value` on another thread, or here if there can be none. Its destructor must do nothing but free memory.
 pub fn drop_off_shard(value: impl Send + 'static) {
-    let _refused = enqueue(Box::new(value));
+    if IS_ENABLED.load(Ordering::Relaxed) {
+        let _refused = enqueue(Box::new(value));
+    }
 }
 
 fn enqueue(mut garbage: Garbage) -> Result<(), SendError<Garbage>> {
@@ -52,6 +61,9 @@ mod tests {
     #[test]
     fn values_are_dropped_on_another_thread_also_after_it_has_ended() {
         let (sender, dropped_on) = channel();
+        drop_off_shard(Witness(sender.clone()));
+        assert_eq!(dropped_on.recv().unwrap(), thread::current().id());
+        enable_disposal_thread();
         for has_ended in [false, false, true] {
             if has_ended {
                 *QUEUE.lock().unwrap() = Some(channel().0);

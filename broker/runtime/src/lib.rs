@@ -36,7 +36,7 @@ mod turns;
 pub use blocking::{BlockingWorker, run_blocking};
 pub use call::{ShardGroup, by_shard, call_on, long_call_on, on_all_shards, scatter};
 pub use detached::detached_call_on;
-pub use disposal::drop_off_shard;
+pub use disposal::{drop_off_shard, enable_disposal_thread};
 pub use join::{first_of, join_all, join_in_batches, join_independent};
 pub use log_limiter::LogLimiter;
 pub use shard::{CONTROLLER_SHARD, Shard, Sharded};
