@@ -38,6 +38,9 @@ pub const API: Api = Api {
 /// The API of a request that is too large for one turn of the event loop. No later commit of its connection can overtake it.
 pub(crate) const LARGE: Api = Api { overlaps: false, ..API };
 
+/// A large commit fails as a whole if one of its topics is deleted meanwhile. The next attempt commits the others, as Kafka does.
+const LARGE_COMMIT_ATTEMPTS: usize = 2;
+
 /// First version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 10;
 /// Versions 0 to 2 have the same response format, and `kafka-protocol` supports only 2 and above.
@@ -165,12 +168,32 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
         let codes = vec![Some(ResponseError::GroupAuthorizationFailed.code()); partitions];
         return respond(&event_loop, &request, requested, &codes, &text).await;
     }
-    let image = services.metadata.image();
-    let (mut codes, commits) = plan(&event_loop, &services, &image, &access, &requested, &text).await;
+    let mut attempts = if event_loop.is_some() { LARGE_COMMIT_ATTEMPTS } else { 1 };
+    let codes = loop {
+        let (mut codes, outcome) = attempt(&services, &request, &access, &requested).await;
+        attempts -= 1;
+        if attempts == 0 || outcome != Err(GroupError::NotAvailable) {
+            apply_outcome(&mut codes, outcome.err().map_or(errors::NONE, code_of));
+            break codes;
+        }
+    };
+    respond(&event_loop, &request, requested, &codes, &text).await
+}
+
+/// Validates the partitions against the current metadata, and commits those that have no error code.
+async fn attempt(
+    services: &GroupServices,
+    request: &Request,
+    access: &Access,
+    requested: &CommitRequest<'_>,
+) -> (Vec<Option<i16>>, Result<(), GroupError>) {
+    let event_loop = (!request.api.overlaps).then_some(&services.io);
+    let (image, text) = (services.metadata.image(), |text: &str| slice(request, text));
+    let (codes, commits) = plan(&event_loop, services, &image, access, requested, &text).await;
     let earlier_image = event_loop.map(|_| Arc::clone(&image));
     drop(image);
     if !reaches_coordinator(&codes) {
-        return respond(&event_loop, &request, requested, &codes, &text).await;
+        return (codes, Ok(()));
     }
     let who = Identity {
         member_id: text(requested.member_id),
@@ -184,9 +207,7 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
             Box::pin(group::commit_in_turns(groups, group, who, commits, request.version, image)).await
         }
     };
-    let code = outcome.err().map_or(errors::NONE, code_of);
-    apply_outcome(&mut codes, code);
-    respond(&event_loop, &request, requested, &codes, &text).await
+    (codes, outcome)
 }
 
 /// Gives the partitions the `code` of their commit. Metadata that is too large is reported only if the group accepts the commit.
