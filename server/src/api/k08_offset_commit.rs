@@ -38,9 +38,6 @@ pub const API: Api = Api {
 /// The API of a request that is too large for one turn of the event loop. No later commit of its connection can overtake it.
 pub(crate) const LARGE: Api = Api { overlaps: false, ..API };
 
-/// A large commit fails as a whole if one of its topics is deleted meanwhile. The next attempt commits the others, as Kafka does.
-const LARGE_COMMIT_ATTEMPTS: usize = 2;
-
 /// First version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 10;
 /// Versions 0 to 2 have the same response format, and `kafka-protocol` supports only 2 and above.
@@ -168,15 +165,15 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
         let codes = vec![Some(ResponseError::GroupAuthorizationFailed.code()); partitions];
         return respond(&event_loop, &request, requested, &codes, &text).await;
     }
-    let mut attempts = if event_loop.is_some() { LARGE_COMMIT_ATTEMPTS } else { 1 };
-    let codes = loop {
-        let (mut codes, outcome) = attempt(&services, &request, &access, &requested).await;
-        attempts -= 1;
-        if attempts == 0 || outcome != Err(GroupError::NotAvailable) {
-            apply_outcome(&mut codes, outcome.err().map_or(errors::NONE, code_of));
-            break codes;
-        }
-    };
+    let earlier = event_loop.map(|_| services.metadata.snapshot());
+    let (mut codes, mut outcome) = attempt(&services, &request, &access, &requested).await;
+    // A large commit fails as a whole if one of its topics is deleted meanwhile. Kafka commits the others.
+    if outcome == Err(GroupError::NotAvailable)
+        && earlier.is_some_and(|earlier| !Arc::ptr_eq(&earlier, &services.metadata.snapshot()))
+    {
+        (codes, outcome) = attempt(&services, &request, &access, &requested).await;
+    }
+    apply_outcome(&mut codes, outcome.err().map_or(errors::NONE, code_of));
     respond(&event_loop, &request, requested, &codes, &text).await
 }
 

@@ -182,8 +182,12 @@ async fn find(
         drop(reserved);
         let entries = &context.entries;
         let is_held = long_poll.follow_remote_reads(deadline, &found);
-        let is_in_vain =
-            !is_current || context.is_new && entries.is_empty() || found.iter().any(Found::is_closing);
+        // No limit counts the watches of a session that this request has made too large.
+        let has_outgrown_session = context.session_id == 0 && !is_sessionless(fetch, context);
+        let is_in_vain = has_outgrown_session
+            || !is_current
+            || context.is_new && entries.is_empty()
+            || found.iter().any(Found::is_closing);
         let is_last = is_in_vain || has_updates(&found) || long_poll.is_over();
         if is_last || !is_held && may_hold(entries, &found, bytes_min) {
             let reserved =
