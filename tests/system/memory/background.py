@@ -1,10 +1,12 @@
 """The memory of compaction and tiered storage."""
 
+import subprocess
+
 from system.harness import wire
 from system.harness.broker import events
 from system.harness.expectation import await_true
 from system.memory.manual import MIB, Row
-from system.memory.trial import TOPIC, Trial, batch, check
+from system.memory.trial import TIMEOUT_S, TOPIC, Trial, batch, check
 
 PLUGIN = "io.aiven.kafka.tieredstorage"
 # So that an upload or a cache of whole segments would exceed the limits.
@@ -17,8 +19,8 @@ def a_log_has_more_keys_than_the_cleaner_holds(trial: Trial, compaction: Row) ->
     batch_bytes = MIB // 2
     trial.start({"log.cleaner.enable": "false", "log.cleaner.dedupe.buffer.size": 8 * MIB, "log.cleaner.backoff.ms": 100})
     trial.create(1, {"cleanup.policy": "compact", "segment.bytes": str(8 * MIB)})
-    while wire.list_offset(trial.client, TOPIC, wire.LATEST)[2] < 2_500_000:
-        trial.load("--topic", TOPIC, "--keyed", "--record-size", 24, "--batch-bytes", batch_bytes, "--duration", "500ms")
+    kcat = ["kcat", "-P", "-K:", "-b", trial.server.bootstrap, "-t", TOPIC, "-X", f"batch.size={batch_bytes}"]
+    subprocess.run(kcat, input=b"".join(b"%d:v\n" % key for key in range(2_500_000)), check=True, timeout=TIMEOUT_S)
     trial.settings["log.cleaner.enable"] = "true"
     trial.restart()
     # The cleaner may have begun already.

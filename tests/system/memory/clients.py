@@ -40,7 +40,12 @@ def many_consumers_wait_for_many_partitions(trial: Trial, waiting: Row) -> float
     trial.measure_from_here()
     request = wire.frame(wire.FETCH, 7, fetch_body(partitions, wait_ms=TIMEOUT_S * 1000))
     connections = [trial.connect() for _ in range(consumers)]
-    trial.push(connections, request)
+    for connection in connections:
+        connection.socket.sendall(request)
+    # The shard serves its connections in turn, so all consumers wait after two round trips.
+    for _ in range(2):
+        trial.client.ask(wire.API_VERSIONS, 0, b"")
+    expect(trial.growth() > waiting.size() / 3, "the consumers are not waiting")
     # Those beyond the limit get the record too.
     trial.produce(batch(100))
     for connection in connections:
