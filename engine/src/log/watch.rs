@@ -113,8 +113,10 @@ impl Watches {
             .for_each(|armed| prefetch_range(armed.as_ptr().cast(), 1));
     }
 
+    /// Only the first few: a fetch must not cost more because many others wait for the log.
     pub(super) fn prefetch_armed(&self) {
-        self.armed.iter().flatten().for_each(|watch| prefetch_counted(watch.as_ptr()));
+        const WATCHES_MAX: usize = 4;
+        self.armed.iter().flatten().take(WATCHES_MAX).for_each(|watch| prefetch_counted(watch.as_ptr()));
     }
 }
 
