@@ -34,3 +34,6 @@ pub(crate) const WARNED_TOPICS_MAX: usize = 10;
 
 /// How many deletions of tiered topics the image of a KRaft broker remembers.
 pub(crate) const DELETED_TIERED_TOPICS_MAX: usize = 4096;
+
+/// How many different topic configurations a replay remembers, so that topics with equal ones share them.
+pub(crate) const SHARED_CONFIGS_MAX: usize = 16;

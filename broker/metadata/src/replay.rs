@@ -42,6 +42,7 @@ pub struct ImageBuilder {
     stale: Vec<Uuid>,
     /// Partitions that a KRaft controller has written before one with a lower index.
     early: BTreeMap<PartitionId, PartitionRecord>,
+    configs: settings::SharedConfigs,
 }
 
 struct OpenTopic {
@@ -61,6 +62,7 @@ impl ImageBuilder {
             dynamic: None,
             stale: Vec::new(),
             early: BTreeMap::new(),
+            configs: settings::SharedConfigs::default(),
         }
     }
 
@@ -145,7 +147,7 @@ impl ImageBuilder {
             let Some(topic) = self.image.topic_by_id(id) else { continue };
             let config = settings::resolve(&self.image.config, &topic.name, topic.config.stored());
             if *config != *topic.config {
-                let topic = Topic { config, ..(**topic).clone() };
+                let topic = Topic { config: self.configs.share(config), ..(**topic).clone() };
                 self.image.insert(Arc::new(topic));
                 self.change.configured.insert(id);
             }
@@ -291,7 +293,7 @@ impl ImageBuilder {
             if *config != *topic.config {
                 self.change.configured.insert(topic.id);
             }
-            topic.config = config;
+            topic.config = self.configs.share(config);
         }
         self.image.insert(Arc::new(topic));
     }

@@ -4,7 +4,7 @@
 //! retention or compaction, the topic keeps all its records, because the default may delete records that the
 //! setting would have kept.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use thalweg_config::{BrokerConfig, DynamicConfig, TopicConfig};
@@ -12,6 +12,7 @@ use thalweg_engine::format::metadata_record::ConfigRecord;
 use uuid::Uuid;
 
 use super::{ImageBuilder, OpenTopic};
+use crate::bounds::SHARED_CONFIGS_MAX;
 use crate::groups::GROUP_RESOURCE;
 use crate::image::SettingsByName;
 use crate::pending_deletion::gone_topic;
@@ -50,6 +51,27 @@ pub fn resolve<'a>(
     }
     tiering::restrict(name, &mut config);
     config
+}
+
+/// The latest different configurations of a replay. Each has kilobytes in dozens of allocations, and freeing one per topic stalls
+/// the shard even if another thread does it, because the allocator returns the blocks to the shard's heap.
+#[derive(Default)]
+pub(super) struct SharedConfigs(VecDeque<Arc<TopicConfig>>);
+
+impl SharedConfigs {
+    /// Returns `config`, or an equal one that another topic has.
+    pub(super) fn share(&mut self, config: Arc<TopicConfig>) -> Arc<TopicConfig> {
+        // Topics without overrides already share the broker's defaults.
+        if config.stored().next().is_none() {
+            return config;
+        }
+        if let Some(equal) = self.0.iter().find(|known| **known == config) {
+            return Arc::clone(equal);
+        }
+        self.0.truncate(SHARED_CONFIGS_MAX - 1);
+        self.0.push_front(Arc::clone(&config));
+        config
+    }
 }
 
 impl ImageBuilder {

@@ -153,3 +153,21 @@ fn contradictions_are_errors() {
     let lone = MetadataRecord::from(TopicRecord { name: "u".into(), topic_id: Uuid::from_u128(300) });
     assert!(replayed(&[lone]).unwrap().topic("u").unwrap().partitions.is_empty());
 }
+
+/// With a configuration per topic, replacing those of all topics left so much to free that the shard stalled.
+#[test]
+fn topics_with_equal_settings_share_a_configuration_until_one_changes() {
+    let topics = [("a", 200, "5"), ("b", 201, "6"), ("c", 202, "5")];
+    let records = topics.map(|(name, id, value)| created(name, id, &[("retention.ms", value)]));
+    let configs =
+        |image: &MetadataImage| topics.map(|(name, ..)| Arc::clone(&image.topic(name).unwrap().config));
+    let before = replayed(&records.concat()).unwrap();
+    let after = before.clone().after(&[setting(ConfigRecord::BROKER, "", "log.retention.bytes", Some("9"))]);
+    for (image, retention_bytes) in [(before, None), (after, Some(9))] {
+        let [first, _, last] = configs(&image);
+        assert!(Arc::ptr_eq(&first, &last));
+        assert_eq!(first.log.retention_bytes, retention_bytes);
+        let image = image.after(&[setting(ConfigRecord::TOPIC, "c", "retention.ms", Some("7"))]);
+        assert_eq!(configs(&image).map(|config| config.log.retention_ms), [5, 6, 7].map(Some));
+    }
+}
