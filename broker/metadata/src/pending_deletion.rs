@@ -5,10 +5,11 @@
 //! topic are gone, a marker record says so. Logs that appear under that id later come from a backup, or from
 //! a Kafka that still has the topic, and are kept.
 
-use std::collections::BTreeMap;
-
+use rpds::RedBlackTreeMapSync;
 use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord, RemoveTopicRecord, TopicRecord};
 use thalweg_engine::format::topic_id;
+use thalweg_runtime::bounds::DISPOSED_ENTRIES_MIN;
+use thalweg_runtime::drop_off_shard;
 use uuid::Uuid;
 
 /// A resource type that Kafka does not have, so that the marker is never mistaken for a setting.
@@ -16,9 +17,17 @@ const NOTE: i8 = 0;
 const NAME: &str = "logs";
 const GONE: &str = "gone";
 
-/// Deleted topics that may still have logs on disk.
+/// Deleted topics that may still have logs on disk. Clones share their entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct PendingDeletions(BTreeMap<Uuid, Deleted>);
+pub struct PendingDeletions(RedBlackTreeMapSync<Uuid, Deleted>);
+
+impl Drop for PendingDeletions {
+    fn drop(&mut self) {
+        if self.0.size() >= DISPOSED_ENTRIES_MIN {
+            drop_off_shard(std::mem::take(&mut self.0));
+        }
+    }
+}
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Deleted {
@@ -29,11 +38,11 @@ struct Deleted {
 
 impl PendingDeletions {
     pub(crate) fn insert(&mut self, id: Uuid, name: String, at_ms: i64) {
-        self.0.insert(id, Deleted { name, at_ms });
+        self.0.insert_mut(id, Deleted { name, at_ms });
     }
 
     pub(crate) fn remove(&mut self, id: Uuid) {
-        self.0.remove(&id);
+        self.0.remove_mut(&id);
     }
 
     /// Whether this broker has deleted the topic. False if another broker process has started on the log directories since, at
@@ -68,4 +77,21 @@ pub(crate) fn gone_topic(record: &ConfigRecord) -> Option<Uuid> {
     let is_note =
         record.resource_type == NOTE && record.name == NAME && record.value.as_deref() == Some(GONE);
     is_note.then(|| topic_id::parse(&record.resource_name).ok()).flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Every change clones the image, which copied all entries after a deletion of many topics.
+    #[test]
+    fn a_clone_shares_its_entries_and_changes_independently() {
+        let ([kept, removed], mut original) = ([1, 2].map(Uuid::from_u128), PendingDeletions::default());
+        original.insert(removed, "b".to_owned(), 0);
+        original.insert(kept, "a".to_owned(), 0);
+        let mut clone = original.clone();
+        clone.remove(removed);
+        assert!(original.ids().eq([kept, removed]) && clone.ids().eq([kept]));
+        assert!(std::ptr::eq(original.0.get(&kept).unwrap(), clone.0.get(&kept).unwrap()));
+    }
 }
