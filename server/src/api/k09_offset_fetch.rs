@@ -101,7 +101,9 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
         return single(&services, &access, body, &request).await;
     }
     let list: fn(&mut OffsetFetchRequest) -> &mut Vec<_> = |body| &mut body.groups;
-    let body = request.decode_in_turns(&services.io, version, list).await?;
+    let body = request
+        .decode_nested_in_turns(&services.io, list, |group| group.topics.get_or_insert_default())
+        .await?;
     let groups = several(&services, &access, body, version).await;
     let reply = |groups| request.reply(&OffsetFetchResponse { groups, ..Default::default() });
     request.reply_nested_in_turns(&services.io, groups, |group| &mut group.topics, reply).await

@@ -18,6 +18,7 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::{
     Dialect, MetadataImage, Reassignment, ReassignmentError, ReassignmentTarget, check_replicas,
 };
+use thalweg_runtime::{EventLoop, InTurns, Turns};
 
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::errors;
@@ -35,7 +36,8 @@ pub(crate) const API: Api = Api {
 type Refusal = (ResponseError, String);
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: AlterPartitionReassignmentsRequest = request.decode()?;
+    let list: fn(&mut AlterPartitionReassignmentsRequest) -> &mut Vec<_> = |body| &mut body.topics;
+    let requested = request.decode_in_turns(&services.io, request.version, list).await?;
     let validated =
         if services.control_plane.is_controller() { validate(&services, &requested).await } else { None };
     let Some(validated) = validated else {
@@ -44,7 +46,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
             .with_error_message(Some(StrBytes::from_static_str(errors::NOT_CONTROLLER)));
         return request.reply(&refused);
     };
-    let (mut validated, image) = (validated.into_iter(), services.metadata.image());
+    let (mut validated, image) = (validated.into_iter(), services.metadata.snapshot());
     let topics = requested.topics.into_iter().map(|topic| {
         let results = topic.partitions.iter().zip(validated.by_ref());
         let partitions = results
@@ -60,9 +62,9 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     });
     let response = AlterPartitionReassignmentsResponse::default()
         .with_allow_replication_factor_change(requested.allow_replication_factor_change)
-        .with_error_message(None)
-        .with_responses(topics.collect());
-    request.reply(&response)
+        .with_error_message(None);
+    let reply = |topics| request.reply(&response.clone().with_responses(topics));
+    request.reply_in_turns(&services.io, topics.map(Some), reply).await
 }
 
 /// Rewords the errors for Kafka 4, which looks up the partition before it validates the replicas.
@@ -109,23 +111,30 @@ async fn validate(
     services: &AdminServices,
     requested: &AlterPartitionReassignmentsRequest,
 ) -> Option<Vec<Result<(), Refusal>>> {
+    let io = &services.io;
     let partitions =
         requested.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p)));
     let wanted = partitions.map(|(topic, partition)| {
         let name = (topic.name.to_string(), partition.partition_index);
         checked(partition).map(|target| (name, target))
     });
-    let mut wanted: Vec<Result<ReassignmentTarget, Refusal>> = wanted.collect();
+    let mut wanted: Vec<Result<ReassignmentTarget, Refusal>> = wanted.collect_in_turns(io).await;
     if !requested.allow_replication_factor_change {
         let running = services.control_plane.reassignments(None).await.transpose().ok()?;
-        keep_replication_factors(&mut wanted, &services.metadata.image(), &running.unwrap_or_default());
+        keep_replication_factors(
+            io,
+            &mut wanted,
+            &services.metadata.snapshot(),
+            &running.unwrap_or_default(),
+        )
+        .await;
     }
-    let valid: Vec<ReassignmentTarget> = wanted.iter().flatten().cloned().collect();
-    let moved = match services.control_plane.reassign(valid.clone()).await {
+    let valid = wanted.iter().flatten().cloned().collect_in_turns(io).await;
+    let moved = match services.control_plane.reassign(valid).await {
         Some(moved) => moved.ok()?,
         None => {
-            let image = services.metadata.image();
-            valid.iter().map(|wanted| stay(&image, wanted)).collect()
+            let image = services.metadata.snapshot();
+            wanted.iter().flatten().map(|wanted| stay(&image, wanted)).collect_in_turns(io).await
         }
     };
     let mut moved = moved.into_iter();
@@ -134,7 +143,7 @@ async fn validate(
         let moved = moved.next().unwrap_or(Err(ReassignmentError::NotStored));
         moved.map_err(|refusal| reported(refusal, &target))
     };
-    Some(wanted.into_iter().map(verdict).collect())
+    Some(wanted.into_iter().map(verdict).collect_in_turns(io).await)
 }
 
 /// The target replicas of a partition, if the list is well-formed.
@@ -158,14 +167,17 @@ fn checked(requested: &ReassignablePartition) -> Result<Option<Vec<i32>>, Refusa
 
 /// Rejects each target that would change its partition's replication factor. A running reassignment counts
 /// with its target.
-fn keep_replication_factors(
+async fn keep_replication_factors(
+    event_loop: &impl EventLoop,
     wanted: &mut [Result<ReassignmentTarget, Refusal>],
     image: &MetadataImage,
     running: &[Reassignment],
 ) {
     let running: HashMap<_, _> =
         running.iter().map(|one| (&one.partition, one.replicas.len() - one.removing.len())).collect();
+    let mut turns = Turns::new(event_loop);
     for entry in wanted {
+        turns.step().await;
         let Ok((partition @ (topic, index), Some(target))) = &*entry else { continue };
         let assigned = image
             .topic(topic)
@@ -239,6 +251,9 @@ fn shown(replicas: &[i32]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use thalweg_runtime::bounds::STEPS_PER_TURN_MAX;
+    use thalweg_runtime::testing::{FakeLoop, at_once};
+
     use super::*;
 
     fn refusal(image: &MetadataImage, topic: &str, ids: Option<&[i32]>) -> String {
@@ -277,6 +292,16 @@ mod tests {
         assert_eq!(error_text(&[77]), dead);
         assert_eq!(refusal(&image, "no", Some(&[1, 2])), "The partition does not exist.");
         assert_eq!(refusal(&image, "t", None), "No partition reassignment is in progress.");
+    }
+
+    #[test]
+    fn many_replication_factors_are_checked_in_turns() {
+        let targets = [vec![3, 2, 1], vec![1]].map(|target| Ok((("t".to_owned(), 0), Some(target))));
+        let mut wanted: Vec<_> = targets.into_iter().cycle().take(2 * STEPS_PER_TURN_MAX).collect();
+        let fake = FakeLoop::default();
+        at_once(keep_replication_factors(&fake, &mut wanted, &MetadataImage::sample_cluster(), &[]));
+        assert!(wanted.chunks(2).all(|pair| matches!(pair, [Ok(_), Err(_)])));
+        assert_eq!(fake.pauses.get(), 2);
     }
 
     /// A quadratic duplicate check of a list that fills a request would block the shard for seconds.

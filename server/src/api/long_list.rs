@@ -34,6 +34,20 @@ impl Request {
         decode_parts(event_loop, self.api, version, self.body()?, list, decode).await
     }
 
+    /// Like [`decode_in_turns`](Self::decode_in_turns). If `list` has only one element, its first array, `inner`, is split instead.
+    ///
+    /// # Errors
+    /// The same as for `decode`.
+    pub(super) async fn decode_nested_in_turns<M: Decodable + protocol::Request, E: 'static, I>(
+        &self,
+        event_loop: &impl EventLoop,
+        list: fn(&mut M) -> &mut Vec<E>,
+        inner: fn(&mut E) -> &mut Vec<I>,
+    ) -> Result<M, RequestError> {
+        assert_eq!(M::KEY, self.api.key, "the shape that is checked must be the decoder's");
+        decode_nested(event_loop, self.api, self.version, self.body()?, list, inner).await
+    }
+
     /// Like [`decode_in_turns`](Self::decode_in_turns), with a hand-written decoder.
     ///
     /// # Errors
@@ -84,17 +98,66 @@ async fn decode_parts<M, E>(
     list: fn(&mut M) -> &mut Vec<E>,
     decode: impl Fn(Bytes) -> Result<M, RequestError>,
 ) -> Result<M, RequestError> {
-    if body.len() <= DECODED_BYTES_PER_TURN {
-        shape::check(api, &body, version)?;
-        return decode(body);
+    let array = check_and_split(event_loop, api, version, &body).await?;
+    decode_split(event_loop, api.is_flexible(version), body, array, list, decode).await
+}
+
+async fn decode_nested<M: Decodable, E: 'static, I>(
+    event_loop: &impl EventLoop,
+    api: &Api,
+    version: i16,
+    body: Bytes,
+    list: fn(&mut M) -> &mut Vec<E>,
+    inner: fn(&mut E) -> &mut Vec<I>,
+) -> Result<M, RequestError> {
+    let is_flexible = api.is_flexible(version);
+    let decode = |mut body: Bytes| {
+        M::decode(&mut body, version).map_err(|error| RequestError::Malformed(error.to_string()))
+    };
+    match check_and_split(event_loop, api, version, &body).await? {
+        Some(SplitArray { inner: Some(array), .. }) => {
+            decode_split(
+                event_loop,
+                is_flexible,
+                body,
+                Some(*array),
+                |message: &mut M| inner(&mut list(message)[0]),
+                decode,
+            )
+            .await
+        }
+        array => decode_split(event_loop, is_flexible, body, array, list, decode).await,
     }
-    let array = shape::check_in_turns(event_loop, api, &body, version).await?;
+}
+
+/// Checks the shape of `body`. Returns its first array, unless it is short enough for one turn.
+async fn check_and_split(
+    event_loop: &impl EventLoop,
+    api: &Api,
+    version: i16,
+    body: &[u8],
+) -> Result<Option<SplitArray>, RequestError> {
+    if body.len() <= DECODED_BYTES_PER_TURN {
+        return shape::check(api, body, version).map(|()| None);
+    }
+    shape::check_in_turns(event_loop, api, body, version).await
+}
+
+/// Decodes a checked body, one part of `array` per turn. `list` selects that array.
+async fn decode_split<M, E>(
+    event_loop: &impl EventLoop,
+    is_flexible: bool,
+    body: Bytes,
+    array: Option<SplitArray>,
+    list: impl Fn(&mut M) -> &mut Vec<E>,
+    decode: impl Fn(Bytes) -> Result<M, RequestError>,
+) -> Result<M, RequestError> {
     // Each part repeats the other fields, so they must be short.
     let array = array
         .filter(|array| array.parts.len() > 1 && body.len() - array.whole.len() <= DECODED_BYTES_PER_TURN);
-    let Some(SplitArray { whole, parts }) = array else { return decode(body) };
+    let Some(SplitArray { whole, parts, .. }) = array else { return decode(body) };
     let decode_part = |count, elements: &[u8]| {
-        let count = encoded_count(count, api.is_flexible(version))?;
+        let count = encoded_count(count, is_flexible)?;
         decode([&body[..whole.start], &count, elements, &body[whole.end..]].concat().into())
     };
     let mut message = decode_part(0, &[])?;
@@ -203,12 +266,13 @@ mod tests {
     };
     use kafka_protocol::messages::{MetadataRequest, MetadataResponse, TopicName};
     use kafka_protocol::protocol::{Encodable, StrBytes};
-    use thalweg_messages::ListOffsetsRequest;
     use thalweg_messages::list_offsets_request::ListOffsetsTopic;
+    use thalweg_messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+    use thalweg_messages::{ListOffsetsRequest, OffsetFetchRequest};
     use thalweg_runtime::testing::{FakeLoop, at_once};
 
     use super::*;
-    use crate::api::{encode_reply, k02_list_offsets, k03_metadata};
+    use crate::api::{encode_reply, k02_list_offsets, k03_metadata, k09_offset_fetch};
 
     fn name(number: usize) -> StrBytes {
         StrBytes::from_string(format!("{number:030}"))
@@ -300,6 +364,40 @@ mod tests {
                     ..Default::default()
                 };
                 assert!(expected.contains(&pauses(api, version, &request, 0, |body| &mut body.topics)));
+            }
+        }
+    }
+
+    /// A consumer's OffsetFetch has one group, so splitting the list of groups left all its topics in one turn.
+    #[test]
+    fn the_list_in_an_only_element_is_decoded_in_parts() {
+        let api = &k09_offset_fetch::API;
+        let list: fn(&mut OffsetFetchRequest) -> &mut Vec<_> = |body| &mut body.groups;
+        for version in 8..=api.versions.1 {
+            let decode = |fake: &FakeLoop, body| {
+                at_once(decode_nested(fake, api, version, body, list, |group| {
+                    group.topics.get_or_insert_default()
+                }))
+            };
+            let topic =
+                |index| OffsetFetchRequestTopics { partition_indexes: vec![index; 9], ..Default::default() };
+            for (groups, topics, pauses) in
+                [(0, None, 0..1), (1, None, 0..1), (1, Some(3000), 6..9), (3, Some(3000), 3..4)]
+            {
+                let topics = topics.map(|count| (0..count).map(topic).collect());
+                let group = OffsetFetchRequestGroup { group_id: name(7), topics, ..Default::default() };
+                let request = OffsetFetchRequest {
+                    groups: vec![group; groups],
+                    require_stable: true,
+                    ..Default::default()
+                };
+                let (mut body, fake) = (BytesMut::new(), FakeLoop::default());
+                request.encode(&mut body, version).unwrap();
+                let body = body.freeze();
+                let whole = OffsetFetchRequest::decode(&mut body.clone(), version).unwrap();
+                assert!(decode(&fake, body.clone()).unwrap() == whole, "version {version}");
+                assert!(pauses.contains(&fake.pauses.get()), "{groups} groups in version {version}");
+                assert!(decode(&fake, body.slice(..body.len() - 1)).is_err());
             }
         }
     }

@@ -99,10 +99,12 @@ pub(super) struct SplitArray {
     pub whole: Range<usize>,
     /// Runs of elements, each with their number.
     pub parts: Vec<(usize, Range<usize>)>,
+    /// If the array has exactly one element, the first array in that.
+    pub inner: Option<Box<SplitArray>>,
 }
 
-/// Like [`check`], and yields between the elements of the request's own arrays. Returns the first of those arrays, split after
-/// every [`DECODED_BYTES_PER_TURN`].
+/// Like [`check`], and yields between the elements of the request's own arrays, and within an array's only element. Returns the
+/// request's first array, split after every [`DECODED_BYTES_PER_TURN`].
 ///
 /// # Errors
 /// The same as for `check`.
@@ -113,7 +115,7 @@ pub(super) async fn check_in_turns(
     version: i16,
 ) -> Result<Option<SplitArray>, RequestError> {
     let mut walk = Walk::new(body, version, api.is_flexible(version));
-    let first = walk.request_in_turns(event_loop, of(api)?).await.map_err(malformed)?;
+    let (_, first) = walk.fields_in_turns(event_loop, of(api)?, None).await.map_err(malformed)?;
     check_strings(&walk.invalid_strings).map(|()| first)
 }
 
@@ -126,7 +128,7 @@ pub(super) async fn has_invalid_strings(
     flexible: bool,
 ) -> bool {
     let mut walk = Walk::new(body, version, flexible);
-    walk.request_in_turns(event_loop, shape).await.is_ok() && !walk.invalid_strings.is_empty()
+    walk.fields_in_turns(event_loop, shape, None).await.is_ok() && !walk.invalid_strings.is_empty()
 }
 
 /// Checks the names of a request that is decoded by hand against [`REPEATED_NAME_BYTES_MAX`]. `bytes` counts
@@ -165,38 +167,47 @@ impl Walk<'_> {
         Ok(own)
     }
 
-    /// Like [`fields`](Self::fields) for the request itself, but returns its first array.
-    async fn request_in_turns(
+    /// Like [`fields`](Self::fields), and also returns the first array.
+    async fn fields_in_turns(
         &mut self,
         event_loop: &impl EventLoop,
         shape: &Shape,
-    ) -> Result<Option<SplitArray>, Fault> {
-        let (version, mut first) = (self.version, None);
+        above: Option<usize>,
+    ) -> Result<(usize, Option<SplitArray>), Fault> {
+        let (version, mut own, mut first) = (self.version, 0, None);
         for field in shape.iter().filter(|field| field.first <= version && version <= field.last) {
-            let array = match field.kind {
-                Kind::Array(element) => {
-                    Some(self.split(event_loop, |walk| walk.fields(element, Some(0))).await?)
-                }
-                Kind::Plain(element) => Some(self.split(event_loop, |walk| walk.field(element, 0)).await?),
-                _ => self.field(field, 0).map(|_| None)?,
-            };
-            first = first.or(array);
+            let above = above.map_or(0, |above| above + own);
+            if let Kind::Array(_) | Kind::Plain(_) = field.kind {
+                let (bytes, array) = self.split(event_loop, field, above).await?;
+                own += bytes;
+                first = first.or(Some(array));
+            } else {
+                own += self.field(field, above)?;
+            }
         }
         self.tags()?;
-        Ok(first)
+        Ok((own, first))
     }
 
     async fn split(
         &mut self,
         event_loop: &impl EventLoop,
-        element: impl Fn(&mut Self) -> Result<usize, Fault>,
-    ) -> Result<SplitArray, Fault> {
-        let (count_at, count) = (self.reader.position(), self.reader.nullable_count()?.unwrap_or(0));
-        self.count(count)?;
+        array: &Field,
+        above: usize,
+    ) -> Result<(usize, SplitArray), Fault> {
+        let (count_at, count) = (self.reader.position(), self.array_count(above)?);
         let (mut parts, mut turns) = (Vec::<(usize, Range<usize>)>::new(), Turns::new(event_loop));
+        let (mut own, mut inner) = (0, None);
         for _ in 0..count {
             let start = self.reader.position();
-            element(self)?;
+            match array.kind {
+                Kind::Array(element) if count == 1 => {
+                    (own, inner) = Box::pin(self.fields_in_turns(event_loop, element, Some(above))).await?;
+                }
+                Kind::Array(element) => own += self.fields(element, Some(above))?,
+                Kind::Plain(element) => own += self.field(element, above)?,
+                _ => unreachable!("only arrays are split"),
+            }
             let end = self.reader.position();
             match parts.last_mut() {
                 Some((count, part)) if part.len() < DECODED_BYTES_PER_TURN => {
@@ -206,7 +217,7 @@ impl Walk<'_> {
             }
             turns.step().await;
         }
-        Ok(SplitArray { whole: count_at..self.reader.position(), parts })
+        Ok((own, SplitArray { whole: count_at..self.reader.position(), parts, inner: inner.map(Box::new) }))
     }
 
     fn tags(&mut self) -> Result<(), Fault> {
@@ -244,17 +255,22 @@ impl Walk<'_> {
         }
     }
 
-    /// Scans an array's elements. The reader rejects a count that exceeds the remaining bytes.
+    /// Scans an array's elements.
     fn elements(
         &mut self,
         above: usize,
         mut element: impl FnMut(&mut Self) -> Result<usize, Fault>,
     ) -> Result<usize, Fault> {
+        (0..self.array_count(above)?).map(|_| element(self)).sum()
+    }
+
+    /// Reads an array's count, and charges it to the limits. The reader rejects a count that exceeds the remaining bytes.
+    fn array_count(&mut self, above: usize) -> Result<usize, Fault> {
         let count = self.reader.nullable_count()?.unwrap_or(0);
         self.count(count)?;
         self.name_bytes_left =
             self.name_bytes_left.checked_sub(above.saturating_mul(count)).ok_or(Fault::Names)?;
-        (0..count).map(|_| element(self)).sum()
+        Ok(count)
     }
 
     fn count(&mut self, elements: usize) -> Result<(), Fault> {
@@ -266,6 +282,7 @@ impl Walk<'_> {
 #[cfg(test)]
 mod tests {
     use thalweg_messages::shape::{array, fixed, plain_array, string};
+    use thalweg_runtime::testing::{FakeLoop, at_once};
 
     use super::super::{APIS, Handler, k00_produce, k01_fetch, k02_list_offsets, k08_offset_commit};
     use super::*;
@@ -329,7 +346,11 @@ mod tests {
                 count.to_be_bytes().to_vec(),
                 vec![0; count as usize],
             ];
-            walk(TOPICS, &body.concat(), 0, false).is_ok()
+            let body = body.concat();
+            let in_turns =
+                at_once(Walk::new(&body, 0, false).fields_in_turns(&FakeLoop::default(), TOPICS, None));
+            assert_eq!(in_turns.is_ok(), walk(TOPICS, &body, 0, false).is_ok());
+            in_turns.is_ok()
         };
         assert!(is_taken(32_767, 249, 99_999) && is_taken(1, 32_767, 1000));
         assert!(!is_taken(1, 32_767, 2000));
