@@ -7,6 +7,9 @@ use std::time::Duration;
 /// The offsets of one group that are read or prepared before the shard's other tasks run.
 pub(crate) const OFFSETS_PER_YIELD: usize = 512;
 
+/// Searching for one topic among a group's offsets costs about as much as scanning this many.
+pub(crate) const SCANNED_TOPICS_PER_SEARCH: usize = 4;
+
 /// A batch is closed at this size, or at `max.message.bytes` if that is smaller.
 pub(crate) const BATCH_BYTES: usize = 256 << 10;
 

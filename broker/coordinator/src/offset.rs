@@ -10,6 +10,8 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_runtime::occupancy;
 
+use crate::bounds::SCANNED_TOPICS_PER_SEARCH;
+
 /// An offset to commit, with its topic and partition index.
 pub type Commit = (StrBytes, i32, CommittedOffset);
 
@@ -52,6 +54,16 @@ struct Slot {
 impl Slot {
     fn extra_bytes(&self) -> usize {
         self.committed.as_ref().map_or(0, |committed| committed.bytes() - OFFSET_BYTES)
+    }
+
+    /// Ends a write, and updates the group's `extra_bytes`.
+    fn complete(&mut self, stored: Option<(CommittedOffset, i64)>, extra_bytes: &mut usize) {
+        self.pending = self.pending.saturating_sub(1);
+        if let Some((committed, at)) = stored.filter(|(_, at)| self.committed.is_none() || *at >= self.at) {
+            *extra_bytes -= self.extra_bytes();
+            (self.committed, self.at) = (Some(committed), at);
+            *extra_bytes += self.extra_bytes();
+        }
     }
 }
 
@@ -179,14 +191,27 @@ impl Offsets {
         else {
             return;
         };
-        slot.pending = slot.pending.saturating_sub(1);
-        let newer = stored.filter(|(_, at)| slot.committed.is_none() || *at >= slot.at);
-        if let Some((committed, at)) = newer {
-            self.extra_bytes -= slot.extra_bytes();
-            (slot.committed, slot.at) = (Some(committed), at);
-            self.extra_bytes += slot.extra_bytes();
-        } else if slot.committed.is_none() && slot.pending == 0 {
+        slot.complete(stored, &mut self.extra_bytes);
+        if slot.committed.is_none() && slot.pending == 0 {
             self.remove(topic, partition);
+        }
+    }
+
+    /// [Completes](Self::complete) the writes of the batch at log offset `at`, which is None if it failed. Any order is correct, but
+    /// commits that are sorted by topic need no search.
+    pub(crate) fn complete_all(&mut self, commits: Vec<Commit>, at: Option<i64>) {
+        let mut commits = commits.into_iter().peekable();
+        if let Some(at) = at.filter(|_| self.topics.len() <= commits.len() * SCANNED_TOPICS_PER_SEARCH) {
+            for (topic, slots) in &mut self.topics {
+                while let Some((_, partition, committed)) = commits.next_if(|commit| commit.0 == *topic) {
+                    if let Some(slot) = slots.get_mut(&partition) {
+                        slot.complete(Some((committed, at)), &mut self.extra_bytes);
+                    }
+                }
+            }
+        }
+        for (topic, partition, committed) in commits {
+            self.complete(&topic, partition, at.map(|at| (committed, at)));
         }
     }
 
@@ -226,5 +251,37 @@ impl Offsets {
             self.count += 1;
         }
         slots.entry(partition).or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn committed(offset: i64, metadata_bytes: usize) -> CommittedOffset {
+        let metadata = StrBytes::from_string("m".repeat(metadata_bytes));
+        CommittedOffset { offset, leader_epoch: -1, metadata, commit_ms: 0, expire_ms: None }
+    }
+
+    /// The topics come in every order, with duplicates. The batch has failed, or is before or after a stored one.
+    #[test]
+    fn completing_a_batch_equals_completing_each_of_its_writes() {
+        for (order, at) in (0..256).flat_map(|order: usize| [None, Some(4), Some(6)].map(|at| (order, at))) {
+            let commit = |(place, offset): (usize, i64)| {
+                let topic = StrBytes::from_static_str(["a", "b", "c", "d"][(order >> (2 * place)) % 4]);
+                (topic, i32::from(place == 1), committed(offset, 200 * place))
+            };
+            let (commits, mut each): (Vec<Commit>, _) =
+                ((0..4).zip(10..).map(commit).collect(), Offsets::default());
+            each.begin("b", 0);
+            each.complete("b", 0, Some((committed(1, 300), 5)));
+            commits.iter().for_each(|(topic, partition, _)| each.begin(topic, *partition));
+            let mut all = each.clone();
+            all.complete_all(commits.clone(), at);
+            for (topic, partition, committed) in commits {
+                each.complete(&topic, partition, at.map(|at| (committed, at)));
+            }
+            assert_eq!(all, each, "order {order} at {at:?}");
+        }
     }
 }

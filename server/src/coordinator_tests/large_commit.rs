@@ -1,9 +1,19 @@
 //! Commits, fetches and deletions of offsets that are prepared over many turns, and what may happen in between.
 
+use bytes::BytesMut;
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::{GroupId, OffsetCommitRequest, OffsetCommitResponse, TopicName};
+use kafka_protocol::protocol::{Decodable, Encodable};
 use thalweg_engine::format::metadata_record::RemoveTopicRecord;
 use thalweg_engine::reactor::Task;
 
 use super::*;
+use crate::api::{Client, GroupServices, Handler, Reply, Request, k08_offset_commit};
+use crate::authorizer::Authorizer;
+use crate::security::{ActiveListener, ListenerSecurity, Session};
 
 const OFFSETS: usize = 3000;
 
@@ -28,7 +38,11 @@ fn spawn_commit(shard: &ShardServices, count: usize) -> Task<Result<(), GroupErr
 
 /// A commit that has allocated some of its entries.
 async fn begun_commit(shard: &ShardServices) -> Task<Result<(), GroupError>> {
-    let (before, commit) = (testing::offset_bytes(&shard.groups), spawn_commit(shard, OFFSETS));
+    begun(shard, spawn_commit(shard, OFFSETS)).await
+}
+
+async fn begun<T: std::fmt::Debug + 'static>(shard: &ShardServices, commit: Task<T>) -> Task<T> {
+    let before = testing::offset_bytes(&shard.groups);
     for _ in 0..100 {
         shard.io.yield_now().await;
         if testing::offset_bytes(&shard.groups) > before {
@@ -96,6 +110,86 @@ fn a_large_commit_fails_if_its_topic_is_deleted_meanwhile() {
     });
 }
 
+fn client(shard: &ShardServices) -> Rc<Client> {
+    let security =
+        ListenerSecurity { settings: shard.config.listeners[0].clone(), tls: None, token_keys: None };
+    Rc::new(Client {
+        connection_id: 0,
+        peer: "127.0.0.1:1".parse().unwrap(),
+        listener: Arc::new(ActiveListener::new(Arc::new(security))),
+        last_received: Default::default(),
+        session: Session::new(false),
+        dialect: Default::default(),
+        quota_state: Default::default(),
+        affinity: Default::default(),
+        gone: Default::default(),
+    })
+}
+
+/// Commits offset 8 for partition 0 of `topics` through the handler of large requests, and returns the error codes.
+async fn request_commit(shard: Rc<ShardServices>, topics: Vec<StrBytes>) -> Vec<i16> {
+    let partition = OffsetCommitRequestPartition::default().with_committed_offset(8);
+    let topic = |name| {
+        OffsetCommitRequestTopic::default()
+            .with_name(TopicName(name))
+            .with_partitions(vec![partition.clone()])
+    };
+    let body = OffsetCommitRequest::default()
+        .with_group_id(GroupId(text("g")))
+        .with_topics(topics.into_iter().map(topic).collect());
+    let (api, version, mut frame) = (&k08_offset_commit::LARGE, 7, BytesMut::new());
+    body.encode(&mut frame, version).unwrap();
+    let (frame, client_id, client, received) = (frame.freeze(), Bytes::new(), client(&shard), shard.io.now());
+    let request = Request { api, version, correlation_id: 1, client_id, frame, body_at: 0, client, received };
+    let services = GroupServices {
+        io: shard.io.clone(),
+        config: Arc::clone(&shard.config),
+        metadata: Arc::clone(&shard.metadata),
+        authorizer: Authorizer::new(None, Arc::clone(&shard.metadata)),
+        groups: Rc::clone(&shard.groups),
+    };
+    let Handler::Group(handle) = api.handler else { panic!("not a group API") };
+    let Reply::Frame(frame) = handle(Rc::new(services), request).await.unwrap() else {
+        panic!("no response")
+    };
+    let response = OffsetCommitResponse::decode(&mut Bytes::from(frame.pieces.concat()).slice(8..), version);
+    response.unwrap().topics.iter().map(|topic| topic.partitions[0].error_code).collect()
+}
+
+/// The first attempt fails as a whole, but Kafka commits the other topics.
+#[test]
+fn a_large_commit_is_retried_without_a_topic_that_is_deleted_meanwhile() {
+    let rig = start(1 << 30);
+    assert_leaves_nothing(&rig, async |shard| {
+        let spec = thalweg_metadata::TopicSpec::with_defaults("deleted".to_owned());
+        let topic_id = shard.control_plane.auto_create_topics(vec![spec]).await.remove(0).unwrap().id;
+        let topics = [vec![text("deleted")], vec![long_topic(); OFFSETS]].concat();
+        let commit = begun(&shard, shard.io.spawn("commit", request_commit(Rc::clone(&shard), topics))).await;
+        shard.metadata.apply(&[RemoveTopicRecord { topic_id }.into()]).unwrap();
+        assert_eq!(
+            commit.await,
+            [vec![ResponseError::UnknownTopicOrPartition.code()], vec![0; OFFSETS]].concat()
+        );
+    });
+    assert!(matches!(&rig.fetch("g").unwrap()[0], (_, 0, Ok(Some(stored))) if stored.offset == 8));
+}
+
+#[test]
+fn the_last_offset_of_a_partition_in_a_large_commit_wins() {
+    let rig = start(1 << 30);
+    let entry =
+        |offset: i64| (text(&format!("a{}", offset % 3)), 0, CommittedOffset { offset, ..committed("") });
+    let offsets = (0..3000).rev().map(entry).collect();
+    rig.run(async move |shard| {
+        let nobody = Identity { generation: -1, ..Identity::default() };
+        commit_in_turns(&shard.groups, text("g"), nobody, offsets, 9, shard.metadata.snapshot())
+            .await
+            .unwrap();
+    });
+    let expected = [0, 1, 2].map(entry).map(|(topic, index, stored)| (topic, index, Ok(Some(stored))));
+    assert_eq!(rig.fetch("g").unwrap()[..3], expected);
+}
+
 #[test]
 fn a_large_commit_fails_if_its_group_is_deleted_meanwhile() {
     let rig = start(1 << 30);
@@ -148,4 +242,29 @@ fn an_offset_that_is_committed_while_its_group_is_being_deleted_gets_a_tombstone
         });
         assert_eq!((records_during_deletion(&shard).await, late.await), (OFFSETS + 2, Ok(())));
     });
+}
+
+#[test]
+fn the_offsets_of_many_deleted_topics_get_tombstones_also_if_one_is_committed_meanwhile() {
+    for has_late_commit in [false, true] {
+        assert_leaves_nothing(&start(1 << 30), async move |shard| {
+            let names = || (0..OFFSETS).map(|number| format!("a{number:04}"));
+            let nobody = Identity { generation: -1, ..Identity::default() };
+            let offsets = names().map(|name| (text(&name), 0, committed(""))).collect();
+            commit(&shard.groups, text("g"), nobody.clone(), offsets, 9).await.unwrap();
+            let log = testing::log_of(&shard.groups, "g").unwrap();
+            let (before, groups, deleted) = (log.end(), Rc::clone(&shard.groups), names().collect());
+            let deletion = shard.io.spawn("deletion", async move { topics_deleted(&groups, deleted).await });
+            if has_late_commit {
+                shard.io.yield_now().await;
+                shard.io.yield_now().await;
+                // Its topic is among those that are already encoded.
+                commit(&shard.groups, text("g"), nobody, vec![(text("a0000"), 1, committed(""))], 9)
+                    .await
+                    .unwrap();
+            }
+            deletion.await;
+            assert_eq!(usize::try_from(log.end() - before), Ok(OFFSETS + 2 * usize::from(has_late_commit)));
+        });
+    }
 }

@@ -12,10 +12,14 @@ use thalweg_metadata::OFFSETS_TOPIC;
 use thalweg_runtime::{Turns, scatter};
 
 use super::coordinator::{GroupCoordinator, GroupPartition};
-use super::removal::{EmptyGroup, remove_group, remove_offsets};
+use super::draft::Draft;
+use super::removal::{
+    Chunk, EmptyGroup, draft_tombstones_where, remove_drafted_offsets, remove_group, remove_offsets,
+};
 use super::share;
 use super::slot::{Group, Slot};
 use super::write::{Stored, wait_for};
+use crate::bounds::OFFSETS_PER_YIELD;
 
 /// Checks all groups of the shard. It runs every `offsets.retention.check.interval.ms`.
 pub(super) async fn expire_all(groups: &Rc<GroupCoordinator>) {
@@ -100,8 +104,12 @@ async fn topics_deleted_local(groups: &Rc<GroupCoordinator>, topics: &HashSet<St
         }
         for slot in &partition.all_slots() {
             turns.step().await;
-            let offsets = slot.offsets.borrow().keys_where(|topic| topics.contains(topic));
-            removals.extend(remove_deleted(groups, &partition, slot, &offsets));
+            let is_deleted = |topic: &str| topics.contains(topic);
+            let draft = match topics.len() > OFFSETS_PER_YIELD {
+                true => draft_tombstones_where(groups, &partition, slot, is_deleted).await,
+                false => None,
+            };
+            removals.extend(remove_deleted(groups, &partition, slot, draft, is_deleted));
         }
     }
     for stored in removals {
@@ -118,21 +126,26 @@ pub(super) fn remove_orphans(groups: &Rc<GroupCoordinator>, partition: &Rc<Group
     // A topic that is absent from a partial image may still exist.
     let is_complete = groups.control_plane.image_is_authoritative();
     let is_deleted = |topic: &str| (is_complete && image.topic(topic).is_none()) || deleted.contains(topic);
-    let offsets = slot.offsets.borrow().keys_where(is_deleted);
-    drop(remove_deleted(groups, partition, slot, &offsets));
+    drop(remove_deleted(groups, partition, slot, None, is_deleted));
 }
 
 fn remove_deleted(
     groups: &Rc<GroupCoordinator>,
     partition: &Rc<GroupPartition>,
     slot: &Rc<Slot>,
-    offsets: &[(StrBytes, i32)],
+    draft: Option<Draft<Chunk>>,
+    is_deleted: impl Fn(&str) -> bool,
 ) -> Option<Stored> {
-    if offsets.is_empty() || slot.group.borrow().is_dead() {
+    let (drafted, others) = match draft.and_then(|draft| draft.if_current(slot)) {
+        Some(drafted) => (drafted, Vec::new()),
+        None => (Vec::new(), slot.offsets.borrow().keys_where(is_deleted)),
+    };
+    let offsets = others.len() + drafted.iter().map(|chunk| chunk.offsets.len()).sum::<usize>();
+    if offsets == 0 || slot.group.borrow().is_dead() {
         return None;
     }
-    tracing::info!(group = slot.name, offsets = offsets.len(), "Removing the offsets of deleted topics");
+    tracing::info!(group = slot.name, offsets, "Removing the offsets of deleted topics");
     let (done, stored) = oneshot();
-    remove_offsets(groups, partition, slot, offsets, EmptyGroup::Removed, Some(done));
+    remove_drafted_offsets(groups, partition, slot, drafted, &others, done);
     Some(stored)
 }

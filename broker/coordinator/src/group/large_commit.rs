@@ -86,6 +86,7 @@ impl LargeCommit<'_> {
             growth += self.slot.offsets.borrow().growth(some);
             self.pause().await?;
         }
+        self.sort().await?;
         let claimant = claimant(&self.slot);
         check_growth(self.groups, &self.slot, claimant, growth)?;
         for some in self.offsets.chunks(OFFSETS_PER_YIELD) {
@@ -98,6 +99,18 @@ impl LargeCommit<'_> {
             self.pause().await?;
         }
         Ok(records)
+    }
+
+    /// Sorts the offsets by topic, which shortens the turn that applies them. The sort is stable, so the last of a partition's offsets
+    /// still wins. Its final step only merges sorted runs.
+    async fn sort(&mut self) -> Result<(), GroupError> {
+        let by_topic = |one: &Commit, other: &Commit| one.0.cmp(&other.0);
+        for some in self.offsets.chunks_mut(OFFSETS_PER_YIELD) {
+            some.sort_by(by_topic);
+            self.groups.io.yield_now().await;
+        }
+        self.offsets.sort_by(by_topic);
+        self.pause().await
     }
 
     /// Yields, and fails if the group is gone afterwards.

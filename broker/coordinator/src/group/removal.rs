@@ -78,9 +78,27 @@ pub(super) async fn draft_tombstones(
     partition: &GroupPartition,
     group: &str,
 ) -> Option<Draft<Chunk>> {
-    let draft = Draft::new(&groups.io, partition.slot(group)?, None, |all, entries| {
-        let keys: Vec<_> = entries.iter().map(|&(topic, index, _)| (topic.clone(), index)).collect();
-        all.extend(chunks(group, &keys, Extent::Offsets(EmptyGroup::Kept), chunk_bytes_max(partition)));
+    draft_tombstones_where(groups, partition, &partition.slot(group)?, |_| true).await
+}
+
+/// Like [`draft_tombstones`] for some topics, ahead of [`remove_drafted_offsets`].
+pub(super) async fn draft_tombstones_where(
+    groups: &GroupCoordinator,
+    partition: &GroupPartition,
+    slot: &Rc<Slot>,
+    is_chosen: impl Fn(&str) -> bool,
+) -> Option<Draft<Chunk>> {
+    let draft = Draft::new(&groups.io, Rc::clone(slot), None, |all, entries| {
+        let chosen = entries.iter().filter(|(topic, ..)| is_chosen(topic));
+        let keys: Vec<_> = chosen.map(|&(topic, index, _)| (topic.clone(), index)).collect();
+        if !keys.is_empty() {
+            all.extend(chunks(
+                &slot.name,
+                &keys,
+                Extent::Offsets(EmptyGroup::Kept),
+                chunk_bytes_max(partition),
+            ));
+        }
     });
     draft.await
 }
@@ -120,6 +138,26 @@ pub(super) fn remove_offsets(
     done: Option<Done>,
 ) {
     write_tombstones(groups, partition, slot, Vec::new(), offsets, Extent::Offsets(empty_group), done);
+}
+
+/// Removes the offsets of `drafted` and `others`, and then the group if it is empty.
+pub(super) fn remove_drafted_offsets(
+    groups: &Rc<GroupCoordinator>,
+    partition: &Rc<GroupPartition>,
+    slot: &Rc<Slot>,
+    drafted: Vec<Chunk>,
+    others: &[(StrBytes, i32)],
+    done: Done,
+) {
+    write_tombstones(
+        groups,
+        partition,
+        slot,
+        drafted,
+        others,
+        Extent::Offsets(EmptyGroup::Removed),
+        Some(done),
+    );
 }
 
 fn chunk_bytes_max(partition: &GroupPartition) -> usize {
@@ -193,7 +231,7 @@ impl Removal {
 #[derive(Default)]
 pub(super) struct Chunk {
     records: RecordSet,
-    offsets: Vec<(StrBytes, i32)>,
+    pub offsets: Vec<(StrBytes, i32)>,
 }
 
 /// At least one chunk, each of at most `bytes_max` unless it is a single tombstone. The group's own tombstone comes last.

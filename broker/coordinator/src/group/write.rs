@@ -116,11 +116,7 @@ pub(super) fn complete(
     let result = stored.map(drop);
     match effect {
         Effect::Commit { slot, offsets, done } => {
-            groups.update_offsets(&slot, |all| {
-                for (topic, index, committed) in offsets {
-                    all.complete(&topic, index, stored.ok().map(|at| (committed, at)));
-                }
-            });
+            groups.update_offsets(&slot, |all| all.complete_all(offsets, stored.ok()));
             done.send(result);
         }
         Effect::TransactionalCommit { commit, done } => {
