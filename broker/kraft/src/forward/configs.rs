@@ -13,6 +13,7 @@ use thalweg_metadata::{
     Alteration, AlterationError, Caller, ConfigEdit, ConfigResource, EditKind, ForwardError, GROUP_RESOURCE,
     MetadataImage, SubscriptionChange, alteration, check_edits, durability_key, tiering,
 };
+use thalweg_runtime::{EventLoop, InTurns};
 
 use super::Forwarder;
 use super::durability::{self, Choice};
@@ -94,7 +95,7 @@ impl Forwarder {
             }
             plan(alteration, &image)
         };
-        let mut plans: Vec<_> = alterations.into_iter().map(planned).collect();
+        let mut plans = alterations.into_iter().map(planned).collect_in_turns(&self.io).await;
         let has_durability =
             |plan: &Result<Plan, _>| plan.as_ref().is_ok_and(|plan| plan.durability.is_some());
         if plans.iter().any(has_durability)
@@ -117,7 +118,8 @@ impl Forwarder {
             let Plan { durability, .. } = plan?;
             sent.next().unwrap_or_else(unanswered).map(|()| durability)
         };
-        let accepted: Vec<Result<Option<Choice>, _>> = plans.into_iter().map(accepted).collect();
+        let accepted: Vec<Result<Option<Choice>, _>> =
+            plans.into_iter().map(accepted).collect_in_turns(&self.io).await;
         let mut stored = Ok(());
         if !validate_only && accepted.iter().any(Result::is_ok) {
             let choices: Vec<Choice> = accepted.iter().flatten().flatten().cloned().collect();
@@ -148,7 +150,7 @@ impl Forwarder {
                 if change.replaces { &replaced } else { &edited }.as_ref().map_err(Clone::clone)?;
             outcomes.get(&(change.kind, change.name.clone())).cloned().unwrap_or_else(unanswered)
         };
-        changes.iter().map(outcome).collect()
+        changes.iter().map(outcome).collect_in_turns(&self.io).await
     }
 
     async fn send_replacements(
@@ -157,20 +159,16 @@ impl Forwarder {
         changes: &[&Change],
         validate_only: bool,
     ) -> Result<Outcomes, ForwardError> {
-        let request = AlterConfigsRequest::default()
-            .with_resources(changes.iter().map(|change| change.as_replacement()).collect())
-            .with_validate_only(validate_only);
+        let resources = changes.iter().map(|change| change.as_replacement()).collect_in_turns(&self.io).await;
+        let request =
+            AlterConfigsRequest::default().with_resources(resources).with_validate_only(validate_only);
         let errors =
             |response: &AlterConfigsResponse| response.responses.iter().map(|one| one.error_code).collect();
         let responses = self.send(caller, ALTER_CONFIGS, &request, errors).await?.responses.into_iter();
-        Ok(responses
-            .map(|one| {
-                (
-                    (one.resource_type, one.resource_name.to_string()),
-                    outcome(one.error_code, one.error_message),
-                )
-            })
-            .collect())
+        let outcomes = responses.map(|one| {
+            ((one.resource_type, one.resource_name.to_string()), outcome(one.error_code, one.error_message))
+        });
+        Ok(by_resource(&self.io, outcomes).await)
     }
 
     async fn send_edits(
@@ -179,22 +177,19 @@ impl Forwarder {
         changes: &[&Change],
         validate_only: bool,
     ) -> Result<Outcomes, ForwardError> {
+        let resources = changes.iter().map(|change| change.as_edits()).collect_in_turns(&self.io).await;
         let request = IncrementalAlterConfigsRequest::default()
-            .with_resources(changes.iter().map(|change| change.as_edits()).collect())
+            .with_resources(resources)
             .with_validate_only(validate_only);
         let errors = |response: &IncrementalAlterConfigsResponse| {
             response.responses.iter().map(|one| one.error_code).collect()
         };
         let responses =
             self.send(caller, INCREMENTAL_ALTER_CONFIGS, &request, errors).await?.responses.into_iter();
-        Ok(responses
-            .map(|one| {
-                (
-                    (one.resource_type, one.resource_name.to_string()),
-                    outcome(one.error_code, one.error_message),
-                )
-            })
-            .collect())
+        let outcomes = responses.map(|one| {
+            ((one.resource_type, one.resource_name.to_string()), outcome(one.error_code, one.error_message))
+        });
+        Ok(by_resource(&self.io, outcomes).await)
     }
 }
 
@@ -223,6 +218,15 @@ impl Change {
             .with_resource_name(self.name.clone().into())
             .with_configs(self.edits.iter().map(config).collect())
     }
+}
+
+async fn by_resource(
+    event_loop: &impl EventLoop,
+    outcomes: impl Iterator<Item = ((i8, String), Outcome)>,
+) -> Outcomes {
+    let mut all = Outcomes::with_capacity(outcomes.size_hint().0);
+    outcomes.for_each_in_turns(event_loop, |outcome| all.extend([outcome])).await;
+    all
 }
 
 fn outcome(code: i16, message: Option<StrBytes>) -> Outcome {

@@ -18,7 +18,7 @@ use thalweg_metadata::{
     self as metadata, Alteration, AlterationError, CONTROLLER_SHARD, ChangeError, ConfigResource,
     GROUP_RESOURCE, MetadataDelta, MetadataImage,
 };
-use thalweg_runtime::{detached_call_on, join_in_batches};
+use thalweg_runtime::{Turns, detached_call_on, join_in_batches};
 use uuid::Uuid;
 
 use super::member::ClusterMember;
@@ -207,7 +207,10 @@ pub(super) async fn alter(
     validate_only: bool,
 ) -> Vec<Result<(), AlterationError>> {
     let mut results = Vec::with_capacity(alterations.len());
+    let mut turns = Turns::new(&member.io);
     for alteration in alterations {
+        // An unknown topic is refused without waiting for ZooKeeper.
+        turns.step().await;
         results.push(alter_one(member, &alteration, validate_only).await);
     }
     results

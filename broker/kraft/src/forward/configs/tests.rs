@@ -1,3 +1,6 @@
+use thalweg_runtime::bounds::STEPS_PER_TURN_MAX;
+use thalweg_runtime::testing::{FakeLoop, at_once};
+
 use super::super::durability::tests::{ORDERS, cluster_setting, image};
 use super::*;
 
@@ -85,4 +88,11 @@ fn a_broker_that_cannot_tier_forwards_no_new_setting_of_tiered_storage() {
     assert_eq!(refusal(ConfigResource::Cluster, ("log.local.retention.ms", Some("1"))), invalid);
     assert_eq!(refusal(orders(), ("remote.storage.enable", Some("false"))), None);
     assert_eq!(refusal(orders(), ("local.retention.ms", None)), None);
+}
+
+#[test]
+fn the_outcomes_of_many_resources_are_indexed_in_turns() {
+    let (fake, count) = (FakeLoop::default(), 2 * STEPS_PER_TURN_MAX);
+    let outcomes = (0..count).map(|number| ((TOPIC, number.to_string()), Ok(())));
+    assert_eq!((at_once(by_resource(&fake, outcomes)).len(), fake.pauses.get()), (count, 2));
 }
