@@ -33,6 +33,7 @@ from system.harness.expectation import expect
 DELETE_RECORDS, OFFSET_FOR_LEADER_EPOCH, DESCRIBE_ACLS, CREATE_ACLS, DELETE_ACLS = 21, 23, 29, 30, 31
 DESCRIBE_CONFIGS, DESCRIBE_LOG_DIRS, DELETE_GROUPS, INCREMENTAL_ALTER_CONFIGS, OFFSET_DELETE = 32, 35, 42, 44, 47
 CREATE_PARTITIONS, ELECT_LEADERS, LIST_REASSIGNMENTS, DESCRIBE_PRODUCERS, DESCRIBE_TOPIC_PARTITIONS = 37, 43, 46, 61, 75
+ALTER_CONFIGS, ALTER_REASSIGNMENTS = 33, 45
 TARGET_MS = 10
 TIMEOUT_S = 300
 # Work that a request leaves behind counts too, such as the deletion of files.
@@ -78,21 +79,28 @@ def requests(names: list[bytes]) -> Iterator[Request]:
     described = wire.array([b"\2" + name + NULL_ARRAY for name in names]) + b"\0"
     setting = wire.array([wire.string("retention.ms") + b"\0" + wire.string(str(time.time_ns() // 1000))])
     altered = wire.array([b"\2" + name + setting for name in names]) + b"\0"
+    replacement = wire.array([wire.string("retention.ms") + wire.string("-1")])
+    replaced = wire.array([b"\2" + name + replacement for name in names]) + b"\0"
     acls = wire.array([b"\2" + name + b"\3" + wire.string("User:reader") + wire.string("*") + b"\3\3" for name in names])
     any_acl = b"\1" + NULL_STRING + b"\1" + NULL_STRING * 2 + b"\1\1"
     expanded = wire.array([name + struct.pack(">i", 2) + NULL_ARRAY for name in names]) + timeout + b"\1"
     # A body of a flexible version begins with the tagged fields of its header.
     compact_names = [bytes([len(name) - 1]) + name[2:] for name in names]
-    producers = b"\0" + compact_array([name + compact_array([bytes(4)]) + b"\0" for name in compact_names]) + b"\0"
+    compact_partitions = compact_array([name + compact_array([bytes(4)]) + b"\0" for name in compact_names])
+    producers = b"\0" + compact_partitions + b"\0"
+    groups = b"\0" + compact_array([b"\x08readers" + compact_partitions + b"\0"]) + b"\0\0"
+    cancelled = b"\0" + timeout + compact_array([name + compact_array([bytes(6)]) + b"\0" for name in compact_names]) + b"\0"
     page = b"\0" + compact_array([name + b"\0" for name in compact_names]) + struct.pack(">ibb", 2000, -1, 0)
     yield Request("Metadata", wire.METADATA, 4, NULL_ARRAY + b"\0", -26)
     yield Request("Metadata, by name", wire.METADATA, 4, wire.array(names) + b"\1", -26)
     yield Request("DescribeTopicPartitions", DESCRIBE_TOPIC_PARTITIONS, 0, page, 7 if len(names) > 126 else 6)
     yield Request("DescribeProducers", DESCRIBE_PRODUCERS, 0, producers, -7)
     yield Request("ListPartitionReassignments", LIST_REASSIGNMENTS, 0, b"\0" + timeout + b"\0\0", 5)
+    yield Request("AlterPartitionReassignments, cancel", ALTER_REASSIGNMENTS, 0, cancelled, 5)
     yield Request("ElectLeaders", ELECT_LEADERS, 1, b"\0" + partitions() + timeout, 4)
     yield Request("CreatePartitions, validate only", CREATE_PARTITIONS, 0, expanded, 8 + len(names[0]))
     yield Request("DescribeConfigs", DESCRIBE_CONFIGS, 1, described, 8)
+    yield Request("AlterConfigs", ALTER_CONFIGS, 0, replaced, 8)
     yield Request("IncrementalAlterConfigs", INCREMENTAL_ALTER_CONFIGS, 0, altered, 8)
     yield Request("DescribeLogDirs", DESCRIBE_LOG_DIRS, 1, NULL_ARRAY, 8)
     yield Request("ListOffsets, latest", wire.LIST_OFFSETS, 1, NULL_ARRAY + partitions(struct.pack(">q", wire.LATEST)), -18)
@@ -102,6 +110,7 @@ def requests(names: list[bytes]) -> Iterator[Request]:
     yield Request("OffsetCommit", wire.OFFSET_COMMIT, 2, commit, -2)
     yield Request("OffsetFetch", wire.OFFSET_FETCH, 2, GROUP + NULL_ARRAY, -2)
     yield Request("OffsetFetch, by name", wire.OFFSET_FETCH, 2, GROUP + partitions(), -2)
+    yield Request("OffsetFetch version 8, by name", wire.OFFSET_FETCH, 8, groups, -4)
     yield Request("OffsetDelete", OFFSET_DELETE, 0, GROUP + partitions(), -2)
     yield Request("OffsetCommit", wire.OFFSET_COMMIT, 2, commit, -2)
     yield Request("DeleteGroups", DELETE_GROUPS, 0, wire.array([GROUP]), -2)
