@@ -451,6 +451,9 @@ impl Log {
         }
         let (segment, position) = (state.active().base_offset, state.active().bytes);
         if state.tail.has_room(segment, bytes) {
+            if let grown @ 1.. = state.tail.reserve_mark() {
+                self.tails.grown(&self.volume().tails, grown);
+            }
             return None;
         }
         let carry = state.carry.take().filter(|(at, _)| at.segment == segment && at.position == position);
@@ -462,7 +465,7 @@ impl Log {
         };
         let carry = carry.as_ref().map(|(_, bytes)| bytes.as_slice());
         state.tail.open(segment, position, bytes, carry, now, state.offsets.end());
-        let opened = state.tail.chunks().back().map_or(0, Chunk::capacity);
+        let opened = state.tail.chunks().back().map_or(0, Chunk::capacity) + state.tail.reserve_mark();
         let is_first = state.tail.chunks().len() == 1;
         self.tails.opened(&self.volume().tails, opened, is_first);
         if is_first {

@@ -759,7 +759,7 @@ impl Log {
 
     fn drop_front(&self, state: &mut LogState) -> bool {
         let Some(chunk) = state.tail.chunks_mut().pop_front() else { return false };
-        self.tails.dropped(&self.volume().tails, chunk.capacity(), state.tail.chunks().is_empty());
+        self.tails.dropped(&self.volume().tails, chunk.memory_bytes(), state.tail.chunks().is_empty());
         let kept = state.recoverable();
         let needed = chunk.end_offset > kept;
         if let Some(first_sequence) = chunk.sequence_from(kept).filter(|_| needed) {

@@ -10,7 +10,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::segment::Phase;
-use super::tail::Chunk;
 use super::unsynced::Unsynced;
 use super::{Goal, Log, LogLocation, Status, exact_snapshot};
 use crate::bounds::RELOCATION_SWITCH_TIMEOUT_MS;
@@ -230,8 +229,7 @@ impl Log {
         self.location.replace(location);
         let mut guard = self.state.borrow_mut();
         let state = &mut *guard;
-        let held = state.tail.chunks().iter().map(Chunk::capacity).sum();
-        source.tails.hand_over(held, &target.tails);
+        source.tails.hand_over(state.tail.memory_bytes(), &target.tails);
         // The copy is synced, and its own checkpoint file records that until the target directory's checkpoint does.
         state.offsets.settle();
         state.evicted.clear();

@@ -302,6 +302,14 @@ impl Tail {
         self.next_bytes
     }
 
+    /// Makes room for the mark of the next batch. Returns by how much that has raised [`memory_bytes`](Self::memory_bytes).
+    pub(super) fn reserve_mark(&mut self) -> usize {
+        let Some(Chunk { marks, .. }) = self.chunks.back_mut() else { return 0 };
+        let before = marks.capacity();
+        marks.reserve(1);
+        (marks.capacity() - before) * size_of::<Mark>()
+    }
+
     /// Appends a batch to the open chunk and returns the stored bytes.
     ///
     /// # Panics

@@ -179,9 +179,14 @@ impl TailCache {
 
     /// Accounts for a new chunk. `is_first` means that its log had none.
     pub(super) fn opened(&self, share: &TailShare, bytes: usize, is_first: bool) {
+        self.grown(share, bytes);
+        self.holders.set(self.holders.get() + usize::from(is_first));
+    }
+
+    /// Accounts for further memory of a chunk. The marks of tiny batches take up to two thirds as much as the batches.
+    pub(super) fn grown(&self, share: &TailShare, bytes: usize) {
         self.bytes.set(self.bytes.get() + bytes);
         share.bytes.set(share.bytes.get() + bytes);
-        self.holders.set(self.holders.get() + usize::from(is_first));
     }
 
     /// Registers a log that has opened its first chunk, so that `trim` visits it.

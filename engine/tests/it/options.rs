@@ -456,3 +456,18 @@ fn a_log_frees_its_memory_whenever_it_becomes_idle() {
         assert_eq!(storage.cache_bytes(), 0);
     }
 }
+
+#[test]
+fn the_marks_of_tiny_batches_count_against_the_cache() {
+    let mut topic = Topic::new(plain());
+    let storage = Rc::clone(topic.server.storage_of(ID));
+    topic.append(20, NOW_MS);
+    let with_one = storage.cache_bytes();
+    // All fit into the first chunk, and need no index entry.
+    for _ in 0..32 {
+        topic.append(20, NOW_MS);
+    }
+    assert!((with_one + 500..with_one + 2_000).contains(&storage.cache_bytes()), "{}", storage.cache_bytes());
+    topic.rest(20_000);
+    assert_eq!(storage.cache_bytes(), 0);
+}
