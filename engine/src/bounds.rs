@@ -617,6 +617,7 @@ pub(crate) const CPU_SHARE_WINDOW: Duration = Duration::from_millis(500);
 /// The logs of a request or commit that are prefetched together, and the most bytes of each batch. They fit a core's L2 cache.
 pub(crate) const PREFETCHED_LOGS: usize = 32;
 pub(crate) const PREFETCHED_BATCH_BYTES_MAX: usize = 1280;
+pub(crate) const PREFETCHED_WATCHES_MAX: usize = 4;
 
 /// Under moderate load, a log is flushed through the page cache if it gets at least this many bytes per second.
 pub const CACHED_LOG_RATE_MIN: f64 = 100e3;

@@ -145,7 +145,8 @@ impl Group {
             self.observers.chunks(PREFETCHED_LOGS).zip(self.entries.chunks(PREFETCHED_LOGS))
         {
             for depth in Depth::ALL {
-                observers.iter().for_each(|(observer, _)| observer.prefetch_commit(depth));
+                let runs = observers.chunk_by(|(one, _), (next, _)| Rc::ptr_eq(one, next));
+                runs.for_each(|of_log| of_log[0].0.prefetch_commit(depth));
             }
             for ((observer, end), entry) in observers.iter().cloned().zip(entries) {
                 if outcome.is_ok() { observer.committed(end, entry.bytes.len()) } else { observer.failed() }

@@ -16,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Poll, Waker};
 
 use super::{Isolation, Log, LogRole, LogState, Status};
+use crate::bounds::PREFETCHED_WATCHES_MAX;
 use crate::io::prefetch::{prefetch_counted, prefetch_range};
 
 /// The changes that the watches of one reader have reported. Clones share the state.
@@ -115,8 +116,11 @@ impl Watches {
 
     /// Only the first few: a fetch must not cost more because many others wait for the log.
     pub(super) fn prefetch_armed(&self) {
-        const WATCHES_MAX: usize = 4;
-        self.armed.iter().flatten().take(WATCHES_MAX).for_each(|watch| prefetch_counted(watch.as_ptr()));
+        self.armed
+            .iter()
+            .flatten()
+            .take(PREFETCHED_WATCHES_MAX)
+            .for_each(|watch| prefetch_counted(watch.as_ptr()));
     }
 }
 

@@ -91,6 +91,9 @@ impl<M> Mailbox<M> {
     }
 
     pub fn flush(&self) {
+        if self.recipients.borrow().is_empty() {
+            return;
+        }
         let mut recipients = self.recipients.take();
         recipients.drain(..).for_each(|to| self.deliver(to));
         // Dropping an undeliverable message may have sent another.

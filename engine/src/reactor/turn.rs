@@ -181,9 +181,10 @@ impl Io {
         if self.0.timers.next().is_some() {
             progress |= self.0.timers.fire(self.now()) > 0;
         }
-        let mut yielded = self.0.yielded.take();
-        progress |= !yielded.is_empty();
-        yielded.drain(..).for_each(Waker::wake);
+        if !self.0.yielded.borrow().is_empty() {
+            self.0.yielded.take().into_iter().for_each(Waker::wake);
+            progress = true;
+        }
         Ok(progress)
     }
 
