@@ -104,6 +104,10 @@ pub(crate) const FILE_RANGE_CHARGE_BYTES: usize = 16 << 10;
 pub(crate) const SLICED_PARTITIONS_MAX: usize = 8;
 pub(crate) const SHARED_SLICE_BYTES_MIN: usize = thalweg_engine::bounds::COLD_CHUNK_BYTES / 2;
 
+/// A Fetch also copies the slices of a tail that are shorter than its shard's unsent responses divided by this. So the more clients
+/// stop reading, the less each keeps in memory beyond what it is counted as.
+pub(crate) const COPIED_SLICE_UNSENT_SHARE: usize = 8;
+
 /// The most partitions that a shard's consumers without a fetch session watch while they wait, not counting the first few of each.
 /// Further ones poll at an interval, which is the default of `fetch.max.wait.ms`.
 pub(crate) const SESSIONLESS_WATCHES_MAX: usize = 100_000;
@@ -112,6 +116,9 @@ pub(crate) const UNWATCHED_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The most record bytes that the probes of one Fetch bring back from other shards.
 pub(crate) const EAGER_READ_BYTES_MAX: usize = 128 << 10;
+
+/// How often a shard compares its number of partitions with the memory.
+pub(crate) const PARTITION_COUNT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Neighbouring pieces of a Fetch response up to this size are copied into one buffer.
 pub(crate) const MERGED_PIECE_BYTES_MAX: usize = 4 << 10;

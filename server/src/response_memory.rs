@@ -10,9 +10,12 @@ use std::cell::Cell;
 use std::ops::Add;
 use std::rc::Rc;
 
+use thalweg_engine::bounds::CHUNK_BYTES_MAX;
 use thalweg_engine::reactor::sync::Notify;
 
-use crate::bounds::{SHARD_UNSENT_BYTES, SHARD_UNSENT_BYTES_MAX, SHARD_UNSENT_BYTES_MAX_IF_SMALL};
+use crate::bounds::{
+    COPIED_SLICE_UNSENT_SHARE, SHARD_UNSENT_BYTES, SHARD_UNSENT_BYTES_MAX, SHARD_UNSENT_BYTES_MAX_IF_SMALL,
+};
 
 /// The size of responses, or of a part of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -68,6 +71,11 @@ impl ResponseMemory {
     /// Whether the budget is exhausted, so that slow clients block others.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.room() == 0
+    }
+
+    /// The size from which a new response may share a chunk of a log's tail; see [`COPIED_SLICE_UNSENT_SHARE`].
+    pub(crate) fn shared_tail_bytes_min(&self) -> usize {
+        (self.unsent_bytes.get() / COPIED_SLICE_UNSENT_SHARE).min(CHUNK_BYTES_MAX)
     }
 
     /// Waits until another response may be built.

@@ -29,6 +29,10 @@ pub const PRODUCER_DEFAULT_BYTES_MAX: usize = 1 << 30;
 /// The fetch sessions of all shards may use the broker's memory divided by this.
 pub const FETCH_SESSIONS_MEMORY_SHARE: usize = 8;
 
+/// The most that an idle partition takes. There is a warning if all take more than the broker's memory divided by the share.
+pub const PARTITION_BYTES: usize = 8 << 10;
+pub const PARTITIONS_MEMORY_SHARE: usize = 4;
+
 /// The minimum time between two log lines of the same kind.
 pub const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 

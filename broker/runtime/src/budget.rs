@@ -15,7 +15,8 @@ use thalweg_engine::log::ProducerBudget;
 use crate::LogLimiter;
 use crate::bounds::{
     ASSUMED_MEMORY_BYTES_MIN, CONTROLLER_PARTITION_BYTES, COORDINATOR_MEMORY_SHARE,
-    FETCH_SESSIONS_MEMORY_SHARE, PRODUCER_DEFAULT_BYTES_MAX, PRODUCER_MEMORY_SHARE,
+    FETCH_SESSIONS_MEMORY_SHARE, PARTITION_BYTES, PARTITIONS_MEMORY_SHARE, PRODUCER_DEFAULT_BYTES_MAX,
+    PRODUCER_MEMORY_SHARE,
 };
 use crate::occupancy;
 
@@ -30,6 +31,8 @@ pub struct MemoryBudget {
     /// The partitions' state of idempotent and transactional producers.
     pub producers: Arc<ProducerBudget>,
     pub fetch_session_bytes: usize,
+    /// The number of partitions above which the broker warns.
+    pub fitting_partitions: usize,
     /// Partitions that one request of the controller may have.
     pub controller_partitions_max: usize,
 }
@@ -37,7 +40,9 @@ pub struct MemoryBudget {
 impl MemoryBudget {
     /// The budget of a broker with `memory_bytes`. `coordinator_bytes` is `coordinator.memory.bytes`, if that is set.
     pub fn new(memory_bytes: u64, coordinator_bytes: Option<usize>) -> MemoryBudget {
-        let memory_bytes = usize::try_from(memory_bytes).unwrap_or(usize::MAX).max(ASSUMED_MEMORY_BYTES_MIN);
+        let memory_bytes = usize::try_from(memory_bytes).unwrap_or(usize::MAX);
+        let fitting_partitions = memory_bytes / PARTITIONS_MEMORY_SHARE / PARTITION_BYTES;
+        let memory_bytes = memory_bytes.max(ASSUMED_MEMORY_BYTES_MIN);
         let eighth = coordinator_bytes.unwrap_or(memory_bytes / COORDINATOR_MEMORY_SHARE) / 8;
         MemoryBudget {
             members: Account::new("group members", 2 * eighth),
@@ -48,6 +53,7 @@ impl MemoryBudget {
                 (memory_bytes / PRODUCER_MEMORY_SHARE).min(PRODUCER_DEFAULT_BYTES_MAX),
             ),
             fetch_session_bytes: memory_bytes / FETCH_SESSIONS_MEMORY_SHARE,
+            fitting_partitions,
             controller_partitions_max: memory_bytes / CONTROLLER_PARTITION_BYTES,
         }
     }

@@ -47,6 +47,11 @@ impl Storage {
         self.logs.borrow().values().cloned().collect()
     }
 
+    /// The number of partitions of this shard.
+    pub fn log_count(&self) -> usize {
+        self.logs.borrow().by_id.len()
+    }
+
     pub(super) fn is_on(&self, log: &Log, volume: &Rc<Volume>) -> bool {
         // With one log directory, this saves a cache miss for each log.
         self.volumes.len() == 1 || Rc::ptr_eq(&log.volume(), volume)

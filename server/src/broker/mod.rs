@@ -20,6 +20,7 @@ mod listener_tests;
 mod login_tests;
 mod output;
 mod panics;
+mod partition_memory;
 mod permissions;
 #[cfg(test)]
 mod replication_tests;

@@ -32,6 +32,7 @@ use thalweg_tiered::service::SharedTier;
 use thalweg_tiered::store::Store;
 
 use super::host::{self, Readiness};
+use super::partition_memory;
 use super::services::{ShardServices, Shared};
 use crate::backup::{self, BackupRequests};
 use crate::bounds::SHUTDOWN_MARKERS_TIMEOUT;
@@ -250,6 +251,8 @@ impl BrokerInstance {
             Arc::new(budget.with_producer_bytes(config.producer_state_bytes))
         });
         shard.storage.set_producer_budget(&budget.producers);
+        let warning = partition_memory::warn_of_excess(Rc::clone(shard), budget.fitting_partitions);
+        shard.io.spawn("partition memory", warning).detach();
         let control_plane = self.control_plane.build(shard, &self.context, budget);
         let (budget, share_sessions) = (Arc::clone(budget), Arc::clone(&self.share_sessions));
         let tiered = self.tiered.clone();

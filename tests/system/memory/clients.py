@@ -46,6 +46,7 @@ def many_consumers_wait_for_many_partitions(trial: Trial, waiting: Row) -> float
     for _ in range(2):
         trial.client.ask(wire.API_VERSIONS, 0, b"")
     expect(trial.growth() > waiting.size() / 3, "the consumers are not waiting")
+    expect("without a fetch session" in trial.server.log.read_text(encoding="utf-8"), "the log does not mention the limit")
     # Those beyond the limit get the record too.
     trial.produce(batch(100))
     for connection in connections:
@@ -79,6 +80,20 @@ def consumers_do_not_read_short_slices_of_old_records(trial: Trial, responses: R
         select.select([slow.socket], [], [], 0.05)
     trial.settle()
     return responses.size("_ each") + responses.size("_ of small") + trial.for_cache()
+
+
+@check("requests and responses")
+def consumers_do_not_read_short_slices_of_recent_records(trial: Trial, responses: Row) -> float:
+    """A slice must not keep its chunk of the tail after the cache has evicted that."""
+    trial.start({"socket.send.buffer.bytes": 4096})
+    trial.create(2)
+    for number in range(200):
+        trial.produce(batch(800_000), range(2))
+        trial.produce(batch(140_000), range(2))
+        slow = trial.connect_slow_reader()
+        slow.send(wire.FETCH, 7, fetch_body(2, offset=2 * number + 1))
+        select.select([slow.socket], [], [], 1)
+    return responses.size("_ each") + responses.size("_ of small") + trial.for_writing(2)
 
 
 @check("a stored batch above 8 MiB")

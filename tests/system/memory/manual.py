@@ -9,7 +9,7 @@ from system.harness.expectation import expect
 
 MIB = 1 << 20
 UNITS = {"bytes": 1, "KiB": 1 << 10, "MiB": MIB}
-FACTORS = {"an eighth": 1 / 8, "half": 1 / 2, "twice": 2, "three times": 3, "four times": 4}
+FACTORS = {"an eighth": 1 / 8, "a quarter": 1 / 4, "half": 1 / 2, "twice": 2, "three times": 3, "four times": 4}
 
 
 class Row(NamedTuple):

@@ -3,7 +3,7 @@
 import gzip
 
 from system.harness import wire
-from system.harness.expectation import expect
+from system.harness.expectation import await_true, expect
 from system.memory.manual import FULL_LOAD, MIB, Row
 from system.memory.trial import TOPIC, Trial, batch, check
 
@@ -57,6 +57,17 @@ def thousands_of_partitions_get_one_record(trial: Trial, each: Row) -> float:
     expect(trial.growth() <= partitions * each.size("_ each"), f"an empty partition takes {trial.growth() // partitions} bytes")
     trial.produce(batch(1000), range(partitions))
     return partitions * (each.size("_ each") + each.size("_ more"))
+
+
+@check("partitions")
+def more_partitions_than_fit_get_a_warning(trial: Trial, each: Row) -> float:
+    memory_bytes = 32 * MIB
+    partitions = int(each.factor() * memory_bytes) // each.size("_ each") + 1
+    trial.start(memory_bytes=memory_bytes)
+    expect("partitions of shard" not in trial.server.log.read_text(encoding="utf-8"), "an empty broker warns")
+    trial.create(partitions)
+    await_true("the broker warns", lambda: "partitions of shard" in trial.server.log.read_text(encoding="utf-8"))
+    return partitions * each.size("_ each") + trial.for_buffers()
 
 
 @check("partitions")

@@ -6,7 +6,8 @@ use kafka_protocol::error::ResponseError;
 use thalweg_engine::log::Isolation;
 
 use super::entry::{Entry, converts_down, resolve};
-use super::read::{Found, Reader, Records, read_all};
+use super::found::{Found, Reader, Records};
+use super::read::read_all;
 use crate::api::DataServices;
 use crate::conversion;
 

@@ -9,8 +9,7 @@
 //! - Responses hold only whole batches. `max_bytes` is distributed in request order, and the first partition
 //!   with data returns at least one batch, however large (KIP-74).
 //! - Record bytes are slices of the log's memory or ranges of its files, and are not copied here. The exceptions are
-//!   short slices, and down-conversion
-//!   for versions below 4, whose clients read only message formats v0 and v1.
+//!   short slices, and down-conversion for versions below 4, whose clients read only message formats v0 and v1.
 //! - An offset between the log start and the local log start is read from the object store (`remote`), and is never out
 //!   of range. A follower gets OFFSET_MOVED_TO_TIERED_STORAGE there.
 //! - A probe arms a watch on its log, which wakes the long poll. That also ends early when its client disconnects.
@@ -23,7 +22,9 @@
 
 mod convert;
 mod entry;
+mod found;
 mod partitions;
+mod probe;
 mod read;
 mod remote;
 mod respond;
@@ -39,13 +40,15 @@ use thalweg_protocol::fetch::{FINAL_EPOCH, FetchRequest, INITIAL_EPOCH};
 
 use convert::{FORMAT_2_FROM, convert_down};
 use entry::{Entry, Resolved, resolve};
-use read::{Found, Reader, may_hold, probe_all, read_all};
+use found::{Found, Reader};
+use probe::{may_hold, probe_all};
+use read::read_all;
 use remote::RemoteWait;
 pub(crate) use respond::isolation;
 use session::Context;
 pub(crate) use session::{FetchSessions, OpenSession};
 use thalweg_engine::log::Isolation;
-use thalweg_runtime::first_of;
+use thalweg_runtime::{LogLimiter, first_of};
 
 use super::{Api, DataServices, Handler, Reply, Request, RequestError, leader_hint, shape};
 use crate::authorizer::Operation;
@@ -224,6 +227,14 @@ async fn any_change(services: &DataServices, fetch: &FetchRequest, context: &mut
     let counted = if is_limited { context.entries.len().saturating_sub(UNCOUNTED_WATCHES_MAX) } else { 0 };
     if let Some(_permit) = services.fetch_sessions.sessionless_watches.try_acquire(counted) {
         return context.watch_set.woken().await;
+    }
+    static WARNINGS: LogLimiter = LogLimiter::new();
+    if WARNINGS.due(String::new(), services.io.cached_now()).is_some() {
+        tracing::warn!(
+            "Consumers without a fetch session wait for too many partitions, so some get new records up to {} ms late. Raise \
+             max.incremental.fetch.session.cache.slots or num.shards, or use clients with fetch sessions (KIP-227)",
+            UNWATCHED_POLL_INTERVAL.as_millis()
+        );
     }
     *context = Context::without_session(Vec::new());
     services.io.sleep(UNWATCHED_POLL_INTERVAL).await;

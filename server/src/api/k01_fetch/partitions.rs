@@ -14,7 +14,7 @@ use thalweg_engine::log::{LogWatch, WatchSet};
 use thalweg_metadata::MetadataImage;
 
 use super::entry::{Entry, TopicKey};
-use super::read::{Bounds, Found, Reader};
+use super::found::{Bounds, Found, Reader};
 use super::remote::Tier;
 
 #[derive(Default)]

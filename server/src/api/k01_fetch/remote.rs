@@ -15,7 +15,7 @@ use thalweg_runtime::{by_shard, detached_call_on, first_of};
 use thalweg_tiered::reader::{Progress, RemoteRecords, Unavailable};
 
 use super::entry::Resolved;
-use super::read::Found;
+use super::found::Found;
 use crate::api::DataServices;
 use crate::bounds::{REMOTE_READ_GRACE, REMOTE_WAIT_STEP};
 

@@ -10,7 +10,7 @@ use thalweg_protocol::fetch::{
 };
 
 use super::entry::Entry;
-use super::read::{Bounds, Found, Records};
+use super::found::{Bounds, Found, Records};
 use super::remote::Tier;
 use super::session::{Context, Visible};
 use crate::api::{DataServices, Frame, Reply, Request, RequestError, leader_hint};

@@ -21,8 +21,8 @@ use thalweg_protocol::fetch::{FINAL_EPOCH, FetchRequest, INITIAL_EPOCH, next_ses
 use thalweg_runtime::budget::MemoryBudget;
 
 use super::entry::{Entry, TopicKey, entries};
+use super::found::{Found, Reader};
 use super::partitions::{SessionPartitions, weight};
-use super::read::{Found, Reader};
 use crate::bounds::{
     FETCH_SESSION_PARTITION_BYTES, FETCH_SESSION_PARTITIONS_MAX, FETCH_SESSIONS_PARTITIONS_MAX,
     SESSIONLESS_WATCHES_MAX, USUAL_NAME_BYTES_MAX,
@@ -343,7 +343,7 @@ mod tests {
 
     use thalweg_engine::log::Isolation;
 
-    use super::super::read::{Bounds, Records};
+    use super::super::found::{Bounds, Records};
     use super::*;
 
     const NOW: Monotonic = Monotonic(1_000_000_000);
