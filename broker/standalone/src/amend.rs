@@ -85,7 +85,9 @@ impl<S: Source, H: Shards> Controller<S, H> {
     ) -> Vec<Result<(), AlterationError>> {
         let _lock = self.lock.acquire(1).await;
         let mut builder = self.builder();
-        let (mut records, mut results) = (Vec::new(), Vec::new());
+        // Growing would copy megabytes to fresh pages in one turn.
+        let edits: usize = alterations.iter().map(|alteration| alteration.edits.len().max(1)).sum();
+        let (mut records, mut results) = (Vec::with_capacity(edits), Vec::with_capacity(alterations.len()));
         for alteration in &alterations {
             let planned = alteration::plan(alteration, builder.image());
             results.push(planned.and_then(|planned| {

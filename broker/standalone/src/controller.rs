@@ -225,7 +225,7 @@ impl<S: Source, H: Shards> Controller<S, H> {
     pub(crate) async fn delete(&self, topics: Vec<TopicRef>) -> Vec<Result<Arc<Topic>, DeletionError>> {
         let _lock = self.lock.acquire(1).await;
         let mut builder = self.builder();
-        let mut records = Vec::new();
+        let mut records = Vec::with_capacity(topics.len());
         let found = validate_each_deletion(&topics, builder.image()).collect_in_turns(&self.shards).await;
         let delete = |found: Result<(String, Uuid), DeletionError>| {
             let topic = Arc::clone(builder.image().topic_by_id(found?.1).ok_or(DeletionError::UnknownId)?);
