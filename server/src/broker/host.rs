@@ -152,10 +152,13 @@ impl Host for ServerHost {
 
     fn topics_deleted(&self, topics: HashSet<String>) -> Pending<'_, ()> {
         Box::pin(async {
-            if let Some(tiered) = &self.services.tiered {
-                tiered.record_deleted_topics().await;
-            }
-            group::topics_deleted(&self.services.groups, topics).await;
+            // The offsets must not wait for the object store: in a cluster, a topic may be created again at any time.
+            let groups = Rc::clone(&self.services.groups);
+            let removal = async move { group::topics_deleted(&groups, topics).await };
+            let Some(tiered) = &self.services.tiered else { return removal.await };
+            let removal = self.services.io.spawn("offsets of deleted topics", removal);
+            tiered.record_deleted_topics().await;
+            removal.await;
         })
     }
 }

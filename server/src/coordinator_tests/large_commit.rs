@@ -258,6 +258,7 @@ fn the_offsets_of_many_deleted_topics_get_tombstones_also_if_one_is_committed_me
             if has_late_commit {
                 shard.io.yield_now().await;
                 shard.io.yield_now().await;
+                assert_eq!(log.end(), before);
                 // Its topic is among those that are already encoded.
                 commit(&shard.groups, text("g"), nobody, vec![(text("a0000"), 1, committed(""))], 9)
                     .await
@@ -267,4 +268,26 @@ fn the_offsets_of_many_deleted_topics_get_tombstones_also_if_one_is_committed_me
             assert_eq!(usize::try_from(log.end() - before), Ok(OFFSETS + 2 * usize::from(has_late_commit)));
         });
     }
+}
+
+/// In a cluster, the offsets of a deleted topic are removed in the background. That removed acknowledged commits of its successor.
+#[test]
+fn a_commit_for_a_recreated_topic_is_refused_until_the_old_offsets_have_tombstones() {
+    let rig = start(1 << 30);
+    rig.run(async |shard| {
+        spawn_commit(&shard, OFFSETS).await.unwrap();
+        let deleted =
+            (0..OFFSETS).map(|number| number.to_string()).chain([long_topic().to_string()]).collect();
+        let groups = Rc::clone(&shard.groups);
+        let deletion = shard.io.spawn("deletion", async move { topics_deleted(&groups, deleted).await });
+        shard.io.yield_now().await;
+        let first_commit = || {
+            let nobody = Identity { generation: -1, ..Identity::default() };
+            commit(&shard.groups, text("g"), nobody, vec![(long_topic(), 0, committed(""))], 9)
+        };
+        assert_eq!(first_commit().await, Err(GroupError::Loading));
+        deletion.await;
+        assert_eq!(first_commit().await, Ok(()));
+    });
+    assert_eq!(rig.fetch("g").unwrap().len(), 1);
 }

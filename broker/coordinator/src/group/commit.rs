@@ -15,6 +15,7 @@ use super::consumer::CommitKind;
 use super::coordinator::{GroupCoordinator, GroupPartition};
 use super::draft::Draft;
 use super::error::GroupError;
+use super::expiry;
 use super::removal;
 use super::slot::{Group, Kind, Slot};
 use super::unsupported::{self, Unsupported};
@@ -86,6 +87,9 @@ pub(super) fn check_sender(
     kind: CommitKind,
     offsets: &[Commit],
 ) -> Result<(), GroupError> {
+    if expiry::would_remove(groups, offsets) {
+        return Err(GroupError::Loading);
+    }
     let is_anonymous =
         matches!(kind, CommitKind::Transactional) && member.generation < 0 && member.member_id.is_empty();
     if !is_anonymous && unsupported::owner(groups, partition, &slot.name) == Some(Unsupported::InUse) {

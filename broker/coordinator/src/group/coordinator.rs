@@ -3,7 +3,8 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashSet};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
 
 use thalweg_engine::id::PartitionId;
 use thalweg_metadata::InternalTopic;
@@ -53,6 +54,8 @@ pub struct Groups {
     /// The number of new generations and group epochs since startup, by [`Kind`].
     pub(super) rebalances: [Cell<u64>; Kind::ALL.len()],
     pub(super) share_state: Rc<ShareCoordinator>,
+    /// The topics of each deletion that has not queued all its tombstones yet.
+    pub(super) deletions: RefCell<Vec<Weak<Arc<HashSet<String>>>>>,
 }
 
 /// The state of a partition besides its groups.
@@ -161,6 +164,7 @@ impl GroupCoordinator {
             images: ImageVersions::default(),
             rebalances: Default::default(),
             share_state,
+            deletions: RefCell::default(),
         };
         CoordinatorRuntime::register(dependencies, groups)
     }

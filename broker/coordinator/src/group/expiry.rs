@@ -2,7 +2,7 @@
 //! groups without members or offsets.
 
 use std::collections::HashSet;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use kafka_protocol::protocol::StrBytes;
@@ -20,6 +20,7 @@ use super::share;
 use super::slot::{Group, Slot};
 use super::write::{Stored, wait_for};
 use crate::bounds::OFFSETS_PER_YIELD;
+use crate::offset::Commit;
 
 /// Checks all groups of the shard. It runs every `offsets.retention.check.interval.ms`.
 pub(super) async fn expire_all(groups: &Rc<GroupCoordinator>) {
@@ -80,7 +81,7 @@ fn expire(groups: &Rc<GroupCoordinator>, partition: &Rc<GroupPartition>, slot: &
 /// Removes the offsets of deleted topics on all shards. The tombstones are stored when this returns, except in partitions that are
 /// loading, which write theirs when they have loaded. Deleting the offsets topic itself unloads all groups.
 ///
-/// Topics with these names must not be created again before this returns: their first commits would be removed too.
+/// If a topic is created again meanwhile, its commits are refused until the tombstones are queued, and clients retry them.
 pub async fn topics_deleted(groups: &Rc<GroupCoordinator>, topics: HashSet<String>) {
     let topics = Arc::new(topics);
     let shards = (0..groups.shards).map(|id| (ShardId(id), Arc::clone(&topics))).collect();
@@ -93,10 +94,12 @@ pub async fn topics_deleted(groups: &Rc<GroupCoordinator>, topics: HashSet<Strin
     drop(removed.await);
 }
 
-async fn topics_deleted_local(groups: &Rc<GroupCoordinator>, topics: &HashSet<String>) {
+async fn topics_deleted_local(groups: &Rc<GroupCoordinator>, topics: &Arc<HashSet<String>>) {
     if topics.contains(OFFSETS_TOPIC) {
         return groups.unload_stale().await;
     }
+    let deletion = Rc::new(Arc::clone(topics));
+    groups.state.deletions.borrow_mut().push(Rc::downgrade(&deletion));
     let (mut removals, mut turns) = (Vec::new(), Turns::for_long_steps(&groups.io));
     for partition in groups.partitions() {
         if partition.is_loading() {
@@ -112,11 +115,21 @@ async fn topics_deleted_local(groups: &Rc<GroupCoordinator>, topics: &HashSet<St
             removals.extend(remove_deleted(groups, &partition, slot, draft, is_deleted));
         }
     }
+    drop(deletion);
+    groups.state.deletions.borrow_mut().retain(|other| other.strong_count() > 0);
     for stored in removals {
         // A failure has been logged, and the next start retries.
         let _result = wait_for(stored).await;
     }
     share::forget_deleted_topics(groups).await;
+}
+
+/// Whether one of `offsets` is for a new topic, and would be removed with those of a deleted topic of the same name.
+pub(super) fn would_remove(groups: &GroupCoordinator, offsets: &[Commit]) -> bool {
+    groups.state.deletions.borrow().iter().filter_map(Weak::upgrade).any(|deleted| {
+        let image = groups.metadata.image();
+        offsets.iter().any(|(topic, ..)| deleted.contains(topic.as_str()) && image.topic(topic).is_some())
+    })
 }
 
 /// Removes a newly loaded group's offsets for topics that were deleted during the load or just before a crash.
