@@ -75,7 +75,8 @@ impl ResponseMemory {
 
     /// The size from which a new response may share a chunk of a log's tail; see [`COPIED_SLICE_UNSENT_SHARE`].
     pub(crate) fn shared_tail_bytes_min(&self) -> usize {
-        (self.unsent_bytes.get() / COPIED_SLICE_UNSENT_SHARE).min(CHUNK_BYTES_MAX)
+        // A nearly whole chunk is always shared.
+        (self.unsent_bytes.get() / COPIED_SLICE_UNSENT_SHARE).min(CHUNK_BYTES_MAX / 8 * 7)
     }
 
     /// Waits until another response may be built.

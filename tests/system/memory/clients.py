@@ -46,7 +46,7 @@ def many_consumers_wait_for_many_partitions(trial: Trial, waiting: Row) -> float
     for _ in range(2):
         trial.client.ask(wire.API_VERSIONS, 0, b"")
     expect(trial.growth() > waiting.size() / 3, "the consumers are not waiting")
-    expect("without a fetch session" in trial.server.log.read_text(encoding="utf-8"), "the log does not mention the limit")
+    await_true("the log mentions the limit", lambda: "without a fetch session" in trial.server.log.read_text(encoding="utf-8"))
     # Those beyond the limit get the record too.
     trial.produce(batch(100))
     for connection in connections:

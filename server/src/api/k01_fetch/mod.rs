@@ -9,7 +9,8 @@
 //! - Responses hold only whole batches. `max_bytes` is distributed in request order, and the first partition
 //!   with data returns at least one batch, however large (KIP-74).
 //! - Record bytes are slices of the log's memory or ranges of its files, and are not copied here. The exceptions are
-//!   short slices, and down-conversion for versions below 4, whose clients read only message formats v0 and v1.
+//!   slices that would pin much larger buffers, and down-conversion for versions below 4, whose clients read
+//!   only message formats v0 and v1.
 //! - An offset between the log start and the local log start is read from the object store (`remote`), and is never out
 //!   of range. A follower gets OFFSET_MOVED_TO_TIERED_STORAGE there.
 //! - A probe arms a watch on its log, which wakes the long poll. That also ends early when its client disconnects.

@@ -73,11 +73,11 @@ pub(super) async fn read_all(
 ) {
     let readable = collect_up_to(found.len(), (0..found.len()).filter(|at| found[*at].is_readable()));
     let is_one_of_many = readable.len() > SLICED_PARTITIONS_MAX;
-    let shared_tail_bytes_min = services.response_memory.shared_tail_bytes_min().max(if is_one_of_many {
-        SHARED_SLICE_BYTES_MIN
-    } else {
-        0
-    });
+    // Followers are few, so they cannot pin much.
+    let shared_tail_bytes_min = usize::max(
+        if reader.follower.is_none() { services.response_memory.shared_tail_bytes_min() } else { 0 },
+        if is_one_of_many { SHARED_SLICE_BYTES_MIN } else { 0 },
+    );
     let mut waiting = readable.as_slice();
     let mut left = bytes_max;
     let mut any = false;
