@@ -9,6 +9,7 @@ use std::time::Duration;
 use thalweg_engine::canary::Canary;
 use thalweg_engine::io::Monotonic;
 use thalweg_metadata::{IsrOutcome, IsrProposal};
+use thalweg_runtime::Turns;
 
 use super::{ReplicaManager, eligibility};
 use crate::bounds::{ISR_CHECKS_PER_LAG, PROPOSAL_BACKOFF, STALE_PROPOSAL_BACKOFF};
@@ -31,7 +32,9 @@ pub(super) fn maybe_expand(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>)
 pub(super) async fn expire_followers(replicas: Rc<ReplicaManager>, lag_max: Duration) {
     loop {
         replicas.io.sleep(lag_max / ISR_CHECKS_PER_LAG).await;
+        let mut turns = Turns::new(&replicas.io);
         for replica in replicas.table.leaders() {
+            turns.step().await;
             // A follower outside the ISR that has stopped fetching must stop holding back the high watermark.
             replica.update_high_watermark(replicas.io.now());
             maybe_shrink(&replicas, &replica);

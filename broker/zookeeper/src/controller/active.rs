@@ -6,6 +6,7 @@
 
 mod channel;
 mod deletion;
+mod listing;
 mod plan;
 mod reading;
 mod reassignment;

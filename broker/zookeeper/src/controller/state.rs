@@ -10,6 +10,7 @@ mod statistics;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::rc::Rc;
 
 use thalweg_metadata::OFFSETS_TOPIC;
@@ -257,7 +258,8 @@ impl State {
 
     /// Forgets the cached setting of a topic, or with None of all topics.
     pub(super) fn forget_settings(&mut self, of: Option<&str>) {
-        for (name, topic) in self.topics.iter_mut().filter(|(name, _)| of.is_none_or(|of| *of == ***name)) {
+        let bound = of.map_or(Bound::Unbounded, Bound::Included);
+        for (name, topic) in self.topics.range_mut::<str, _>((bound, bound)) {
             topic.allows_unclean = None;
             let leaderless = topic
                 .partitions

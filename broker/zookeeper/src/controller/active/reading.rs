@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use thalweg_engine::format::topic_id;
+use thalweg_runtime::InTurns;
 use uuid::Uuid;
 
 use super::super::super::node::{self, BrokerNode, ConfigNode, LogDirEventNode, StateNode, TopicNode, path};
@@ -12,6 +13,7 @@ use super::super::assignment::Assignment;
 use super::super::fence::WriteError;
 use super::super::outbox::Name;
 use super::super::partition::{Leadership, Partition};
+use super::listing::Listing;
 use super::{ActiveController, Failure};
 use crate::client::{Op, Stat, ZkError};
 
@@ -60,13 +62,9 @@ impl ActiveController {
     }
 
     async fn read_new_topics_and(&self, changed: &BTreeSet<String>) -> Result<(), Failure> {
-        let names: BTreeSet<String> =
-            self.zk.with_retries(|zk| zk.children(path::TOPICS, true)).await?.into_iter().collect();
-        let known: BTreeSet<String> =
-            self.state.borrow().topics().map(|(name, _)| name.to_string()).collect();
-        known.difference(&names).for_each(|gone| self.state.borrow_mut().forget_topic(gone));
-        let wanted: Vec<String> =
-            names.into_iter().filter(|name| !known.contains(name) || changed.contains(name)).collect();
+        let names = self.zk.with_retries(|zk| zk.children(path::TOPICS, true)).await?;
+        let Listing { wanted, gone } = Listing::compare(&self.io, &self.state, names, changed).await;
+        gone.iter().for_each_in_turns(&self.io, |name| self.state.borrow_mut().forget_topic(name)).await;
         let paths: Vec<String> = wanted.iter().map(|name| path::topic(name)).collect();
         for ((name, path), there) in wanted.iter().zip(&paths).zip(self.zk.get_all(&paths, true).await?) {
             let Some((data, stat)) = there else { continue };

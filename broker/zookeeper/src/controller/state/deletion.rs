@@ -22,8 +22,11 @@ impl State {
         for index in indexes {
             self.outboxes.values_mut().for_each(|outbox| outbox.metadata(&(Rc::clone(&name), index)));
         }
-        let all = self.brokers.keys().copied().collect();
-        self.resume_deletions(&all);
+        for (index, id) in topic.deletion.iter().flatten() {
+            if let Some(outbox) = self.outboxes.get_mut(id) {
+                outbox.stop(&(Rc::clone(&name), *index), true);
+            }
+        }
     }
 
     /// Queues StopReplica requests that delete these brokers' logs of topics that are being deleted.
