@@ -72,7 +72,13 @@ pub(crate) const EMBEDDED_SHARDS_MAX: u16 = 256;
 /// limit for one CreateTopics request, or close to the number of its topic's directories.
 pub(crate) const EMBEDDED_PARTITIONS_MAX: u32 = 10_000;
 
-/// The logs that a shard of an embedded engine creates at a time.
+/// The highest offset at which a log of an embedded engine can restart. It leaves more offsets than a log can ever use.
+pub(crate) const EMBEDDED_START_OFFSET_MAX: u64 = 1 << 62;
+
+/// An embedded engine frees the newest segment of a log without records from this size on. A smaller one is not worth the syncs.
+pub(crate) const DRAINED_SEGMENT_BYTES_MIN: u64 = 64 << 10;
+
+/// The logs that a shard of an embedded engine creates or deletes at a time.
 pub(crate) const EMBEDDED_CREATIONS_MAX: usize = 16;
 
 /// The memory that an append in flight takes besides its batch: its task, its queue entries and its result.
@@ -273,7 +279,7 @@ pub const PREWRITE_PAUSE_MAX: Duration = Duration::from_millis(10);
 /// Pre-writing stops when this share of the active journal file is in use, which leaves time to sync the new file.
 pub const PREWRITE_UNTIL_SHARE: f64 = 0.875;
 
-/// Maximum payload bytes of one journal commit; a single larger batch gets a commit of its own. With several
+/// Maximum payload bytes of one journal commit; a larger batch or atomic append gets its own. With several
 /// commits in flight, larger ones gain nothing.
 pub const COMMIT_BYTES_MAX: usize = 1 << 20;
 

@@ -29,7 +29,7 @@
 //!
 //! A name has 1 to 249 of the characters `a-z`, `A-Z`, `0-9`, `.`, `_` and `-`, and is not `.`, `..` or an internal topic of
 //! Kafka. Partition numbers go up to 9,999. One append holds at most [8 MiB by default](Options::batch_bytes_max). Keys and values
-//! are [`bytes::Bytes`], which dereferences to `[u8]` and is cheap to clone.
+//! are [`Bytes`], which dereferences to `[u8]` and is cheap to clone.
 //!
 //! # What an acknowledgement promises
 //!
@@ -37,8 +37,7 @@
 //! at the same offsets. The records of one append survive together or not at all, and readers see only what is durable.
 //! An append that was in flight during a crash, or failed with an I/O error, may or may not be there afterwards.
 //!
-//! Nothing is deleted until you call [`delete_before`](LogHandle::delete_before) or
-//! [`set_retention`](LogHandle::set_retention). Failures come back as an [`Error`]: after a failed sync the engine rejects
+//! Nothing is deleted until you ask for it. Failures come back as an [`Error`]: after a failed sync the engine rejects
 //! writes, and after a panic of its own it stops, but it does not end your process (unless that is built with
 //! `panic = "abort"`). Messages go to [`tracing`]. Under a seccomp filter, as in most containers, the first `open` forks two
 //! short-lived children to test system calls, and reaps them. Your process gets SIGCHLD for them.
@@ -96,11 +95,26 @@
 //! The engine stores no read positions. Independent readers each append their `next_offset` to a log of their own, and after a
 //! restart read its last record, at `end - 1`. Delete only before the lowest of their positions.
 //!
+//! # Raft logs and event stores
+//!
+//! | to | use |
+//! |---|---|
+//! | store a record together with its cursor, or entries with their state | [`Engine::batch`] |
+//! | append only if nobody else has | [`append_at`](LogHandle::append_at) |
+//! | drop conflicting entries, or continue after a snapshot | [`truncate`](LogHandle::truncate), [`restart_at`](LogHandle::restart_at) |
+//! | replay from a point in time | [`offset_for_timestamp`](LogHandle::offset_for_timestamp) |
+//! | keep the last record of each key | [`Retention::compact`] |
+//! | load in bulk | [`append_unsynced`](LogHandle::append_unsynced), [`sync`](LogHandle::sync) |
+//! | limit or remove a tenant | [`size_bytes`](LogHandle::size_bytes), [`Engine::delete_log`] |
+//!
+//! `examples/event_store.rs` is an event store. `examples/raft` is the log storage of `openraft`, and runs that crate's test suite.
+//!
 //! # Throughput and retention
 //!
 //! An append that is awaited before the next one takes a disk sync. Start many before you await any, or append from many threads
 //! or tasks, and they share their syncs. One thread's appends keep their order. Beyond
-//! [32 MiB in flight](Options::buffer_bytes), `append` blocks until the disk has caught up.
+//! [32 MiB in flight](Options::buffer_bytes), `append` blocks until the disk has caught up, and
+//! [`append_async`](LogHandle::append_async) waits without blocking.
 //!
 //! ```
 //! use std::time::Duration;
@@ -133,51 +147,76 @@
 //!
 //! The logs are Kafka partitions. Set a standalone Thalweg broker's `log.dirs` to the directory, also after a crash, and it serves
 //! each name as a topic without retention or compaction. It adds empty logs for missing partition numbers. The directory's lock
-//! admits one engine or broker at a time.
+//! admits one engine or broker at a time. `thalweg verify` and `thalweg recover` work on the directory of a closed engine.
 //!
 //! The engine also opens the directory of a stopped standalone broker, which must be its only one. It ignores the topics'
-//! settings, and neither deletes nor compacts; the broker applies them again when it runs, also to records from the engine.
+//! settings, and deletes or compacts only on request; the broker applies them again when it runs, also to records from the engine.
 //! If a crash has interrupted the deletion of a topic, its remaining logs are kept, and the broker serves them again.
 //! The directory of a cluster member or of Apache Kafka is refused and left as it is. So is one of several `log.dirs`, but the one
 //! with the metadata log is recognized only once a broker of this release has started on it.
-//!
-//! # The modules
-//!
-//! The items above are all that a program needs. The modules are the broker's building blocks: they run on the engine's own
-//! single-threaded [`reactor`], and leave locking, startup and maintenance to their caller. `ARCHITECTURE.md` in the repository
-//! describes them.
 
+// The hidden modules are the broker's building blocks. They run on the engine's single-threaded reactor, and leave locking, startup
+// and maintenance to their caller. ARCHITECTURE.md describes them.
 mod batch;
+#[doc(hidden)]
 pub mod bounds;
+#[doc(hidden)]
 pub mod canary;
+#[doc(hidden)]
 pub mod checkpoint;
+#[doc(hidden)]
 pub mod clean;
 mod deprecated;
+#[doc(hidden)]
 pub mod dir_lock;
+#[doc(hidden)]
 pub mod disk;
 #[warn(missing_docs)]
 mod embedded;
+#[doc(hidden)]
 pub mod error;
+#[doc(hidden)]
 pub mod format;
+#[doc(hidden)]
 pub mod handover;
+#[doc(hidden)]
 pub mod id;
+#[doc(hidden)]
 pub mod io;
+#[doc(hidden)]
 pub mod journal;
+#[doc(hidden)]
 pub mod log;
+#[doc(hidden)]
 pub mod meter;
 mod partition_mark;
+#[doc(hidden)]
 pub mod reactor;
+#[doc(hidden)]
 pub mod recovery;
+#[doc(hidden)]
 pub mod relocation;
+#[doc(hidden)]
 pub mod remote_part;
+#[doc(hidden)]
 pub mod runtime;
 mod sidecar;
+#[doc(hidden)]
 pub mod small_file;
+#[doc(hidden)]
 pub mod storage;
 mod torn;
+#[doc(hidden)]
 pub mod verify;
+#[doc(hidden)]
 pub mod volume;
 
+#[doc(no_inline)]
+pub use bytes::Bytes;
 pub use embedded::{
-    Engine, Error, Header, LogHandle, Options, Pending, Record, Records, Retention, StoredRecord,
+    Batch, Engine, Error, Header, LogHandle, Options, Pending, Record, Records, Retention, StoredRecord,
 };
+#[doc(inline)]
+pub use error::{Corruption, IoFailure};
+#[doc(inline)]
+pub use io::DriverChoice;

@@ -5,6 +5,7 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use nix::unistd::{Gid, Uid, geteuid, setegid, seteuid};
+use thalweg_engine::checkpoint::BASE_NAME;
 use thalweg_engine::format::names::{DirectoryStage, PartitionDirectory};
 use thalweg_engine::format::{meta_properties, topic_id};
 use thalweg_engine::id::{METADATA_TOPIC_ID, TopicPartition};
@@ -80,6 +81,12 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
             }
         }
         check_resolved(offline, incomplete)?;
+        if log_dir::identity(&dirs[0])?.is_none() {
+            return Ok(writeln!(
+                out,
+                "Open the directory again, and check the positions of the readers of the affected logs."
+            )?);
+        }
         Ok(writeln!(
             out,
             "Start the broker, and check the offsets of the groups that read the affected partitions."
@@ -118,7 +125,8 @@ fn log_dirs(options: &Parsed) -> Result<Vec<PathBuf>> {
                 dir.display()
             )));
         }
-        if log_dir::identity(dir)?.is_none() {
+        // The engine library writes a checkpoint, but no meta.properties.
+        if log_dir::identity(dir)?.is_none() && !log_dir::is_used(dir)? {
             let dir = dir.display();
             return Err(Failure::message(format!(
                 "{dir} has no meta.properties. Name the directories of log.dirs, not a partition's."
@@ -149,7 +157,9 @@ fn lock(dirs: &[PathBuf], changes_files: bool) -> Result<Vec<Lock>> {
     if !changes_files {
         return dirs.iter().map(|dir| Lock::shared(dir)?.ok_or_else(|| log_dir::in_use(dir))).collect();
     }
-    let owner = Access::at(&dirs[0].join(meta_properties::FILE_NAME))?;
+    let own_files =
+        [meta_properties::FILE_NAME, BASE_NAME, log_dir::LOCK_NAME].map(|name| dirs[0].join(name));
+    let owner = Access::at(own_files.iter().find(|path| path.exists()).unwrap_or(&own_files[0]))?;
     let locks = dirs.iter().map(|dir| Lock::exclusive(dir, owner)).collect::<Result<_>>()?;
     if geteuid().is_root() {
         setegid(Gid::from_raw(owner.gid))

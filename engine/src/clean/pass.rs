@@ -37,7 +37,7 @@ pub(crate) enum CleanError {
     TooLarge { base_offset: i64 },
     #[error("rewriting the segments needs up to {bytes} bytes of additional disk space. Free some space")]
     NoRoom { bytes: u64 },
-    /// The log was removed or its cleanup policy changed, segments were deleted, or the broker is shutting down.
+    /// The log was removed or truncated, its cleanup policy changed, segments were deleted, or the broker is shutting down.
     #[error("compaction was interrupted")]
     Interrupted,
 }
@@ -66,7 +66,14 @@ pub(crate) async fn clean(
     let mut map = OffsetMap::new(keys, map_bytes_max, options.load_factor, secret);
     let throttle = Throttle::new(&io, vec![log.volume()], options.io_bytes_per_second, over);
     let transactions = CleanedTransactions::new(&log.aborted());
-    let mut pass = Pass { log, throttle, over, cleaned: Cleaned::default(), transactions };
+    let mut pass = Pass {
+        log,
+        truncations: range.truncations,
+        throttle,
+        over,
+        cleaned: Cleaned::default(),
+        transactions,
+    };
     pass.build_offset_map(range, &mut map).await?;
     // Cap the end at the range, because the offset deltas in records come from the client and may be too large.
     let end = (map.latest() + 1).min(range.end);
@@ -78,12 +85,17 @@ pub(crate) async fn clean(
     for group in range.groups(log, end) {
         pass.clean_group(&group, &rules).await?;
     }
+    if log.truncations() != range.truncations {
+        return Err(CleanError::Interrupted);
+    }
     log.note_cleaned(end);
     Ok(pass.cleaned)
 }
 
 struct Pass<'a> {
     log: &'a Rc<Log>,
+    /// See [`Range::truncations`].
+    truncations: u32,
     throttle: Throttle,
     over: &'a Latch,
     cleaned: Cleaned,
@@ -96,10 +108,11 @@ impl Pass<'_> {
         self.check()
     }
 
-    /// Fails if the pass was cancelled, or the log was removed, is being moved or is no longer a compacted one.
+    /// Fails if the pass was cancelled, or the log was removed or truncated, is being moved or is no longer a compacted one.
     fn check(&self) -> Result<(), CleanError> {
         let goes_on = !self.over.is_set()
             && !self.log.is_removed()
+            && self.log.truncations() == self.truncations
             && self.log.options().compact
             && self.log.relocation().is_none();
         if goes_on { Ok(()) } else { Err(CleanError::Interrupted) }

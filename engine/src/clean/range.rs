@@ -19,6 +19,8 @@ pub(crate) struct Range {
     pub dirty_ratio: f64,
     /// Whether `min.cleanable.dirty.ratio` or `max.compaction.lag.ms` is exceeded.
     pub is_due: bool,
+    /// The range is valid while [`Log::truncations`] has this value.
+    pub truncations: u32,
 }
 
 impl Range {
@@ -35,7 +37,7 @@ impl Range {
         }
         let now_ms = log.io().wall_clock_ms();
         let (mut segments, cleaned) = log.cleanable_segments();
-        let log_start = log.log_start();
+        let (log_start, truncations) = (log.log_start(), log.truncations());
         let first_dirty = if cleaned < log_start { log_start } else { cleaned };
         let end = first_uncleanable(log, &segments, first_dirty, now_ms).await?;
         // Stop at the last stable offset, because the outcome of open transactions is unknown.
@@ -55,7 +57,7 @@ impl Range {
         let dirty_ratio = dirty_bytes as f64 / total as f64;
         let is_due = dirty_ratio > options.min_cleanable_dirty_ratio
             || is_overdue(log, &segments, first_dirty, now_ms).await?;
-        Ok(Some(Range { segments, first_dirty, end, dirty_ratio, is_due }))
+        Ok(Some(Range { segments, first_dirty, end, dirty_ratio, is_due, truncations }))
     }
 
     /// Groups the segments below `end` into runs that become one segment each, within `segment.bytes`, the

@@ -14,9 +14,10 @@ use crate::format::names::check_topic_name;
 use crate::format::topic_id;
 use crate::id::{PartitionId, TopicPartition};
 
+const METADATA_NAME: &str = "__cluster_metadata";
 /// The logs in which a broker keeps its own state. It could not load them with other records.
 const RESERVED_NAMES: [&str; 4] =
-    ["__cluster_metadata", "__consumer_offsets", "__transaction_state", "__share_group_state"];
+    [METADATA_NAME, "__consumer_offsets", "__transaction_state", "__share_group_state"];
 
 #[derive(Default)]
 pub(super) struct Catalog {
@@ -32,6 +33,26 @@ impl Catalog {
     pub fn insert(&mut self, name: &TopicPartition, id: PartitionId) {
         self.topics.entry(name.topic.clone()).or_insert(id.topic);
         self.logs.insert(name.clone(), id);
+    }
+
+    /// Forgets a deleted log. Its name keeps the id, because another partition may be in creation.
+    pub fn remove(&mut self, name: &TopicPartition) {
+        self.logs.remove(name);
+    }
+
+    /// The identity of a log to delete. None if its name has had no log in this run.
+    pub fn resolve_for_deletion(
+        &mut self,
+        topic: &str,
+        partition: u32,
+    ) -> Result<Option<(TopicPartition, PartitionId)>, Error> {
+        if self.topics.contains_key(METADATA_NAME) {
+            return Err(Error::Unusable(format!(
+                "a broker has used this directory, and would miss {topic}-{partition}. Delete the topic through the broker, or \
+                 empty the log with restart_at"
+            )));
+        }
+        self.topics.contains_key(topic).then(|| self.resolve(topic, partition)).transpose()
     }
 
     /// Notes the files in which recovery keeps the records of logs whose directories are missing.

@@ -9,7 +9,7 @@ use std::thread::JoinHandle;
 
 use super::pending::prepared;
 use super::shard::{Shard, Shared};
-use super::{Error, LogHandle, Options, Pending, directory, lock};
+use super::{Batch, Error, LogHandle, Options, Pending, directory, lock};
 use crate::dir_lock::DirLock;
 use crate::error::IoFailure;
 use crate::handover::Handover;
@@ -40,6 +40,13 @@ thread_local! {
 impl Engine {
     /// Opens the directory, or creates it with its parents. It blocks until the logs are recovered.
     ///
+    /// ```
+    /// # use thalweg_engine::*;
+    /// # let dir = tempfile::tempdir()?;
+    /// let engine = Engine::open(&dir, Options::default().shards(2))?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
     /// # Errors
     /// [`Error::Locked`] if it is open already, [`Error::InvalidArgument`] for an option out of range, and [`Error::Unusable`] for
     /// the directory of a cluster member, of a broker with several, or of Apache Kafka. These leave the directory as it was.
@@ -69,6 +76,14 @@ impl Engine {
     /// A name has up to 249 of the characters `a-z`, `A-Z`, `0-9`, `.`, `_` and `-`. Partitions are independent logs, numbered from
     /// 0 to 9,999. Use 0 if you need only one.
     ///
+    /// ```
+    /// # use thalweg_engine::*;
+    /// # let dir = tempfile::tempdir()?;
+    /// # let engine = Engine::open(&dir, Options::default())?;
+    /// let orders = engine.log("orders", 0)?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
     /// # Errors
     /// [`Error::InvalidArgument`] for another name or partition, and [`Error::Corrupt`] if recovery has found the log damaged.
     pub fn log(&self, name: &str, partition: u32) -> Result<LogHandle, Error> {
@@ -76,11 +91,20 @@ impl Engine {
     }
 
     /// Like [`log`](Self::log), without blocking. Many logs are created faster this way, because they share syncs.
+    ///
+    /// ```
+    /// # use thalweg_engine::*;
+    /// # let dir = tempfile::tempdir()?;
+    /// # let engine = Engine::open(&dir, Options::default())?;
+    /// let begun: Vec<_> = (0..4).map(|partition| engine.log_async("orders", partition)).collect();
+    /// let orders = begun.into_iter().map(Pending::wait).collect::<Result<Vec<_>, _>>()?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn log_async(&self, name: &str, partition: u32) -> Pending<LogHandle> {
         let resolved = lock(&self.shared().catalog).resolve(name, partition);
         let (name, id) = match resolved {
             Ok(resolved) => resolved,
-            Err(error) => return Pending::failed(error),
+            Err(error) => return Pending::ready(Err(error)),
         };
         // The shard must not own the handle. If that were the last one, nobody would wait for the close.
         let result = prepared(LogHandle { engine: self.clone(), name: name.clone(), id });
@@ -89,7 +113,60 @@ impl Engine {
         })
     }
 
+    /// Deletes a log with all its records, also a damaged one. Once this has succeeded, no crash brings it back. Its files are removed
+    /// in the background. A log that does not exist is no error.
+    ///
+    /// The operations of its handles fail with [`Error::Deleted`], until [`log`](Self::log) creates it again, starting at offset 0.
+    ///
+    /// ```
+    /// # use thalweg_engine::*;
+    /// # let dir = tempfile::tempdir()?;
+    /// # let engine = Engine::open(&dir, Options::default())?;
+    /// let tenant = engine.log("tenant-7", 0)?;
+    /// engine.delete_log("tenant-7", 0).wait()?;
+    /// assert!(matches!(tenant.offsets().wait(), Err(Error::Deleted)));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Unusable`] if a broker has used the directory, because its metadata lists the logs.
+    pub fn delete_log(&self, name: &str, partition: u32) -> Pending<()> {
+        let resolved = lock(&self.shared().catalog).resolve_for_deletion(name, partition);
+        match resolved {
+            Ok(Some((name, id))) => {
+                self.shared().queue_of(id).run(async move |shard| shard.delete(&name, id).await)
+            }
+            Ok(None) => self.shared().queues[0].run(async |_| Ok(())),
+            Err(error) => Pending::ready(Err(error)),
+        }
+    }
+
+    /// Begins a [`Batch`]: appends to several logs, of which a crash leaves all or none.
+    ///
+    /// ```
+    /// # use thalweg_engine::*;
+    /// # let dir = tempfile::tempdir()?;
+    /// # let engine = Engine::open(&dir, Options::default())?;
+    /// let (results, cursor) = (engine.log("results", 0)?, engine.log("cursor", 0)?);
+    /// let mut batch = engine.batch();
+    /// batch.append(&results, [Record::new("resized")]).append(&cursor, [Record::new("42")]);
+    /// batch.commit().wait()?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn batch(&self) -> Batch {
+        Batch::new(self.clone())
+    }
+
     /// The name and partition of every log, sorted. A broker's internal topics are left out.
+    ///
+    /// ```
+    /// # use thalweg_engine::*;
+    /// # let dir = tempfile::tempdir()?;
+    /// # let engine = Engine::open(&dir, Options::default())?;
+    /// engine.log("orders", 3)?;
+    /// assert_eq!(engine.logs(), [("orders".to_owned(), 3)]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn logs(&self) -> Vec<(String, u32)> {
         lock(&self.shared().catalog).names()
     }
@@ -98,6 +175,16 @@ impl Engine {
     /// directory. It blocks meanwhile. Waits for new records, and later operations of all handles, fail with [`Error::Closed`].
     ///
     /// Acknowledged records are safe without it, but the next `open` has to recover them.
+    ///
+    /// ```
+    /// # use thalweg_engine::*;
+    /// # let dir = tempfile::tempdir()?;
+    /// # let engine = Engine::open(&dir, Options::default())?;
+    /// # let log = engine.log("events", 0)?;
+    /// engine.close()?;
+    /// assert!(matches!(log.offsets().wait(), Err(Error::Closed)));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     ///
     /// # Errors
     /// If the engine has failed earlier, or cannot write its files now. The directory is released then too, unless a

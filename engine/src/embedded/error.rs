@@ -7,8 +7,8 @@ use crate::error::{AppendError, Corruption, IoFailure, Rejection, StartError, St
 
 /// Why an operation of the engine has failed.
 ///
-/// After [`Io`](Self::Io), [`Fenced`](Self::Fenced), [`Crashed`](Self::Crashed) and [`TimedOut`](Self::TimedOut), an append
-/// may still turn out to be stored, as a whole. After any other error it is not stored.
+/// After [`Io`](Self::Io), [`Fenced`](Self::Fenced), [`Crashed`](Self::Crashed) and [`TimedOut`](Self::TimedOut), a change
+/// may still turn out to be stored, as a whole. After any other error an append is not stored.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -21,7 +21,7 @@ pub enum Error {
     /// A name, an option or a record is not allowed. The text says what is.
     #[error("{0}")]
     InvalidArgument(String),
-    /// The records of one append are too large.
+    /// The records of one append or batch are too large.
     #[error(
         "the append has at least {bytes} bytes, and the limit is {max}. Split it, or raise Options::batch_bytes_max"
     )]
@@ -41,6 +41,19 @@ pub enum Error {
         /// The end offset of the log.
         end: u64,
     },
+    /// An append would not get the offset that it expects.
+    #[error(
+        "the append would start at offset {end}, and not at the expected one. Read the log's new records, and try again"
+    )]
+    Conflict {
+        /// The number of the append in its [`Batch`](super::Batch), from 0.
+        append: usize,
+        /// The end offset of its log, including the appends that are not acknowledged yet.
+        end: u64,
+    },
+    /// [`Engine::delete_log`](super::Engine::delete_log) has deleted the log.
+    #[error("the log was deleted. Engine::log creates it again")]
+    Deleted,
     /// A broker has left a transaction open at this offset, and only a broker can commit or abort it.
     #[error(
         "the log has an open transaction at offset {0}. Run a broker on the directory until the transaction ends or times out"
@@ -97,6 +110,10 @@ impl Error {
     pub(super) fn of_append(error: AppendError) -> Error {
         match error {
             AppendError::Rejected(Rejection::TooLarge { bytes, max }) => Error::TooLarge { bytes, max },
+            AppendError::Rejected(Rejection::WithoutKey { partition, .. }) => {
+                Error::InvalidArgument(format!("{partition} is compacted, so each record needs a key"))
+            }
+            AppendError::Removed => Error::Deleted,
             AppendError::NoSpace { dir, .. } => Error::NoSpace(dir),
             AppendError::Io(failure) => Error::Io(failure),
             AppendError::Fenced { cause, .. } => Error::Fenced(cause),
@@ -111,7 +128,13 @@ impl Error {
             StorageError::Io(failure) => Error::Io(failure),
             StorageError::Corrupt(corruption) => Error::Corrupt(corruption),
             StorageError::Closing => Error::Closed,
-            other => Error::Unusable(other.to_string()),
+            StorageError::NameTaken(path) => Error::Unusable(format!(
+                "{} belongs to another log with the same name. Move it elsewhere",
+                path.display()
+            )),
+            StorageError::NoDirectory | StorageError::DirectoryFailed(_) => {
+                Error::Unusable("the directory has failed. Repair the disk and open it again".to_owned())
+            }
         }
     }
 }

@@ -2,12 +2,13 @@
 //!
 //! ```text
 //! any thread:   LogHandle -> encodes the batch (record) -> the owning shard's queue (queue)
-//! shard thread: one task per operation (shard, read)    -> Storage, Log -> the caller's Pending (pending)
+//! shard thread: one task per operation (read, write)    -> Storage, Log -> the caller's Pending (pending)
 //! ```
 //!
 //! Invariants: a shard starts operations in the order of its queue. Every operation gets a result, also if its shard stops.
-//! No log has retention unless the caller has set it in this run, and nothing is compacted.
+//! No log has retention or compaction unless the caller has set it in this run.
 
+mod batch;
 mod catalog;
 mod directory;
 mod engine;
@@ -21,9 +22,11 @@ mod record;
 mod shard;
 #[cfg(test)]
 mod tests;
+mod write;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+pub use batch::Batch;
 pub use engine::Engine;
 pub use error::Error;
 pub use handle::LogHandle;

@@ -27,7 +27,7 @@ pub struct Options {
     cache_bytes: u64,
     journal_bytes: u64,
     segment_bytes: u32,
-    retention_check_interval: Duration,
+    pub(super) retention_check_interval: Duration,
     busy_poll: Duration,
 }
 
@@ -49,49 +49,94 @@ impl Default for Options {
 
 impl Options {
     /// The number of threads that own the logs, from 1 to 256. Each has a write-ahead log of its own. Default: 1.
+    ///
+    /// ```
+    /// # use thalweg_engine::*;
+    /// let options = Options::default().shards(4);
+    /// ```
     pub fn shards(self, shards: u16) -> Options {
         Options { shards, ..self }
     }
 
     /// The memory per shard for appends that are not acknowledged yet, where each counts 1 KiB more than its size. While it is
     /// full, [`LogHandle::append`](super::LogHandle::append) blocks. At least 1. Default: 32 MiB.
+    ///
+    /// ```
+    /// # use thalweg_engine::*;
+    /// let options = Options::default().buffer_bytes(8 << 20);
+    /// ```
     pub fn buffer_bytes(self, buffer_bytes: usize) -> Options {
         Options { buffer_bytes, ..self }
     }
 
-    /// The limit on the encoded size of one append, from 1 KiB to 100 MiB. Default: 8 MiB.
+    /// The limit on the encoded size of one append or batch, from 1 KiB to 100 MiB. Default: 8 MiB.
+    ///
+    /// ```
+    /// # use thalweg_engine::*;
+    /// let options = Options::default().batch_bytes_max(32 << 20);
+    /// ```
     pub fn batch_bytes_max(self, batch_bytes_max: usize) -> Options {
         Options { batch_bytes_max, ..self }
     }
 
     /// The limit on the memory for recent records, read-ahead and indexes, for all shards together. At least 16 MiB.
     /// Default: 256 MiB.
+    ///
+    /// ```
+    /// # use thalweg_engine::*;
+    /// let options = Options::default().cache_bytes(64 << 20);
+    /// ```
     pub fn cache_bytes(self, cache_bytes: u64) -> Options {
         Options { cache_bytes, ..self }
     }
 
     /// The size to which each shard's write-ahead log may grow under load. At least 64 MiB. Default: 1 GiB.
+    ///
+    /// ```
+    /// # use thalweg_engine::*;
+    /// let options = Options::default().journal_bytes(256 << 20);
+    /// ```
     pub fn journal_bytes(self, journal_bytes: u64) -> Options {
         Options { journal_bytes, ..self }
     }
 
     /// The size of a log's files, which is the unit in which disk space is freed. From 4 KiB to 2 GiB - 1. Default: 128 MiB.
+    ///
+    /// ```
+    /// # use thalweg_engine::*;
+    /// let options = Options::default().segment_bytes(16 << 20);
+    /// ```
     pub fn segment_bytes(self, segment_bytes: u32) -> Options {
         Options { segment_bytes, ..self }
     }
 
     /// How often [`Retention`] is applied. At least 1 ms. Default: 5 s.
+    ///
+    /// ```
+    /// # use {std::time::Duration, thalweg_engine::*};
+    /// let options = Options::default().retention_check_interval(Duration::from_secs(60));
+    /// ```
     pub fn retention_check_interval(self, retention_check_interval: Duration) -> Options {
         Options { retention_check_interval, ..self }
     }
 
     /// How long an idle shard may poll for work before its thread sleeps, at most 10 ms. Polling lowers latency and costs CPU
     /// time. Default: zero.
+    ///
+    /// ```
+    /// # use {std::time::Duration, thalweg_engine::*};
+    /// let options = Options::default().busy_poll(Duration::from_micros(50));
+    /// ```
     pub fn busy_poll(self, busy_poll: Duration) -> Options {
         Options { busy_poll, ..self }
     }
 
     /// The kernel interface for I/O. Default: io_uring where it is available, and otherwise epoll with threads.
+    ///
+    /// ```
+    /// # use thalweg_engine::*;
+    /// let options = Options::default().driver(DriverChoice::Epoll);
+    /// ```
     pub fn driver(self, driver: DriverChoice) -> Options {
         Options { driver, ..self }
     }
@@ -136,7 +181,11 @@ impl Options {
             idle_poll: self.busy_poll,
             default_log_options: self.for_log(Retention::default()),
             retention_check_interval: self.retention_check_interval,
-            cleaner: CleanerOptions { enabled: false, ..CleanerOptions::default() },
+            cleaner: CleanerOptions {
+                dedupe_buffer_bytes: self.cache_bytes / 2,
+                backoff: self.retention_check_interval,
+                ..CleanerOptions::default()
+            },
         }
     }
 
@@ -152,6 +201,7 @@ impl Options {
             segment_bytes: segment_bytes.min(self.segment_bytes),
             segment_ms: share(retention_ms, 1000),
             message_bytes_max: u32::try_from(self.batch_bytes_max).unwrap_or(u32::MAX),
+            compact: retention.compacts,
             file_delete_delay_ms: 0,
             // The state of a broker's producers stays, because their expiration time is not known here.
             producer_id_expiration_ms: u64::MAX,
@@ -169,16 +219,41 @@ impl Options {
 pub struct Retention {
     max_bytes: Option<u64>,
     max_age: Option<Duration>,
+    compacts: bool,
 }
 
 impl Retention {
     /// Keeps the newest `bytes` of the log, as they are stored.
+    ///
+    /// ```
+    /// # use thalweg_engine::*;
+    /// let retention = Retention::default().max_bytes(1 << 30);
+    /// ```
     pub fn max_bytes(self, bytes: u64) -> Retention {
         Retention { max_bytes: Some(bytes), ..self }
     }
 
     /// Keeps the records whose timestamps are within `age` of the current time.
+    ///
+    /// ```
+    /// # use {std::time::Duration, thalweg_engine::*};
+    /// let retention = Retention::default().max_age(Duration::from_secs(86_400));
+    /// ```
     pub fn max_age(self, age: Duration) -> Retention {
         Retention { max_age: Some(age), ..self }
+    }
+
+    /// Keeps the last record of each key, at its offset. A last record without a value deletes its key, and stays for at least a day.
+    /// Appends then need keys, and **earlier records without a key are deleted**.
+    ///
+    /// Compaction runs in the background once half of the log's full [segments](Options::segment_bytes) is new, and leaves the
+    /// newest segment as it is. Meanwhile it takes up to half of [`Options::cache_bytes`] in addition.
+    ///
+    /// ```
+    /// # use thalweg_engine::*;
+    /// let retention = Retention::default().compact();
+    /// ```
+    pub fn compact(self) -> Retention {
+        Retention { compacts: true, ..self }
     }
 }

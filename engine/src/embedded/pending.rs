@@ -13,6 +13,8 @@ use super::{Error, lock};
 ///
 /// The operation runs whether or not this is polled. Dropping it discards the result and undoes nothing: an append is still
 /// written, but you do not learn whether it has succeeded. Only [`LogHandle::wait_for`](super::LogHandle::wait_for) is cancelled.
+///
+/// So an append also runs in a disabled branch of a `select!`. [`append_async`](super::LogHandle::append_async) does not.
 #[must_use = "only the result says whether the operation has succeeded: use `.await` or `.wait()`"]
 pub struct Pending<T>(Arc<Mutex<Slot<T>>>);
 
@@ -49,40 +51,80 @@ pub(super) fn prepared<T>(value: T) -> (Reply<T>, Pending<T>) {
 }
 
 impl<T> Pending<T> {
-    pub(super) fn failed(error: Error) -> Pending<T> {
+    pub(super) fn ready(result: Result<T, Error>) -> Pending<T> {
         let (reply, pending) = pending();
-        reply.send(Err(error));
+        reply.send(result);
         pending
     }
 
     /// Blocks the calling thread until the operation has ended.
     ///
+    /// ```
+    /// # use thalweg_engine::*;
+    /// # let dir = tempfile::tempdir()?;
+    /// # let engine = Engine::open(&dir, Options::default())?;
+    /// # let log = engine.log("events", 0)?;
+    /// let offset = log.append([Record::new("a")]).wait()?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
     /// # Errors
     /// The operation's error.
-    pub fn wait(self) -> Result<T, Error> {
-        self.wait_until(None)
+    pub fn wait(mut self) -> Result<T, Error> {
+        self.wait_until(None).unwrap_or(Err(Error::TimedOut))
     }
 
     /// Like [`wait`](Self::wait), for at most `timeout`.
     ///
+    /// ```
+    /// # use {std::time::Duration, thalweg_engine::*};
+    /// # let dir = tempfile::tempdir()?;
+    /// # let engine = Engine::open(&dir, Options::default())?;
+    /// # let log = engine.log("events", 0)?;
+    /// let waited = log.wait_for(0).wait_timeout(Duration::from_millis(10));
+    /// assert!(matches!(waited, Err(Error::TimedOut)));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
     /// # Errors
     /// The operation's error, or [`Error::TimedOut`], which has the effect of dropping this value.
-    pub fn wait_timeout(self, timeout: Duration) -> Result<T, Error> {
-        self.wait_until(Instant::now().checked_add(timeout))
+    /// [`ends_within`](Self::ends_within) keeps it.
+    pub fn wait_timeout(mut self, timeout: Duration) -> Result<T, Error> {
+        self.wait_until(Instant::now().checked_add(timeout)).unwrap_or(Err(Error::TimedOut))
     }
 
-    fn wait_until(mut self, deadline: Option<Instant>) -> Result<T, Error> {
+    /// Blocks for at most `timeout`, and returns whether the operation has ended. Its result stays available either way.
+    ///
+    /// ```
+    /// # use {std::time::Duration, thalweg_engine::*};
+    /// # let dir = tempfile::tempdir()?;
+    /// # let engine = Engine::open(&dir, Options::default())?;
+    /// # let log = engine.log("events", 0)?;
+    /// let mut append = log.append([Record::new("a")]);
+    /// while !append.ends_within(Duration::from_secs(1)) {
+    ///     eprintln!("the disk is slow");
+    /// }
+    /// assert_eq!(append.wait()?, 0);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn ends_within(&mut self, timeout: Duration) -> bool {
+        let Some(result) = self.wait_until(Instant::now().checked_add(timeout)) else { return false };
+        lock(&self.0).result = Some(result);
+        true
+    }
+
+    fn wait_until(&mut self, deadline: Option<Instant>) -> Option<Result<T, Error>> {
         if let Some(result) = lock(&self.0).result.take() {
-            return result;
+            return Some(result);
         }
         let waker = Waker::from(Arc::new(Unpark(thread::current())));
         loop {
-            if let Poll::Ready(result) = Pin::new(&mut self).poll(&mut Context::from_waker(&waker)) {
-                return result;
+            if let Poll::Ready(result) = Pin::new(&mut *self).poll(&mut Context::from_waker(&waker)) {
+                return Some(result);
             }
             match deadline.map(|deadline| deadline.saturating_duration_since(Instant::now())) {
                 None => thread::park(),
-                Some(Duration::ZERO) => return Err(Error::TimedOut),
+                Some(Duration::ZERO) => return None,
                 Some(left) => thread::park_timeout(left),
             }
         }

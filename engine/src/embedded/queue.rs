@@ -5,13 +5,15 @@
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex, MutexGuard};
 use std::task::{Poll, Waker};
 
 use bytes::{Bytes, BytesMut};
+use slab::Slab;
 
 use super::pending::{Pending, Reply, pending};
 use super::shard::Shard;
+use super::write::{Append, ReplyWhen};
 use super::{Error, lock};
 use crate::bounds::{
     EMBEDDED_APPEND_OVERHEAD_BYTES, EMBEDDED_STAGED_BATCH_BYTES_MAX, EMBEDDED_STAGING_BYTES,
@@ -22,7 +24,7 @@ use crate::id::PartitionId;
 type Start = Box<dyn FnOnce(&Rc<Shard>) + Send>;
 
 pub(super) enum Operation {
-    Append { id: PartitionId, batch: Bytes, reply: Reply<u64> },
+    Append(Append),
     Other(Start),
 }
 
@@ -43,6 +45,21 @@ struct State {
     shard: Option<Waker>,
     /// The error for new operations, once the queue is closed.
     closed: Option<Error>,
+    /// The tasks that wait for room in the buffer.
+    room_waiters: Slab<Option<Waker>>,
+}
+
+/// An entry of `room_waiters`, which a cancelled wait must not leave behind.
+struct RoomWaiter<'a> {
+    queue: &'a Queue,
+    key: usize,
+}
+
+impl Drop for RoomWaiter<'_> {
+    fn drop(&mut self) {
+        let waker = lock(&self.queue.state).room_waiters.remove(self.key);
+        drop(waker);
+    }
 }
 
 impl State {
@@ -90,38 +107,82 @@ impl Queue {
         let operation = Operation::Other(Box::new(move |shard| start(shard, reply)));
         let state = lock(&self.state);
         if let Some(error) = &state.closed {
-            return Pending::failed(error.clone());
+            return Pending::ready(Err(error.clone()));
         }
         push(state, operation);
         pending
     }
 
-    /// Queues an append, and blocks while the buffer is full. The shard must [`release`](Self::release) it.
-    pub fn append(&self, id: PartitionId, mut batch: Vec<u8>) -> Pending<u64> {
+    /// Queues an operation that runs as a task.
+    pub fn run<T: Send + 'static>(
+        &self,
+        operation: impl AsyncFnOnce(&Shard) -> Result<T, Error> + Send + 'static,
+    ) -> Pending<T> {
+        self.submit(move |shard, reply| shard.spawn(async move |shard| reply.send(operation(shard).await)))
+    }
+
+    /// Queues an append, also if the buffer is full.
+    pub fn append(&self, id: PartitionId, mut batch: Vec<u8>, when: ReplyWhen) -> Pending<u64> {
         let (reply, pending) = pending();
-        let must_wait = |state: &mut State| {
-            state.closed.is_none() && self.buffered_bytes.load(Ordering::Relaxed) >= self.buffered_bytes_max
-        };
-        let state = self.has_room.wait_while(lock(&self.state), must_wait);
-        let mut state = state.unwrap_or_else(PoisonError::into_inner);
+        let mut state = lock(&self.state);
         if let Some(error) = &state.closed {
-            return Pending::failed(error.clone());
+            return Pending::ready(Err(error.clone()));
         }
-        self.buffered_bytes.fetch_add(batch.len() + EMBEDDED_APPEND_OVERHEAD_BYTES, Ordering::Relaxed);
+        self.reserve(batch.len() + EMBEDDED_APPEND_OVERHEAD_BYTES);
         let batch = state.stage(&mut batch);
-        push(state, Operation::Append { id, batch, reply });
+        push(state, Operation::Append(Append { id, batch, reply, when }));
         pending
     }
 
-    /// Frees the buffer space of an append that has ended.
-    pub fn release(&self, batch_bytes: usize) {
-        let bytes = batch_bytes + EMBEDDED_APPEND_OVERHEAD_BYTES;
+    fn is_full(&self) -> bool {
+        self.buffered_bytes.load(Ordering::Relaxed) >= self.buffered_bytes_max
+    }
+
+    /// Blocks while the buffer is full and the queue is open. Each thread can exceed the limit by one append.
+    pub fn wait_for_room(&self) {
+        if self.is_full() {
+            drop(
+                self.has_room.wait_while(lock(&self.state), |state| state.closed.is_none() && self.is_full()),
+            );
+        }
+    }
+
+    /// Like [`wait_for_room`](Self::wait_for_room), without blocking.
+    pub async fn room(&self) {
+        if !self.is_full() {
+            return;
+        }
+        let waiter = RoomWaiter { queue: self, key: lock(&self.state).room_waiters.insert(None) };
+        poll_fn(|context| {
+            let mut state = lock(&self.state);
+            if state.closed.is_some() || !self.is_full() {
+                return Poll::Ready(());
+            }
+            let replaced = state.room_waiters[waiter.key].replace(context.waker().clone());
+            drop((state, replaced));
+            Poll::Pending
+        })
+        .await;
+    }
+
+    /// Takes buffer space for appends. The shard must [`release`](Self::release) it when they have ended.
+    pub fn reserve(&self, bytes: usize) {
+        self.buffered_bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub fn release(&self, bytes: usize) {
         let before = self.buffered_bytes.fetch_sub(bytes, Ordering::Relaxed);
         if before >= self.buffered_bytes_max && before - bytes < self.buffered_bytes_max {
-            // A thread that has just seen a full buffer holds the lock until it waits, so it cannot miss the notification.
-            drop(lock(&self.state));
-            self.has_room.notify_all();
+            self.notify_room_waiters();
         }
+    }
+
+    fn notify_room_waiters(&self) {
+        // A caller that has just seen a full buffer holds the lock until it waits, so it cannot miss the notification.
+        let tasks: Vec<Waker> =
+            lock(&self.state).room_waiters.iter_mut().filter_map(|(_, task)| task.take()).collect();
+        self.has_room.notify_all();
+        tasks.into_iter().for_each(Waker::wake);
     }
 
     /// Waits for operations, and swaps them into the empty `operations`. Returns false once the queue is closed and empty.
@@ -145,7 +206,7 @@ impl Queue {
         let shard = state.shard.take();
         drop(state);
         shard.into_iter().for_each(Waker::wake);
-        self.has_room.notify_all();
+        self.notify_room_waiters();
     }
 
     /// Fails the queued and all later operations, because the shard has stopped.

@@ -62,7 +62,10 @@ pub(super) fn error_at(offset: u64, error: ReadError) -> Error {
         },
         ReadError::Io(failure) => Error::Io(failure),
         ReadError::Corrupt(corruption) => Error::Corrupt(corruption),
-        other => Error::Unusable(other.to_string()),
+        ReadError::Removed => Error::Deleted,
+        ReadError::NoMemory { bytes, available } => Error::Unusable(format!(
+            "not enough memory to read an append of {bytes} bytes ({available} are available)"
+        )),
     }
 }
 

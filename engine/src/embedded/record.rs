@@ -19,7 +19,7 @@ use super::Error;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Record {
-    /// The key, which the engine does not interpret.
+    /// The key, which only [compaction](super::Retention::compact) interprets.
     pub key: Option<Bytes>,
     /// The value. None is what Kafka calls a tombstone.
     pub value: Option<Bytes>,
@@ -63,17 +63,32 @@ pub struct Records {
 
 impl Record {
     /// A record with this value, and without a key or headers.
+    ///
+    /// ```
+    /// # use thalweg_engine::*;
+    /// let record = Record::new("21.5");
+    /// ```
     pub fn new(value: impl AsRef<[u8]>) -> Record {
         Record { value: Some(Bytes::copy_from_slice(value.as_ref())), ..Record::default() }
     }
 
     /// Sets the key.
+    ///
+    /// ```
+    /// # use thalweg_engine::*;
+    /// let record = Record::new("21.5").key("sensor-7");
+    /// ```
     #[must_use]
     pub fn key(self, key: impl AsRef<[u8]>) -> Record {
         Record { key: Some(Bytes::copy_from_slice(key.as_ref())), ..self }
     }
 
     /// Adds a header.
+    ///
+    /// ```
+    /// # use thalweg_engine::*;
+    /// let record = Record::new("21.5").header("unit", "celsius");
+    /// ```
     #[must_use]
     pub fn header(mut self, name: impl Into<String>, value: impl AsRef<[u8]>) -> Record {
         self.headers.push(Header { name: name.into(), value: Some(Bytes::copy_from_slice(value.as_ref())) });
@@ -81,6 +96,11 @@ impl Record {
     }
 
     /// Sets the timestamp, in milliseconds since the Unix epoch. Retention by age goes by it.
+    ///
+    /// ```
+    /// # use thalweg_engine::*;
+    /// let record = Record::new("21.5").timestamp_ms(1_700_000_000_000);
+    /// ```
     #[must_use]
     pub fn timestamp_ms(self, timestamp_ms: i64) -> Record {
         Record { timestamp_ms: Some(timestamp_ms), ..self }
@@ -96,6 +116,16 @@ impl Record {
 
 impl Records {
     /// The offset for the next read. It can be more than one past the last record, because a broker's logs have gaps.
+    ///
+    /// ```
+    /// # use thalweg_engine::*;
+    /// # let dir = tempfile::tempdir()?;
+    /// # let engine = Engine::open(&dir, Options::default())?;
+    /// # let log = engine.log("events", 0)?;
+    /// log.append([Record::new("a"), Record::new("b")]).wait()?;
+    /// assert_eq!(log.read(0, 1 << 20).wait()?.next_offset(), 2);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     pub fn next_offset(&self) -> u64 {
         self.next_offset
     }

@@ -1,6 +1,7 @@
 //! One shard of an embedded engine. It runs each operation of its queue as a task, and shuts its storage down when the
 //! queue is closed. It reaches the disk only through its reactor, so tests run it on the simulated driver.
 
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::ops::Range;
 use std::pin::pin;
@@ -8,14 +9,13 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
 
-use bytes::Bytes;
-
 use super::catalog::Catalog;
 use super::pending::Reply;
 use super::queue::{Operation, Queue};
 use super::read::{self, check_no_open_transaction, error_at, signed};
 use super::{Error, Options, Records, Retention, lock};
 use crate::bounds::{EMBEDDED_CREATIONS_MAX, EMBEDDED_FAILURE_CHECK_INTERVAL};
+use crate::error::ReadError;
 use crate::id::{PartitionId, TopicPartition};
 use crate::log::{Isolation, Log};
 use crate::reactor::Io;
@@ -45,14 +45,16 @@ impl Shared {
 }
 
 pub(super) struct Shard {
-    io: Io,
+    pub io: Io,
     storage: Rc<Storage>,
     shared: Arc<Shared>,
     index: usize,
-    running: WaitGroup,
+    pub running: WaitGroup,
     closing: Latch,
-    /// Striped locks: they bound the concurrent creations, and serialize those of one log.
+    /// Striped locks: they bound the concurrent creations and deletions, and serialize those of one log.
     creating: [Semaphore; EMBEDDED_CREATIONS_MAX],
+    /// The deletions of logs in progress.
+    deletions: Cell<usize>,
 }
 
 impl Shard {
@@ -70,16 +72,18 @@ impl Shard {
             running: WaitGroup::new(),
             closing: Latch::new(),
             creating: std::array::from_fn(|_| Semaphore::new(1)),
+            deletions: Cell::new(0),
         })
     }
 
     /// Serves the queue until it is closed, completes the operations that have started, and shuts down.
     pub async fn serve(self: Rc<Self>) {
+        self.spawn(async |shard| shard.free_drained_logs().await);
         let mut operations = Vec::new();
         while self.queue().take(&mut operations).await {
             for operation in operations.drain(..) {
                 match operation {
-                    Operation::Append { id, batch, reply } => self.start_append(id, batch, reply),
+                    Operation::Append(append) => self.start_append(append),
                     Operation::Other(start) => start(&self),
                 }
             }
@@ -92,7 +96,7 @@ impl Shard {
         }
     }
 
-    fn queue(&self) -> &Queue {
+    pub fn queue(&self) -> &Queue {
         &self.shared.queues[self.index]
     }
 
@@ -106,23 +110,20 @@ impl Shard {
         self.io.spawn("engine operation", task).detach();
     }
 
-    fn log(&self, id: PartitionId) -> Result<Rc<Log>, Error> {
-        let Some(log) = self.storage.log(id) else { unreachable!("a log with a handle is never removed") };
+    pub fn log(&self, id: PartitionId) -> Result<Rc<Log>, Error> {
+        let log = self.storage.log(id).ok_or(Error::Deleted)?;
         log.corruption().map_or(Ok(log), |corruption| Err(Error::Corrupt(corruption)))
     }
 
-    fn check_not_fenced(&self) -> Result<(), Error> {
+    pub fn check_not_fenced(&self) -> Result<(), Error> {
         let failure = self.storage.volumes().iter().find_map(|volume| volume.failure());
         failure.map_or(Ok(()), |failure| Err(Error::Fenced(failure)))
     }
 
     /// Creates the log unless it exists.
     pub async fn open(&self, name: &TopicPartition, id: PartitionId) -> Result<(), Error> {
-        let number = (id.topic.as_u128() as usize).wrapping_add(id.index as usize / self.shared.queues.len());
-        let _creating = match self.storage.log(id) {
-            Some(_) => None,
-            None => Some(self.creating[number % EMBEDDED_CREATIONS_MAX].acquire(1).await),
-        };
+        let is_settled = self.storage.log(id).is_some() && self.deletions.get() == 0;
+        let _lock = if is_settled { None } else { Some(self.creation_lock(id).acquire(1).await) };
         // `create` would reset the retention of an existing log.
         if self.storage.log(id).is_none() {
             self.check_not_fenced()?;
@@ -133,23 +134,50 @@ impl Shard {
         self.log(id).map(drop)
     }
 
-    /// Like [`spawn`](Self::spawn) for a durable append. Its future is large, and each layer around it would copy it.
-    fn start_append(self: &Rc<Self>, id: PartitionId, batch: Bytes, reply: Reply<u64>) {
-        let (shard, running, bytes) = (Rc::clone(self), self.running.enter(), batch.len());
-        let task = async move {
-            let appended = match shard.log(id).and_then(|log| check_no_open_transaction(&log).map(|()| log)) {
-                Ok(log) => match log.append(batch).await {
-                    Ok(appended) => Ok(appended.base_offset.cast_unsigned()),
-                    // The append that meets the failure reports it like all later ones.
-                    Err(error) => shard.check_not_fenced().and(Err(Error::of_append(error))),
-                },
-                Err(error) => Err(error),
-            };
-            shard.queue().release(bytes);
-            reply.send(appended);
-            drop(running);
+    /// Durably deletes the log if it exists, or finishes a deletion that has failed.
+    pub async fn delete(&self, name: &TopicPartition, id: PartitionId) -> Result<(), Error> {
+        self.deletions.set(self.deletions.get() + 1);
+        let _lock = self.creation_lock(id).acquire(1).await;
+        let removed = match self.check_not_fenced() {
+            Ok(()) => self.storage.remove(id).await.map_err(Error::of_storage),
+            fenced => fenced,
         };
-        self.io.spawn("append", task).detach();
+        self.deletions.set(self.deletions.get() - 1);
+        removed.inspect(|()| lock(&self.shared.catalog).remove(name))
+    }
+
+    fn creation_lock(&self, id: PartitionId) -> &Semaphore {
+        let number = (id.topic.as_u128() as usize).wrapping_add(id.index as usize / self.shared.queues.len());
+        &self.creating[number % EMBEDDED_CREATIONS_MAX]
+    }
+
+    /// Frees the disk space of logs whose records are all deleted, until the engine closes. `delete_before` leaves that to this task,
+    /// because a queue may be drained many times a second.
+    async fn free_drained_logs(&self) {
+        let interval = self.shared.options.retention_check_interval;
+        while self.io.timeout(interval, self.closing.wait()).await.is_err() {
+            let drained = self.storage.logs().into_iter().filter(|log| log.is_drained());
+            for log in drained.take_while(|_| !self.closing.is_set() && self.check_not_fenced().is_ok()) {
+                if let Err(error) = log.free_if_drained().await {
+                    tracing::warn!("Failed to free the disk space of {}: {error}. Retrying", log.name());
+                }
+            }
+        }
+    }
+
+    pub async fn offset_for_timestamp(
+        &self,
+        id: PartitionId,
+        timestamp_ms: i64,
+    ) -> Result<Option<u64>, Error> {
+        loop {
+            match self.log(id)?.look_up_timestamp(Some(timestamp_ms), Isolation::Committed).await {
+                Ok(found) => return Ok(found.map(|found| found.offset.cast_unsigned())),
+                // The records were deleted during the search.
+                Err(ReadError::OutOfRange { .. }) => self.io.yield_now().await,
+                Err(error) => return Err(error_at(0, error)),
+            }
+        }
     }
 
     pub async fn read(&self, id: PartitionId, offset: u64, max_bytes: usize) -> Result<Records, Error> {
@@ -192,17 +220,6 @@ impl Shard {
 
     pub fn set_retention(&self, id: PartitionId, retention: Retention) -> Result<(), Error> {
         self.log(id)?.set_options(Arc::new(self.shared.options.for_log(retention)));
-        Ok(())
-    }
-
-    /// Advances the log start offset, and makes that durable.
-    pub async fn delete_before(&self, id: PartitionId, offset: u64) -> Result<(), Error> {
-        let log = self.log(id)?;
-        self.check_not_fenced()?;
-        let start = log.delete_records(signed(offset)).await.map_err(|error| error_at(offset, error))?;
-        if log.durable_log_start() < start {
-            log.volume().try_checkpointed().await?;
-        }
         Ok(())
     }
 }

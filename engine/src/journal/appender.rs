@@ -1,6 +1,6 @@
 //! The append side of a journal: batches are queued here for the next commit, and their callers wait for it.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -154,18 +154,31 @@ impl Journal {
         observer: Rc<dyn CommitObserver>,
         admitted: OwnedPermit,
     ) -> Submitted {
-        let mut queue = self.queue.borrow_mut();
-        if !queue.back().is_some_and(|group| group.takes(entry.bytes.len())) {
-            queue.push_back(self.new_group());
-        }
-        let Some(group) = queue.back_mut() else { panic!("a group was just pushed") };
+        let mut group = self.open_group(1, entry.bytes.len());
         group.add(entry, observer, end, admitted);
         let submitted = Submitted { sequence: group.sequence, ticket: group.ticket.clone() };
-        drop(queue);
+        drop(group);
         if self.may_start() {
             self.work.notify_all();
         }
         submitted
+    }
+
+    /// Puts the next `entries` entries, which have `bytes` in total, into one atomic commit. The caller submits them without yielding.
+    pub(crate) fn reserve_atomic(&self, entries: usize, bytes: usize) {
+        assert_eq!(self.lane(), Lane::Durable, "the cached lane may lose any part of its end");
+        let mut group = self.open_group(entries, bytes);
+        (group.is_atomic, group.reserved_entries) = (true, entries);
+    }
+
+    /// The last queued group, or a new one if that has no room for these entries.
+    fn open_group(&self, entries: usize, bytes: usize) -> RefMut<'_, Group> {
+        let mut queue = self.queue.borrow_mut();
+        if !queue.back().is_some_and(|group| group.takes(entries, bytes)) {
+            queue.push_back(self.new_group());
+        }
+        let last = queue.len() - 1;
+        RefMut::map(queue, |queue| &mut queue[last])
     }
 
     pub(super) fn new_group(&self) -> Group {
@@ -177,6 +190,8 @@ impl Journal {
     /// Whether the next commit may start. It may if none is in flight, and otherwise only if it is large
     /// enough, since each write costs the device and this core about the same. The cached lane has one commit
     /// in flight, because the kernel serializes buffered writes to a file.
+    ///
+    /// An atomic commit waits for all earlier ones. If one of them were lost, its entries would continue only some of their logs.
     pub(super) fn may_start(&self) -> bool {
         let in_flight = self.in_flight.get();
         let queue = self.queue.borrow();
@@ -184,6 +199,7 @@ impl Journal {
         in_flight == 0
             || in_flight < COMMITS_IN_FLIGHT_MAX
                 && self.lane() == Lane::Durable
+                && !next.is_atomic
                 && (next.payload_bytes >= CONCURRENT_COMMIT_BYTES_MIN || queue.len() > 1)
     }
 

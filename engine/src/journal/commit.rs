@@ -31,6 +31,10 @@ const VERSION_WITH_GAPS: u16 = 3;
 /// corruption.
 const VERSION_WITH_OLD_FORMATS: u16 = 4;
 
+/// The byte of the header that has flags. Readers ignore those that they do not know.
+const FLAGS_AT: usize = 14;
+/// If a crash tears the commit, none of its entries is replayed.
+const FLAG_ATOMIC: u8 = 1;
 /// Bytes of the commit header; the entry table follows.
 pub const HEADER_BYTES: usize = 96;
 /// Bytes of one table entry.
@@ -192,6 +196,18 @@ pub fn encode_front(table: &mut [u8], journal: Uuid, follows: CommitLink, entrie
     CommitHeader { journal, id, previous_crc, crc, entries: count, attests, used_bytes: used as u64 }
 }
 
+/// Flags an encoded commit as atomic, and returns its new checksum. `table` is its header and its entry table.
+pub(super) fn mark_atomic(table: &mut [u8]) -> u32 {
+    table[FLAGS_AT] |= FLAG_ATOMIC;
+    let crc = crc32c(&table[COVERED_FROM..]);
+    table[8..12].copy_from_slice(&crc.to_le_bytes());
+    crc
+}
+
+pub(super) fn is_atomic(commit: &[u8]) -> bool {
+    commit.get(FLAGS_AT).is_some_and(|flags| flags & FLAG_ATOMIC != 0)
+}
+
 fn version_for(entries: &[Entry]) -> u16 {
     let is_old =
         |entry: &Entry| entry.bytes.get(batch::MAGIC_AT).is_some_and(|format| *format != batch::MAGIC as u8);
@@ -246,11 +262,14 @@ pub fn rebuild_header(
                 continue;
             }
         }
-        for version in VERSION..=VERSION_WITH_OLD_FORMATS {
+        for (version, flags) in
+            (VERSION..=VERSION_WITH_OLD_FORMATS).flat_map(|it| [(it, 0), (it, FLAG_ATOMIC)])
+        {
             for in_flight in 1..=COMMITS_IN_FLIGHT_MAX as u64 {
                 let follows = CommitLink { id, previous_crc, attests: id.sequence.saturating_sub(in_flight) };
                 let count = u32::try_from(entries).unwrap_or(u32::MAX);
                 let mut header = encode_header(version, journal, follows, count, used_bytes);
+                header[FLAGS_AT] = flags;
                 if crc32c_append(crc32c(&header[COVERED_FROM..]), table) == crc {
                     header[8..12].copy_from_slice(&crc.to_le_bytes());
                     return Some(header);

@@ -99,6 +99,10 @@ pub(super) struct Group {
     pub entries: Vec<Entry>,
     pub payload_bytes: usize,
     pub ticket: CommitTicket,
+    /// Whether a crash must leave all of the entries or none.
+    pub is_atomic: bool,
+    /// The number of further entries that join this group, whatever their size.
+    pub reserved_entries: usize,
     /// The permits for the group's bytes in the limit on uncommitted data. They are released with the group.
     admitted: Vec<OwnedPermit>,
     observers: Vec<(Rc<dyn CommitObserver>, i64)>,
@@ -112,18 +116,23 @@ impl Group {
             entries: Vec::new(),
             payload_bytes: 0,
             ticket: CommitTicket::default(),
+            is_atomic: false,
+            reserved_entries: 0,
             admitted: Vec::new(),
             observers: Vec::new(),
         }
     }
 
-    /// Whether a batch of `bytes` may join; the first always may.
-    pub fn takes(&self, bytes: usize) -> bool {
+    /// Whether `entries` batches with a total of `bytes` may join; the first always may.
+    pub fn takes(&self, entries: usize, bytes: usize) -> bool {
         self.entries.is_empty()
-            || (self.entries.len() < COMMIT_ENTRIES_MAX && self.payload_bytes + bytes <= COMMIT_BYTES_MAX)
+            || self.reserved_entries > 0
+            || (self.entries.len() + entries <= COMMIT_ENTRIES_MAX
+                && self.payload_bytes + bytes <= COMMIT_BYTES_MAX)
     }
 
     pub fn add(&mut self, entry: Entry, observer: Rc<dyn CommitObserver>, end: i64, admitted: OwnedPermit) {
+        self.reserved_entries = self.reserved_entries.saturating_sub(1);
         self.payload_bytes += entry.bytes.len();
         self.entries.push(entry);
         self.observers.push((observer, end));

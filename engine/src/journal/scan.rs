@@ -195,6 +195,26 @@ impl Scan {
         sound.map(|found| found.header.durable_sequence()).max().unwrap_or(0)
     }
 
+    /// The first fault in the payloads of an atomic commit that a crash may have torn. None of its entries counts then.
+    pub(crate) fn atomic_fault(&self, found: &FoundCommit, bytes: &[u8]) -> Option<String> {
+        if !commit::is_atomic(bytes) {
+            return None;
+        }
+        let mut entries = OpenedCommit::decode(&found.header, bytes).ok()?.entries.into_iter();
+        let fault = entries.find_map(|(entry, range)| commit::check_payload(&entry, &bytes[range]).err())?;
+        (found.header.id.sequence > self.durable_sequence()).then_some(fault)
+    }
+
+    /// Syncs an atomic commit whose writer may have been killed before it was durable. A power loss during the replay could otherwise
+    /// leave its records in only some of their logs.
+    pub(crate) async fn sync_if_atomic(&self, found: &FoundCommit, bytes: &[u8]) -> Result<(), IoFailure> {
+        let ScannedFile { file, path, .. } = &self.files[found.file];
+        if commit::is_atomic(bytes) {
+            file.sync().await.map_err(|error| IoFailure::new("sync", path, error))?;
+        }
+        Ok(())
+    }
+
     /// The damaged commits that may have been acknowledged: their sequence is at least `expected`, or they
     /// lie where the commit after `last` would be, whatever their damaged header says.
     pub fn damaged_after<'s>(

@@ -7,8 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::appender::Journal;
-use super::commit::{self, CommitLink, Entry};
+use super::commit::{self, CommitLink};
 use super::file::Lane;
+use super::group::Group;
 use super::space::Slot;
 use crate::bounds::{COMMIT_TIMEOUT_MS, GATHERED_PARTS_MAX, JOURNAL_RETRY_MS};
 use crate::error::{IoFailure, is_no_space};
@@ -26,11 +27,16 @@ pub(super) enum Encoded {
 
 impl Encoded {
     /// Returns the commit of `padded` bytes, and its checksum.
-    pub fn new(journal: &Journal, follows: CommitLink, entries: &[Entry], padded: usize) -> (Encoded, u32) {
-        let id = journal.settings.journal;
+    pub fn new(journal: &Journal, follows: CommitLink, group: &Group, padded: usize) -> (Encoded, u32) {
+        let (id, entries) = (journal.settings.journal, &group.entries);
         if journal.lane() == Lane::Durable || entries.len() + 2 > GATHERED_PARTS_MAX {
             let mut target = AlignedBuf::recycled(padded);
-            let crc = commit::encode(&mut target, id, follows, entries).crc;
+            let header = commit::encode(&mut target, id, follows, entries);
+            let crc = if group.is_atomic {
+                commit::mark_atomic(&mut target[..header.table_end()])
+            } else {
+                header.crc
+            };
             return (Encoded::Copied(target.freeze().slice(..padded)), crc);
         }
         let mut front = vec![0; commit::front_bytes(entries.len())];

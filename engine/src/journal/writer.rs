@@ -161,8 +161,13 @@ impl CommitWriter {
         let journal = &self.journal;
         let id = CommitId { generation: journal.settings.generation, sequence: group.sequence };
         let attests = journal.committed_sequence.get();
+        assert!(attests < group.sequence, "commit {id} is written a second time");
+        assert!(
+            !group.is_atomic || self.window.is_empty(),
+            "atomic commit {id} could outlive an earlier one"
+        );
         let follows = CommitLink { id, previous_crc: self.previous_crc, attests };
-        let (encoded, crc) = Encoded::new(journal, follows, &group.entries, padded_bytes(&group));
+        let (encoded, crc) = Encoded::new(journal, follows, &group, padded_bytes(&group));
         self.previous_crc = crc;
         let path = Rc::clone(&slot.path);
         self.window.push(group, attests, path, encoded.write(Rc::clone(journal), slot));

@@ -73,7 +73,7 @@ pub(super) struct NewBatch<'a> {
     pub now_ms: i64,
 }
 
-enum Placed {
+pub(super) enum Placed {
     New { ticket: Option<CommitTicket>, appended: Appended },
     Duplicate { appended: Appended },
 }
@@ -306,7 +306,7 @@ impl Log {
         }
     }
 
-    fn assign_and_add(
+    pub(super) fn assign_and_add(
         self: &Rc<Self>,
         origin: Origin,
         batch: &Bytes,

@@ -20,6 +20,7 @@ use super::linger::{Ended, Linger};
 use super::load::Load;
 use super::{Log, LogState, gap_between};
 use crate::batch::{BatchHeader, StoredBatch};
+use crate::error::AppendError;
 use crate::id::METADATA_TOPIC_ID;
 use crate::io::Monotonic;
 use crate::journal::commit::Entry;
@@ -127,6 +128,17 @@ impl Log {
             self.name,
             state.offsets.end()
         );
+    }
+
+    /// Makes the next batch go to the journal. The caller holds `append_lock`.
+    pub(super) async fn return_to_journal(&self) -> Result<(), AppendError> {
+        self.wait_direct().await;
+        self.volume().check_acknowledging()?;
+        let direct = &mut self.state.borrow_mut().direct;
+        if direct.on.is_some() {
+            direct.stop();
+        }
+        Ok(())
     }
 
     /// Queues the batch that was just appended for the next direct write. Returns the permit as the error if

@@ -8,6 +8,7 @@
 
 mod allocation;
 mod append;
+mod atomic;
 mod backup;
 #[doc(hidden)]
 pub mod blocking;
@@ -67,6 +68,7 @@ mod rescan;
 mod reseal;
 mod restart;
 mod retention;
+mod rewind;
 mod scan;
 mod seek;
 mod segment;
@@ -99,6 +101,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 pub use append::{Appended, Origin, VerificationGuard};
+pub(crate) use atomic::{AtomicError, AtomicPart, append_atomically};
 pub use backup::LogCut;
 pub use cold::{ColdCache, ColdTotals};
 pub(crate) use compact::SegmentInfo;
@@ -133,6 +136,7 @@ pub(crate) use replay::Replayed;
 pub(crate) use rescan::Rescan;
 pub(crate) use reseal::BatchHeaderBytes;
 pub(crate) use retention::unlink_all;
+pub(crate) use rewind::RewindError;
 pub(crate) use scan::SegmentScan;
 pub use segment::{FileKind, Index, Phase, Segment};
 pub use spill::Unflushed;
@@ -293,6 +297,8 @@ pub(crate) struct LogState {
     /// Whether a truncation is in progress: no durable checkpoint records it yet, or the segments still hold
     /// truncated data.
     is_truncating: bool,
+    /// The number of truncations since the log was opened.
+    truncations: u32,
     identity: IdentityState,
     tier: Option<Box<TieringState>>,
 }
@@ -454,6 +460,7 @@ impl Log {
             spill: seed.left_out.map(Spill::from),
             truncated_below: [0, 0],
             is_truncating: false,
+            truncations: 0,
             identity: IdentityState::default(),
             tier: None,
         };

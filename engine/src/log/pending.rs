@@ -3,7 +3,7 @@
 //! A request to many partitions begins all of its appends before it waits for any. They then share a commit, and usually only
 //! the first wait suspends.
 
-use super::Appended;
+use super::{Appended, Log};
 use crate::error::AppendError;
 use crate::journal::CommitTicket;
 
@@ -24,6 +24,10 @@ pub(super) enum Wait {
 }
 
 impl PendingAppend {
+    pub(crate) fn base_offset(&self) -> i64 {
+        self.appended.base_offset
+    }
+
     /// Resolves when the batch is as durable as the topic's `durability` requires.
     ///
     /// # Errors
@@ -35,5 +39,25 @@ impl PendingAppend {
             Wait::FinalOutcome(ticket) => ticket.outcome().await?,
         }
         Ok(self.appended)
+    }
+}
+
+impl Log {
+    /// Waits until the appends that have begun are committed. A full disk does not end the wait, because they have their space.
+    pub(crate) async fn wait_for_appends(&self) -> Result<(), AppendError> {
+        // The lock keeps a truncation from lowering the end.
+        let _paused = self.pause_appends().await;
+        loop {
+            let progress = self.progress.notified();
+            self.check_appendable()?;
+            if self.with_state(|state| state.offsets.committed() == state.offsets.end()) {
+                return Ok(());
+            }
+            self.volume().check_acknowledging()?;
+            if let Some(failure) = self.volume().journals().find_map(|journal| journal.stuck()) {
+                return Err(failure.into());
+            }
+            progress.await;
+        }
     }
 }

@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use super::segment::{FileKind, Phase};
 use super::{Log, LogPosition, LogState};
-use crate::bounds::DELETED_SEGMENTS_PER_LOCK;
+use crate::bounds::{DELETED_SEGMENTS_PER_LOCK, DRAINED_SEGMENT_BYTES_MIN};
 use crate::canary::Canary;
-use crate::error::ReadError;
+use crate::error::{AppendError, ReadError};
 use crate::format::names::{FileStage, SegmentFile, SegmentFileKind};
 use crate::format::time_index::TimestampOffset;
 use crate::volume::Discarder;
@@ -222,11 +222,36 @@ impl Log {
         if bytes == 0 || active_of(state) != active || state.offsets.end() != state.offsets.committed() {
             return;
         }
-        if is_old || state.limits().bytes == Some(0) {
+        // A truncation shortens the file of the active segment.
+        if !state.is_truncating && (is_old || state.limits().bytes == Some(0)) {
             state.roll(self.io.random());
             drop(guard);
             self.enqueue();
         }
+    }
+
+    /// Whether all records are deleted, and the active segment still takes much space for them.
+    pub(crate) fn is_drained(&self) -> bool {
+        self.is_open()
+            && self.with_state(|state| {
+                state.offsets.log_start() == state.offsets.end()
+                    && state.active().bytes >= DRAINED_SEGMENT_BYTES_MIN
+            })
+    }
+
+    /// Rolls and deletes the active segment of a [drained](Self::is_drained) log. Kafka keeps that segment, and so does the broker.
+    pub(crate) async fn free_if_drained(self: &Rc<Self>) -> Result<(), AppendError> {
+        let _paused = self.pause_appends().await;
+        if self.is_drained() {
+            self.state.borrow_mut().roll(self.io.random());
+            match self.flush_and_sync().await.inspect_err(|_| self.enqueue()) {
+                Err(failure) if failure.is_no_space() => return self.discard_drained().await,
+                flushed => flushed?,
+            };
+            let gone = self.with_state(|state| state.below(state.offsets.local_start()));
+            self.drop_segments(gone, Fate::Deleted);
+        }
+        Ok(())
     }
 
     /// Advances the log start offset to `before`, where -1 means the high watermark. Earlier records become

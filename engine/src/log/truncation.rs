@@ -85,6 +85,11 @@ impl Log {
         Ok(())
     }
 
+    /// Changes with each truncation, after which an offset may have another record.
+    pub(crate) fn truncations(&self) -> u32 {
+        self.state.borrow().truncations
+    }
+
     /// Marks the journal commits below these sequences, per lane, as belonging to an earlier log with this id.
     pub(crate) fn ignore_commits_below(&self, sequences: [u64; 2]) {
         self.state.borrow_mut().truncated_below = sequences;
@@ -112,7 +117,7 @@ impl Log {
 
     /// The end of the last batch that is entirely below `offset`. That is below `offset` if a gap follows the
     /// batch: a log must not end in a gap, because a fetch from there would find no batch.
-    async fn position_of(self: &Rc<Self>, offset: i64) -> Result<LogPosition, ReadError> {
+    pub(super) async fn position_of(self: &Rc<Self>, offset: i64) -> Result<LogPosition, ReadError> {
         self.consistent(async || {
             let Some(segment) = self.cold_segment(offset) else { return Err(ReadError::Removed) };
             if let Some(found) = self.seek(&segment, offset).await? {
@@ -172,6 +177,7 @@ impl Log {
         self.invalidate_cache();
         let mut guard = self.state.borrow_mut();
         let state = &mut *guard;
+        self.disk_space().discarded(state.tail.unwritten_bytes());
         while self.drop_front(state) {}
         for journal in volume.journals() {
             state.truncated_below[journal.lane().index()] = journal.committed_sequence() + 1;
@@ -312,6 +318,7 @@ impl LogState {
         self.direct = Direct::default();
         self.may_exceed_journal = false;
         self.is_truncating = true;
+        self.truncations = self.truncations.wrapping_add(1);
         self.identity.forget_batches();
         self.forget_uploaded_end();
         self.tier.iter_mut().for_each(|tier| tier.rolled.clear());

@@ -289,6 +289,9 @@ impl Directory {
     ) -> Result<(), IoFailure> {
         let mut commits = scan.valid_from(&self.io, self.needed(*shard, *lane));
         while let Some((found, bytes)) = commits.next().await? {
+            if scan.atomic_fault(found, &bytes).is_some() {
+                continue;
+            }
             let opened = OpenedCommit::decode(&found.header, &bytes).map(|opened| opened.entries);
             for (entry, range) in opened.unwrap_or_default() {
                 let floor = self.survey.floors.get(&entry.partition).copied().unwrap_or_default();

@@ -146,11 +146,15 @@ impl Directory {
             Ok(opened) => opened,
             Err(fault) => panic!("a commit that was sound when it was found: {fault:?}"),
         };
+        let atomic_fault = scan.atomic_fault(found, bytes);
         let check = |(entry, range): &(EntryHeader, std::ops::Range<usize>)| {
-            commit::check_payload(entry, &bytes[range.clone()]).err()
+            atomic_fault.clone().or_else(|| commit::check_payload(entry, &bytes[range.clone()]).err())
         };
         let faults: Vec<Option<String>> = opened.entries.iter().map(check).collect();
         let may_be_torn = *attestation == Attestation::Unattested;
+        if may_be_torn {
+            scan.sync_if_atomic(found, bytes).await?;
+        }
         if let (Some(what), true) = (faults.iter().flatten().next(), may_be_torn) {
             match lane {
                 Lane::Durable => self.save_torn(scan, found, bytes, what).await?,

@@ -221,6 +221,9 @@ impl LogPreview {
             let Some(opened) = opened.filter(|_| found.header.id.sequence == needed) else {
                 return Ok(false);
             };
+            if scan.atomic_fault(found, &bytes).is_some() {
+                return Ok(false);
+            }
             for (entry, range) in opened.entries.iter().filter(|(entry, _)| entry.partition == id) {
                 if entry.last_offset() < self.end {
                     continue;

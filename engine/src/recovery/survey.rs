@@ -231,8 +231,9 @@ impl Directory {
             let mut commits = scan.valid_from(&self.io, self.needed(*shard, *lane).max(attested + 1));
             while let Some((found, bytes)) = commits.next().await? {
                 let opened = OpenedCommit::decode(&found.header, &bytes).map(|opened| opened.entries);
+                let is_void = scan.atomic_fault(found, &bytes).is_some();
                 for (entry, range) in opened.unwrap_or_default() {
-                    if check_payload(&entry, &bytes[range]).is_err()
+                    if (is_void || check_payload(&entry, &bytes[range]).is_err())
                         && !Canary::TornBatchCountsAsCopy.is_active()
                         && let Some(batches) = self.survey.batches.get_mut(&entry.partition)
                         && batches.has(entry.base_offset, entry.batch_crc)

@@ -76,8 +76,10 @@ fn spread(test: &str, seeds: Range<u64>, step: u64, body: impl Fn(u64) + Sync) {
     });
     let failures = failures.into_inner().unwrap();
     if let Some((seed, message)) = failures.iter().min() {
+        // The unit tests of `embedded` include this file too.
+        let target = if env!("CARGO_CRATE_NAME") == "it" { "--test it" } else { "--lib" };
         panic!(
-            "seed {seed}: {message}\nreplay: THALWEG_SEED={seed} cargo test -p thalweg-engine --test it {test} \
+            "seed {seed}: {message}\nreplay: THALWEG_SEED={seed} cargo test -p thalweg-engine {target} {test} \
              -- --exact"
         );
     }

@@ -104,6 +104,13 @@ pub struct OwnedPermit {
 }
 
 impl OwnedPermit {
+    /// Moves up to `permits` of them to a new value.
+    pub(crate) fn split(&mut self, permits: usize) -> OwnedPermit {
+        let permits = permits.min(self.permits);
+        self.permits -= permits;
+        OwnedPermit { state: Rc::clone(&self.state), permits }
+    }
+
     /// The number of permits held.
     pub fn permits(&self) -> usize {
         self.permits

@@ -1,6 +1,10 @@
 //! The handles over a shard on the simulated driver, which can lose power and fail syncs. `tests/it/embedded.rs` has the
 //! tests on real threads and disks.
 
+mod crash;
+mod model;
+mod operations;
+
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -30,6 +34,11 @@ struct Machine {
 
 impl Machine {
     fn start(world: &SimWorld, options: Options) -> Machine {
+        Machine::try_start(world, options).unwrap()
+    }
+
+    /// None if the machine crashes during recovery.
+    fn try_start(world: &SimWorld, options: Options) -> Option<Machine> {
         world.make_dirs("/data").unwrap();
         let (runner, settings) = (SimRunner::new(world, 1), options.for_engine("/data".as_ref()));
         let io = runner.io(0).clone();
@@ -44,12 +53,17 @@ impl Machine {
             let seed = seeds(&settings, &recover(&io, &recovery).await.unwrap()).remove(0);
             Storage::open_as(Hosting::Embedded, &io, seed).await.unwrap()
         };
-        let (storage, io) = (runner.run(0, LIMIT, open).unwrap(), runner.io(0));
+        let (opened, io) = (runner.run(0, LIMIT, open), runner.io(0));
+        if world.is_dead() {
+            io.shutdown();
+            return None;
+        }
+        let storage = opened.unwrap();
         let shared = Arc::new(Shared::new(options));
         let context =
             ShardContext { id: ShardId(0), shards: 1, io: io.clone(), storage: Rc::clone(&storage) };
         io.spawn("shard", Shard::new(&context, Arc::clone(&shared)).serve()).detach();
-        Machine { runner, storage, engine: Engine::without_threads(shared) }
+        Some(Machine { runner, storage, engine: Engine::without_threads(shared) })
     }
 
     fn new(seed: u64) -> Machine {

@@ -1,0 +1,217 @@
+//! A model of the logs in plain vectors, and random operations that run on both it and an engine.
+
+use std::pin::Pin;
+
+use crate::io::sim::Prng;
+use crate::{Engine, Error, LogHandle, Record};
+
+pub const LOGS: usize = 3;
+pub const NAMES: [&str; LOGS] = ["a", "b", "c"];
+
+/// Stands for a record. Its timestamp is random, and so identifies it.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Item {
+    pub timestamp_ms: i64,
+    bytes: usize,
+    is_first_of_append: bool,
+}
+
+impl Item {
+    fn record(&self) -> Record {
+        let value = vec![self.timestamp_ms as u8 | 1; self.bytes];
+        Record::new(value).key([u8::from(self.is_first_of_append)]).timestamp_ms(self.timestamp_ms)
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ModelLog {
+    start: u64,
+    items: Vec<Item>,
+}
+
+impl ModelLog {
+    fn end(&self) -> u64 {
+        self.start + self.items.len() as u64
+    }
+
+    /// Reads a log, and checks its size and a search by time against its records.
+    pub async fn read(log: &LogHandle) -> ModelLog {
+        let offsets = log.offsets().await.unwrap();
+        let mut found = ModelLog { start: offsets.start, items: Vec::new() };
+        while found.end() < offsets.end {
+            let records = log.read(found.end(), 1 << 20).await.unwrap();
+            assert!(!records.is_empty());
+            for record in records {
+                let (bytes, is_first_of_append) =
+                    (record.value.as_ref().unwrap().len(), record.key.unwrap()[0] == 1);
+                let item = Item { timestamp_ms: record.timestamp_ms, bytes, is_first_of_append };
+                assert!(record.offset == found.end() && record.value == item.record().value);
+                found.items.push(item);
+            }
+        }
+        assert!(log.size_bytes().await.unwrap() >= found.items.iter().map(|item| item.bytes as u64).sum());
+        let time = found.items.last().map_or(0, |last| last.timestamp_ms);
+        let first = found.items.iter().position(|item| item.timestamp_ms >= time);
+        assert_eq!(log.offset_for_timestamp(time).await.unwrap(), first.map(|at| found.start + at as u64));
+        found
+    }
+}
+
+pub type Model = [ModelLog; LOGS];
+
+#[derive(Clone, Debug)]
+pub enum Operation {
+    Append(usize, Vec<Item>),
+    AppendAndSync(usize, Vec<Item>),
+    AppendAt(usize, u64, Vec<Item>),
+    Batch(Vec<(usize, Option<u64>, Vec<Item>)>),
+    Truncate(usize, u64),
+    RestartAt(usize, u64),
+    DeleteBefore(usize, u64),
+    /// Deletes the log, and creates it again.
+    Recreate(usize),
+}
+
+/// The offsets that an operation returns; None if it is refused.
+pub type Outcome = Option<Vec<u64>>;
+
+impl Operation {
+    /// Operations that start together. Some are invalid.
+    pub fn burst(prng: &mut Prng, model: &Model, bytes_max: u64) -> Vec<Operation> {
+        let mut model = model.clone();
+        let mut burst = Vec::new();
+        for _ in 0..prng.between(1, 5) {
+            let operation = Operation::random(prng, &model, bytes_max, burst.is_empty());
+            if matches!(operation, Operation::Recreate(_)) {
+                return vec![operation];
+            }
+            operation.apply(&mut model);
+            burst.push(operation);
+        }
+        burst
+    }
+
+    /// Deletions come only `is_first`, because they do not wait for appends in flight.
+    fn random(prng: &mut Prng, model: &Model, bytes_max: u64, is_first: bool) -> Operation {
+        let items = |prng: &mut Prng| {
+            let item = |number| Item {
+                timestamp_ms: prng.below(1 << 40) as i64,
+                bytes: prng.below(bytes_max) as usize,
+                is_first_of_append: number == 0,
+            };
+            let mut items: Vec<_> = (0..2).map(item).collect();
+            items.truncate(prng.between(1, 2) as usize);
+            items
+        };
+        let log = prng.below(LOGS as u64) as usize;
+        let (start, end) = (model[log].start, model[log].end());
+        let offset = prng.between(start.saturating_sub(1), end + 1);
+        match prng.below(if is_first { 20 } else { 15 }) {
+            0..4 => Operation::Append(log, items(prng)),
+            4 => Operation::AppendAndSync(log, items(prng)),
+            5 => Operation::AppendAt(log, prng.pick(&[offset, end]), items(prng)),
+            6..12 => {
+                let part = |_| {
+                    let log = prng.below(LOGS as u64) as usize;
+                    (log, prng.chance(0.2).then(|| model[log].end()), items(prng))
+                };
+                Operation::Batch((0..3).map(part).collect())
+            }
+            12..14 => Operation::Truncate(log, offset),
+            14 => Operation::RestartAt(log, prng.pick(&[0, start, offset, end, end + (1 << 33)])),
+            15..19 => Operation::DeleteBefore(log, prng.pick(&[offset, end])),
+            _ => Operation::Recreate(log),
+        }
+    }
+
+    pub fn apply(&self, model: &mut Model) -> Outcome {
+        let mut changed = model.clone();
+        let mut append = |log: usize, expected: Option<u64>, items: &[Item]| {
+            let end = changed[log].end();
+            changed[log].items.extend(items);
+            expected.is_none_or(|expected| expected == end).then_some(end)
+        };
+        let mut offsets = Vec::new();
+        match *self {
+            Operation::Append(log, ref items) | Operation::AppendAndSync(log, ref items) => {
+                offsets.push(append(log, None, items)?)
+            }
+            Operation::AppendAt(log, offset, ref items) => offsets.push(append(log, Some(offset), items)?),
+            Operation::Batch(ref parts) => {
+                offsets = parts
+                    .iter()
+                    .map(|(log, expected, items)| append(*log, *expected, items))
+                    .collect::<Option<_>>()?;
+            }
+            Operation::Truncate(log, offset) => {
+                let kept = offset.checked_sub(changed[log].start)? as usize;
+                if changed[log]
+                    .items
+                    .get(kept..)?
+                    .first()
+                    .is_some_and(|next| kept > 0 && !next.is_first_of_append)
+                {
+                    return None;
+                }
+                changed[log].items.truncate(kept);
+            }
+            Operation::RestartAt(log, start) => changed[log] = ModelLog { start, items: Vec::new() },
+            Operation::DeleteBefore(log, offset) => {
+                let start = offset.max(model[log].start);
+                changed[log] = ModelLog {
+                    start,
+                    items: model[log].items.get((start - model[log].start) as usize..)?.to_vec(),
+                };
+            }
+            Operation::Recreate(log) => changed[log] = ModelLog::default(),
+        }
+        *model = changed;
+        Some(offsets)
+    }
+
+    /// Queues the operation now, and returns its result.
+    pub fn start(&self, engine: &Engine, logs: &[LogHandle]) -> Pin<Box<dyn Future<Output = Outcome>>> {
+        let records = |items: &[Item]| items.iter().map(Item::record).collect::<Vec<_>>();
+        match *self {
+            Operation::Append(log, ref items) => {
+                outcome(logs[log].append(records(items)), |offset| vec![offset])
+            }
+            Operation::AppendAndSync(log, ref items) => {
+                let (append, sync) = (logs[log].append_unsynced(records(items)), logs[log].sync());
+                outcome(async { sync.await.and(append.await) }, |offset| vec![offset])
+            }
+            Operation::AppendAt(log, offset, ref items) => {
+                outcome(logs[log].append_at(offset, records(items)), move |()| vec![offset])
+            }
+            Operation::Batch(ref parts) => {
+                let mut batch = engine.batch();
+                for (log, expected, items) in parts {
+                    match expected {
+                        Some(offset) => batch.append_at(&logs[*log], *offset, records(items)),
+                        None => batch.append(&logs[*log], records(items)),
+                    };
+                }
+                outcome(batch.commit(), |offsets| offsets)
+            }
+            Operation::Truncate(log, offset) => outcome(logs[log].truncate(offset), |()| vec![]),
+            Operation::RestartAt(log, offset) => outcome(logs[log].restart_at(offset), |()| vec![]),
+            Operation::DeleteBefore(log, offset) => outcome(logs[log].delete_before(offset), |()| vec![]),
+            Operation::Recreate(log) => {
+                let (deleted, created) = (engine.delete_log(NAMES[log], 0), engine.log_async(NAMES[log], 0));
+                outcome(async { deleted.await.and(created.await) }, |_| vec![])
+            }
+        }
+    }
+}
+
+fn outcome<T>(
+    result: impl Future<Output = Result<T, Error>> + 'static,
+    offsets: impl FnOnce(T) -> Vec<u64> + 'static,
+) -> Pin<Box<dyn Future<Output = Outcome>>> {
+    Box::pin(async {
+        match result.await {
+            Err(Error::Conflict { .. } | Error::OutOfRange { .. } | Error::InvalidArgument(_)) => None,
+            result => Some(offsets(result.unwrap())),
+        }
+    })
+}
