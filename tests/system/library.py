@@ -4,6 +4,7 @@
 
 The project resolves its own dependencies, without the workspace's lock file and profiles, so it needs the registry. Its
 dependency is a commit of the checkout's current files. Compiled third-party crates stay in target/library for the next run.
+It includes the engine's examples, and so runs the storage tests of openraft.
 """
 
 import argparse
@@ -16,6 +17,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 BUILD = Path(os.environ.get("CARGO_TARGET_DIR") or ROOT / "target").resolve() / "library"
+EXAMPLES = ROOT / "engine/examples"
 
 MANIFEST = """
 [package]
@@ -26,6 +28,10 @@ edition = "2024"
 [dependencies]
 thalweg-engine = {{ git = "{url}" }}
 thalweg-server = {{ git = "{url}", default-features = false }}
+{raft_dependencies}
+
+[lints.rust]
+warnings = "deny"
 
 [profile.dev]
 debug = false
@@ -65,14 +71,20 @@ def commit_files(repository: Path) -> None:
 
 def create_project(project: Path, repository: Path) -> None:
     (project / "src/bin").mkdir(parents=True)
-    (project / "Cargo.toml").write_text(MANIFEST.format(url=repository.as_uri()))
+    lines = (EXAMPLES / "raft/Cargo.toml").read_text().split("[dependencies]\n")[1].split("\n\n")[0].splitlines()
+    raft_dependencies = "\n".join(line for line in lines if not line.startswith("thalweg-"))
+    (project / "Cargo.toml").write_text(MANIFEST.format(url=repository.as_uri(), raft_dependencies=raft_dependencies))
     (project / "src/main.rs").write_text(PROGRAM)
-    shutil.copy(ROOT / "engine/examples/queue.rs", project / "src/bin")
+    for example in ("queue.rs", "event_store.rs"):
+        shutil.copy(EXAMPLES / example, project / "src/bin")
+    shutil.copytree(EXAMPLES / "raft/src", project / "src/bin/raft")
     shutil.copy(ROOT / "rust-toolchain.toml", project)
 
 
 def check(project: Path) -> None:
-    environment = {**os.environ, "CARGO_TARGET_DIR": str(BUILD), "RUSTC_WORKSPACE_WRAPPER": ""}
+    # The Raft example is outside the workspace, so its format and lints are checked here.
+    subprocess.run(["rustfmt", "--check", "--edition=2024", EXAMPLES / "raft/src/main.rs"], cwd=ROOT, check=True)
+    environment = {**os.environ, "CARGO_TARGET_DIR": str(BUILD), "RUSTC_WORKSPACE_WRAPPER": "clippy-driver"}
     subprocess.run(["cargo", "build", "--bins"], cwd=project, env=environment, check=True)
     if "mimalloc" in (project / "Cargo.lock").read_text():
         sys.exit("library: the project depends on mimalloc, although it has turned the feature off")
@@ -85,13 +97,19 @@ def check(project: Path) -> None:
     drained = [run("queue", "data", "drain").split() for _ in range(2)]
     if drained != [["first", "second", "third"], []]:
         sys.exit(f"library: draining the queue twice printed {drained}")
+    run("event_store", "bank", "deposit", "savings", "100")
+    run("event_store", "bank", "transfer", "savings", "rent", *["40"] * 16)
+    histories = [run("event_store", "bank", "history", account, "0").split() for account in ("savings", "rent")]
+    if histories != [["+100", "-40", "-40"], ["+40", "+40"]]:
+        sys.exit(f"library: concurrent transfers of 40 out of 100 left {histories}")
+    print(run("raft"), end="")
 
 
 def remove_builds_of(repository: Path) -> None:
     """Cargo keeps a clone and the compiled crates of each git dependency, and no later run can use them."""
     clones = Path(os.environ.get("CARGO_HOME") or Path.home() / ".cargo") / "git"
-    for path in [*clones.glob(f"*/{repository.name}-*"), *BUILD.glob("debug/*/*thalweg*"), *BUILD.glob("debug/deps/outside-*"),
-                 *BUILD.glob("debug/deps/queue-*")]:
+    programs = [path for name in ("outside", "queue", "event_store", "raft") for path in BUILD.glob(f"debug/deps/{name}-*")]
+    for path in [*clones.glob(f"*/{repository.name}-*"), *BUILD.glob("debug/*/*thalweg*"), *programs]:
         if path.is_dir():
             shutil.rmtree(path)
         else:

@@ -138,3 +138,10 @@ impl Error {
         }
     }
 }
+
+/// For traits that demand an I/O error. [`downcast`](std::io::Error::downcast) returns the original.
+impl From<Error> for std::io::Error {
+    fn from(error: Error) -> std::io::Error {
+        std::io::Error::other(error)
+    }
+}
