@@ -75,7 +75,9 @@ fn parse_amount(text: &str) -> Result<i64> {
 }
 
 fn run(words: &[&str]) -> Result<()> {
-    let [dir, command @ ("deposit" | "transfer" | "history"), account, rest @ ..] = words else { return Err(USAGE.into()) };
+    let [dir, command @ ("deposit" | "transfer" | "history"), account, rest @ ..] = words else {
+        return Err(USAGE.into());
+    };
     let engine = Engine::open(dir, Options::default())?;
     let account = engine.log(account, 0)?;
     match (*command, rest) {

@@ -147,7 +147,7 @@
 //!
 //! The logs are Kafka partitions. Set a standalone Thalweg broker's `log.dirs` to the directory, also after a crash, and it serves
 //! each name as a topic without retention or compaction. It adds empty logs for missing partition numbers. The directory's lock
-//! admits one engine or broker at a time. `thalweg verify` and `thalweg recover` work on the directory of a closed engine.
+//! admits one engine or broker at a time. `thalweg backup`, `restore`, `verify` and `recover` work while the engine is closed.
 //!
 //! The engine also opens the directory of a stopped standalone broker, which must be its only one. It ignores the topics'
 //! settings, and deletes or compacts only on request; the broker applies them again when it runs, also to records from the engine.

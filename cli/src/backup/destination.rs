@@ -17,6 +17,7 @@ use thalweg_lifecycle::backup::{INCOMPLETE_NAME, MANIFEST_NAME, MEMBER_MARK_NAME
 use super::backup_lock::BackupLock;
 use super::copier::Copier;
 use super::files::{self, Access, failed};
+use super::library;
 use super::log_dir::{self, LOCK_NAME, LogDirs};
 use super::manifest::Manifest;
 use super::partition::Plan;
@@ -63,7 +64,7 @@ impl Destination {
         }
         check_not_mounted(&dir)?;
         let mut access = Access::at(&source.dirs[0])?;
-        let file_access = Access::at(&source.dirs[0].join(meta_properties::FILE_NAME))?;
+        let file_access = Access::at(&library::reference_file(&source.dirs[0]))?;
         let previous = Previous::open(&dir, &source.identity, file_access, overwrites)?;
         if dir.exists() {
             // Keep the permissions of an existing directory, which the operator may have restricted.
@@ -100,8 +101,12 @@ impl Destination {
     fn build(&self, mut source: Source, room: &Room, copier: &mut Copier) -> Result<bool> {
         let cuts = self.copy(std::mem::take(&mut source.partitions), room, copier)?;
         let (staging, access) = (&self.staging, self.file_access);
-        access
-            .write(&staging.join(meta_properties::FILE_NAME), &meta_properties::encode(&source.identity))?;
+        if !source.is_library() {
+            access.write(
+                &staging.join(meta_properties::FILE_NAME),
+                &meta_properties::encode(&source.identity),
+            )?;
+        }
         let marks = [(source.is_member, MEMBER_MARK_NAME), (source.keeps_deleted_topics, ENGINE_MARK_NAME)];
         for (_, name) in marks.into_iter().filter(|(is_set, _)| *is_set) {
             access.write(&staging.join(name), &[])?;
@@ -164,7 +169,8 @@ impl Destination {
         if losses.is_empty() {
             return Ok(());
         }
-        losses.iter().for_each(|loss| tell!("The broker's partition {loss}"));
+        let subject = if source.is_library() { "The log" } else { "The broker's partition" };
+        losses.iter().for_each(|loss| tell!("{subject} {loss}"));
         Err(Status::WouldLoseRecords.because(format!(
             "The backup in {} may have the only copy of these records, so it is unchanged. Restore them, or back up to another \
              directory. To give them up, add --overwrite.",
@@ -253,7 +259,7 @@ impl Previous {
                 "is not empty, and is no backup ({MANIFEST_NAME} is missing). Name a new directory."
             ));
         };
-        if !log_dir::identity(dir)?.is_some_and(|other| log_dir::is_same_broker(identity, &other)) {
+        if !library::identity_of(dir)?.is_some_and(|other| log_dir::is_same_broker(identity, &other)) {
             return refused(
                 "is the backup of another broker: meta.properties differs. Name a new directory.",
             );

@@ -22,9 +22,9 @@ use thalweg_lifecycle::backup::{MANIFEST_NAME, PartitionCut, check_startable};
 use thalweg_metadata::METADATA_LOG;
 use thalweg_zookeeper::SESSION_FILE;
 
-use super::Result;
 use super::files::{self, Access, failed};
 use super::status::Status;
+use super::{Result, library};
 use crate::failure::Failure;
 
 pub(super) const LOCK_NAME: &str = ".lock";
@@ -89,7 +89,8 @@ impl LogDirs {
         let (mut found, mut offline) = (Vec::new(), Vec::new());
         for dir in resolve_all(paths)? {
             check_startable(&dir, false).map_err(|error| Failure::message(format!("The {error}.")))?;
-            match identity(&dir).transpose() {
+            let stored = if paths.len() == 1 { library::identity_of(&dir) } else { identity(&dir) };
+            match stored.transpose() {
                 Some(Ok(identity)) => found.push((Lock::shared(&dir)?, identity, dir)),
                 Some(Err(failure)) => offline.push(format!("{}: {}", dir.display(), failure.text())),
                 None if !dir.exists() => offline.push(format!("{}: it does not exist", dir.display())),
@@ -101,6 +102,10 @@ impl LogDirs {
             return Err(Failure::message(format!("Cannot copy {}", offline.join("\nCannot copy "))));
         };
         let is_running = found.iter().any(|(lock, ..)| lock.is_none());
+        if is_running && *identity == library::IDENTITY {
+            let dir = paths[0].display();
+            return Err(Status::Busy.because(format!("A program has {dir} open. Close its engine first.")));
+        }
         if found
             .iter()
             .any(|(lock, other, _)| !is_same_broker(identity, other) || is_running && lock.is_some())
@@ -118,7 +123,8 @@ impl LogDirs {
     pub fn of_backup(dir: &Path) -> Result<LogDirs> {
         let path = dir.join(meta_properties::FILE_NAME);
         let missing = || Failure::message(format!("{} is missing. Copy it from the broker.", path.display()));
-        let identity = MetaProperties { directory_id: None, ..identity(dir)?.ok_or_else(missing)? };
+        let identity =
+            MetaProperties { directory_id: None, ..library::identity_of(dir)?.ok_or_else(missing)? };
         Ok(LogDirs {
             dirs: vec![dir.to_owned()],
             identity,
@@ -227,6 +233,12 @@ pub(super) fn check_clean(dir: &Path, advice: &str) -> Result<()> {
     // A backup has no journal, and its copy may lack the hidden marker.
     if is_marked && !is_guarded(dir) || is_unused_backup(dir)? {
         return Ok(());
+    }
+    if library::owns(dir) {
+        return Err(Failure::message(format!(
+            "The engine of {} was not closed, so its segments may lack acknowledged records. Open it and close it first.",
+            dir.display()
+        )));
     }
     Err(Failure::message(format!(
         "The broker of {} was not shut down cleanly, so its segments may lack acknowledged records. Start the broker, which \

@@ -33,6 +33,15 @@ pub(super) fn find(source: &Source, dir: &Path, manifest: &Manifest) -> Result<V
         if loss.is_none() && !source.version.continues(&version, manifest::topic_of(name)) {
             loss = after_rewind(partition, &dir, &sizes)?;
         }
+        // Only the ids tell the directories of two programs apart.
+        if source.is_library()
+            && partition.is_some_and(|it| source::stored_id(&dir).is_ok_and(|id| id != it.stored_id))
+        {
+            loss = Some(
+                "has another id than in the backup: it was created again, or this is another directory"
+                    .to_owned(),
+            );
+        }
         losses.extend(loss.map(|loss| format!("{name} {loss}.")));
     }
     Ok(losses)
@@ -94,6 +103,9 @@ fn missing(source: &Source, manifest: &Manifest) -> Vec<String> {
     let missing =
         manifest.partitions.iter().filter(|(name, files)| !present.contains(*name) && has_records(files));
     let describe = |(name, _)| {
+        if source.is_library() {
+            return format!("{name} is missing: it was deleted or lost.");
+        }
         format!(
             "{name} is missing. A cluster member can tell whether it was deleted, reassigned or lost only while it runs and is ready, \
              so update the backup then."

@@ -25,6 +25,7 @@ mod copier;
 mod destination;
 mod files;
 mod last_batch;
+mod library;
 mod lineage;
 mod log_dir;
 mod loss;

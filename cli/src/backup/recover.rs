@@ -5,15 +5,15 @@ use std::io::Write;
 use std::path::PathBuf;
 
 use nix::unistd::{Gid, Uid, geteuid, setegid, seteuid};
-use thalweg_engine::checkpoint::BASE_NAME;
 use thalweg_engine::format::names::{DirectoryStage, PartitionDirectory};
-use thalweg_engine::format::{meta_properties, topic_id};
+use thalweg_engine::format::topic_id;
 use thalweg_engine::id::{METADATA_TOPIC_ID, TopicPartition};
 use thalweg_engine::io::DriverChoice;
 use thalweg_engine::reactor::Io;
 use thalweg_engine::recovery::resolve::{self, Change, Dispute, HeldSide, Inspection, Records};
 
 use super::files::Access;
+use super::library;
 use super::log_dir::{self, Lock};
 use super::status::{self, Status};
 use super::{CONFIG, LOG_DIRS, Result};
@@ -81,10 +81,10 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
             }
         }
         check_resolved(offline, incomplete)?;
-        if log_dir::identity(&dirs[0])?.is_none() {
+        if library::owns(&dirs[0]) {
             return Ok(writeln!(
                 out,
-                "Open the directory again, and check the positions of the readers of the affected logs."
+                "Open the engine, and check the positions of the affected logs' readers."
             )?);
         }
         Ok(writeln!(
@@ -125,8 +125,7 @@ fn log_dirs(options: &Parsed) -> Result<Vec<PathBuf>> {
                 dir.display()
             )));
         }
-        // The engine library writes a checkpoint, but no meta.properties.
-        if log_dir::identity(dir)?.is_none() && !log_dir::is_used(dir)? {
+        if library::identity_of(dir)?.is_none() {
             let dir = dir.display();
             return Err(Failure::message(format!(
                 "{dir} has no meta.properties. Name the directories of log.dirs, not a partition's."
@@ -157,9 +156,7 @@ fn lock(dirs: &[PathBuf], changes_files: bool) -> Result<Vec<Lock>> {
     if !changes_files {
         return dirs.iter().map(|dir| Lock::shared(dir)?.ok_or_else(|| log_dir::in_use(dir))).collect();
     }
-    let own_files =
-        [meta_properties::FILE_NAME, BASE_NAME, log_dir::LOCK_NAME].map(|name| dirs[0].join(name));
-    let owner = Access::at(own_files.iter().find(|path| path.exists()).unwrap_or(&own_files[0]))?;
+    let owner = Access::at(&library::reference_file(&dirs[0]))?;
     let locks = dirs.iter().map(|dir| Lock::exclusive(dir, owner)).collect::<Result<_>>()?;
     if geteuid().is_root() {
         setegid(Gid::from_raw(owner.gid))

@@ -26,7 +26,7 @@ pub(super) struct Source {
     pub identity: MetaProperties,
     pub is_member: bool,
     /// Whether it is known which partitions the broker should have, so that `offline` is complete. False for
-    /// a stopped cluster member.
+    /// a stopped cluster member, and for the engine library.
     pub has_metadata: bool,
     pub partitions: Vec<Partition>,
     /// A message for each missing partition or directory, with the reason.
@@ -39,6 +39,10 @@ pub(super) struct Source {
 }
 
 impl Source {
+    pub fn is_library(&self) -> bool {
+        self.identity == super::library::IDENTITY
+    }
+
     pub fn bytes(&self) -> u64 {
         self.partitions.iter().map(Partition::bytes).sum()
     }

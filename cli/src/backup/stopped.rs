@@ -18,6 +18,7 @@ use thalweg_metadata::METADATA_TOPIC;
 use thalweg_protocol::batch::HEADER_BYTES;
 
 use super::files::{self, failed};
+use super::library;
 use super::lineage::Version;
 use super::log_dir::{self, LogDirs};
 use super::manifest::Manifest;
@@ -33,7 +34,9 @@ const REFUSED_NAME: &str = "thalweg.refused";
 pub(super) fn read(dirs: &LogDirs, is_wanted: impl Fn(&str) -> bool) -> Result<Source> {
     source::raise_open_files_limit();
     dirs.dirs.iter().try_for_each(|dir| log_dir::check_clean(dir, "A backup also works while it runs."))?;
-    let is_member = is_member(dirs)?;
+    let is_library = dirs.identity == library::IDENTITY;
+    let is_member = !is_library && is_member(dirs)?;
+    let has_metadata = !is_member && !is_library;
     let (mut partitions, mut offline) = (Vec::new(), dirs.offline.clone());
     let (found, mut reader) = (log_dir::partitions(&dirs.dirs)?, Reader::new(&dirs.dirs)?);
     let is_read = |topic: &str| is_wanted(topic) && !(is_member && topic == METADATA_TOPIC);
@@ -57,7 +60,7 @@ pub(super) fn read(dirs: &LogDirs, is_wanted: impl Fn(&str) -> bool) -> Result<S
             for (id, path) in &reader.held {
                 let name = match image.topic_by_id(id.topic) {
                     Some(topic) if is_read(&topic.name) => format!("{}-{}", topic.name, id.index),
-                    None if is_member => id.to_string(),
+                    None if !has_metadata => id.to_string(),
                     _ => continue,
                 };
                 offline.push(format!("partition {name}: {}", is_held(path).text()));
@@ -65,19 +68,19 @@ pub(super) fn read(dirs: &LogDirs, is_wanted: impl Fn(&str) -> bool) -> Result<S
         }
         Err(failure) => offline.push(format!("the metadata: {}", failure.text())),
     }
-    if is_member {
+    if !has_metadata {
         let mut missing = reader.checkpointed(&dirs.dirs)?;
         missing.retain(|name| is_read(&name.0) && !found.contains_key(name));
         offline.extend(missing.into_iter().map(not_found));
     }
-    let mut keeps_deleted_topics = false;
+    let mut keeps_deleted_topics = is_library;
     for dir in dirs.dirs.iter().filter(|_| !is_member) {
         keeps_deleted_topics |= dir.join(ENGINE_MARK_NAME).exists() || log_dir::is_kafkas(dir)?;
     }
     Ok(Source {
         identity: dirs.identity.clone(),
         is_member,
-        has_metadata: !is_member,
+        has_metadata,
         partitions,
         offline,
         log_dirs: dirs.dirs.clone(),

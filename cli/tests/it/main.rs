@@ -4,6 +4,7 @@
 
 mod fake_broker;
 mod hanging;
+mod library;
 mod output;
 mod restore;
 #[cfg(feature = "librdkafka")]

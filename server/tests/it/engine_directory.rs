@@ -36,7 +36,17 @@ fn append_and_wait(dir: &std::path::Path) {
         let appends: Vec<_> =
             (0..RECORDS).map(|at| log.append([Record::new(at.to_string()).timestamp_ms(1)])).collect();
         appends.into_iter().try_for_each(|append| append.wait().map(drop)).unwrap();
+        // The broker must replay the last record from an atomic commit, and not what was truncated.
+        log.append([Record::new("truncated")]).wait().unwrap();
+        log.truncate(RECORDS as u64 - 2).wait().unwrap();
+        let mut batch = engine.batch();
+        for at in RECORDS - 2..RECORDS {
+            batch.append(&log, [Record::new(at.to_string()).timestamp_ms(1)]);
+        }
+        batch.commit().wait().unwrap();
     }
+    engine.log("deleted", 0).unwrap().append([Record::new("deleted")]).wait().unwrap();
+    engine.delete_log("deleted", 0).wait().unwrap();
     println!("\nacknowledged");
     std::io::stdin().read_line(&mut String::new()).unwrap();
 }
@@ -76,6 +86,7 @@ fn a_broker_serves_all_records_of_a_killed_engine_and_hands_the_directory_back()
 
     let engine = Engine::open(&dir, Options::default()).unwrap();
     assert_eq!(engine.logs().len(), 8, "the metadata log is hidden");
+    assert!(matches!(engine.delete_log("gaps", 4).wait(), Err(Error::Unusable(_))));
     expected.push("broker".into());
     for (name, partition) in LOGS {
         assert_eq!(values(&engine, name, partition), expected);

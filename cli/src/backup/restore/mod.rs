@@ -31,7 +31,7 @@ use super::manifest::Manifest;
 use super::source::{Partition, Source};
 use super::{
     CONFIG, IGNORE_DAMAGE, LOG_DIRS, Result, THROTTLE, accept_offline, broker_config, contents, copier,
-    log_dir, named_log_dirs, paths, status,
+    library, log_dir, named_log_dirs, paths, status,
 };
 use crate::bounds::{RESTORE_EPOCH_CLOCK_MS, RESTORE_EPOCH_SKIP};
 use crate::broker_config::{FROM_ENV, OVERRIDE};
@@ -137,6 +137,12 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
             from.display()
         )));
     }
+    if source.is_library() && (!topics.is_empty() || dirs.len() > 1) {
+        return Err(Failure::message(format!(
+            "{} is a backup of the engine library. Restore it without --topic, to one directory.",
+            from.display()
+        )));
+    }
     topics::check_present(&source, &topics)?;
     let request = format!("from {} topics {topics:?}", from.display());
     let dirs = log_dir::resolve_all(&dirs)?;
@@ -156,12 +162,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
         report_other_defaults(&source.topic_defaults, &defaults);
     }
     let what = match is_whole {
-        true => restore_all(
-            source,
-            &mut target,
-            Access::at(&from.join(meta_properties::FILE_NAME))?,
-            &mut copier,
-        )?,
+        true => restore_all(source, &mut target, Access::at(&library::reference_file(&from))?, &mut copier)?,
         false => topics::restore(source, &topics, &defaults, &mut target, &mut copier)?,
     };
     for aside in target.finish()? {
@@ -242,7 +243,7 @@ fn restore_all(
         aborted => aborted?,
     }
     skip_epochs(&mut source.partitions);
-    let count = source.partitions.len();
+    let (count, is_library) = (source.partitions.len(), source.is_library());
     let staged = target.stage(source.partitions, copier)?;
     target.move_aside(&existing)?;
     target.move_in(&staged, |_| false)?;
@@ -250,12 +251,18 @@ fn restore_all(
     let marks =
         [(source.keeps_deleted_topics, ENGINE_MARK_NAME), (target.dirs.len() > 1, MULTIPLE_DIRS_MARK_NAME)];
     for dir in &target.dirs {
-        access.replace(&dir.join(meta_properties::FILE_NAME), &meta_properties::encode(&source.identity))?;
+        if !is_library {
+            access
+                .replace(&dir.join(meta_properties::FILE_NAME), &meta_properties::encode(&source.identity))?;
+        }
         for (_, name) in marks.iter().filter(|(is_set, _)| *is_set) {
             access.write(&dir.join(name), &[])?;
         }
     }
     Lineage::after_full_restore(&new_restore_id(), &source.version).write(&target.dirs, access)?;
+    if is_library {
+        return Ok(format!("{count} logs"));
+    }
     Ok(format!("{count} partitions of broker {}", source.identity.node_id.unwrap_or(0)))
 }
 

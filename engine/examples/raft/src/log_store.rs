@@ -70,7 +70,10 @@ impl LogStore {
 }
 
 impl RaftLogReader<Types> for LogStore {
-    async fn try_get_log_entries<R: RangeBounds<u64> + Send>(&mut self, range: R) -> io::Result<Vec<EntryOf<Types>>> {
+    async fn try_get_log_entries<R: RangeBounds<u64> + Send>(
+        &mut self,
+        range: R,
+    ) -> io::Result<Vec<EntryOf<Types>>> {
         let _stable = self.removal.read().await;
         let stored = self.entries.offsets().await?;
         let mut next = stored.start.max(match range.start_bound() {
@@ -81,7 +84,9 @@ impl RaftLogReader<Types> for LogStore {
         let mut entries = Vec::new();
         while stored.contains(&next) && range.contains(&next) {
             let records = self.entries.read(next, READ_BYTES).await?;
-            for record in records.iter().filter(|it| stored.contains(&it.offset) && range.contains(&it.offset)) {
+            for record in
+                records.iter().filter(|it| stored.contains(&it.offset) && range.contains(&it.offset))
+            {
                 entries.push(decode(record)?);
             }
             next = records.next_offset();
@@ -124,7 +129,9 @@ impl RaftLogStorage<Types> for LogStore {
         I: IntoIterator<Item = EntryOf<Types>> + Send,
     {
         let (entries, stored) = (Vec::from_iter(entries), self.entries.offsets().await?);
-        if let Some(first) = entries.first().filter(|first| stored.is_empty() && first.log_id.index != stored.end) {
+        if let Some(first) =
+            entries.first().filter(|first| stored.is_empty() && first.log_id.index != stored.end)
+        {
             self.entries.restart_at(first.log_id.index).await?;
         }
         for entries in entries.chunks(ENTRIES_PER_BATCH) {
@@ -142,7 +149,10 @@ impl RaftLogStorage<Types> for LogStore {
     async fn truncate_after(&mut self, last: Option<LogIdOf<Types>>) -> io::Result<()> {
         let _exclusive = self.removal.write().await;
         let stored = self.entries.offsets().await?;
-        Ok(self.entries.truncate(last.map_or(0, |last| last.index + 1).clamp(stored.start, stored.end)).await?)
+        Ok(self
+            .entries
+            .truncate(last.map_or(0, |last| last.index + 1).clamp(stored.start, stored.end))
+            .await?)
     }
 
     async fn purge(&mut self, last: LogIdOf<Types>) -> io::Result<()> {

@@ -52,7 +52,9 @@ impl RaftStateMachine<Types> for StateMachine {
             match entry.payload {
                 EntryPayload::Blank => (),
                 EntryPayload::Normal(command) => self.commands.push(command),
-                EntryPayload::Membership(members) => self.applied.last_membership = StoredMembership::new(Some(entry.log_id), members),
+                EntryPayload::Membership(members) => {
+                    self.applied.last_membership = StoredMembership::new(Some(entry.log_id), members)
+                }
             }
             if let Some(responder) = responder {
                 responder.send(());
