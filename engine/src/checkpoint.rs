@@ -441,9 +441,9 @@ fn decode_partition(reader: &mut Reader<'_>, version: u16) -> Result<PartitionCh
             });
         }
     }
-    let (mut told, mut cut_below) = (None, [0, 0]);
+    let (mut high_watermark, mut cut_below) = (None, [0, 0]);
     if version >= 7 {
-        told = Some(reader.i64()?).filter(|told| *told != NO_HIGH_WATERMARK);
+        high_watermark = Some(reader.i64()?).filter(|offset| *offset != NO_HIGH_WATERMARK);
         cut_below = [reader.u64()?, reader.u64()?];
     }
     Ok(PartitionCheckpoint {
@@ -458,7 +458,7 @@ fn decode_partition(reader: &mut Reader<'_>, version: u16) -> Result<PartitionCh
         producers,
         open,
         aborted,
-        told,
+        told: high_watermark,
         cut_below,
     })
 }

@@ -110,7 +110,7 @@ pub(super) struct Directory {
     /// The offline partitions whose evidence is already saved, usually by an earlier recovery.
     pub refused_before: HashSet<PartitionId>,
     /// Partitions whose segments cannot be written.
-    pub left_out: HashMap<PartitionId, Unflushed>,
+    pub unflushed: HashMap<PartitionId, Unflushed>,
     pub stale_names: Vec<String>,
     /// The segments that each partition's directory had at startup.
     pub found: HashMap<PartitionId, Vec<SegmentSeed>>,
@@ -225,7 +225,7 @@ impl Directory {
             logs: BTreeMap::new(),
             refused: BTreeMap::new(),
             refused_before: HashSet::new(),
-            left_out: HashMap::new(),
+            unflushed: HashMap::new(),
             stale_names: stale_names(&entries),
             found: HashMap::new(),
             unexplained: Vec::new(),

@@ -168,8 +168,8 @@ pub(crate) async fn recover_as(
     for (dir, what) in &options.failed_dirs {
         report.leave_out(dir, what);
     }
-    let is_left_out = |dir: &&PathBuf| options.failed_dirs.iter().any(|(failed, _)| failed == *dir);
-    let mut dirs: Vec<&PathBuf> = options.dirs.iter().filter(|dir| !is_left_out(dir)).collect();
+    let has_failed = |dir: &&PathBuf| options.failed_dirs.iter().any(|(failed, _)| failed == *dir);
+    let mut dirs: Vec<&PathBuf> = options.dirs.iter().filter(|dir| !has_failed(dir)).collect();
     let (links, broken_dirs) = OfflineLinks::report(io, &dirs);
     for (failed, what) in &broken_dirs {
         report.leave_out(failed, what);

@@ -54,7 +54,7 @@ impl Directory {
 
     /// Whether a partition's files may be cleaned up. Those of a corrupt or unwritable partition stay unchanged.
     pub(super) fn may_change(&self, id: PartitionId) -> bool {
-        !self.refused.contains_key(&id) && !self.left_out.contains_key(&id)
+        !self.refused.contains_key(&id) && !self.unflushed.contains_key(&id)
     }
 
     /// Takes a log offline whose segments cannot be written. The new base checkpoint records its state before
@@ -66,8 +66,8 @@ impl Directory {
         if failure.is_no_space() && !log.is_on_other_disk() || self.distrusted() {
             return Err(failure);
         }
-        let left_out = match log.spill_in_recovery(failure.clone(), self.next_generation).await {
-            Ok(left_out) => left_out,
+        let unflushed = match log.spill_in_recovery(failure.clone(), self.next_generation).await {
+            Ok(unflushed) => unflushed,
             Err(error) => {
                 tracing::error!("Failed to write a spill file for {}: {error}", log.name());
                 return Err(failure);
@@ -79,8 +79,8 @@ impl Directory {
         );
         // Keep the new spill file: an interrupted recovery may have left one with the same name, which is
         // listed as stale.
-        self.stale_names.retain(|name| !left_out.file.ends_with(name));
-        self.left_out.insert(log.id(), left_out);
+        self.stale_names.retain(|name| !unflushed.file.ends_with(name));
+        self.unflushed.insert(log.id(), unflushed);
         Ok(())
     }
 
@@ -270,8 +270,8 @@ impl Directory {
     fn seeds(&self) -> Vec<LogSeed> {
         let mut seeds: Vec<LogSeed> = Vec::with_capacity(self.logs.len());
         for (id, log) in &self.logs {
-            let (corruption, left_out) = (self.refused.get(id).cloned(), self.left_out.get(id).cloned());
-            seeds.push(LogSeed { corruption, left_out, ..log.to_seed() });
+            let (corruption, unflushed) = (self.refused.get(id).cloned(), self.unflushed.get(id).cloned());
+            seeds.push(LogSeed { corruption, left_out: unflushed, ..log.to_seed() });
         }
         seeds
     }

@@ -46,8 +46,8 @@ impl Storage {
         // The uncleanable logs, which are reported once, and those that failed and are skipped until the next backoff.
         let (mut uncleanable, mut backing_off) = (HashSet::new(), HashSet::new());
         while !run.over.is_set() {
-            let left_out = |id: PartitionId| uncleanable.contains(&id) || backing_off.contains(&id);
-            let dirtiest = self.dirtiest(left_out).await;
+            let is_skipped = |id: PartitionId| uncleanable.contains(&id) || backing_off.contains(&id);
+            let dirtiest = self.dirtiest(is_skipped).await;
             if dirtiest.is_empty() {
                 backing_off.clear();
                 let backoff = run.options.backoff.max(CLEAN_BACKOFF_MIN);
@@ -69,9 +69,9 @@ impl Storage {
 
     /// The logs with the greatest shares of dirty bytes among those that are due, the dirtiest first. The more
     /// are due, the more it returns, because each search visits all logs.
-    async fn dirtiest(&self, left_out: impl Fn(PartitionId) -> bool) -> Vec<Rc<Log>> {
+    async fn dirtiest(&self, is_skipped: impl Fn(PartitionId) -> bool) -> Vec<Rc<Log>> {
         let mut due = Vec::new();
-        let compacted = self.find_logs(|log| log.options().compact && !left_out(log.id())).await;
+        let compacted = self.find_logs(|log| log.options().compact && !is_skipped(log.id())).await;
         for (done, log) in (1..).zip(compacted) {
             due.extend(due_range(&log).await.map(|range| (range.dirty_ratio, log)));
             if done % CLEAN_SEARCH_LOGS_PER_TURN == 0 {

@@ -10,8 +10,8 @@ use crate::harness::{Server, engine_options};
 
 /// Counts the commits for `appends` appends, one per reactor turn. They must survive a power loss right after
 /// their acknowledgement.
-fn commits(appends: u64, is_crowded: bool) -> u64 {
-    let world = SimWorld::new(SimOptions { is_crowded, slow: 0.0, ..SimOptions::new(1) });
+fn commits(appends: u64, is_cpu_contended: bool) -> u64 {
+    let world = SimWorld::new(SimOptions { is_crowded: is_cpu_contended, slow: 0.0, ..SimOptions::new(1) });
     let server = Server::start(&world, &engine_options(1));
     let id = create(&server, 1);
     append(&server, id, numbered(0, 100)).unwrap();

@@ -94,7 +94,7 @@ fn a_directory_that_fails_at_runtime_affects_only_its_own_partitions() {
 /// the directory is repaired, the next start has all records.
 #[test]
 fn a_directory_that_fails_during_startup_goes_offline_and_later_recovers_fully() {
-    let (mut nth, mut left_out) = (0, 0);
+    let (mut nth, mut failed_starts) = (0, 0);
     loop {
         nth += 1;
         let world = SimWorld::new(SimOptions::new(12));
@@ -128,9 +128,9 @@ fn a_directory_that_fails_during_startup_goes_offline_and_later_recovers_fully()
         if !failed {
             break;
         }
-        left_out += 1;
+        failed_starts += 1;
     }
-    assert!(left_out > 20, "the start has more operations than {left_out}");
+    assert!(failed_starts > 20, "the start has more operations than {failed_starts}");
 }
 
 #[test]

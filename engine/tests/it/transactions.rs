@@ -70,19 +70,19 @@ fn committed(server: &Server, from: i64, max_bytes: usize) -> Vec<u64> {
             assert!(slice.next_offset > offset && slice.next_offset <= slice.last_stable);
             let mut aborted = log.aborted_in(offset..slice.next_offset);
             aborted.sort_by_key(|aborted| std::cmp::Reverse(aborted.first_offset));
-            let mut left_out = HashSet::new();
+            let mut aborting = HashSet::new();
             for batch in split(&slice.bytes.concat()) {
                 let view = BatchView::parse(&batch).unwrap();
                 while aborted.last().is_some_and(|next| next.first_offset <= view.last_offset()) {
-                    left_out.insert(aborted.pop().unwrap().producer_id);
+                    aborting.insert(aborted.pop().unwrap().producer_id);
                 }
                 if view.is_control() {
                     let key = view.records().unwrap().next().unwrap().unwrap().key.unwrap();
                     if key[3] == 0 {
-                        left_out.remove(&view.producer_id());
+                        aborting.remove(&view.producer_id());
                     }
                 } else if view.count() > 0
-                    && !(view.is_transactional() && left_out.contains(&view.producer_id()))
+                    && !(view.is_transactional() && aborting.contains(&view.producer_id()))
                 {
                     numbers.push(id_of(&view));
                 }

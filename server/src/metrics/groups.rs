@@ -67,11 +67,11 @@ fn group_lag(out: &mut Exposition, view: &View<'_>) {
         "Committed offsets whose lag is unknown, for example because their partition's leader does not respond.",
         lags.unknown,
     );
-    let left_out = view.sum(|sample| sample.groups.left_out as u64);
+    let omitted = view.sum(|sample| sample.groups.omitted as u64);
     out.gauge(
         "thalweg_groups_without_lag",
         "Groups left out of the lag because there are too many.",
-        left_out,
+        omitted,
     );
 }
 

@@ -65,7 +65,7 @@ pub(super) fn write(view: &View<'_>) -> String {
         "groups_without_offsets": groups_without_offsets(view),
         "unknown": lags.unknown,
         "group_topics": lags.pairs,
-        "groups_left_out": view.sum(|sample| sample.groups.left_out as u64),
+        "groups_left_out": view.sum(|sample| sample.groups.omitted as u64),
         "settings": settings(view),
     });
     status.to_string()

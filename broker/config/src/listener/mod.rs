@@ -92,7 +92,7 @@ pub(crate) fn resolve(settings: &Settings<'_>) -> Result<(Vec<Listener>, usize),
     };
     require_advertisable(settings, &bound, &advertised)?;
     let inter_broker = inter_broker(settings, &protocols, &bound, &advertised)?;
-    let told = |name: &str| advertised.iter().find(|address| address.name == name);
+    let advertised_as = |name: &str| advertised.iter().find(|address| address.name == name);
     let listener = |(address, protocol): (&Address, Protocol)| {
         Ok(Listener {
             protocol,
@@ -100,7 +100,7 @@ pub(crate) fn resolve(settings: &Settings<'_>) -> Result<(Vec<Listener>, usize),
             sasl: None,
             bind: bind_address(address).map_err(|why| format!("listeners={}: {why}", settings.listeners))?,
             name: address.name.clone(),
-            advertised: told(&address.name).map(|address| (address.host.clone(), address.port)),
+            advertised: advertised_as(&address.name).map(|address| (address.host.clone(), address.port)),
         })
     };
     let listeners = bound.iter().zip(spoken).map(listener).collect::<Result<_, String>>()?;
@@ -235,8 +235,8 @@ fn inter_broker(
             "inter.broker.listener.name={name}: listener.security.protocol.map has no such listener"
         ));
     }
-    let told = advertised.iter().any(|address| address.name == name);
-    match bound.iter().position(|address| told && address.name == name) {
+    let is_advertised = advertised.iter().any(|address| address.name == name);
+    match bound.iter().position(|address| is_advertised && address.name == name) {
         Some(index) => Ok(index),
         None => Err(format!(
             "inter.broker.listener.name must be a listener name defined in advertised.listeners. It is {name}; the \

@@ -18,7 +18,7 @@ pub struct Positions {
     pub rebalances: BTreeMap<Kind, u64>,
     pub groups: Vec<Position>,
     /// The number of groups omitted from `groups` because of the size limit.
-    pub left_out: usize,
+    pub omitted: usize,
     /// The number of groups that are stored but not served, such as streams groups.
     pub unsupported: usize,
 }
@@ -55,7 +55,7 @@ impl Positions {
         let (kind, state) = (group.kind(), group.state_name());
         *self.kinds.entry((kind, state)).or_default() += 1;
         let Some(left) = room.checked_sub(1 + offsets.len()) else {
-            self.left_out += 1;
+            self.omitted += 1;
             return;
         };
         *room = left;

@@ -8,12 +8,12 @@ use thalweg_replication::{ReplicationWait, WaitCondition};
 use thalweg_runtime::join_all;
 
 use super::bounds::{DELETIONS_PER_PARTITION, FOLLOWER_START_TIMEOUT};
-use super::partition::{Partition, Tenure};
+use super::partition::{Partition, RoleWorker};
 use super::{RemoteLogs, TopicStatistics};
 use crate::list::ListError;
 use crate::segment::{RemoteSegment, SegmentState};
 
-impl Tenure {
+impl RoleWorker {
     /// Deletes segments that nobody needs once the log starts at `log_start`. A later round plans the failed ones again.
     pub(super) async fn delete_expired(self: Rc<Self>, segments: Vec<Arc<RemoteSegment>>, log_start: i64) {
         let (logs, Partition { topic, log, counters, status, .. }) = (&self.logs, &*self.partition);

@@ -13,7 +13,7 @@ use thalweg_metadata::{MetadataImage, Partition as PartitionState, Topic};
 use uuid::Uuid;
 
 use super::bounds::DISCOVERY_INTERVAL;
-use super::partition::{Partition, Role, Tenure};
+use super::partition::{Partition, Role, RoleWorker};
 use super::{RemoteLogs, TopicStatistics};
 
 /// What the shard has found.
@@ -159,8 +159,8 @@ impl RemoteLogs {
             before => {
                 let partition =
                     before.map_or_else(|| Partition::new(log, counters), |before| before.partition);
-                let tenure = Tenure::begin(self, &partition, role);
-                Tracked { partition, role, config, _task: self.io.spawn("tiered partition", tenure.run()) }
+                let worker = RoleWorker::begin(self, &partition, role);
+                Tracked { partition, role, config, _task: self.io.spawn("tiered partition", worker.run()) }
             }
         };
         known.partitions.insert(id, tracked);

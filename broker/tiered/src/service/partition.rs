@@ -73,8 +73,8 @@ impl Role {
     }
 }
 
-/// A partition for as long as it has one role.
-pub(super) struct Tenure {
+/// Does the work on a partition for as long as that has one role.
+pub(super) struct RoleWorker {
     pub logs: Rc<RemoteLogs>,
     pub partition: Rc<Partition>,
     pub role: Role,
@@ -83,10 +83,10 @@ pub(super) struct Tenure {
     pub has_read_failed: Cell<bool>,
 }
 
-impl Tenure {
-    pub(super) fn begin(logs: &Rc<RemoteLogs>, partition: &Rc<Partition>, role: Role) -> Rc<Tenure> {
+impl RoleWorker {
+    pub(super) fn begin(logs: &Rc<RemoteLogs>, partition: &Rc<Partition>, role: Role) -> Rc<RoleWorker> {
         partition.status.take();
-        Rc::new(Tenure {
+        Rc::new(RoleWorker {
             logs: Rc::clone(logs),
             partition: Rc::clone(partition),
             role,

@@ -8,13 +8,13 @@ use thalweg_metadata::REMOTE_LOG_METADATA_TOPIC;
 
 use super::bounds::ROUND_FAILURES_QUIET;
 use super::pacing::Backoff;
-use super::partition::{Partition, Tenure};
+use super::partition::{Partition, RoleWorker};
 use crate::plan::{self, Limits};
 use crate::segment::{RemoteSegment, SegmentState};
 
 /// What one round leaves to the next.
 struct Rounds {
-    tenure: Rc<Tenure>,
+    worker: Rc<RoleWorker>,
     uploads: Option<Task<()>>,
     deletions: Option<Task<()>>,
     /// Tiering is off, this is the log start that it has left, and every later segment has its "deletion started".
@@ -34,12 +34,12 @@ fn is_idle(task: Option<&Task<()>>) -> bool {
     task.is_none_or(Task::is_finished)
 }
 
-impl Tenure {
+impl RoleWorker {
     pub(super) async fn run(self: Rc<Self>) {
         let (logs, partition, backoff) = (&self.logs, &self.partition, Backoff::default());
-        let tenure = Rc::clone(&self);
+        let worker = Rc::clone(&self);
         let mut rounds =
-            Rounds { tenure, uploads: None, deletions: None, disabled_at: None, unsettled: None };
+            Rounds { worker, uploads: None, deletions: None, disabled_at: None, unsettled: None };
         loop {
             let delay = match rounds.run().await {
                 Ok(next) => {
@@ -104,18 +104,18 @@ impl Tenure {
 impl Rounds {
     async fn run(&mut self) -> Result<Next, String> {
         self.settle().await?;
-        let tiering = self.tenure.topic()?.tiering;
+        let tiering = self.worker.topic()?.tiering;
         if !tiering.enabled || tiering.copy_disabled {
             self.uploads = None;
-            let mut status = self.tenure.partition.status.borrow_mut();
+            let mut status = self.worker.partition.status.borrow_mut();
             (status.waiting, status.upload_error) = (Vec::new(), None);
         }
         if tiering.enabled {
             self.disabled_at = None;
             let outcome = self.tiered().await;
-            if outcome.is_err() && self.tenure.role.leads {
+            if outcome.is_err() && self.worker.role.leads {
                 // The disk fills up while the list is unavailable, so the upload lag must show that.
-                let _failed = self.tenure.plan(|_, _, _| ()).await;
+                let _failed = self.worker.plan(|_, _, _| ()).await;
             }
             outcome.map(|()| Next::AfterInterval)
         } else if !tiering.is_requested && tiering.delete_on_disable {
@@ -126,15 +126,15 @@ impl Rounds {
     }
 
     async fn tiered(&mut self) -> Result<(), String> {
-        let tenure = Rc::clone(&self.tenure);
-        let (logs, Partition { id, log, failed, status, .. }) = (&tenure.logs, &*tenure.partition);
+        let worker = Rc::clone(&self.worker);
+        let (logs, Partition { id, log, failed, status, .. }) = (&worker.logs, &*worker.partition);
         let local_start = log.local_start();
         if !logs.has_list_topic() {
-            tenure.report_unlisted(local_start);
+            worker.report_unlisted(local_start);
             if log.uploaded_end().is_some() {
                 log.set_uploaded_end(log.log_start());
             }
-            if !tenure.role.leads {
+            if !worker.role.leads {
                 return Ok(());
             }
             logs.list.ensure_topic().await?;
@@ -143,13 +143,13 @@ impl Rounds {
             return Ok(());
         }
         logs.list.refresh(*id).await?;
-        tenure.note_uploads()?;
-        if !tenure.role.leads {
+        worker.note_uploads()?;
+        if !worker.role.leads {
             return Ok(());
         }
-        let planned = tenure.plan(|view, topic, due| {
+        let planned = worker.plan(|view, topic, due| {
             if view.remote.find(local_start - 1, view.history).is_none() {
-                tenure.report_unlisted(local_start);
+                worker.report_unlisted(local_start);
             }
             let mut failed = failed.borrow_mut();
             failed.retain(|uuid| view.remote.iter().any(|segment| segment.id.uuid == *uuid));
@@ -162,14 +162,14 @@ impl Rounds {
         let (retention, has_backlog) = planned.await?;
         status.borrow_mut().remote = (retention.remote_bytes, retention.remote_segments);
         if has_backlog && is_idle(self.uploads.as_ref()) {
-            self.uploads = Some(logs.io.spawn("segment uploads", Rc::clone(&tenure).upload_backlog()));
+            self.uploads = Some(logs.io.spawn("segment uploads", Rc::clone(&worker).upload_backlog()));
         }
         // A new leader's high watermark may be below records that its predecessor has uploaded.
         if logs.replicas.is_catching_up(*id) {
             return Ok(());
         }
         if let Some(start) = retention.new_log_start.filter(|start| *start > log.log_start()) {
-            tenure.raise_log_start(start).await?;
+            worker.raise_log_start(start).await?;
             tracing::info!(
                 event = "remote_retention",
                 "Incremented log start offset of {} to {start} due to the retention of both tiers",
@@ -182,15 +182,15 @@ impl Rounds {
 
     /// Tiering was turned off with `remote.log.delete.on.disable=true`, perhaps before this process started.
     async fn disabled(&mut self) -> Result<Next, String> {
-        let tenure = Rc::clone(&self.tenure);
-        let log = &tenure.partition.log;
+        let worker = Rc::clone(&self.worker);
+        let log = &worker.partition.log;
         log.set_tiering(None);
-        tenure.raise_log_start(log.local_start()).await?;
-        if !tenure.role.leads || !tenure.logs.has_list_topic() {
+        worker.raise_log_start(log.local_start()).await?;
+        if !worker.role.leads || !worker.logs.has_list_topic() {
             return Ok(Next::Never);
         }
-        tenure.logs.list.refresh(log.id()).await?;
-        tenure.partition.status.borrow_mut().remote = (0, 0);
+        worker.logs.list.refresh(log.id()).await?;
+        worker.partition.status.borrow_mut().remote = (0, 0);
         let start = match self.disabled_at {
             Some(start) => start,
             None => self.withdraw_local_copies().await?,
@@ -200,7 +200,7 @@ impl Rounds {
         let is_due = |segment: &&Arc<RemoteSegment>| {
             segment.end_offset < start || segment.state == SegmentState::DeleteStarted
         };
-        let due: Vec<_> = tenure.remote()?.iter().filter(is_due).cloned().collect();
+        let due: Vec<_> = worker.remote()?.iter().filter(is_due).cloned().collect();
         let next = if due.is_empty() { Next::Never } else { Next::AfterInterval };
         self.delete(due);
         Ok(next)
@@ -209,11 +209,11 @@ impl Rounds {
     /// Records "deletion started" for the segments that reach the log start, and returns that. It is part of the round, so that
     /// no round with tiering on counts them as uploaded while they are being deleted.
     async fn withdraw_local_copies(&mut self) -> Result<i64, String> {
-        let (start, remote) = (self.tenure.partition.log.log_start(), self.tenure.remote()?);
+        let (start, remote) = (self.worker.partition.log.log_start(), self.worker.remote()?);
         let listed = remote.iter().filter(|segment| segment.state < SegmentState::DeleteStarted);
         for segment in listed.filter(|segment| segment.end_offset >= start) {
-            self.tenure.wait_for_log_start(start).await?;
-            let tiering = self.tenure.topic()?.tiering;
+            self.worker.wait_for_log_start(start).await?;
+            let tiering = self.worker.topic()?.tiering;
             if tiering.is_requested || !tiering.delete_on_disable {
                 return Err("the topic's settings have changed".to_owned());
             }
@@ -225,7 +225,7 @@ impl Rounds {
 
     async fn settle(&mut self) -> Result<(), String> {
         if let Some(segment) = &self.unsettled {
-            self.tenure.logs.start_deletion(segment).await?;
+            self.worker.logs.start_deletion(segment).await?;
         }
         self.unsettled = None;
         Ok(())
@@ -233,21 +233,21 @@ impl Rounds {
 
     /// The topic is not tiered, and nothing allows its remote records to be deleted.
     async fn untiered(&mut self) -> Result<Next, String> {
-        let tenure = &self.tenure;
-        let log = &tenure.partition.log;
+        let worker = &self.worker;
+        let log = &worker.partition.log;
         let (log_start, local_start) = (log.log_start(), log.local_start());
         if log_start == local_start {
             return Ok(Next::Never);
         }
-        let is_listed = tenure.logs.has_list_topic() && {
-            tenure.logs.list.refresh(log.id()).await?;
-            tenure.remote()?.iter().any(|segment| {
+        let is_listed = worker.logs.has_list_topic() && {
+            worker.logs.list.refresh(log.id()).await?;
+            worker.remote()?.iter().any(|segment| {
                 segment.state == SegmentState::CopyFinished
                     && segment.end_offset >= log_start
                     && segment.start_offset < local_start
             })
         };
-        if is_listed || tenure.topic()?.tiering.is_requested {
+        if is_listed || worker.topic()?.tiering.is_requested {
             return Err(format!(
                 "its records below offset {local_start} are only in the store, but its topic is not tiered. Set \
                  remote.storage.enable=true and cleanup.policy=delete to keep them, or remote.storage.enable=false and \
@@ -255,20 +255,20 @@ impl Rounds {
             ));
         }
         // Kafka checkpoints the log start offset late, so after its crash that may be below segments which it has deleted.
-        tenure.raise_log_start(local_start).await.map(|()| Next::Never)
+        worker.raise_log_start(local_start).await.map(|()| Next::Never)
     }
 
     /// Starts to delete `segments`, unless earlier deletions are still running, or the store is not claimed.
     fn delete(&mut self, mut segments: Vec<Arc<RemoteSegment>>) {
-        let tenure = &self.tenure;
-        segments.retain(|segment| !tenure.partition.running.borrow().contains(&segment.id.uuid));
-        let mut status = tenure.partition.status.borrow_mut();
+        let worker = &self.worker;
+        segments.retain(|segment| !worker.partition.running.borrow().contains(&segment.id.uuid));
+        let mut status = worker.partition.status.borrow_mut();
         status.expired = (segments.iter().map(|one| u64::from(one.size_bytes)).sum(), segments.len() as u64);
         if segments.is_empty() {
             status.deletion_error = None;
-        } else if tenure.logs.ownership.is_owner() && is_idle(self.deletions.as_ref()) {
-            let deletions = Rc::clone(tenure).delete_expired(segments, tenure.partition.log.log_start());
-            self.deletions = Some(tenure.logs.io.spawn("remote segment deletions", deletions));
+        } else if worker.logs.ownership.is_owner() && is_idle(self.deletions.as_ref()) {
+            let deletions = Rc::clone(worker).delete_expired(segments, worker.partition.log.log_start());
+            self.deletions = Some(worker.logs.io.spawn("remote segment deletions", deletions));
         }
     }
 }

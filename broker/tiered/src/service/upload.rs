@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use super::bounds::{PIPELINE_BYTES, PIPELINE_SEGMENTS, READ_BYTES, UPLOAD_STALL};
 use super::pacing::Backoff;
-use super::partition::{Partition, Tenure};
+use super::partition::{Partition, RoleWorker};
 use crate::layout::Source;
 use crate::list::ListError;
 use crate::segment::{RemoteSegment, SegmentId, SegmentState};
@@ -39,7 +39,7 @@ impl Drop for Attempt {
     }
 }
 
-impl Tenure {
+impl RoleWorker {
     /// Uploads until no segment is due, and retries after failures.
     pub(super) async fn upload_backlog(self: Rc<Self>) {
         let backoff = Backoff::default();
@@ -210,7 +210,7 @@ impl Tenure {
         export: &mut SegmentExport,
     ) -> Result<Option<Bytes>, String> {
         let (indexes, has_progressed) = (export.indexes.clone(), Cell::new(false));
-        let mut source = ThrottledSource { tenure: self, export, has_progressed: &has_progressed };
+        let mut source = ThrottledSource { worker: self, export, has_progressed: &has_progressed };
         let mut upload = pin!(self.logs.shared.objects.upload(segment, &indexes, &mut source));
         let store = self.logs.shared.objects.store();
         loop {
@@ -264,7 +264,7 @@ impl Tenure {
 
 /// A segment's bytes, at the rate of `remote.log.manager.copy.max.bytes.per.second`.
 struct ThrottledSource<'a> {
-    tenure: &'a Tenure,
+    worker: &'a RoleWorker,
     export: &'a mut SegmentExport,
     has_progressed: &'a Cell<bool>,
 }
@@ -272,9 +272,9 @@ struct ThrottledSource<'a> {
 impl Source for ThrottledSource<'_> {
     fn next(&mut self) -> LocalBoxFuture<'_, Result<Vec<Bytes>, String>> {
         Box::pin(async {
-            let (tenure, logs) = (self.tenure, &self.tenure.logs);
-            tenure.wait_for_quota(self.has_progressed).await;
-            let parts = self.export.read(READ_BYTES).await.map_err(|error| tenure.read_failed(&error))?;
+            let (worker, logs) = (self.worker, &self.worker.logs);
+            worker.wait_for_quota(self.has_progressed).await;
+            let parts = self.export.read(READ_BYTES).await.map_err(|error| worker.read_failed(&error))?;
             let bytes = parts.iter().map(|part| part.len() as u64).sum();
             logs.shared.copy_quota.record(logs.io.wall_clock_ms(), bytes);
             Ok(parts)

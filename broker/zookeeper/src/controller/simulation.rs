@@ -328,11 +328,11 @@ impl World {
         let state = &mut self.controllers[at].state;
         state.note_success(id);
         if let Message::LeaderAndIsr(request) = &message {
-            for told in request.topics.iter().flat_map(|topic| &topic.partitions) {
+            for requested in request.topics.iter().flat_map(|topic| &topic.partitions) {
                 state.set_served(
                     id,
-                    &(TOPIC.into(), told.index),
-                    !self.nodes[&id].replicas[told.index as usize].is_lost,
+                    &(TOPIC.into(), requested.index),
+                    !self.nodes[&id].replicas[requested.index as usize].is_lost,
                 );
             }
         }
@@ -345,25 +345,25 @@ impl World {
             return;
         }
         node.controller_epoch = request.controller_epoch;
-        for told in request.topics.iter().flat_map(|topic| &topic.partitions) {
-            let index = told.index as usize;
+        for requested in request.topics.iter().flat_map(|topic| &topic.partitions) {
+            let index = requested.index as usize;
             let replica = &mut node.replicas[index];
-            replica.is_lost &= told.isr.contains(&id) && told.isr.len() > 1;
-            if replica.is_lost || replica.role.as_ref().is_some_and(|role| role.epoch >= told.leader_epoch) {
+            replica.is_lost &= requested.isr.contains(&id) && requested.isr.len() > 1;
+            if replica.is_lost || replica.role.as_ref().is_some_and(|role| role.epoch >= requested.leader_epoch) {
                 continue;
             }
             replica.role = Some(Role {
-                leader: told.leader,
-                epoch: told.leader_epoch,
-                isr: told.isr.clone(),
-                replicas: told.replicas.clone(),
-                version: told.partition_epoch,
+                leader: requested.leader,
+                epoch: requested.leader_epoch,
+                isr: requested.isr.clone(),
+                replicas: requested.replicas.clone(),
+                version: requested.partition_epoch,
                 wanted: None,
-                follows: told.leader != id,
+                follows: requested.leader != id,
             });
-            if told.leader == id {
-                let first = *self.leaders.entry((index, told.leader_epoch)).or_insert(id);
-                assert_eq!(first, id, "seed {}: two leaders in epoch {}", self.seed, told.leader_epoch);
+            if requested.leader == id {
+                let first = *self.leaders.entry((index, requested.leader_epoch)).or_insert(id);
+                assert_eq!(first, id, "seed {}: two leaders in epoch {}", self.seed, requested.leader_epoch);
                 let lost = self.acknowledged[index].difference(&replica.log).count();
                 assert_eq!(lost, 0, "seed {}: leader {id} of {index} lacks acknowledged records", self.seed);
             }

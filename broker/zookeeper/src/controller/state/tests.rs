@@ -223,11 +223,11 @@ fn lines(messages: &[Message]) -> Vec<String> {
                 })
             })),
             Message::UpdateMetadata(request) => lines.extend(request.topics.iter().flat_map(|topic| {
-                topic.partitions.iter().map(|told| {
-                    let offline = &told.offline_replicas;
+                topic.partitions.iter().map(|sent| {
+                    let offline = &sent.offline_replicas;
                     format!(
                         "metadata {}-{} leader {} offline {offline:?}",
-                        topic.name, told.index, told.leader
+                        topic.name, sent.index, sent.leader
                     )
                 })
             })),
