@@ -63,6 +63,7 @@ impl Drop for DirLock {
         if abandoned::may_change(&self.dir) {
             let _leaked = file.into_raw_fd();
             tracing::error!(
+                event = "log_dir_lock_kept",
                 "{} stays locked until this process exits, because I/O operations in it have not completed",
                 self.dir.display()
             );

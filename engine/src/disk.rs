@@ -220,6 +220,7 @@ impl DiskSpace {
         let (dir, reserve_bytes) = (self.dir.display(), self.reserve_bytes());
         if short {
             tracing::error!(
+                event = "disk_space_low",
                 "Log directory {dir} is low on disk space: {free_bytes} bytes are free, and {reserve_bytes} \
                  are reserved for flushing acknowledged records. Appends are rejected until space is freed"
             );
@@ -389,6 +390,7 @@ impl DiskSpace {
             tracing::info!("Log directory {dir} has free space again. Accepting appends");
         } else {
             tracing::error!(
+                event = "log_dir_full",
                 "Log directory {dir} is full. Appends are rejected until space is freed. No acknowledged record is lost"
             );
         }

@@ -34,7 +34,7 @@ async fn reconfigure_here(shard: &Shard, metadata: &Metadata, topics: &[Arc<Topi
                 // In a cluster a later change may have overtaken this one.
                 let latest = metadata.image().topic_by_id(topic.id).unwrap_or(topic).config.log.clone();
                 if let Err(error) = shard.storage.set_options(id, log_options(&topic.name, &latest)).await {
-                    tracing::error!(partition = %id, %error, "Failed to apply the topic's new configuration to a partition. Records appended earlier may be less \
+                    tracing::error!(event = "log_config_failed", partition = %id, %error, "Failed to apply the topic's new configuration to a partition. Records appended earlier may be less \
                          durable than it requires.");
                 }
             }

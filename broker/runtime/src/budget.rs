@@ -123,6 +123,7 @@ impl Account {
     pub fn log_refusal(&self, name: &str, now: Monotonic) {
         if let Some(suppressed) = self.refusals.due(String::new(), now) {
             tracing::error!(
+                event = "coordinator_memory_exhausted",
                 suppressed,
                 "Refused a request for {name:.120}: {} take {} of their {} bytes. Raise coordinator.memory.bytes, or give \
                  the broker more memory.",

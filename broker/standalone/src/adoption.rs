@@ -155,6 +155,7 @@ fn count_with(before: usize, logs: &[&FoundLog], withheld: &mut Vec<FoundLog>) -
             _ => {
                 let directory = log.directory.display();
                 tracing::error!(
+                    event = "partition_index_unknown",
                     "{directory} is not served: its topic has no partition with that index. Move the directory out of \
                      log.dirs."
                 );
@@ -174,6 +175,7 @@ fn withhold(name: &str, holder: Option<Uuid>, by_id: &ById<'_>) {
     let mut ids: Vec<String> = by_id.iter().map(described).collect();
     ids.extend(holder.map(|id| format!("{} in the others", topic_id::format(id))));
     tracing::error!(
+        event = "topic_ids_differ",
         topic = name,
         "Directories of one topic name in log.dirs have different topic IDs ({}). They are not served, and left unchanged. \
          If they are partitions of one topic, remove the file partition.metadata from all of them. Otherwise move those of \

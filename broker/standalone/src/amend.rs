@@ -47,7 +47,7 @@ impl<S: Source, H: Shards> Controller<S, H> {
         if !records.is_empty()
             && let Err(error) = self.source.append(records).await
         {
-            tracing::error!(%error, "Failed to create partitions");
+            tracing::error!(event = "partition_creation_failed", %error, "Failed to create partitions");
             return planned.into_iter().map(|plan| plan.and_then(|_| Err(error.clone().into()))).collect();
         }
         let mut results = Vec::with_capacity(planned.len());
@@ -102,7 +102,7 @@ impl<S: Source, H: Shards> Controller<S, H> {
             return results;
         }
         if let Err(error) = self.source.append(records).await {
-            tracing::error!(%error, "Failed to alter configurations");
+            tracing::error!(event = "config_change_failed", %error, "Failed to alter configurations");
             let error = AlterationError::from(error);
             return results.into_iter().map(|result| result.and_then(|()| Err(error.clone()))).collect();
         }

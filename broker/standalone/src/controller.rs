@@ -108,7 +108,7 @@ impl<S: Source, H: Shards> Controller<S, H> {
         if !records.is_empty()
             && let Err(error) = self.source.append(records).await
         {
-            tracing::error!(%error, "Failed to create topics");
+            tracing::error!(event = "topic_creation_failed", %error, "Failed to create topics");
             return planned.into_iter().map(|plan| plan.and_then(|_| Err(error.clone().into()))).collect();
         }
         self.create_and_publish(planned, builder).await
@@ -241,7 +241,7 @@ impl<S: Source, H: Shards> Controller<S, H> {
             return results;
         }
         if let Err(error) = self.source.append(records).await {
-            tracing::error!(%error, "Failed to delete topics");
+            tracing::error!(event = "topic_deletion_failed", %error, "Failed to delete topics");
             return results
                 .into_iter()
                 .map(|result| result.and_then(|_| Err(error.clone().into())))

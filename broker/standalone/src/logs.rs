@@ -171,7 +171,7 @@ async fn remove_here(shard: Rc<LogService>, ids: Vec<PartitionId>) -> Vec<Partit
             let _slot = slots.acquire(1).await;
             let removed = storage.remove(id).await;
             removed.err().map(|error| {
-                tracing::error!(partition = %id, %error, "Failed to remove the log of a deleted partition. The next start retries.");
+                tracing::error!(event = "log_deletion_failed", partition = %id, %error, "Failed to remove the log of a deleted partition. The next start retries.");
                 id
             })
         })

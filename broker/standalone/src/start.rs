@@ -287,7 +287,7 @@ async fn remove(shard: &Rc<LogService>, remains: Vec<FoundLog>) -> Result<Vec<Uu
         match call_on(shard, log.shard, remove).await {
             Ok(Ok(())) => (),
             Ok(Err(error)) => {
-                tracing::error!(partition = %id, %error, "Failed to remove the log of a deleted topic. The next start retries.");
+                tracing::error!(event = "log_deletion_failed", partition = %id, %error, "Failed to remove the log of a deleted topic. The next start retries.");
                 left.push(id.topic);
             }
             Err(ShardGone) => return Err(MetadataStartError::Shard(log.shard)),
@@ -328,7 +328,7 @@ async fn set_options(
         let apply = move |there: Rc<LogService>| async move {
             for (id, options) in options {
                 if let Err(error) = there.storage.set_options(id, options).await {
-                    tracing::error!(partition = %id, %error, "Failed to apply the topic's configuration to a partition");
+                    tracing::error!(event = "log_config_failed", partition = %id, %error, "Failed to apply the topic's configuration to a partition");
                 }
             }
         };

@@ -233,7 +233,7 @@ impl Drop for Inner {
     fn drop(&mut self) {
         let is_running = matches!(*lock(&self.state), State::Running(_));
         if is_running && let Err(error) = self.close() {
-            tracing::error!("Failed to close the engine cleanly. The next open recovers its logs: {error}");
+            tracing::error!(event = "engine_close_failed", "Failed to close the engine cleanly. The next open recovers its logs: {error}");
         }
     }
 }

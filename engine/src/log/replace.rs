@@ -208,6 +208,7 @@ impl Log {
     /// is read or deleted until a restart completes the swap.
     fn note_half_replaced(&self, failure: &IoFailure) {
         tracing::error!(
+            event = "segment_swap_failed",
             "Failed to swap in the compacted segments of {}: {failure}. Its older records are unreadable \
              until a restart completes the swap. Restart the broker",
             self.name

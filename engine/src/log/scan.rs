@@ -135,6 +135,7 @@ impl SegmentScan {
         };
         if is_followed {
             tracing::error!(
+                event = "segment_batch_damaged",
                 "Segment {}: the batch at byte {resume} (offsets {} to {}) is damaged. The other batches \
                  remain readable",
                 self.path.display(),

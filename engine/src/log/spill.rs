@@ -62,6 +62,7 @@ impl Log {
         let generation = self.volume().generation();
         if let Err(error) = self.create_spill_file(missing, generation).await {
             tracing::error!(
+                event = "spill_failed",
                 "Failed to write a spill file for {}: {error}. Its unflushed records stay in the journal",
                 self.name
             );
@@ -77,6 +78,7 @@ impl Log {
         let missing = state.kept()..state.offsets.committed();
         if state.spill.is_none() {
             tracing::error!(
+                event = "log_spilled",
                 "Failed to flush {} to its segments: {cause}. Appends to it are rejected until a flush succeeds",
                 self.name
             );

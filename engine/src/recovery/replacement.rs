@@ -53,6 +53,7 @@ impl Directory {
         let log = path.join(swap(SegmentFileKind::Log).file_name());
         let Some(end) = self.end_of_replacement(&log, base_offset, bytes).await? else {
             tracing::error!(
+                event = "compacted_segment_damaged",
                 "Discarding damaged compacted segment {}. The original segments are kept",
                 log.display()
             );

@@ -69,11 +69,12 @@ impl Directory {
         let unflushed = match log.spill_in_recovery(failure.clone(), self.next_generation).await {
             Ok(unflushed) => unflushed,
             Err(error) => {
-                tracing::error!("Failed to write a spill file for {}: {error}", log.name());
+                tracing::error!(event = "spill_failed", "Failed to write a spill file for {}: {error}", log.name());
                 return Err(failure);
             }
         };
         tracing::error!(
+            event = "recovery_flush_failed",
             "Partition {} is offline until a restart can write its segments: {failure}",
             log.name()
         );

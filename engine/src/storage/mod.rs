@@ -358,6 +358,7 @@ impl Storage {
             has_failed = true;
             if volume.failure().is_none() {
                 tracing::error!(
+                    event = "checkpoint_failed",
                     "Failed to write the checkpoint in {}: {failure}. Retrying",
                     volume.dir().display()
                 );
@@ -714,6 +715,7 @@ async fn write_backlog(volume: Rc<Volume>) {
                 // The volume reports a full disk once for all its logs.
                 if !failure.is_no_space() {
                     tracing::error!(
+                        event = "segment_flush_failed",
                         "Failed to flush {} to its segments: {failure}. The records stay in the journal. Retrying",
                         log.name()
                     );

@@ -234,6 +234,7 @@ async fn follow(listeners: Rc<Listeners>) {
                 let is_due = log_limiter.due(String::new(), listeners.io.now()).is_some();
                 if !std::mem::replace(&mut has_failed, true) || is_due {
                     tracing::error!(
+                        event = "listener_reconfiguration_failed",
                         "Failed to apply the stored listener settings: {error}. Listeners that refuse new connections until that \
                          is fixed: [{}]. Retrying every {LISTENER_RETRY_EVERY:?}",
                         suspended(&listeners)

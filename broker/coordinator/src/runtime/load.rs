@@ -47,6 +47,7 @@ async fn load<S: StateMachine>(runtime: Rc<CoordinatorRuntime<S>>, partition: Rc
         Err(cause) => {
             partition.load_state.set(LoadState::Failed);
             tracing::error!(
+                event = "coordinator_load_failed",
                 partition = %partition.log.name(),
                 "Error loading {contents}: {cause}. Clients that this partition coordinates get NOT_COORDINATOR."
             );

@@ -251,7 +251,7 @@ impl<S: StateMachine> Partition<S> {
         options.must_fit_segment = self.must_fit_segment;
         let appended = self.log.append_with(origin, Bytes::from(records.build()), &options).await;
         let appended = appended.map_err(|ProduceError { error, .. }| {
-            tracing::error!(partition = %self.log.name(), "Failed to write {contents}: {error}");
+            tracing::error!(event = "coordinator_write_failed", partition = %self.log.name(), "Failed to write {contents}: {error}");
             StoreError::from(&error)
         })?;
         if let Err(error) = runtime.replicas.wait_for_followers(self.id, appended.last_offset).await {

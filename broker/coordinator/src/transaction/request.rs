@@ -34,7 +34,7 @@ pub(super) async fn on_owner<R: Send + 'static, Fut: Future<Output = Result<R>> 
 
 async fn allocate_producer_id(transactions: &TransactionCoordinator) -> Result<i64> {
     transactions.control_plane.next_producer_id().await.map_err(|error| {
-        tracing::error!("Failed to allocate a producer id: {error}");
+        tracing::error!(event = "producer_id_allocation_failed", "Failed to allocate a producer id: {error}");
         TransactionError::NotAvailable
     })
 }

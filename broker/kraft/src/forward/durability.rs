@@ -59,7 +59,7 @@ impl Forwarder {
                 "The rest of the request was carried out, but the topic's durability may not have been stored. Set it again with \
                  kafka-configs.sh. {error}"
             );
-            tracing::error!(topics = choices.len(), "{message}");
+            tracing::error!(event = "durability_change_failed", topics = choices.len(), "{message}");
             AlterationError::Controller(ResponseError::UnknownServerError, message)
         })
     }

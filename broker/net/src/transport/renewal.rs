@@ -81,6 +81,7 @@ impl<T, S: Stores> Reloadable<T, S> {
                 tracing::info!("{}: reloaded the TLS certificates", self.what);
             }
             Err(error) => tracing::error!(
+                event = "tls_reload_failed",
                 "{}: failed to reload the TLS certificates, so the old ones stay in use: {error}",
                 self.what
             ),

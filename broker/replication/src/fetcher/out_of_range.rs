@@ -42,6 +42,7 @@ pub(super) async fn reset_offset(
         Ok(()) => Next::Continue,
         Err(error) => {
             tracing::error!(
+                event = "replica_truncation_failed",
                 "Failed to truncate {} to its leader's offset range {start} to {end}: {error}. Retrying.",
                 replica.name
             );

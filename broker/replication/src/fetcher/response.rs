@@ -114,6 +114,7 @@ fn report_failure(replica: &Replica, error: &AppendError) {
     let is_closed = matches!(error, AppendError::Closing | AppendError::Removed);
     if !is_closed && !replica.is_append_failing.replace(true) {
         tracing::error!(
+            event = "replica_append_failed",
             "Failed to append records fetched from the leader to {}: {error}. Retrying.",
             replica.name
         );

@@ -269,6 +269,7 @@ impl ReplicaManager {
         if !role.is_new && eligibility::may_be_on_offline_directory(self, role.id) {
             if self.unreachable.borrow_mut().insert(role.id, role.name.clone()).is_none() {
                 tracing::error!(
+                    event = "replica_log_unavailable",
                     "The replica of {} on this broker is offline: its log may be in an offline log directory. Restore the directory, \
                      or remove it from log.dirs.",
                     role.name
@@ -347,6 +348,7 @@ impl ReplicaManager {
             Ok(()) => drop(self.undeleted.borrow_mut().remove(&id)),
             Err(error) if self.undeleted.borrow_mut().insert(id) => {
                 tracing::error!(
+                    event = "log_deletion_failed",
                     "Failed to delete the log of {id}: {error}. The deletion is retried until the log directory works again."
                 );
             }

@@ -37,6 +37,7 @@ pub(super) async fn follow(member: Rc<ClusterMember>) {
             Err(ClusterError::ZooKeeper(ZkError::Closed)) => return,
             Err(error) => {
                 tracing::error!(
+                    event = "acl_reload_failed",
                     "Failed to read changed ACLs from ZooKeeper: {error}. The previous ACLs still apply. Retrying."
                 );
                 member.io.sleep(ZOOKEEPER_LOG_REPEAT_INTERVAL).await;

@@ -158,7 +158,7 @@ async fn read_and_apply(member: &Rc<ClusterMember>, entity: &str) -> Result<(), 
     }
     match member.metadata.apply(&records) {
         Ok(change) => reconfigure(member, &change).await,
-        Err(error) => tracing::error!("Failed to apply the configuration of {entity}: {error}"),
+        Err(error) => tracing::error!(event = "config_apply_failed", "Failed to apply the configuration of {entity}: {error}"),
     }
     Ok(())
 }
@@ -302,6 +302,7 @@ pub(super) async fn load(member: &Rc<ClusterMember>) -> Result<(), ClusterError>
             }
         }
         Err(error) => tracing::error!(
+            event = "client_config_load_failed",
             "Failed to read SCRAM credentials and client quotas from ZooKeeper: {error}. They do not apply until they are \
              altered or the broker restarts."
         ),
@@ -364,6 +365,7 @@ async fn of_topic(member: &ClusterMember, name: &str, id: Uuid) -> Option<Settin
         Ok(None) => {}
         Err(ClusterError::ZooKeeper(ZkError::Closed)) => return None,
         Err(error) => tracing::error!(
+            event = "config_node_invalid",
             "Cannot read the configuration of topic {name}: {error}. Retention and compaction are off for it until the node is \
              repaired and the configuration is altered, or the broker restarts"
         ),

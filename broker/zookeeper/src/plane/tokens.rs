@@ -62,6 +62,7 @@ pub(super) async fn follow(member: Rc<ClusterMember>) {
             Err(ClusterError::ZooKeeper(ZkError::Closed)) => return,
             Err(error) => {
                 tracing::error!(
+                    event = "token_reload_failed",
                     "Failed to read changed delegation tokens from ZooKeeper: {error}. The previous tokens still apply. \
                      Retrying."
                 );

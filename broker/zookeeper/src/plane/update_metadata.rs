@@ -51,6 +51,7 @@ async fn update(member: &Rc<ClusterMember>, mut request: UpdateMetadataRequest) 
         records.extend(settings);
         let change = there.metadata.apply(&records).map_err(|error| {
             tracing::error!(
+                event = "update_metadata_rejected",
                 "Rejecting an inconsistent UpdateMetadata request from controller {}: {error}",
                 request.controller_id
             );
@@ -116,6 +117,7 @@ fn check_growth(member: &ClusterMember, request: &UpdateMetadataRequest) -> Resu
         return Ok(());
     }
     tracing::error!(
+        event = "update_metadata_rejected",
         "Rejecting an UpdateMetadata request from controller {}: it adds more than {limit} partitions, which is the limit \
          for this broker's memory",
         request.controller_id

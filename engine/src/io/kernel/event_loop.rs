@@ -185,6 +185,7 @@ impl<B: Backend> Drop for EventLoop<B> {
         let drained = self.drain();
         if !matches!(drained, Ok(true)) {
             tracing::error!(
+                event = "io_abandoned",
                 ?drained,
                 "I/O operations did not complete before the driver was closed. Leaking their buffers"
             );

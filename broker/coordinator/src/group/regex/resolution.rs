@@ -35,6 +35,7 @@ async fn matching(io: &Io, image: &MetadataImage, pattern: &str, filter: &TopicF
         Err(cause) => {
             let pattern: String = pattern.chars().take(LOGGED_BYTES_MAX).collect();
             tracing::error!(
+                event = "subscription_regex_invalid",
                 pattern,
                 "Failed to compile a subscribed regular expression, which matches no topic: {cause}"
             );

@@ -52,6 +52,7 @@ impl ActiveController {
             Ok(plan) => plan,
             Err(error) => {
                 tracing::error!(
+                    event = "admin_node_invalid",
                     "Ignoring a reassignment or election request in ZooKeeper: {error}. Correct or delete the node."
                 );
                 return Ok(None);

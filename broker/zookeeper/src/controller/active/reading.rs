@@ -32,6 +32,7 @@ impl ActiveController {
             match node::read::<BrokerNode>(path, &data) {
                 Ok(node) => drop(found.insert(id, (stat.czxid, node))),
                 Err(error) => tracing::error!(
+                    event = "broker_node_invalid",
                     "Ignoring broker {id} until its registration in ZooKeeper is corrected: {error}"
                 ),
             }
@@ -70,7 +71,7 @@ impl ActiveController {
             let Some((data, stat)) = there else { continue };
             match node::read::<TopicNode>(path, &data) {
                 Ok(topic) => self.read_topic(name, topic, stat.version).await?,
-                Err(error) => tracing::error!("Ignoring topic {name} until its node is corrected: {error}"),
+                Err(error) => tracing::error!(event = "topic_node_invalid", "Ignoring topic {name} until its node is corrected: {error}"),
             }
         }
         Ok(())
@@ -89,6 +90,7 @@ impl ActiveController {
             Some(id) if !id.is_nil() => Some(id),
             None if topic.topic_id.is_some() => {
                 tracing::error!(
+                    event = "topic_node_invalid",
                     "Ignoring topic {name} until the topic_id in {} is corrected",
                     path::topic(name)
                 );
@@ -125,7 +127,7 @@ impl ActiveController {
         match self.fence.write(&self.zk, vec![Op::set(&path, node::write(&topic), version)]).await {
             Ok(_) => Ok(Some(id)),
             Err(WriteError::At(_, error)) if error != ZkError::BadVersion => {
-                tracing::error!("Ignoring topic {name}: failed to write its id to {path}: {error}");
+                tracing::error!(event = "topic_id_write_failed", "Ignoring topic {name}: failed to write its id to {path}: {error}");
                 Ok(None)
             }
             Err(cause) => Err(Failure::write_failed(&path, cause)),
@@ -155,6 +157,7 @@ impl ActiveController {
             }
             Err(error) => {
                 tracing::error!(
+                    event = "partition_state_node_invalid",
                     "A partition is offline until its state node in ZooKeeper is corrected: {error}"
                 );
                 if self.zk.with_retries(|zk| zk.exists(path, true)).await? != Some(stat) {
@@ -175,7 +178,7 @@ impl ActiveController {
         for (path, there) in paths.iter().zip(self.zk.get_all(&paths, false).await?) {
             match there.map(|(data, _)| node::read::<LogDirEventNode>(path, &data)).transpose() {
                 Ok(event) => brokers.extend(event.map(|event| event.broker)),
-                Err(error) => tracing::error!("Skipping a log directory event: {error}"),
+                Err(error) => tracing::error!(event = "log_dir_event_invalid", "Skipping a log directory event: {error}"),
             }
         }
         for broker in brokers {
@@ -198,6 +201,7 @@ impl ActiveController {
                 Ok(node) => node.config.get(UNCLEAN).map(|value| value.trim().eq_ignore_ascii_case("true")),
                 Err(error) => {
                     tracing::error!(
+                        event = "config_node_invalid",
                         "Unclean leader election is disabled for topic {topic} until its configuration in ZooKeeper is corrected: {error}"
                     );
                     Some(false)
