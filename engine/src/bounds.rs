@@ -88,6 +88,9 @@ pub(crate) const EMBEDDED_APPEND_OVERHEAD_BYTES: usize = 1 << 10;
 pub(crate) const EMBEDDED_STAGED_BATCH_BYTES_MAX: usize = 4 << 10;
 pub(crate) const EMBEDDED_STAGING_BYTES: usize = 64 << 10;
 
+/// How long an embedded engine that closes waits for a truncation.
+pub(crate) const EMBEDDED_CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// How often a wait for new records checks whether the log directory has failed.
 pub(crate) const EMBEDDED_FAILURE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -129,7 +129,8 @@ impl Engine {
     /// ```
     ///
     /// # Errors
-    /// [`Error::Unusable`] if a broker has used the directory, because its metadata lists the logs.
+    /// [`Error::Unusable`] if a broker has used the directory, because its metadata lists the logs. [`Error::Fenced`] if the
+    /// deletion fails: the next `open` finds the whole log or none.
     pub fn delete_log(&self, name: &str, partition: u32) -> Pending<()> {
         let resolved = lock(&self.shared().catalog).resolve_for_deletion(name, partition);
         match resolved {
@@ -233,7 +234,10 @@ impl Drop for Inner {
     fn drop(&mut self) {
         let is_running = matches!(*lock(&self.state), State::Running(_));
         if is_running && let Err(error) = self.close() {
-            tracing::error!(event = "engine_close_failed", "Failed to close the engine cleanly. The next open recovers its logs: {error}");
+            tracing::error!(
+                event = "engine_close_failed",
+                "Failed to close the engine cleanly. The next open recovers its logs: {error}"
+            );
         }
     }
 }

@@ -187,7 +187,7 @@ impl LogHandle {
         self.run(async move |shard, id| shard.read(id, offset, max_bytes).await)
     }
 
-    /// Waits until the log has a record at `offset` or after it, and returns the end offset. Dropping the result cancels the wait.
+    /// Waits until the end offset is above `offset`, and returns it. Dropping the result cancels the wait.
     ///
     /// ```
     /// # use thalweg_engine::*;
@@ -315,7 +315,8 @@ impl LogHandle {
     /// ```
     ///
     /// # Errors
-    /// [`Error::OutOfRange`], and [`Error::InvalidArgument`] unless `offset` is the start offset or follows an append.
+    /// [`Error::OutOfRange`], and [`Error::InvalidArgument`] unless `offset` is the start offset or follows an append that
+    /// compaction has kept. A broker's transaction is not split either.
     pub fn truncate(&self, offset: u64) -> Pending<()> {
         self.run(async move |shard, id| shard.truncate(id, offset).await)
     }

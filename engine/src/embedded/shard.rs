@@ -1,8 +1,10 @@
 //! One shard of an embedded engine. It runs each operation of its queue as a task, and shuts its storage down when the
 //! queue is closed. It reaches the disk only through its reactor, so tests run it on the simulated driver.
 
-use std::cell::Cell;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::io::ErrorKind;
 use std::ops::Range;
 use std::pin::pin;
 use std::rc::Rc;
@@ -14,8 +16,8 @@ use super::pending::Reply;
 use super::queue::{Operation, Queue};
 use super::read::{self, check_no_open_transaction, error_at, signed};
 use super::{Error, Options, Records, Retention, lock};
-use crate::bounds::{EMBEDDED_CREATIONS_MAX, EMBEDDED_FAILURE_CHECK_INTERVAL};
-use crate::error::ReadError;
+use crate::bounds::{EMBEDDED_CLOSE_TIMEOUT, EMBEDDED_CREATIONS_MAX, EMBEDDED_FAILURE_CHECK_INTERVAL};
+use crate::error::{IoFailure, ReadError, StorageError};
 use crate::id::{PartitionId, TopicPartition};
 use crate::log::{Isolation, Log};
 use crate::reactor::Io;
@@ -53,8 +55,8 @@ pub(super) struct Shard {
     closing: Latch,
     /// Striped locks: they bound the concurrent creations and deletions, and serialize those of one log.
     creating: [Semaphore; EMBEDDED_CREATIONS_MAX],
-    /// The deletions of logs in progress.
-    deletions: Cell<usize>,
+    /// The number of deletions in progress, for each log that has one.
+    deletions: RefCell<BTreeMap<PartitionId, usize>>,
 }
 
 impl Shard {
@@ -72,7 +74,7 @@ impl Shard {
             running: WaitGroup::new(),
             closing: Latch::new(),
             creating: std::array::from_fn(|_| Semaphore::new(1)),
-            deletions: Cell::new(0),
+            deletions: RefCell::default(),
         })
     }
 
@@ -89,10 +91,19 @@ impl Shard {
             }
         }
         self.closing.set();
-        self.running.wait().await;
+        self.finish_operations().await;
         if let Err(error) = self.storage.shutdown().await {
             let error = self.check_not_fenced().err().unwrap_or_else(|| Error::of_storage(error));
             lock(&self.shared.shutdown_error).get_or_insert(error);
+        }
+    }
+
+    /// A truncation retries for as long as the disk is full. A fence ends it, and leaves the rest to recovery.
+    async fn finish_operations(&self) {
+        while self.io.timeout(EMBEDDED_CLOSE_TIMEOUT, self.running.wait()).await.is_err() {
+            for log in self.storage.logs().iter().filter(|log| log.is_truncating()) {
+                log.volume().fence(IoFailure::new("truncate", log.directory(), ErrorKind::TimedOut.into()));
+            }
         }
     }
 
@@ -111,7 +122,11 @@ impl Shard {
     }
 
     pub fn log(&self, id: PartitionId) -> Result<Rc<Log>, Error> {
-        let log = self.storage.log(id).ok_or(Error::Deleted)?;
+        let log = self
+            .storage
+            .log(id)
+            .filter(|_| !self.deletions.borrow().contains_key(&id))
+            .ok_or(Error::Deleted)?;
         log.corruption().map_or(Ok(log), |corruption| Err(Error::Corrupt(corruption)))
     }
 
@@ -122,7 +137,7 @@ impl Shard {
 
     /// Creates the log unless it exists.
     pub async fn open(&self, name: &TopicPartition, id: PartitionId) -> Result<(), Error> {
-        let is_settled = self.storage.log(id).is_some() && self.deletions.get() == 0;
+        let is_settled = self.storage.log(id).is_some() && !self.deletions.borrow().contains_key(&id);
         let _lock = if is_settled { None } else { Some(self.creation_lock(id).acquire(1).await) };
         // `create` would reset the retention of an existing log.
         if self.storage.log(id).is_none() {
@@ -134,16 +149,33 @@ impl Shard {
         self.log(id).map(drop)
     }
 
-    /// Durably deletes the log if it exists, or finishes a deletion that has failed.
+    /// Durably deletes the log if it exists. Later operations are refused at once, and earlier ones go first.
     pub async fn delete(&self, name: &TopicPartition, id: PartitionId) -> Result<(), Error> {
-        self.deletions.set(self.deletions.get() + 1);
+        *self.deletions.borrow_mut().entry(id).or_default() += 1;
         let _lock = self.creation_lock(id).acquire(1).await;
-        let removed = match self.check_not_fenced() {
-            Ok(()) => self.storage.remove(id).await.map_err(Error::of_storage),
-            fenced => fenced,
-        };
-        self.deletions.set(self.deletions.get() - 1);
+        let removed = self.remove(id).await;
+        let mut deletions = self.deletions.borrow_mut();
+        if let Some(others @ 1..) = deletions.remove(&id).map(|count| count - 1) {
+            deletions.insert(id, others);
+        }
         removed.inspect(|()| lock(&self.shared.catalog).remove(name))
+    }
+
+    async fn remove(&self, id: PartitionId) -> Result<(), Error> {
+        if let Some(log) = self.storage.log(id) {
+            let _paused = log.pause_appends().await;
+            // A removed log would acknowledge its direct appends without writing them.
+            log.wait_direct().await;
+        }
+        self.check_not_fenced()?;
+        match self.storage.remove(id).await {
+            // The directory may still be there, and a checkpoint without the log would free the records that it lacks.
+            Err(StorageError::Io(failure)) => {
+                self.storage.volumes().iter().for_each(|volume| volume.fence(failure.clone()));
+                Err(Error::Fenced(failure))
+            }
+            removed => removed.map_err(Error::of_storage),
+        }
     }
 
     fn creation_lock(&self, id: PartitionId) -> &Semaphore {

@@ -91,7 +91,7 @@ impl Shard {
                 Error::OutOfRange { offset, start: log.start.cast_unsigned(), end: log.end.cast_unsigned() }
             }
             RewindError::NoBoundary(below) => Error::InvalidArgument(format!(
-                "the log cannot end at offset {offset}, because no append ends there. Truncate it at {below}"
+                "the log cannot end at offset {offset}, which is inside an append, a transaction or a compacted range. Try {below}"
             )),
             RewindError::Append(error) => self.error_of(error),
         })

@@ -80,7 +80,11 @@ impl Log {
                 }
                 // The volume reports a full disk once for all its logs.
                 if !failure.is_no_space() {
-                    tracing::error!(event = "segment_close_failed", "Failed to close a segment of {}: {failure}. Retrying", log.name);
+                    tracing::error!(
+                        event = "segment_close_failed",
+                        "Failed to close a segment of {}: {failure}. Retrying",
+                        log.name
+                    );
                 }
                 log.io.sleep(Duration::from_millis(CLOSING_RETRY_MS)).await;
             }

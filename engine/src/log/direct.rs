@@ -259,7 +259,7 @@ impl Log {
     }
 
     /// Waits until no direct write is queued or in flight.
-    pub(super) async fn wait_direct(&self) {
+    pub(crate) async fn wait_direct(&self) {
         loop {
             let progress = self.progress.notified();
             if self.state.borrow().direct.is_idle() || self.volume().failure().is_some() {

@@ -45,12 +45,13 @@ impl PendingAppend {
 impl Log {
     /// Waits until the appends that have begun are committed. A full disk does not end the wait, because they have their space.
     pub(crate) async fn wait_for_appends(&self) -> Result<(), AppendError> {
-        // The lock keeps a truncation from lowering the end.
-        let _paused = self.pause_appends().await;
+        drop(self.pause_appends().await);
+        let (end, truncations) = (self.end(), self.truncations());
         loop {
             let progress = self.progress.notified();
             self.check_appendable()?;
-            if self.with_state(|state| state.offsets.committed() == state.offsets.end()) {
+            // A truncation waits for the commits before it.
+            if self.with_state(|state| state.offsets.committed() >= end || state.truncations != truncations) {
                 return Ok(());
             }
             self.volume().check_acknowledging()?;

@@ -184,7 +184,9 @@ impl Log {
         self.check_readable()?;
         let (content, local_start) = (self.content.get(), self.local_start());
         let outcome = read().await;
-        if content != self.content.get() || outcome.is_err() && local_start != self.local_start() {
+        if content != self.content.get()
+            || outcome.is_err() && (local_start != self.local_start() || self.is_removed())
+        {
             return Ok(None);
         }
         outcome.map(Some).map_err(|error| self.attributed(error))

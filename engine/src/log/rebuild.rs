@@ -31,6 +31,12 @@ pub(super) struct RebuiltProducers {
 }
 
 impl Log {
+    /// The first offset of a transaction that would be open after a truncation to `end`.
+    pub(super) fn transaction_open_at(&self, end: i64, rebuilt: &RebuiltProducers) -> Option<i64> {
+        let known = self.state.borrow().transactions.open_at(end);
+        known.into_iter().chain(rebuilt.transactions.open_at(end)).map(|open| open.first_offset).min()
+    }
+
     /// Reads the producer state at `end` that a truncation cannot derive from memory. The caller holds the append lock.
     pub(super) async fn rebuild_producers(self: &Rc<Self>, end: i64) -> Result<RebuiltProducers, ReadError> {
         let has_none = self.with_state(|state| state.producers.is_empty() && state.transactions.is_empty());

@@ -230,27 +230,32 @@ impl Log {
         }
     }
 
-    /// Whether all records are deleted, and the active segment still takes much space for them.
+    /// Whether all records are deleted, and the segments that are not closed still take much space for them.
     pub(crate) fn is_drained(&self) -> bool {
+        let open_bytes = |state: &LogState| state.open_segments().iter().map(|it| it.bytes).sum::<u64>();
         self.is_open()
-            && self.with_state(|state| {
-                state.offsets.log_start() == state.offsets.end()
-                    && state.active().bytes >= DRAINED_SEGMENT_BYTES_MIN
-            })
+            && self.log_start() == self.end()
+            && self.with_state(open_bytes) >= DRAINED_SEGMENT_BYTES_MIN
     }
 
     /// Rolls and deletes the active segment of a [drained](Self::is_drained) log. Kafka keeps that segment, and so does the broker.
     pub(crate) async fn free_if_drained(self: &Rc<Self>) -> Result<(), AppendError> {
         let _paused = self.pause_appends().await;
-        if self.is_drained() {
-            self.state.borrow_mut().roll(self.io.random());
-            match self.flush_and_sync().await.inspect_err(|_| self.enqueue()) {
-                Err(failure) if failure.is_no_space() => return self.discard_drained().await,
-                flushed => flushed?,
-            };
-            let gone = self.with_state(|state| state.below(state.offsets.local_start()));
-            self.drop_segments(gone, Fate::Deleted);
+        if !self.is_drained() {
+            return Ok(());
         }
+        if self.with_state(|state| state.active().bytes > 0) {
+            self.state.borrow_mut().roll(self.io.random());
+        }
+        match self.flush_and_sync().await.inspect_err(|_| self.enqueue()) {
+            // A truncation needs no flush, but holds up appends for a checkpoint.
+            Err(failure) if failure.is_no_space() => {
+                let _pin = self.pin_segments().await;
+                return self.remove_all_records(self.end()).await;
+            }
+            flushed => flushed?,
+        };
+        self.drop_segments(self.with_state(|state| state.below(state.offsets.local_start())), Fate::Deleted);
         Ok(())
     }
 

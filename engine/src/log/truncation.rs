@@ -85,6 +85,10 @@ impl Log {
         Ok(())
     }
 
+    pub(crate) fn is_truncating(&self) -> bool {
+        self.state.borrow().is_truncating
+    }
+
     /// Changes with each truncation, after which an offset may have another record.
     pub(crate) fn truncations(&self) -> u32 {
         self.state.borrow().truncations
@@ -98,6 +102,11 @@ impl Log {
     /// Takes the append lock, and flushes and syncs all appended data.
     pub(super) async fn quiesce(self: &Rc<Self>) -> Result<OwnedPermit, AppendError> {
         let permit = self.append_lock.acquire(1).await;
+        self.flush_all_appends().await.map(|()| permit)
+    }
+
+    /// The caller holds the append lock.
+    pub(super) async fn flush_all_appends(self: &Rc<Self>) -> Result<(), AppendError> {
         if let Some(relocation) = self.relocation() {
             // Cancel the move, because its copy has the records that are about to be truncated.
             relocation.stop();
@@ -110,7 +119,7 @@ impl Log {
             let reached = self.flush_and_sync().await?;
             self.note_synced(reached);
             if reached.offset == self.end() {
-                return Ok(permit);
+                return Ok(());
             }
         }
     }
@@ -217,7 +226,7 @@ impl Log {
             if failure.is_shortage() && matches!(appendable, Err(AppendError::Removed)) {
                 return appendable;
             }
-            if failure.is_shortage() && appendable.is_ok() {
+            if failure.is_shortage() && appendable.is_ok() && volume.failure().is_none() {
                 tracing::warn!("Failed to truncate {}: {failure}. Retrying", self.name);
                 self.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
                 continue;

@@ -469,6 +469,10 @@ impl Directory {
             on_disk.partition_point(|segment| segment.base_offset <= stored.log_start).saturating_sub(1);
         let closed = on_disk[first.min(on_disk.len())..].iter().copied();
         seed.segments = closed.filter(|segment| segment.base_offset < synced.segment).collect();
+        if stored.identity.is_truncating && stored.log_start >= synced.segment {
+            // A full truncation was interrupted. An earlier file may reach beyond the new log start, and would come back.
+            seed.segments.clear();
+        }
         let active = on_disk.iter().find(|segment| segment.base_offset == synced.segment);
         match active {
             Some(found) if found.bytes >= synced.position => {

@@ -69,7 +69,11 @@ impl Directory {
         let unflushed = match log.spill_in_recovery(failure.clone(), self.next_generation).await {
             Ok(unflushed) => unflushed,
             Err(error) => {
-                tracing::error!(event = "spill_failed", "Failed to write a spill file for {}: {error}", log.name());
+                tracing::error!(
+                    event = "spill_failed",
+                    "Failed to write a spill file for {}: {error}",
+                    log.name()
+                );
                 return Err(failure);
             }
         };

@@ -126,7 +126,11 @@ impl Storage {
             volume.has_synced_logs.set(true);
             for (log, failure) in failures(done) {
                 if !failure.is_no_space() {
-                    tracing::error!(event = "segment_sync_failed", "Failed to sync {}: {failure}. Retrying", log.name());
+                    tracing::error!(
+                        event = "segment_sync_failed",
+                        "Failed to sync {}: {failure}. Retrying",
+                        log.name()
+                    );
                 }
             }
         }

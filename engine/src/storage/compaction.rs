@@ -107,7 +107,9 @@ impl Storage {
                 cleaned.bytes_before
             ),
             Err(CleanError::Interrupted) => (),
-            Err(error) => tracing::error!(event = "compaction_failed", "Failed to compact {}: {error}", log.name()),
+            Err(error) => {
+                tracing::error!(event = "compaction_failed", "Failed to compact {}: {error}", log.name())
+            }
         }
         outcome.map(drop)
     }

@@ -99,7 +99,12 @@ impl Storage {
             if let Some(log) = self.log(id)
                 && let Err(error) = self.relocate(id, &dir).await
             {
-                tracing::error!(event = "log_move_failed", "Failed to resume moving {} to {}: {error}", log.name(), dir.display());
+                tracing::error!(
+                    event = "log_move_failed",
+                    "Failed to resume moving {} to {}: {error}",
+                    log.name(),
+                    dir.display()
+                );
             }
         }
     }
@@ -136,13 +141,18 @@ impl Storage {
                 tracing::info!(event = "partition_moved", "Partition {name} moved to {dir}");
             }
             Err(error @ RelocationError::Undecided(_)) => {
-                tracing::error!(event = "log_move_failed", "Failed to complete the move of {name} to {dir}: {error}");
+                tracing::error!(
+                    event = "log_move_failed",
+                    "Failed to complete the move of {name} to {dir}: {error}"
+                );
                 return;
             }
             Err(error) => {
                 match &error {
                     RelocationError::Stopped => tracing::info!("Stopped moving {name} to {dir}: {error}"),
-                    error => tracing::error!(event = "log_move_failed", "Failed to move {name} to {dir}: {error}"),
+                    error => {
+                        tracing::error!(event = "log_move_failed", "Failed to move {name} to {dir}: {error}")
+                    }
                 }
                 self.discard(&relocation).await;
             }

@@ -152,8 +152,11 @@ impl Storage {
             if !is_recent && !removals.at_start.contains(&id) && !removals.declared.contains_key(&id) {
                 return Ok(());
             }
-            let empty =
-                PartitionCheckpoint { told: self.in_cluster.then_some(0), cut_below, ..PartitionCheckpoint::empty(id, name.clone()) };
+            let empty = PartitionCheckpoint {
+                told: self.in_cluster.then_some(0),
+                cut_below,
+                ..PartitionCheckpoint::empty(id, name.clone())
+            };
             removals.declared.insert(id, (volume.dir().to_path_buf(), empty));
         }
         // Wait for the commits that are already queued. They still accept batches, and recovery would ignore

@@ -224,7 +224,11 @@ impl GroupCoordinator {
             return Err(GroupError::NotAvailable);
         };
         if let Some(suppressed) = REFUSALS.due(cause.clone(), now) {
-            tracing::error!(event = "group_creation_failed", suppressed, "Failed to create group {name:.LOGGED_BYTES_MAX$}: {cause}");
+            tracing::error!(
+                event = "group_creation_failed",
+                suppressed,
+                "Failed to create group {name:.LOGGED_BYTES_MAX$}: {cause}"
+            );
         }
         Err(GroupError::NotAvailable)
     }

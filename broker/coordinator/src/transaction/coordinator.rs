@@ -272,7 +272,11 @@ impl TransactionCoordinator {
             return if fits { Ok(()) } else { Err(TransactionError::NotAvailable) };
         };
         if let Some(suppressed) = REFUSALS.due(cause.clone(), now) {
-            tracing::error!(event = "transactional_id_creation_failed", suppressed, "Failed to create transactional id {id:.LOGGED_BYTES_MAX$}: {cause}");
+            tracing::error!(
+                event = "transactional_id_creation_failed",
+                suppressed,
+                "Failed to create transactional id {id:.LOGGED_BYTES_MAX$}: {cause}"
+            );
         }
         Err(TransactionError::NotAvailable)
     }

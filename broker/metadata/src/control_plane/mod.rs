@@ -91,7 +91,11 @@ pub trait ControlPlane: Admin + InterBroker {
                 Some(Err(error)) if error.fault == CreationFault::Exists => true,
                 Some(Err(error)) if error.fault == CreationFault::InProgress => false,
                 Some(Err(error)) => {
-                    tracing::error!(event = "internal_topic_creation_failed", "Failed to create the internal topic {}: {error}", topic.name());
+                    tracing::error!(
+                        event = "internal_topic_creation_failed",
+                        "Failed to create the internal topic {}: {error}",
+                        topic.name()
+                    );
                     false
                 }
                 None => false,

@@ -96,7 +96,10 @@ pub(super) async fn run(shared: Rc<Shared>) {
             End::Foreign(reason) => {
                 if is_due(last_data_error) {
                     last_data_error = Some(shared.io.now());
-                    tracing::error!(event = "zookeeper_server_refused", "Refusing to use ZooKeeper server {address}: {reason}");
+                    tracing::error!(
+                        event = "zookeeper_server_refused",
+                        "Refusing to use ZooKeeper server {address}: {reason}"
+                    );
                 }
             }
             End::Refused(reason) => {

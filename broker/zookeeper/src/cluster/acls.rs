@@ -257,7 +257,10 @@ impl Cluster {
         };
         if self.acls.unreadable.borrow_mut().insert(resource.clone(), why.clone()).is_none() {
             let error = ClusterError::UnreadableAcls { path: path(resource), why };
-            tracing::error!(event = "acl_node_invalid", "Denying access to a resource for all but super users: {error}");
+            tracing::error!(
+                event = "acl_node_invalid",
+                "Denying access to a resource for all but super users: {error}"
+            );
             // This starts polling the unreadable node.
             self.acls.stale.mark();
         }

@@ -349,7 +349,9 @@ impl World {
             let index = requested.index as usize;
             let replica = &mut node.replicas[index];
             replica.is_lost &= requested.isr.contains(&id) && requested.isr.len() > 1;
-            if replica.is_lost || replica.role.as_ref().is_some_and(|role| role.epoch >= requested.leader_epoch) {
+            if replica.is_lost
+                || replica.role.as_ref().is_some_and(|role| role.epoch >= requested.leader_epoch)
+            {
                 continue;
             }
             replica.role = Some(Role {

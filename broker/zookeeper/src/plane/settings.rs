@@ -158,7 +158,10 @@ async fn read_and_apply(member: &Rc<ClusterMember>, entity: &str) -> Result<(), 
     }
     match member.metadata.apply(&records) {
         Ok(change) => reconfigure(member, &change).await,
-        Err(error) => tracing::error!(event = "config_apply_failed", "Failed to apply the configuration of {entity}: {error}"),
+        Err(error) => tracing::error!(
+            event = "config_apply_failed",
+            "Failed to apply the configuration of {entity}: {error}"
+        ),
     }
     Ok(())
 }

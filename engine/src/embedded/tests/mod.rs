@@ -249,6 +249,9 @@ fn reads_skip_aborted_transactions_and_markers_and_stop_at_an_open_transaction()
     assert_eq!((small.len(), small[0].offset, small.next_offset()), (1, 4, 5));
     let rest = machine.wait(log.read(5, 1)).unwrap();
     assert_eq!((rest.len(), rest.next_offset()), (0, 6));
+    assert!(
+        matches!(machine.wait(log.truncate(5)), Err(Error::InvalidArgument(text)) if text.ends_with("Try 4"))
+    );
 
     machine.as_broker(&log, async |log| append_transactional(&log, 8, 1, "open").await);
     assert_eq!(machine.read(&log, 4), [(4, "later".into())]);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use nix::errno::Errno;
 
 use super::{LIMIT, Machine, is_ready};
-use crate::io::sim::{Fault, OpKind, SimOptions, SimWorld};
+use crate::io::sim::{CrashPoint, Fault, OpKind, SimOptions, SimWorld};
 use crate::{Engine, Error, LogHandle, Options, Pending, Record, Retention};
 
 fn machine_with(seed: u64, options: Options) -> Machine {
@@ -166,6 +166,64 @@ fn a_deleted_log_ends_its_waits_and_stays_deleted_after_a_power_loss() {
     assert_eq!(machine.engine.logs(), [("kept".into(), 0)]);
     let machine = Machine::start(&machine.runner.world().power_loss(), Options::default());
     assert_eq!(machine.engine.logs(), [("kept".into(), 0)]);
+}
+
+#[test]
+fn a_deletion_comes_after_earlier_appends_and_before_later_ones() {
+    let machine = Machine::new(1);
+    let log = machine.log("a");
+    let (_slow, earlier) = (log.restart_at(5), log.append([Record::new("earlier")]));
+    let (deletion, later) = (machine.engine.delete_log("a", 0), log.append([Record::new("later")]));
+    assert_eq!(machine.wait(earlier).unwrap(), 5);
+    assert!(matches!(machine.wait(later), Err(Error::Deleted)));
+    machine.wait(deletion).unwrap();
+}
+
+#[test]
+fn a_failed_deletion_keeps_the_whole_log() {
+    let machine = Machine::new(1);
+    machine.wait(append_to_both(&machine, &["a", "b"].map(|name| machine.log(name)), 10)).unwrap();
+    machine.runner.world().inject(Fault::error(Errno::EIO).on(OpKind::Rename).path("a-0").nth(1));
+    assert!(matches!(machine.wait(machine.engine.delete_log("a", 0)), Err(Error::Fenced(_))));
+    machine.runner.run_for(Duration::from_secs(30)).unwrap();
+    assert_eq!(ends_after(&machine.runner.world().power_loss()), [1, 1]);
+}
+
+/// Recovery kept the old segment, which reached beyond the new log start. The recovery after that one brought its records back.
+#[test]
+fn an_interrupted_restart_has_the_same_result_in_every_later_recovery() {
+    for offset in [0, 2, 9] {
+        for operations in 1.. {
+            let machine = Machine::new(operations);
+            let (log, mut world) = (machine.log("a"), machine.runner.world().clone());
+            machine.wait(log.append(["a", "b", "c", "d"].map(Record::new))).unwrap();
+            world.crash_at(CrashPoint::OpIssued(world.ops_issued() + operations));
+            let is_done = machine.runner.run(0, LIMIT, log.restart_at(offset)).is_ok();
+            let [first, second] = [(); 2].map(|()| {
+                world = world.power_loss();
+                let machine = Machine::start(&world, Options::default());
+                machine.wait(machine.log("a").offsets()).unwrap()
+            });
+            assert!(first == (offset..offset) || first == (0..4) && !is_done, "{first:?}");
+            assert_eq!(first, second, "restart at {offset}, crash after {operations} operations");
+            if is_done {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn a_close_ends_a_truncation_that_cannot_write_its_checkpoint() {
+    let machine = Machine::new(1);
+    let log = machine.log("a");
+    machine.wait(log.append([Record::new("a")])).unwrap();
+    machine.runner.world().inject(Fault::error(Errno::EMFILE).on(OpKind::Open).path("thalweg-checkpoint"));
+    let truncation = log.truncate(0);
+    machine.engine.shared().queues[0].close(Error::Closed);
+    assert!(matches!(machine.wait(truncation), Err(Error::Fenced(_))));
+    machine.runner.world().clear_faults();
+    assert_eq!(ends_after(&machine.runner.world().power_loss()), [1, 0]);
 }
 
 /// The newest segment of a log was never freed, so empty queues could keep a disk full.

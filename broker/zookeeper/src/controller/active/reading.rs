@@ -71,7 +71,10 @@ impl ActiveController {
             let Some((data, stat)) = there else { continue };
             match node::read::<TopicNode>(path, &data) {
                 Ok(topic) => self.read_topic(name, topic, stat.version).await?,
-                Err(error) => tracing::error!(event = "topic_node_invalid", "Ignoring topic {name} until its node is corrected: {error}"),
+                Err(error) => tracing::error!(
+                    event = "topic_node_invalid",
+                    "Ignoring topic {name} until its node is corrected: {error}"
+                ),
             }
         }
         Ok(())
@@ -127,7 +130,10 @@ impl ActiveController {
         match self.fence.write(&self.zk, vec![Op::set(&path, node::write(&topic), version)]).await {
             Ok(_) => Ok(Some(id)),
             Err(WriteError::At(_, error)) if error != ZkError::BadVersion => {
-                tracing::error!(event = "topic_id_write_failed", "Ignoring topic {name}: failed to write its id to {path}: {error}");
+                tracing::error!(
+                    event = "topic_id_write_failed",
+                    "Ignoring topic {name}: failed to write its id to {path}: {error}"
+                );
                 Ok(None)
             }
             Err(cause) => Err(Failure::write_failed(&path, cause)),
@@ -178,7 +184,10 @@ impl ActiveController {
         for (path, there) in paths.iter().zip(self.zk.get_all(&paths, false).await?) {
             match there.map(|(data, _)| node::read::<LogDirEventNode>(path, &data)).transpose() {
                 Ok(event) => brokers.extend(event.map(|event| event.broker)),
-                Err(error) => tracing::error!(event = "log_dir_event_invalid", "Skipping a log directory event: {error}"),
+                Err(error) => tracing::error!(
+                    event = "log_dir_event_invalid",
+                    "Skipping a log directory event: {error}"
+                ),
             }
         }
         for broker in brokers {
