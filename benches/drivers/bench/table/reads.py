@@ -20,6 +20,8 @@ SMALL_FETCHES = ("--partition-fetch-bytes", "16KiB", "--fetch-max-bytes", "16KiB
 LAG = "1GB"
 # A single read ends when the consumers have caught up, so this is only its limit.
 SINGLE_READ = Window(0, 60)
+# The load of `behind_load` ends after this much, so that a slow consumer cannot let it fill the disk.
+LOAD_MB_MAX = 3500
 
 
 def read(subject: Subject, window: Window, arguments: Arguments) -> Metrics:
@@ -82,7 +84,7 @@ def behind_load(subject: Subject, _window: Window) -> Metrics:
     topic = f"bench{next(subject.bed.numbers)}"
     topics.create(subject.server, topic, Layout(4), DURABILITIES.get(subject.column, {}))
     own = subject.on_topic(topic)
-    with measure.running(own, SINGLE_READ, (*BATCHES["64k"], "--rate", f"{subject.rate}MB/s")):
+    with measure.running(own, Window(0, LOAD_MB_MAX / subject.rate), (*BATCHES["64k"], "--rate", f"{subject.rate}MB/s")):
         time.sleep(1000 / subject.rate)
         metrics = read(own, SINGLE_READ, ("--producers", 0, "--consumers", 1, "--from", "earliest", "--lag", 0))
     topics.delete(subject.server, topic)
