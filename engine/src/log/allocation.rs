@@ -57,8 +57,9 @@ impl Log {
             full
         } else {
             let expected = state.expected_bytes(base_offset);
-            let step_max =
-                (spare / ALLOCATE_FREE_SPACE_DIVISOR).clamp(ALLOCATE_BYTES_MIN, ALLOCATE_BYTES_MAX);
+            // If all busy logs take a step, half of the space is left. What they do not fill is lost to appends.
+            let divisor = ALLOCATE_FREE_SPACE_DIVISOR.max(2 * self.tails.busy_logs());
+            let step_max = (spare / divisor).clamp(ALLOCATE_BYTES_MIN, ALLOCATE_BYTES_MAX);
             let step = allocated.max(expected).clamp(ALLOCATE_BYTES_MIN, step_max);
             (allocated + step).min(expected.max(2 * end)).min(full)
         };

@@ -78,6 +78,8 @@ pub struct TailCache {
     holders: Cell<usize>,
     /// See [`many_logs`](Self::many_logs).
     many_logs: Cell<usize>,
+    /// The number of shards that use the same disks.
+    shards: Cell<u16>,
     /// The ids of the logs that hold chunks, or have dropped their last one since the last [`trim`](Self::trim).
     tracked: RefCell<BTreeSet<PartitionId>>,
     /// The log with which the next `trim` begins; None for the first.
@@ -116,6 +118,7 @@ impl TailCache {
             bytes,
             holders,
             many_logs: Cell::new(usize::MAX),
+            shards: Cell::new(1),
             tracked,
             trim_from,
         })
@@ -128,6 +131,12 @@ impl TailCache {
     /// Turns on the spreading of writes, for one of `shards` shards that use the same disks.
     pub(crate) fn spread_writes(&self, shards: u16) {
         self.many_logs.set((MANY_LOGS / usize::from(shards)).max(MANY_LOGS_MIN));
+        self.shards.set(shards);
+    }
+
+    /// The number of logs with recent appends on all shards, if the others have as many as this one.
+    pub(super) fn busy_logs(&self) -> u64 {
+        self.holders.get() as u64 * u64::from(self.shards.get())
     }
 
     /// The number of busy logs above which their writes and syncs are spread over time; see `storage::spread`.

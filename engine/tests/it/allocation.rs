@@ -64,3 +64,24 @@ fn shards_and_log_directories_together_do_not_use_up_the_disk_reserve() {
         assert!(free() > total / 50 / 2 && free() < 10 << 20, "{} of {total} bytes are free", free());
     }
 }
+
+/// Each log doubled its file until nothing was free, so appends were refused with a third of the disk unused.
+#[test]
+fn the_preallocations_of_many_busy_logs_leave_the_disk_to_records() {
+    for free_bytes in [100 << 20, 140 << 20] {
+        let world = SimWorld::new(SimOptions { disk_bytes: 1 << 30, ..SimOptions::new(1) });
+        let options =
+            EngineOptions { cache_bytes: 64 << 20, journal_bytes_max: 4 << 20, ..engine_options(2) };
+        let server = Server::start(&world, &options);
+        let logs: Vec<_> = (1..=64).map(|topic| create(&server, topic)).collect();
+        logs.iter().for_each(|id| server.set_options(*id, LogOptions::default()));
+        server.runner.run_for(Duration::from_secs(20)).unwrap();
+        let (free, total) = server.runner.io(0).driver().disk_space(Path::new("/data")).unwrap();
+        world.set_disk_bytes(total - free + free_bytes);
+        server.runner.run_for(Duration::from_secs(2)).unwrap();
+        let batch = numbered(1, 30_000);
+        let taken = logs.iter().cycle().take_while(|id| append(&server, **id, batch.clone()).is_ok()).count();
+        let share = (taken * batch.len()) as f64 / free_bytes as f64;
+        assert!(share > 0.9, "records got {share} of {free_bytes} free bytes");
+    }
+}
