@@ -155,61 +155,24 @@
 //! The directory of a cluster member or of Apache Kafka is refused and left as it is. So is one of several `log.dirs`, but the one
 //! with the metadata log is recognized only once a broker of this release has started on it.
 
-// The hidden modules are the broker's building blocks. They run on the engine's single-threaded reactor, and leave locking, startup
-// and maintenance to their caller. ARCHITECTURE.md describes them.
-mod batch;
-#[doc(hidden)]
-pub mod bounds;
-#[doc(hidden)]
-pub mod canary;
-#[doc(hidden)]
-pub mod checkpoint;
-#[doc(hidden)]
-pub mod clean;
-mod deprecated;
-#[doc(hidden)]
-pub mod dir_lock;
-#[doc(hidden)]
-pub mod disk;
+#![forbid(unsafe_code)]
+
 #[warn(missing_docs)]
 mod embedded;
+
+// The broker's building blocks, at their released paths. They run on the engine's single-threaded reactor, and leave locking,
+// startup and maintenance to their caller. ARCHITECTURE.md describes them.
 #[doc(hidden)]
-pub mod error;
+pub use thalweg_engine_core::{
+    bounds, canary, checkpoint, clean, dir_lock, disk, error, format, handover, id, journal, log, meter,
+    reactor, recovery, relocation, remote_part, runtime, small_file, storage, verify, volume,
+};
 #[doc(hidden)]
-pub mod format;
-#[doc(hidden)]
-pub mod handover;
-#[doc(hidden)]
-pub mod id;
-#[doc(hidden)]
-pub mod io;
-#[doc(hidden)]
-pub mod journal;
-#[doc(hidden)]
-pub mod log;
-#[doc(hidden)]
-pub mod meter;
-mod partition_mark;
-#[doc(hidden)]
-pub mod reactor;
-#[doc(hidden)]
-pub mod recovery;
-#[doc(hidden)]
-pub mod relocation;
-#[doc(hidden)]
-pub mod remote_part;
-#[doc(hidden)]
-pub mod runtime;
-mod sidecar;
-#[doc(hidden)]
-pub mod small_file;
-#[doc(hidden)]
-pub mod storage;
-mod torn;
-#[doc(hidden)]
-pub mod verify;
-#[doc(hidden)]
-pub mod volume;
+pub mod io {
+    pub use thalweg_engine_core::io::*;
+    #[cfg(feature = "sim")]
+    pub use thalweg_engine_sim as sim;
+}
 
 #[doc(no_inline)]
 pub use bytes::Bytes;

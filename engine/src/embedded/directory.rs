@@ -13,8 +13,8 @@ use crate::handover::{
     METADATA_LOG_NAME, MULTIPLE_DIRS_MARK_NAME,
 };
 use crate::id::PartitionId;
+use crate::journal::sidecar::HeldId;
 use crate::remote_part;
-use crate::sidecar::HeldId;
 
 /// Accepts a directory that no broker has used, and that of a standalone Thalweg broker. Appends to a cluster member's
 /// logs would make them diverge from their replicas.

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use super::model::{Model, ModelLog, NAMES, Operation, Outcome};
 use super::{LIMIT, Machine};
-use crate::io::sim::{CrashPoint, Prng, SimOptions, SimWorld};
 use crate::{Engine, LogHandle, Options};
+use thalweg_engine_sim::{CrashPoint, Prng, SimOptions, SimWorld};
 
 /// The operations of a burst, each with its outcome if the caller has got one.
 type Burst = Vec<(Operation, Option<Outcome>)>;

@@ -18,11 +18,11 @@ use thalweg_protocol::batch::{BatchBuilder, Codec};
 use super::shard::{Shard, Shared};
 use super::{Engine, Error, LogHandle, Options, Pending, Record};
 use crate::id::ShardId;
-use crate::io::sim::{Fault, OpKind, SimOptions, SimRunner, SimWorld};
 use crate::log::{Log, Origin, TransactionMarker, compress_batch};
 use crate::recovery::{RecoveryOptions, recover};
 use crate::runtime::{Hosting, ShardContext, seeds};
 use crate::storage::Storage;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimRunner, SimWorld};
 
 const LIMIT: Duration = Duration::from_secs(600);
 
@@ -51,7 +51,7 @@ impl Machine {
                 memory_bytes_max: 1 << 20,
             };
             let seed = seeds(&settings, &recover(&io, &recovery).await.unwrap()).remove(0);
-            Storage::open_as(Hosting::Embedded, &io, seed).await.unwrap()
+            Storage::open_with(Hosting::Embedded.first_file(), &io, seed).await.unwrap()
         };
         let (opened, io) = (runner.run(0, LIMIT, open), runner.io(0));
         if world.is_dead() {

@@ -2,8 +2,8 @@
 
 use std::pin::Pin;
 
-use crate::io::sim::Prng;
 use crate::{Engine, Error, LogHandle, Record};
+use thalweg_engine_sim::Prng;
 
 pub const LOGS: usize = 3;
 pub const NAMES: [&str; LOGS] = ["a", "b", "c"];

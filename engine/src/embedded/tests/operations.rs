@@ -7,8 +7,8 @@ use std::time::Duration;
 use nix::errno::Errno;
 
 use super::{LIMIT, Machine, is_ready};
-use crate::io::sim::{CrashPoint, Fault, OpKind, SimOptions, SimWorld};
 use crate::{Engine, Error, LogHandle, Options, Pending, Record, Retention};
+use thalweg_engine_sim::{CrashPoint, Fault, OpKind, SimOptions, SimWorld};
 
 fn machine_with(seed: u64, options: Options) -> Machine {
     Machine::start(&SimWorld::new(SimOptions::new(seed)), options)

@@ -1,0 +1,398 @@
+//! Moves journal batches that cannot be replayed to [held files](crate::journal::held), and replays those when their directory is back.
+//!
+//! Invariants: a held file is durable before the base checkpoint that releases the journal, and is removed only after a base
+//! checkpoint has its batches. One that is damaged, or has a batch that a new one of its name lacks, is never replaced.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use super::RecoveryReport;
+use super::checkpoints::Stored;
+use super::directory::Directory;
+use super::survey::{Batches, ScannedJournal};
+use crate::bounds::HELD_WRITERS_MAX;
+use crate::canary::Canary;
+use crate::checkpoint::PartitionCheckpoint;
+use crate::error::{IoFailure, ReadError, StartError};
+use crate::id::PartitionId;
+use crate::journal::Lane;
+use crate::journal::commit::{Entry, check_payload};
+use crate::journal::held::{HeldFile, HeldId, HeldWriter, free_name};
+use crate::journal::scan::OpenedCommit;
+use crate::journal::spill::SpillReader;
+use crate::log::{Log, Replayed};
+use crate::reactor::Io;
+use crate::small_file::{sync, unlink};
+use crate::torn;
+
+/// A held file in one of the log directories.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Held {
+    pub id: HeldId,
+    pub dir: PathBuf,
+}
+
+/// The held files of all log directories, because a partition's directory may have been moved to another one.
+pub(super) type HeldFiles = HashMap<PartitionId, Vec<Held>>;
+
+impl Held {
+    pub fn path(&self) -> PathBuf {
+        self.dir.join(self.id.file_name())
+    }
+
+    /// Reads and validates the whole file.
+    pub async fn read(&self, io: &Io) -> Result<(Stored, Batches), ReadError> {
+        let mut file = HeldFile::open(io, &self.path(), self.id).await?;
+        let mut batches = Batches::default();
+        batches.add_file(&mut file.batches, 0).await?;
+        if let Some(first) = batches.first.as_mut().filter(|_| !file.is_attested) {
+            first.unattested = Some((Lane::Cached, 0));
+        }
+        Ok((Stored { checkpoint: file.partition, identity: file.identity }, batches))
+    }
+
+    /// The file's batches. None if it is damaged.
+    async fn batches(&self, io: &Io) -> Result<Option<Batches>, IoFailure> {
+        match self.read(io).await {
+            Ok((_, batches)) => Ok(Some(batches)),
+            Err(ReadError::Io(failure)) => Err(failure),
+            Err(_) => Ok(None),
+        }
+    }
+
+    /// Keeps this file from being replaced by one with the `sorted` batches, if it may have others. A repeated start writes
+    /// the same batches again, and so replaces its own file. Returns the new path of a file that is kept.
+    async fn make_way(&self, io: &Io, sorted: &[(i64, u32)]) -> Result<Option<PathBuf>, IoFailure> {
+        let has_others = |own: Batches| own.sorted().iter().any(|batch| sorted.binary_search(batch).is_err());
+        let may_have_others = self.batches(io).await?.is_none_or(has_others);
+        if may_have_others { free_name(io, &self.dir, self.id).await } else { Ok(None) }
+    }
+
+    /// Durably renames the file to mark it as set aside, or as pending for its partition. Also returns the new path of a
+    /// file that had that name.
+    pub async fn rename(&self, io: &Io, is_aside: bool) -> Result<(Held, Option<PathBuf>), IoFailure> {
+        let renamed = Held { id: HeldId { is_aside, ..self.id }, dir: self.dir.clone() };
+        if renamed == *self {
+            return Ok((renamed, None));
+        }
+        let superseded = match torn::size(io, &renamed.path()).await? {
+            Some(_) => renamed.make_way(io, self.batches(io).await?.unwrap_or_default().sorted()).await?,
+            None => None,
+        };
+        io.rename(self.path(), renamed.path())
+            .await
+            .map_err(|error| IoFailure::new("rename", self.path(), error))?;
+        sync(io, &self.dir).await?;
+        Ok((renamed, superseded))
+    }
+}
+
+/// A held file that matches its partition's directory.
+#[derive(Clone)]
+pub(super) struct Applied {
+    pub held: Held,
+    /// The offset after its last batch.
+    pub end: i64,
+    /// The start of a gap in the log that has some of its batches. A replay cannot fill a gap.
+    pub skipped_from: Option<i64>,
+}
+
+/// A held file that is to be written.
+pub(super) struct Hold {
+    pub stored: Stored,
+    pub is_aside: bool,
+    /// See [`HeldFile::is_attested`].
+    pub is_attested: bool,
+    /// Whether to write the file even without batches, to preserve the checkpoint entry.
+    pub may_be_empty: bool,
+}
+
+impl Directory {
+    /// Writes held files for the partitions that have no directory here. `found` has the partitions of all
+    /// log directories.
+    pub(super) async fn hold_missing(&mut self, found: &HashSet<PartitionId>) -> Result<(), IoFailure> {
+        self.report_missing(found).await?;
+        let here: HashSet<PartitionId> = self.partitions.iter().map(|partition| partition.id).collect();
+        let mut missing: Vec<PartitionId> = self.survey.batches.keys().copied().collect();
+        missing.retain(|id| !here.contains(id) && !self.may_have_removed(*id));
+        missing.retain(|id| {
+            !self.survey.batches[id].is_empty() && !Canary::MissingDirectoryForgotten.is_active()
+        });
+        let hold = |id: &PartitionId| {
+            // No journal file is expected after a clean shutdown, so an unclean checkpoint without any must
+            // have been restored.
+            let is_distrusted = self.checkpoints.is_distrusted(*id)
+                || self.checkpoints.has_sidecars && self.last_use.newest_generation() == 0;
+            let stored = self.checkpoints.partitions.get(id).cloned();
+            let stored = stored.unwrap_or_else(|| Stored::empty(*id, String::new()));
+            // Kafka may have deleted the topic. Without a checkpoint, the batches may be from before a move by the broker.
+            // A later run has already replayed or held them.
+            let is_aside =
+                self.has_kafka_run || (is_distrusted || self.has_later_run()) && found.contains(id);
+            (
+                *id,
+                Hold {
+                    stored,
+                    is_aside,
+                    is_attested: self.survey.batches[id].is_attested(),
+                    may_be_empty: false,
+                },
+            )
+        };
+        let mut holds: BTreeMap<_, _> = missing.iter().map(hold).collect();
+        for held in self.held.iter().filter(|held| held.id.is_aside && held.id.generation == self.generation)
+        {
+            let id = held.id.partition;
+            // A restored journal may end before the file that was set aside from its original.
+            if found.contains(&id)
+                && holds.get(&id).is_some_and(|hold| hold.is_aside)
+                && held.batches(&self.io).await?.is_some_and(|own| own.end >= self.survey.batches[&id].end)
+            {
+                holds.remove(&id);
+            }
+        }
+        // Skip the warning if the partition is in another log directory: this recovery then applies the file
+        // or reports a conflict.
+        for held in self.hold(&holds).await?.iter().filter(|held| !found.contains(&held.id.partition)) {
+            let id = held.id.partition;
+            let name = Some(&holds[&id].stored.name).filter(|name| !name.topic.is_empty());
+            tracing::warn!(
+                event = "journal_held",
+                "The directory of partition {} is missing in {}. The records that only the journal had are kept in {}, and are \
+                 applied when the directory is back",
+                name.map_or(id.to_string(), ToString::to_string),
+                self.path.display(),
+                held.path().display()
+            );
+        }
+        Ok(())
+    }
+
+    /// Sets aside the batches that follow a gap after their log's end, from the offsets in `gaps` on. A crash
+    /// may explain the gap, but so may a replaced directory, and they can be applied if the original is
+    /// restored.
+    pub(super) async fn hold_after_gap(
+        &mut self,
+        gaps: &BTreeMap<PartitionId, i64>,
+    ) -> Result<(), IoFailure> {
+        let hold = |(id, log): (&PartitionId, &Rc<Log>)| {
+            let stored = self.checkpoints.partitions.get(id).cloned();
+            let stored = stored.unwrap_or_else(|| Stored::empty(*id, log.name().topic.clone()));
+            (*id, Hold { stored, is_aside: true, is_attested: false, may_be_empty: false })
+        };
+        let holds = gaps.keys().filter_map(|id| self.logs.get_key_value(id)).map(hold).collect();
+        for held in self.hold(&holds).await? {
+            let (log, offset) = (&self.logs[&held.id.partition], gaps[&held.id.partition]);
+            tracing::warn!(
+                event = "journal_held",
+                "Recovered {} up to offset {}. Discarding the batches from offset {offset}, because they follow an incomplete \
+                 write. Their offsets will be assigned again. They are saved in {}",
+                log.name(),
+                log.end(),
+                held.path().display()
+            );
+        }
+        Ok(())
+    }
+
+    /// Whether the broker may have removed the partition itself. An earlier release writes no tombstones, so
+    /// only its checkpoint distinguishes a missing partition from a removed one.
+    fn may_have_removed(&self, id: PartitionId) -> bool {
+        if self.checkpoints.has_sidecars || self.checkpoints.base.is_none() {
+            return false;
+        }
+        let stored =
+            self.checkpoints.partitions.get(&id).filter(|_| !self.checkpoints.superseded.contains(&id));
+        stored.is_none_or(|stored| self.departed.contains(&stored.name))
+    }
+
+    /// Writes a durable held file for each of these partitions that has something to hold, and returns those files.
+    pub(super) async fn hold(&mut self, holds: &BTreeMap<PartitionId, Hold>) -> Result<Vec<Held>, IoFailure> {
+        let mut written = Vec::new();
+        for some in Vec::from_iter(holds).chunks(HELD_WRITERS_MAX) {
+            let mut writers = BTreeMap::new();
+            for (partition, hold) in some {
+                let id =
+                    HeldId { partition: **partition, generation: self.generation, is_aside: hold.is_aside };
+                // Reset `cut_below`, whose commit sequences do not apply to a later journal.
+                let checkpoint = PartitionCheckpoint { cut_below: [0, 0], ..hold.stored.checkpoint.clone() };
+                let stored = (&checkpoint, &hold.stored.identity);
+                writers.insert(
+                    id.partition,
+                    HeldWriter::create(&self.io, &self.path, id, self.journal, stored, hold.is_attested)
+                        .await?,
+                );
+            }
+            self.copy_spill_files(&mut writers).await?;
+            for journal in &self.survey.journals {
+                self.copy_journal(journal, &mut writers).await?;
+            }
+            for (partition, mut writer) in writers {
+                let Hold { is_aside, may_be_empty, .. } = holds[&partition];
+                if writer.batches.is_empty() && !may_be_empty {
+                    writer.discard(&self.io).await;
+                    continue;
+                }
+                let id = HeldId { partition, generation: self.generation, is_aside };
+                let held = Held { id, dir: self.path.clone() };
+                if self.held.contains(&held) {
+                    writer.batches.sort_unstable();
+                    held.make_way(&self.io, &writer.batches).await?;
+                }
+                writer.finish(&self.io).await?;
+                written.push(held);
+            }
+        }
+        if !written.is_empty() {
+            sync(&self.io, &self.path).await?;
+        }
+        self.held.retain(|held| !written.contains(held));
+        self.held.extend(written.iter().cloned());
+        Ok(written)
+    }
+
+    async fn copy_spill_files(
+        &self,
+        writers: &mut BTreeMap<PartitionId, HeldWriter>,
+    ) -> Result<(), IoFailure> {
+        for spill in self.spills() {
+            let Some(writer) = writers.get_mut(&spill.partition) else { continue };
+            let floor = self.survey.floors.get(&spill.partition).map_or(0, |floor| floor.offset);
+            let mut reader =
+                SpillReader::open(&self.io, &self.path.join(spill.file_name()), self.journal, spill).await?;
+            loop {
+                let part = match reader.next().await {
+                    Ok(Some(part)) => part,
+                    Ok(None) => break,
+                    Err(ReadError::Io(failure)) => return Err(failure),
+                    Err(damage) => break tracing::error!(event = "journal_corrupt", "{damage}"),
+                };
+                for (batch, gap) in
+                    part.stored_batches().filter(|(batch, _)| batch.header.last_offset >= floor)
+                {
+                    let bytes = Bytes::copy_from_slice(batch.bytes);
+                    let entry = Entry { partition: spill.partition, bytes, gap };
+                    writer.add(entry, batch.header.base_offset, batch.header.crc).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn copy_journal(
+        &self,
+        ScannedJournal { shard, lane, scan }: &ScannedJournal,
+        writers: &mut BTreeMap<PartitionId, HeldWriter>,
+    ) -> Result<(), IoFailure> {
+        let mut commits = scan.valid_from(&self.io, self.needed(*shard, *lane));
+        while let Some((found, bytes)) = commits.next().await? {
+            if scan.atomic_fault(found, &bytes).is_some() {
+                continue;
+            }
+            let opened = OpenedCommit::decode(&found.header, &bytes).map(|opened| opened.entries);
+            for (entry, range) in opened.unwrap_or_default() {
+                let floor = self.survey.floors.get(&entry.partition).copied().unwrap_or_default();
+                if let Some(writer) = writers.get_mut(&entry.partition)
+                    && floor.admits(&entry, *lane, found.header.id.sequence)
+                    && check_payload(&entry, &bytes[range.clone()]).is_ok()
+                {
+                    // Copy the bytes, so that the whole commit does not stay in memory.
+                    let bytes = Bytes::copy_from_slice(&bytes[range]);
+                    let copy = Entry { partition: entry.partition, bytes, gap: entry.gap };
+                    writer.add(copy, entry.base_offset, entry.batch_crc).await?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Replays the held files that match their directories.
+    pub(super) async fn replay_held_files(&mut self, report: &mut RecoveryReport) -> Result<(), StartError> {
+        for (index, Applied { held, end, .. }) in self.applied.clone().into_iter().enumerate() {
+            let id = held.id.partition;
+            let Some(log) = self.logs.get(&id).cloned().filter(|_| !self.refused.contains_key(&id)) else {
+                continue;
+            };
+            self.applied[index].skipped_from.take_if(|gap| log.end() <= *gap);
+            // Repeat while the log grows: the batches are in journal order, which differs from offset order
+            // if the topic changed its durability.
+            let mut reached = -1;
+            while reached < log.end() && log.end() < end {
+                reached = log.end();
+                self.replay_held_file(&held.path(), held.id, &log, report).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn replay_held_file(
+        &mut self,
+        path: &Path,
+        id: HeldId,
+        log: &Rc<Log>,
+        report: &mut RecoveryReport,
+    ) -> Result<(), StartError> {
+        let start_error = |error| match error {
+            ReadError::Io(failure) => StartError::Io(failure),
+            other => StartError::Unsupported(other.to_string()),
+        };
+        let mut file = HeldFile::open(&self.io, path, id).await.map_err(start_error)?;
+        while let Some(part) = file.batches.next().await.map_err(start_error)? {
+            for (batch, gap) in part.stored_batches() {
+                // Stop if the log has continued in a later epoch without these batches, and only happens to
+                // end where they begin.
+                let header = &batch.header;
+                if id.is_aside && header.base_offset >= log.end() && header.leader_epoch < log.last_epoch() {
+                    return Ok(());
+                }
+                let _: Replayed = self.replay_into(log, &batch, gap, report).await?;
+            }
+            self.writeback.bound_memory(self.logs.values()).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the held files that were applied, and sets the rest aside. The new base checkpoint must be durable.
+    pub(super) async fn remove_applied_files(&self) -> Result<(), IoFailure> {
+        for Applied { held, end, skipped_from } in
+            self.applied.iter().filter(|applied| !self.refused.contains_key(&applied.held.id.partition))
+        {
+            let Some(log) = self.logs.get(&held.id.partition) else { continue };
+            if log.end() >= *end && skipped_from.is_none() {
+                tracing::info!(
+                    event = "journal_applied",
+                    "Applied {} to partition {}",
+                    held.path().display(),
+                    log.name()
+                );
+                unlink(&self.io, &held.path()).await?;
+                sync(&self.io, &held.dir).await?;
+                continue;
+            }
+            let (aside, _) = held.rename(&self.io, true).await?;
+            if let Some(gap) = skipped_from.filter(|_| log.end() >= *end) {
+                tracing::warn!(
+                    event = "journal_held",
+                    "Partition {} has a gap at offset {gap}, and later records. The journal's records for its gaps are not served. \
+                     They are kept in {}. To see both sides, run: thalweg recover {}",
+                    log.name(),
+                    aside.path().display(),
+                    aside.dir.display()
+                );
+                continue;
+            }
+            tracing::warn!(
+                event = "offsets_reused",
+                "Recovered {} up to offset {}. Its later records in {} follow a gap and are not served. Their offsets will be \
+                 assigned again",
+                log.name(),
+                log.end(),
+                aside.path().display()
+            );
+        }
+        Ok(())
+    }
+}

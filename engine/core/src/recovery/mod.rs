@@ -1,0 +1,330 @@
+//! Recovery: turns the content of the log directories into logs that can be served.
+//!
+//! 1. Read the checkpoints and partition directories, and survey the journals.
+//! 2. Compare each partition's directory with them (`reconciliation`).
+//! 3. Replay the journals, and make everything that was accepted durable in segments.
+//! 4. Write a new base checkpoint, which opens the next generation. Only then may the old journal files be reused.
+//!
+//! A crash during recovery is harmless, because the old files stay valid until the new base checkpoint is durable.
+//!
+//! Recovery runs on one reactor before the shards start. It does not depend on topic configurations or requests.
+
+mod adopt;
+mod checkpoints;
+mod comparison;
+mod completeness;
+mod derived;
+mod directory;
+mod holding;
+mod journals;
+mod leading;
+mod links;
+mod loss;
+mod partition;
+pub mod preview;
+mod put_back;
+mod reconciliation;
+mod relocation;
+mod remote_part;
+mod replacement;
+pub mod resolve;
+mod room;
+mod seal;
+mod spill;
+mod survey;
+mod takeover;
+mod topic_ids;
+mod writeback;
+
+use std::collections::{HashMap, HashSet};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use crate::error::{Corruption, StartError};
+use crate::handover::Handover;
+use crate::id::{PartitionId, TopicPartition};
+use crate::log::{LogOptions, LogSeed};
+use crate::reactor::Io;
+use crate::volume::VolumeSeed;
+
+use adopt::TrailingBytes;
+use directory::Directory;
+use holding::HeldFiles;
+use topic_ids::TopicIds;
+
+pub use links::broken_links;
+
+/// What to recover, and for how many shards.
+#[derive(Clone, Debug)]
+pub struct RecoveryOptions {
+    pub dirs: Vec<PathBuf>,
+    /// The log directories that are known to have failed, and why.
+    pub failed_dirs: Vec<(PathBuf, String)>,
+    pub shards: u16,
+    pub options: Arc<LogOptions>,
+    /// The memory limit for replayed data that is not flushed yet, in bytes.
+    pub memory_bytes_max: u64,
+}
+
+/// What recovery did, for the summary that is logged at startup.
+#[derive(Clone, Debug, Default)]
+pub struct RecoveryReport {
+    /// Whether the last shutdown was clean, so that nothing had to be recovered.
+    pub clean: bool,
+    pub partitions: usize,
+    pub replayed_batches: u64,
+    pub replayed_bytes: u64,
+    /// Journal batches of partitions that no longer exist.
+    pub dropped_batches: u64,
+    /// Partitions that are not served, and why.
+    pub refused: Vec<(TopicPartition, Corruption)>,
+    /// Directories that could not be used, and why.
+    pub failed_dirs: Vec<(PathBuf, String)>,
+}
+
+impl RecoveryReport {
+    fn leave_out(&mut self, dir: &Path, what: &str) {
+        tracing::error!(
+            event = "log_dir_offline",
+            "Log directory {} is offline, and so are its partitions: {what}",
+            dir.display()
+        );
+        self.failed_dirs.push((dir.to_path_buf(), what.to_owned()));
+    }
+
+    fn check_any_works(&self, working: usize) -> Result<(), StartError> {
+        if working > 0 {
+            return Ok(());
+        }
+        let what = |(dir, what): &(PathBuf, String)| format!("{}: {what}", dir.display());
+        let what = self.failed_dirs.iter().map(what).collect::<Vec<_>>().join("; ");
+        Err(StartError::Unsupported(format!("all log directories have failed: {what}")))
+    }
+
+    /// Returns [`refused`](Self::refused), a field that keeps its released name.
+    pub fn offline_partitions(&self) -> &[(TopicPartition, Corruption)] {
+        &self.refused
+    }
+}
+
+/// The result of recovery: plain data for the shards to start from.
+#[derive(Clone, Debug)]
+pub struct Recovered {
+    pub volumes: Vec<VolumeSeed>,
+    pub logs: Vec<LogSeed>,
+    /// The moves to another log directory that the last shutdown or crash interrupted. They start again.
+    pub relocations: Vec<(PartitionId, PathBuf)>,
+    /// The directories of removed partitions. Deleting them may take long, so it happens while the broker runs.
+    pub removed: Vec<PathBuf>,
+    /// The leader epoch for this run's appends.
+    pub leader_epoch: i32,
+    pub report: RecoveryReport,
+}
+
+/// Recovers all directories.
+///
+/// # Errors
+/// If a partition is in two directories, or no directory can be used. A directory that fails is reported and skipped.
+pub async fn recover(io: &Io, options: &RecoveryOptions) -> Result<Recovered, StartError> {
+    recover_with(io, options, Handover::Plain).await
+}
+
+/// As [`recover`], for directories that are shared as `handover` says.
+///
+/// # Errors
+/// As [`recover`].
+pub async fn recover_with(
+    io: &Io,
+    options: &RecoveryOptions,
+    handover: Handover,
+) -> Result<Recovered, StartError> {
+    recover_as(io, options, handover, false).await
+}
+
+/// As [`recover_with`], for a broker with tiered storage. In a directory that Kafka wrote, a log start offset below the first
+/// segment then starts the log's [remote part](crate::log::Log::is_remote). After a crash, that offset may be outdated, and
+/// so may give a remote part to a log that is not tiered. Thalweg's own checkpoints keep a remote part in any case.
+///
+/// # Errors
+/// As [`recover`].
+pub async fn recover_tiered(
+    io: &Io,
+    options: &RecoveryOptions,
+    handover: Handover,
+) -> Result<Recovered, StartError> {
+    recover_as(io, options, handover, true).await
+}
+
+pub(crate) async fn recover_as(
+    io: &Io,
+    options: &RecoveryOptions,
+    handover: Handover,
+    is_tiered: bool,
+) -> Result<Recovered, StartError> {
+    let mut report = RecoveryReport { clean: true, ..RecoveryReport::default() };
+    let mut directories = Vec::new();
+    for (dir, what) in &options.failed_dirs {
+        report.leave_out(dir, what);
+    }
+    let has_failed = |dir: &&PathBuf| options.failed_dirs.iter().any(|(failed, _)| failed == *dir);
+    let mut dirs: Vec<&PathBuf> = options.dirs.iter().filter(|dir| !has_failed(dir)).collect();
+    let (links, broken_dirs) = links::report(io, &dirs);
+    for (failed, what) in &broken_dirs {
+        report.leave_out(failed, what);
+        dirs.retain(|dir| *dir != failed);
+    }
+    let mut topic_ids = TopicIds::read(io, &dirs, handover).await;
+    // Check this before anything is written.
+    topic_ids.check_no_duplicates(io)?;
+    let settled =
+        relocation::settle(io, &dirs, report.failed_dirs.is_empty() && links.is_empty(), handover).await;
+    let is_outdated = settled.had_copies || !settled.failed.is_empty();
+    for (failed, failure) in settled.failed {
+        if dirs.contains(&&failed) {
+            report.leave_out(&failed, &failure.to_string());
+            dirs.retain(|dir| **dir != failed);
+        }
+    }
+    if is_outdated {
+        topic_ids = TopicIds::read(io, &dirs, handover).await;
+    }
+    let topic_ids = Rc::new(topic_ids);
+    for dir in dirs {
+        match Directory::read(io, dir, Rc::new(options.clone()), handover, Rc::clone(&topic_ids), &links)
+            .await
+        {
+            Ok(mut directory) => {
+                directory.is_tiered = is_tiered;
+                directories.push(directory);
+            }
+            Err(error) => report.leave_out(dir, &explained(&error)),
+        }
+    }
+    // A partition's directory may have been moved to another log directory, away from its journal.
+    let found: HashSet<_> = directories.iter().flat_map(|it| &it.partitions).map(|it| it.id).collect();
+    let taken = directories.iter().flat_map(Directory::externally_removed);
+    let written_elsewhere: HashMap<_, _> = taken.map(|stored| (stored.id, stored.synced.offset)).collect();
+    let hold =
+        async |directory: &mut Directory, _: &mut RecoveryReport| Ok(directory.hold_missing(&found).await?);
+    let directories = run_on_each(directories, &mut report, hold).await;
+    let mut held = HeldFiles::new();
+    for file in directories.iter().flat_map(|directory| &directory.held) {
+        held.entry(file.id.partition).or_default().push(file.clone());
+    }
+    // Sort each partition's held files, newest first.
+    held.values_mut().for_each(|files| files.sort_by(|one, other| other.cmp(one)));
+    let recover = async |directory: &mut Directory, report: &mut RecoveryReport| {
+        recover_one(directory, &held, report).await?;
+        Ok(directory.report_older_copies(&written_elsewhere).await?)
+    };
+    let directories = run_on_each(directories, &mut report, recover).await;
+    report.check_any_works(directories.len())?;
+    check_no_partition_is_twice(&directories)?;
+    report.clean =
+        directories.iter().all(|it| it.checkpoints.clean && !it.has_rewound && it.applied.is_empty());
+    let known = directories.iter().map(|directory| directory.leader_epoch).max().unwrap_or(-1);
+    // A log that was lost during a clean stop starts again at offset 0. In the same epoch, its old remote segments would pass
+    // for copies of the new records.
+    let leader_epoch = if report.clean && !is_tiered { known.max(0) } else { known + 1 };
+    let mut recovered = Recovered {
+        volumes: Vec::new(),
+        logs: Vec::new(),
+        relocations: settled.intents,
+        removed: directories.iter().flat_map(|directory| directory.removed.iter().cloned()).collect(),
+        leader_epoch,
+        report,
+    };
+    for directory in directories {
+        let dir = directory.path.clone();
+        let (volume, logs) = match directory.seal(leader_epoch, options.shards).await {
+            Ok(sealed) => sealed,
+            Err(error) => {
+                recovered.report.leave_out(&dir, &explained(&error));
+                continue;
+            }
+        };
+        for log in &logs {
+            if let (Some(name), Some(corruption)) = (&log.name, &log.corruption) {
+                recovered.report.refused.push((name.clone(), corruption.clone()));
+            }
+        }
+        recovered.volumes.push(volume);
+        recovered.logs.extend(logs);
+    }
+    recovered.report.check_any_works(recovered.volumes.len())?;
+    links::share(&links, &mut recovered.volumes);
+    recovered.report.partitions = recovered.logs.len();
+    Ok(recovered)
+}
+
+/// Fails if a partition is in two directories, because it is unknown which has the acknowledged records. This
+/// catches the duplicates that only a checkpoint or a completed move reveals.
+fn check_no_partition_is_twice(directories: &[Directory]) -> Result<(), StartError> {
+    let mut seen: HashMap<PartitionId, PathBuf> = HashMap::new();
+    for (id, log) in directories.iter().flat_map(|directory| &directory.logs) {
+        if let Some(other) = seen.insert(*id, log.directory()) {
+            return Err(duplicate(&other, &log.directory()));
+        }
+    }
+    Ok(())
+}
+
+fn duplicate(one: &Path, other: &Path) -> StartError {
+    StartError::Unsupported(format!(
+        "Duplicate log directories for one partition: {} and {}. Move the unwanted one out of log.dirs",
+        one.display(),
+        other.display()
+    ))
+}
+
+/// Whether a partition is offline because its directory and the journal disagree, and not because of damage.
+pub(crate) fn is_conflict(cause: &Corruption) -> bool {
+    cause.is_of_file() && !cause.path.ends_with(directory::REFUSED_MARK)
+}
+
+/// Why a directory's recovery has failed, with the fix where it is known.
+fn explained(error: &StartError) -> String {
+    match error {
+        StartError::Io(failure) if failure.is_no_space() => format!(
+            "{failure}. Startup needs disk space to flush the journal to segments and to write a \
+             checkpoint. No record is lost. Free some space on that disk without deleting files of this \
+             directory, and start again"
+        ),
+        error => error.to_string(),
+    }
+}
+
+/// Runs one step of recovery on each directory, and takes those offline on which it fails.
+async fn run_on_each(
+    directories: Vec<Directory>,
+    report: &mut RecoveryReport,
+    step: impl AsyncFn(&mut Directory, &mut RecoveryReport) -> Result<(), StartError>,
+) -> Vec<Directory> {
+    let mut working = Vec::new();
+    for mut directory in directories {
+        match step(&mut directory, report).await {
+            Ok(()) => working.push(directory),
+            Err(error) => report.leave_out(&directory.path, &explained(&error)),
+        }
+    }
+    working
+}
+
+async fn recover_one(
+    directory: &mut Directory,
+    held: &HeldFiles,
+    report: &mut RecoveryReport,
+) -> Result<(), StartError> {
+    directory.reconcile(held).await?;
+    directory.replay_held_files(report).await?;
+    directory.replay(report).await?;
+    directory.adopt_unexplained(TrailingBytes::Torn).await?;
+    directory.refuse_logs_with_gaps().await?;
+    directory.save_trailing_bytes().await?;
+    directory.settle().await?;
+    directory.truncate_trailing_bytes().await?;
+    directory.drop_doubtful_indexes().await?;
+    directory.rebuild_derived().await?;
+    Ok(())
+}

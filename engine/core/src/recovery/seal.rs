@@ -1,0 +1,288 @@
+//! Makes the recovered state durable, and opens the next generation with it.
+
+use std::cell::RefCell;
+use std::path::Path;
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use super::directory::{Directory, REFUSED_MARK, REFUSED_SUFFIX};
+use crate::checkpoint::{self, Checkpoint, Encoder};
+use crate::disk::FailedMark;
+use crate::error::{IoFailure, StartError};
+use crate::handover::{Handover, PLAIN_GUARD_NAME, create_guard};
+use crate::id::PartitionId;
+use crate::journal::JournalFileId;
+use crate::log::relocation::ARRIVAL_NAME;
+use crate::log::{FileKind, Log, LogIdentity, LogPosition, LogSeed};
+use crate::remote_part;
+use crate::small_file::replace_file;
+use crate::torn;
+use crate::volume::VolumeSeed;
+
+impl Directory {
+    /// Flushes and syncs everything that was replayed. A log that cannot be written is taken offline.
+    pub async fn settle(&mut self) -> Result<(), StartError> {
+        let unwritten = Rc::new(RefCell::new(Vec::new()));
+        let served = |id: &PartitionId| !self.refused.contains_key(id);
+        for (_, log) in self.logs.iter().filter(|(id, log)| served(id) && log.is_dirty()) {
+            let (log, unwritten) = (Rc::clone(log), Rc::clone(&unwritten));
+            let work = async move {
+                if let Err(failure) = log.write_tail().await {
+                    unwritten.borrow_mut().push((log, failure));
+                    return Ok(());
+                }
+                let reached = log.sync().await?;
+                log.note_synced(reached);
+                Ok(())
+            };
+            self.writeback.start(work).await?;
+        }
+        self.writeback.finish().await?;
+        for (log, failure) in unwritten.take() {
+            self.leave_out(&log, failure).await?;
+        }
+        for (id, log) in self.logs.iter().filter(|(id, _)| self.may_change(**id)) {
+            self.remove_leftovers(*id, log).await?;
+            // A crash has interrupted a truncation, or an index has survived records that were not synced.
+            if self.last_indexed_aborts.get(id).is_some_and(|last| *last >= log.end()) {
+                log.trim_transaction_indexes(log.end()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a partition's files may be cleaned up. Those of a corrupt or unwritable partition stay unchanged.
+    pub(super) fn may_change(&self, id: PartitionId) -> bool {
+        !self.refused.contains_key(&id) && !self.unflushed.contains_key(&id)
+    }
+
+    /// Takes a log offline whose segments cannot be written. The new base checkpoint records its state before
+    /// the replay and a spill file has the rest, so the next recovery gets the same result.
+    ///
+    /// # Errors
+    /// `failure`, if it affects more than this log or the next recovery could not reproduce the state.
+    async fn leave_out(&mut self, log: &Rc<Log>, failure: IoFailure) -> Result<(), IoFailure> {
+        if failure.is_no_space() && !log.is_on_other_disk() || self.distrusted() {
+            return Err(failure);
+        }
+        let unflushed = match log.spill_in_recovery(failure.clone(), self.next_generation).await {
+            Ok(unflushed) => unflushed,
+            Err(error) => {
+                tracing::error!(
+                    event = "spill_failed",
+                    "Failed to write a spill file for {}: {error}",
+                    log.name()
+                );
+                return Err(failure);
+            }
+        };
+        tracing::error!(
+            event = "recovery_flush_failed",
+            "Partition {} is offline until a restart can write its segments: {failure}",
+            log.name()
+        );
+        // Keep the new spill file: an interrupted recovery may have left one with the same name, which is
+        // listed as stale.
+        self.stale_names.retain(|name| !unflushed.file.ends_with(name));
+        self.unflushed.insert(log.id(), unflushed);
+        Ok(())
+    }
+
+    /// Removes the segment files that are not part of the log: deleted ones, and unsynced ones whose content
+    /// was replayed into others. A later recovery could not distinguish them from live segments, so this
+    /// precedes the new base checkpoint. A segment that begins after the log's end is neither, and is renamed
+    /// instead.
+    async fn remove_leftovers(&self, id: PartitionId, log: &Log) -> Result<(), StartError> {
+        let kept: Vec<i64> = log.to_seed().segments.iter().map(|segment| segment.base_offset).collect();
+        let found = self.found.get(&id).into_iter().flatten();
+        let mut removed = false;
+        for segment in found.filter(|segment| !kept.contains(&segment.base_offset)) {
+            let base_offset = segment.base_offset;
+            let is_kept = self.distrusted()
+                || base_offset >= log.end() && !self.is_blank(&log.directory(), segment).await?;
+            for kind in [FileKind::Log, FileKind::Index, FileKind::TimeIndex] {
+                let path = kind.path(&log.directory(), base_offset);
+                if is_kept && kind == FileKind::Log {
+                    self.keep_as_torn(&path).await?;
+                } else {
+                    self.unlink(&path).await?;
+                }
+                removed = true;
+            }
+        }
+        if removed {
+            let synced = self.io.sync_dir(log.directory()).await;
+            synced.map_err(|error| IoFailure::new("sync", log.directory(), error))?;
+        }
+        Ok(())
+    }
+
+    /// Writes the base checkpoint of the next generation, deletes the files that it supersedes, and returns
+    /// the recovered state.
+    pub async fn seal(
+        self,
+        leader_epoch: i32,
+        shards: u16,
+    ) -> Result<(VolumeSeed, Vec<LogSeed>), StartError> {
+        let generation = self.next_generation;
+        let keep_old = self.refused.keys().any(|id| !self.refused_before.contains(id));
+        let served = self.logs.iter().filter(|(id, _)| !self.refused.contains_key(id));
+        let base = Checkpoint {
+            journal: self.journal,
+            generation,
+            shards,
+            leader_epoch,
+            clean: false,
+            needed: [0, 0],
+            partitions: Vec::new(),
+        };
+        let mut encoder = Encoder::new(&base);
+        for (_, log) in served {
+            let partition = log.checkpoint_entry();
+            encoder.push_with(&partition, &self.identity_of(log, partition.synced));
+        }
+        if keep_old {
+            self.mark_refused().await?;
+        }
+        let path = self.path.join(checkpoint::BASE_NAME);
+        let bytes = encoder.finish(base.needed);
+        if checkpoint::has_remote_parts(&bytes) {
+            remote_part::mark(&self.io, &self.path).await?;
+        }
+        replace_file(&self.io, &path, Bytes::from(bytes)).await?;
+        self.remove_applied_files().await?;
+        // Rename the journals only now: until the base checkpoint is durable, the other partitions need them.
+        if keep_old {
+            self.keep_evidence().await?;
+        } else {
+            self.keep_torn_journals().await?;
+        }
+        for name in &self.stale_names {
+            self.remove(name).await?;
+            // No checkpoint has an offline partition, so an arrival file that a power loss brings back would apply again.
+            if let Some(directory) = name.strip_suffix(ARRIVAL_NAME) {
+                self.sync_partition(&self.path.join(directory.trim_end_matches('/'))).await?;
+            }
+        }
+        let files: Vec<_> =
+            self.journal_files.iter().copied().filter(|file| !self.torn_journals.contains(file)).collect();
+        let (kept, dropped) = reusable(&files, shards);
+        for file in dropped {
+            self.remove(&file.file_name()).await?;
+        }
+        self.io.sync_dir(&self.path).await.map_err(|error| IoFailure::new("sync", &self.path, error))?;
+        self.guard().await?;
+        let logs = self.seeds();
+        let journal_files = if keep_old { Vec::new() } else { kept };
+        let (dir, has_failed) = (self.path.clone(), FailedMark::default());
+        Ok((VolumeSeed { dir, journal: self.journal, generation, journal_files, has_failed }, logs))
+    }
+
+    fn identity_of(&self, log: &Log, synced: LogPosition) -> LogIdentity {
+        let seen = self.anchors.borrow().get(&log.id()).copied();
+        let seen =
+            seen.filter(|(segment, anchor)| *segment == synced.segment && anchor.position < synced.position);
+        // A log that could not be written still has its leftover segments, so it gets the default identity.
+        let own = if self.may_change(log.id()) { log.identity(synced) } else { LogIdentity::default() };
+        LogIdentity { anchor: own.anchor.or(seen.map(|(_, anchor)| anchor)), ..own }
+    }
+
+    /// Creates the guard that keeps Kafka from starting, which a KRaft broker has already. A full disk must
+    /// not prevent startup, because deleting topics frees space.
+    async fn guard(&self) -> Result<(), IoFailure> {
+        if self.handover != Handover::Plain {
+            return Ok(());
+        }
+        match create_guard(&self.io, &self.path, PLAIN_GUARD_NAME).await {
+            Err(failure) if failure.is_no_space() => {
+                tracing::warn!(
+                    "Nothing keeps Kafka from starting on {} after a crash: {failure}",
+                    self.path.display()
+                );
+                Ok(())
+            }
+            created => created.map(drop),
+        }
+    }
+
+    async fn mark_refused(&self) -> Result<(), StartError> {
+        for (id, corruption) in self.refused.iter().filter(|(id, _)| !self.refused_before.contains(id)) {
+            if let Some(log) = self.logs.get(id) {
+                let mark = log.directory().join(REFUSED_MARK);
+                replace_file(&self.io, &mark, Bytes::from(format!("{corruption}\n"))).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Renames the journals and spill files to keep them, because they may have the only copy of a corrupt
+    /// partition's records.
+    async fn keep_evidence(&self) -> Result<(), StartError> {
+        let journals = self.journal_files.iter().map(|file| {
+            let name = file.file_name();
+            (name.clone(), format!("{name}.{}{REFUSED_SUFFIX}", self.generation))
+        });
+        let spills = self.spills().into_iter().filter(|spill| self.refused.contains_key(&spill.partition));
+        let spills = spills.map(|spill| (spill.file_name(), spill.file_name() + REFUSED_SUFFIX));
+        for (name, kept) in journals.chain(spills) {
+            let (from, to) = (self.path.join(name), self.path.join(kept));
+            tracing::warn!("Renaming {} to {} to keep it for inspection", from.display(), to.display());
+            self.io.rename(&from, &to).await.map_err(|error| IoFailure::new("rename", &from, error))?;
+        }
+        Ok(())
+    }
+
+    async fn keep_torn_journals(&self) -> Result<(), StartError> {
+        for file in &self.torn_journals {
+            let name = file.file_name();
+            let (from, to) =
+                (self.path.join(&name), self.path.join(format!("{name}.{}.torn", self.generation)));
+            self.io.rename(&from, &to).await.map_err(|error| IoFailure::new("rename", &from, error))?;
+        }
+        if let Some(file) = self.torn_journals.first() {
+            tracing::warn!(
+                "Log directory {}: a power loss discarded records of topics with durability=os or memory \
+                 that were not synced yet. The rest of their journal is saved as {}.{}.torn and similar \
+                 files, which you can delete after inspection",
+                self.path.display(),
+                file.file_name(),
+                self.generation
+            );
+        }
+        Ok(())
+    }
+
+    async fn remove(&self, name: &str) -> Result<(), IoFailure> {
+        self.unlink(&self.path.join(name)).await
+    }
+
+    pub(super) async fn keep_as_torn(&self, path: &Path) -> Result<(), IoFailure> {
+        let kept = torn::keep(&self.io, path).await?;
+        tracing::warn!(
+            event = "segment_torn",
+            "{} does not continue the log. Renamed it to {}",
+            path.display(),
+            kept.display()
+        );
+        Ok(())
+    }
+
+    pub(super) async fn unlink(&self, path: &Path) -> Result<(), IoFailure> {
+        crate::small_file::unlink(&self.io, path).await
+    }
+
+    fn seeds(&self) -> Vec<LogSeed> {
+        let mut seeds: Vec<LogSeed> = Vec::with_capacity(self.logs.len());
+        for (id, log) in &self.logs {
+            let (corruption, unflushed) = (self.refused.get(id).cloned(), self.unflushed.get(id).cloned());
+            seeds.push(LogSeed { corruption, left_out: unflushed, ..log.to_seed() });
+        }
+        seeds
+    }
+}
+
+/// Splits the journal files into those that one of `shards` shards can reuse, and the rest.
+fn reusable(files: &[JournalFileId], shards: u16) -> (Vec<JournalFileId>, Vec<JournalFileId>) {
+    files.iter().partition(|file| file.shard.0 < shards)
+}

@@ -1,0 +1,15 @@
+//! Codecs for Kafka's files, for checkpoints and for records. Nothing here opens a file.
+//!
+//! This crate is internal to `thalweg-engine`, and may change in any release.
+
+#![forbid(unsafe_code)]
+
+pub mod batch;
+pub mod checkpoint;
+mod deprecated;
+pub mod format;
+pub mod options;
+pub mod record;
+pub mod state;
+
+use thalweg_engine_io::{bounds, error, id, io, reactor};

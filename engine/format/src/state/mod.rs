@@ -1,0 +1,34 @@
+//! The state that a partition derives from its batches, and that checkpoints and snapshots store: leader epochs, producers and
+//! transactions. Pure; no I/O.
+
+pub mod epoch;
+mod identity;
+pub mod produced;
+pub mod producer;
+pub mod producer_snapshot;
+pub mod transactions;
+
+pub use epoch::{EpochEnd, EpochHistory, EpochStart};
+pub use identity::{Anchor, LogIdentity};
+pub use produced::TransactionMarker;
+pub use produced::{Produced, note_stored};
+pub use producer::{ProducedBatch, ProducerEntry, ProducerMarker, Producers};
+pub use producer_snapshot::ProducerState;
+pub use transactions::{OpenTransaction, Transactions};
+
+/// A boundary between two batches, both as an offset and as a byte position in a segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub struct LogPosition {
+    /// Base offset of the segment.
+    pub segment: i64,
+    /// The byte position in that segment.
+    pub position: u64,
+    /// Offset of the next batch.
+    pub offset: i64,
+}
+
+impl LogPosition {
+    pub fn start_of(segment: i64) -> LogPosition {
+        LogPosition { segment, position: 0, offset: segment }
+    }
+}

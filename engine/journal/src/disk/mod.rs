@@ -1,0 +1,488 @@
+//! The state of the disk under a log directory: its free space, its write latency, and whether it has failed.
+//!
+//! Acknowledged records must fit when they are flushed to segments, so appends are rejected while less than a
+//! reserve is free, or after a segment write found the disk full. Some appends are still accepted then,
+//! depending on their [`Claim`], because freeing space depends on them. Free space is queried off the shard's
+//! thread. Decisions use the latest sample, minus the claims of all shards that it does not include yet
+//! (`ledger`).
+
+mod discard;
+mod files;
+mod ledger;
+mod offline_links;
+mod purge;
+mod reserve_file;
+mod write_behind;
+
+use std::cell::{Cell, RefCell};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::task::{Context, Poll, Waker};
+
+use crate::bounds::{
+    COLD_READS_IDLE_AFTER, DISK_CREDIT_BYTES_MAX, DISK_CREDIT_SHARE, DISK_FULL_FOR, DISK_LOW_BYTES,
+    DISK_RESERVE_BYTES, DISK_SPACE_EVERY_MS, DISK_SPACE_EVERY_MS_WHEN_LOW, DISK_SPACE_TIMEOUT,
+};
+use crate::error::AppendError;
+use crate::io::{Monotonic, Query};
+use crate::meter::Histogram;
+use crate::reactor::Io;
+
+pub use discard::{Discarder, settled_users};
+pub use files::SegmentFiles;
+use ledger::Account;
+pub use ledger::Ledgers;
+pub(crate) use ledger::{Ledger, SpaceClaim};
+pub use offline_links::OfflineLinks;
+pub use purge::{purge, purge_slowly};
+pub use reserve_file::{ReserveFile, is_reserve_file};
+pub use write_behind::WriteBehind;
+
+/// A flag that is set once any shard has seen a log directory fail. All shards share it.
+#[derive(Clone, Debug, Default)]
+pub struct FailedMark {
+    has_failed: Arc<AtomicBool>,
+    /// Whether the directory has recent appends, which its shards also share.
+    pub producers: ProducerActivity,
+    /// The claimed disk space of each file system. It is shared by all log directories, like `offline_links`.
+    pub ledgers: Ledgers,
+    pub offline_links: OfflineLinks,
+}
+
+impl FailedMark {
+    pub fn set(&self) {
+        self.has_failed.store(true, Ordering::Relaxed);
+    }
+
+    pub fn is_set(&self) -> bool {
+        self.has_failed.load(Ordering::Relaxed)
+    }
+}
+
+/// The time until which a log directory counts as having active producers. All shards share it.
+#[derive(Clone, Debug, Default)]
+pub struct ProducerActivity(Arc<AtomicU64>);
+
+impl ProducerActivity {
+    /// Writes at most once per [`COLD_READS_IDLE_AFTER`], so that shards do not contend for the cache line.
+    pub fn note_append(&self, now: Monotonic) {
+        if !self.is_active(now.after(COLD_READS_IDLE_AFTER)) {
+            self.0.store(now.after(2 * COLD_READS_IDLE_AFTER).0, Ordering::Relaxed);
+        }
+    }
+
+    pub fn is_active(&self, now: Monotonic) -> bool {
+        now.0 < self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// How much of a disk's reserve an append may use.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Claim {
+    /// The append may not use the reserve.
+    Spare,
+    /// The append may use half of the reserve. The other half is for shutdown, startup, and operations that free space.
+    Reserve,
+    /// The append may use all free space. This is for metadata changes, such as deletions and shorter
+    /// retention, which free space.
+    All,
+}
+
+/// A query of the free space that has not returned.
+struct PendingQuery {
+    result: Query<(u64, u64)>,
+    began: Monotonic,
+    /// The ledger's settled bytes when the query began. The result may not include bytes that were settled later.
+    settled_bytes: u64,
+}
+
+/// The free space of a disk, as one shard sees it.
+pub struct DiskSpace {
+    io: Io,
+    dir: PathBuf,
+    free_bytes: Cell<u64>,
+    total_bytes: Cell<u64>,
+    /// When an append last triggered a query of the free space. `refreshed` is the last query for any reason.
+    requested: Cell<Option<Monotonic>>,
+    refreshed: Cell<Option<Monotonic>>,
+    query: RefCell<Option<PendingQuery>>,
+    account: Account,
+    /// The part of the ledger's claims that `free_bytes` includes.
+    sampled_bytes: Cell<u64>,
+    /// The last query failed. The failure is logged only once.
+    is_unknown: Cell<bool>,
+    appended_bytes: Cell<u64>,
+    /// When a segment write last failed with ENOSPC, unless one has succeeded since.
+    full: Cell<Option<Monotonic>>,
+    /// Commits that failed with ENOSPC and are being retried.
+    blocked_commits: Cell<usize>,
+    /// Less than the reserve was free at the last check.
+    short: Cell<bool>,
+    /// Latency of the writes that an acknowledgement waits for.
+    pub awaited_writes: Histogram,
+}
+
+/// A guard that makes the disk count as full, so that appends are rejected until it is dropped.
+pub(crate) struct BlockedCommit<'a>(&'a DiskSpace);
+
+impl Drop for BlockedCommit<'_> {
+    fn drop(&mut self) {
+        let room = self.0;
+        room.change(|| room.blocked_commits.set(room.blocked_commits.get() - 1));
+    }
+}
+
+impl DiskSpace {
+    /// Tracks a file system that nothing else in this process writes to.
+    pub fn new(io: &Io, dir: &Path) -> DiskSpace {
+        DiskSpace::with_ledger(io, dir, Arc::default())
+    }
+
+    pub fn with_ledger(io: &Io, dir: &Path, ledger: Arc<Ledger>) -> DiskSpace {
+        DiskSpace {
+            io: io.clone(),
+            dir: dir.to_path_buf(),
+            free_bytes: Cell::new(0),
+            total_bytes: Cell::new(0),
+            requested: Cell::new(None),
+            refreshed: Cell::new(None),
+            query: RefCell::new(None),
+            account: Account::new(ledger),
+            sampled_bytes: Cell::new(0),
+            is_unknown: Cell::new(false),
+            appended_bytes: Cell::new(0),
+            full: Cell::new(None),
+            blocked_commits: Cell::new(0),
+            short: Cell::new(false),
+            awaited_writes: Histogram::default(),
+        }
+    }
+
+    /// # Errors
+    /// [`AppendError::NoSpace`].
+    pub fn check(&self) -> Result<(), AppendError> {
+        self.update_sample();
+        let (reserve_bytes, free_bytes) = (self.reserve_bytes(), self.free_bytes());
+        // Hysteresis: appends resume only with a margin above the reserve, so that the state does not flap.
+        let enough = if self.short.get() { reserve_bytes + reserve_bytes / 4 } else { reserve_bytes };
+        self.note_short(free_bytes < enough, free_bytes);
+        if self.is_full() || self.short.get() {
+            return Err(AppendError::NoSpace { dir: self.dir.clone(), free_bytes, reserve_bytes });
+        }
+        Ok(())
+    }
+
+    /// Checks that an append with this claim may write `bytes` more.
+    ///
+    /// # Errors
+    /// [`AppendError::NoSpace`].
+    pub fn check_claim(&self, claim: Claim, bytes: u64) -> Result<(), AppendError> {
+        self.check_free(claim, bytes)?;
+        if self.has_credit(bytes) {
+            return Ok(());
+        }
+        let spare_bytes = self.spare_bytes().saturating_sub(bytes);
+        self.account.raise_credit(bytes + (spare_bytes / DISK_CREDIT_SHARE).min(DISK_CREDIT_BYTES_MAX));
+        // Another shard may have claimed the same space meanwhile.
+        self.check_free(claim, bytes).inspect_err(|_| self.account.release_credit())
+    }
+
+    /// Whether other shards already count `bytes` more of this shard's appends as used.
+    pub fn has_credit(&self, bytes: u64) -> bool {
+        self.account.credit() >= bytes
+    }
+
+    /// Claims `bytes` if they fit without using the reserve.
+    pub fn claim_spare(&self, bytes: u64) -> Option<SpaceClaim> {
+        if !self.fits_above_reserve(bytes) {
+            return None;
+        }
+        let claim = SpaceClaim::new(&self.account.ledger, bytes);
+        if self.free_bytes() >= self.reserve_bytes() {
+            return Some(claim);
+        }
+        claim.cancel();
+        None
+    }
+
+    fn check_free(&self, claim: Claim, bytes: u64) -> Result<(), AppendError> {
+        match claim {
+            Claim::Spare => self.check(),
+            Claim::Reserve => {
+                self.update_sample();
+                let (kept, free_bytes) = (self.reserve_bytes() / 2, self.free_bytes());
+                if self.is_full() || free_bytes < kept.saturating_add(bytes) {
+                    return Err(AppendError::NoSpace {
+                        dir: self.dir.clone(),
+                        free_bytes,
+                        reserve_bytes: kept,
+                    });
+                }
+                Ok(())
+            }
+            Claim::All => Ok(()),
+        }
+    }
+
+    fn note_short(&self, short: bool, free_bytes: u64) {
+        if self.short.replace(short) == short {
+            return;
+        }
+        let (dir, reserve_bytes) = (self.dir.display(), self.reserve_bytes());
+        if short {
+            tracing::error!(
+                event = "disk_space_low",
+                "Log directory {dir} is low on disk space: {free_bytes} bytes are free, and {reserve_bytes} \
+                 are reserved for flushing acknowledged records. Appends are rejected until space is freed"
+            );
+        } else {
+            tracing::info!("Log directory {dir} has free space again. Accepting appends");
+        }
+    }
+
+    /// Whether `bytes` more fit without using the reserve.
+    pub fn fits_above_reserve(&self, bytes: u64) -> bool {
+        self.check().is_ok() && self.spare_bytes() >= bytes
+    }
+
+    /// Bytes that may be taken without touching the reserve.
+    pub fn spare_bytes(&self) -> u64 {
+        self.update_sample();
+        self.free_bytes().saturating_sub(self.reserve_bytes())
+    }
+
+    /// The bytes that will be free once all shards have written what they claimed. This shard's unused credit
+    /// counts as free.
+    fn free_bytes(&self) -> u64 {
+        let covered = self.sampled_bytes.get() + self.account.credit();
+        self.free_bytes.get().saturating_sub(self.account.ledger.claimed().saturating_sub(covered))
+    }
+
+    /// A small disk keeps a smaller reserve.
+    fn reserve_bytes(&self) -> u64 {
+        DISK_RESERVE_BYTES.min(self.total_bytes.get() / 50)
+    }
+
+    /// Free and total bytes of the file system in the last sample; None if that query failed.
+    pub fn space(&self) -> Option<(u64, u64)> {
+        self.update_sample();
+        (!self.is_unknown.get()).then(|| (self.free_bytes.get(), self.total_bytes.get()))
+    }
+
+    fn update_sample(&self) {
+        if self.is_due(self.requested.get()) {
+            self.requested.set(Some(self.io.cached_now()));
+            self.start_query();
+        }
+        self.take_result();
+    }
+
+    /// Keeps the sample current while nothing is appended. Call it several times a second.
+    pub fn refresh(&self) {
+        self.account.release_credit();
+        self.account.settle();
+        if self.is_due(self.refreshed.get()) {
+            self.start_query();
+        }
+        self.take_result();
+        if self.full.get().is_some_and(|at| self.io.cached_now().since(at) > DISK_FULL_FOR) {
+            self.set_full(false);
+        }
+    }
+
+    fn is_due(&self, last: Option<Monotonic>) -> bool {
+        let is_short = self.free_bytes() < DISK_LOW_BYTES;
+        let every_ms = if is_short { DISK_SPACE_EVERY_MS_WHEN_LOW } else { DISK_SPACE_EVERY_MS };
+        last.is_none_or(|at| self.io.cached_now().since(at).as_millis() >= u128::from(every_ms))
+    }
+
+    /// Starts a query of the free space unless one is in flight, so that a hung file system blocks only one thread.
+    fn start_query(&self) {
+        self.account.settle();
+        let settled_bytes = self.account.ledger.settled();
+        if self.refreshed.replace(Some(self.io.cached_now())).is_none() {
+            // The first query blocks: it runs when the volume is opened, and every decision needs its result.
+            self.sampled_bytes.set(settled_bytes);
+            return self.note_space(self.io.driver().disk_space(&self.dir));
+        }
+        self.take_result();
+        self.query.borrow_mut().get_or_insert_with(|| PendingQuery {
+            result: self.io.driver().query_space(&self.dir),
+            began: self.io.cached_now(),
+            settled_bytes,
+        });
+    }
+
+    /// Only a sample shows freed space, so a disk would appear to fill up if flushes kept adding up while queries fail or hang.
+    fn take_result(&self) {
+        let mut query = self.query.borrow_mut();
+        let Some(pending) = query.as_mut() else { return };
+        if let Poll::Ready(space) = pending.result.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            self.sampled_bytes.set(pending.settled_bytes);
+            *query = None;
+            self.note_space(space);
+        } else if self.io.cached_now().since(pending.began) > DISK_SPACE_TIMEOUT {
+            self.account.settle();
+            pending.settled_bytes = self.account.ledger.settled();
+            self.sampled_bytes.set(pending.settled_bytes);
+        }
+    }
+
+    fn note_space(&self, space: std::io::Result<(u64, u64)>) {
+        let was_unknown = self.is_unknown.replace(space.is_err());
+        match space {
+            Ok((free, total)) => {
+                self.free_bytes.set(free);
+                self.total_bytes.set(total);
+            }
+            Err(_) if was_unknown => (),
+            Err(error) => {
+                tracing::warn!("Failed to read the free disk space of {}: {error}", self.dir.display())
+            }
+        }
+    }
+
+    /// Runs a write that an acknowledgement waits for, and records its latency.
+    pub async fn timed_write<T>(&self, write: impl Future<Output = T>) -> T {
+        let began = self.io.now();
+        let output = write.await;
+        self.write_latency().observe(self.io.now().since(began));
+        output
+    }
+
+    /// Records that `bytes` were appended.
+    pub fn appended(&self, bytes: u64) {
+        self.account.append(bytes);
+        self.appended_bytes.set(self.appended_bytes.get() + bytes);
+    }
+
+    /// Bytes appended since startup, including those that bypassed the journal.
+    pub fn appended_bytes(&self) -> u64 {
+        self.appended_bytes.get()
+    }
+
+    /// `bytes` were written to segments. They count as used until a sample includes them.
+    pub fn flushed(&self, bytes: u64) {
+        if self.account.flush(bytes) >= DISK_CREDIT_BYTES_MAX {
+            self.account.settle();
+        }
+    }
+
+    /// Records that `bytes` of appended data will never be flushed, because their log was dropped.
+    pub fn discarded(&self, bytes: u64) {
+        self.account.discard(bytes);
+    }
+
+    /// Records that a segment write or allocation failed with ENOSPC (`true`), or succeeded again (`false`).
+    pub fn set_full(&self, full: bool) {
+        self.change(|| self.full.set(full.then(|| self.io.cached_now())));
+    }
+
+    /// Records that a commit failed with ENOSPC and is being retried.
+    pub(crate) fn block_commit(&self) -> BlockedCommit<'_> {
+        self.change(|| self.blocked_commits.set(self.blocked_commits.get() + 1));
+        BlockedCommit(self)
+    }
+
+    fn is_full(&self) -> bool {
+        self.full.get().is_some() || self.blocked_commits.get() > 0
+    }
+
+    /// Applies `change`, and logs a message if the disk becomes full or stops being full.
+    fn change(&self, change: impl FnOnce()) {
+        let was_full = self.is_full();
+        change();
+        if self.is_full() == was_full {
+            return;
+        }
+        self.requested.set(None);
+        let dir = self.dir.display();
+        if was_full {
+            tracing::info!("Log directory {dir} has free space again. Accepting appends");
+        } else {
+            tracing::error!(
+                event = "log_dir_full",
+                "Log directory {dir} is full. Appends are rejected until space is freed. No acknowledged record is lost"
+            );
+        }
+    }
+
+    pub fn unwritten_bytes(&self) -> u64 {
+        self.account.unwritten()
+    }
+
+    /// Returns [`awaited_writes`](Self::awaited_writes), a field that keeps its released name.
+    pub fn write_latency(&self) -> &Histogram {
+        &self.awaited_writes
+    }
+}
+
+#[deprecated(since = "0.2.0", note = "renamed to `DiskSpace`")]
+pub type DiskRoom = DiskSpace;
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use super::*;
+    use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
+
+    const DISK_BYTES: u64 = 100 << 20;
+
+    /// A disk to which its whole size was flushed during a query.
+    fn filled_during(result: Query<(u64, u64)>) -> (SimRunner, DiskSpace) {
+        let world = SimWorld::new(SimOptions { disk_bytes: DISK_BYTES, ..SimOptions::new(1) });
+        world.make_dirs("/data").unwrap();
+        let runner = SimRunner::new(&world, 1);
+        let room = DiskSpace::new(runner.io(0), "/data".as_ref());
+        room.check().unwrap();
+        room.query.replace(Some(PendingQuery { result, began: room.io.cached_now(), settled_bytes: 0 }));
+        room.appended(DISK_BYTES);
+        room.flushed(DISK_BYTES);
+        (runner, room)
+    }
+
+    #[test]
+    fn a_sample_does_not_free_what_was_flushed_during_its_query() {
+        let (_runner, room) = filled_during(Box::pin(ready(Ok((DISK_BYTES, DISK_BYTES)))));
+        assert!(room.check().is_err());
+    }
+
+    /// If each shard counted only its own records, together they would use the free space several times over.
+    #[test]
+    fn all_shards_together_claim_no_more_than_the_free_space() {
+        const BATCH_BYTES: u64 = 100_000;
+        let world = SimWorld::new(SimOptions { disk_bytes: DISK_BYTES, ..SimOptions::new(1) });
+        let (runner, ledger) = (SimRunner::new(&world, 8), Arc::<Ledger>::default());
+        let room = |shard| DiskSpace::with_ledger(runner.io(shard), "/".as_ref(), Arc::clone(&ledger));
+        let rooms: Vec<_> = (0..8).map(room).collect();
+        let (spare_bytes, mut taken) = (rooms[0].spare_bytes(), 30 << 20);
+        let allocations: Vec<_> = rooms.iter().filter_map(|room| room.claim_spare(60 << 20)).collect();
+        assert_eq!(allocations.len(), 1);
+        allocations.into_iter().for_each(SpaceClaim::cancel);
+        let _allocation = rooms[0].claim_spare(taken).unwrap();
+        let mut claims = 0;
+        for room in rooms.iter().cycle().take(10_000) {
+            let before = ledger.claimed();
+            if room.check_claim(Claim::Spare, BATCH_BYTES).is_ok() {
+                room.appended(BATCH_BYTES);
+                taken += BATCH_BYTES;
+            }
+            claims += u64::from(ledger.claimed() != before);
+        }
+        assert!((spare_bytes - 8 * BATCH_BYTES..=spare_bytes + BATCH_BYTES).contains(&taken), "{taken}");
+        assert!(claims < taken / BATCH_BYTES / 2, "{claims} appends wrote to the shared count");
+        assert!(rooms.iter().all(|room| room.check_claim(Claim::Reserve, 1000).is_ok()));
+    }
+
+    #[test]
+    fn a_query_that_hangs_rejects_appends_only_until_its_timeout() {
+        let (runner, room) = filled_during(Box::pin(pending()));
+        assert!(room.check().is_err());
+        runner.run_for(2 * DISK_SPACE_TIMEOUT).unwrap();
+        // Updates the shard's cached time.
+        room.io.now();
+        room.check().unwrap();
+    }
+}

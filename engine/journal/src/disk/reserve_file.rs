@@ -1,0 +1,81 @@
+//! The reserve file: space that is released when a full disk has none left for a checkpoint.
+//! Without a checkpoint, not even a deletion can complete.
+//!
+//! Each shard has one per log directory; it is allocated and holds no data. Recovery deletes it before
+//! writing anything, and it is created again once there is space.
+
+use std::cell::{Cell, RefCell};
+use std::path::{Path, PathBuf};
+
+use super::DiskSpace;
+use crate::bounds::RESERVE_FILE_BYTES;
+use crate::id::ShardId;
+use crate::io::{OpenMode, PAGE_BYTES};
+use crate::reactor::{File, Io};
+
+const NAME: &str = "thalweg-ballast.";
+
+/// One shard's reserve file in one log directory.
+pub struct ReserveFile {
+    io: Io,
+    path: PathBuf,
+    file: RefCell<Option<File>>,
+    /// The bytes currently allocated to the file.
+    bytes: Cell<u64>,
+    /// The file's size when none of it is released.
+    full_bytes: Cell<u64>,
+}
+
+/// Whether `name` is the name of a reserve file.
+pub fn is_reserve_file(name: &str) -> bool {
+    name.starts_with(NAME)
+}
+
+impl ReserveFile {
+    pub fn new(io: &Io, dir: &Path, shard: ShardId) -> ReserveFile {
+        let path = dir.join(format!("{NAME}{}", shard.0));
+        ReserveFile {
+            io: io.clone(),
+            path,
+            file: RefCell::default(),
+            bytes: Cell::new(0),
+            full_bytes: Cell::new(0),
+        }
+    }
+
+    /// Grows the file to `wanted` bytes if that fits without using the disk's reserve. Released space is
+    /// allocated again as soon as it fits, before other files take it: a checkpoint frees the space of the
+    /// one that it replaces.
+    pub async fn allocate(&self, room: &DiskSpace, wanted: u64) {
+        let growth = (wanted > self.full_bytes.get()).then(|| room.claim_spare(wanted)).flatten();
+        let bytes = if growth.is_some() { wanted } else { self.full_bytes.get() };
+        if self.bytes.get() == bytes {
+            return;
+        }
+        let known = self.file.borrow().clone();
+        let file = match known {
+            Some(file) => file,
+            None => {
+                let Ok(file) = self.io.open(&*self.path, OpenMode::DirectCreate).await else { return };
+                file
+            }
+        };
+        self.full_bytes.set(bytes);
+        match file.allocate(0, bytes, true).await {
+            Ok(()) => self.bytes.set(bytes),
+            // A partial allocation would take space that checkpoints need.
+            Err(_) => drop(file.truncate(self.bytes.get()).await),
+        }
+        self.file.replace(Some(file));
+    }
+
+    /// Releases enough space for a file of `bytes`, or all that is left. Returns whether any was released.
+    pub async fn release(&self, bytes: u64) -> bool {
+        let before = self.bytes.get();
+        let Some(file) = self.file.borrow().clone().filter(|_| before > 0) else { return false };
+        // Directory entries and metadata need some space too.
+        let left = before.saturating_sub(bytes.next_multiple_of(PAGE_BYTES as u64) + RESERVE_FILE_BYTES / 16);
+        self.bytes.set(left);
+        file.truncate(left).await.is_ok()
+    }
+}

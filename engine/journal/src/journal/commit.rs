@@ -1,0 +1,538 @@
+//! The bytes of one commit: header, entry table, payload, padding to whole pages. Pure; no I/O.
+//!
+//! The checksum covers header and table. Payload bytes are covered by each batch's own CRC-32C, which is
+//! stored in the table, and by the table's copy of the fields that the batch CRC leaves out. So writing a
+//! commit needs no second pass over its data, and recovery still verifies every byte.
+//!
+//! The journal id is random per log directory and unknown to clients, so a record whose payload looks like a
+//! commit is not mistaken for one.
+
+use std::fmt;
+
+use bytes::Bytes;
+use thalweg_protocol::batch;
+use thalweg_protocol::checksum::{crc32c, crc32c_append};
+use uuid::Uuid;
+
+use crate::batch::{BatchHeader, StoredBatch};
+use crate::bounds::{COMMIT_ENTRIES_MAX, COMMITS_IN_FLIGHT_MAX};
+use crate::id::PartitionId;
+use crate::io::{AlignedBuf, PAGE_BYTES};
+
+/// "THWCOMIT", little-endian.
+const MAGIC: u64 = u64::from_le_bytes(*b"THWCOMIT");
+const VERSION: u16 = 2;
+/// In this version, commits were written one at a time, so each implies that all earlier ones are durable.
+const VERSION_ONE_AT_A_TIME: u16 = 1;
+/// The version of a commit with an entry that follows an offset gap. Older readers would mistake the gap for
+/// lost records.
+const VERSION_WITH_GAPS: u16 = 3;
+/// The version of a commit with an entry in message format 0 or 1. Older readers would mistake the entry for
+/// corruption.
+const VERSION_WITH_OLD_FORMATS: u16 = 4;
+
+/// The byte of the header that has flags. Readers ignore those that they do not know.
+const FLAGS_AT: usize = 14;
+/// If a crash tears the commit, none of its entries is replayed.
+const FLAG_ATOMIC: u8 = 1;
+/// Bytes of the commit header; the entry table follows.
+pub const HEADER_BYTES: usize = 96;
+/// Bytes of one table entry.
+pub const ENTRY_BYTES: usize = 48;
+/// Where the checksum's coverage starts (right after the checksum itself).
+const COVERED_FROM: usize = 12;
+
+/// Identifies a commit within a journal, across restarts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct CommitId {
+    /// Incremented at every start of the broker.
+    pub generation: u64,
+    /// Contiguous within a journal and generation, from 1.
+    pub sequence: u64,
+}
+
+impl fmt::Display for CommitId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.generation, self.sequence)
+    }
+}
+
+/// The fixed part of a commit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CommitHeader {
+    pub journal: Uuid,
+    pub id: CommitId,
+    /// Checksum of the commit before this one; 0 for the first of a generation.
+    pub previous_crc: u32,
+    /// This commit's own checksum.
+    pub crc: u32,
+    pub entries: u32,
+    /// When this commit was built, all commits up to this sequence were durable; 0 for none.
+    pub attests: u64,
+    /// Bytes used: header, table and payload, without padding.
+    pub used_bytes: u64,
+}
+
+impl CommitHeader {
+    /// Bytes on disk: whole pages.
+    pub fn padded_bytes(&self) -> u64 {
+        self.used_bytes.next_multiple_of(PAGE_BYTES as u64)
+    }
+
+    /// Bytes of header and table.
+    pub fn table_end(&self) -> usize {
+        HEADER_BYTES + self.entries as usize * ENTRY_BYTES
+    }
+
+    /// Returns [`attests`](Self::attests), a field that keeps its released name.
+    pub fn durable_sequence(&self) -> u64 {
+        self.attests
+    }
+}
+
+/// The header fields that link a commit to the previous ones.
+#[derive(Clone, Copy, Debug)]
+pub struct CommitLink {
+    pub id: CommitId,
+    /// See [`CommitHeader::previous_crc`] and [`CommitHeader::attests`].
+    pub previous_crc: u32,
+    pub attests: u64,
+}
+
+impl CommitLink {
+    /// Returns [`attests`](Self::attests), a field that keeps its released name.
+    pub fn durable_sequence(&self) -> u64 {
+        self.attests
+    }
+}
+
+/// One batch in a commit's table.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct EntryHeader {
+    pub partition: PartitionId,
+    pub payload_bytes: u32,
+    pub base_offset: i64,
+    pub last_offset_delta: i32,
+    pub leader_epoch: i32,
+    /// The batch's own checksum.
+    pub batch_crc: u32,
+    /// See [`Entry::gap`].
+    pub gap: u32,
+}
+
+impl EntryHeader {
+    pub fn last_offset(&self) -> i64 {
+        self.base_offset + i64::from(self.last_offset_delta)
+    }
+}
+
+/// Why bytes are not a commit.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum CommitFault {
+    /// There is no commit of this journal at this position.
+    Absent,
+    /// The bytes start like a commit, but are inconsistent.
+    Damaged(String),
+}
+
+/// A batch for a commit. `bytes` already has its base offset and leader epoch.
+#[derive(Clone, Debug)]
+pub struct Entry {
+    pub partition: PartitionId,
+    pub bytes: Bytes,
+    /// The number of offsets between the log end and the batch. A follower gets such gaps from a compacted
+    /// log of its leader.
+    pub gap: u32,
+}
+
+/// Bytes that a commit of these entries takes, without padding.
+pub fn used_bytes(entries: usize, payload_bytes: usize) -> usize {
+    HEADER_BYTES + entries * ENTRY_BYTES + payload_bytes
+}
+
+/// Encodes a commit into `target` (at least `used_bytes` rounded up to pages; the padding is
+/// zeroed) and returns its header.
+///
+/// # Panics
+/// If `target` is too small or an entry is not a batch. Both are bugs; input cannot cause them.
+pub fn encode(
+    target: &mut AlignedBuf,
+    journal: Uuid,
+    follows: CommitLink,
+    entries: &[Entry],
+) -> CommitHeader {
+    let mut at = front_bytes(entries.len());
+    let header = encode_front(&mut target[..at], journal, follows, entries);
+    for entry in entries {
+        target.copy_non_temporal(at, &entry.bytes);
+        at += entry.bytes.len();
+    }
+    target[at..at.next_multiple_of(PAGE_BYTES)].fill(0);
+    header
+}
+
+/// Bytes of header and table.
+pub fn front_bytes(entries: usize) -> usize {
+    HEADER_BYTES + entries * ENTRY_BYTES
+}
+
+/// Encodes a commit's header and table into `table`, which is [`front_bytes`] long. The caller writes the
+/// entries' bytes after it.
+///
+/// # Panics
+/// If an entry is not a batch. That is a bug; input cannot cause it.
+pub fn encode_front(table: &mut [u8], journal: Uuid, follows: CommitLink, entries: &[Entry]) -> CommitHeader {
+    let CommitLink { id, previous_crc, attests } = follows;
+    let payload_bytes = entries.iter().map(|entry| entry.bytes.len()).sum();
+    let used = used_bytes(entries.len(), payload_bytes);
+    for (entry, slot) in entries.iter().zip(table[HEADER_BYTES..].chunks_exact_mut(ENTRY_BYTES)) {
+        encode_entry(slot, entry);
+    }
+    let count = u32::try_from(entries.len()).unwrap_or(u32::MAX);
+    let version = version_for(entries);
+    table[..HEADER_BYTES].copy_from_slice(&encode_header(version, journal, follows, count, used as u64));
+    let crc = crc32c(&table[COVERED_FROM..]);
+    table[8..12].copy_from_slice(&crc.to_le_bytes());
+    CommitHeader { journal, id, previous_crc, crc, entries: count, attests, used_bytes: used as u64 }
+}
+
+/// Flags an encoded commit as atomic, and returns its new checksum. `table` is its header and its entry table.
+pub(super) fn mark_atomic(table: &mut [u8]) -> u32 {
+    table[FLAGS_AT] |= FLAG_ATOMIC;
+    let crc = crc32c(&table[COVERED_FROM..]);
+    table[8..12].copy_from_slice(&crc.to_le_bytes());
+    crc
+}
+
+pub(super) fn is_atomic(commit: &[u8]) -> bool {
+    commit.get(FLAGS_AT).is_some_and(|flags| flags & FLAG_ATOMIC != 0)
+}
+
+fn version_for(entries: &[Entry]) -> u16 {
+    let is_old =
+        |entry: &Entry| entry.bytes.get(batch::MAGIC_AT).is_some_and(|format| *format != batch::MAGIC as u8);
+    if entries.iter().any(is_old) {
+        VERSION_WITH_OLD_FORMATS
+    } else if entries.iter().any(|entry| entry.gap > 0) {
+        VERSION_WITH_GAPS
+    } else {
+        VERSION
+    }
+}
+
+/// Encodes a commit header without its checksum.
+fn encode_header(
+    version: u16,
+    journal: Uuid,
+    follows: CommitLink,
+    entries: u32,
+    used_bytes: u64,
+) -> [u8; HEADER_BYTES] {
+    let mut header = [0; HEADER_BYTES];
+    header[0..8].copy_from_slice(&MAGIC.to_le_bytes());
+    header[12..14].copy_from_slice(&version.to_le_bytes());
+    header[16..32].copy_from_slice(journal.as_bytes());
+    header[32..40].copy_from_slice(&follows.id.generation.to_le_bytes());
+    header[40..48].copy_from_slice(&follows.id.sequence.to_le_bytes());
+    header[48..52].copy_from_slice(&follows.previous_crc.to_le_bytes());
+    header[52..56].copy_from_slice(&entries.to_le_bytes());
+    header[56..64].copy_from_slice(&used_bytes.to_le_bytes());
+    header[64..72].copy_from_slice(&follows.durable_sequence().to_le_bytes());
+    header
+}
+
+/// Rebuilds the header of a commit whose other parts are intact. The fields follow from the adjacent commits
+/// and the entry table, and are verified against `crc`, the checksum that the next commit has stored. None if
+/// no candidate matches.
+pub fn rebuild_header(
+    bytes: &[u8],
+    journal: Uuid,
+    id: CommitId,
+    previous_crc: u32,
+    crc: u32,
+) -> Option<[u8; HEADER_BYTES]> {
+    let mut used_bytes = HEADER_BYTES as u64;
+    for entries in 0..=COMMIT_ENTRIES_MAX {
+        let table = bytes.get(HEADER_BYTES..HEADER_BYTES + entries * ENTRY_BYTES)?;
+        if let (Some(first), Some(last)) = (table.get(..ENTRY_BYTES), table.rchunks_exact(ENTRY_BYTES).next())
+        {
+            used_bytes += ENTRY_BYTES as u64 + u64::from(decode_entry(last).payload_bytes);
+            let payload = bytes.get(HEADER_BYTES + table.len()..)?;
+            if !payload.starts_with(&decode_entry(first).base_offset.to_be_bytes()) {
+                continue;
+            }
+        }
+        for (version, flags) in
+            (VERSION..=VERSION_WITH_OLD_FORMATS).flat_map(|it| [(it, 0), (it, FLAG_ATOMIC)])
+        {
+            for in_flight in 1..=COMMITS_IN_FLIGHT_MAX as u64 {
+                let follows = CommitLink { id, previous_crc, attests: id.sequence.saturating_sub(in_flight) };
+                let count = u32::try_from(entries).unwrap_or(u32::MAX);
+                let mut header = encode_header(version, journal, follows, count, used_bytes);
+                header[FLAGS_AT] = flags;
+                if crc32c_append(crc32c(&header[COVERED_FROM..]), table) == crc {
+                    header[8..12].copy_from_slice(&crc.to_le_bytes());
+                    return Some(header);
+                }
+            }
+        }
+    }
+    None
+}
+
+fn encode_entry(slot: &mut [u8], entry: &Entry) {
+    let Ok(header) = BatchHeader::decode(&entry.bytes) else { panic!("a journal entry that is not a batch") };
+    let last_offset_delta = (header.last_offset - header.base_offset) as i32;
+    slot[0..16].copy_from_slice(entry.partition.topic.as_bytes());
+    slot[16..20].copy_from_slice(&entry.partition.index.to_le_bytes());
+    slot[20..24].copy_from_slice(&u32::try_from(entry.bytes.len()).unwrap_or(u32::MAX).to_le_bytes());
+    slot[24..32].copy_from_slice(&header.base_offset.to_le_bytes());
+    slot[32..36].copy_from_slice(&last_offset_delta.to_le_bytes());
+    slot[36..40].copy_from_slice(&header.leader_epoch.to_le_bytes());
+    slot[40..44].copy_from_slice(&header.crc.to_le_bytes());
+    slot[44..48].copy_from_slice(&entry.gap.to_le_bytes());
+}
+
+/// Decodes a commit's header. `available` is the number of journal bytes from the commit's start, and is the
+/// only bound on a damaged length field. The checksum is not checked here: see [`decode_table`].
+///
+/// # Errors
+/// [`CommitFault::Absent`] if the magic number or the journal id does not match.
+pub fn decode_header(bytes: &[u8], journal: Uuid, available: u64) -> Result<CommitHeader, CommitFault> {
+    let Some(header) = bytes.first_chunk::<HEADER_BYTES>() else { return Err(CommitFault::Absent) };
+    if u64_at(header, 0) != MAGIC || header[16..32] != *journal.as_bytes() {
+        return Err(CommitFault::Absent);
+    }
+    let version = u16::from_le_bytes([header[12], header[13]]);
+    if !(VERSION_ONE_AT_A_TIME..=VERSION_WITH_OLD_FORMATS).contains(&version) {
+        return Err(CommitFault::Damaged(format!(
+            "unsupported commit version {version} (supported: {VERSION_ONE_AT_A_TIME} to {VERSION_WITH_OLD_FORMATS})"
+        )));
+    }
+    let id = CommitId { generation: u64_at(header, 32), sequence: u64_at(header, 40) };
+    let is_one_at_a_time = version == VERSION_ONE_AT_A_TIME;
+    let attests = if is_one_at_a_time { id.sequence.saturating_sub(1) } else { u64_at(header, 64) };
+    let decoded = CommitHeader {
+        journal,
+        id,
+        attests,
+        previous_crc: u32_at(header, 48),
+        crc: u32_at(header, 8),
+        entries: u32_at(header, 52),
+        used_bytes: u64_at(header, 56),
+    };
+    let table_end = HEADER_BYTES as u64 + u64::from(decoded.entries) * ENTRY_BYTES as u64;
+    if decoded.used_bytes < table_end || decoded.used_bytes > available {
+        return Err(CommitFault::Damaged(format!(
+            "commit {} declares {} bytes and {} entries, but only {available} bytes are left",
+            decoded.id, decoded.used_bytes, decoded.entries
+        )));
+    }
+    Ok(decoded)
+}
+
+/// Whether a page that [`decode_header`] rejected is the remnant of a commit of this journal: its magic
+/// number or journal id is intact.
+pub fn is_remnant(page: &[u8], journal: Uuid) -> bool {
+    page.first_chunk::<HEADER_BYTES>()
+        .is_some_and(|header| u64_at(header, 0) == MAGIC || header[16..32] == *journal.as_bytes())
+}
+
+/// Checks the checksum and reads the table. `bytes` must reach to `header.table_end()`.
+///
+/// # Errors
+/// [`CommitFault::Damaged`] when header or table do not match their checksum.
+pub fn decode_table(header: &CommitHeader, bytes: &[u8]) -> Result<Vec<EntryHeader>, CommitFault> {
+    let Some(table) = bytes.get(..header.table_end()) else {
+        return Err(CommitFault::Damaged(format!("commit {} ends inside its entry table", header.id)));
+    };
+    let crc = crc32c(&table[COVERED_FROM..]);
+    if crc != header.crc {
+        return Err(CommitFault::Damaged(format!(
+            "commit {}: checksum {crc:#010x}, expected {:#010x}",
+            header.id, header.crc
+        )));
+    }
+    let entries: Vec<EntryHeader> =
+        table[HEADER_BYTES..].chunks_exact(ENTRY_BYTES).map(decode_entry).collect();
+    let payload: u64 = entries.iter().map(|entry| u64::from(entry.payload_bytes)).sum();
+    if header.table_end() as u64 + payload != header.used_bytes {
+        return Err(CommitFault::Damaged(format!(
+            "commit {}: the entry sizes do not add up to the commit length",
+            header.id
+        )));
+    }
+    Ok(entries)
+}
+
+fn decode_entry(slot: &[u8]) -> EntryHeader {
+    let mut topic = [0; 16];
+    topic.copy_from_slice(&slot[0..16]);
+    EntryHeader {
+        partition: PartitionId { topic: Uuid::from_bytes(topic), index: i32_at(slot, 16) },
+        payload_bytes: u32_at(slot, 20),
+        base_offset: u64_at(slot, 24) as i64,
+        last_offset_delta: i32_at(slot, 32),
+        leader_epoch: i32_at(slot, 36),
+        batch_crc: u32_at(slot, 40),
+        gap: u32_at(slot, 44),
+    }
+}
+
+/// Verifies every byte of one payload against its table entry.
+///
+/// # Errors
+/// A description of the mismatch.
+pub fn check_payload(entry: &EntryHeader, payload: &[u8]) -> Result<(), String> {
+    let batch = match StoredBatch::first(payload) {
+        Ok(Some(batch)) if batch.bytes.len() == payload.len() => batch,
+        Ok(Some(batch)) => {
+            return Err(format!(
+                "batch has {} bytes, but its journal entry has {}",
+                batch.bytes.len(),
+                payload.len()
+            ));
+        }
+        Ok(None) => {
+            return Err(format!("invalid batch: longer than its journal entry of {} bytes", payload.len()));
+        }
+        Err(what) => return Err(format!("invalid batch: {what}")),
+    };
+    let BatchHeader { base_offset, last_offset, leader_epoch, crc, .. } = batch.header;
+    let stored = (base_offset, last_offset, leader_epoch, crc);
+    let expected = (entry.base_offset, entry.last_offset(), entry.leader_epoch, entry.batch_crc);
+    if stored != expected {
+        return Err(format!("batch header {stored:?} does not match the commit's entry {expected:?}"));
+    }
+    if !batch.has_valid_crc() {
+        return Err(format!("batch CRC does not match {:#010x}", entry.batch_crc));
+    }
+    Ok(())
+}
+
+fn u64_at(bytes: &[u8], at: usize) -> u64 {
+    let mut field = [0; 8];
+    field.copy_from_slice(&bytes[at..at + 8]);
+    u64::from_le_bytes(field)
+}
+
+fn u32_at(bytes: &[u8], at: usize) -> u32 {
+    let mut field = [0; 4];
+    field.copy_from_slice(&bytes[at..at + 4]);
+    u32::from_le_bytes(field)
+}
+
+fn i32_at(bytes: &[u8], at: usize) -> i32 {
+    u32_at(bytes, at) as i32
+}
+
+#[deprecated(since = "0.2.0", note = "renamed to `is_remnant`")]
+pub fn is_ruin(page: &[u8], journal: Uuid) -> bool {
+    is_remnant(page, journal)
+}
+
+#[deprecated(since = "0.2.0", note = "renamed to `CommitLink`")]
+pub type Follows = CommitLink;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use thalweg_protocol::batch::{BatchBuilder, stamp};
+    use thalweg_protocol::message_set::{Message, push_message};
+
+    fn entry(index: i32, base_offset: i64) -> Entry {
+        let mut bytes = BatchBuilder::new().record(17, Some(b"key"), Some(b"value")).build();
+        stamp(&mut bytes, base_offset, 3);
+        Entry { partition: PartitionId { topic: Uuid::from_u128(9), index }, bytes: bytes.into(), gap: 0 }
+    }
+
+    fn encoded(entries: &[Entry]) -> (AlignedBuf, CommitHeader, Uuid) {
+        let journal = Uuid::from_u128(77);
+        let mut target = AlignedBuf::zeroed(2 * PAGE_BYTES);
+        let id = CommitId { generation: 4, sequence: 9 };
+        let follows = CommitLink { id, previous_crc: 0xABCD, attests: 7 };
+        let header = encode(&mut target, journal, follows, entries);
+        (target, header, journal)
+    }
+
+    #[test]
+    fn a_commit_round_trips() {
+        let entries = [entry(0, 5), entry(1, 1_000_000_000_000)];
+        let (bytes, header, journal) = encoded(&entries);
+        let decoded = decode_header(&bytes, journal, bytes.len() as u64).unwrap();
+        assert_eq!(decoded, header);
+        let table = decode_table(&decoded, &bytes).unwrap();
+        assert_eq!(table[1].base_offset, 1_000_000_000_000);
+        let mut at = decoded.table_end();
+        for (entry, slot) in entries.iter().zip(&table) {
+            let payload = &bytes[at..at + slot.payload_bytes as usize];
+            assert_eq!(payload, &entry.bytes[..]);
+            check_payload(slot, payload).unwrap();
+            at += payload.len();
+        }
+    }
+
+    /// A follower stores messages in the format that its leader has.
+    #[test]
+    fn messages_of_formats_0_and_1_can_be_journal_entries() {
+        for format in [0, 1] {
+            let mut bytes = Vec::new();
+            let message = Message {
+                offset: 7,
+                format,
+                codec: Some(batch::Codec::None),
+                timestamp_type: batch::TimestampType::CreateTime,
+                timestamp: if format == 0 { batch::NO_TIMESTAMP } else { 17 },
+                key: None,
+                value: Some(b"value"),
+            };
+            push_message(&mut bytes, &message);
+            let old = Entry { bytes: bytes.into(), gap: 2, ..entry(0, 0) };
+            let (stored, header, journal) = encoded(&[old.clone(), entry(1, 6)]);
+            let table = decode_table(&header, &stored).unwrap();
+            let at = header.table_end();
+            assert_eq!((table[0].base_offset, table[0].last_offset(), table[0].gap), (7, 7, 2));
+            check_payload(&table[0], &stored[at..at + old.bytes.len()]).unwrap();
+            let mut damaged = old.bytes.to_vec();
+            *damaged.last_mut().unwrap() ^= 1;
+            check_payload(&table[0], &damaged).unwrap_err();
+            let rebuilt = rebuild_header(&stored, journal, header.id, header.previous_crc, header.crc);
+            assert_eq!(rebuilt.unwrap(), stored[..HEADER_BYTES]);
+        }
+    }
+
+    #[test]
+    fn an_empty_commit_is_one_page() {
+        let (bytes, header, journal) = encoded(&[]);
+        assert_eq!(header.padded_bytes(), PAGE_BYTES as u64);
+        let decoded = decode_header(&bytes, journal, 4096).unwrap();
+        assert!(decode_table(&decoded, &bytes).unwrap().is_empty());
+    }
+
+    #[test]
+    fn a_commit_with_another_journal_id_is_ignored() {
+        let (bytes, _, _) = encoded(&[entry(0, 0)]);
+        assert_eq!(decode_header(&bytes, Uuid::from_u128(78), 8192), Err(CommitFault::Absent));
+    }
+
+    #[test]
+    fn no_flipped_bit_goes_unnoticed() {
+        let (bytes, header, journal) = encoded(&[entry(0, 5), entry(1, 6)]);
+        for bit in 0..header.used_bytes as usize * 8 {
+            let mut damaged = bytes.to_vec();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            assert!(!survives(&damaged, journal), "bit {bit} flipped unnoticed");
+        }
+    }
+
+    fn survives(bytes: &[u8], journal: Uuid) -> bool {
+        let Ok(header) = decode_header(bytes, journal, bytes.len() as u64) else { return false };
+        let Ok(table) = decode_table(&header, bytes) else { return false };
+        let mut at = header.table_end();
+        table.iter().all(|slot| {
+            let payload = &bytes[at..at + slot.payload_bytes as usize];
+            at += payload.len();
+            check_payload(slot, payload).is_ok()
+        })
+    }
+}

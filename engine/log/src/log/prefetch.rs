@@ -1,0 +1,90 @@
+//! Loads what a request is about to touch in many logs into the CPU cache.
+//!
+//! With hundreds of partitions, little of a log is still cached when its next batch arrives. An append then waits for memory
+//! some forty times in a row, which takes longer than all its instructions. The logs of one request are independent, so their
+//! misses can overlap: each [`Depth`] follows one more pointer in all of them, before the next one uses what it has loaded.
+//!
+//! Invariant: nothing here changes state, so an omission or a wrong guess costs only time.
+
+use thalweg_protocol::batch::BatchView;
+
+use super::{Index, Log};
+use crate::io::prefetch::{Depth, prefetch, prefetch_counted, prefetch_end};
+
+/// What is about to happen to a log.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum Upcoming<'a> {
+    /// These batches are appended.
+    Append(&'a [u8]),
+    /// Its last batch becomes durable.
+    Commit,
+    /// A reader fetches from this offset.
+    Fetch(i64),
+}
+
+impl Log {
+    pub fn prefetch(&self, depth: Depth, upcoming: Upcoming<'_>) {
+        if depth == Depth::Struct {
+            return prefetch_counted(self);
+        }
+        if let Some(watches) = &*self.watches.borrow() {
+            match (depth, upcoming) {
+                (_, Upcoming::Append(_)) if !self.replicates_early.get() => (),
+                (Depth::Parts, _) => prefetch(&**watches),
+                (Depth::Lists, _) => watches.prefetch_lists(),
+                _ => watches.prefetch_armed(),
+            }
+        }
+        match upcoming {
+            Upcoming::Append(batches) => self.prefetch_append(depth, batches),
+            Upcoming::Commit if depth == Depth::Parts => {
+                self.progress.prefetch();
+                self.state.borrow().tail.chunks().iter().rev().take(2).for_each(prefetch);
+            }
+            // The commit releases its reference to the chunk's memory.
+            Upcoming::Commit if depth == Depth::Lists => self.prefetch_read(depth),
+            Upcoming::Fetch(offset) if offset < self.end() => self.prefetch_read(depth),
+            Upcoming::Commit | Upcoming::Fetch(_) => (),
+        }
+    }
+
+    fn prefetch_append(&self, depth: Depth, batches: &[u8]) {
+        let state = self.state.borrow();
+        let (Some(chunk), active) = (state.tail.chunks().back(), state.active()) else { return };
+        match depth {
+            Depth::Struct => (),
+            Depth::Parts => {
+                self.append_lock.prefetch();
+                prefetch(chunk);
+                prefetch(active);
+                prefetch_end(state.epochs.starts());
+            }
+            Depth::Lists => {
+                chunk.prefetch_marks();
+                if let Index::Memory { indexer, bytes, .. } = &active.index {
+                    prefetch(&**indexer);
+                    prefetch_end(&bytes.offset_index);
+                    prefetch_end(&bytes.time_index);
+                }
+            }
+            Depth::Items => {
+                chunk.prefetch_room(batches.len());
+                if let Ok(view) = BatchView::parse(batches) {
+                    state.producers.prefetch(view.producer_id());
+                }
+            }
+        }
+    }
+
+    fn prefetch_read(&self, depth: Depth) {
+        let state = self.state.borrow();
+        let Some(chunk) = state.tail.chunks().back() else { return };
+        match depth {
+            Depth::Struct => (),
+            Depth::Parts => prefetch(chunk),
+            Depth::Lists => chunk.prefetch_marks(),
+            Depth::Items => chunk.prefetch_last_batch(),
+        }
+    }
+}

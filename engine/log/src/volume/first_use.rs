@@ -1,0 +1,39 @@
+//! A shard takes disk space in a log directory only once it has a partition there.
+//!
+//! Until then it has no journal file, and a small reserve file. The journal file is complete before the partition accepts its first
+//! append, so a later shortage of space or descriptors does not stop commits.
+
+use std::rc::Rc;
+
+use super::Volume;
+use crate::error::IoFailure;
+use crate::journal::Lane;
+use crate::reactor::sync::oneshot;
+
+impl Volume {
+    /// Whether the durable journal has a file.
+    pub(super) fn is_in_use(&self) -> bool {
+        self.durable.get().is_some_and(|journal| journal.has_files())
+    }
+
+    /// Starts creating the journal's first file, if there is none. The future only waits, and may be dropped.
+    pub fn begin_use(self: &Rc<Self>) -> impl Future<Output = Result<(), IoFailure>> + use<> {
+        let prepared = (!self.is_in_use()).then(|| {
+            let (volume, (sender, prepared)) = (Rc::clone(self), oneshot());
+            let prepare = async move {
+                sender.send(volume.journal(Lane::Durable).prepare().await);
+                // The checkpoint task enlarges the reserve file.
+                volume.checkpoint_wanted.notify_one();
+            };
+            self.io.spawn("journal open", prepare).detach();
+            prepared
+        });
+        async move {
+            match prepared {
+                // The sender is dropped without a result only if the shard has stopped.
+                Some(prepared) => prepared.await.unwrap_or(Ok(())),
+                None => Ok(()),
+            }
+        }
+    }
+}

@@ -1,0 +1,372 @@
+//! One compaction pass over a log: builds the offset map of the dirty records, then rewrites the segments
+//! without the superseded ones.
+
+use std::borrow::Cow;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use thalweg_protocol::batch::{BatchView, Codec, Records};
+use thalweg_protocol::message_set::Messages;
+
+use super::CleanerOptions;
+use super::filter::{RecordFilter, Retained, Rules, cleanable_codec, emptied, horizon, with_horizon};
+use super::offset_map::OffsetMap;
+use super::range::Range;
+use super::segment::{CleanedWriter, SegmentReader};
+use super::transactions::CleanedTransactions;
+use crate::bounds::{BATCH_BYTES_MAX, CLEAN_DISK_SPACE_RETRY, CLEAN_DISK_SPACE_TIMEOUT, CLEAN_SLICE_BYTES};
+use crate::error::{Corruption, IoFailure, ReadError};
+use crate::log::Throttle;
+use crate::log::{
+    Log, Replacement, SegmentInfo, compress, compress_batch, decompress, first_batch, is_legacy_format,
+};
+use crate::reactor::sync::Latch;
+
+/// Why a pass did not complete.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CleanError {
+    #[error(transparent)]
+    Io(#[from] IoFailure),
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    /// The log has a corrupt segment, and is not compacted again until a restart.
+    #[error("{0}. The log is not compacted until the segment is repaired and the broker is restarted")]
+    Uncleanable(Corruption),
+    #[error("the compacted segment at offset {base_offset} would exceed the maximum segment size")]
+    TooLarge { base_offset: i64 },
+    #[error("rewriting the segments needs up to {bytes} bytes of additional disk space. Free some space")]
+    NoRoom { bytes: u64 },
+    /// The log was removed or truncated, its cleanup policy changed, segments were deleted, or the broker is shutting down.
+    #[error("compaction was interrupted")]
+    Interrupted,
+}
+
+/// The total size of the segments that a pass replaced, before and after.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Cleaned {
+    pub bytes_before: u64,
+    pub bytes_after: u64,
+}
+
+/// Compacts as much of `range` as fits the offset map. Setting `over` cancels the pass.
+///
+/// # Errors
+/// See [`CleanError`]. Each group of segments is either replaced completely or unchanged.
+pub(crate) async fn clean(
+    log: &Rc<Log>,
+    range: &Range,
+    options: &CleanerOptions,
+    map_bytes_max: u64,
+    over: &Latch,
+) -> Result<Cleaned, CleanError> {
+    let io = log.io().clone();
+    let keys = (range.end - range.first_dirty).unsigned_abs();
+    let secret = (io.random(), io.random());
+    let mut map = OffsetMap::new(keys, map_bytes_max, options.load_factor, secret);
+    let throttle = Throttle::new(&io, vec![log.volume()], options.io_bytes_per_second, over);
+    let transactions = CleanedTransactions::new(&log.aborted());
+    let mut pass = Pass {
+        log,
+        truncations: range.truncations,
+        throttle,
+        over,
+        cleaned: Cleaned::default(),
+        transactions,
+    };
+    pass.build_offset_map(range, &mut map).await?;
+    // Cap the end at the range, because the offset deltas in records come from the client and may be too large.
+    let end = (map.latest() + 1).min(range.end);
+    let rules = Rules {
+        map: &map,
+        now_ms: io.wall_clock_ms(),
+        delete_retention_ms: log.options().delete_retention_ms,
+    };
+    for group in range.groups(log, end) {
+        pass.clean_group(&group, &rules).await?;
+    }
+    if log.truncations() != range.truncations {
+        return Err(CleanError::Interrupted);
+    }
+    log.note_cleaned(end);
+    Ok(pass.cleaned)
+}
+
+struct Pass<'a> {
+    log: &'a Rc<Log>,
+    /// See [`Range::truncations`].
+    truncations: u32,
+    throttle: Throttle,
+    over: &'a Latch,
+    cleaned: Cleaned,
+    transactions: CleanedTransactions,
+}
+
+impl Pass<'_> {
+    async fn turn(&mut self, bytes: usize) -> Result<(), CleanError> {
+        self.throttle.slice(bytes).await;
+        self.check()
+    }
+
+    /// Fails if the pass was cancelled, or the log was removed or truncated, is being moved or is no longer a compacted one.
+    fn check(&self) -> Result<(), CleanError> {
+        let goes_on = !self.over.is_set()
+            && !self.log.is_removed()
+            && self.log.truncations() == self.truncations
+            && self.log.options().compact
+            && self.log.relocation().is_none();
+        if goes_on { Ok(()) } else { Err(CleanError::Interrupted) }
+    }
+
+    /// Puts the keys of the dirty records into the map, until it is full.
+    async fn build_offset_map(&mut self, range: &Range, map: &mut OffsetMap) -> Result<(), CleanError> {
+        for segment in range.segments.iter().filter(|segment| segment.next_offset > range.first_dirty) {
+            let mut reader = SegmentReader::open(self.log, *segment).await?;
+            while let Some(stored) = reader.next(&mut self.throttle).await? {
+                let batch = self.current(&reader, &stored).await?;
+                let Ok(view) = BatchView::parse(&batch) else { panic!("a batch that was just checked") };
+                if view.last_offset() < range.first_dirty {
+                    continue;
+                }
+                let body = self.unpacked(&reader, &view).await?;
+                if !self.add_to_offset_map(&reader, &view, body.as_deref(), range.first_dirty, map).await? {
+                    return Ok(());
+                }
+                map.note(view.last_offset());
+            }
+            map.note(segment.next_offset - 1);
+        }
+        Ok(())
+    }
+
+    /// Puts a batch's keys into the map. Returns false if the map is full.
+    async fn add_to_offset_map(
+        &mut self,
+        reader: &SegmentReader,
+        view: &BatchView<'_>,
+        body: Option<&[u8]>,
+        first_dirty: i64,
+        map: &mut OffsetMap,
+    ) -> Result<bool, CleanError> {
+        if view.is_control() || self.transactions.is_aborted(view) {
+            return Ok(true);
+        }
+        let mut records = Records::new(body.unwrap_or(view.body()), view.count());
+        let mut turned = 0;
+        while let Some(record) = records.next() {
+            let record = record.map_err(|error| reader.damage(error.to_string()))?;
+            let offset = view.base_offset() + i64::from(record.offset_delta);
+            if offset >= first_dirty
+                && let Some(key) = record.key
+                && !map.put(key, offset)
+            {
+                return Ok(false);
+            }
+            if records.position() - turned >= CLEAN_SLICE_BYTES {
+                self.turn(records.position() - turned).await?;
+                turned = records.position();
+            }
+        }
+        self.turn(records.position() - turned).await?;
+        Ok(true)
+    }
+
+    /// The stored batch in format 2, up-converted if an older Kafka wrote it.
+    async fn current<'s>(
+        &self,
+        reader: &SegmentReader,
+        stored: &'s [u8],
+    ) -> Result<Cow<'s, [u8]>, CleanError> {
+        let batch = first_batch(self.log.io(), stored).await.map_err(|what| reader.damage(what))?;
+        Ok(batch.0)
+    }
+
+    /// The decompressed records of a batch. None if it is not compressed.
+    async fn unpacked(
+        &mut self,
+        reader: &SegmentReader,
+        view: &BatchView<'_>,
+    ) -> Result<Option<Vec<u8>>, CleanError> {
+        match cleanable_codec(view).map_err(|what| reader.damage(what))? {
+            Codec::None => Ok(None),
+            codec => {
+                let unpacked = decompress(self.log.io(), codec, view.body()).await;
+                unpacked.map(Some).map_err(|what| reader.damage(what))
+            }
+        }
+    }
+
+    /// Rewrites a group of segments as one. A single segment from which nothing is removed stays as it is.
+    async fn clean_group(&mut self, group: &[SegmentInfo], rules: &Rules<'_>) -> Result<(), CleanError> {
+        let Some(first) = group.first() else { return Ok(()) };
+        let before: u64 = group.iter().map(|segment| segment.bytes).sum();
+        if !self.wait_for_disk_space(before).await? {
+            return Err(CleanError::NoRoom { bytes: before });
+        }
+        let Some(mut writer) = CleanedWriter::create(self.log, first.base_offset).await? else {
+            return Err(CleanError::Interrupted);
+        };
+        let outcome = self.rewrite(group, rules, &mut writer).await;
+        let outcome = match outcome {
+            Ok(changed) if changed || group.len() > 1 => self.put_in_place(group, writer, before).await,
+            Ok(_) => {
+                self.log.discard_cleaned(first.base_offset).await;
+                return Ok(());
+            }
+            Err(error) => Err(error),
+        };
+        if outcome.is_err() {
+            self.log.discard_cleaned(first.base_offset).await;
+        }
+        outcome
+    }
+
+    /// Whether the disk has `bytes` of free space. It waits a few seconds for the space of segments that this
+    /// pass has replaced.
+    async fn wait_for_disk_space(&self, bytes: u64) -> Result<bool, CleanError> {
+        let io = self.log.io();
+        let has_room = || self.log.disk_space().fits_above_reserve(bytes);
+        let until = io.now().after(if self.cleaned.bytes_before > 0 {
+            CLEAN_DISK_SPACE_TIMEOUT
+        } else {
+            Duration::ZERO
+        });
+        while !has_room() {
+            if io.now() >= until {
+                return Ok(false);
+            }
+            io.sleep(CLEAN_DISK_SPACE_RETRY).await;
+            self.check()?;
+        }
+        Ok(true)
+    }
+
+    async fn put_in_place(
+        &mut self,
+        group: &[SegmentInfo],
+        writer: CleanedWriter,
+        before: u64,
+    ) -> Result<(), CleanError> {
+        let cleaned = writer.finish().await?;
+        let after = cleaned.bytes;
+        let bases: Vec<i64> = group.iter().map(|segment| segment.base_offset).collect();
+        let _unpinned = self.log.exclude_pins().await;
+        self.check()?;
+        if let (Some(first), Some(last)) = (group.first(), group.last()) {
+            let offsets = first.base_offset..last.next_offset;
+            self.log.merge_transaction_indexes(offsets, &self.transactions.gone).await?;
+        }
+        match self.log.replace_segments(&bases, cleaned).await? {
+            Replacement::Done => {
+                self.cleaned.bytes_before += before;
+                self.cleaned.bytes_after += after;
+                Ok(())
+            }
+            Replacement::Stale => Err(CleanError::Interrupted),
+        }
+    }
+
+    /// Writes the group's retained batches to `writer`. Returns whether anything was removed or changed.
+    async fn rewrite(
+        &mut self,
+        group: &[SegmentInfo],
+        rules: &Rules<'_>,
+        writer: &mut CleanedWriter,
+    ) -> Result<bool, CleanError> {
+        let last_of_producer = self.log.last_offsets_of_producers();
+        let mut changed = false;
+        for segment in group {
+            let mut reader = SegmentReader::open(self.log, *segment).await?;
+            while let Some(batch) = reader.next(&mut self.throttle).await? {
+                let current = self.current(&reader, &batch).await?;
+                let Ok(view) = BatchView::parse(&current) else { panic!("a batch that was just checked") };
+                let keeps_sequence = last_of_producer.get(&view.producer_id()) == Some(&view.last_offset());
+                let left = self.filter_batch(&reader, &batch, &view, rules, keeps_sequence).await?;
+                changed |= left.as_ref().is_none_or(|left| left.as_ptr() != batch.as_ptr());
+                if let Some(left) = left {
+                    writer.push(&left).await?;
+                }
+                self.turn(batch.len()).await?;
+            }
+        }
+        Ok(changed)
+    }
+
+    /// Filters a batch, and returns None if nothing is retained. `batch` is the stored form and `view` the
+    /// same in format 2, in which it is rewritten if any record is removed.
+    async fn filter_batch(
+        &mut self,
+        reader: &SegmentReader,
+        batch: &Bytes,
+        view: &BatchView<'_>,
+        rules: &Rules<'_>,
+        keeps_sequence: bool,
+    ) -> Result<Option<Bytes>, CleanError> {
+        if view.is_control() {
+            return Ok(self.filter_marker(batch, view, rules, keeps_sequence));
+        }
+        self.transactions.note_batch(view);
+        if view.base_offset() > rules.map.latest() {
+            return Ok(Some(batch.clone()));
+        }
+        if self.transactions.is_aborted(view) {
+            let is_empty = view.count() == 0;
+            let left = if is_empty { batch.clone() } else { emptied(view).into() };
+            return Ok(keeps_sequence.then_some(left));
+        }
+        let body = self.unpacked(reader, view).await?;
+        let mut filter = RecordFilter::new(*view, body.as_deref().unwrap_or(view.body()));
+        while filter.step(rules, CLEAN_SLICE_BYTES).map_err(|error| reader.damage(error.to_string()))? {
+            self.turn(CLEAN_SLICE_BYTES).await?;
+        }
+        let part = match filter.finish(rules) {
+            Retained::Whole => return Ok(Some(batch.clone())),
+            Retained::Nothing if keeps_sequence && view.count() == 0 => return Ok(Some(batch.clone())),
+            Retained::Nothing if keeps_sequence => return Ok(Some(emptied(view).into())),
+            Retained::Nothing => return Ok(None),
+            Retained::Part(part) => part,
+        };
+        let codec = view.codec().unwrap_or(Codec::None);
+        let body = compress(self.log.io(), codec, &part.body).await.map_err(|what| reader.damage(what))?;
+        let mut left = part.seal(&body);
+        if let Some(codec) = codec_of_old(batch) {
+            left = compress_batch(self.log.io(), &left, codec).await.map_err(|what| reader.damage(what))?;
+        }
+        // Recompression may be worse than the producer's. Keep the original if the result would exceed the
+        // maximum batch size.
+        Ok(Some(if left.len() > BATCH_BYTES_MAX.max(batch.len()) { batch.clone() } else { left.into() }))
+    }
+}
+
+impl Pass<'_> {
+    /// Filters a control batch, and returns None if it is removed.
+    fn filter_marker(
+        &mut self,
+        batch: &Bytes,
+        view: &BatchView<'_>,
+        rules: &Rules<'_>,
+        keeps_epoch: bool,
+    ) -> Option<Bytes> {
+        let is_needed = self.transactions.is_needed(view) || !view.is_transactional() || keeps_epoch;
+        if is_needed || view.base_offset() > rules.map.latest() {
+            return Some(batch.clone());
+        }
+        match horizon(view) {
+            None => {
+                let retention_ms = i64::try_from(rules.delete_retention_ms).unwrap_or(i64::MAX);
+                Some(with_horizon(*view, rules.now_ms.saturating_add(retention_ms)).into())
+            }
+            Some(at_ms) if at_ms > rules.now_ms => Some(batch.clone()),
+            Some(_) => {
+                self.transactions.drop_marker(view);
+                None
+            }
+        }
+    }
+}
+
+/// The codec of a compressed message in format 0 or 1, whose up-converted batch is uncompressed.
+fn codec_of_old(stored: &[u8]) -> Option<Codec> {
+    let message = Messages::new(stored).next().filter(|_| is_legacy_format(stored))?.ok()?;
+    message.codec.filter(|codec| *codec != Codec::None)
+}

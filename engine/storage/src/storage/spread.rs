@@ -1,0 +1,142 @@
+//! Spreads the writes and syncs of many busy logs over time.
+//!
+//! A disk allows a limited number of writes per second, and commits wait behind any burst that exceeds it. With a few logs,
+//! each full chunk is flushed at once, and each checkpoint syncs them all. With many (`TailCache::many_logs`):
+//!
+//! - Small full chunks wait for a few seconds, or until their memory is needed, and one write takes all of a log's.
+//! - A *sweep* syncs the logs with `durability=disk` in turn, a few at a time. Checkpoints only record how far it has come, and
+//!   the journal grows to hold the records of a round.
+//!
+//! Only the timing differs: a sweep syncs a log as a checkpoint does, under the same lock. If the journal is nearly full, a
+//! log fails, or a task waits for synced logs, the next checkpoint syncs all of them.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::Storage;
+use crate::bounds::{
+    CHECKPOINT_EVERY_MS, CHECKPOINT_SYNCS_MAX, CONCURRENT_REMOVALS_MAX, DEFERRED_FLUSH_STEP,
+    DEFERRED_FLUSH_STEPS, DEFERRED_FLUSH_URGENT_STEP, SWEEP_CHECKPOINTS, SWEEP_DURATION_MAX,
+    SWEEP_JOURNAL_SHARE, SWEEP_POLL_INTERVAL, SWEPT_LOGS_PER_S,
+};
+use crate::journal::Lane;
+use crate::log::{Goal, Log};
+use crate::volume::Volume;
+
+impl Storage {
+    pub(super) fn start_spread_writers(self: &Rc<Self>, volume: &Rc<Volume>) {
+        self.io.spawn("deferred flushes", Rc::clone(self).flush_deferred(Rc::clone(volume))).detach();
+        self.io.spawn("sweep", Rc::clone(self).sweep_when_asked(Rc::clone(volume))).detach();
+    }
+
+    /// Flushes a fixed share of the queue in each step, so a log waits equally long however many there are.
+    async fn flush_deferred(self: Rc<Self>, volume: Rc<Volume>) {
+        while !volume.closed.get() {
+            volume.deferred.wait().await;
+            let mut logs = if self.tails.reclaim(&volume.tails) && !volume.tails.next_to_evict().is_empty() {
+                self.io.sleep(DEFERRED_FLUSH_URGENT_STEP).await;
+                volume.tails.next_to_evict()
+            } else {
+                self.io.sleep(DEFERRED_FLUSH_STEP).await;
+                let due = volume.deferred.take_part::<Log>(DEFERRED_FLUSH_STEPS);
+                due.iter().for_each(|log| log.end_deferral());
+                due
+            };
+            logs.retain(|log| log.has_unwritten_chunk() && !log.is_failing());
+            self.write_committed(logs).await;
+        }
+    }
+
+    /// Flushes these logs. One that fails is left to the segment writers, which report that and retry.
+    async fn write_committed(&self, logs: Vec<Rc<Log>>) {
+        let write = |log: Rc<Log>| async move { log.write_out(Goal::Committed).await };
+        for (log, written) in self.each(logs, CHECKPOINT_SYNCS_MAX, write).await {
+            if written.is_err() {
+                log.enqueue();
+            }
+        }
+    }
+
+    /// Whether a checkpoint may leave these dirty logs to a sweep. If so, this starts one.
+    pub(super) fn leaves_to_sweep(&self, volume: &Rc<Volume>, dirty: &[Rc<Log>]) -> bool {
+        if dirty.len() <= self.tails.many_logs() || volume.sync_wanted.get() || self.closing.get() {
+            return false;
+        }
+        let journal = volume.journal(Lane::Durable);
+        if journal.is_nearly_full() {
+            return false;
+        }
+        if !journal.is_swept() {
+            journal.begin_sweep();
+            volume.sweep_wanted.notify_one();
+        }
+        true
+    }
+
+    async fn sweep_when_asked(self: Rc<Self>, volume: Rc<Volume>) {
+        while !volume.closed.get() {
+            volume.sweep_wanted.notified().await;
+            while self.sweep(&volume).await {}
+            volume.journal(Lane::Durable).end_sweep();
+        }
+    }
+
+    /// Syncs each dirty log once. Returns whether another round should follow.
+    async fn sweep(&self, volume: &Rc<Volume>) -> bool {
+        let dirty = self.find_logs(|log| log.waits_for_checkpoint() && self.is_on(log, volume)).await;
+        if dirty.len() <= self.tails.many_logs() {
+            return false;
+        }
+        let journal = volume.journal(Lane::Durable);
+        let groups = dirty.len().div_ceil(CHECKPOINT_SYNCS_MAX);
+        let step = self.round_duration(dirty.len()).div_f64(groups as f64);
+        let step_bytes = journal.begin_sweep() / SWEEP_JOURNAL_SHARE / groups as u64;
+        let mut due_at_bytes = journal.committed_bytes();
+        for (done, group) in (1..).zip(dirty.chunks(CHECKPOINT_SYNCS_MAX)) {
+            let due_at = self.io.now().after(step);
+            if self.closing.get() {
+                return false;
+            }
+            if !self.sync_group(volume, group).await {
+                volume.sync_wanted.set(true);
+                volume.request_checkpoint();
+                return false;
+            }
+            if done % groups.div_ceil(SWEEP_CHECKPOINTS) == 0 && journal.needs_flush() {
+                volume.request_checkpoint();
+            }
+            // Under heavy load the journal sets the pace instead of the clock.
+            due_at_bytes += step_bytes;
+            while self.io.now() < due_at && journal.committed_bytes() < due_at_bytes {
+                self.io.sleep_until(due_at.min(self.io.now().after(SWEEP_POLL_INTERVAL))).await;
+            }
+        }
+        true
+    }
+
+    /// How long a round over `logs` of this shard takes. The other shards use the same disk, and have about as many.
+    fn round_duration(&self, logs: usize) -> Duration {
+        let duration = Duration::from_secs_f64((logs * usize::from(self.shards)) as f64 / SWEPT_LOGS_PER_S);
+        duration.clamp(Duration::from_millis(CHECKPOINT_EVERY_MS), SWEEP_DURATION_MAX)
+    }
+
+    /// Flushes and syncs a few logs. Returns whether that succeeded for all.
+    async fn sync_group(&self, volume: &Rc<Volume>, group: &[Rc<Log>]) -> bool {
+        let _alone = volume.checkpointing.acquire(CONCURRENT_REMOVALS_MAX).await;
+        let is_due =
+            |log: &&Rc<Log>| log.waits_for_checkpoint() && !log.is_removed() && self.is_on(log, volume);
+        let due: Vec<Rc<Log>> = group.iter().filter(is_due).cloned().collect();
+        // If all are written before the first sync, they share one commit of the file system's journal.
+        self.write_committed(due.clone()).await;
+        let (reached, failed) = self.settle(due).await;
+        for (log, position) in reached {
+            // Compaction takes only segments that a checkpoint covers, so that checkpoint must not be postponed.
+            if log.options().compact && log.with_state(|state| state.synced().segment) < position.segment {
+                volume.checkpoint_stale.set(true);
+            }
+            log.note_synced(position);
+            volume.has_synced_logs.set(true);
+        }
+        failed.is_empty() && volume.failure().is_none()
+    }
+}
