@@ -103,6 +103,7 @@ impl Directory {
         let mut commits = scan.valid_from(&io, needed);
         while let Some((found, bytes)) = commits.next().await? {
             let sequence = found.header.id.sequence;
+            assert!(sequence >= needed, "commit {sequence} is older than the checkpoint");
             let is_reused = match lane {
                 Lane::Durable => !is_start_known && sequence > expected && !scan.is_damaged_after(last),
                 // The cached journal overwrites commits once they are flushed to segments, regardless of the

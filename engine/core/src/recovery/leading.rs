@@ -115,6 +115,7 @@ impl Directory {
             let Some(log) = self.logs.get(&partition).filter(|_| self.may_change(partition)) else {
                 continue;
             };
+            assert!(!log.is_dirty(), "{partition} is truncated before its replayed records are synced");
             let path = FileKind::Log.path(&log.directory(), segment.base_offset);
             let file = self.volume.truncate_unshared(&path, segment.bytes).await?;
             file.sync().await.map_err(|error| IoFailure::new("sync", &path, error))?;

@@ -94,6 +94,7 @@ impl Directory {
     /// precedes the new base checkpoint. A segment that begins after the log's end is neither, and is renamed
     /// instead.
     async fn remove_leftovers(&self, id: PartitionId, log: &Log) -> Result<(), StartError> {
+        assert!(!log.is_dirty(), "a leftover segment of {id} may have the only durable copy of a record");
         let kept: Vec<i64> = log.to_seed().segments.iter().map(|segment| segment.base_offset).collect();
         let found = self.found.get(&id).into_iter().flatten();
         let mut removed = false;
@@ -125,6 +126,7 @@ impl Directory {
         leader_epoch: i32,
         shards: u16,
     ) -> Result<(VolumeSeed, Vec<LogSeed>), StartError> {
+        self.assert_settled();
         let generation = self.next_generation;
         let keep_old = self.refused.keys().any(|id| !self.refused_before.contains(id));
         let served = self.logs.iter().filter(|(id, _)| !self.refused.contains_key(id));
@@ -177,6 +179,16 @@ impl Directory {
         let journal_files = if keep_old { Vec::new() } else { kept };
         let (dir, has_failed) = (self.path.clone(), FailedMark::default());
         Ok((VolumeSeed { dir, journal: self.journal, generation, journal_files, has_failed }, logs))
+    }
+
+    /// The new base checkpoint makes the journals obsolete, so nothing may depend on them any more.
+    fn assert_settled(&self) {
+        assert!(self.next_generation >= self.generation, "the next generation was not chosen");
+        assert!(self.survey.journals.is_empty(), "a journal was not replayed");
+        assert!(self.writeback.is_idle() && self.truncations.is_empty(), "segments are still being changed");
+        for (id, log) in &self.logs {
+            assert!(!self.may_change(*id) || !log.is_dirty(), "replayed records of {id} are not synced");
+        }
     }
 
     fn identity_of(&self, log: &Log, synced: LogPosition) -> LogIdentity {

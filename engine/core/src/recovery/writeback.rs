@@ -64,6 +64,10 @@ impl Writeback {
         Ok(())
     }
 
+    pub fn is_idle(&self) -> bool {
+        self.running.is_empty()
+    }
+
     /// Waits for all tasks.
     ///
     /// # Errors
