@@ -10,6 +10,7 @@ pub mod error;
 pub mod id;
 pub mod io;
 pub mod meter;
+mod primitive;
 pub mod reactor;
 pub mod small_file;
 pub mod torn;

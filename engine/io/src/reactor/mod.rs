@@ -13,6 +13,8 @@
 mod deferred;
 mod file;
 mod mailbox;
+#[cfg(test)]
+mod mailbox_tests;
 mod mesh;
 mod op;
 mod queue;

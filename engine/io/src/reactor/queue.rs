@@ -5,14 +5,15 @@
 //! pushes and then checks the flag. At least one of them sees the other's write.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering, fence};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 use std::task::Wake;
 
 use async_task::Runnable;
 
 use super::task::TaskName;
 use crate::io::Doorbell;
+use crate::primitive::{AtomicBool, Mutex, MutexGuard, fence};
 
 thread_local! {
     static THREAD_MARK: u8 = const { 0 };

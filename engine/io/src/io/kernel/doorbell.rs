@@ -3,16 +3,17 @@
 //!
 //! The owner first sets `parked` and then checks `rung`; a waker first sets `rung` and then checks `parked`.
 //! At least one of them sees the other's write, so no wake-up is lost, and waking a running driver costs no
-//! system call.
+//! system call. Both set their flag with a swap, which is correct without sequential consistency, so `loom` can check it.
 
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use nix::errno::Errno;
 use nix::sys::eventfd::{EfdFlags, EventFd};
 
 use crate::io::Doorbell;
+use crate::primitive::AtomicBool;
 
 pub struct EventDoorbell {
     rung: AtomicBool,
@@ -34,7 +35,7 @@ impl EventDoorbell {
 
     /// Announces that the owner parks. Returns false if it must not, because it was rung.
     pub(super) fn park(&self) -> bool {
-        self.parked.store(true, Ordering::SeqCst);
+        self.parked.swap(true, Ordering::SeqCst);
         let rung = self.rung.swap(false, Ordering::SeqCst);
         if rung {
             self.parked.store(false, Ordering::SeqCst);
@@ -56,7 +57,7 @@ impl EventDoorbell {
 
 impl Doorbell for EventDoorbell {
     fn ring(&self) {
-        self.rung.store(true, Ordering::SeqCst);
+        self.rung.swap(true, Ordering::SeqCst);
         if !self.parked.swap(false, Ordering::SeqCst) {
             return;
         }
