@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
+ENGINE_LAYERS = sorted(f"thalweg-engine-{manifest.parent.name}" for manifest in ROOT.glob("engine/*/Cargo.toml"))
 # Rustdoc's JSON output and cargo's build plan are unstable. Nothing is compiled with this.
 UNSTABLE = {"RUSTC_BOOTSTRAP": "1"}
 

@@ -1,6 +1,7 @@
 """scripts/dev/public-api rejects each kind of incompatible change of a small crate, and accepts compatible ones."""
 
 import runpy
+import subprocess
 import tempfile
 import unittest
 from pathlib import Path
@@ -98,6 +99,18 @@ class PublicApi(unittest.TestCase):
         for old, new, fact in INCOMPATIBLE:
             with self.subTest(old=old, new=new):
                 self.assertIn(fact, "\n".join(self.broken([(old, new)])))
+
+    def test_items_are_compared_in_the_internal_crate_that_they_have_moved_to(self):
+        for old, new, fact in [("", "", None), INCOMPATIBLE[0]]:
+            with self.subTest(old=old), tempfile.TemporaryDirectory() as work:
+                lower, upper = Path(work, "lower.rs"), Path(work, "upper.rs")
+                lower.write_text(RELEASED.replace(old, new))
+                upper.write_text("pub use lower::*;")
+                options = ["--crate-type=lib", "--edition=2024", "--emit=metadata", "--cap-lints=allow", "--out-dir", work]
+                subprocess.run(["rustc", *options, lower], cwd=API["ROOT"], check=True)
+                crates = [("sample", upper, [f"--extern=lower={work}/liblower.rmeta"]), ("lower", lower)]
+                found = API["broken"](self.baseline, API["merged"]([API["rustdoc"](API["Library"](*it)) for it in crates]))
+                self.assertTrue(fact in "\n".join(found) if fact else not found, found)
 
     def test_compatible_changes_pass(self):
         for replacements in COMPATIBLE:

@@ -1,4 +1,4 @@
-//! Checks the layering of the broker against its sources: the top-level modules of a crate form no cycle, and only the list in
+//! Checks the layering of engine and broker against its sources: the top-level modules of a crate form no cycle, and only the list in
 //! `broker/control-planes` names a control plane. Cargo already rules out cycles between crates. Test code is exempt.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,11 +21,12 @@ fn regex(pattern: &str) -> Regex {
     Regex::new(pattern).unwrap()
 }
 
-/// The server's directory and those under `broker/`.
+/// The directories of the server and the engine, and those under `broker/` and `engine/`.
 fn crates() -> Vec<PathBuf> {
     let server = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let broker = fs::read_dir(server.join("../broker")).unwrap().map(|entry| entry.unwrap().path());
-    broker.filter(|dir| dir.join("Cargo.toml").exists()).chain([server.to_owned()]).collect()
+    let below = |name| fs::read_dir(server.join(name)).unwrap().map(|entry| entry.unwrap().path());
+    let dirs = below("../broker").chain(below("../engine")).filter(|dir| dir.join("Cargo.toml").exists());
+    dirs.chain([server.join("../engine"), server.to_owned()]).collect()
 }
 
 /// The names of the crates that implement `ControlPlaneFactory`.
@@ -175,6 +176,21 @@ fn no_crate_has_a_cycle_among_its_top_level_modules() {
         Some(format!("{}: {}", package.file_name()?.display(), cycle(graph(&sources(package)))?.join(" -> ")))
     };
     assert_eq!(crates.iter().filter_map(describe).collect::<Vec<_>>(), [""; 0]);
+}
+
+#[test]
+fn an_engine_crate_uses_only_lower_ones_and_only_the_lowest_is_unsafe() {
+    let stack = ["io", "sim", "format", "journal", "log", "storage", "core", "engine"];
+    let layers: Vec<_> = crates().into_iter().filter(|dir| dir.iter().rev().take(2).any(|part| part == "engine")).collect();
+    assert_eq!(layers.len(), stack.len());
+    for package in layers {
+        let level = stack.iter().position(|name| package.ends_with(name)).unwrap();
+        let (name, code) = (stack[level], sources(&package).into_iter().map(|it| it.code).collect::<String>());
+        let uses = |other: &&str| code.contains(&format!("thalweg_engine_{other}"));
+        assert_eq!(stack[level..].iter().copied().find(uses), None, "{name}");
+        assert_eq!(uses(&"sim"), name == "engine", "the simulated driver in {name}");
+        assert_eq!(code.contains("#![forbid(unsafe_code)]"), level > 0, "{name}");
+    }
 }
 
 #[test]

@@ -4,7 +4,7 @@
 
 The project resolves its own dependencies, without the workspace's lock file and profiles, so it needs the registry. Its
 dependency is a commit of the checkout's current files. Compiled third-party crates stay in target/library for the next run.
-It includes the engine's examples, and so runs the storage tests of openraft.
+It includes the engine's examples, and so runs the storage tests of openraft. The library's crates are also packaged and counted.
 """
 
 import argparse
@@ -18,6 +18,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 BUILD = Path(os.environ.get("CARGO_TARGET_DIR") or ROOT / "target").resolve() / "library"
 EXAMPLES = ROOT / "engine/examples"
+CRATES_MAX = 50
 
 MANIFEST = """
 [package]
@@ -105,6 +106,18 @@ def check(project: Path) -> None:
     print(run("raft"), end="")
 
 
+def check_packages(repository: Path) -> None:
+    tree = ["cargo", "tree", "--locked", "-p", "thalweg-engine", "--no-default-features", "--edges=normal,build", "--prefix=none"]
+    crates = {tuple(line.split()[:2]) for line in subprocess.check_output(tree, cwd=repository, text=True).splitlines()}
+    if len(crates) > CRATES_MAX or any(name == "cc" for name, _ in crates):
+        sys.exit(f"library: without default features, it needs a C compiler or over {CRATES_MAX} crates: {sorted(crates)}")
+    packages = ["--package=thalweg-engine*", "--package=thalweg-properties", "--package=thalweg-protocol"]
+    environment = {**os.environ, "CARGO_TARGET_DIR": str(repository / "target"), "RUSTC_WORKSPACE_WRAPPER": ""}
+    subprocess.run(["cargo", "package", "--locked", "--no-verify", *packages], cwd=repository, env=environment, check=True)
+    minimal = ["cargo", "check", "--locked", "--profile=checked", "-p", "thalweg-engine", "--no-default-features"]
+    subprocess.run(minimal, cwd=repository, env=environment, check=True)
+
+
 def remove_builds_of(repository: Path) -> None:
     """Cargo keeps a clone and the compiled crates of each git dependency, and no later run can use them."""
     clones = Path(os.environ.get("CARGO_HOME") or Path.home() / ".cargo") / "git"
@@ -122,6 +135,7 @@ def main() -> None:
         # Cargo names its clone after the repository's directory, so a unique name tells which clone is this run's.
         repository, project = Path(work) / Path(work).name, Path(work) / "project"
         commit_files(repository)
+        check_packages(repository)
         create_project(project, repository)
         try:
             check(project)
