@@ -19,6 +19,15 @@ pub enum ConfigError {
     Placeholder(#[from] PlaceholderError),
 }
 
+/// Rejects the `value` of `key`, and says what is `allowed`.
+pub(crate) fn refuse<T>(
+    key: &str,
+    value: impl ToString,
+    allowed: impl Into<String>,
+) -> Result<T, ConfigError> {
+    Err(InvalidValue { key: key.to_owned(), value: value.to_string(), allowed: allowed.into() }.into())
+}
+
 impl ConfigError {
     /// Returns this error with the values that config providers supplied to `properties` redacted.
     #[must_use]

@@ -12,6 +12,8 @@ pub(crate) mod resolve;
 pub(crate) mod security_check;
 pub(crate) mod stored_listeners;
 pub(crate) mod tiered;
+mod topic_defaults;
+mod warnings;
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;

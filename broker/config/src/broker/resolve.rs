@@ -1,7 +1,7 @@
 //! Builds a [`BrokerConfig`] from properties: validates each value, fills in defaults, and checks keys that
-//! depend on each other. Also produces the warnings about keys that have no effect.
+//! depend on each other.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,33 +9,22 @@ use std::time::Duration;
 
 use thalweg_engine::clean::CleanerOptions;
 use thalweg_engine::io::DriverChoice;
-use thalweg_security::placeholder;
 
 use super::tiered::{self, TieredStorage};
 use crate::broker::dynamic::{DynamicConfig, is_dynamic};
-use crate::broker::{cordon, kraft_node, security_check};
-use crate::error::ConfigError;
-use crate::keys::topic_keys::{HIDDEN_TOPIC_KEYS, TOPIC_KEYS};
-use crate::keys::unsupported_keys;
-use crate::keys::value::{InvalidValue, Value, split_list};
-use crate::keys::{broker_keys, limit};
+use crate::broker::{cordon, kraft_node, security_check, topic_defaults};
+use crate::error::{ConfigError, refuse};
+use crate::keys::value::split_list;
+use crate::keys::{broker_keys, unsupported_keys};
 use crate::listener::controller_listener;
 use crate::listener::security;
 use crate::properties::Properties;
 use crate::reader::Reader;
-use crate::suspicious_values;
-use crate::topic::BrokerWide;
-use crate::{
-    BrokerConfig, TopicConfig, authorizer, cluster, delegation, follower, group, listener, metrics,
-    transaction,
-};
+use crate::{BrokerConfig, authorizer, cluster, delegation, follower, group, listener, metrics, transaction};
 use crate::{quota, throttle};
 
-const MINUTE_MS: i64 = 60_000;
-const HOUR_MS: i64 = 60 * MINUTE_MS;
-
 /// Kafka's selector that sends consumers to a replica in their rack.
-const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+pub(super) const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
 /// Builds the configuration from `properties` for a machine with `cores` usable CPUs. Also returns the
 /// warnings for the operator.
@@ -68,15 +57,6 @@ pub fn resolve_file(
         broker_config(properties.clone(), cores, Some(error)).map_err(|error| error.redacted(&properties))?;
     let warnings = config.warnings();
     Ok((config, warnings))
-}
-
-impl BrokerConfig {
-    /// The warnings for the operator, one per line.
-    pub fn warnings(&self) -> Vec<String> {
-        let of_security =
-            if self.listener_error.is_none() { security_check::warnings(self) } else { Vec::new() };
-        warnings(self).iter().chain(&of_security).map(|line| self.properties.redact(line)).collect()
-    }
 }
 
 /// With a `listener_error`, listeners get no TLS and SASL settings.
@@ -174,7 +154,7 @@ fn broker_config(
         tiered: TieredStorage::Off,
         cleaner: cleaner(&reader, shards)?,
         metadata_snapshot_bytes: reader.unsigned("metadata.log.max.record.bytes.between.snapshots")?,
-        topic_defaults: Arc::new(topic_defaults(&reader, is_kraft_node, false)?),
+        topic_defaults: Arc::new(topic_defaults::resolve(&reader, is_kraft_node, false)?),
         properties: Properties::default(),
         dynamic: DynamicConfig::default(),
         effective: Arc::new(properties.clone()),
@@ -217,13 +197,9 @@ pub(crate) fn reconfigured(
         cordoned_log_dirs: cordon::resolve(&reader, &config.log_dirs)?,
         groups: group::resolve(&reader)?,
         tiered: tiered::resolve::reconfigured(config, properties)?,
-        topic_defaults: Arc::new(topic_defaults(&reader, config.has_kafka4_defaults, is_tiered)?),
+        topic_defaults: Arc::new(topic_defaults::resolve(&reader, config.has_kafka4_defaults, is_tiered)?),
         ..config.clone()
     })
-}
-
-fn refuse<T>(key: &str, value: impl ToString, allowed: impl Into<String>) -> Result<T, ConfigError> {
-    Err(InvalidValue { key: key.to_owned(), value: value.to_string(), allowed: allowed.into() }.into())
 }
 
 fn broker_id(reader: &Reader<'_>, is_kraft_node: bool) -> Result<(Option<i32>, bool, i32), ConfigError> {
@@ -389,115 +365,12 @@ fn cleaner(reader: &Reader<'_>, shards: u16) -> Result<CleanerOptions, ConfigErr
     })
 }
 
-/// Builds the topic defaults from the broker keys that the topic table lists as synonyms.
-fn topic_defaults(
-    reader: &Reader<'_>,
-    has_kafka4_defaults: bool,
-    has_tiered_storage: bool,
-) -> Result<TopicConfig, ConfigError> {
-    let mut set = BTreeMap::new();
-    for key in TOPIC_KEYS.iter().chain(HIDDEN_TOPIC_KEYS) {
-        let Some(synonym) = key.synonym else { continue };
-        let Some(value) = topic_default(reader, synonym)? else { continue };
-        // The topic key's bounds also apply to its default. The error names the broker key that the operator set.
-        key.parse(&value.to_string()).map_err(|error| InvalidValue { key: synonym.to_owned(), ..error })?;
-        set.insert(key.name, value);
-    }
-    let broker = BrokerWide {
-        producer_id_expiration_ms: reader.unsigned("producer.id.expiration.ms")?,
-        has_kafka4_defaults,
-        has_tiered_storage,
-        validates_compressed_batches: reader.flag("compression.validation.enable")?,
-        limits_future_timestamps: [
-            "log.message.timestamp.after.max.ms",
-            "log.message.timestamp.difference.max.ms",
-        ]
-        .iter()
-        .any(|key| reader.is_set(key)),
-    };
-    let defaults = TopicConfig::defaults(set, broker);
-    // This is the only topic check that spans two keys. With defaults that fail it, no topic could be altered.
-    defaults.check_compaction_lag().map_err(|error| {
-        ConfigError::Conflict(format!(
-            "log.cleaner.min.compaction.lag.ms, log.cleaner.max.compaction.lag.ms: {error}"
-        ))
-    })?;
-    Ok(defaults)
-}
-
-fn topic_default(reader: &Reader<'_>, synonym: &str) -> Result<Option<Value>, ConfigError> {
-    let at_least = |found: Option<(String, i64)>, min: i64| match found {
-        Some((key, ms)) if ms < min => refuse(&key, ms, format!("{key} must be at least {min} ms")),
-        found => Ok(found.map(|(_, ms)| Value::Number(ms))),
-    };
-    match synonym {
-        "log.retention.ms" => retention_ms(reader),
-        "log.roll.ms" => at_least(reader.first_ms(&[("log.roll.ms", 1), ("log.roll.hours", HOUR_MS)])?, 1),
-        "log.roll.jitter.ms" => {
-            at_least(reader.first_ms(&[("log.roll.jitter.ms", 1), ("log.roll.jitter.hours", HOUR_MS)])?, 0)
-        }
-        "log.flush.interval.ms" => at_least(
-            reader.first_ms(&[("log.flush.interval.ms", 1), ("log.flush.scheduler.interval.ms", 1)])?,
-            0,
-        ),
-        // Use the value as it was set: the topic key has the same default and applies its own limit.
-        _ => Ok(match (crate::broker_key(synonym), reader.properties.get(synonym)) {
-            (Some(key), Some(text)) => Some(key.parse(text)?),
-            _ => None,
-        }),
-    }
-}
-
-/// Kafka treats any negative retention as unlimited, and rejects 0.
-fn retention_ms(reader: &Reader<'_>) -> Result<Option<Value>, ConfigError> {
-    let units =
-        [("log.retention.ms", 1), ("log.retention.minutes", MINUTE_MS), ("log.retention.hours", HOUR_MS)];
-    match reader.first_ms(&units)? {
-        Some((key, 0)) => {
-            refuse(&key, 0, "log.retention.ms must be unlimited (-1) or, equal or greater than 1")
-        }
-        found => Ok(found.map(|(_, ms)| Value::Number(ms.max(-1)))),
-    }
-}
-
-/// One line per reason, naming the keys that were set but have no effect.
-fn warnings(config: &BrokerConfig) -> Vec<String> {
-    let properties = &config.properties;
-    let is_read_elsewhere = |name: &str| {
-        placeholder::is_key(name)
-            || config.control_plane_key(name).is_some()
-            || tiered::warnings::covers(config, name)
-    };
-    let mut lines = Vec::new();
-    let mut unsupported: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-    for (name, text) in properties.iter().filter(|(name, _)| !is_read_elsewhere(name)) {
-        let key = listener::unprefixed_key(name).unwrap_or(name);
-        match (broker_keys::find(key), unsupported_keys::find(key)) {
-            (Some(key), _) => lines.extend(key.limit_warning(text)),
-            (None, Some(key)) => drop(unsupported.entry(key.doc).or_default().insert(name)),
-            (None, None) => lines.push(format!("{}: unknown key, ignored", name.escape_debug())),
-        }
-    }
-    let named = |(effect, names): (&str, BTreeSet<&str>)| {
-        limit::no_effect(&names.into_iter().collect::<Vec<_>>().join(", "), effect)
-    };
-    lines.extend(unsupported.into_iter().map(named));
-    lines.extend(tiered::warnings::lines(config));
-    lines.extend(suspicious_values::warnings(properties));
-    lines.extend(group::consumer::warnings(properties));
-    let selector = properties
-        .get("replica.selector.class")
-        .map(str::trim)
-        .filter(|class| !["", RACK_AWARE].contains(class));
-    lines.extend(selector.map(|class| {
-        format!("replica.selector.class: no effect: consumers read from the leader. {class} is not supported; use {RACK_AWARE}")
-    }));
-    lines
-}
-
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
+    use crate::keys::topic_keys::{HIDDEN_TOPIC_KEYS, TOPIC_KEYS};
 
     fn resolved(settings: &[(&str, &str)]) -> BrokerConfig {
         resolve(settings.iter().copied().collect(), 4).unwrap().0
