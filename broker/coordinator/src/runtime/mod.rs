@@ -204,8 +204,12 @@ impl<S: StateMachine> CoordinatorRuntime<S> {
             Some(partition) => partition,
             None => {
                 let log = self.replicas.leader_log(id).map_err(|_not_leader| Unavailable::NotCoordinator)?;
-                let partition =
-                    Rc::new(Partition::new(id, log, self.replicas.replicates(), S::partition_state(self)));
+                let partition = Rc::new(Partition::new(
+                    id,
+                    log,
+                    self.replicas.batches_must_fit_segment(),
+                    S::partition_state(self),
+                ));
                 self.partitions.borrow_mut().insert(id, Rc::clone(&partition));
                 load::begin(self, &partition);
                 partition

@@ -164,6 +164,13 @@ impl ReplicaManager {
         self.membership.is_some()
     }
 
+    /// Whether a leader refuses a batch that is larger than `segment.bytes`. See
+    /// [`AppendOptions::must_fit_segment`](thalweg_engine::log::AppendOptions::must_fit_segment).
+    #[inline]
+    pub fn batches_must_fit_segment(&self) -> bool {
+        self.replicates()
+    }
+
     /// See [`RoleSource::MetadataLog`](crate::RoleSource::MetadataLog).
     #[inline]
     fn follows_metadata_log(&self) -> bool {

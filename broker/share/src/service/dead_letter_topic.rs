@@ -81,7 +81,8 @@ impl SharePartitions {
         }
         let index = source_index % i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX).max(1);
         let (id, options) = (PartitionId { topic: topic.id, index }, &topic.config.log);
-        let segment_bytes = if self.replicas.replicates() { options.segment_bytes } else { u32::MAX };
+        let segment_bytes =
+            if self.replicas.batches_must_fit_segment() { options.segment_bytes } else { u32::MAX };
         let batch_bytes_max = options.message_bytes_max.min(segment_bytes) as usize;
         Ok(Destination { topic, id, batch_bytes_max })
     }
@@ -123,7 +124,7 @@ impl SharePartitions {
             return Err(ResponseError::NotEnoughReplicas.into());
         }
         let mut options = topic.config.append;
-        options.must_fit_segment = self.replicas.replicates();
+        options.must_fit_segment = self.replicas.batches_must_fit_segment();
         let appended = log.append_with(Origin::Producer(None), batch, &options).await;
         let appended = appended.map_err(|failure| DeadLetterError::Append(failure.error))?;
         Ok(self.replicas.wait_for_followers(id, appended.last_offset).await?)

@@ -282,7 +282,7 @@ fn plan(
             results.push(match checked {
                 Ok(mut append) => {
                     append.options.is_converted = is_converted;
-                    append.options.must_fit_segment = services.replicas.replicates();
+                    append.options.must_fit_segment = services.replicas.batches_must_fit_segment();
                     appends.push((services.owning_shard(append.partition), append));
                     PartitionResult::Waiting
                 }
