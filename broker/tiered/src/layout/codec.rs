@@ -21,6 +21,11 @@ impl Codec {
         self.is_compressed || self.cipher.is_some()
     }
 
+    /// The smallest part of the original file that can be read on its own.
+    pub(super) fn unit_bytes(&self, chunk_bytes: u32) -> u32 {
+        if self.is_transforming() { chunk_bytes } else { 1 }
+    }
+
     pub(super) fn memory_bytes(&self) -> usize {
         self.cipher.as_ref().map_or(0, |cipher| size_of::<Cipher>() + cipher.aad.len())
     }

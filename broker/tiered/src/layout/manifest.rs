@@ -30,7 +30,7 @@ pub struct Manifest {
 
 /// The size of the blocks of a segment with these chunks.
 pub(super) fn block_bytes(codec: &Codec, chunk_bytes: u32) -> u32 {
-    let unit = if codec.is_transforming() { chunk_bytes } else { 1 };
+    let unit = codec.unit_bytes(chunk_bytes);
     (BLOCK_BYTES / unit).max(1) * unit
 }
 
@@ -193,7 +193,7 @@ impl Parsed {
         let indexes = parse_indexes(&document.segment_indexes, overhead)?;
         let codec = Codec { is_compressed: document.compression, cipher: None };
         let checksums = document.remote_log_segment_metadata.as_mut().and_then(|own| own.checksums.take());
-        let unit = if codec.is_transforming() { chunk_bytes } else { 1 };
+        let unit = codec.unit_bytes(chunk_bytes);
         if checksums.as_ref().is_some_and(|sums| !sums.fit(size_bytes) || sums.block_size < unit) {
             return Err("its checksums do not fit its size or its chunks".to_owned());
         }
