@@ -210,6 +210,26 @@ impl Objects {
         self.offload(move || cipher.open(stored)).await?.map_err(|why| invalid(&key, &why))
     }
 
+    /// Downloads the manifest and the indexes of these `kinds` twice, for a caller that keeps them permanently: no checksum ties
+    /// them to their segment. None if the two downloads differ.
+    ///
+    /// # Errors
+    /// [`ObjectError`].
+    pub async fn confirmed_indexes<const N: usize>(
+        &self,
+        segment: &RemoteSegment,
+        kinds: [IndexKind; N],
+    ) -> Result<Option<[Bytes; N]>, ObjectError> {
+        let (mut first, mut second) = ([const { Bytes::new() }; N], [const { Bytes::new() }; N]);
+        for indexes in [&mut first, &mut second] {
+            let manifest = self.manifest(segment).await?;
+            for (index, kind) in indexes.iter_mut().zip(kinds) {
+                *index = self.index(segment, &manifest, kind).await?;
+            }
+        }
+        Ok((first == second).then_some(first))
+    }
+
     async fn download(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
         if range.is_empty() {
             return Ok(Bytes::new());

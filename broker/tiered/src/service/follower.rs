@@ -8,9 +8,8 @@ use thalweg_replication::{RemoteState, RemoteTier, SegmentEnd};
 use uuid::Uuid;
 
 use super::RemoteLogs;
-use crate::layout::{IndexKind, ObjectError};
+use crate::layout::IndexKind;
 use crate::list::epoch_in;
-use crate::segment::RemoteSegment;
 
 impl RemoteTier for RemoteLogs {
     fn replica_changed(self: Rc<Self>, id: PartitionId) {
@@ -46,13 +45,13 @@ impl RemoteTier for RemoteLogs {
             let segments = self.list.loaded(id)?;
             let segment = segments.iter().find(|listed| listed.id.uuid == segment);
             let segment = segment.ok_or("the remote segment was deleted")?;
-            // Neither the manifest nor the leader epochs have a checksum, and the follower keeps what it gets for good.
-            let download = async || self.download_state(segment).await.map_err(|error| error.to_string());
-            let (one, other) = (download().await?, download().await?);
-            match one.leader_epochs == other.leader_epochs && one.producer_snapshot == other.producer_snapshot
-            {
-                true => Ok(one),
-                false => Err(format!(
+            let kinds = [IndexKind::LeaderEpochs, IndexKind::ProducerSnapshot];
+            let indexes = self.shared.objects.confirmed_indexes(segment, kinds).await;
+            match indexes.map_err(|error| error.to_string())? {
+                Some([leader_epochs, producer_snapshot]) => {
+                    Ok(RemoteState { leader_epochs, producer_snapshot })
+                }
+                None => Err(format!(
                     "two downloads of the indexes of the remote segment at offset {} differ",
                     segment.start_offset
                 )),
@@ -66,15 +65,5 @@ impl RemoteTier for RemoteLogs {
             counters.build_aux_requests += 1;
             counters.build_aux_errors += u64::from(has_failed);
         }
-    }
-}
-
-impl RemoteLogs {
-    async fn download_state(&self, segment: &RemoteSegment) -> Result<RemoteState, ObjectError> {
-        let objects = &self.shared.objects;
-        let manifest = objects.manifest(segment).await?;
-        let leader_epochs = objects.index(segment, &manifest, IndexKind::LeaderEpochs).await?;
-        let producer_snapshot = objects.index(segment, &manifest, IndexKind::ProducerSnapshot).await?;
-        Ok(RemoteState { leader_epochs, producer_snapshot })
     }
 }

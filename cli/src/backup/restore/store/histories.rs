@@ -58,14 +58,10 @@ pub(super) struct LastSegment<'a> {
 impl LastSegment<'_> {
     /// No checksum ties the epochs or the producers to their segment, and they become the log's for good. So they are read twice.
     pub fn index(&self, kind: IndexKind) -> Result<Bytes> {
-        let LastSegment { objects, segment, .. } = *self;
-        let download = || {
-            let index = async { objects.index(segment, &objects.manifest(segment).await?, kind).await };
-            block_on(index).map_err(|error| self.failed(&error))
-        };
-        match (download()?, download()?) {
-            (index, again) if index == again => Ok(index),
-            _ => Err(self.failed(&"two downloads of its indexes differ")),
+        let indexes = block_on(self.objects.confirmed_indexes(self.segment, [kind]));
+        match indexes.map_err(|error| self.failed(&error))? {
+            Some([index]) => Ok(index),
+            None => Err(self.failed(&"two downloads of its indexes differ")),
         }
     }
 
