@@ -326,15 +326,3 @@ pub(crate) const SHUTDOWN_MARKERS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How often the broker looks for a backup tool in its log directories, ms.
 pub(crate) const BACKUP_POLL_MS: u16 = 250;
-
-/// How long a backup waits for the markers of decided transactions, while further decisions wait for the backup.
-pub(crate) const BACKUP_PAUSE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How long retention and compaction wait for a backup tool that has stopped responding.
-pub(crate) const BACKUP_TOOL_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The logs that a shard pins or captures for a backup before it yields.
-pub(crate) const BACKUP_LOGS_PER_TURN: usize = 64;
-
-/// Logs that a shard flushes for a backup at the same time.
-pub(crate) const BACKUP_FLUSHES_MAX: usize = 4;

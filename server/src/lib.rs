@@ -77,7 +77,6 @@
 #[doc(hidden)]
 pub mod api;
 mod authorizer;
-mod backup;
 mod bounds;
 #[doc(hidden)]
 pub mod broker;

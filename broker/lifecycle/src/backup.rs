@@ -11,6 +11,10 @@
 //! and at other times the directory has no socket that would break a copy. If the tool dies, its socket
 //! closes and the broker releases the segments.
 
+mod cut;
+mod exchange;
+mod request;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -20,6 +24,10 @@ use thalweg_engine::format::transaction_index::AbortedTransaction;
 use thalweg_engine::format::{epoch_checkpoint, topic_id};
 pub use thalweg_engine::handover::{INCOMPLETE_NAME, MEMBER_BACKUP_MARK_NAME as MEMBER_MARK_NAME};
 use thalweg_engine::log::{Log, LogCut};
+
+pub use cut::{CutHost, CutService};
+pub use exchange::serve;
+pub use request::BackupRequests;
 
 /// The Unix socket in a log directory at which a backup waits for the broker.
 pub const SOCKET_NAME: &str = "thalweg.backup.socket";

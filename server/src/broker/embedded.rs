@@ -10,13 +10,13 @@ use thalweg_config::Properties;
 use thalweg_control_planes::CONTROL_PLANES;
 use thalweg_engine::runtime::{Hosting, panic_message, spawn_embedded};
 use thalweg_lifecycle::StopRequest;
+use thalweg_lifecycle::backup::BackupRequests;
 use thalweg_metadata::AdvertisedListener;
 use thalweg_startup::Configuration;
 
 use super::BrokerError;
 use super::host::{Addresses, Readiness};
 use super::launch::Launch;
-use crate::backup::BackupRequests;
 
 /// The settings that let many brokers share a machine, and spare a test the waits of a production broker.
 const EMBEDDED_DEFAULTS: [(&str, &str); 5] = [

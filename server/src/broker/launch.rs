@@ -3,12 +3,12 @@
 
 use thalweg_engine::dir_lock::DirLock;
 use thalweg_engine::runtime::Hosting;
+use thalweg_lifecycle::backup::BackupRequests;
 use thalweg_lifecycle::{Selector, StopRequest};
 use thalweg_startup::{Configuration, Start, take_dirs};
 
 use super::host::Readiness;
 use super::{BrokerError, permissions, serve};
-use crate::backup::BackupRequests;
 
 /// How a broker is tied to its process.
 pub(super) struct Launch<'a> {

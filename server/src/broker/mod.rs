@@ -4,6 +4,7 @@
 //! clean shutdown, otherwise 1.
 
 mod arguments;
+mod backup_host;
 #[cfg(test)]
 mod controller_tests;
 #[warn(missing_docs)]
@@ -51,9 +52,8 @@ pub use services::ShardServices;
 pub(crate) use services::Shared;
 use thalweg_engine::runtime::Hosting;
 use thalweg_lifecycle::Selector;
+use thalweg_lifecycle::backup::BackupRequests;
 use thalweg_startup::{Configuration, Sources, StartupError};
-
-use crate::backup::BackupRequests;
 
 /// Runs the broker with these arguments (without the program name), and returns its exit code. `commit` is for `--version`.
 pub fn main(

@@ -16,6 +16,7 @@ use thalweg_config::BrokerConfig;
 use thalweg_coordinator::{GroupCoordinator, ShareCoordinator, TransactionCoordinator};
 use thalweg_engine::reactor::sync::Latch;
 use thalweg_lifecycle::Lifecycle;
+use thalweg_lifecycle::backup::CutService;
 use thalweg_metadata::{ControlPlane, Metadata};
 use thalweg_net::Connector;
 use thalweg_replication::{Membership, ReplicaManager};
@@ -24,13 +25,13 @@ use thalweg_runtime::budget::MemoryBudget;
 use thalweg_share::{SharePartitions, ShareSessions};
 use thalweg_tiered::service::{RemoteLogs, SharedTier};
 
+use super::backup_host::BackupHost;
 use crate::api::k01_fetch::FetchSessions;
 use crate::api::{
     AdminServices, AuthenticationServices, DataServices, GroupServices, InterBrokerServices, ShareServices,
     TransactionServices,
 };
 use crate::authorizer::Authorizer;
-use crate::backup::CutService;
 use crate::connection::{self, Connections};
 use crate::conversion::Conversions;
 use crate::dispatch::{Dispatcher, Handlers};
@@ -136,8 +137,8 @@ impl ShardServices {
                 latest: Default::default(),
             },
         });
-        let cuts =
-            CutService::new(shard, Rc::clone(&transactions), Arc::clone(&metrics), Arc::clone(&metadata));
+        let host = BackupHost { transactions: Rc::clone(&transactions), metrics: Arc::clone(&metrics) };
+        let cuts = CutService::new(shard, Box::new(host), Arc::clone(&metadata));
         shard.register(ShardServices {
             shard: Rc::clone(shard),
             config,

@@ -13,8 +13,8 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use thalweg_engine::reactor::explain_thread_failure;
 use thalweg_lifecycle::StopRequest;
+use thalweg_lifecycle::backup::BackupRequests;
 
-use crate::backup::BackupRequests;
 use crate::bounds::BACKUP_POLL_MS;
 
 /// Blocks the signals in the calling thread and in the threads that it starts later, and starts the thread

@@ -1,24 +1,19 @@
-//! The broker's part of `thalweg backup`: it takes a [cut](cut) and keeps the segments in place until the tool has opened them.
-//! The tool does all the copying. [`thalweg_lifecycle::backup`] describes the exchange.
+//! The broker's part of `thalweg backup`: it takes a [cut] and keeps the segments in place until the tool has opened them.
+//! The tool does all the copying. The [parent module](super) describes the exchange.
 //!
 //! One backup is served at a time, on the controller shard. The socket is read and written by blocking tasks.
-
-mod cut;
-mod request;
 
 use std::io::{self, BufWriter, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::rc::Rc;
 
-use thalweg_lifecycle::backup::Cut;
 use thalweg_runtime::run_blocking;
 
+use super::{BackupRequests, Cut, CutService, cut};
 use crate::bounds::BACKUP_TOOL_TIMEOUT;
-pub(crate) use cut::CutService;
-pub(crate) use request::BackupRequests;
 
 /// Serves backups until the shard ends. `is_member`: the broker belongs to a cluster.
-pub(crate) async fn serve(service: Rc<CutService>, requests: BackupRequests, is_member: bool) {
+pub async fn serve(service: Rc<CutService>, requests: BackupRequests, is_member: bool) {
     loop {
         let tool = requests.next().await;
         let cut = cut::take(&service, is_member).await;

@@ -16,23 +16,32 @@ use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use thalweg_coordinator::TransactionCoordinator;
 use thalweg_engine::error::AppendError;
 use thalweg_engine::id::{METADATA_TOPIC_ID, PartitionId};
 use thalweg_engine::log::Log;
 use thalweg_engine::reactor::sync::OwnedPermit;
-use thalweg_lifecycle::backup::{Cut, PartitionCut, topic_defaults};
-use thalweg_metadata::{InternalTopic, Metadata, MetadataImage, REMOTE_LOG_METADATA_TOPIC};
+use thalweg_metadata::{InternalTopic, Metadata, MetadataImage, Pending, REMOTE_LOG_METADATA_TOPIC};
 use thalweg_runtime::{Shard, join_in_batches, on_all_shards};
 
+use super::{Cut, PartitionCut, topic_defaults};
 use crate::bounds::{BACKUP_FLUSHES_MAX, BACKUP_LOGS_PER_TURN, BACKUP_PAUSE_TIMEOUT};
-use crate::metrics::ShardMetrics;
+
+/// What a cut needs from the layers above, on one shard.
+pub trait CutHost {
+    /// Whether the broker has started, and is not shutting down. Called on the controller shard.
+    fn is_serving(&self) -> bool;
+
+    /// False while the control plane reports the broker as [not ready](crate::NotReady). Called on the controller shard.
+    fn is_ready(&self) -> bool;
+
+    /// Waits for the markers of decided transactions, and completes no other transaction until the permit is dropped.
+    fn pause_completions(&self) -> Pending<'_, OwnedPermit>;
+}
 
 /// The per-shard service that takes a backup's consistent cut.
-pub(crate) struct CutService {
+pub struct CutService {
     shard: Rc<Shard>,
-    transactions: Rc<TransactionCoordinator>,
-    metrics: Arc<ShardMetrics>,
+    host: Box<dyn CutHost>,
     metadata: Arc<Metadata>,
     pins: RefCell<HashMap<PartitionId, OwnedPermit>>,
     pauses: RefCell<Vec<OwnedPermit>>,
@@ -77,11 +86,11 @@ impl Stage {
 /// # Errors
 /// If no cut can be taken. The message is for the user of the backup tool.
 pub(super) async fn take(service: &Rc<CutService>, is_member: bool) -> Result<Cut, String> {
-    if !service.metrics.is_serving() {
+    if !service.host.is_serving() {
         return Err("the broker is starting or shutting down. Try again later".to_owned());
     }
     // Read the metadata before the cut, because replicas that are assigned later may have no log in it.
-    let has_metadata = service.metrics.not_ready().is_none();
+    let has_metadata = service.host.is_ready();
     let image = service.metadata.snapshot();
     // Pin the segments before pausing anything, since pinning may wait for a disk.
     on_all_shards(service, |there| async move { there.pin_all().await }).await;
@@ -91,7 +100,7 @@ pub(super) async fn take(service: &Rc<CutService>, is_member: bool) -> Result<Cu
     let with_logs = on_all_shards(service, |there| async move { there.cut_partitions() }).await;
     let parts = on_all_shards(service, |there| async move { there.flush().await }).await;
     // A shard that has shut down returns no result, and one that is shutting down has refused to flush.
-    if parts.len() < usize::from(service.shards) || !service.metrics.is_serving() {
+    if parts.len() < usize::from(service.shards) || !service.host.is_serving() {
         return Err("the broker is shutting down. Try again when it has stopped".to_owned());
     }
     let (partitions, offline): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
@@ -166,22 +175,9 @@ async fn cut_all(service: &Rc<CutService>, is_member: bool) -> Result<(), String
 }
 
 impl CutService {
-    pub(crate) fn new(
-        shard: &Rc<Shard>,
-        transactions: Rc<TransactionCoordinator>,
-        metrics: Arc<ShardMetrics>,
-        metadata: Arc<Metadata>,
-    ) -> Rc<CutService> {
+    pub fn new(shard: &Rc<Shard>, host: Box<dyn CutHost>, metadata: Arc<Metadata>) -> Rc<CutService> {
         let (pins, pauses, cuts) = Default::default();
-        shard.register(CutService {
-            shard: Rc::clone(shard),
-            transactions,
-            metrics,
-            metadata,
-            pins,
-            pauses,
-            cuts,
-        })
+        shard.register(CutService { shard: Rc::clone(shard), host, metadata, pins, pauses, cuts })
     }
 
     async fn pin_all(&self) {
@@ -203,7 +199,7 @@ impl CutService {
     /// Pauses transaction completion and the metadata log. Returns false on a timeout.
     async fn pause(&self) -> bool {
         let pause = async {
-            let mut permits = vec![self.transactions.pause_completions().await];
+            let mut permits = vec![self.host.pause_completions().await];
             if let Some(metadata) = self.storage.log(PartitionId { topic: METADATA_TOPIC_ID, index: 0 }) {
                 permits.push(metadata.pause_appends().await);
             }

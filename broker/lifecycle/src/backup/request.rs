@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 
-use thalweg_lifecycle::backup::SOCKET_NAME;
+use super::SOCKET_NAME;
 
 /// Shared by the thread that [polls for](Self::look) backup tools and the task that serves them. Clones share
 /// their state.
 #[derive(Clone, Default)]
-pub(crate) struct BackupRequests(Arc<Mutex<State>>);
+pub struct BackupRequests(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
@@ -23,13 +23,13 @@ struct State {
 
 impl BackupRequests {
     /// Sets the log directories, once this broker has locked them.
-    pub(crate) fn watch(&self, dirs: &[PathBuf]) {
+    pub fn watch(&self, dirs: &[PathBuf]) {
         self.state().dirs = dirs.to_vec();
     }
 
     /// Connects to a waiting backup tool, unless one is being served. It costs one `lstat` per log directory,
     /// and may block.
-    pub(crate) fn look(&self) {
+    pub fn look(&self) {
         let dirs = match &*self.state() {
             State { dirs, waker: Some(_), .. } => dirs.clone(),
             _ => return,
