@@ -66,7 +66,7 @@ pub(crate) const REQUEST_ELEMENTS_MAX: usize = 100_000;
 pub(crate) const REPEATED_NAME_BYTES_MAX: usize = 32 << 20;
 const _: () = assert!(REQUEST_ELEMENTS_MAX * USUAL_NAME_BYTES_MAX < REPEATED_NAME_BYTES_MAX);
 
-pub(crate) use thalweg_runtime::bounds::USUAL_NAME_BYTES_MAX;
+pub(crate) use thalweg_runtime::bounds::{LOGGED_BYTES_MAX, USUAL_NAME_BYTES_MAX};
 
 /// The most filters with a name and the pattern type MATCH in one DeleteAcls request. Each is compared with every ACL.
 pub(crate) const ACL_MATCH_FILTERS_MAX: usize = 100;
@@ -177,17 +177,6 @@ pub(crate) const AFFINITY_BYTES_MAX: usize = 20 << 10;
 
 /// The size of the per-address connection tables at which addresses without connections are evicted.
 pub(crate) const ADDRESSES_KEPT_MAX: usize = 4096;
-
-/// The most bytes of a client id or an address in a log line.
-pub(crate) const LOGGED_BYTES_MAX: usize = 120;
-
-/// How many pairs of topic and error a shard remembers of its refused writes, for how long, and how much of a name or a cause.
-pub(crate) const REFUSED_WRITE_KINDS_MAX: usize = 32;
-pub(crate) const REFUSED_WRITE_AGE_MAX: Duration = Duration::from_secs(3600);
-pub(crate) const REFUSED_WRITE_TEXT_BYTES_MAX: usize = 320;
-
-/// The most lines about refused writes that a shard logs within [`LOG_REPEAT_INTERVAL`].
-pub(crate) const REFUSED_WRITE_LINES_MAX: usize = 10;
 
 /// For how long after a refused write the status page reports it as a problem.
 pub(crate) const REFUSED_WRITE_PROBLEM_AGE: Duration = Duration::from_secs(60);

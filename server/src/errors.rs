@@ -16,18 +16,6 @@ use thalweg_coordinator::transaction::TransactionError;
 /// The code of "no error".
 pub(crate) const NONE: i16 = 0;
 
-/// Kafka's name of an error, such as `NOT_LEADER_OR_FOLLOWER`.
-pub(crate) fn kafka_name(error: ResponseError) -> String {
-    let mut name = String::new();
-    for letter in format!("{error:?}").chars() {
-        if letter.is_uppercase() && !name.is_empty() {
-            name.push('_');
-        }
-        name.push(letter.to_ascii_uppercase());
-    }
-    name
-}
-
 /// The error code for a malformed produced batch.
 pub(crate) fn of_reject(reject: &Reject) -> ResponseError {
     match reject {

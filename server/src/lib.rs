@@ -64,7 +64,7 @@
 //
 // ```text
 // broker (startup, shutdown) -> listener, metrics -> connection -> dispatch -> api (one file per request)
-// api -> authorizer, quota, security, conversion, errors, counters, refused_writes, response_memory -> the crates under broker/
+// api -> authorizer, quota, security, conversion, errors, response_memory -> the crates under broker/
 // ```
 //
 // Invariants: a module uses only modules to its right, and none names a control plane (`layering.rs` tests both); a handler
@@ -84,7 +84,6 @@ mod connection;
 mod conversion;
 #[cfg(test)]
 mod coordinator_tests;
-mod counters;
 mod dispatch;
 mod errors;
 #[cfg(test)]
@@ -93,10 +92,8 @@ mod listener;
 mod loggers;
 mod metrics;
 mod quota;
-mod refused_writes;
 mod response_memory;
 #[doc(hidden)]
 pub mod security;
-mod statistics;
 
 pub use broker::embedded::{Broker, Config, Error};

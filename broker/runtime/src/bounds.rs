@@ -33,6 +33,9 @@ pub const FETCH_SESSIONS_MEMORY_SHARE: usize = 8;
 pub const PARTITION_BYTES: usize = 8 << 10;
 pub const PARTITIONS_MEMORY_SHARE: usize = 4;
 
+/// The most bytes of a client id or an address in a log line.
+pub const LOGGED_BYTES_MAX: usize = 120;
+
 /// The minimum time between two log lines of the same kind.
 pub const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 

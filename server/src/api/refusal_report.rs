@@ -5,9 +5,9 @@ use thalweg_engine::error::RecordError;
 use thalweg_engine::format::topic_id;
 use thalweg_protocol::TopicRef;
 use thalweg_protocol::produce::ProduceRequest;
+use thalweg_statistics::refused_writes::{Write, is_routine};
 
 use super::{DataServices, Request};
-use crate::refused_writes::{Write, is_routine};
 
 /// The error of a partition, with its message and its first invalid record.
 pub(super) type Cause<'a> = (ResponseError, Option<&'a str>, Option<&'a RecordError>);

@@ -14,17 +14,16 @@ use thalweg_metadata::{Alteration, AlterationError, Caller, ChangeError, Control
 use thalweg_replication::ReplicaManager;
 use thalweg_runtime::{InTurns, Shard};
 use thalweg_share::SharePartitions;
+use thalweg_statistics::refused_writes::RefusedWrites;
+use thalweg_statistics::{Counters, Statistics};
 use thalweg_tiered::service::RemoteLogs;
 
 use super::config_warning;
 use super::k01_fetch::FetchSessions;
 use crate::authorizer::Authorizer;
 use crate::conversion::Conversions;
-use crate::counters::Counters;
-use crate::refused_writes::RefusedWrites;
 use crate::response_memory::ResponseMemory;
 use crate::security::LoginPace;
-use crate::statistics::Statistics;
 
 /// The services of Produce, Fetch and the other APIs that work on partitions. Their handlers call this
 /// service on each partition's shard.

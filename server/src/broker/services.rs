@@ -23,6 +23,7 @@ use thalweg_replication::{Membership, ReplicaManager};
 use thalweg_runtime::Shard;
 use thalweg_runtime::budget::MemoryBudget;
 use thalweg_share::{SharePartitions, ShareSessions};
+use thalweg_statistics::Statistics;
 use thalweg_tiered::service::{RemoteLogs, SharedTier};
 
 use super::backup_host::BackupHost;
@@ -39,7 +40,6 @@ use crate::listener::{self, Listeners};
 use crate::metrics::{KafkaSampler, Sampler, ShardMetrics, Surveyor};
 use crate::quota::{Meters, QuotaManager};
 use crate::security::LoginPace;
-use crate::statistics::Statistics;
 
 /// The state that a shard shares with other threads.
 pub(crate) struct Shared {

@@ -33,6 +33,7 @@ use slab::Slab;
 use thalweg_engine::io::SocketId;
 use thalweg_engine::reactor::sync::{Latch, Notify, Semaphore, WaitGroup};
 use thalweg_engine::reactor::{Socket, Task};
+use thalweg_statistics::{Counters, Statistics};
 
 use acceptor::Acceptor;
 pub(crate) use acceptor::{ListenError, bound_addresses, listen, probe};
@@ -51,13 +52,11 @@ use crate::api::k01_fetch::FetchSessions;
 use crate::api::{Client, ShardAffinity};
 use crate::bounds::HANDSHAKE_TIMEOUT;
 use crate::bounds::{DRAIN_TIMEOUT, SHARD_LOGIN_BYTES, SHARD_REQUEST_BYTES, TLS_CLOSE_TIMEOUT};
-use crate::counters::Counters;
 use crate::dispatch::Dispatcher;
 use crate::quota::QuotaState;
 use crate::response_memory::ResponseMemory;
 use crate::security::ActiveListener;
 use crate::security::{Encryption, Transport};
-use crate::statistics::Statistics;
 use thalweg_config::BrokerConfig;
 
 /// The limiter is shared by all shards, because they write to one log.

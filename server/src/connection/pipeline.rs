@@ -9,11 +9,11 @@ use std::collections::VecDeque;
 use std::task::{Context, Poll};
 
 use thalweg_engine::io::Monotonic;
+use thalweg_statistics::Stopwatch;
 
 use super::request_waker::RequestWaker;
 use crate::api::{Api, Frame, HandlerFuture, Reply, RequestError};
 use crate::bounds::{OVERLAPPING_BYTES_MAX, OVERLAPPING_REQUESTS_MAX};
-use crate::counters::Stopwatch;
 use crate::response_memory::ResponseSize;
 
 /// The in-flight requests of one connection.

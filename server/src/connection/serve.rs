@@ -16,6 +16,7 @@ use bytes::{Bytes, BytesMut};
 use thalweg_engine::id::ShardId;
 use thalweg_engine::io::Monotonic;
 use thalweg_engine::reactor::Sleep;
+use thalweg_statistics::Stopwatch;
 
 use super::Connections;
 use super::budget::{Charge, Hold};
@@ -33,7 +34,6 @@ use crate::bounds::{
     HELD_REQUEST_TIMEOUT, IDLE_RECEIVE_BYTES_MAX, LARGE_REQUEST_BYTES, RECEIVE_BYTES_MIN,
     SLOW_READER_BYTES_MIN, STALLED_REQUEST_TIMEOUT, UNSENT_BYTES_MAX,
 };
-use crate::counters::Stopwatch;
 use crate::dispatch::{self, DispatchError};
 use crate::response_memory::{ResponseSize, Unsent};
 use crate::security::Transport;

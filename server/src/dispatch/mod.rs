@@ -18,6 +18,7 @@ use kafka_protocol::messages::ApiKey;
 use thalweg_engine::reactor::Io;
 use thalweg_protocol::frame::{HEADER_BYTES_MIN, RequestHeader, RequestPeek};
 use thalweg_protocol::wire::WireError;
+use thalweg_statistics::RequestKind;
 
 use crate::api::table::Quorum;
 use crate::api::{
@@ -28,7 +29,6 @@ use crate::api::{
 use crate::authorizer::Authorizer;
 use crate::bounds::{DECODED_BYTES_PER_TURN, LOGGED_BYTES_MAX};
 use crate::quota::QuotaManager;
-use crate::statistics::RequestKind;
 
 /// The services of each family of handlers.
 pub(crate) struct Handlers {

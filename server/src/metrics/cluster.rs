@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, HashMap};
 
 use serde_json::{Value, json};
 use thalweg_metadata::{Endpoint, MetadataImage, Partition, Reassignment, Topic};
+use thalweg_statistics::kafka_name;
 
 use super::survey::Reassignments;
 use crate::bounds::STATUS_PARTITIONS_MAX;
-use crate::errors::kafka_name;
 
 /// The cluster's state for the status page.
 pub(super) struct Cluster<'a> {

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
+use thalweg_statistics::{Counters, kafka_name};
+
 use super::exposition::{Exposition, Kind};
 use super::replicas::Replicas;
 use super::view::View;
 use super::{groups, kafka, process, tiered, topics};
-use crate::counters::Counters;
-use crate::errors::kafka_name;
 use crate::security::Encryption;
 
 /// The response to `/metrics`.

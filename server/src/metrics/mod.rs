@@ -45,10 +45,11 @@ pub(crate) use sample::{Sampler, serve_samples};
 pub(crate) use survey::Surveyor;
 pub(crate) use view::Source;
 
+use thalweg_statistics::Counters;
+
 use demand::Demand;
 use sample_request::SampleRequest;
 
-use crate::counters::Counters;
 use thalweg_lifecycle::NotReady;
 
 /// The state that a shard shares with the HTTP threads.

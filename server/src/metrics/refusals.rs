@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use thalweg_statistics::bounds::REFUSED_WRITE_KINDS_MAX;
+use thalweg_statistics::kafka_name;
+use thalweg_statistics::refused_writes::Refused;
 
 use super::view::View;
-use crate::bounds::{REFUSED_WRITE_KINDS_MAX, REFUSED_WRITE_PROBLEM_AGE};
-use crate::errors::kafka_name;
-use crate::refused_writes::Refused;
+use crate::bounds::REFUSED_WRITE_PROBLEM_AGE;
 
 /// One entry for each topic and error, the latest first.
 pub(super) struct Refusals<'a>(Vec<Entry<'a>>);

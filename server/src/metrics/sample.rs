@@ -20,6 +20,7 @@ use thalweg_metadata::Metadata;
 use thalweg_replication::ReplicaManager;
 use thalweg_runtime::{InTurns, Shard, first_of};
 use thalweg_share::{SharePartitions, ShareStatistics};
+use thalweg_statistics::refused_writes::{Refused, RefusedWrites};
 use thalweg_tiered::service::{RemoteLogs, TopicStatistics};
 use uuid::Uuid;
 
@@ -28,7 +29,6 @@ use super::kafka::{KafkaSample, KafkaSampler, ReplicaSample};
 use super::survey::{Findings, Surveyor};
 use crate::bounds::TOPICS_PER_TURN;
 use crate::connection::Connections;
-use crate::refused_writes::{Refused, RefusedWrites};
 use crate::security::Encryption;
 
 /// One shard's state at the time of a scrape.

@@ -11,13 +11,14 @@ use thalweg_engine::io::sim::{SimOptions, SimWorld};
 use thalweg_engine::meter::HistogramSnapshot;
 use thalweg_metadata::{AdvertisedListener, Metadata, MetadataImage, TopicSpec};
 use thalweg_protocol::batch::BatchBuilder;
+use thalweg_statistics::Counters;
 use thalweg_tiered::service::TopicStatistics;
 use thalweg_zookeeper::testing::readiness;
 
 use super::http::respond;
 use super::sample::{Sample, TrafficSums, take_sample};
 use super::*;
-use crate::api::k00_produce;
+use crate::api::{APIS, k00_produce};
 use crate::coordinator_tests::Rig;
 
 const GROUP: &str = "a \"group\"\\ of\n{users}";
@@ -171,6 +172,12 @@ fn series_stay_within_the_configured_limit_and_include_the_busiest_topics() {
     assert!(one == ["__consumer_offsets"] || one == ["busy"], "{one:?}");
     assert!(all.is_sorted() && all.contains(&"idle".to_owned()), "{all:?}");
     assert_eq!(lag::of_groups(&view, 0).lags, []);
+}
+
+#[test]
+fn every_api_has_a_counter() {
+    let counters = Counters::default();
+    assert!(APIS.iter().all(|api| counters.requests(api.key).is_some()));
 }
 
 #[test]

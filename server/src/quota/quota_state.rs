@@ -11,10 +11,10 @@ use thalweg_engine::io::Monotonic;
 use thalweg_engine::reactor::Io;
 use thalweg_metadata::Metadata;
 use thalweg_metadata::quota::{Entity, Kind};
+use thalweg_statistics::Counters;
 
 use super::limit::{Owner, limit};
 use super::meter::{Expiring, Meter, MeterTable, Meters, MutationMeter};
-use crate::counters::Counters;
 use crate::security::ANONYMOUS;
 
 /// One percent of a shard's time, in nanoseconds per second.

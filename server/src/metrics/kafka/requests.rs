@@ -2,12 +2,13 @@
 //!
 //! The time ends when the response is ready. Kafka's phases of it (queues, local and remote time) do not exist here.
 
+use thalweg_statistics::{RequestCounts, RequestKind};
+
 use super::samples;
 use crate::api::APIS;
 use crate::api::table::Quorum;
 use crate::metrics::exposition::{Exposition, Kind};
 use crate::metrics::view::View;
-use crate::statistics::{RequestCounts, RequestKind};
 
 /// The quantiles, each with the JMX exporter's spelling of its label.
 const QUANTILES: [(&str, f64); 6] =

@@ -12,10 +12,10 @@ use thalweg_engine::reactor::Io;
 use thalweg_metadata::ControllerStatistics;
 use thalweg_replication::{ReplicaManager, ReplicaStatus, ReplicationTotals};
 use thalweg_runtime::CONTROLLER_SHARD;
+use thalweg_statistics::{RequestTable, Statistics, TopicTable};
 
 use crate::api::table::Quorum;
 use crate::metrics::Sampler;
-use crate::statistics::{RequestTable, Statistics, TopicTable};
 
 /// Kafka's default `metrics.sample.window.ms`. A recent rate covers at least one window.
 const WINDOW: Duration = Duration::from_secs(30);

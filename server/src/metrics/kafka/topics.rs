@@ -7,12 +7,12 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use thalweg_engine::log::Traffic;
+use thalweg_statistics::TopicCounts;
 use uuid::Uuid;
 
 use super::samples;
 use crate::metrics::exposition::{Exposition, Kind};
 use crate::metrics::view::View;
-use crate::statistics::TopicCounts;
 
 /// The counts of the logs and of the request handlers.
 #[derive(Default)]

@@ -10,7 +10,7 @@ use thalweg_engine::meter::{Counter, Histogram};
 use thalweg_engine::reactor::Io;
 use thalweg_metadata::quota::Kind;
 
-use crate::statistics::{RequestKind, Statistics};
+use crate::kafka::{RequestKind, Statistics};
 
 /// The number of error counters. Code N has slot N + 1, and slot 0 counts both -1 and codes out of range.
 const ERROR_CODES: usize = 200;
@@ -20,7 +20,7 @@ const API_KEYS: usize = 96;
 
 /// The request counters of one shard. They have their own cache lines, because other shards write theirs all the time.
 #[repr(align(128))]
-pub(crate) struct Counters {
+pub struct Counters {
     /// Bytes received from clients, and bytes sent to them.
     pub received_bytes: Counter,
     pub sent_bytes: Counter,
@@ -35,7 +35,7 @@ pub(crate) struct Counters {
 
 /// The requests of one API.
 #[derive(Default)]
-pub(crate) struct Requests {
+pub struct Requests {
     /// The latency from the start of a request until its response is ready.
     pub latency: Histogram,
     /// The requests that closed their connection.
@@ -56,17 +56,19 @@ impl Default for Counters {
 }
 
 impl Counters {
-    pub(crate) fn requests(&self, api_key: i16) -> Option<&Requests> {
+    #[inline]
+    pub fn requests(&self, api_key: i16) -> Option<&Requests> {
         self.requests.get(usize::try_from(api_key).ok()?)
     }
 
-    pub(crate) fn throttled_ms(&self, kind: Kind) -> &Counter {
+    #[inline]
+    pub fn throttled_ms(&self, kind: Kind) -> &Counter {
         &self.throttled_ms[kind as usize]
     }
 }
 
 /// A counter for each error code.
-pub(crate) struct Refusals(Box<[Counter]>);
+pub struct Refusals(Box<[Counter]>);
 
 impl Default for Refusals {
     fn default() -> Refusals {
@@ -75,42 +77,45 @@ impl Default for Refusals {
 }
 
 impl Refusals {
-    pub(crate) fn count(&self, error: ResponseError) {
+    pub fn count(&self, error: ResponseError) {
         let place = usize::try_from(error.code() + 1).ok().filter(|place| *place < ERROR_CODES);
         self.0[place.unwrap_or(0)].add(1);
     }
 
     /// The errors that have occurred, each with its count.
-    pub(crate) fn counted(&self) -> impl Iterator<Item = (ResponseError, u64)> {
+    pub fn counted(&self) -> impl Iterator<Item = (ResponseError, u64)> {
         let counted = (-1..).zip(&self.0).filter(|(_, counter)| counter.get() > 0);
         counted.filter_map(|(code, counter): (i16, &Counter)| Some((code.err()?, counter.get())))
     }
 }
 
 /// Times the requests of a connection.
-pub(crate) struct Stopwatch {
+pub struct Stopwatch {
     io: Io,
     counters: Arc<Counters>,
     statistics: Option<Rc<Statistics>>,
 }
 
 impl Stopwatch {
-    pub(crate) fn new(io: &Io, counters: &Arc<Counters>, statistics: Option<Rc<Statistics>>) -> Stopwatch {
+    pub fn new(io: &Io, counters: &Arc<Counters>, statistics: Option<Rc<Statistics>>) -> Stopwatch {
         Stopwatch { io: io.clone(), counters: Arc::clone(counters), statistics }
     }
 
     /// The timestamp for the start of a request.
-    pub(crate) fn begin(&self) -> Monotonic {
+    #[inline]
+    pub fn begin(&self) -> Monotonic {
         self.io.cached_now()
     }
 
     /// The timestamp for the end of a request.
-    pub(crate) fn now(&self) -> Monotonic {
+    #[inline]
+    pub fn now(&self) -> Monotonic {
         self.io.now()
     }
 
     /// Records a request that has its response or has closed its connection.
-    pub(crate) fn end(&self, api_key: i16, took: Duration, now: Monotonic, has_response: bool) {
+    #[inline]
+    pub fn end(&self, api_key: i16, took: Duration, now: Monotonic, has_response: bool) {
         let Some(requests) = self.counters.requests(api_key) else { return };
         if let Some(statistics) = &self.statistics {
             statistics.complete_request(RequestKind::Api(api_key), took, now);
@@ -126,12 +131,10 @@ impl Stopwatch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::APIS;
 
     #[test]
-    fn every_api_and_every_error_code_has_a_counter() {
+    fn every_error_code_has_a_counter() {
         let counters = Counters::default();
-        assert!(APIS.iter().all(|api| counters.requests(api.key).is_some()));
         let refused = &counters.refused_produces;
         let errors = [ResponseError::UnknownServerError, ResponseError::NotLeaderOrFollower];
         errors.iter().for_each(|error| refused.count(*error));

@@ -15,12 +15,12 @@ use thalweg_config::BrokerConfig;
 use thalweg_engine::reactor::Io;
 use thalweg_metadata::Metadata;
 
-pub(crate) use latency::RecentLatency;
-pub(crate) use request::{RequestCounts, RequestKind, RequestTable};
-pub(crate) use topic::{TopicCounts, TopicTable};
+pub use latency::RecentLatency;
+pub use request::{RequestCounts, RequestKind, RequestTable, RequestTimer};
+pub use topic::{TopicCounts, TopicTable};
 
 /// One shard's counts for Kafka's metric names. A request is counted on the shard of its connection.
-pub(crate) struct Statistics {
+pub struct Statistics {
     io: Io,
     metadata: Arc<Metadata>,
     requests: RefCell<RequestTable>,
@@ -28,11 +28,7 @@ pub(crate) struct Statistics {
 }
 
 impl Statistics {
-    pub(crate) fn if_enabled(
-        io: &Io,
-        config: &BrokerConfig,
-        metadata: &Arc<Metadata>,
-    ) -> Option<Rc<Statistics>> {
+    pub fn if_enabled(io: &Io, config: &BrokerConfig, metadata: &Arc<Metadata>) -> Option<Rc<Statistics>> {
         config.metrics.has_kafka_names.then(|| {
             let (requests, topics) = Default::default();
             Rc::new(Statistics { io: io.clone(), metadata: Arc::clone(metadata), requests, topics })

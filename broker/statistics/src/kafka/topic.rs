@@ -17,7 +17,7 @@ use super::Statistics;
 
 /// The requests for one topic, or for all.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct TopicCounts {
+pub struct TopicCounts {
     pub produces: u64,
     pub failed_produces: u64,
     /// The bytes of batches that were rejected as too large.
@@ -30,6 +30,7 @@ pub(crate) struct TopicCounts {
 }
 
 impl AddAssign for TopicCounts {
+    #[inline]
     fn add_assign(&mut self, more: TopicCounts) {
         self.produces += more.produces;
         self.failed_produces += more.failed_produces;
@@ -43,7 +44,7 @@ impl AddAssign for TopicCounts {
 
 /// The counts of all topics since the start.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct TopicTable {
+pub struct TopicTable {
     pub by_topic: HashMap<Uuid, TopicCounts, foldhash::fast::FixedState>,
     /// The summed counts of deleted topics that were evicted from the table.
     pub deleted: TopicCounts,
@@ -51,6 +52,7 @@ pub(crate) struct TopicTable {
 
 impl TopicTable {
     /// The counts of a topic. Deleted topics are evicted before the table grows, even if nothing scrapes the metrics.
+    #[inline]
     fn entry(&mut self, topic: Uuid, metadata: &Metadata) -> &mut TopicCounts {
         if self.by_topic.len() == self.by_topic.capacity() && !self.by_topic.contains_key(&topic) {
             let image = metadata.image();
@@ -67,7 +69,7 @@ impl TopicTable {
 impl Statistics {
     /// `errors` has the outcome of each partition's append, in the request's order and before the wait for other replicas.
     /// As in Kafka, those that failed the transaction's verification are not counted; `unverified` has their indexes, ascending.
-    pub(crate) fn count_produce(
+    pub fn count_produce(
         &self,
         produce: &ProduceRequest,
         errors: impl Iterator<Item = Option<ResponseError>>,
@@ -99,7 +101,7 @@ impl Statistics {
     }
 
     /// Counts partitions of a Fetch that exist and that the client may read, each with its topic and its record bytes or its error.
-    pub(crate) fn count_fetch(
+    pub fn count_fetch(
         &self,
         is_follower: bool,
         partitions: impl Iterator<Item = (Uuid, Result<usize, ResponseError>)>,
@@ -117,11 +119,11 @@ impl Statistics {
     }
 
     /// Counts the record bytes of one partition in a ShareFetch response.
-    pub(crate) fn count_delivery(&self, topic: Uuid, bytes: usize) {
+    pub fn count_delivery(&self, topic: Uuid, bytes: usize) {
         self.topics.borrow_mut().entry(topic, &self.metadata).consumer_bytes += bytes as u64;
     }
 
-    pub(crate) fn topics(&self) -> TopicTable {
+    pub fn topics(&self) -> TopicTable {
         self.topics.borrow().clone()
     }
 }
@@ -151,6 +153,7 @@ fn of_append(error: Option<ResponseError>, batch_bytes: impl FnOnce() -> usize) 
     }
 }
 
+#[inline]
 fn is_fetch_failure(error: ResponseError) -> bool {
     use ResponseError as Error;
     !matches!(

@@ -13,11 +13,11 @@ use crate::bounds::{
     LOG_REPEAT_INTERVAL, LOGGED_BYTES_MAX, REFUSED_WRITE_AGE_MAX, REFUSED_WRITE_KINDS_MAX,
     REFUSED_WRITE_LINES_MAX, REFUSED_WRITE_TEXT_BYTES_MAX,
 };
-use crate::errors;
+use crate::kafka_name;
 
 /// One partition of a Produce request, and why it is refused.
 #[derive(Clone, Copy)]
-pub(crate) struct Write<'a> {
+pub struct Write<'a> {
     pub topic: &'a str,
     pub partition: i32,
     pub client_id: &'a [u8],
@@ -28,7 +28,7 @@ pub(crate) struct Write<'a> {
 
 /// The refusals of one topic with one error. Partition, client and cause are those of the latest.
 #[derive(Clone, Debug)]
-pub(crate) struct Refused {
+pub struct Refused {
     pub topic: String,
     pub error: ResponseError,
     pub partition: i32,
@@ -43,7 +43,7 @@ pub(crate) struct Refused {
 
 /// The recent refusals of one shard.
 #[derive(Default)]
-pub(crate) struct RefusedWrites {
+pub struct RefusedWrites {
     /// The latest comes last.
     kinds: RefCell<Vec<Refused>>,
     /// When the current interval began, and the lines that it has had.
@@ -51,7 +51,7 @@ pub(crate) struct RefusedWrites {
 }
 
 /// Whether `error` only makes a client refresh its metadata or wait a moment, as happens in a healthy cluster.
-pub(crate) fn is_routine(error: ResponseError) -> bool {
+pub fn is_routine(error: ResponseError) -> bool {
     matches!(
         error,
         ResponseError::NotLeaderOrFollower
@@ -66,7 +66,7 @@ pub(crate) fn is_routine(error: ResponseError) -> bool {
 
 impl RefusedWrites {
     /// Records a refusal, and returns whether it was logged.
-    pub(crate) fn note(&self, write: Write<'_>, now: Monotonic) -> bool {
+    pub fn note(&self, write: Write<'_>, now: Monotonic) -> bool {
         let (mut kinds, topic) =
             (self.kinds.borrow_mut(), shortened(write.topic, REFUSED_WRITE_TEXT_BYTES_MAX));
         let place = kinds.iter().rposition(|kind| kind.error == write.error && kind.topic == topic);
@@ -97,7 +97,7 @@ impl RefusedWrites {
     }
 
     /// The recent refusals, each with the time since it last happened.
-    pub(crate) fn recent(&self, now: Monotonic) -> Vec<(Duration, Refused)> {
+    pub fn recent(&self, now: Monotonic) -> Vec<(Duration, Refused)> {
         self.kinds.borrow().iter().filter_map(|kind| Some((kind.age(now)?, kind.clone()))).collect()
     }
 
@@ -126,7 +126,7 @@ impl Refused {
             "Error processing append operation on partition {}-{partition}: refused the records of client {client_id:?} at \
              {address} with {}: {}{repeats}",
             self.topic.escape_debug(),
-            errors::kafka_name(self.error),
+            kafka_name(self.error),
             self.cause.replace(char::is_control, " ")
         )
     }

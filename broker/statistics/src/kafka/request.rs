@@ -9,7 +9,7 @@ use super::{RecentLatency, Statistics};
 
 /// A value of Kafka's `request` label. A fetch is counted twice: under its API, and as a consumer's or a follower's.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum RequestKind {
+pub enum RequestKind {
     FetchConsumer,
     FetchFollower,
     /// The key of a supported API.
@@ -17,6 +17,7 @@ pub(crate) enum RequestKind {
 }
 
 impl RequestKind {
+    #[inline]
     fn index(self) -> usize {
         match self {
             RequestKind::FetchConsumer => 0,
@@ -28,7 +29,7 @@ impl RequestKind {
 
 /// The requests of one kind.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RequestCounts {
+pub struct RequestCounts {
     /// The number of started requests, by API version.
     pub started: Vec<u64>,
     pub completed: u64,
@@ -47,10 +48,10 @@ impl AddAssign<&RequestCounts> for RequestCounts {
 
 /// The requests of all kinds.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RequestTable(Vec<RequestCounts>);
+pub struct RequestTable(Vec<RequestCounts>);
 
 impl RequestTable {
-    pub(crate) fn get(&self, kind: RequestKind) -> Option<&RequestCounts> {
+    pub fn get(&self, kind: RequestKind) -> Option<&RequestCounts> {
         self.0.get(kind.index())
     }
 }
@@ -63,7 +64,7 @@ fn grown_to<T: Default>(items: &mut Vec<T>, index: usize) -> &mut T {
 }
 
 /// Records a request's latency when it is dropped.
-pub(crate) struct RequestTimer<'a> {
+pub struct RequestTimer<'a> {
     statistics: &'a Statistics,
     kind: RequestKind,
     received: Monotonic,
@@ -78,12 +79,12 @@ impl Drop for RequestTimer<'_> {
 
 impl Statistics {
     /// Counts the start of a request. `version` must be a supported one.
-    pub(crate) fn start_request(&self, kind: RequestKind, version: i16) {
+    pub fn start_request(&self, kind: RequestKind, version: i16) {
         let table = &mut self.requests.borrow_mut().0;
         *grown_to(&mut grown_to(table, kind.index()).started, version.unsigned_abs().into()) += 1;
     }
 
-    pub(crate) fn complete_request(&self, kind: RequestKind, took: Duration, now: Monotonic) {
+    pub fn complete_request(&self, kind: RequestKind, took: Duration, now: Monotonic) {
         let table = &mut self.requests.borrow_mut().0;
         let counts = grown_to(table, kind.index());
         counts.completed += 1;
@@ -91,13 +92,13 @@ impl Statistics {
     }
 
     /// Counts a fetch as a follower's or a consumer's.
-    pub(crate) fn time_fetch(&self, replica_id: i32, version: i16, received: Monotonic) -> RequestTimer<'_> {
+    pub fn time_fetch(&self, replica_id: i32, version: i16, received: Monotonic) -> RequestTimer<'_> {
         let kind = if replica_id >= 0 { RequestKind::FetchFollower } else { RequestKind::FetchConsumer };
         self.start_request(kind, version);
         RequestTimer { statistics: self, kind, received }
     }
 
-    pub(crate) fn requests(&self) -> RequestTable {
+    pub fn requests(&self) -> RequestTable {
         let (mut table, now) = (self.requests.borrow().clone(), self.io.now());
         table.0.iter_mut().for_each(|counts| counts.latency.decay(now));
         table

@@ -17,7 +17,7 @@ const PRECISION_BITS: u32 = 4;
 
 /// A latency histogram whose weights decay exponentially.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RecentLatency {
+pub struct RecentLatency {
     /// The weight of each bucket, up to the highest that was used.
     weights: Vec<f64>,
     decayed_at: Monotonic,
@@ -42,7 +42,7 @@ impl RecentLatency {
     }
 
     /// The quantile for a `fraction` above 0 and below 1. It is zero before the first request, as in Kafka.
-    pub(crate) fn quantile(&self, fraction: f64) -> Duration {
+    pub fn quantile(&self, fraction: f64) -> Duration {
         let mut missing = fraction * self.weights.iter().sum::<f64>();
         let bucket = self.weights.iter().position(|weight| {
             missing -= weight;
