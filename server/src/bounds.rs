@@ -178,9 +178,6 @@ pub(crate) const AFFINITY_BYTES_MAX: usize = 20 << 10;
 /// The size of the per-address connection tables at which addresses without connections are evicted.
 pub(crate) const ADDRESSES_KEPT_MAX: usize = 4096;
 
-/// For how long after a refused write the status page reports it as a problem.
-pub(crate) const REFUSED_WRITE_PROBLEM_AGE: Duration = Duration::from_secs(60);
-
 const _: () = assert!(RECEIVE_BYTES_MIN <= IDLE_RECEIVE_BYTES_MAX);
 const _: () = assert!(IDLE_RECEIVE_BYTES_MAX <= LARGE_REQUEST_BYTES);
 const _: () = assert!(RECEIVE_GROWTH > 1);
@@ -212,52 +209,8 @@ pub(crate) const REPLICAS_MAX: usize = 1000;
 pub(crate) const CLUSTER_ADDRESSES_MAX: usize = 50_000;
 pub(crate) const CLUSTER_ADDRESS_BYTES_MAX: usize = 8 << 20;
 
-/// Topics that a shard samples for metrics before it yields.
-pub(crate) const TOPICS_PER_TURN: usize = 200;
-
 /// A longer request is decoded in parts of about this size, one in each turn of the event loop.
 pub(crate) const DECODED_BYTES_PER_TURN: usize = 32 << 10;
-
-/// How long a shard's metrics sample is reused.
-pub(crate) const SAMPLE_AGE_MAX: Duration = Duration::from_secs(1);
-
-/// How long a shard may take to deliver a sample.
-pub(crate) const SAMPLE_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// How often a shard polls other brokers for end offsets and reassignments while the metrics are being scraped.
-pub(crate) const SURVEY_INTERVAL: Duration = Duration::from_secs(5);
-
-/// The timeout of a request to another broker for end offsets or reassignments.
-pub(crate) const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How long polled end offsets and reassignments are used if no newer response arrives. That bridges a leader change.
-pub(crate) const SURVEY_AGE_MAX: Duration = Duration::from_secs(20);
-
-// One unresponsive broker must not make the responses of the others expire.
-const _: () = assert!(SURVEY_INTERVAL.as_secs() + 2 * SURVEY_TIMEOUT.as_secs() < SURVEY_AGE_MAX.as_secs());
-
-/// Polling of other brokers stops this long after the last scrape. Prometheus needs a scrape at least every
-/// five minutes.
-pub(crate) const SURVEY_IDLE_AFTER: Duration = Duration::from_secs(6 * 60);
-
-/// The most partitions in one request for end offsets, and the committed offsets that a shard processes
-/// before it yields.
-pub(crate) const SURVEY_PARTITIONS_PER_TURN: usize = 2000;
-
-/// The most partitions in each list of the status page.
-pub(crate) const STATUS_PARTITIONS_MAX: usize = 100;
-
-/// The most connections to `metrics.listener`. A further connection closes the oldest.
-pub(crate) const HTTP_CONNECTIONS_MAX: usize = 8;
-
-/// How long an HTTP client may take to send its request, and again to read the response.
-pub(crate) const HTTP_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The largest HTTP request to `metrics.listener`, in bytes.
-pub(crate) const HTTP_HEAD_BYTES_MAX: usize = 8 << 10;
-
-/// The stack size of a thread that serves an HTTP connection.
-pub(crate) const HTTP_STACK_BYTES: usize = 512 << 10;
 
 /// The most bytes of a client-supplied string about a group member. With the suffix that the broker adds, it
 /// must fit into a record's string with an int16 length.

@@ -63,7 +63,7 @@
 // the simulation and the fuzz targets, and are not a stable interface.
 //
 // ```text
-// broker (startup, shutdown) -> listener, metrics -> connection -> dispatch -> api (one file per request)
+// broker (startup, shutdown) -> listener -> connection -> dispatch -> api (one file per request)
 // api -> authorizer, quota, security, conversion, errors, response_memory -> the crates under broker/
 // ```
 //
@@ -90,7 +90,6 @@ mod errors;
 mod layering;
 mod listener;
 mod loggers;
-mod metrics;
 mod quota;
 mod response_memory;
 #[doc(hidden)]

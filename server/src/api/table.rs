@@ -1,10 +1,13 @@
 //! Which APIs a broker offers, in which versions, and which of them it forwards. That depends on where its controller runs.
 
+use std::sync::Arc;
+
 use thalweg_config::BrokerConfig;
 use thalweg_metadata::Forwarding;
+use thalweg_metrics::ApiName;
 
 use super::{
-    Api, Handler, k19_create_topics, k20_delete_topics, k30_create_acls, k31_delete_acls,
+    APIS, Api, Handler, k19_create_topics, k20_delete_topics, k30_create_acls, k31_delete_acls,
     k37_create_partitions, k38_create_delegation_token, k39_renew_delegation_token,
     k40_expire_delegation_token, k43_elect_leaders, k45_alter_partition_reassignments,
     k46_list_partition_reassignments, k49_alter_client_quotas, k51_alter_user_scram_credentials,
@@ -35,6 +38,11 @@ pub(crate) static FORWARDED: &[&Api] = &[
     &k81_remove_raft_voter::API,
     &k94_unregister_controller::API,
 ];
+
+/// The names of the APIs that pass `filter`, for the metrics.
+pub(crate) fn names(filter: impl Fn(&Api) -> bool) -> Arc<[ApiName]> {
+    APIS.iter().filter(|api| filter(api)).map(|api| ApiName { key: api.key, name: api.name }).collect()
+}
 
 /// Where a broker's metadata quorum is.
 #[derive(Clone, Copy, PartialEq, Eq)]

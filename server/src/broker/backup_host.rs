@@ -7,8 +7,7 @@ use thalweg_coordinator::TransactionCoordinator;
 use thalweg_engine::reactor::sync::OwnedPermit;
 use thalweg_lifecycle::backup::CutHost;
 use thalweg_metadata::Pending;
-
-use crate::metrics::ShardMetrics;
+use thalweg_metrics::ShardMetrics;
 
 pub(super) struct BackupHost {
     pub transactions: Rc<TransactionCoordinator>,

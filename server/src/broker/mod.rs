@@ -19,6 +19,8 @@ mod limit_tests;
 mod listener_tests;
 #[cfg(test)]
 mod login_tests;
+#[cfg(test)]
+mod metrics_tests;
 mod output;
 mod panics;
 mod partition_memory;

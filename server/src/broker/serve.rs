@@ -23,6 +23,7 @@ use thalweg_engine::volume::SharedSyncs;
 use thalweg_lifecycle::backup::{self, BackupError, BackupRequests};
 use thalweg_lifecycle::{BrokerContext, ControlPlaneFactory, FatalError, Identity, StopRequest};
 use thalweg_metadata::CONTROLLER_SHARD;
+use thalweg_metrics::{MetricsListener, ShardMetrics, Source};
 use thalweg_replication::Membership;
 use thalweg_runtime::budget::MemoryBudget;
 use thalweg_runtime::{Shard, on_all_shards};
@@ -34,9 +35,9 @@ use thalweg_tiered::store::Store;
 use super::host::{self, Readiness};
 use super::partition_memory;
 use super::services::{ShardServices, Shared};
+use crate::api::table;
 use crate::bounds::SHUTDOWN_MARKERS_TIMEOUT;
 use crate::listener::{self, Blocking, Startup};
-use crate::metrics::{self, MetricsListener, ShardMetrics, Source};
 use crate::quota::Meters;
 
 /// Why the broker could not start, or did not shut down cleanly.
@@ -81,10 +82,11 @@ pub(super) fn check(
         let source = Source {
             metadata: Arc::clone(&context.metadata),
             shards: metrics.clone(),
+            apis: table::names(|_| true),
             started: SystemTime::now(),
             driver: Some(driver.clone()),
         };
-        let listener = metrics::listen(context.config.metrics.listener.as_ref(), source);
+        let listener = thalweg_metrics::listen(context.config.metrics.listener.as_ref(), source);
         readiness.metrics = listener.as_ref().map(MetricsListener::address);
         match hosting {
             // The server program answers health checks until it exits.
@@ -271,7 +273,7 @@ impl BrokerInstance {
 
     /// The main task of each shard. It returns when the broker has shut down.
     pub async fn run(&self, shard: Rc<ShardServices>) {
-        shard.io.spawn("metrics", metrics::serve_samples(Rc::clone(&shard.sampler))).detach();
+        shard.io.spawn("metrics", thalweg_metrics::serve_samples(Rc::clone(&shard.sampler))).detach();
         if shard.id != CONTROLLER_SHARD {
             return shard.ended.wait().await;
         }

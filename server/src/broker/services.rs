@@ -18,6 +18,7 @@ use thalweg_engine::reactor::sync::Latch;
 use thalweg_lifecycle::Lifecycle;
 use thalweg_lifecycle::backup::CutService;
 use thalweg_metadata::{ControlPlane, Metadata};
+use thalweg_metrics::{KafkaSampler, Sampler, ShardMetrics, Surveyor};
 use thalweg_net::Connector;
 use thalweg_replication::{Membership, ReplicaManager};
 use thalweg_runtime::Shard;
@@ -28,6 +29,7 @@ use thalweg_tiered::service::{RemoteLogs, SharedTier};
 
 use super::backup_host::BackupHost;
 use crate::api::k01_fetch::FetchSessions;
+use crate::api::table::{self, Quorum};
 use crate::api::{
     AdminServices, AuthenticationServices, DataServices, GroupServices, InterBrokerServices, ShareServices,
     TransactionServices,
@@ -37,7 +39,6 @@ use crate::connection::{self, Connections};
 use crate::conversion::Conversions;
 use crate::dispatch::{Dispatcher, Handlers};
 use crate::listener::{self, Listeners};
-use crate::metrics::{KafkaSampler, Sampler, ShardMetrics, Surveyor};
 use crate::quota::{Meters, QuotaManager};
 use crate::security::LoginPace;
 
@@ -115,11 +116,13 @@ impl ShardServices {
         };
         let listeners = Listeners::new(shard, dependencies);
         admin.config_writer.get_or_init(|| Rc::<Listeners>::downgrade(&listeners));
+        let quorum = Quorum::of(&config, control_plane.forwarding());
         let sampler = Rc::new(Sampler {
             shard: Rc::clone(shard),
             metadata: Arc::clone(&metadata),
             metrics: Arc::clone(&metrics),
-            connections: Rc::clone(&connections),
+            connections: Rc::<Connections>::clone(&connections),
+            offered_apis: table::names(|api| api.is_offered(quorum)),
             groups: Rc::clone(&groups),
             share_partitions: Rc::clone(&share_partitions),
             replicas: Rc::clone(&replicas),

@@ -44,6 +44,7 @@ pub(crate) use eviction::{close_excess, close_removed};
 use relocation::{ConnectionState, PendingInput};
 use serve::Outcome;
 use thalweg_metadata::Metadata;
+use thalweg_metrics::ConnectionCounts;
 use thalweg_net::LogLimiter;
 use thalweg_runtime::{BlockingWorker, Shard};
 use thalweg_share::SharePartitions;
@@ -144,6 +145,28 @@ impl Deref for Connections {
     }
 }
 
+impl ConnectionCounts for Connections {
+    fn open(&self) -> usize {
+        self.open.members()
+    }
+
+    fn open_by_listener(&self) -> BTreeMap<String, usize> {
+        let (served, mut open) = (self.served.borrow(), BTreeMap::<&str, usize>::new());
+        for (_, served) in served.iter() {
+            *open.entry(&served.client.listener.name).or_default() += 1;
+        }
+        open.into_iter().map(|(listener, count)| (listener.to_owned(), count)).collect()
+    }
+
+    fn encrypted(&self) -> [(Encryption, usize); 2] {
+        self.encrypted.each_ref().map(|(by, connections)| (*by, connections.members()))
+    }
+
+    fn unsent_bytes(&self) -> usize {
+        self.response_memory.queued_bytes()
+    }
+}
+
 impl Connections {
     pub(crate) fn new(shard: &Rc<Shard>, dependencies: Dependencies) -> Rc<Connections> {
         let Dependencies {
@@ -209,25 +232,6 @@ impl Connections {
     /// Resolves once [`admit_clients`](Self::admit_clients) has been called.
     pub(crate) async fn clients_admitted(&self) {
         self.admitted.wait().await;
-    }
-
-    /// Open connections of this shard.
-    pub(crate) fn open(&self) -> usize {
-        self.open.members()
-    }
-
-    /// The open connections of this shard, by listener name.
-    pub(crate) fn open_by_listener(&self) -> BTreeMap<String, usize> {
-        let (served, mut open) = (self.served.borrow(), BTreeMap::<&str, usize>::new());
-        for (_, served) in served.iter() {
-            *open.entry(&served.client.listener.name).or_default() += 1;
-        }
-        open.into_iter().map(|(listener, count)| (listener.to_owned(), count)).collect()
-    }
-
-    /// The TLS connections of this shard, by whether the kernel or user space encrypts them.
-    pub(crate) fn encrypted(&self) -> [(Encryption, usize); 2] {
-        self.encrypted.each_ref().map(|(by, connections)| (*by, connections.members()))
     }
 
     /// A number that no other connection of this process has. Only the acceptor's shard numbers connections.

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use nix::errno::Errno;
 use thalweg_engine::error::IoFailure;
+use thalweg_metrics::testing::{KAFKA_NAMES, Scraped};
 use thalweg_zookeeper::testing::Op;
 use thalweg_zookeeper::testing::node::path;
 
 use super::zookeeper::{led_by, old_topic};
 use super::*;
-use crate::metrics::testing::{KAFKA_NAMES, Scraped};
 
 const CONTROLLER_GAUGES: [&str; 4] =
     ["activecontrollercount", "activebrokercount", "globalpartitioncount", "offlinepartitionscount"];

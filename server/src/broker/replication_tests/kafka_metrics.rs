@@ -5,12 +5,12 @@ use std::rc::Rc;
 use kafka_protocol::error::ResponseError::{
     KafkaStorageError, NotEnoughReplicas, NotLeaderOrFollower, OperationNotAttempted,
 };
+use thalweg_metrics::testing::{KAFKA_NAMES, Scraped};
 use thalweg_protocol::control::LeaderAndIsrPartition;
 
 use super::client::{CONSUMER, Fetch};
 use super::fixture::{Fixture, ISR_EXPIRY, Setup, follower, leader, run_with};
 use super::mock::batch;
-use crate::metrics::testing::{KAFKA_NAMES, Scraped};
 
 pub(super) const ISR_CHANGES: [&str; 3] = ["isrshrinks_total", "isrexpands_total", "failedisrupdates_total"];
 const HEALTH: [&str; 3] =

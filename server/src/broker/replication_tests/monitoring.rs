@@ -11,13 +11,13 @@ use kafka_protocol::protocol::StrBytes;
 use serde_json::{Value, json};
 use thalweg_coordinator::group::{self, CommittedOffset, Identity};
 use thalweg_metadata::OFFSETS_TOPIC;
+use thalweg_metrics::bounds::{SURVEY_AGE_MAX, SURVEY_IDLE_AFTER, SURVEY_INTERVAL};
+use thalweg_metrics::testing::scrape;
 use thalweg_protocol::control::LeaderAndIsrPartition;
 use thalweg_zookeeper::testing::readiness;
 
 use super::fixture::{Fixture, TOPIC, follower, leader, run};
-use crate::bounds::{SURVEY_AGE_MAX, SURVEY_IDLE_AFTER, SURVEY_INTERVAL};
 use crate::broker::rig::Topic;
-use crate::metrics::testing::scrape;
 
 const OFFSETS: Topic = (OFFSETS_TOPIC, 9, 1);
 const ROUND: u64 = SURVEY_INTERVAL.as_secs() + 1;

@@ -1,8 +1,9 @@
 //! The metrics of share groups.
 
+use thalweg_metrics::testing::{KAFKA_NAMES, scrape};
+
 use super::member::{ACCEPT, RELEASE};
 use super::rig::{Rig, run, run_with};
-use crate::metrics::testing::{KAFKA_NAMES, scrape};
 
 /// The sum of one series over the shards.
 async fn total(rig: &Rig, series: &str) -> u64 {

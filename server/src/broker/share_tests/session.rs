@@ -4,6 +4,7 @@ use kafka_protocol::error::ResponseError::{self, *};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::format::metadata_record::PartitionChangeRecord;
 use thalweg_messages::{ShareFetchRequest, ShareFetchResponse};
+use thalweg_metrics::ConnectionCounts;
 use uuid::Uuid;
 
 use super::member::{ACCEPT, error, got};

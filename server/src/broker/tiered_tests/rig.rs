@@ -26,6 +26,7 @@ use thalweg_engine::reactor::MeshEnd;
 use thalweg_lifecycle::{StopRequest, identity};
 use thalweg_messages::metadata::RemoveTopicRecord;
 use thalweg_metadata::{Endpoint, REMOTE_LOG_METADATA_TOPIC};
+use thalweg_metrics::testing::scrape;
 use thalweg_net::Connector;
 use thalweg_net::Peer;
 use thalweg_protocol::batch::BatchBuilder;
@@ -38,7 +39,6 @@ use uuid::Uuid;
 
 use crate::broker::rig::open_shard;
 use crate::broker::{BrokerInstance, ShardServices};
-use crate::metrics::testing::scrape;
 
 /// The timeout of each wait, in virtual time.
 const LIMIT: Duration = Duration::from_secs(120);

@@ -1,11 +1,11 @@
 //! Metrics under Kafka's names, where the ISR and the replicas change within a leader epoch.
 
 use thalweg_messages::metadata::{PartitionChangeRecord, PartitionRecord};
+use thalweg_metrics::testing::KAFKA_NAMES;
 
 use super::super::fixture::ISR_EXPIRY;
 use super::super::kafka_metrics::ISR_CHANGES;
 use super::fixture::{Setup, isr_change, partition, run_with, topic};
-use crate::metrics::testing::KAFKA_NAMES;
 
 fn setup() -> Setup {
     Setup { broker: &[KAFKA_NAMES], ..Setup::default() }

@@ -1,0 +1,17 @@
+//! The health check behind `/healthz`: one line per problem.
+
+use crate::view::View;
+
+/// The current problems. Empty during startup and shutdown.
+pub(crate) fn problems(view: &View<'_>) -> Vec<String> {
+    if !view.is_serving {
+        return Vec::new();
+    }
+    let overdue = view.responses.iter().enumerate().filter(|(_, response)| response.is_overdue);
+    let stuck = overdue.map(|(shard, _)| format!("shard {shard} is not responding"));
+    let directories = view.directories();
+    let failed = directories.iter().filter_map(|(path, directory)| {
+        Some(format!("log directory {} is offline: {}", path.display(), directory.failure?))
+    });
+    stuck.chain(failed).collect()
+}

@@ -1,0 +1,133 @@
+//! A minimal HTTP/1.1 server for scrapers, probes and browsers: one GET per connection.
+
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
+use std::time::Instant;
+
+use crate::bounds::{HTTP_HEAD_BYTES_MAX, HTTP_TIMEOUT};
+use crate::exposition::CONTENT_TYPE;
+use crate::host::Hosts;
+use crate::view::{Source, View};
+use crate::{families, health, status};
+
+/// The status page. It polls `/status.json`.
+const PAGE: &str = include_str!("page.html");
+
+const TEXT: &str = "text/plain; charset=utf-8";
+
+const FOREIGN_HOST: &str = "metrics.listener is on loopback, so the Host header must be localhost, an IP address or the host of that setting\n";
+
+/// An HTTP response.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Response {
+    pub status: &'static str,
+    pub content_type: &'static str,
+    pub body: String,
+}
+
+impl Response {
+    fn text(status: &'static str, body: impl Into<String>) -> Response {
+        Response { status, content_type: TEXT, body: body.into() }
+    }
+}
+
+/// Serves one request. A client that takes longer than [`HTTP_TIMEOUT`] to send it, or to read the response,
+/// is disconnected.
+///
+/// # Errors
+/// If recv(2) or send(2) fails. The error needs no handling.
+pub(crate) fn serve(mut stream: &TcpStream, source: &Source, hosts: &Hosts) -> io::Result<()> {
+    let Some(head) = read_head(stream)? else {
+        return send(
+            stream,
+            &Response::text("431 Request Header Fields Too Large", "request headers are too large\n"),
+            true,
+        );
+    };
+    let mut words =
+        head.split(|byte| *byte == b' ').map(|word| std::str::from_utf8(word).unwrap_or_default());
+    let (method, target) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+    let response = match method {
+        _ if !hosts.admit(&head) => Response::text("403 Forbidden", FOREIGN_HOST),
+        "GET" | "HEAD" => respond(source, target.split('?').next().unwrap_or_default()),
+        _ => Response::text("405 Method Not Allowed", "only GET and HEAD are supported\n"),
+    };
+    send(stream, &response, method != "HEAD")?;
+    stream.flush()
+}
+
+/// The response to a GET.
+pub fn respond(source: &Source, path: &str) -> Response {
+    respond_with(source, || source.view(), path)
+}
+
+/// Like [`respond`], but `view` is called only for the paths that need data from the shards.
+pub(crate) fn respond_with<'a>(source: &Source, view: impl FnOnce() -> View<'a>, path: &str) -> Response {
+    match path {
+        "/" => Response { status: "200 OK", content_type: "text/html; charset=utf-8", body: PAGE.to_owned() },
+        "/status.json" => {
+            source.demand_lag();
+            source.demand_reassignments();
+            let body = status::write(&view());
+            Response { status: "200 OK", content_type: "application/json", body }
+        }
+        "/metrics" => {
+            source.demand_lag();
+            Response { status: "200 OK", content_type: CONTENT_TYPE, body: families::write(&view()) }
+        }
+        "/healthz" => match health::problems(&view()) {
+            problems if problems.is_empty() => Response::text("200 OK", "ok\n"),
+            problems => Response::text("503 Service Unavailable", problems.join("\n") + "\n"),
+        },
+        "/readyz" if source.is_serving() => match source.not_ready() {
+            None => Response::text("200 OK", "ok\n"),
+            Some(why) => Response::text("503 Service Unavailable", why + "\n"),
+        },
+        "/readyz" => Response::text("503 Service Unavailable", "the broker is starting or shutting down\n"),
+        _ => Response::text("404 Not Found", "not found; try /, /metrics, /healthz or /readyz\n"),
+    }
+}
+
+/// The request line and the headers; None if they are too long.
+fn read_head(mut stream: &TcpStream) -> io::Result<Option<Vec<u8>>> {
+    let deadline = Instant::now() + HTTP_TIMEOUT;
+    let (mut head, mut piece) = (Vec::new(), [0; 1024]);
+    while !head.windows(4).any(|end| end == b"\r\n\r\n") {
+        if head.len() >= HTTP_HEAD_BYTES_MAX {
+            return Ok(None);
+        }
+        stream.set_read_timeout(Some(left(deadline)?))?;
+        match stream.read(&mut piece)? {
+            0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+            bytes => head.extend_from_slice(&piece[..bytes]),
+        }
+    }
+    Ok(Some(head))
+}
+
+fn send(mut stream: &TcpStream, response: &Response, with_body: bool) -> io::Result<()> {
+    let deadline = Instant::now() + HTTP_TIMEOUT;
+    let Response { status, content_type, body } = response;
+    let mut bytes = format!(
+        "HTTP/1.1 {status}\r\nContent-Type: {content_type}\r\nContent-Length: {}\r\nCache-Control: no-store\r\n\
+         X-Content-Type-Options: nosniff\r\nConnection: close\r\n\r\n",
+        body.len()
+    );
+    if with_body {
+        bytes.push_str(body);
+    }
+    let mut rest = bytes.as_bytes();
+    while !rest.is_empty() {
+        stream.set_write_timeout(Some(left(deadline)?))?;
+        match stream.write(rest)? {
+            0 => return Err(io::ErrorKind::WriteZero.into()),
+            taken => rest = &rest[taken..],
+        }
+    }
+    Ok(())
+}
+
+fn left(deadline: Instant) -> io::Result<std::time::Duration> {
+    let left = deadline.saturating_duration_since(Instant::now());
+    if left.is_zero() { Err(io::ErrorKind::TimedOut.into()) } else { Ok(left) }
+}

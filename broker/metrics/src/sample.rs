@@ -1,0 +1,117 @@
+//! A sample of shard-local state (sizes, disks, caches, groups), as a shard hands it to the HTTP threads.
+
+use std::collections::{BTreeMap, HashMap};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use thalweg_coordinator::group::Positions;
+use thalweg_engine::id::PartitionId;
+use thalweg_engine::io::ZeroCopyStats;
+use thalweg_engine::log::{ColdTotals, Traffic};
+use thalweg_engine::meter::HistogramSnapshot;
+use thalweg_engine::reactor::Stalls;
+use thalweg_metadata::ControllerStatistics;
+use thalweg_net::Encryption;
+use thalweg_replication::{ReplicaStatus, ReplicationTotals};
+use thalweg_share::ShareStatistics;
+use thalweg_statistics::refused_writes::Refused;
+use thalweg_statistics::{RequestTable, TopicTable};
+use thalweg_tiered::service::TopicStatistics;
+use uuid::Uuid;
+
+use crate::ApiName;
+use crate::findings::Findings;
+
+/// One shard's state at the time of a scrape.
+#[derive(Default)]
+pub(crate) struct Sample {
+    pub connections: usize,
+    /// The TLS connections, by whether the kernel or user space encrypts them.
+    pub encrypted: Vec<(Encryption, usize)>,
+    /// The bytes of unsent responses.
+    pub unsent_bytes: usize,
+    pub zero_copy: ZeroCopyStats,
+    pub stalls: Stalls,
+    pub cache_bytes: usize,
+    pub cache_hits_and_misses: (u64, u64),
+    pub cold: ColdTotals,
+    pub directories: Vec<Directory>,
+    pub partitions: Vec<Partition>,
+    pub traffic: TrafficSums,
+    pub groups: Positions,
+    pub share: ShareStatistics,
+    /// The number of share sessions of the whole broker.
+    pub share_sessions: usize,
+    pub survey: Findings,
+    /// Present only with tiered storage. The entry without a name has the counts of deleted topics.
+    pub tiered: Option<Vec<TopicStatistics>>,
+    /// Why the object store cannot be read.
+    pub store_error: Option<String>,
+    /// The broker runs on a copy, and deletes no object.
+    pub is_store_unclaimed: bool,
+    /// Each with the time since it last happened.
+    pub refused_writes: Vec<(Duration, Refused)>,
+    /// The values for Kafka's metric names. Present only with `metrics.kafka.names.enable`.
+    pub kafka: Option<KafkaSample>,
+}
+
+/// The produce and fetch traffic since startup.
+#[derive(Clone, Default)]
+pub(crate) struct TrafficSums {
+    pub all: Traffic,
+    /// The traffic of each existing topic.
+    pub by_topic: HashMap<Uuid, Traffic>,
+}
+
+/// The shard's part of a log directory.
+pub(crate) struct Directory {
+    pub path: PathBuf,
+    /// Why the directory accepts no more records, if it has failed.
+    pub failure: Option<String>,
+    pub awaited_writes: HistogramSnapshot,
+    /// Free and total bytes at the last measurement.
+    pub space: Option<(u64, u64)>,
+}
+
+/// The sampled state of one log.
+#[derive(Clone, Copy)]
+pub(crate) struct Partition {
+    pub id: PartitionId,
+    pub size_bytes: u64,
+    pub high_watermark: i64,
+    /// This broker leads it, and its high watermark has reached that of the previous leader.
+    pub is_settled_leader: bool,
+}
+
+/// One shard's values for Kafka's metric names.
+pub(crate) struct KafkaSample {
+    /// Present only on the controller shard of a broker that can be a controller.
+    pub controller: Option<ControllerStatistics>,
+    pub is_standalone: bool,
+    pub offered_apis: Arc<[ApiName]>,
+    pub replicas: Vec<ReplicaSample>,
+    /// Replicas that are offline and have no log.
+    pub missing_logs: usize,
+    pub replication: ReplicationTotals,
+    pub topics: TopicTable,
+    pub requests: RequestTable,
+    /// The open connections by listener name.
+    pub connections: BTreeMap<String, usize>,
+    /// The fraction of the time in which the shard ran no task.
+    pub idle_since_start: f64,
+    pub idle_recently: f64,
+}
+
+/// A replica that has a log.
+#[derive(Clone, Copy)]
+pub(crate) struct ReplicaSample {
+    pub id: PartitionId,
+    pub status: ReplicaStatus,
+    pub size_bytes: u64,
+    pub segments: usize,
+    pub start_offset: i64,
+    pub end_offset: i64,
+    /// Offsets between the last stable offset and the high watermark.
+    pub unstable: i64,
+}

@@ -1,0 +1,130 @@
+//! Collects a [`Sample`] on request, in a task on its shard. The task yields after every few hundred partitions or groups.
+
+mod kafka;
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use thalweg_coordinator::{GroupCoordinator, group};
+use thalweg_engine::id::METADATA_TOPIC_ID;
+use thalweg_engine::log::Log;
+use thalweg_engine::volume::Volume;
+use thalweg_metadata::Metadata;
+use thalweg_replication::ReplicaManager;
+use thalweg_runtime::{InTurns, Shard, first_of};
+use thalweg_share::SharePartitions;
+use thalweg_statistics::refused_writes::RefusedWrites;
+use thalweg_tiered::service::RemoteLogs;
+use uuid::Uuid;
+
+pub use kafka::KafkaSampler;
+
+use crate::bounds::TOPICS_PER_TURN;
+use crate::sample::{Directory, Partition, ReplicaSample, Sample, TrafficSums};
+use crate::survey::Surveyor;
+use crate::{ApiName, ConnectionCounts, ShardMetrics};
+
+/// The parts of a shard that are sampled.
+pub struct Sampler {
+    pub shard: Rc<Shard>,
+    pub metadata: Arc<Metadata>,
+    pub metrics: Arc<ShardMetrics>,
+    pub connections: Rc<dyn ConnectionCounts>,
+    /// The supported APIs that this broker offers with its control plane.
+    pub offered_apis: Arc<[ApiName]>,
+    pub groups: Rc<GroupCoordinator>,
+    pub share_partitions: Rc<SharePartitions>,
+    pub replicas: Rc<ReplicaManager>,
+    pub kafka: Option<KafkaSampler>,
+    pub surveyor: Surveyor,
+    pub tiered: Option<Rc<RemoteLogs>>,
+    pub refused_writes: Rc<RefusedWrites>,
+}
+
+/// Serves sample requests, and polls other brokers, until the shard stops.
+pub async fn serve_samples(sampler: Rc<Sampler>) {
+    first_of(respond_to_requests(&sampler), sampler.surveyor.run()).await;
+}
+
+async fn respond_to_requests(sampler: &Sampler) {
+    let mut traffic = TrafficSums::default();
+    loop {
+        sampler.metrics.sample_request.requested().await;
+        let sample = take_sample(sampler, &mut traffic).await;
+        sampler.metrics.sample_request.respond(sample);
+    }
+}
+
+/// Takes a sample of this shard, and adds the traffic since the last sample to `traffic`.
+pub(crate) async fn take_sample(sampler: &Sampler, traffic: &mut TrafficSums) -> Sample {
+    // Read the committed offsets before the high watermarks, because a commit that is newer than they are
+    // would hide lag.
+    let groups = group::positions(&sampler.groups).await;
+    let (mut partitions, mut replicas) = (Vec::new(), Vec::new());
+    for some in sampler.shard.storage.logs().chunks(TOPICS_PER_TURN) {
+        let users = some.iter().filter(|log| log.id().topic != METADATA_TOPIC_ID);
+        if sampler.kafka.is_some() {
+            replicas.extend(users.clone().map(|log| ReplicaSample::of(log, &sampler.replicas)));
+        }
+        partitions.extend(users.map(|log| {
+            traffic.add(log);
+            partition(log, &sampler.replicas)
+        }));
+        sampler.shard.io.yield_now().await;
+    }
+    traffic.all += sampler.shard.storage.take_removed_traffic();
+    let image = sampler.metadata.snapshot();
+    let is_deleted = |topic: &Uuid| image.topic_by_id(*topic).is_none();
+    for topic in traffic.by_topic.keys().copied().filter_in_turns(&sampler.shard.io, is_deleted).await {
+        traffic.by_topic.remove(&topic);
+    }
+    Sample {
+        connections: sampler.connections.open(),
+        encrypted: sampler.connections.encrypted().into(),
+        unsent_bytes: sampler.connections.unsent_bytes(),
+        zero_copy: sampler.shard.io.zero_copy_stats(),
+        stalls: sampler.shard.io.stalls(),
+        cache_bytes: sampler.shard.storage.cache_bytes(),
+        cache_hits_and_misses: sampler.shard.storage.cache_hits_and_misses(),
+        cold: sampler.shard.storage.cold_totals(),
+        directories: directories(sampler),
+        partitions,
+        traffic: traffic.clone(),
+        groups,
+        share: sampler.share_partitions.statistics(),
+        share_sessions: sampler.share_partitions.sessions().count(),
+        survey: sampler.surveyor.findings(),
+        tiered: sampler
+            .tiered
+            .as_ref()
+            .map(|logs| [logs.statistics(), vec![logs.retired_statistics()]].concat()),
+        store_error: sampler.tiered.as_ref().and_then(|logs| logs.store_error()),
+        is_store_unclaimed: sampler.tiered.as_ref().is_some_and(|logs| logs.is_unclaimed()),
+        refused_writes: sampler.refused_writes.recent(sampler.shard.io.now()),
+        kafka: sampler.kafka.as_ref().map(|kafka| kafka.sample(sampler, replicas)),
+    }
+}
+
+fn partition(log: &Log, replicas: &ReplicaManager) -> Partition {
+    let id = log.id();
+    let is_settled_leader = replicas.is_leader(id) && !replicas.is_catching_up(id);
+    Partition { id, size_bytes: log.size_bytes(), high_watermark: log.high_watermark(), is_settled_leader }
+}
+
+impl TrafficSums {
+    fn add(&mut self, log: &Log) {
+        let more = log.take_traffic();
+        self.all += more;
+        *self.by_topic.entry(log.id().topic).or_default() += more;
+    }
+}
+
+fn directories(sampler: &Sampler) -> Vec<Directory> {
+    let directory = |volume: &Rc<Volume>| Directory {
+        path: volume.dir().to_path_buf(),
+        failure: volume.failure().map(|failure| failure.to_string()),
+        awaited_writes: volume.disk_space().write_latency().read(),
+        space: volume.disk_space().space(),
+    };
+    sampler.shard.storage.volumes().iter().map(directory).collect()
+}

@@ -1,0 +1,54 @@
+//! What crosses from a shard to the HTTP threads: its counters, its samples and the broker's readiness.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use thalweg_lifecycle::NotReady;
+use thalweg_statistics::Counters;
+
+use crate::demand::Demand;
+use crate::sample_request::SampleRequest;
+
+/// The state that a shard shares with the HTTP threads.
+#[derive(Default)]
+pub struct ShardMetrics {
+    pub counters: Arc<Counters>,
+    pub(crate) sample_request: SampleRequest,
+    pub(crate) lag_demand: Demand,
+    /// Signalled when the status page needs the reassignments. Only shard 0 uses it.
+    pub(crate) reassignment_demand: Demand,
+    is_serving: AtomicBool,
+    is_stopping: AtomicBool,
+    not_ready: Mutex<Option<NotReady>>,
+}
+
+impl ShardMetrics {
+    /// Creates the metrics state of all shards, in shard order.
+    pub fn of_shards(shards: u16) -> Vec<Arc<ShardMetrics>> {
+        (0..shards).map(|_| Arc::default()).collect()
+    }
+
+    /// Sets whether the broker serves clients; false begins its shutdown. Called on shard 0.
+    pub fn set_serving(&self, is_serving: bool) {
+        self.is_stopping.store(!is_serving, Ordering::Relaxed);
+        self.is_serving.store(is_serving, Ordering::Relaxed);
+    }
+
+    /// Sets why a running cluster member is not ready, if it is not. Called on shard 0.
+    pub fn set_not_ready(&self, why: Option<NotReady>) {
+        *self.not_ready.lock().unwrap_or_else(PoisonError::into_inner) = why;
+    }
+
+    /// The last value passed to [`set_not_ready`](Self::set_not_ready).
+    pub fn not_ready(&self) -> Option<NotReady> {
+        *self.not_ready.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn is_serving(&self) -> bool {
+        self.is_serving.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Relaxed)
+    }
+}

@@ -1,0 +1,174 @@
+//! A snapshot of the broker, assembled from its shards and its metadata.
+//!
+//! Invariant: nothing here touches a log directory, so a hung file system does not block a scrape or a health probe.
+
+use std::collections::{BTreeMap, HashMap};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Instant, SystemTime};
+
+use thalweg_engine::io::SelectedDriver;
+use thalweg_engine::log::Traffic;
+use thalweg_engine::meter::HistogramSnapshot;
+use thalweg_metadata::{Metadata, MetadataImage};
+use uuid::Uuid;
+
+use crate::bounds::SAMPLE_TIMEOUT;
+use crate::sample::Sample;
+use crate::sample_request::SampleResponse;
+use crate::{ApiName, ShardMetrics};
+
+/// The shared state that a view is built from.
+pub struct Source {
+    pub metadata: Arc<Metadata>,
+    pub shards: Vec<Arc<ShardMetrics>>,
+    /// Every supported API.
+    pub apis: Arc<[ApiName]>,
+    /// When the process started.
+    pub started: SystemTime,
+    /// The selected I/O driver. None in a simulation.
+    pub driver: Option<SelectedDriver>,
+}
+
+/// A snapshot of the broker for one HTTP request.
+pub(crate) struct View<'a> {
+    pub source: &'a Source,
+    pub image: Arc<MetadataImage>,
+    pub is_serving: bool,
+    /// The sample of each shard.
+    pub responses: Vec<SampleResponse>,
+}
+
+/// The requests of one API, summed over all shards.
+pub(crate) struct ApiRequests {
+    pub name: &'static str,
+    pub latency: HistogramSnapshot,
+    /// The requests that closed their connection.
+    pub closed: u64,
+}
+
+/// A log directory, combined over all shards.
+#[derive(Default)]
+pub(crate) struct Directory<'a> {
+    pub failure: Option<&'a str>,
+    pub awaited_writes: HistogramSnapshot,
+    /// Free and total bytes, as a shard last measured them.
+    pub space: Option<(u64, u64)>,
+}
+
+impl Source {
+    /// Whether clients are served.
+    pub(crate) fn is_serving(&self) -> bool {
+        self.shards.first().is_some_and(|shard| shard.is_serving())
+    }
+
+    /// Why a broker that has started is not ready, as a line for operators.
+    pub(crate) fn not_ready(&self) -> Option<String> {
+        let why = self.shards.first()?.not_ready().filter(|_| self.is_serving())?;
+        Some(format!("this broker is not ready: {why}"))
+    }
+
+    /// Keeps the shards measuring the lag on partitions that other brokers lead. It does not wait.
+    pub(crate) fn demand_lag(&self) {
+        self.shards.iter().filter(|_| self.is_serving()).for_each(|shard| shard.lag_demand.signal());
+    }
+
+    /// Keeps shard 0 polling the controller for reassignments. It does not wait.
+    pub(crate) fn demand_reassignments(&self) {
+        if let Some(shard) = self.shards.first().filter(|_| self.is_serving()) {
+            shard.reassignment_demand.signal();
+        }
+    }
+
+    /// Requests a sample from every shard, and waits for a bounded time.
+    pub(crate) fn view(&self) -> View<'_> {
+        let is_serving = self.is_serving();
+        if is_serving {
+            self.shards.iter().for_each(|shard| shard.sample_request.request(Instant::now()));
+        }
+        let deadline = Instant::now() + SAMPLE_TIMEOUT;
+        let responses = self.shards.iter().map(|shard| shard.sample_request.wait(deadline));
+        View { source: self, image: self.metadata.snapshot(), is_serving, responses: responses.collect() }
+    }
+}
+
+impl View<'_> {
+    pub(crate) fn samples(&self) -> impl Iterator<Item = &Sample> {
+        self.responses.iter().filter_map(|response| response.sample.as_deref())
+    }
+
+    /// The samples of the shards that responded in time.
+    pub(crate) fn current_samples(&self) -> impl Iterator<Item = &Sample> {
+        self.responses
+            .iter()
+            .filter(|response| !response.is_overdue)
+            .filter_map(|response| response.sample.as_deref())
+    }
+
+    /// The sum of one value over all shards.
+    pub(crate) fn sum(&self, of: impl Fn(&Sample) -> u64) -> u64 {
+        self.samples().map(of).sum()
+    }
+
+    /// The request counts of every API that has been used.
+    pub(crate) fn requests(&self) -> Vec<ApiRequests> {
+        let of_api = |api: &ApiName| {
+            let mut found = ApiRequests { name: api.name, latency: HistogramSnapshot::default(), closed: 0 };
+            for requests in self.source.shards.iter().filter_map(|shard| shard.counters.requests(api.key)) {
+                found.latency += requests.latency.read();
+                found.closed += requests.closed.get();
+            }
+            found
+        };
+        let used = |api: &ApiRequests| api.latency.count() + api.closed > 0;
+        self.source.apis.iter().map(of_api).filter(used).collect()
+    }
+
+    /// Every configured log directory. One that no shard reports has failed to open.
+    pub(crate) fn directories(&self) -> BTreeMap<&Path, Directory<'_>> {
+        let config = &self.image.config;
+        let mut all: BTreeMap<&Path, Directory<'_>> =
+            config.log_dirs.iter().map(|dir| (dir.as_path(), Directory::default())).collect();
+        for sample in self.samples() {
+            for (path, directory) in &mut all {
+                let part = sample.directories.iter().find(|part| part.path == *path);
+                let failure = match part {
+                    Some(part) => part.failure.as_deref(),
+                    None => Some("it could not be opened at startup"),
+                };
+                directory.failure = directory.failure.or(failure);
+                directory.space = directory.space.or(part.and_then(|part| part.space));
+                directory.awaited_writes += part.map(|part| part.awaited_writes).unwrap_or_default();
+            }
+        }
+        all
+    }
+
+    /// The produce and fetch traffic of all topics.
+    pub(crate) fn all_traffic(&self) -> Traffic {
+        let mut all = Traffic::default();
+        self.samples().for_each(|sample| all += sample.traffic.all);
+        all
+    }
+
+    /// The produce and fetch traffic of each topic.
+    pub(crate) fn traffic(&self) -> HashMap<Uuid, Traffic> {
+        let mut traffic: HashMap<Uuid, Traffic> = HashMap::new();
+        for (topic, more) in self.samples().flat_map(|sample| &sample.traffic.by_topic) {
+            *traffic.entry(*topic).or_default() += *more;
+        }
+        traffic
+    }
+
+    /// False if other brokers may have taken over this broker's partitions and groups without its knowledge.
+    pub(crate) fn has_current_roles(&self) -> bool {
+        let is_confirmed = || self.current_samples().any(|sample| sample.survey.is_confirmed_alive);
+        self.is_serving && (self.source.not_ready().is_none() || is_confirmed())
+    }
+
+    /// Whether this broker is the controller. The image alone is not enough: until the broker has joined its
+    /// cluster, the image names it as the controller.
+    pub(crate) fn is_controller(&self) -> bool {
+        self.is_serving && self.image.controller() == Some(self.image.broker.id)
+    }
+}
