@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use thalweg_engine::format::meta_properties::{self, MetaProperties};
+use thalweg_engine_core::format::meta_properties::{self, MetaProperties};
 
 use crate::failure::Failure;
 

@@ -6,7 +6,7 @@ use std::fmt::Display;
 use std::io;
 use std::path::Path;
 
-use thalweg_engine::format::java_properties;
+use thalweg_engine_core::format::java_properties;
 
 /// The settings of a properties file.
 ///

@@ -1,10 +1,10 @@
 //! `thalweg verify DIR...`: checks the files of a stopped broker or of a backup, and changes nothing. The checks are in
-//! [`thalweg_engine::verify`].
+//! [`thalweg_engine_core::verify`].
 
 use std::io::Write;
 use std::path::PathBuf;
 
-use thalweg_engine::verify::{self, Severity, Summary};
+use thalweg_engine_core::verify::{self, Severity, Summary};
 
 use crate::backup::completeness;
 use crate::failure::Failure;

@@ -102,7 +102,7 @@ pub(crate) const FILE_RANGE_CHARGE_BYTES: usize = 16 << 10;
 /// A slice of records keeps its whole buffer in memory. So a Fetch that reads more partitions than this, or below the tail,
 /// copies the slices that are shorter than half of a cold chunk.
 pub(crate) const SLICED_PARTITIONS_MAX: usize = 8;
-pub(crate) const SHARED_SLICE_BYTES_MIN: usize = thalweg_engine::bounds::COLD_CHUNK_BYTES / 2;
+pub(crate) const SHARED_SLICE_BYTES_MIN: usize = thalweg_engine_core::bounds::COLD_CHUNK_BYTES / 2;
 
 /// A Fetch also copies the slices of a tail that are shorter than its shard's unsent responses divided by this. So the more clients
 /// stop reading, the less each keeps in memory beyond what it is counted as.
@@ -130,7 +130,7 @@ pub(crate) const REMOTE_READ_GRACE: Duration = Duration::from_millis(150);
 pub(crate) const FETCH_RESPONSE_BYTES_MIN: usize = 64 << 10;
 
 /// The most concurrent down-conversions for old clients. Each may decompress to
-/// `thalweg_engine::bounds::DECOMPRESSED_BYTES_MAX`.
+/// `thalweg_engine_core::bounds::DECOMPRESSED_BYTES_MAX`.
 pub(crate) const CONVERSIONS_DOWN_MAX: usize = 2;
 
 /// Bytes of records that are converted before the shard's other tasks run.
@@ -188,7 +188,7 @@ const _: () = assert!(AUTO_CREATIONS_MAX <= PARTITIONS_PER_CREATION_MAX);
 const _: () = assert!(FETCH_RESPONSE_BYTES_MIN <= FETCH_RESPONSE_BYTES_MAX);
 const _: () = assert!(FETCH_RESPONSE_BYTES_MAX < SHARD_UNSENT_BYTES);
 // A response must hold at most one large batch, or two responses could deadlock waiting for each other's memory.
-const _: () = assert!(FETCH_RESPONSE_BYTES_MAX <= thalweg_engine::bounds::LARGE_BATCH_BYTES);
+const _: () = assert!(FETCH_RESPONSE_BYTES_MAX <= thalweg_engine_core::bounds::LARGE_BATCH_BYTES);
 
 /// The most topics that one Metadata request auto-creates. A client that needs more retries.
 pub(crate) const AUTO_CREATIONS_MAX: usize = 1000;

@@ -10,11 +10,11 @@
 //! other, each as a whole, so pipelined requests are appended in order.
 
 use bytes::Bytes;
-use thalweg_engine::log::{
+use thalweg_engine_core::log::{
     compress_batch, decompress, decompress_message_set, first_batch, is_legacy_format,
 };
-use thalweg_engine::reactor::Io;
-use thalweg_engine::reactor::sync::{OwnedPermit, Semaphore};
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::reactor::sync::{OwnedPermit, Semaphore};
 use thalweg_protocol::batch::{BatchBuilder, BatchView, Codec, NO_TIMESTAMP, Records, TimestampType};
 use thalweg_protocol::message_set::{Message, MessageError, Messages, push_message};
 use thalweg_protocol::wire::WireError;
@@ -202,7 +202,7 @@ async fn append_messages(
 mod tests {
     use std::time::Duration;
 
-    use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
+    use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
 
     use super::*;
 

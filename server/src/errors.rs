@@ -7,7 +7,7 @@
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::error::{AppendError, ReadError, Rejection};
+use thalweg_engine_core::error::{AppendError, ReadError, Rejection};
 use thalweg_protocol::batch::Reject;
 
 use thalweg_coordinator::group::{GroupError, Refusal};

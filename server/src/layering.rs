@@ -181,11 +181,13 @@ fn no_crate_has_a_cycle_among_its_top_level_modules() {
 #[test]
 fn an_engine_crate_uses_only_lower_ones_and_only_the_lowest_is_unsafe() {
     let stack = ["io", "sim", "format", "journal", "log", "storage", "core", "engine"];
-    let layers: Vec<_> = crates().into_iter().filter(|dir| dir.iter().rev().take(2).any(|part| part == "engine")).collect();
+    let layers: Vec<_> =
+        crates().into_iter().filter(|dir| dir.iter().rev().take(2).any(|part| part == "engine")).collect();
     assert_eq!(layers.len(), stack.len());
     for package in layers {
         let level = stack.iter().position(|name| package.ends_with(name)).unwrap();
-        let (name, code) = (stack[level], sources(&package).into_iter().map(|it| it.code).collect::<String>());
+        let (name, code) =
+            (stack[level], sources(&package).into_iter().map(|it| it.code).collect::<String>());
         let uses = |other: &&str| code.contains(&format!("thalweg_engine_{other}"));
         assert_eq!(stack[level..].iter().copied().find(uses), None, "{name}");
         assert_eq!(uses(&"sim"), name == "engine", "the simulated driver in {name}");

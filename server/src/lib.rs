@@ -42,7 +42,7 @@
 //!
 //! This is the server program's code, with its guarantees. By default, a record is acknowledged only once it is on stable storage.
 //! `.set("durability", "os")` saves the syncs, and keeps records through a crash of the process but not through a power loss.
-//! The broker also serves a directory that [`thalweg_engine::Engine`] has written.
+//! The broker also serves a directory that `thalweg_engine::Engine` has written.
 //!
 //! # The broker and your process
 //!

@@ -10,8 +10,8 @@ use std::cell::Cell;
 use std::ops::Add;
 use std::rc::Rc;
 
-use thalweg_engine::bounds::CHUNK_BYTES_MAX;
-use thalweg_engine::reactor::sync::Notify;
+use thalweg_engine_core::bounds::CHUNK_BYTES_MAX;
+use thalweg_engine_core::reactor::sync::Notify;
 
 use crate::bounds::{
     COPIED_SLICE_UNSENT_SHARE, SHARD_UNSENT_BYTES, SHARD_UNSENT_BYTES_MAX, SHARD_UNSENT_BYTES_MAX_IF_SMALL,

@@ -113,7 +113,10 @@ impl Shard {
 
 #[test]
 fn a_shard_does_not_sleep_through_tasks_from_two_threads() {
-    loom::model(|| {
+    let mut model = loom::model::Builder::new();
+    // Without a bound, three threads take minutes.
+    model.preemption_bound = Some(4);
+    model.check(|| {
         let shard = Shard::new();
         let pushers = [(); 2].map(|()| {
             let queue = shard.queue.clone();

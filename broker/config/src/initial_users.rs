@@ -3,7 +3,7 @@
 //!
 //! It is a properties file with one line per credential: `MECHANISM=CREDENTIAL USER`.
 
-use thalweg_engine::format::java_properties::{self, Property};
+use thalweg_engine_core::format::java_properties::{self, Property};
 use thalweg_security::Mechanism;
 use thalweg_security::scram::{self, Credential};
 

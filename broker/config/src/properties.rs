@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use thalweg_engine::format::java_properties::{self, Malformed};
+use thalweg_engine_core::format::java_properties::{self, Malformed};
 use thalweg_security::placeholder::{PlaceholderError, Providers, Resolved};
 
 use crate::keys::key::{Check, Kind};

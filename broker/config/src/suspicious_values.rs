@@ -1,7 +1,7 @@
 //! Warnings about values that are parsed as Kafka parses them but are probably not what the operator meant. They are not corrected,
 //! because a log directory that Kafka created from such a value must still be found.
 
-use thalweg_engine::format::java_properties;
+use thalweg_engine_core::format::java_properties;
 
 use crate::keys::broker_keys;
 use crate::keys::value::trim;

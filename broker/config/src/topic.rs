@@ -5,7 +5,7 @@ pub(crate) mod tiering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use thalweg_engine::log::{
+use thalweg_engine_core::log::{
     AppendOptions, CompressionLevels, Durability, LogOptions, TimestampType, Validation,
 };
 use thalweg_protocol::batch::Codec;

@@ -5,9 +5,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_config::{BrokerConfig, ControllerListener};
-use thalweg_engine::handover::Handover;
-use thalweg_engine::reactor::sync::Latch;
-use thalweg_engine::recovery::preview;
+use thalweg_engine_core::handover::Handover;
+use thalweg_engine_core::reactor::sync::Latch;
+use thalweg_engine_core::recovery::preview;
 use thalweg_lifecycle::{
     BrokerContext, ControlPlaneFactory, FatalError, Identity, Lifecycle, Origin, with_reactor,
 };

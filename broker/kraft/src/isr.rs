@@ -17,8 +17,8 @@ use kafka_protocol::messages::alter_partition_request::{BrokerState, PartitionDa
 use kafka_protocol::messages::{
     AlterPartitionRequest, AlterPartitionResponse, BrokerId, alter_partition_response,
 };
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::reactor::sync::{Notify, OneshotSender, oneshot};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::reactor::sync::{Notify, OneshotSender, oneshot};
 use thalweg_metadata::{IsrOutcome, IsrProposal};
 use thalweg_replication::Membership;
 

@@ -6,7 +6,7 @@ use std::rc::{Rc, Weak};
 use std::sync::{Arc, OnceLock};
 
 use thalweg_config::BrokerConfig;
-use thalweg_engine::reactor::sync::{Latch, Notified, Notify};
+use thalweg_engine_core::reactor::sync::{Latch, Notified, Notify};
 use thalweg_lifecycle::{BrokerContext, FatalError, Host};
 use thalweg_metadata::{Broker, Metadata, MetadataImage};
 use thalweg_replication::ReplicaManager;

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse, ApiKey};
-use thalweg_engine::reactor::sync::Semaphore;
+use thalweg_engine_core::reactor::sync::Semaphore;
 use thalweg_lifecycle::{ProducerIdLease, take_producer_ids};
 use thalweg_metadata::ChangeError;
 use thalweg_runtime::{CONTROLLER_SHARD, Shard, detached_call_on};

@@ -9,8 +9,8 @@ use std::collections::HashSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::reactor::sync::{OwnedPermit, Semaphore};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::reactor::sync::{OwnedPermit, Semaphore};
 use thalweg_lifecycle::{FatalError, Host, reconfigure_logs};
 use thalweg_metadata::{MetadataDelta, MetadataImage, feature, tiering};
 use thalweg_replication::ReplicaManager;

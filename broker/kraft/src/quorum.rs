@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use kafka_protocol::messages::ApiVersionsResponse;
-use thalweg_engine::reactor::Io;
-use thalweg_engine::reactor::sync::{Notified, Notify};
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::reactor::sync::{Notified, Notify};
 use thalweg_net::{Connector, Endpoint};
 
 use crate::config::{KraftConfig, distinct};

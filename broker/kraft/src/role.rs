@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::id::PartitionId;
 use thalweg_metadata::{MetadataDelta, MetadataImage, Topic};
 use thalweg_replication::{ReplicaManager, RoleChange, UpdateReason};
 

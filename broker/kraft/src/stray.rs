@@ -9,11 +9,11 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use thalweg_engine::canary::Canary;
-use thalweg_engine::format::topic_id;
-use thalweg_engine::id::{PartitionId, TopicPartition};
-use thalweg_engine::log::Log;
-use thalweg_engine::reactor::sync::OwnedPermit;
+use thalweg_engine_core::canary::Canary;
+use thalweg_engine_core::format::topic_id;
+use thalweg_engine_core::id::{PartitionId, TopicPartition};
+use thalweg_engine_core::log::Log;
+use thalweg_engine_core::reactor::sync::OwnedPermit;
 use thalweg_metadata::MetadataImage;
 use thalweg_replication::ReplicaManager;
 use thalweg_runtime::{join_in_batches, on_all_shards};

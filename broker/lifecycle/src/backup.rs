@@ -20,10 +20,10 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use thalweg_config::{BrokerConfig, DynamicConfig, topic_key};
-use thalweg_engine::format::transaction_index::AbortedTransaction;
-use thalweg_engine::format::{epoch_checkpoint, topic_id};
-pub use thalweg_engine::handover::{INCOMPLETE_NAME, MEMBER_BACKUP_MARK_NAME as MEMBER_MARK_NAME};
-use thalweg_engine::log::{Log, LogCut};
+use thalweg_engine_core::format::transaction_index::AbortedTransaction;
+use thalweg_engine_core::format::{epoch_checkpoint, topic_id};
+pub use thalweg_engine_core::handover::{INCOMPLETE_NAME, MEMBER_BACKUP_MARK_NAME as MEMBER_MARK_NAME};
+use thalweg_engine_core::log::{Log, LogCut};
 
 pub use cut::{CutHost, CutService};
 pub use exchange::serve;

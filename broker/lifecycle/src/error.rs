@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use thalweg_engine::error::StartError;
+use thalweg_engine_core::error::StartError;
 
 /// Why the broker cannot start or continue. The error is unrecoverable, so it is only a message for the operator.
 #[derive(Debug, thiserror::Error)]

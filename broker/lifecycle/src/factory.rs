@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_config::{BrokerConfig, DynamicConfig};
-use thalweg_engine::handover::Handover;
+use thalweg_engine_core::handover::Handover;
 use thalweg_metadata::{ControlPlane, Metadata, Pending};
 use thalweg_net::Connector;
 use thalweg_replication::{ReplicaManager, RoleSource};

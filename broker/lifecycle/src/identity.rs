@@ -9,10 +9,10 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use thalweg_config::{BrokerConfig, ClusterIdVariable};
-use thalweg_engine::format::meta_properties::{self, FILE_NAME, MetaProperties, MetaVersion};
-use thalweg_engine::format::{Malformed, topic_id};
-use thalweg_engine::reactor::Io;
-use thalweg_engine::small_file::replace_file;
+use thalweg_engine_core::format::meta_properties::{self, FILE_NAME, MetaProperties, MetaVersion};
+use thalweg_engine_core::format::{Malformed, topic_id};
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::small_file::replace_file;
 use uuid::Uuid;
 
 use crate::error::FatalError;

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use thalweg_engine::clean::CleanerOptions;
+use thalweg_engine_core::clean::CleanerOptions;
 use thalweg_metadata::{Metadata, Topic, log_options};
 use thalweg_runtime::{Shard, Sharded, on_all_shards};
 

@@ -4,9 +4,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use thalweg_engine::handover::{ENGINE_MARK_NAME, MULTIPLE_DIRS_MARK_NAME};
-use thalweg_engine::reactor::Io;
-use thalweg_engine::small_file::write_synced;
+use thalweg_engine_core::handover::{ENGINE_MARK_NAME, MULTIPLE_DIRS_MARK_NAME};
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::small_file::write_synced;
 
 /// The marks in the log directories at startup.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use thalweg_engine::error::{IoFailure, StartError};
-use thalweg_engine::io::{DriverChoice, DriverOptions};
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::error::{IoFailure, StartError};
+use thalweg_engine_core::io::{DriverChoice, DriverOptions};
+use thalweg_engine_core::reactor::Io;
 
 use crate::error::FatalError;
 

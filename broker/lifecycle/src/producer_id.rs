@@ -6,7 +6,7 @@
 use std::cell::{Cell, RefCell};
 use std::ops::Range;
 
-use thalweg_engine::reactor::sync::Semaphore;
+use thalweg_engine_core::reactor::sync::Semaphore;
 
 use crate::bounds::{PRODUCER_ID_LEASE_MAX, PRODUCER_ID_LEASE_SHARE};
 

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use thalweg_config::BrokerConfig;
 use thalweg_config::tiered::TieredStorage;
-use thalweg_engine::remote_part;
+use thalweg_engine_core::remote_part;
 
 use crate::error::FatalError;
 

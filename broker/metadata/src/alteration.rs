@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use thalweg_config::{self as config, DynamicConfig, InvalidDynamicConfig, InvalidTopicConfig, Key, Kind};
-use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord};
+use thalweg_engine_core::format::metadata_record::{ConfigRecord, MetadataRecord};
 
 pub use self::segment_list::check_list_edits;
 use crate::bounds::{CONFIG_TEXT_BYTES_MAX, DYNAMIC_SETTINGS_MAX};

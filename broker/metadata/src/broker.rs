@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use thalweg_config::Protocol;
-use thalweg_engine::format::metadata_record::{BrokerEndpoint, RegisterBrokerRecord};
+use thalweg_engine_core::format::metadata_record::{BrokerEndpoint, RegisterBrokerRecord};
 use thalweg_net::Endpoint;
 use uuid::Uuid;
 

@@ -9,7 +9,9 @@ use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use thalweg_config::{BrokerConfig, TopicConfig};
-use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord};
+use thalweg_engine_core::format::metadata_record::{
+    ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord,
+};
 use uuid::Uuid;
 
 use crate::bounds::{CONFIG_TEXT_BYTES_MAX, PARTITIONS_PER_CREATION_MAX};

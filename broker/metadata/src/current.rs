@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
-use thalweg_engine::format::metadata_record::MetadataRecord;
+use thalweg_engine_core::format::metadata_record::MetadataRecord;
 use thalweg_net::Endpoint;
 
 use crate::broker::AdvertisedListener;
@@ -106,7 +106,7 @@ impl Metadata {
 
 #[cfg(test)]
 mod tests {
-    use thalweg_engine::format::metadata_record::RemoveTopicRecord;
+    use thalweg_engine_core::format::metadata_record::RemoveTopicRecord;
 
     use super::*;
 

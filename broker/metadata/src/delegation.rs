@@ -12,7 +12,7 @@ use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use ring::hmac;
 use thalweg_config::{DelegationConfig, Mechanism, Secret};
-use thalweg_engine::format::metadata_record::{
+use thalweg_engine_core::format::metadata_record::{
     DelegationTokenRecord, MetadataRecord, RemoveDelegationTokenRecord,
 };
 use thalweg_runtime::occupancy::Occupancy;

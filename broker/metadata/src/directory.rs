@@ -1,6 +1,6 @@
 //! The reserved ids of log directories (KIP-858).
 
-use thalweg_engine::format::metadata_record::PartitionRecord;
+use thalweg_engine_core::format::metadata_record::PartitionRecord;
 use uuid::Uuid;
 
 /// The replica is older than directory ids, or comes from ZooKeeper.

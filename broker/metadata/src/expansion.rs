@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::format::metadata_record::MetadataRecord;
+use thalweg_engine_core::format::metadata_record::MetadataRecord;
 
 use crate::catalog::{Catalog, ReplicaLayout, check_cordons, check_replicas, check_replication_factor};
 use crate::creation;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use thalweg_config::GroupOverrides;
-use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord};
+use thalweg_engine_core::format::metadata_record::{ConfigRecord, MetadataRecord};
 
 /// The resource type of a group, in requests and in a [`ConfigRecord`].
 pub const GROUP_RESOURCE: i8 = 32;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 use thalweg_config::{BrokerConfig, GroupOverrides, GroupSettings, TopicConfig};
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::id::PartitionId;
 use thalweg_net::Endpoint;
 use thalweg_runtime::bounds::DISPOSED_ENTRIES_MIN;
 use thalweg_runtime::drop_off_shard;

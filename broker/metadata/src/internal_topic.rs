@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use thalweg_config::BrokerConfig;
-use thalweg_engine::log::{Durability, LogOptions};
+use thalweg_engine_core::log::{Durability, LogOptions};
 
 /// The topic that holds all groups and their committed offsets.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";

@@ -1,6 +1,6 @@
 //! Validates topic names, with Kafka's messages.
 
-use thalweg_engine::format::names::{self, IllegalTopicName};
+use thalweg_engine_core::format::names::{self, IllegalTopicName};
 
 use crate::dialect::ErrorMessage;
 

@@ -5,7 +5,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use thalweg_engine::format::metadata_record::{PartitionChangeRecord, PartitionRecord};
+use thalweg_engine_core::format::metadata_record::{PartitionChangeRecord, PartitionRecord};
 use uuid::Uuid;
 
 use crate::bounds::PLACEMENTS_MAX;

@@ -6,8 +6,10 @@
 //! a Kafka that still has the topic, and are kept.
 
 use rpds::RedBlackTreeMapSync;
-use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord, RemoveTopicRecord, TopicRecord};
-use thalweg_engine::format::topic_id;
+use thalweg_engine_core::format::metadata_record::{
+    ConfigRecord, MetadataRecord, RemoveTopicRecord, TopicRecord,
+};
+use thalweg_engine_core::format::topic_id;
 use thalweg_runtime::bounds::DISPOSED_ENTRIES_MIN;
 use thalweg_runtime::drop_off_shard;
 use uuid::Uuid;

@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use thalweg_config::DynamicConfig;
-use thalweg_engine::format::metadata_record::{MetadataRecord, PartitionChangeRecord, PartitionRecord};
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::format::metadata_record::{MetadataRecord, PartitionChangeRecord, PartitionRecord};
+use thalweg_engine_core::id::PartitionId;
 use uuid::Uuid;
 
 pub use self::settings::resolve as resolve_topic_config;

@@ -1,6 +1,6 @@
 //! A snapshot: the whole image as records, which replace the earlier ones in the metadata log.
 
-use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord, ProducerIdsRecord};
+use thalweg_engine_core::format::metadata_record::{ConfigRecord, MetadataRecord, ProducerIdsRecord};
 
 use crate::image::MetadataImage;
 use crate::{acl, creation};
@@ -40,7 +40,7 @@ pub fn each_record(image: &MetadataImage) -> impl Iterator<Item = MetadataRecord
 
 #[cfg(test)]
 mod tests {
-    use thalweg_engine::format::metadata_record::{
+    use thalweg_engine_core::format::metadata_record::{
         AccessControlEntryRecord, DelegationTokenRecord, RemoveAccessControlEntryRecord,
         RemoveDelegationTokenRecord,
     };

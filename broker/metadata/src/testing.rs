@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use thalweg_engine::format::metadata_record::{MetadataRecord, PartitionRecord, TopicRecord};
+use thalweg_engine_core::format::metadata_record::{MetadataRecord, PartitionRecord, TopicRecord};
 use uuid::Uuid;
 
 use crate::creation::{partition_record, plan};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord};
+use thalweg_engine_core::format::metadata_record::{ConfigRecord, MetadataRecord};
 
 /// Credentials by user name. Cloning is cheap.
 #[derive(Debug, Clone, Default)]

@@ -201,7 +201,7 @@ mod tests {
     use std::sync::Arc;
 
     use kafka_protocol::error::ResponseError;
-    use thalweg_engine::format::metadata_record::{MetadataRecord, PartitionRecord, TopicRecord};
+    use thalweg_engine_core::format::metadata_record::{MetadataRecord, PartitionRecord, TopicRecord};
     use uuid::Uuid;
 
     use super::*;

@@ -7,7 +7,7 @@ use std::future::poll_fn;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::reactor::Io;
 
 use crate::bounds::{SURVEY_IDLE_AFTER, SURVEY_INTERVAL};
 

@@ -5,7 +5,7 @@
 use std::fmt::{Display, Write};
 use std::time::Duration;
 
-use thalweg_engine::meter::{BUCKET_BOUNDS, HistogramSnapshot};
+use thalweg_engine_core::meter::{BUCKET_BOUNDS, HistogramSnapshot};
 
 pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 

@@ -5,8 +5,8 @@ use std::io;
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::io::Monotonic;
 use thalweg_metadata::Reassignment;
 
 use crate::bounds::SURVEY_AGE_MAX;

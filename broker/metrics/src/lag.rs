@@ -7,7 +7,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::id::PartitionId;
 use thalweg_metadata::Partition as PartitionState;
 
 use crate::findings::Measurement;

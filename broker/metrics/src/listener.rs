@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
 
 use nix::sys::socket;
-use thalweg_engine::reactor::explain_thread_failure;
+use thalweg_engine_core::reactor::explain_thread_failure;
 
 use crate::bounds::{ACCEPT_PAUSE, HTTP_CONNECTIONS_MAX, HTTP_STACK_BYTES};
 use crate::host::Hosts;

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thalweg_coordinator::group::Positions;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::ZeroCopyStats;
-use thalweg_engine::log::{ColdTotals, Traffic};
-use thalweg_engine::meter::HistogramSnapshot;
-use thalweg_engine::reactor::Stalls;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::io::ZeroCopyStats;
+use thalweg_engine_core::log::{ColdTotals, Traffic};
+use thalweg_engine_core::meter::HistogramSnapshot;
+use thalweg_engine_core::reactor::Stalls;
 use thalweg_metadata::ControllerStatistics;
 use thalweg_net::Encryption;
 use thalweg_replication::{ReplicaStatus, ReplicationTotals};

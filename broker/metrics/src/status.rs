@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 use thalweg_config::{ConfigSource, Synonym, describe_broker};
-use thalweg_engine::meter::BUCKET_BOUNDS;
+use thalweg_engine_core::meter::BUCKET_BOUNDS;
 
 use crate::cluster::Cluster;
 use crate::findings::Reassignments;

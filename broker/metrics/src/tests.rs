@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use thalweg_engine::meter::HistogramSnapshot;
+use thalweg_engine_core::meter::HistogramSnapshot;
 use thalweg_metadata::{Metadata, MetadataImage};
 use thalweg_tiered::service::TopicStatistics;
 
@@ -49,7 +49,7 @@ fn source_of(image: MetadataImage, shard: ShardMetrics) -> Source {
         shards: vec![Arc::new(shard)],
         apis: Arc::default(),
         started: SystemTime::now(),
-        driver: thalweg_engine::io::DriverChoice::Epoll.select().ok(),
+        driver: thalweg_engine_core::io::DriverChoice::Epoll.select().ok(),
     }
 }
 

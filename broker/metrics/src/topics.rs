@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
-use thalweg_engine::log::Traffic;
+use thalweg_engine_core::log::Traffic;
 use thalweg_metadata::Topic;
 use uuid::Uuid;
 

@@ -7,9 +7,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
-use thalweg_engine::io::SelectedDriver;
-use thalweg_engine::log::Traffic;
-use thalweg_engine::meter::HistogramSnapshot;
+use thalweg_engine_core::io::SelectedDriver;
+use thalweg_engine_core::log::Traffic;
+use thalweg_engine_core::meter::HistogramSnapshot;
 use thalweg_metadata::{Metadata, MetadataImage};
 use uuid::Uuid;
 

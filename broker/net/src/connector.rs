@@ -11,7 +11,7 @@ use rustls::ClientConfig;
 use thalweg_config::{
     BrokerConfig, ConfigError, ControllerListener, TokenRenewal, broker_credentials, broker_token_renewal,
 };
-use thalweg_engine::reactor::Socket;
+use thalweg_engine_core::reactor::Socket;
 use thalweg_security::client::{AuthenticationFailure, Cause, Credentials, Login, TlsOptions, TokenSource};
 
 use crate::token::LoginToken;

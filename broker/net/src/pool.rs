@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
-use thalweg_engine::reactor::Io;
-use thalweg_engine::reactor::sync::Semaphore;
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::reactor::sync::Semaphore;
 
 use crate::bounds::{POOL_REQUESTS_PER_BROKER, POOL_TIMEOUT};
 use crate::connector::Connector;

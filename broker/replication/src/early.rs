@@ -20,7 +20,7 @@
 
 use std::cell::Cell;
 
-use thalweg_engine::canary::Canary;
+use thalweg_engine_core::canary::Canary;
 use thalweg_metadata::IsrProposal;
 
 use crate::leadership::Assignment;

@@ -1,6 +1,6 @@
 //! Whether a KRaft controller may elect this broker's replica although it is not in the ISR (KIP-966). Pure.
 
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::id::PartitionId;
 use thalweg_metadata::{MetadataImage, Partition, directory};
 
 /// Whether the controller may elect a replica that is outside the ISR. With ZooKeeper all fields are false.

@@ -11,8 +11,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use thalweg_engine::canary::Canary;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::canary::Canary;
+use thalweg_engine_core::io::Monotonic;
 use thalweg_metadata::IsrProposal;
 use uuid::Uuid;
 

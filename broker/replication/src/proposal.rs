@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use thalweg_engine::canary::Canary;
+use thalweg_engine_core::canary::Canary;
 use thalweg_metadata::{IsrOutcome, IsrProposal};
 
 use crate::bounds::{PROPOSAL_BACKOFF, STALE_PROPOSAL_BACKOFF};

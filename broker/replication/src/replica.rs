@@ -4,10 +4,10 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine::id::{ByPartition, PartitionId, TopicPartition};
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::log::Log;
-use thalweg_engine::reactor::sync::{Notify, Semaphore};
+use thalweg_engine_core::id::{ByPartition, PartitionId, TopicPartition};
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::log::Log;
+use thalweg_engine_core::reactor::sync::{Notify, Semaphore};
 
 use crate::early::EarlyReplication;
 use crate::leadership::{Assignment, Leadership};

@@ -11,9 +11,9 @@ mod quorum;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::io::sim::Prng;
-use thalweg_engine::log::EpochHistory;
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::log::EpochHistory;
+use thalweg_engine_sim::Prng;
 use thalweg_metadata::IsrProposal;
 
 use crate::divergence::{EpochEnd, truncation_offset};

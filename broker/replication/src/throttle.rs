@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 
 /// The burst allowance: up to this duration's worth of bytes may be transferred at once.
 const BURST: Duration = Duration::from_secs(1);

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, Once, PoisonError};
 use std::task::{Poll, Waker};
 use std::thread;
 
-use thalweg_engine::reactor::explain_thread_failure;
+use thalweg_engine_core::reactor::explain_thread_failure;
 
 /// Runs `work` on a new thread and waits for it without blocking the shard.
 ///

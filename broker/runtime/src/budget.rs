@@ -9,8 +9,8 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::log::ProducerBudget;
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::log::ProducerBudget;
 
 use crate::LogLimiter;
 use crate::bounds::{

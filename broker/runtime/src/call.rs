@@ -6,8 +6,8 @@
 use std::future::Future;
 use std::rc::Rc;
 
-use thalweg_engine::id::ShardId;
-use thalweg_engine::reactor::ShardGone;
+use thalweg_engine_core::id::ShardId;
+use thalweg_engine_core::reactor::ShardGone;
 
 use crate::join::join_independent;
 use crate::shard::Sharded;

@@ -7,8 +7,8 @@ use std::future::Future;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use thalweg_engine::id::ShardId;
-use thalweg_engine::reactor::ShardGone;
+use thalweg_engine_core::id::ShardId;
+use thalweg_engine_core::reactor::ShardGone;
 
 use crate::shard::{Shard, Sharded};
 

@@ -136,7 +136,7 @@ mod tests {
     use std::cell::Cell;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use thalweg_engine::reactor::sync::oneshot;
+    use thalweg_engine_core::reactor::sync::oneshot;
 
     use super::*;
 

@@ -9,10 +9,10 @@ use std::future::Future;
 use std::ops::Deref;
 use std::rc::{Rc, Weak};
 
-use thalweg_engine::id::{PartitionId, ShardId};
-use thalweg_engine::reactor::{Io, Mesh, MeshEnd, ShardGone};
-use thalweg_engine::runtime::ShardContext;
-use thalweg_engine::storage::Storage;
+use thalweg_engine_core::id::{PartitionId, ShardId};
+use thalweg_engine_core::reactor::{Io, Mesh, MeshEnd, ShardGone};
+use thalweg_engine_core::runtime::ShardContext;
+use thalweg_engine_core::storage::Storage;
 
 use crate::ticket::DetachedCalls;
 

@@ -5,12 +5,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thalweg_engine::id::ShardId;
-use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
-use thalweg_engine::reactor::{MeshEnd, ShardGone};
-use thalweg_engine::recovery::{RecoveryOptions, recover};
-use thalweg_engine::runtime::{EngineOptions, ShardContext, seeds};
-use thalweg_engine::storage::Storage;
+use thalweg_engine_core::id::ShardId;
+use thalweg_engine_core::reactor::{MeshEnd, ShardGone};
+use thalweg_engine_core::recovery::{RecoveryOptions, recover};
+use thalweg_engine_core::runtime::{EngineOptions, ShardContext, seeds};
+use thalweg_engine_core::storage::Storage;
+use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
 
 use crate::{Shard, call_on, detached_call_on, on_all_shards, scatter};
 
@@ -44,7 +44,7 @@ fn two_shards() -> (SimRunner, Vec<Rc<Shard>>) {
         shards: 2,
         journal_bytes_max: 64 << 20,
         write_behind_bytes: None,
-        direct_bytes_min: thalweg_engine::bounds::DIRECT_BYTES_MIN,
+        direct_bytes_min: thalweg_engine_core::bounds::DIRECT_BYTES_MIN,
         shared_syncs: Default::default(),
         cache_bytes: 16 << 20,
         cold_read_rate: None,

@@ -3,7 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 
-use thalweg_engine::reactor::sync::Latch;
+use thalweg_engine_core::reactor::sync::Latch;
 
 /// The detached calls that a shard is waiting for.
 #[derive(Default)]

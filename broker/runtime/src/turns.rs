@@ -5,8 +5,8 @@
 
 use std::future::Future;
 
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::reactor::Io;
 
 use crate::bounds::{STEPS_PER_CLOCK_READING, STEPS_PER_TURN_MAX, WORK_PER_TURN};
 

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use kafka_protocol::error::ResponseError;
 use thalweg_coordinator::share_state::StateError;
-use thalweg_engine::error::ReadError;
+use thalweg_engine_core::error::ReadError;
 
 /// The error code and message of a failed fetch or acknowledgement.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::id::PartitionId;
 
 use crate::bounds::{ALL_SESSIONS_PARTITIONS_MAX, SESSION_PARTITIONS_MAX};
 

@@ -16,9 +16,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
 
-use thalweg_engine::format::metadata_record::{MetadataRecord, RemoveTopicRecord};
-use thalweg_engine::format::topic_id;
-use thalweg_engine::id::{PartitionId, ShardId};
+use thalweg_engine_core::format::metadata_record::{MetadataRecord, RemoveTopicRecord};
+use thalweg_engine_core::format::topic_id;
+use thalweg_engine_core::id::{PartitionId, ShardId};
 use thalweg_metadata::bounds::PARTITIONS_PER_CREATION_MAX;
 use thalweg_metadata::{InternalTopic, MetadataImage, creation, pending_deletion};
 use uuid::Uuid;

@@ -9,8 +9,8 @@
 
 use std::sync::Arc;
 
-use thalweg_engine::format::metadata_record::MetadataRecord;
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::format::metadata_record::MetadataRecord;
+use thalweg_engine_core::id::PartitionId;
 use thalweg_lifecycle::bounds::TOPICS_PER_TURN;
 use thalweg_metadata::alteration::{self, Alteration, AlterationError};
 use thalweg_metadata::bounds::PARTITIONS_PER_CREATION_MAX;

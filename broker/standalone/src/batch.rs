@@ -5,7 +5,7 @@
 //! that they are skipped, and the earlier records still hold.
 
 use bytes::Bytes;
-use thalweg_engine::format::metadata_record::{DecodeError, MetadataRecord};
+use thalweg_engine_core::format::metadata_record::{DecodeError, MetadataRecord};
 use thalweg_metadata::{ChangeError, Contradiction, ImageBuilder, MetadataImage};
 use thalweg_protocol::batch::{BatchBuilder, BatchView, RecordError};
 use thalweg_runtime::{EventLoop, InTurns, Turns};
@@ -187,7 +187,7 @@ impl Reader {
 
 #[cfg(test)]
 mod tests {
-    use thalweg_engine::format::metadata_record::TopicRecord;
+    use thalweg_engine_core::format::metadata_record::TopicRecord;
     use thalweg_protocol::batch::BatchHeaderWalker;
     use thalweg_runtime::testing::{FakeLoop, at_once};
     use uuid::Uuid;

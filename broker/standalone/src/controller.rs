@@ -17,11 +17,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use thalweg_engine::clean::CleanerOptions;
-use thalweg_engine::format::metadata_record::{MetadataRecord, ProducerIdsRecord, RemoveTopicRecord};
-use thalweg_engine::format::topic_id;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::reactor::sync::Semaphore;
+use thalweg_engine_core::clean::CleanerOptions;
+use thalweg_engine_core::format::metadata_record::{MetadataRecord, ProducerIdsRecord, RemoveTopicRecord};
+use thalweg_engine_core::format::topic_id;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::reactor::sync::Semaphore;
 use thalweg_lifecycle::bounds::PRODUCER_ID_BLOCK;
 use thalweg_lifecycle::take_producer_ids;
 use thalweg_metadata::creation::{self, Creation, CreationError, PartitionBudget, TopicSpec};

@@ -5,8 +5,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use thalweg_engine::format::metadata_record::{MetadataRecord, PartitionRecord, UnregisterBrokerRecord};
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::format::metadata_record::{MetadataRecord, PartitionRecord, UnregisterBrokerRecord};
+use thalweg_engine_core::id::PartitionId;
 use thalweg_metadata::creation::partition_record;
 use thalweg_metadata::{Broker, ImageBuilder, Topic};
 

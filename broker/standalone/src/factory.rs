@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_config::DynamicConfig;
-use thalweg_engine::recovery::preview;
+use thalweg_engine_core::recovery::preview;
 use thalweg_lifecycle::{
     BrokerContext, ControlPlaneFactory, FatalError, Identity, Lifecycle, Selection, SelectionInput, Selector,
     with_reactor,

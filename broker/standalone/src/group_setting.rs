@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 
-use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord};
+use thalweg_engine_core::format::metadata_record::{ConfigRecord, MetadataRecord};
 use thalweg_metadata::GROUP_RESOURCE;
 
 const KEY_PREFIX: &str = "group:";

@@ -5,9 +5,9 @@
 use std::path::{Path, PathBuf};
 
 use thalweg_config::initial_users::{self, FILE_NAME, InitialUser};
-use thalweg_engine::format::metadata_record::MetadataRecord;
-use thalweg_engine::reactor::Io;
-use thalweg_engine::small_file::read_file;
+use thalweg_engine_core::format::metadata_record::MetadataRecord;
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::small_file::read_file;
 use thalweg_metadata::user_record;
 
 /// Why the users of the file cannot be created.

@@ -7,12 +7,12 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use thalweg_config::BrokerConfig;
-use thalweg_engine::clean::CleanerOptions;
-use thalweg_engine::id::{PartitionId, ShardId, TopicPartition};
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::log::LogOptions;
-use thalweg_engine::reactor::Task;
-use thalweg_engine::reactor::sync::Semaphore;
+use thalweg_engine_core::clean::CleanerOptions;
+use thalweg_engine_core::id::{PartitionId, ShardId, TopicPartition};
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::log::LogOptions;
+use thalweg_engine_core::reactor::Task;
+use thalweg_engine_core::reactor::sync::Semaphore;
 use thalweg_lifecycle::bounds::LOG_CHANGES_MAX;
 use thalweg_lifecycle::{BrokerContext, Host, reconfigure_logs};
 use thalweg_metadata::{Metadata, Topic, log_options};

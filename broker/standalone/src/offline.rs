@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use thalweg_config::{Key, describe_topic, topic_key};
-use thalweg_engine::format::metadata_record::RemoveTopicRecord;
+use thalweg_engine_core::format::metadata_record::RemoveTopicRecord;
 use thalweg_lifecycle::backup::{RETENTION_KEYS, TopicDefaults};
 use thalweg_metadata::creation::{CreationFault, TopicSpec};
 use thalweg_metadata::{BrokerInfo, MetadataImage, creation, pending_deletion};

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thalweg_config::tiered::ListTopicConfig;
-use thalweg_engine::id::TopicPartition;
-use thalweg_engine::reactor::sync::{SenderGone, oneshot};
+use thalweg_engine_core::id::TopicPartition;
+use thalweg_engine_core::reactor::sync::{SenderGone, oneshot};
 use thalweg_lifecycle::{BrokerContext, FatalError, Host, Lifecycle, ProducerIdLease};
 use thalweg_metadata::acl::{Binding, Filter};
 use thalweg_metadata::delegation::TokenError;

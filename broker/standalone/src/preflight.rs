@@ -6,9 +6,9 @@
 use std::path::{Path, PathBuf};
 
 use thalweg_config::DynamicConfig;
-use thalweg_engine::id::{METADATA_TOPIC_ID, PartitionId};
-use thalweg_engine::reactor::Io;
-use thalweg_engine::recovery::preview::{self, FoundPartition, PreviewDepth};
+use thalweg_engine_core::id::{METADATA_TOPIC_ID, PartitionId};
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::recovery::preview::{self, FoundPartition, PreviewDepth};
 use thalweg_lifecycle::bounds::TOPICS_PER_TURN;
 use thalweg_metadata::MetadataImage;
 

@@ -10,13 +10,13 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use thalweg_engine::error::{AppendError, Corruption, ReadError, StorageError};
-use thalweg_engine::format::metadata_record::MetadataRecord;
-use thalweg_engine::id::{METADATA_TOPIC_ID, PartitionId, TopicPartition};
-use thalweg_engine::log::{Durability, Log, LogOptions, ReadRequest};
-use thalweg_engine::reactor::Io;
-use thalweg_engine::recovery::preview::LogPreview;
-use thalweg_engine::storage::Storage;
+use thalweg_engine_core::error::{AppendError, Corruption, ReadError, StorageError};
+use thalweg_engine_core::format::metadata_record::MetadataRecord;
+use thalweg_engine_core::id::{METADATA_TOPIC_ID, PartitionId, TopicPartition};
+use thalweg_engine_core::log::{Durability, Log, LogOptions, ReadRequest};
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::recovery::preview::LogPreview;
+use thalweg_engine_core::storage::Storage;
 use thalweg_metadata::{ChangeError, METADATA_TOPIC, MetadataImage, snapshot};
 use thalweg_protocol::batch::{BatchHeaderWalker, WalkStop};
 

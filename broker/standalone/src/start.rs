@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use thalweg_engine::format::metadata_record::MetadataRecord;
-use thalweg_engine::id::{METADATA_TOPIC_ID, PartitionId, ShardId};
-use thalweg_engine::log::LogOptions;
-use thalweg_engine::reactor::ShardGone;
+use thalweg_engine_core::format::metadata_record::MetadataRecord;
+use thalweg_engine_core::id::{METADATA_TOPIC_ID, PartitionId, ShardId};
+use thalweg_engine_core::log::LogOptions;
+use thalweg_engine_core::reactor::ShardGone;
 use thalweg_lifecycle::bounds::TOPICS_PER_TURN;
 use thalweg_lifecycle::{FatalError, Identity};
 use thalweg_metadata::{ImageBuilder, MetadataImage, Topic, pending_deletion};

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use thalweg_config::{BrokerConfig, StoredListeners};
-use thalweg_engine::io::SelectedDriver;
+use thalweg_engine_core::io::SelectedDriver;
 use thalweg_lifecycle::backup::check_startable;
 use thalweg_lifecycle::{
     BrokerContext, ControlPlaneFactory, Identity, Selector, StopRequest, identity, select,

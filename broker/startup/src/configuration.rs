@@ -98,7 +98,7 @@ fn resolve(
     // stall whenever the quota is exhausted.
     let cores = std::thread::available_parallelism().map_err(StartupError::Cores)?;
     let data_bytes_max = getrlimit(Resource::RLIMIT_DATA).map_or(u64::MAX, |(soft, _)| soft);
-    let memory_bytes = thalweg_engine::io::memory_limit_bytes().min(data_bytes_max);
+    let memory_bytes = thalweg_engine_core::io::memory_limit_bytes().min(data_bytes_max);
     let (mut config, mut warnings) =
         configure(control_planes, properties, memory::usable_cores(cores.get(), memory_bytes))
             .map_err(|source| StartupError::Config { place: place(&source.to_string()), source })?;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use thalweg_config::{ConfigError, PropertiesError, VariableError};
-use thalweg_engine::dir_lock::LockError;
+use thalweg_engine_core::dir_lock::LockError;
 use thalweg_lifecycle::FatalError;
 use thalweg_lifecycle::backup::BackupError;
 use thalweg_lifecycle::identity::IdentityError;

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 use nix::unistd::{AccessFlags, access};
-use thalweg_engine::dir_lock::{DirLock, LockError};
-use thalweg_engine::format::meta_properties;
-use thalweg_engine::handover::KRAFT_MARK_NAME;
+use thalweg_engine_core::dir_lock::{DirLock, LockError};
+use thalweg_engine_core::format::meta_properties;
+use thalweg_engine_core::handover::KRAFT_MARK_NAME;
 use thalweg_lifecycle::identity;
 use thalweg_metadata::METADATA_LOG;
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::error::{ParseResponseErrorCode, ResponseError};
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::meter::{Counter, Histogram};
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::meter::{Counter, Histogram};
+use thalweg_engine_core::reactor::Io;
 use thalweg_metadata::quota::Kind;
 
 use crate::kafka::{RequestKind, Statistics};

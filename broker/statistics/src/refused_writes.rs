@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 
 use crate::bounds::{
     LOG_REPEAT_INTERVAL, LOGGED_BYTES_MAX, REFUSED_WRITE_AGE_MAX, REFUSED_WRITE_KINDS_MAX,

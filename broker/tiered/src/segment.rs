@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::log::EpochStart;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::EpochStart;
 use uuid::Uuid;
 
 /// Identifies one attempt to upload a segment.

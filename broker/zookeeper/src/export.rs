@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use thalweg_engine::format::metadata_record::DelegationTokenRecord;
+use thalweg_engine_core::format::metadata_record::DelegationTokenRecord;
 use thalweg_metadata::acl::Binding;
 use thalweg_metadata::quota::Entity;
 use uuid::Uuid;

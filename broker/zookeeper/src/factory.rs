@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_config::{BrokerConfig, ConnectString, is_listener_setting};
-use thalweg_engine::recovery::preview;
+use thalweg_engine_core::recovery::preview;
 use thalweg_lifecycle::{BrokerContext, ControlPlaneFactory, FatalError, Lifecycle, with_reactor};
 use thalweg_runtime::Shard;
 use thalweg_runtime::budget::MemoryBudget;

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thalweg_config::Protocol;
-use thalweg_engine::format::topic_id;
+use thalweg_engine_core::format::topic_id;
 use thalweg_metadata::{AdvertisedListener, FeatureLevel, Features};
 use uuid::Uuid;
 

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use thalweg_engine::reactor::sync::Notify;
+use thalweg_engine_core::reactor::sync::Notify;
 
 /// Set on a change and awaited by the reader. Several marks between two reads count as one.
 #[derive(Default)]

@@ -5,7 +5,7 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::fetch_snapshot_request::{PartitionSnapshot, SnapshotId, TopicSnapshot};
 use kafka_protocol::messages::{FetchRequest, FetchSnapshotRequest};
-use thalweg_engine::id::METADATA_TOPIC_ID;
+use thalweg_engine_core::id::METADATA_TOPIC_ID;
 use thalweg_metadata::METADATA_TOPIC;
 use thalweg_protocol::batch::BatchHeaderWalker;
 

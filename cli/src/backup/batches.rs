@@ -1,9 +1,9 @@
 //! Reads the records of the metadata log and the internal topics, and appends batches to a partition that is being restored.
 
-use thalweg_engine::format::epoch_checkpoint;
-use thalweg_engine::format::meta_properties::MetaProperties;
-use thalweg_engine::io::AlignedBuf;
-use thalweg_engine::log::is_legacy_format;
+use thalweg_engine_core::format::epoch_checkpoint;
+use thalweg_engine_core::format::meta_properties::MetaProperties;
+use thalweg_engine_core::io::AlignedBuf;
+use thalweg_engine_core::log::is_legacy_format;
 use thalweg_metadata::MetadataImage;
 use thalweg_protocol::batch::{BatchView, HEADER_BYTES, Record, Records, stamp};
 use thalweg_standalone::offline::MetadataReader;

@@ -3,9 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
-use thalweg_engine::io::DriverChoice;
-use thalweg_engine::reactor::Io;
-use thalweg_engine::recovery::resolve::{self, Dispute};
+use thalweg_engine_core::io::DriverChoice;
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::recovery::resolve::{self, Dispute};
 use thalweg_lifecycle::backup::{INCOMPLETE_NAME, MANIFEST_NAME};
 
 use super::manifest::Manifest;

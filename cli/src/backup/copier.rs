@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use thalweg_engine::io::{AlignedBuf, PAGE_BYTES};
+use thalweg_engine_core::io::{AlignedBuf, PAGE_BYTES};
 
 use super::Result;
 use super::room::Room;

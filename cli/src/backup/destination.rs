@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
-use thalweg_engine::format::meta_properties::{self, MetaProperties};
-use thalweg_engine::handover::ENGINE_MARK_NAME;
+use thalweg_engine_core::format::meta_properties::{self, MetaProperties};
+use thalweg_engine_core::handover::ENGINE_MARK_NAME;
 use thalweg_lifecycle::backup::{INCOMPLETE_NAME, MANIFEST_NAME, MEMBER_MARK_NAME, PartitionCut};
 
 use super::backup_lock::BackupLock;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 
-use thalweg_engine::io::AlignedBuf;
+use thalweg_engine_core::io::AlignedBuf;
 use thalweg_protocol::batch::{
     BASE_OFFSET_AT, BASE_TIMESTAMP_AT, BATCH_LENGTH_AT, COUNT_AT, HEADER_BYTES, LAST_OFFSET_DELTA_AT,
     MAGIC_AT, MAX_TIMESTAMP_AT, PRODUCER_ID_AT,

@@ -3,9 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
-use thalweg_engine::checkpoint::BASE_NAME;
-use thalweg_engine::format::meta_properties::{self, MetaProperties, MetaVersion};
-use thalweg_engine::handover::{ENGINE_MARK_NAME, MULTIPLE_DIRS_MARK_NAME};
+use thalweg_engine_core::checkpoint::BASE_NAME;
+use thalweg_engine_core::format::meta_properties::{self, MetaProperties, MetaVersion};
+use thalweg_engine_core::handover::{ENGINE_MARK_NAME, MULTIPLE_DIRS_MARK_NAME};
 use thalweg_lifecycle::backup::MEMBER_MARK_NAME;
 use thalweg_metadata::METADATA_LOG;
 

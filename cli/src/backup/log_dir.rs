@@ -8,16 +8,16 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
-use thalweg_engine::checkpoint::BASE_NAME;
-use thalweg_engine::format::clean_shutdown;
-use thalweg_engine::format::meta_properties::{self, MetaProperties};
-use thalweg_engine::format::names::{DirectoryStage, PartitionDirectory};
-use thalweg_engine::format::offset_checkpoint::{
+use thalweg_engine_core::checkpoint::BASE_NAME;
+use thalweg_engine_core::format::clean_shutdown;
+use thalweg_engine_core::format::meta_properties::{self, MetaProperties};
+use thalweg_engine_core::format::names::{DirectoryStage, PartitionDirectory};
+use thalweg_engine_core::format::offset_checkpoint::{
     self, CLEANER_FILE_NAME, HIGH_WATERMARK_FILE_NAME, LOG_START_FILE_NAME, PartitionOffset,
     RECOVERY_POINT_FILE_NAME,
 };
-use thalweg_engine::handover::{GUARD_NAMES, KRAFT_MARK_NAME};
-use thalweg_engine::journal::held::HeldId;
+use thalweg_engine_core::handover::{GUARD_NAMES, KRAFT_MARK_NAME};
+use thalweg_engine_core::journal::held::HeldId;
 use thalweg_lifecycle::backup::{MANIFEST_NAME, PartitionCut, check_startable};
 use thalweg_metadata::METADATA_LOG;
 use thalweg_zookeeper::SESSION_FILE;

@@ -8,9 +8,9 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::Path;
 
-use thalweg_engine::format::names::{FileStage, SegmentFile};
-use thalweg_engine::format::offset_checkpoint::CLEANER_FILE_NAME;
-use thalweg_engine::format::topic_id;
+use thalweg_engine_core::format::names::{FileStage, SegmentFile};
+use thalweg_engine_core::format::offset_checkpoint::CLEANER_FILE_NAME;
+use thalweg_engine_core::format::topic_id;
 use thalweg_metadata::{METADATA_TOPIC, MetadataImage, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 
 use super::last_batch::{self, LastBatch};

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use thalweg_engine::format::names::{FileStage, SegmentFile, SegmentFileKind};
-use thalweg_engine::format::offset_checkpoint::LOG_START_FILE_NAME;
-use thalweg_engine::format::{epoch_checkpoint, meta_properties, partition_metadata};
+use thalweg_engine_core::format::names::{FileStage, SegmentFile, SegmentFileKind};
+use thalweg_engine_core::format::offset_checkpoint::LOG_START_FILE_NAME;
+use thalweg_engine_core::format::{epoch_checkpoint, meta_properties, partition_metadata};
 use thalweg_lifecycle::backup::{MANIFEST_NAME, TopicDefaults};
 
 use super::files::{self, Access, failed};

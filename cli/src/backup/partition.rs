@@ -13,11 +13,11 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use thalweg_engine::format::index::OffsetIndexView;
-use thalweg_engine::format::time_index::TimeIndexView;
-use thalweg_engine::format::transaction_index::{self, AbortedTransaction};
-use thalweg_engine::format::{epoch_checkpoint, partition_metadata};
-use thalweg_engine::log::FileKind;
+use thalweg_engine_core::format::index::OffsetIndexView;
+use thalweg_engine_core::format::time_index::TimeIndexView;
+use thalweg_engine_core::format::transaction_index::{self, AbortedTransaction};
+use thalweg_engine_core::format::{epoch_checkpoint, partition_metadata};
+use thalweg_engine_core::log::FileKind;
 use thalweg_lifecycle::backup::{MANIFEST_NAME, PartitionCut};
 use thalweg_protocol::batch::{BatchView, HEADER_BYTES};
 

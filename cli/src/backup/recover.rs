@@ -1,16 +1,16 @@
 //! `thalweg recover DIR...`: shows the partitions whose directory and journal disagree, and keeps the side that the operator chooses.
-//! The changes are those of [`thalweg_engine::recovery::resolve`], which deletes nothing.
+//! The changes are those of [`thalweg_engine_core::recovery::resolve`], which deletes nothing.
 
 use std::io::Write;
 use std::path::PathBuf;
 
 use nix::unistd::{Gid, Uid, geteuid, setegid, seteuid};
-use thalweg_engine::format::names::{DirectoryStage, PartitionDirectory};
-use thalweg_engine::format::topic_id;
-use thalweg_engine::id::{METADATA_TOPIC_ID, TopicPartition};
-use thalweg_engine::io::DriverChoice;
-use thalweg_engine::reactor::Io;
-use thalweg_engine::recovery::resolve::{self, Change, Dispute, HeldSide, Inspection, Records};
+use thalweg_engine_core::format::names::{DirectoryStage, PartitionDirectory};
+use thalweg_engine_core::format::topic_id;
+use thalweg_engine_core::id::{METADATA_TOPIC_ID, TopicPartition};
+use thalweg_engine_core::io::DriverChoice;
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::recovery::resolve::{self, Change, Dispute, HeldSide, Inspection, Records};
 
 use super::files::Access;
 use super::library;

@@ -4,7 +4,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{statfs, statvfs};
-use thalweg_engine::bounds::DISK_RESERVE_BYTES;
+use thalweg_engine_core::bounds::DISK_RESERVE_BYTES;
 
 use super::Result;
 use super::files::failed;

@@ -13,8 +13,8 @@ use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::socket::{AddressFamily, Backlog, SockFlag, SockType, UnixAddr, bind, listen, socket};
 use nix::sys::stat::{Mode, fchmod};
 use nix::unistd::geteuid;
-use thalweg_engine::format::names::check_topic_name;
-use thalweg_engine::format::topic_id;
+use thalweg_engine_core::format::names::check_topic_name;
+use thalweg_engine_core::format::topic_id;
 use thalweg_lifecycle::backup::{Cut, PartitionCut, SOCKET_NAME};
 use thalweg_metadata::{METADATA_TOPIC, MetadataImage};
 

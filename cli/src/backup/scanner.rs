@@ -1,6 +1,6 @@
 //! Scans a segment's bytes in chunks of any size, checks the CRC of each batch, and builds the indexes.
 
-use thalweg_engine::format::segment_index::{BatchSpan, IndexBytes, IndexLimits, SegmentIndexer};
+use thalweg_engine_core::format::segment_index::{BatchSpan, IndexBytes, IndexLimits, SegmentIndexer};
 use thalweg_protocol::batch::{
     ATTRIBUTES_AT, BATCH_LENGTH_AT, CRC_AT, HEADER_BYTES, LAST_OFFSET_DELTA_AT, LOG_OVERHEAD_BYTES, MAGIC_AT,
     MAX_TIMESTAMP_AT, NO_TIMESTAMP, PEEK_BYTES,

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use nix::fcntl::{FcntlArg, OFlag, PosixFadviseAdvice, fcntl, posix_fadvise};
-use thalweg_engine::format::names::{FileStage, SegmentFile, SegmentFileKind};
-use thalweg_engine::io::{AlignedBuf, PAGE_BYTES};
-use thalweg_engine::log::FileKind;
+use thalweg_engine_core::format::names::{FileStage, SegmentFile, SegmentFileKind};
+use thalweg_engine_core::io::{AlignedBuf, PAGE_BYTES};
+use thalweg_engine_core::log::FileKind;
 
 use super::Result;
 use super::files::{self, Access, failed};

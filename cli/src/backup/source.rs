@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 
 use nix::libc;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use thalweg_engine::format::meta_properties::MetaProperties;
-use thalweg_engine::format::{epoch_checkpoint, partition_metadata, snapshot, topic_id};
-use thalweg_engine::io::{AlignedBuf, PAGE_BYTES};
-use thalweg_engine::log::FileKind;
+use thalweg_engine_core::format::meta_properties::MetaProperties;
+use thalweg_engine_core::format::{epoch_checkpoint, partition_metadata, snapshot, topic_id};
+use thalweg_engine_core::io::{AlignedBuf, PAGE_BYTES};
+use thalweg_engine_core::log::FileKind;
 use thalweg_lifecycle::backup::{PartitionCut, TopicDefaults};
 use uuid::Uuid;
 

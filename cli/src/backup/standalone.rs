@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use thalweg_engine::format::epoch_checkpoint;
+use thalweg_engine_core::format::epoch_checkpoint;
 use thalweg_metadata::internal_topic::OFFSETS_TOPIC;
 use thalweg_metadata::{METADATA_TOPIC, MetadataImage};
 

@@ -1,9 +1,9 @@
 use std::path::Path;
 
 use proptest::prelude::*;
-use thalweg_engine::format::index::OffsetIndexView;
-use thalweg_engine::format::snapshot;
-use thalweg_engine::log::FileKind;
+use thalweg_engine_core::format::index::OffsetIndexView;
+use thalweg_engine_core::format::snapshot;
+use thalweg_engine_core::log::FileKind;
 use thalweg_lifecycle::backup::PartitionCut;
 use thalweg_protocol::batch::BatchBuilder;
 

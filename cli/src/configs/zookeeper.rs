@@ -7,8 +7,8 @@ use std::io::Write;
 use std::time::Duration;
 
 use thalweg_config::{ClusterConfig, ConnectString};
-use thalweg_engine::io::DriverChoice;
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::io::DriverChoice;
+use thalweg_engine_core::reactor::Io;
 use thalweg_zookeeper::tools::{ConfigSession, ConfigSessionError, plain, sanitized};
 
 use super::changes::Changes;

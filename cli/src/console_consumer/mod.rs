@@ -21,7 +21,7 @@ use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{BorrowedMessage, Headers, Message, Timestamp};
-use thalweg_engine::format::names::check_topic_name;
+use thalweg_engine_core::format::names::check_topic_name;
 
 use self::formatter::{FormatError, Formatter, Incoming, RecordTimestamp};
 use self::options::{From, Settings, Source};

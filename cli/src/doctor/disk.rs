@@ -11,7 +11,7 @@ use nix::sys::statfs::{
     BTRFS_SUPER_MAGIC, EXT4_SUPER_MAGIC, FsType, NFS_SUPER_MAGIC, OVERLAYFS_SUPER_MAGIC, TMPFS_MAGIC, statfs,
 };
 use nix::sys::statvfs::statvfs;
-use thalweg_engine::bounds::DISK_RESERVE_BYTES;
+use thalweg_engine_core::bounds::DISK_RESERVE_BYTES;
 
 use super::Finding::{self, Advice, Fault, Good};
 use super::size;

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use thalweg_engine::io::{DriverChoice, KernelTls, SelectedDriver};
+use thalweg_engine_core::io::{DriverChoice, KernelTls, SelectedDriver};
 
 use super::Finding::{self, Advice, Fault, Good};
 use super::size;

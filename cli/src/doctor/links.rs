@@ -5,10 +5,10 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use thalweg_engine::format::names::PartitionDirectory;
-use thalweg_engine::io::DriverChoice;
-use thalweg_engine::reactor::Io;
-use thalweg_engine::recovery::broken_links;
+use thalweg_engine_core::format::names::PartitionDirectory;
+use thalweg_engine_core::io::DriverChoice;
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::recovery::broken_links;
 
 use super::Finding::{self, Fault};
 

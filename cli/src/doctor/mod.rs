@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 
 use thalweg_config::tiered::TieredStorage;
 use thalweg_control_planes::CONTROL_PLANES;
-use thalweg_engine::io::DriverChoice;
+use thalweg_engine_core::io::DriverChoice;
 use thalweg_security::placeholder;
 use thalweg_startup::{Configuration, Sources};
 

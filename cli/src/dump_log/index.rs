@@ -4,7 +4,7 @@
 use std::io::Write;
 use std::path::Path;
 
-use thalweg_engine::format::index::{ENTRY_BYTES, OffsetIndexView, OffsetPosition};
+use thalweg_engine_core::format::index::{ENTRY_BYTES, OffsetIndexView, OffsetPosition};
 
 use super::index_file::IndexFile;
 use super::source::Source;

@@ -1,6 +1,6 @@
 //! Messages of formats 0 and 1 as Kafka's tool shows them, which includes those with a wrong CRC.
 
-use thalweg_engine::log::blocking;
+use thalweg_engine_core::log::blocking;
 use thalweg_protocol::batch::{Codec, MAGIC_AT, TimestampType};
 use thalweg_protocol::message_set::{self, CRC_AT, Messages};
 

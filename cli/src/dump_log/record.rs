@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use thalweg_engine::log::blocking;
+use thalweg_engine_core::log::blocking;
 use thalweg_messages::Schema;
 use thalweg_messages::metadata::{
     KRaftVersionRecord, LeaderChangeMessage, SnapshotFooterRecord, SnapshotHeaderRecord, VotersRecord,

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::path::Path;
 
-use thalweg_engine::format::snapshot::{self, ABSENT, ProducerEntry};
+use thalweg_engine_core::format::snapshot::{self, ABSENT, ProducerEntry};
 
 use super::DumpError;
 use super::source::File;

@@ -4,8 +4,8 @@
 use std::io::Write;
 use std::path::Path;
 
-use thalweg_engine::format::index::OffsetIndexView;
-use thalweg_engine::format::time_index::{ENTRY_BYTES, NO_TIMESTAMP, TimeIndexView, TimestampOffset};
+use thalweg_engine_core::format::index::OffsetIndexView;
+use thalweg_engine_core::format::time_index::{ENTRY_BYTES, NO_TIMESTAMP, TimeIndexView, TimestampOffset};
 
 use super::batch::{Batch, Segment, View};
 use super::index_file::IndexFile;

@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
-use thalweg_engine::format::meta_properties;
+use thalweg_engine_core::format::meta_properties;
 use thalweg_messages::metadata::{NoOpRecord, Record};
 use thalweg_metadata::METADATA_TOPIC;
 use thalweg_metadata::feature;

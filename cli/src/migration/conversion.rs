@@ -252,7 +252,7 @@ fn acl(Binding { resource, entry }: &Binding) -> Record {
     .into()
 }
 
-fn token(token: &thalweg_engine::format::metadata_record::DelegationTokenRecord) -> Record {
+fn token(token: &thalweg_engine_core::format::metadata_record::DelegationTokenRecord) -> Record {
     DelegationTokenRecord {
         owner: str_bytes(&token.owner),
         requester: str_bytes(&token.requester),

@@ -24,8 +24,8 @@ use std::io::Write;
 use std::time::Duration;
 
 use thalweg_config::{BrokerConfig, ConnectString, resolve_file};
-use thalweg_engine::io::DriverChoice;
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::io::DriverChoice;
+use thalweg_engine_core::reactor::Io;
 use thalweg_zookeeper::tools::{ConfigSession, Export};
 
 use self::bootstrap::Bootstrap;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use thalweg_config::{BrokerConfig, TopicConfig, topic_key};
-use thalweg_engine::log::LogOptions;
+use thalweg_engine_core::log::LogOptions;
 use thalweg_metadata::quota::{Entity, Name, text_of};
 use thalweg_metadata::{MetadataImage, Topic, internal_topic, resolve_topic_config};
 use thalweg_zookeeper::tools::{Export, ExportedPartition, ExportedTopic, Settings};
@@ -167,7 +167,7 @@ pub(super) fn adapt_to_kraft(
 
 #[cfg(test)]
 pub(super) mod tests {
-    use thalweg_engine::format::metadata_record::ConfigRecord;
+    use thalweg_engine_core::format::metadata_record::ConfigRecord;
     use thalweg_metadata::{ImageBuilder, creation};
     use uuid::Uuid;
 

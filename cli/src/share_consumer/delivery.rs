@@ -5,7 +5,7 @@
 
 use std::ops::ControlFlow;
 
-use thalweg_engine::log::is_legacy_format;
+use thalweg_engine_core::log::is_legacy_format;
 use thalweg_messages::share_fetch_response::{AcquiredRecords, PartitionData};
 use thalweg_protocol::batch::{BatchHeaderWalker, BatchView, Records, TimestampType, WalkStop};
 use uuid::Uuid;

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use thalweg_engine::format::meta_properties::{self, FILE_NAME, MetaProperties};
+use thalweg_engine_core::format::meta_properties::{self, FILE_NAME, MetaProperties};
 
 /// The directory's `meta.properties`; None if it has none.
 ///

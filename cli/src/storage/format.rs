@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use thalweg_config::bounds::CLUSTER_ID_BYTES_MAX;
 use thalweg_config::{BrokerConfig, initial_users};
 use thalweg_control_planes::CONTROL_PLANES;
-use thalweg_engine::format::meta_properties::{self, FILE_NAME, MetaProperties, MetaVersion};
+use thalweg_engine_core::format::meta_properties::{self, FILE_NAME, MetaProperties, MetaVersion};
 use thalweg_lifecycle::{FormatItem, check_format};
 
 use super::node::{self, Node};

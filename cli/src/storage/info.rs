@@ -4,8 +4,8 @@ use std::io::Write;
 use std::path::Path;
 
 use thalweg_config::BrokerConfig;
-use thalweg_engine::format::meta_properties::{MetaProperties, MetaVersion};
-use thalweg_engine::format::topic_id;
+use thalweg_engine_core::format::meta_properties::{MetaProperties, MetaVersion};
+use thalweg_engine_core::format::topic_id;
 
 use super::{directory, node};
 use crate::failure::Failure;

@@ -20,7 +20,7 @@ use std::path::Path;
 
 use thalweg_config::{BrokerConfig, Properties};
 use thalweg_control_planes::CONTROL_PLANES;
-use thalweg_engine::format::topic_id;
+use thalweg_engine_core::format::topic_id;
 use thalweg_lifecycle::configure;
 use uuid::Uuid;
 

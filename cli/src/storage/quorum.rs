@@ -2,7 +2,7 @@
 //! voter's directory id.
 
 use thalweg_config::BrokerConfig;
-use thalweg_engine::format::topic_id;
+use thalweg_engine_core::format::topic_id;
 use uuid::Uuid;
 
 use super::node::{Node, is_set};

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use thalweg_engine::id::ShardId;
+use thalweg_engine_core::id::ShardId;
 
 use crate::bounds::{AFFINITY_BYTES_MAX, AFFINITY_REQUESTS_MIN};
 

@@ -21,10 +21,10 @@ use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::canary::Canary;
-use thalweg_engine::id::{PartitionId, ShardId};
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::log::{Isolation, Log, TimestampedOffset};
+use thalweg_engine_core::canary::Canary;
+use thalweg_engine_core::id::{PartitionId, ShardId};
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::log::{Isolation, Log, TimestampedOffset};
 use thalweg_messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use thalweg_messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use thalweg_messages::{ListOffsetsRequest, ListOffsetsResponse};

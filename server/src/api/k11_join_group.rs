@@ -11,7 +11,7 @@ use kafka_protocol::messages::JoinGroupRequest;
 use kafka_protocol::messages::join_group_response::{JoinGroupResponse, JoinGroupResponseMember};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_coordinator::group::{self, GroupError, Join, Joined, JoinedMember};
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::reactor::Io;
 use uuid::Uuid;
 
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};

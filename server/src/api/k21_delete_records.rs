@@ -15,10 +15,10 @@ use kafka_protocol::messages::DeleteRecordsRequest;
 use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
-use thalweg_engine::canary::Canary;
-use thalweg_engine::error::ReadError;
-use thalweg_engine::id::{PartitionId, ShardId};
-use thalweg_engine::volume::Volume;
+use thalweg_engine_core::canary::Canary;
+use thalweg_engine_core::error::ReadError;
+use thalweg_engine_core::id::{PartitionId, ShardId};
+use thalweg_engine_core::volume::Volume;
 use thalweg_metadata::{MetadataImage, tiering};
 use thalweg_replication::{LogStart, ReplicationWait, WaitCondition};
 use thalweg_runtime::{Turns, detached_call_on, scatter};

@@ -15,8 +15,8 @@ use kafka_protocol::messages::offset_for_leader_epoch_response::{
 };
 use kafka_protocol::messages::{OffsetForLeaderEpochRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::id::{PartitionId, ShardId};
-use thalweg_engine::log::EpochEnd;
+use thalweg_engine_core::id::{PartitionId, ShardId};
+use thalweg_engine_core::log::EpochEnd;
 use thalweg_protocol::wire::{Reader, WireError};
 use thalweg_runtime::{InTurns, Turns, scatter};
 

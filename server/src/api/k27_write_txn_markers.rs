@@ -9,7 +9,7 @@ use std::rc::Rc;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 use thalweg_coordinator::transaction::{self, MarkerError, MarkerRequest};
-use thalweg_engine::log::TransactionMarker;
+use thalweg_engine_core::log::TransactionMarker;
 use thalweg_messages::write_txn_markers_request::WritableTxnMarker;
 use thalweg_messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,

@@ -15,7 +15,7 @@ use kafka_protocol::messages::alter_replica_log_dirs_request::AlterReplicaLogDir
 use kafka_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsResponse,
 };
-use thalweg_engine::id::{PartitionId, ShardId};
+use thalweg_engine_core::id::{PartitionId, ShardId};
 use thalweg_runtime::scatter;
 
 use super::{Api, DataServices, Handler, Reply, Request, RequestError};

@@ -11,9 +11,9 @@ use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::id::{METADATA_TOPIC_ID, ShardId};
-use thalweg_engine::log::Log;
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::id::{METADATA_TOPIC_ID, ShardId};
+use thalweg_engine_core::log::Log;
+use thalweg_engine_core::reactor::Io;
 use thalweg_messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };

@@ -9,7 +9,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_config::DelegationConfig;
-use thalweg_engine::format::metadata_record::DelegationTokenRecord;
+use thalweg_engine_core::format::metadata_record::DelegationTokenRecord;
 use thalweg_metadata::delegation::{self, TokenRequest};
 
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, token};

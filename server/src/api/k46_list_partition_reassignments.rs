@@ -131,7 +131,7 @@ fn moving(topic: &Topic, partitions: impl IntoIterator<Item = i32>) -> Option<On
 
 #[cfg(test)]
 mod tests {
-    use thalweg_engine::format::metadata_record::PartitionChangeRecord;
+    use thalweg_engine_core::format::metadata_record::PartitionChangeRecord;
     use thalweg_runtime::testing::{FakeLoop, at_once};
 
     use super::*;

@@ -12,8 +12,8 @@ use kafka_protocol::messages::describe_producers_response::{
 };
 use kafka_protocol::messages::{DescribeProducersRequest, ProducerId};
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::id::{PartitionId, ShardId};
-use thalweg_engine::log::ProducerEntry;
+use thalweg_engine_core::id::{PartitionId, ShardId};
+use thalweg_engine_core::log::ProducerEntry;
 use thalweg_metadata::check_topic_name;
 use thalweg_runtime::{InTurns, Turns, scatter};
 

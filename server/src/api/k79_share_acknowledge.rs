@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::id::PartitionId;
 use thalweg_messages::share_acknowledge_response::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse,
 };

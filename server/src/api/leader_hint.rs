@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::id::PartitionId;
 use thalweg_metadata::MetadataImage;
 use thalweg_protocol::{CurrentLeader, NodeEndpoint};
 use thalweg_runtime::scatter;

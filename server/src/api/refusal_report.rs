@@ -1,8 +1,8 @@
 //! Tells the operator of the partitions that a Produce request was refused for.
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::error::RecordError;
-use thalweg_engine::format::topic_id;
+use thalweg_engine_core::error::RecordError;
+use thalweg_engine_core::format::topic_id;
 use thalweg_protocol::TopicRef;
 use thalweg_protocol::produce::ProduceRequest;
 use thalweg_statistics::refused_writes::{Write, is_routine};

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::{self, Decodable, Encodable};
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::log::FileRange;
-use thalweg_engine::reactor::sync::Latch;
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::log::FileRange;
+use thalweg_engine_core::reactor::sync::Latch;
 use thalweg_metadata::{Caller, Dialect};
 use thalweg_protocol::wire::WireError;
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use thalweg_config::BrokerConfig;
 use thalweg_coordinator::{GroupCoordinator, ShareCoordinator, TransactionCoordinator};
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::reactor::Io;
 use thalweg_metadata::{Alteration, AlterationError, Caller, ChangeError, ControlPlane, Metadata, Pending};
 use thalweg_replication::ReplicaManager;
 use thalweg_runtime::{InTurns, Shard};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use thalweg_config::AuthorizerConfig;
 use thalweg_coordinator::group::TopicFilter;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 use thalweg_metadata::Metadata;
 use thalweg_metadata::acl::{Acls, CLUSTER, Operation, Requester, ResourceKind, Verdict};
 

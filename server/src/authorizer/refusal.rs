@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 use thalweg_metadata::acl::{Operation, Requester, ResourceKind};
 
 use crate::bounds::{LOG_REPEAT_INTERVAL, LOGGED_BYTES_MAX};

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_coordinator::TransactionCoordinator;
-use thalweg_engine::reactor::sync::OwnedPermit;
+use thalweg_engine_core::reactor::sync::OwnedPermit;
 use thalweg_lifecycle::backup::CutHost;
 use thalweg_metadata::Pending;
 use thalweg_metrics::ShardMetrics;

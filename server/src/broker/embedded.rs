@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use tempfile::TempDir;
 use thalweg_config::Properties;
 use thalweg_control_planes::CONTROL_PLANES;
-use thalweg_engine::runtime::{Hosting, panic_message, spawn_embedded};
+use thalweg_engine_core::runtime::{Hosting, panic_message, spawn_embedded};
 use thalweg_lifecycle::StopRequest;
 use thalweg_lifecycle::backup::BackupRequests;
 use thalweg_metadata::AdvertisedListener;

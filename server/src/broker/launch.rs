@@ -1,8 +1,8 @@
 //! Takes a broker from its configuration to its shutdown. The server program and [`Broker::start`](super::Broker::start) both
 //! run this, and differ only in what they pass to it.
 
-use thalweg_engine::dir_lock::DirLock;
-use thalweg_engine::runtime::Hosting;
+use thalweg_engine_core::dir_lock::DirLock;
+use thalweg_engine_core::runtime::Hosting;
 use thalweg_lifecycle::backup::BackupRequests;
 use thalweg_lifecycle::{Selector, StopRequest};
 use thalweg_startup::{Configuration, Start, take_dirs};

@@ -1,7 +1,7 @@
 //! Tests a cluster member's limits on controller requests, and how it stores a user's credentials.
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::io::sim::{SimOptions, SimWorld};
+use thalweg_engine_sim::{SimOptions, SimWorld};
 
 use super::rig::{Rig, run, run_on};
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use thalweg_config::{describe_broker, resolve};
-use thalweg_engine::io::sim::{SimOptions, SimWorld};
-use thalweg_engine::reactor::Socket;
+use thalweg_engine_core::reactor::Socket;
+use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_metadata::{Alteration, ConfigEdit, ConfigResource, EditKind};
 use thalweg_zookeeper::testing::cluster;
 use thalweg_zookeeper::testing::node::{self, BrokerNode, path};

@@ -1,7 +1,7 @@
 //! How long a whole broker waits for a login.
 
 use bytes::{Bytes, BytesMut};
-use thalweg_engine::io::sim::{SimOptions, SimWorld};
+use thalweg_engine_sim::{SimOptions, SimWorld};
 
 use super::rig::run_on;
 use crate::bounds::LOGIN_TIMEOUT;

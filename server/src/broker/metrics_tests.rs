@@ -8,7 +8,7 @@ use bytes::Bytes;
 use kafka_protocol::protocol::StrBytes;
 use thalweg_config::Protocol;
 use thalweg_coordinator::group::{CommittedOffset, Identity, commit};
-use thalweg_engine::io::sim::{SimOptions, SimWorld};
+use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_metadata::{AdvertisedListener, TopicSpec};
 use thalweg_metrics::Source;
 use thalweg_metrics::testing::{busiest_topics, deliver_sample, lags, parse, respond, value};
@@ -66,7 +66,7 @@ fn source() -> (Rig, Source) {
         shards: vec![Arc::clone(&rig.shard.metrics)],
         apis: table::names(|_| true),
         started: SystemTime::now(),
-        driver: thalweg_engine::io::DriverChoice::Epoll.select().ok(),
+        driver: thalweg_engine_core::io::DriverChoice::Epoll.select().ok(),
     };
     (rig, source)
 }

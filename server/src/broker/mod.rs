@@ -52,7 +52,7 @@ pub use serve::{BrokerInstance, ServeError};
 pub use services::ShardServices;
 #[cfg(test)]
 pub(crate) use services::Shared;
-use thalweg_engine::runtime::Hosting;
+use thalweg_engine_core::runtime::Hosting;
 use thalweg_lifecycle::Selector;
 use thalweg_lifecycle::backup::BackupRequests;
 use thalweg_startup::{Configuration, Sources, StartupError};

@@ -1,4 +1,4 @@
-//! Removes group and other permissions from [private files](thalweg_engine::io::privacy) that an earlier version, a
+//! Removes group and other permissions from [private files](thalweg_engine_core::io::privacy) that an earlier version, a
 //! copy or a restore has left readable.
 
 use std::fs::{self, Permissions};
@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use thalweg_engine::io::privacy::is_private_name;
+use thalweg_engine_core::io::privacy::is_private_name;
 
 /// The permission bits of group and others.
 const SHARED: u32 = 0o077;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thalweg_config::resolve;
-use thalweg_engine::id::ShardId;
-use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
-use thalweg_engine::reactor::{Io, MeshEnd};
-use thalweg_engine::recovery::{RecoveryOptions, recover_with};
-use thalweg_engine::runtime::{ShardContext, seeds};
-use thalweg_engine::storage::Storage;
+use thalweg_engine_core::id::ShardId;
+use thalweg_engine_core::reactor::{Io, MeshEnd};
+use thalweg_engine_core::recovery::{RecoveryOptions, recover_with};
+use thalweg_engine_core::runtime::{ShardContext, seeds};
+use thalweg_engine_core::storage::Storage;
+use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
 use thalweg_lifecycle::{StopRequest, identity};
 use thalweg_metadata::Endpoint;
 use thalweg_net::Peer;

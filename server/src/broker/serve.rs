@@ -14,12 +14,12 @@ use std::time::{Duration, SystemTime};
 
 use nix::sys::resource::{Resource, getrlimit};
 use thalweg_config::BrokerConfig;
-use thalweg_engine::bounds::DIRECT_BYTES_MIN;
-use thalweg_engine::error::StartError;
-use thalweg_engine::handover::Handover;
-use thalweg_engine::io::SelectedDriver;
-use thalweg_engine::runtime::{self, EngineOptions, Hosting, RunMode};
-use thalweg_engine::volume::SharedSyncs;
+use thalweg_engine_core::bounds::DIRECT_BYTES_MIN;
+use thalweg_engine_core::error::StartError;
+use thalweg_engine_core::handover::Handover;
+use thalweg_engine_core::io::SelectedDriver;
+use thalweg_engine_core::runtime::{self, EngineOptions, Hosting, RunMode};
+use thalweg_engine_core::volume::SharedSyncs;
 use thalweg_lifecycle::backup::{self, BackupError, BackupRequests};
 use thalweg_lifecycle::{BrokerContext, ControlPlaneFactory, FatalError, Identity, StopRequest};
 use thalweg_metadata::CONTROLLER_SHARD;
@@ -107,7 +107,7 @@ pub(super) fn check(
         startup: Mutex::new(Startup { blocking: Blocking::OnThread, of_file: listeners.ok() }),
         metrics,
         tiered,
-        memory_limit: Some(memory_limit.min(thalweg_engine::io::memory_limit_bytes())),
+        memory_limit: Some(memory_limit.min(thalweg_engine_core::io::memory_limit_bytes())),
         hosting,
         readiness: Mutex::new(readiness),
         _metrics_listener: metrics_listener,

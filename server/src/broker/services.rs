@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use thalweg_config::BrokerConfig;
 use thalweg_coordinator::{GroupCoordinator, ShareCoordinator, TransactionCoordinator};
-use thalweg_engine::reactor::sync::Latch;
+use thalweg_engine_core::reactor::sync::Latch;
 use thalweg_lifecycle::Lifecycle;
 use thalweg_lifecycle::backup::CutService;
 use thalweg_metadata::{ControlPlane, Metadata};

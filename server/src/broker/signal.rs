@@ -11,7 +11,7 @@ use std::os::fd::AsFd;
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
-use thalweg_engine::reactor::explain_thread_failure;
+use thalweg_engine_core::reactor::explain_thread_failure;
 use thalweg_lifecycle::StopRequest;
 use thalweg_lifecycle::backup::BackupRequests;
 

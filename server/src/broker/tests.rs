@@ -7,8 +7,8 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_coordinator::transaction::deliver;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::log::TransactionMarker;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::TransactionMarker;
 use thalweg_metadata::{Alteration, AlterationError, ConfigEdit, ConfigResource, EditKind};
 use thalweg_zookeeper::testing::node::path;
 use thalweg_zookeeper::testing::{Op, cluster, readiness};
@@ -22,7 +22,7 @@ const LONG_RETENTION: &str = r#""retention.ms":"999999999999""#;
 /// `retention.ms` of the first log of a topic, and of the topic in the metadata if it is there.
 fn retention(rig: &Rig, (_, id, _): Topic) -> (Option<i64>, Option<Option<i64>>) {
     let topic = Uuid::from_u128(id);
-    let ms = |options: &thalweg_engine::log::LogOptions| {
+    let ms = |options: &thalweg_engine_core::log::LogOptions| {
         options.retention_ms.map(|ms| ms.to_string().parse().unwrap())
     };
     let log = rig.shard.storage.log(PartitionId { topic, index: 0 }).unwrap();

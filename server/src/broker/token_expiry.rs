@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_config::DelegationConfig;
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::reactor::Io;
 use thalweg_metadata::delegation::removal;
 use thalweg_metadata::{ControlPlane, Tokens};
 

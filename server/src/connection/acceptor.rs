@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thalweg_config::Listener;
-use thalweg_engine::io::{ListenOptions, ListenerId};
-use thalweg_engine::reactor::{Socket, Task};
+use thalweg_engine_core::io::{ListenOptions, ListenerId};
+use thalweg_engine_core::reactor::{Socket, Task};
 
 use super::admission::Gate;
 use super::{Arrival, Connections, LOG_LIMITER, adopt, relocation};

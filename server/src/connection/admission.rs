@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use thalweg_config::BrokerConfig;
 use thalweg_config::Windows;
-use thalweg_engine::id::ShardId;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::id::ShardId;
+use thalweg_engine_core::io::Monotonic;
 
 use crate::bounds::{ADDRESSES_KEPT_MAX, CONNECTIONS_HELD_MAX};
 use crate::quota::Rate;

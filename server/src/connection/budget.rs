@@ -12,8 +12,8 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use slab::Slab;
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::reactor::sync::{Notified, Notify};
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::reactor::sync::{Notified, Notify};
 
 use crate::bounds::{LARGE_REQUEST_BYTES, STALLED_REQUEST_TIMEOUT};
 

@@ -8,7 +8,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::Context;
 
-use thalweg_engine::reactor::{Io, Sleep};
+use thalweg_engine_core::reactor::{Io, Sleep};
 
 use super::pipeline::Pipeline;
 use crate::bounds::COALESCING_WAIT_MAX;
@@ -40,7 +40,7 @@ mod tests {
     use std::time::Duration;
 
     use bytes::BufMut;
-    use thalweg_engine::io::sim::{Delay, SimClient, SimOptions, SimWorld};
+    use thalweg_engine_sim::{Delay, SimClient, SimOptions, SimWorld};
     use thalweg_protocol::batch::BatchBuilder;
 
     use super::*;

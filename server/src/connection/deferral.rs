@@ -8,7 +8,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::reactor::Io;
 
 use crate::api::{Api, k68_consumer_group_heartbeat};
 
@@ -64,8 +64,8 @@ mod tests {
         ApiVersionsRequest, ApiVersionsResponse, ConsumerGroupHeartbeatRequest,
         ConsumerGroupHeartbeatResponse,
     };
-    use thalweg_engine::io::Park;
-    use thalweg_engine::io::sim::{Delay, SimOptions, SimRunner, SimWorld};
+    use thalweg_engine_core::io::Park;
+    use thalweg_engine_sim::{Delay, SimOptions, SimRunner, SimWorld};
 
     use super::*;
     use crate::api::k00_produce;

@@ -7,7 +7,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 use thalweg_runtime::on_all_shards;
 
 use super::{Connections, LOG_LIMITER, acceptor};

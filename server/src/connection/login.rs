@@ -1,7 +1,7 @@
 //! Limits on a connection before its first authentication: a few small messages, within a short time. Does no I/O.
 
 use thalweg_config::SaslSettings;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 
 use crate::bounds::{LOGIN_MESSAGES_MAX, LOGIN_TIMEOUT};
 

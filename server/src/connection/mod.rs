@@ -30,9 +30,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use slab::Slab;
-use thalweg_engine::io::SocketId;
-use thalweg_engine::reactor::sync::{Latch, Notify, Semaphore, WaitGroup};
-use thalweg_engine::reactor::{Socket, Task};
+use thalweg_engine_core::io::SocketId;
+use thalweg_engine_core::reactor::sync::{Latch, Notify, Semaphore, WaitGroup};
+use thalweg_engine_core::reactor::{Socket, Task};
 use thalweg_statistics::{Counters, Statistics};
 
 use acceptor::Acceptor;

@@ -8,7 +8,7 @@
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
 
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 use thalweg_statistics::Stopwatch;
 
 use super::request_waker::RequestWaker;
@@ -200,7 +200,7 @@ mod tests {
     use std::task::Waker;
 
     use bytes::Bytes;
-    use thalweg_engine::reactor::sync::Latch;
+    use thalweg_engine_core::reactor::sync::Latch;
 
     use super::*;
     use crate::api::{k00_produce, k03_metadata};

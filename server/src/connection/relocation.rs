@@ -11,8 +11,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_config::BrokerConfig;
-use thalweg_engine::id::ShardId;
-use thalweg_engine::reactor::Socket;
+use thalweg_engine_core::id::ShardId;
+use thalweg_engine_core::reactor::Socket;
 use thalweg_metadata::Dialect;
 use thalweg_runtime::call_on;
 

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::io;
 use std::rc::Rc;
 
-use thalweg_engine::reactor::{Io, Socket};
+use thalweg_engine_core::reactor::{Io, Socket};
 
 use super::Connections;
 use crate::api::Frame;

@@ -13,9 +13,9 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
-use thalweg_engine::id::ShardId;
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::reactor::Sleep;
+use thalweg_engine_core::id::ShardId;
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::reactor::Sleep;
 use thalweg_statistics::Stopwatch;
 
 use super::Connections;

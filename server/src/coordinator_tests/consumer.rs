@@ -1,6 +1,6 @@
 //! Consumer groups (KIP-848) in a whole broker: their members, offsets and timers.
 
-use thalweg_engine::log::{Isolation, ReadRequest};
+use thalweg_engine_core::log::{Isolation, ReadRequest};
 
 use super::member::{Consumer, SESSION_OVER, TOPIC, nobody};
 use super::*;

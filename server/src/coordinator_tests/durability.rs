@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use thalweg_engine::io::sim::Prng;
-use thalweg_engine::log::LogOptions;
+use thalweg_engine_core::log::LogOptions;
+use thalweg_engine_sim::Prng;
 
 use super::member::{Consumer, Record, SESSION_OVER, key_type, nobody};
 use super::*;

@@ -7,8 +7,8 @@ use kafka_protocol::messages::offset_commit_request::{
 };
 use kafka_protocol::messages::{GroupId, OffsetCommitRequest, OffsetCommitResponse, TopicName};
 use kafka_protocol::protocol::{Decodable, Encodable};
-use thalweg_engine::format::metadata_record::RemoveTopicRecord;
-use thalweg_engine::reactor::Task;
+use thalweg_engine_core::format::metadata_record::RemoveTopicRecord;
+use thalweg_engine_core::reactor::Task;
 
 use super::*;
 use crate::api::{Client, GroupServices, Handler, Reply, Request, k08_offset_commit};

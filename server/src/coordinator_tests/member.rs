@@ -1,6 +1,6 @@
 //! Clients of consumer groups, and access to the records that they cause.
 
-use thalweg_engine::log::{Isolation, Origin, ReadRequest};
+use thalweg_engine_core::log::{Isolation, Origin, ReadRequest};
 use thalweg_metadata::TopicSpec;
 use thalweg_protocol::batch::{BatchBuilder, BatchView};
 

@@ -21,16 +21,16 @@ use nix::errno::Errno;
 use thalweg_config::{Properties, resolve};
 use thalweg_coordinator::group::testing::{self, GROUPS_RESPONSE_BYTES_MAX, LOAD_BACKOFF_MAX};
 use thalweg_coordinator::group::*;
-use thalweg_engine::bounds::DIRECT_BYTES_MIN;
-use thalweg_engine::id::ShardId;
-use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimRunner, SimWorld};
-use thalweg_engine::log::Durability;
-use thalweg_engine::reactor::MeshEnd;
-use thalweg_engine::reactor::sync::Latch;
-use thalweg_engine::recovery::{RecoveryOptions, recover};
-use thalweg_engine::runtime::{EngineOptions, ShardContext, seeds};
-use thalweg_engine::storage::Storage;
-use thalweg_engine::volume::SharedSyncs;
+use thalweg_engine_core::bounds::DIRECT_BYTES_MIN;
+use thalweg_engine_core::id::ShardId;
+use thalweg_engine_core::log::Durability;
+use thalweg_engine_core::reactor::MeshEnd;
+use thalweg_engine_core::reactor::sync::Latch;
+use thalweg_engine_core::recovery::{RecoveryOptions, recover};
+use thalweg_engine_core::runtime::{EngineOptions, ShardContext, seeds};
+use thalweg_engine_core::storage::Storage;
+use thalweg_engine_core::volume::SharedSyncs;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimRunner, SimWorld};
 use thalweg_metadata::OFFSETS_TOPIC;
 use thalweg_metadata::{
     self, Alteration, BrokerInfo, ConfigEdit, ConfigResource, EditKind, Metadata, MetadataImage, TopicRef,

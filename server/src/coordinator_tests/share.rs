@@ -3,7 +3,7 @@
 use kafka_protocol::error::ResponseError;
 use thalweg_coordinator::group::share;
 use thalweg_coordinator::share_state::{ShareKey, StateBatch, StateError, StateUpdate};
-use thalweg_engine::log::{Log, LogOptions};
+use thalweg_engine_core::log::{Log, LogOptions};
 use thalweg_metadata::SHARE_STATE_TOPIC;
 use thalweg_protocol::batch::BatchBuilder;
 use thalweg_runtime::join_all;

@@ -9,9 +9,9 @@ use thalweg_coordinator::transaction::{
     Producer, TransactionError, TransactionalProducer, add_partitions, commit_offsets, end, initialize,
     verification_guards,
 };
-use thalweg_engine::error::AppendError;
-use thalweg_engine::io::sim::{SimOptions, SimWorld};
-use thalweg_engine::log::{Appended, Log, Origin, VerificationGuard};
+use thalweg_engine_core::error::AppendError;
+use thalweg_engine_core::log::{Appended, Log, Origin, VerificationGuard};
+use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_metadata::{TopicRef, TopicSpec};
 use thalweg_protocol::batch::BatchBuilder;
 

@@ -15,7 +15,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::reactor::Io;
 use thalweg_protocol::frame::{HEADER_BYTES_MIN, RequestHeader, RequestPeek};
 use thalweg_protocol::wire::WireError;
 use thalweg_statistics::RequestKind;

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_config::{BrokerConfig, DynamicConfig, StoredListeners, is_listener_setting, is_password};
-use thalweg_engine::reactor::sync::oneshot;
+use thalweg_engine_core::reactor::sync::oneshot;
 use thalweg_metadata::Pending;
 use thalweg_metadata::{
     self, Alteration, AlterationError, CONTROLLER_SHARD, Caller, ChangeError, ConfigEdit, ConfigResource,

@@ -21,7 +21,7 @@ pub(crate) use alteration::read_providers;
 use error::SetupError;
 pub(crate) use reconfiguration::{StartError, Started, Startup, start};
 use thalweg_config::BrokerConfig;
-use thalweg_engine::reactor::sync::{Notify, Semaphore};
+use thalweg_engine_core::reactor::sync::{Notify, Semaphore};
 use thalweg_metadata::{ControlPlane, Metadata};
 use thalweg_net::Connector;
 use thalweg_runtime::{Shard, run_blocking};

@@ -3,7 +3,7 @@
 //! Each created or deleted partition costs one token. Clients that understand THROTTLING_QUOTA_EXCEEDED are rejected
 //! while they have no tokens. Requests of older clients are accepted, and the client is throttled afterwards.
 
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 use thalweg_metadata::ChangeError;
 
 use super::quota_state::QuotaState;

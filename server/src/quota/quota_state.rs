@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use thalweg_config::{QuotaConfig, Windows};
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::reactor::Io;
 use thalweg_metadata::Metadata;
 use thalweg_metadata::quota::{Entity, Kind};
 use thalweg_statistics::Counters;

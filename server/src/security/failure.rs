@@ -4,7 +4,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Mutex, PoisonError};
 
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 
 use crate::bounds::{LOG_REPEAT_INTERVAL, LOGGED_BYTES_MAX, LOGIN_FAILURES_LOGGED_MAX};
 

@@ -6,8 +6,8 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use thalweg_engine::reactor::Io;
-use thalweg_engine::reactor::sync::Semaphore;
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::reactor::sync::Semaphore;
 
 use crate::bounds::{LOGIN_PAUSE_FACTOR, LOGIN_PAUSE_MAX, LOGIN_SLICE, LOGIN_STEP_COST_MIN};
 
@@ -41,7 +41,7 @@ impl LoginPace {
 
 #[cfg(test)]
 mod tests {
-    use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
+    use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
 
     use super::*;
     use thalweg_runtime::join_all;

@@ -21,8 +21,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thalweg_engine::clean::CleanerOptions;
-use thalweg_engine::io::DriverChoice;
+use thalweg_engine_core::clean::CleanerOptions;
+use thalweg_engine_core::io::DriverChoice;
 
 use self::dynamic::DynamicConfig;
 use self::listener_limits::ListenerLimits;

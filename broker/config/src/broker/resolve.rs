@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thalweg_engine::clean::CleanerOptions;
-use thalweg_engine::io::DriverChoice;
+use thalweg_engine_core::clean::CleanerOptions;
+use thalweg_engine_core::io::DriverChoice;
 
 use super::tiered::{self, TieredStorage};
 use crate::broker::dynamic::{DynamicConfig, is_dynamic};
@@ -415,7 +415,7 @@ mod tests {
         assert_eq!((config.request_bytes_max, config.socket_backlog), (104_857_600, 50));
         assert_eq!(config.socket_send_buffer_bytes, Some(102_400));
         assert_eq!(config.connections_idle_max, Some(Duration::from_secs(600)));
-        assert_eq!(*config.topic_defaults.log, thalweg_engine::log::LogOptions::default());
+        assert_eq!(*config.topic_defaults.log, thalweg_engine_core::log::LogOptions::default());
     }
 
     #[test]

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use thalweg_engine::format::meta_properties;
+use thalweg_engine_core::format::meta_properties;
 
 use crate::bounds::CLUSTER_ID_BYTES_MAX;
 use crate::keys::plugin_keys;

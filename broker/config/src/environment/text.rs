@@ -1,7 +1,7 @@
 //! Unescapes the value of a variable. The images write it into a properties file, so their users write it
 //! with the escapes of that syntax. Does no I/O.
 
-use thalweg_engine::format::java_properties;
+use thalweg_engine_core::format::java_properties;
 
 /// `value` with its escapes and continuation lines resolved. A line break without a backslash, as in a PEM
 /// key, is part of the value.

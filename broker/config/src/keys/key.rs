@@ -1,7 +1,7 @@
 //! The definition of a configuration key: its name, its valid values and its effect.
 
 /// The largest batch that the engine accepts, in bytes. No setting can allow more.
-pub(crate) const BATCH_BYTES_MAX: i64 = thalweg_engine::bounds::BATCH_BYTES_MAX as i64;
+pub(crate) const BATCH_BYTES_MAX: i64 = thalweg_engine_core::bounds::BATCH_BYTES_MAX as i64;
 
 /// The smallest `segment.bytes`, as in Kafka 3.2.0.
 pub(crate) const SEGMENT_BYTES_MIN: i64 = 14;

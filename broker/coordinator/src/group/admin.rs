@@ -6,8 +6,8 @@ use std::future::Future;
 use std::rc::Rc;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::id::{PartitionId, ShardId};
-use thalweg_engine::reactor::sync::oneshot;
+use thalweg_engine_core::id::{PartitionId, ShardId};
+use thalweg_engine_core::reactor::sync::oneshot;
 use thalweg_runtime::budget::Claimant;
 use thalweg_runtime::{detached_call_on, join_in_batches, scatter};
 

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use std::rc::Rc;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::reactor::sync::oneshot;
+use thalweg_engine_core::reactor::sync::oneshot;
 use thalweg_metadata::Dialect;
 use thalweg_runtime::InTurns;
 use thalweg_runtime::budget::Claimant;

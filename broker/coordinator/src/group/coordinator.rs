@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::id::PartitionId;
 use thalweg_metadata::InternalTopic;
 use thalweg_net::LogLimiter;
 use thalweg_protocol::batch::BatchView;

@@ -6,7 +6,7 @@
 use std::rc::Rc;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::reactor::Io;
 
 use super::slot::Slot;
 use crate::bounds::OFFSETS_PER_YIELD;

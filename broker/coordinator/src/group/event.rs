@@ -8,7 +8,7 @@
 use std::rc::Rc;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::reactor::sync::oneshot;
+use thalweg_engine_core::reactor::sync::oneshot;
 use thalweg_metadata::Features;
 use thalweg_runtime::budget::Claimant;
 use thalweg_runtime::call_on;

@@ -6,8 +6,8 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::id::ShardId;
-use thalweg_engine::reactor::sync::oneshot;
+use thalweg_engine_core::id::ShardId;
+use thalweg_engine_core::reactor::sync::oneshot;
 use thalweg_metadata::OFFSETS_TOPIC;
 use thalweg_runtime::{Turns, scatter};
 

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::reactor::sync::oneshot;
+use thalweg_engine_core::reactor::sync::oneshot;
 use thalweg_metadata::MetadataImage;
 
 use super::classic::Identity;

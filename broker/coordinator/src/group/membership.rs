@@ -5,8 +5,8 @@
 use std::rc::Rc;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::reactor::sync::Latch;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::reactor::sync::Latch;
 use thalweg_runtime::budget::Claimant;
 
 use super::classic::{Identity, Join, Joined, Sync, Synced, Ticket};

@@ -10,8 +10,8 @@ use std::rc::Rc;
 use std::task::Poll;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::reactor::sync::{Latch, OneshotSender, oneshot};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::reactor::sync::{Latch, OneshotSender, oneshot};
 use thalweg_runtime::call_on;
 
 use super::classic::{Joined, Synced, Ticket};

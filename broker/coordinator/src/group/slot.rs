@@ -2,8 +2,8 @@
 
 use std::cell::{Cell, RefCell};
 
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::io::Monotonic;
 
 use super::classic::{self, Phase};
 use super::consumer::ConsumerGroup;

@@ -3,7 +3,7 @@
 //! After compaction any record may be the first of its group, so each kind of group collects its own records. Records that this
 //! broker does not understand, such as those of streams groups, stay in the log untouched.
 
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 use thalweg_protocol::coordinator::group::Key;
 
 use super::classic::{self, Limits};

@@ -12,7 +12,7 @@ use super::{classic, consumer};
 pub use crate::bounds::{GROUPS_RESPONSE_BYTES_MAX, LOAD_BACKOFF_MAX};
 use crate::offset::{Commit, Offsets};
 use crate::runtime::LoadState;
-use thalweg_engine::log::Log;
+use thalweg_engine_core::log::Log;
 
 /// The number of groups on the shard.
 pub fn group_count(groups: &GroupCoordinator) -> usize {

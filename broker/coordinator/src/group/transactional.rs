@@ -9,8 +9,8 @@ use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::reactor::sync::oneshot;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::reactor::sync::oneshot;
 use thalweg_runtime::budget::{Charge, Claimant, MemoryBudget};
 
 use super::classic::Identity;

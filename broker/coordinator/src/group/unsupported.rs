@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use bytes::BufMut;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 
 use super::coordinator::{GroupCoordinator, GroupPartition};
 use super::slot::{Group, Slot};

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::reactor::sync::{OneshotReceiver, OneshotSender};
+use thalweg_engine_core::reactor::sync::{OneshotReceiver, OneshotSender};
 use thalweg_protocol::coordinator::group::Key;
 
 use super::classic::StoreId;

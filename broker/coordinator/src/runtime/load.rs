@@ -2,9 +2,9 @@
 
 use std::rc::Rc;
 
-use thalweg_engine::error::ReadError;
-use thalweg_engine::log::{Isolation, Log, ReadRequest, decompress, first_batch};
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::error::ReadError;
+use thalweg_engine_core::log::{Isolation, Log, ReadRequest, decompress, first_batch};
+use thalweg_engine_core::reactor::Io;
 use thalweg_protocol::batch::{BatchView, Codec};
 
 use super::{CoordinatorRuntime, LoadState, Partition, StateMachine};

@@ -20,7 +20,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_config::BrokerConfig;
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::id::PartitionId;
 use thalweg_metadata::{ControlPlane, InternalTopic, Metadata};
 use thalweg_protocol::batch::BatchView;
 use thalweg_replication::ReplicaManager;

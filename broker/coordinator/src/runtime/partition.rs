@@ -7,9 +7,9 @@ use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use thalweg_engine::error::{AppendError, ProduceError, Rejection};
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::log::{AppendOptions, Log, Origin, VerificationGuard};
+use thalweg_engine_core::error::{AppendError, ProduceError, Rejection};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::{AppendOptions, Log, Origin, VerificationGuard};
 use thalweg_protocol::batch::{BatchBuilder, HEADER_BYTES};
 
 use super::{CoordinatorRuntime, RecordSet, StateMachine, load};

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::reactor::Io;
-use thalweg_engine::reactor::sync::Notify;
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::reactor::sync::Notify;
 
 use super::{CoordinatorRuntime, StateMachine};
 

@@ -6,7 +6,7 @@
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::id::PartitionId;
 use thalweg_metadata::SHARE_STATE_TOPIC;
 use thalweg_runtime::{detached_call_on, join_in_batches};
 

@@ -6,9 +6,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::reactor::Io;
-use thalweg_engine::reactor::sync::{OneshotSender, Semaphore, oneshot};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::reactor::sync::{OneshotSender, Semaphore, oneshot};
 use thalweg_metadata::InternalTopic;
 use thalweg_net::{BrokerDirectory, Connector, Endpoint, PeerPool};
 use thalweg_protocol::batch::{BatchView, Records};

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::id::PartitionId;
 use thalweg_messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use thalweg_messages::{ListOffsetsRequest, ListOffsetsResponse};
 use thalweg_runtime::{join_all, scatter};

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::format::topic_id;
+use thalweg_engine_core::format::topic_id;
 use uuid::Uuid;
 
 /// A group with a partition of a topic. It is displayed as Kafka's coordinator key, `group:topicId:partition`.

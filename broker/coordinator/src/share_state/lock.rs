@@ -7,7 +7,7 @@ use std::cell::RefCell;
 use std::collections::HashSet;
 use std::rc::Rc;
 
-use thalweg_engine::reactor::sync::Notify;
+use thalweg_engine_core::reactor::sync::Notify;
 
 /// The locks of one shard.
 #[derive(Default)]

@@ -7,7 +7,7 @@ use std::mem::{Discriminant, discriminant};
 use std::rc::Rc;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::reactor::sync::{OneshotSender, oneshot};
+use thalweg_engine_core::reactor::sync::{OneshotSender, oneshot};
 use thalweg_net::LogLimiter;
 
 use super::coordinator::ShareCoordinator;

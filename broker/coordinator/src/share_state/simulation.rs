@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use thalweg_engine::io::sim::Prng;
+use thalweg_engine_sim::Prng;
 use thalweg_runtime::testing::{Seeds, assert_coverage};
 
 use super::batch::StateBatch;

@@ -11,8 +11,8 @@
 
 use std::rc::{Rc, Weak};
 
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::log::Isolation;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::Isolation;
 use thalweg_runtime::{call_on, detached_call_on, scatter};
 
 use super::coordinator::{ShareCoordinator, SharePartition};

@@ -5,7 +5,7 @@ use std::hash::Hash;
 use std::rc::Rc;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::id::ShardId;
+use thalweg_engine_core::id::ShardId;
 use thalweg_metadata::TRANSACTIONS_TOPIC;
 use thalweg_runtime::scatter;
 

@@ -4,9 +4,9 @@
 
 use std::rc::Rc;
 
-use thalweg_engine::canary::Canary;
-use thalweg_engine::log::TransactionMarker;
-use thalweg_engine::reactor::sync::OwnedPermit;
+use thalweg_engine_core::canary::Canary;
+use thalweg_engine_core::log::TransactionMarker;
+use thalweg_engine_core::reactor::sync::OwnedPermit;
 
 use super::coordinator::{Slot, TransactionCoordinator, TransactionPartition};
 use super::delivery::deliver;

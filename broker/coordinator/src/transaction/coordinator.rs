@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thalweg_engine::reactor::Io;
-use thalweg_engine::reactor::sync::{OneshotReceiver, OneshotSender, OwnedPermit, Semaphore, oneshot};
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::reactor::sync::{OneshotReceiver, OneshotSender, OwnedPermit, Semaphore, oneshot};
 use thalweg_metadata::InternalTopic;
 use thalweg_net::{BrokerDirectory, Connector, Endpoint, LogLimiter, PeerPool};
 use thalweg_protocol::batch::BatchView;

@@ -8,9 +8,9 @@ use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::canary::Canary;
-use thalweg_engine::error::{AppendError, Rejection};
-use thalweg_engine::log::TransactionMarker;
+use thalweg_engine_core::canary::Canary;
+use thalweg_engine_core::error::{AppendError, Rejection};
+use thalweg_engine_core::log::TransactionMarker;
 use thalweg_messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use thalweg_messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use thalweg_metadata::{LookupError, MetadataImage};

@@ -8,8 +8,8 @@ use std::collections::HashMap;
 use std::rc::Rc;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::id::{PartitionId, ShardId};
-use thalweg_engine::log::TransactionMarker;
+use thalweg_engine_core::id::{PartitionId, ShardId};
+use thalweg_engine_core::log::TransactionMarker;
 use thalweg_runtime::scatter;
 
 use super::coordinator::TransactionCoordinator;

@@ -6,9 +6,9 @@ use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::error::AppendError;
-use thalweg_engine::id::{PartitionId, ShardId};
-use thalweg_engine::log::TransactionMarker;
+use thalweg_engine_core::error::AppendError;
+use thalweg_engine_core::id::{PartitionId, ShardId};
+use thalweg_engine_core::log::TransactionMarker;
 use thalweg_metadata::OFFSETS_TOPIC;
 use thalweg_runtime::{join_all, scatter};
 

@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, ProducerId, TopicName, TransactionalId,
 };
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::reactor::Io;
 use thalweg_metadata::TRANSACTIONS_TOPIC;
 
 use super::coordinator::TransactionCoordinator;
@@ -170,7 +170,7 @@ mod tests {
     use kafka_protocol::messages::add_partitions_to_txn_response::{
         AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
     };
-    use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
+    use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
 
     use super::*;
 

@@ -5,8 +5,8 @@ use std::future::Future;
 use std::rc::Rc;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::canary::Canary;
-use thalweg_engine::reactor::sync::OwnedPermit;
+use thalweg_engine_core::canary::Canary;
+use thalweg_engine_core::reactor::sync::OwnedPermit;
 use thalweg_metadata::{OFFSETS_TOPIC, feature};
 use thalweg_protocol::coordinator::STRING_BYTES_MAX;
 

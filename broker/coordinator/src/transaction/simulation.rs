@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::io::sim::Prng;
+use thalweg_engine_sim::Prng;
 
 use super::record::{decode_value, encoded};
 use super::state::{End, Initialization, Phase, Transaction, TransactionError};

@@ -9,10 +9,10 @@ use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::log::VerificationGuard;
-use thalweg_engine::log::producer::ProducerSequence;
-use thalweg_engine::reactor::sync::{OwnedPermit, Semaphore};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::VerificationGuard;
+use thalweg_engine_core::log::producer::ProducerSequence;
+use thalweg_engine_core::reactor::sync::{OwnedPermit, Semaphore};
 use thalweg_runtime::scatter;
 
 use super::coordinator::TransactionCoordinator;
@@ -142,7 +142,7 @@ fn name(transactions: &TransactionCoordinator, partition: PartitionId) -> Option
 mod tests {
     use std::time::Duration;
 
-    use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
+    use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
 
     use super::*;
     use thalweg_runtime::join_all;

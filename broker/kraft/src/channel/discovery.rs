@@ -8,7 +8,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{ApiKey, FetchRequest, FetchResponse};
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::id::METADATA_TOPIC_ID;
+use thalweg_engine_core::id::METADATA_TOPIC_ID;
 use thalweg_net::Endpoint;
 
 use super::connection::{Api, Connection};

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::{Decodable, Encodable};
-use thalweg_engine::reactor::sync::Semaphore;
+use thalweg_engine_core::reactor::sync::Semaphore;
 use thalweg_runtime::first_of;
 
 pub(crate) use connection::{Api, Connection};

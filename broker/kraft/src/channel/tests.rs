@@ -10,9 +10,9 @@ use kafka_protocol::messages::fetch_response::{
 use kafka_protocol::messages::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse, ApiVersionsResponse, FetchResponse,
 };
-use thalweg_engine::io::ListenOptions;
-use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
-use thalweg_engine::reactor::{Io, Socket};
+use thalweg_engine_core::io::ListenOptions;
+use thalweg_engine_core::reactor::{Io, Socket};
+use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
 use thalweg_net::{Connector, Endpoint};
 
 use super::*;

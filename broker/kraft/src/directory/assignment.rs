@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use kafka_protocol::messages::AssignReplicasToDirsRequest;
 use kafka_protocol::messages::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::id::PartitionId;
 use thalweg_metadata::directory::{LOST, MIGRATING, UNASSIGNED};
 use thalweg_metadata::{MetadataImage, feature};
 use uuid::Uuid;

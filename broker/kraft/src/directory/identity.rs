@@ -2,13 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use thalweg_engine::error::IoFailure;
-use thalweg_engine::format::clean_shutdown::NO_BROKER_EPOCH;
-use thalweg_engine::format::meta_properties::{self, MetaProperties, MetaVersion};
-use thalweg_engine::format::topic_id;
-use thalweg_engine::handover::previous_broker_epoch;
-use thalweg_engine::reactor::Io;
-use thalweg_engine::small_file::replace_file;
+use thalweg_engine_core::error::IoFailure;
+use thalweg_engine_core::format::clean_shutdown::NO_BROKER_EPOCH;
+use thalweg_engine_core::format::meta_properties::{self, MetaProperties, MetaVersion};
+use thalweg_engine_core::format::topic_id;
+use thalweg_engine_core::handover::previous_broker_epoch;
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::small_file::replace_file;
 use thalweg_lifecycle::{FatalError, Identity};
 use thalweg_runtime::Shard;
 use uuid::Uuid;

@@ -18,9 +18,9 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use thalweg_engine::handover;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::reactor::sync::Semaphore;
+use thalweg_engine_core::handover;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::reactor::sync::Semaphore;
 use thalweg_lifecycle::FatalError;
 use thalweg_runtime::Shard;
 use uuid::Uuid;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{AssignReplicasToDirsResponse, BrokerId};
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::log::Log;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::Log;
 use thalweg_metadata::MetadataImage;
 use thalweg_runtime::on_all_shards;
 

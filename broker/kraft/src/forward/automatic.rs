@@ -10,8 +10,8 @@ use std::collections::HashMap;
 use std::rc::Rc;
 
 use thalweg_config::BrokerConfig;
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::reactor::sync::Latch;
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::reactor::sync::Latch;
 use thalweg_metadata::{Caller, Creation, CreationError, CreationFault, ForwardError, TopicSpec};
 use thalweg_runtime::{CONTROLLER_SHARD, detached_call_on};
 

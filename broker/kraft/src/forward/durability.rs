@@ -6,7 +6,7 @@
 
 use kafka_protocol::error::ResponseError;
 use thalweg_config::topic_key;
-use thalweg_engine::log::Durability;
+use thalweg_engine_core::log::Durability;
 use thalweg_metadata::{AlterationError, MetadataDelta, MetadataImage, durability_key};
 use uuid::Uuid;
 

@@ -21,7 +21,7 @@ use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::{Decodable, Encodable};
-use thalweg_engine::reactor::sync::{OwnedPermit, Semaphore, oneshot};
+use thalweg_engine_core::reactor::sync::{OwnedPermit, Semaphore, oneshot};
 use thalweg_metadata::{Caller, ForwardError};
 use thalweg_runtime::{CONTROLLER_SHARD, Shard, detached_call_on};
 

@@ -13,7 +13,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use thalweg_config::BrokerConfig;
-use thalweg_engine::reactor::sync::{Latch, Notify};
+use thalweg_engine_core::reactor::sync::{Latch, Notify};
 use thalweg_lifecycle::{FatalError, Origin};
 use thalweg_metadata::{AdvertisedListener, MetadataImage, feature};
 use thalweg_runtime::first_of;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 use thalweg_lifecycle::NotReady;
 
 use super::machine::{Fault, Machine};

@@ -9,9 +9,9 @@
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use thalweg_engine::reactor::Io;
-use thalweg_engine::reactor::sync::Semaphore;
-use thalweg_engine::small_file::{read_file_within, replace_file};
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::reactor::sync::Semaphore;
+use thalweg_engine_core::small_file::{read_file_within, replace_file};
 use thalweg_lifecycle::Origin;
 
 use crate::bounds::lifecycle::{SESSION_BYTES_MAX, SESSION_READ_MAX};

@@ -3,8 +3,8 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use thalweg_engine::reactor::Io;
-use thalweg_engine::reactor::sync::{Notified, Notify};
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::reactor::sync::{Notified, Notify};
 
 use super::state::{Fetch, Position};
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::fetch_snapshot_response::PartitionSnapshot;
 use kafka_protocol::protocol::{Decodable, Encodable};
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 use thalweg_net::Endpoint;
 use thalweg_runtime::first_of;
 

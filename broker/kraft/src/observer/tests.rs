@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kafka_protocol::messages::fetch_response::{EpochEndOffset, PartitionData, SnapshotId};
 use kafka_protocol::messages::fetch_snapshot_response::{self, PartitionSnapshot};
-use thalweg_engine::io::sim::Prng;
+use thalweg_engine_sim::Prng;
 use thalweg_messages::metadata::*;
 use thalweg_metadata::feature;
 use thalweg_protocol::batch::BatchBuilder;

@@ -8,7 +8,7 @@ use kafka_protocol::messages::{
     fetch_snapshot_request, fetch_snapshot_response,
 };
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::id::METADATA_TOPIC_ID;
+use thalweg_engine_core::id::METADATA_TOPIC_ID;
 use thalweg_metadata::METADATA_TOPIC;
 use thalweg_net::Endpoint;
 

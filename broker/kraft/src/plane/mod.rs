@@ -7,7 +7,7 @@ use std::ops::Deref;
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine::id::TopicPartition;
+use thalweg_engine_core::id::TopicPartition;
 use thalweg_lifecycle::{FatalError, Host, Lifecycle, Origin};
 use thalweg_metadata::{
     AdvertisedListener, ChangeError, ControlPlane, Creation, CreationError, InterBroker, InternalTopic,

@@ -10,7 +10,7 @@
 
 use std::rc::Rc;
 
-use thalweg_engine::reactor::Task;
+use thalweg_engine_core::reactor::Task;
 use thalweg_lifecycle::{FatalError, Host, describe_logs};
 use thalweg_metadata::Broker;
 use thalweg_replication::ReplicaManager;

@@ -7,7 +7,7 @@
 use std::path::PathBuf;
 
 use thalweg_config::{BrokerConfig, ConfigError, is_own_address};
-use thalweg_engine::handover::{GUARD_NAME, KRAFT_MARK_NAME};
+use thalweg_engine_core::handover::{GUARD_NAME, KRAFT_MARK_NAME};
 use thalweg_lifecycle::{FatalError, Selection, SelectionInput, Selector};
 use thalweg_metadata::METADATA_LOG;
 

@@ -5,9 +5,9 @@ use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
 use thalweg_config::BrokerConfig;
-use thalweg_engine::checkpoint::BASE_NAME;
-use thalweg_engine::format::{partition_metadata, topic_id};
-use thalweg_engine::handover::KRAFT_MARK_NAME;
+use thalweg_engine_core::checkpoint::BASE_NAME;
+use thalweg_engine_core::format::{partition_metadata, topic_id};
+use thalweg_engine_core::handover::KRAFT_MARK_NAME;
 use thalweg_lifecycle::Identity;
 use thalweg_metadata::METADATA_LOG;
 

@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 
 use thalweg_config::BrokerConfig;
-use thalweg_engine::format::meta_properties;
+use thalweg_engine_core::format::meta_properties;
 use thalweg_metadata::METADATA_LOG;
 
 const LISTENER_KEYS: [&str; 2] = ["listeners", "advertised.listeners"];

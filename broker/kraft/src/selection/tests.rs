@@ -3,7 +3,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use thalweg_config::ClusterIdVariable;
-use thalweg_engine::handover::{GUARD_NAME, KRAFT_MARK_NAME};
+use thalweg_engine_core::handover::{GUARD_NAME, KRAFT_MARK_NAME};
 use thalweg_lifecycle::{StopRequest, configure, identity};
 
 use super::*;
@@ -161,7 +161,7 @@ fn a_log_with_records_that_are_only_in_remote_storage_is_refused() {
         broker(&[("remote.log.storage.system.enable", "true"), ("rsm.config.storage.root", "/store")]);
     assert_eq!(stopped_by_kafka.start(&with_store), "kraft");
     // After Thalweg's own shutdown its checkpoints decide, so segments that an operator has removed stop nothing.
-    let own_marker = String::from_utf8(thalweg_engine::format::clean_shutdown::encode(29)).unwrap();
+    let own_marker = String::from_utf8(thalweg_engine_core::format::clean_shutdown::encode(29)).unwrap();
     let stopped = starting_at(0).with("b/.kafka_cleanshutdown", &own_marker).with("b/thalweg-checkpoint", "");
     assert_eq!(stopped.start(&tiered), "kraft");
 }
@@ -186,7 +186,7 @@ fn duplicate_and_reserved_directory_ids_are_refused() {
     Node::formatted()
         .with_id("b", "F0IWB2FASWqXX--cVHmhvg")
         .refuses(&BROKER, &["Duplicate directory ID", "~/a and ~/b"]);
-    for id in [0, 2, 99].map(|id| thalweg_engine::format::topic_id::format(uuid::Uuid::from_u128(id))) {
+    for id in [0, 2, 99].map(|id| thalweg_engine_core::format::topic_id::format(uuid::Uuid::from_u128(id))) {
         Node::formatted().with_id("b", &id).refuses(&BROKER, &["Invalid reserved directory ID", "~/b"]);
     }
 }

@@ -16,10 +16,10 @@ use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use thalweg_engine::error::AppendError;
-use thalweg_engine::id::{METADATA_TOPIC_ID, PartitionId};
-use thalweg_engine::log::Log;
-use thalweg_engine::reactor::sync::OwnedPermit;
+use thalweg_engine_core::error::AppendError;
+use thalweg_engine_core::id::{METADATA_TOPIC_ID, PartitionId};
+use thalweg_engine_core::log::Log;
+use thalweg_engine_core::reactor::sync::OwnedPermit;
 use thalweg_metadata::{InternalTopic, Metadata, MetadataImage, Pending, REMOTE_LOG_METADATA_TOPIC};
 use thalweg_runtime::{Shard, join_in_batches, on_all_shards};
 

@@ -1,6 +1,6 @@
 //! ACLs as metadata records.
 
-use thalweg_engine::format::metadata_record::{
+use thalweg_engine_core::format::metadata_record::{
     AccessControlEntryRecord, MetadataRecord, RemoveAccessControlEntryRecord,
 };
 use uuid::Uuid;

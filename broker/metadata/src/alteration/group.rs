@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use thalweg_config::group_key;
-use thalweg_engine::format::metadata_record::MetadataRecord;
+use thalweg_engine_core::format::metadata_record::MetadataRecord;
 
 use super::{Alteration, AlterationError, edited, records, untouched};
 use crate::bounds::{CONFIGURED_GROUPS_MAX, GROUP_CONFIG_TEXT_BYTES_MAX};

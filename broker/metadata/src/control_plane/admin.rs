@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::format::metadata_record::MetadataRecord;
+use thalweg_engine_core::format::metadata_record::MetadataRecord;
 use uuid::Uuid;
 
 use super::forwarding::{Caller, Forwarding};

@@ -23,7 +23,7 @@ use std::future::Future;
 use std::pin::Pin;
 
 use thalweg_config::tiered::ListTopicConfig;
-use thalweg_engine::id::TopicPartition;
+use thalweg_engine_core::id::TopicPartition;
 
 pub use admin::{Admin, TokenUpdate, UserSetting};
 pub use forwarding::{Caller, FeatureRange, Forwarding, SubscriptionChange};

@@ -1,6 +1,6 @@
 //! Quota entities: users, client ids and IP addresses.
 
-use thalweg_engine::format::metadata_record::QuotaEntity;
+use thalweg_engine_core::format::metadata_record::QuotaEntity;
 
 /// An entity name, or the default for all entities without a quota of their own.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use thalweg_engine::format::metadata_record::{ClientQuotaRecord, MetadataRecord};
+use thalweg_engine_core::format::metadata_record::{ClientQuotaRecord, MetadataRecord};
 
 use super::key::CONNECTION_RATE;
 use super::{Entity, Name};

@@ -10,8 +10,8 @@ mod tests;
 
 use std::sync::Arc;
 
-use thalweg_engine::format::metadata_record::{ConfigRecord, PartitionChangeRecord, PartitionRecord};
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::format::metadata_record::{ConfigRecord, PartitionChangeRecord, PartitionRecord};
+use thalweg_engine_core::id::PartitionId;
 use thalweg_messages::metadata::{self as kraft, Record};
 use thalweg_security::scram::{self, Credential};
 use uuid::Uuid;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use thalweg_config::{BrokerConfig, DynamicConfig, TopicConfig};
-use thalweg_engine::format::metadata_record::ConfigRecord;
+use thalweg_engine_core::format::metadata_record::ConfigRecord;
 use uuid::Uuid;
 
 use super::{ImageBuilder, OpenTopic};

@@ -1,6 +1,6 @@
 use std::collections::BTreeSet;
 
-use thalweg_engine::format::metadata_record::{
+use thalweg_engine_core::format::metadata_record::{
     ConfigRecord, ProducerIdsRecord, RemoveTopicRecord, TopicRecord, UnregisterBrokerRecord,
 };
 

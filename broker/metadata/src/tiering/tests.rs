@@ -1,6 +1,6 @@
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord};
-use thalweg_engine::log::Durability;
+use thalweg_engine_core::format::metadata_record::{ConfigRecord, MetadataRecord};
+use thalweg_engine_core::log::Durability;
 
 use super::*;
 use crate::remote_log_metadata_spec;

@@ -5,9 +5,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::log::Log;
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::log::Log;
+use thalweg_engine_core::reactor::Io;
 use thalweg_replication::ReplicaManager;
 use thalweg_runtime::CONTROLLER_SHARD;
 use thalweg_statistics::Statistics;

@@ -6,9 +6,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_coordinator::{GroupCoordinator, group};
-use thalweg_engine::id::METADATA_TOPIC_ID;
-use thalweg_engine::log::Log;
-use thalweg_engine::volume::Volume;
+use thalweg_engine_core::id::METADATA_TOPIC_ID;
+use thalweg_engine_core::log::Log;
+use thalweg_engine_core::volume::Volume;
 use thalweg_metadata::Metadata;
 use thalweg_replication::ReplicaManager;
 use thalweg_runtime::{InTurns, Shard, first_of};

@@ -10,8 +10,8 @@ use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use kafka_protocol::messages::{ApiKey, BrokerId, ListOffsetsRequest, ListOffsetsResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_coordinator::group;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::reactor::Io;
 use thalweg_metadata::MetadataImage;
 use thalweg_runtime::{LogLimiter, join_all};
 use uuid::Uuid;

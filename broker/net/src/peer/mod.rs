@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, Encodable};
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::reactor::{Io, Socket};
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::reactor::{Io, Socket};
 use thalweg_protocol::control::{Message, Request};
 use thalweg_protocol::wire::Reader;
 use thalweg_runtime::run_blocking;

@@ -58,7 +58,7 @@ impl KeyRing {
         thread::Builder::new()
             .name("token keys".to_owned())
             .spawn(reload_periodically)
-            .map_err(|error| thalweg_engine::reactor::explain_thread_failure(error).to_string())?;
+            .map_err(|error| thalweg_engine_core::reactor::explain_thread_failure(error).to_string())?;
         Ok(ring)
     }
 

@@ -56,7 +56,7 @@ impl LoginToken {
         thread::Builder::new()
             .name("login token".to_owned())
             .spawn(move || refresher.run(&weak, &ended, delay))
-            .map_err(thalweg_engine::reactor::explain_thread_failure)?;
+            .map_err(thalweg_engine_core::reactor::explain_thread_failure)?;
         Ok(token)
     }
 

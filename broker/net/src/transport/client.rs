@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
 use thalweg_config::TlsSettings;
-use thalweg_engine::reactor::Socket;
+use thalweg_engine_core::reactor::Socket;
 use thalweg_security::client::{AuthenticationFailure, Cause, TlsOptions};
 
 use super::handshake::{self, HandshakeError};

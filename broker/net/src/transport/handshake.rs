@@ -6,7 +6,7 @@ use std::io;
 
 use bytes::BytesMut;
 use rustls::Connection;
-use thalweg_engine::reactor::Socket;
+use thalweg_engine_core::reactor::Socket;
 use thalweg_runtime::{BlockingWorker, run_blocking};
 use thalweg_security::records::Progress;
 use thalweg_security::trust::Untrusted;
@@ -97,8 +97,8 @@ mod tests {
     use std::thread;
     use std::time::Duration;
 
-    use thalweg_engine::io::{DriverChoice, KernelTls, ListenOptions};
-    use thalweg_engine::reactor::Io;
+    use thalweg_engine_core::io::{DriverChoice, KernelTls, ListenOptions};
+    use thalweg_engine_core::reactor::Io;
     use thalweg_security::records;
 
     use super::*;

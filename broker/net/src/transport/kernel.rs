@@ -9,9 +9,9 @@ use std::io;
 use bytes::{Bytes, BytesMut};
 use nix::errno::Errno;
 use rustls::{AlertDescription, Error, HandshakeType};
-use thalweg_engine::bounds::TLS_RECORD_BYTES_MAX;
-use thalweg_engine::io::{KernelTls, RecordType};
-use thalweg_engine::reactor::Socket;
+use thalweg_engine_core::bounds::TLS_RECORD_BYTES_MAX;
+use thalweg_engine_core::io::{KernelTls, RecordType};
+use thalweg_engine_core::reactor::Socket;
 
 use super::handshake::Established;
 use super::traffic_key::Suite;

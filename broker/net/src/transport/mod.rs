@@ -15,8 +15,8 @@ mod trial;
 use std::io;
 
 use bytes::{Bytes, BytesMut};
-use thalweg_engine::io::KernelTls;
-use thalweg_engine::reactor::Socket;
+use thalweg_engine_core::io::KernelTls;
+use thalweg_engine_core::reactor::Socket;
 
 pub use acceptor::{Acceptor, TlsError};
 pub use client::connect_tls;

@@ -6,8 +6,8 @@ use std::io::{self, Write};
 
 use bytes::{Bytes, BytesMut};
 use rustls::Connection;
-use thalweg_engine::reactor::Socket;
-use thalweg_engine::reactor::sync::Semaphore;
+use thalweg_engine_core::reactor::Socket;
+use thalweg_engine_core::reactor::sync::Semaphore;
 use thalweg_security::records;
 
 use super::handshake::Established;

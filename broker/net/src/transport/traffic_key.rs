@@ -3,8 +3,8 @@
 use rustls::{
     CipherSuite, Connection, ConnectionTrafficSecrets, Error, ExtractedSecrets, SupportedCipherSuite,
 };
-use thalweg_engine::bounds::TLS_RECORD_BYTES_MAX;
-use thalweg_engine::io::{TlsCipher, TlsKey, TlsVersion};
+use thalweg_engine_core::bounds::TLS_RECORD_BYTES_MAX;
+use thalweg_engine_core::io::{TlsCipher, TlsKey, TlsVersion};
 
 /// A cipher suite that kernel TLS may support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

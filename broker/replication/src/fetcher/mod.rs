@@ -24,9 +24,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thalweg_config::BrokerConfig;
-use thalweg_engine::reactor::Io;
-use thalweg_engine::reactor::sync::Semaphore;
-use thalweg_engine::storage::Storage;
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::reactor::sync::Semaphore;
+use thalweg_engine_core::storage::Storage;
 use thalweg_metadata::Metadata;
 use thalweg_net::Connector;
 use thalweg_net::Endpoint;

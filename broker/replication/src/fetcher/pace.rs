@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 
 /// The longest pause, as a multiple of the fetch's duration. This ratio halves the latency of the leader's producers; a higher one
 /// gains little, and delays the follower.

@@ -8,8 +8,8 @@ use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::OffsetForLeaderEpochResponse;
-use thalweg_engine::error::AppendError;
-use thalweg_engine::log::Log;
+use thalweg_engine_core::error::AppendError;
+use thalweg_engine_core::log::Log;
 use thalweg_net::Peer;
 use thalweg_runtime::first_of;
 
@@ -207,11 +207,11 @@ mod tests {
     use std::task::{Poll, Waker};
     use std::time::Duration;
 
-    use thalweg_engine::id::{PartitionId, TopicPartition};
-    use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
-    use thalweg_engine::recovery::{RecoveryOptions, recover};
-    use thalweg_engine::runtime::{EngineOptions, seeds};
-    use thalweg_engine::storage::Storage;
+    use thalweg_engine_core::id::{PartitionId, TopicPartition};
+    use thalweg_engine_core::recovery::{RecoveryOptions, recover};
+    use thalweg_engine_core::runtime::{EngineOptions, seeds};
+    use thalweg_engine_core::storage::Storage;
+    use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
     use uuid::Uuid;
 
     use super::*;
@@ -256,7 +256,7 @@ mod tests {
             shards: 1,
             journal_bytes_max: 64 << 20,
             write_behind_bytes: None,
-            direct_bytes_min: thalweg_engine::bounds::DIRECT_BYTES_MIN,
+            direct_bytes_min: thalweg_engine_core::bounds::DIRECT_BYTES_MIN,
             shared_syncs: Default::default(),
             cache_bytes: 16 << 20,
             cold_read_rate: None,

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::fetch_response::PartitionData;
-use thalweg_engine::error::AppendError;
+use thalweg_engine_core::error::AppendError;
 
 use super::request::PartitionFetch;
 use super::{Context, remote};

@@ -8,9 +8,9 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use thalweg_engine::id::{ByPartition, PartitionId};
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::reactor::sync::Notify;
+use thalweg_engine_core::id::{ByPartition, PartitionId};
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::reactor::sync::Notify;
 
 /// The partitions of one connection.
 #[derive(Clone, Copy, PartialEq, Eq)]

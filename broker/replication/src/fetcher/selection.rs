@@ -4,8 +4,8 @@
 //! has ended. It looks at all of them after any change of a role or a log directory, so that no request speaks for a replica that
 //! no longer follows, and otherwise once a second.
 
-use thalweg_engine::id::{ByPartition, PartitionId};
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::id::{ByPartition, PartitionId};
+use thalweg_engine_core::io::Monotonic;
 
 use super::request::PartitionFetch;
 use super::schedule::Class;

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::FetchResponse;
 use kafka_protocol::messages::fetch_response::PartitionData;
-use thalweg_engine::id::{ByPartition, PartitionId};
+use thalweg_engine_core::id::{ByPartition, PartitionId};
 use thalweg_protocol::fetch::{FINAL_EPOCH, INITIAL_EPOCH, next_session_epoch};
 
 use super::request::PartitionFetch;

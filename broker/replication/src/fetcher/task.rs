@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::FetchResponse;
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::log::Upcoming;
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::log::Upcoming;
 use thalweg_net::Endpoint;
 use thalweg_net::Peer;
 use thalweg_runtime::join_in_batches;

@@ -8,9 +8,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::log::Isolation;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::log::Isolation;
 use thalweg_runtime::{by_shard, detached_call_on, first_of, join_in_batches, join_independent};
 
 use super::ReplicaManager;

@@ -5,7 +5,7 @@
 
 use std::rc::Rc;
 
-use thalweg_engine::error::IoFailure;
+use thalweg_engine_core::error::IoFailure;
 use thalweg_runtime::on_all_shards;
 
 use super::{ReplicaManager, eligibility, metadata_role};

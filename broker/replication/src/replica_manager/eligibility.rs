@@ -10,10 +10,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::canary::Canary;
-use thalweg_engine::id::{PartitionId, TopicPartition};
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::volume::Volume;
+use thalweg_engine_core::canary::Canary;
+use thalweg_engine_core::id::{PartitionId, TopicPartition};
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::volume::Volume;
 
 use super::lost_log::RecoveryAction;
 use super::{ReplicaManager, RoleAssignment, metadata_role};

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::id::PartitionId;
 
 use super::{ReplicaManager, isr, metadata_role};
 use crate::bounds::{FOLLOWER_RECORDS_PER_LAG, FULL_FETCH_CHECK_INTERVAL};

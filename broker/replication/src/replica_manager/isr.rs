@@ -6,8 +6,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine::canary::Canary;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::canary::Canary;
+use thalweg_engine_core::io::Monotonic;
 use thalweg_metadata::{IsrOutcome, IsrProposal};
 use thalweg_runtime::Turns;
 

@@ -3,8 +3,8 @@
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::log::Log;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::Log;
 use thalweg_protocol::CurrentLeader;
 use uuid::Uuid;
 

@@ -11,9 +11,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::canary::Canary;
-use thalweg_engine::error::StorageError;
-use thalweg_engine::id::{ByPartition, PartitionId, TopicPartition};
+use thalweg_engine_core::canary::Canary;
+use thalweg_engine_core::error::StorageError;
+use thalweg_engine_core::id::{ByPartition, PartitionId, TopicPartition};
 use thalweg_metadata::{MetadataImage, directory};
 use thalweg_net::Endpoint;
 use thalweg_runtime::{join_in_batches, on_all_shards};
@@ -91,7 +91,7 @@ impl ReplicaManager {
         found.await.concat()
     }
 
-    /// [Renames](thalweg_engine::storage::Storage::mark_stray) a log that the image does not assign to this broker, unless
+    /// [Renames](thalweg_engine_core::storage::Storage::mark_stray) a log that the image does not assign to this broker, unless
     /// a later image has given it a role.
     ///
     /// # Errors

@@ -19,7 +19,7 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use thalweg_config::BrokerConfig;
-use thalweg_engine::id::{ByPartition, PartitionId, TopicPartition};
+use thalweg_engine_core::id::{ByPartition, PartitionId, TopicPartition};
 use thalweg_metadata::{ControlPlane, Metadata};
 use thalweg_net::Connector;
 use thalweg_runtime::{LogLimiter, Shard};
@@ -165,7 +165,7 @@ impl ReplicaManager {
     }
 
     /// Whether a leader refuses a batch that is larger than `segment.bytes`. See
-    /// [`AppendOptions::must_fit_segment`](thalweg_engine::log::AppendOptions::must_fit_segment).
+    /// [`AppendOptions::must_fit_segment`](thalweg_engine_core::log::AppendOptions::must_fit_segment).
     #[inline]
     pub fn batches_must_fit_segment(&self) -> bool {
         self.replicates()

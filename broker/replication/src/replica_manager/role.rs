@@ -7,10 +7,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::id::{ByPartition, PartitionId, TopicPartition};
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::log::LogOptions;
-use thalweg_engine::reactor::sync::Notify;
+use thalweg_engine_core::id::{ByPartition, PartitionId, TopicPartition};
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::log::LogOptions;
+use thalweg_engine_core::reactor::sync::Notify;
 use thalweg_metadata::log_options;
 use thalweg_net::Endpoint;
 use thalweg_runtime::{join_in_batches, on_all_shards, scatter};

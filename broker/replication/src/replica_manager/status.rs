@@ -2,8 +2,8 @@
 
 use std::collections::HashSet;
 
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::log::Log;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::Log;
 
 use super::ReplicaManager;
 use crate::replica::{NO_LEADER, Role};

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::pin::Pin;
 use std::rc::Rc;
 
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::id::PartitionId;
 
 use super::ReplicaManager;
 use crate::replica::Replica;

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use thalweg_engine::canary::Canary;
+use thalweg_engine_core::canary::Canary;
 use thalweg_metadata::{IsrOutcome, IsrProposal};
 use thalweg_runtime::testing::{Seeds, assert_coverage};
 

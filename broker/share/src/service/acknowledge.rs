@@ -4,8 +4,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::canary::Canary;
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::canary::Canary;
+use thalweg_engine_core::id::PartitionId;
 use thalweg_runtime::{by_shard, detached_call_on, join_independent, on_all_shards};
 
 use super::SharePartitions;

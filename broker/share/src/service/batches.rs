@@ -5,9 +5,9 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use thalweg_engine::format::transaction_index::AbortedTransaction;
-use thalweg_engine::log::{first_batch, is_legacy_format};
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::format::transaction_index::AbortedTransaction;
+use thalweg_engine_core::log::{first_batch, is_legacy_format};
+use thalweg_engine_core::reactor::Io;
 use thalweg_protocol::batch::{
     ATTRIBUTE_CODEC_MASK, ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL, ATTRIBUTES_AT, BASE_OFFSET_AT,
     BATCH_LENGTH_AT, BatchView, HEADER_BYTES, LAST_OFFSET_DELTA_AT, LOG_OVERHEAD_BYTES, PRODUCER_ID_AT,

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use thalweg_engine::error::ReadError;
-use thalweg_engine::log::{ReadRequest, decompress, first_batch};
+use thalweg_engine_core::error::ReadError;
+use thalweg_engine_core::log::{ReadRequest, decompress, first_batch};
 use thalweg_protocol::batch::{
     BATCH_LENGTH_AT, BatchBuilder, BatchView, HEADER_BYTES, Header, LOG_OVERHEAD_BYTES, Records,
 };

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::error::{AppendError, ReadError};
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::log::Origin;
+use thalweg_engine_core::error::{AppendError, ReadError};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::Origin;
 use thalweg_metadata::{CreationError, CreationFault, Topic, TopicSpec};
 use thalweg_net::NamedPartition;
 use thalweg_runtime::detached_call_on;

@@ -10,8 +10,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::reactor::sync::Notify;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::reactor::sync::Notify;
 use thalweg_runtime::{long_call_on, scatter};
 
 use super::SharePartitions;

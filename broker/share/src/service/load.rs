@@ -6,9 +6,9 @@ use std::sync::Arc;
 use kafka_protocol::error::ResponseError;
 use thalweg_config::OffsetReset;
 use thalweg_coordinator::share_state::{StateError, StateUpdate, StoredState};
-use thalweg_engine::canary::Canary;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::log::Isolation;
+use thalweg_engine_core::canary::Canary;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::Isolation;
 use thalweg_runtime::first_of;
 
 use super::SharePartitions;

@@ -30,9 +30,9 @@ use std::sync::Arc;
 
 use thalweg_config::{BrokerConfig, ShareGroupSettings};
 use thalweg_coordinator::ShareCoordinator;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::log::Isolation;
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::Isolation;
+use thalweg_engine_core::reactor::Io;
 use thalweg_metadata::{ControlPlane, Metadata};
 use thalweg_net::{BrokerDirectory, Connector, Endpoint, PeerPool};
 use thalweg_replication::ReplicaManager;

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 use thalweg_coordinator::share_state::ShareKey;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::log::{Isolation, Log};
-use thalweg_engine::reactor::sync::{Latch, Semaphore, WaitGroup};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::log::{Isolation, Log};
+use thalweg_engine_core::reactor::sync::{Latch, Semaphore, WaitGroup};
 
 use super::SharePartitions;
 use super::waiter::Waiter;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::error::ReadError;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::log::{Isolation, ReadRequest};
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::error::ReadError;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::{Isolation, ReadRequest};
+use thalweg_engine_core::reactor::Io;
 
 use super::SharePartitions;
 use super::batches::Batches;

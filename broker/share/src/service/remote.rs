@@ -4,7 +4,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use thalweg_engine::log::{Isolation, Log, ReadRequest};
+use thalweg_engine_core::log::{Isolation, Log, ReadRequest};
 use thalweg_runtime::first_of;
 use thalweg_tiered::reader::{Progress, Unavailable};
 

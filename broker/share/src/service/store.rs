@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
 use thalweg_coordinator::share_state::{StateError, StateUpdate};
-use thalweg_engine::reactor::sync::{OneshotReceiver, oneshot};
+use thalweg_engine_core::reactor::sync::{OneshotReceiver, oneshot};
 
 use super::SharePartitions;
 use super::partition::SharePartition;

@@ -7,9 +7,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
 
-use thalweg_engine::id::ShardId;
-use thalweg_engine::log::Isolation;
-use thalweg_engine::reactor::sync::Notify;
+use thalweg_engine_core::id::ShardId;
+use thalweg_engine_core::log::Isolation;
+use thalweg_engine_core::reactor::sync::Notify;
 use thalweg_runtime::{call_on, first_of};
 
 use super::SharePartitions;

@@ -3,7 +3,7 @@
 
 use kafka_protocol::error::ResponseError::{InvalidRecordState, InvalidRequest};
 use thalweg_coordinator::share_state::StateBatch;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 
 use super::range::{Range, Span, State};
 use super::{Rules, Update, Window, discarded, earlier, returned};

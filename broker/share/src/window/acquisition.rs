@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 
 use super::range::{Lock, Range, Span, State};
 use super::{Rules, Window, earlier};

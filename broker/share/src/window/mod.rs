@@ -25,7 +25,7 @@ mod tests;
 use std::time::Duration;
 
 use thalweg_coordinator::share_state::StateBatch;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 
 pub use acknowledgement::{AcknowledgeType, Acknowledgement};
 pub(crate) use acquisition::LogBatch;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use thalweg_coordinator::share_state::StateBatch;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 
 /// The state of a record. The values are Kafka's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

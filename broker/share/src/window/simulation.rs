@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use thalweg_engine::io::sim::Prng;
+use thalweg_engine_sim::Prng;
 use thalweg_runtime::testing::{Seeds, assert_coverage};
 
 use super::tests::RULES;

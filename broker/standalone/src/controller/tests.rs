@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 use thalweg_metadata::acl::{
     Binding, Entry, Filter, Operation, PatternFilter, PatternKind, Permission, Resource, ResourceKind,
 };

@@ -6,7 +6,7 @@
 use std::ops::AddAssign;
 use std::time::Duration;
 
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 
 /// The decay rate of Yammer's `ExponentiallyDecayingSample`, as Kafka uses it. A weight halves in 46 s.
 const DECAY_PER_SECOND: f64 = 0.015;

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_config::BrokerConfig;
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::reactor::Io;
 use thalweg_metadata::Metadata;
 
 pub use latency::RecentLatency;

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use thalweg_engine::format::topic_id;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::log::EpochStart;
+use thalweg_engine_core::format::topic_id;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::EpochStart;
 
 use super::checksums::Checksums;
 use crate::segment::{RemoteSegment, SegmentId, SegmentState};

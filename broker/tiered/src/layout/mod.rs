@@ -33,7 +33,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, try_join};
 use thalweg_config::tiered::{Backend, TieredConfig};
-use thalweg_engine::format::topic_id;
+use thalweg_engine_core::format::topic_id;
 
 pub(crate) use self::bounds::BLOCK_BYTES;
 use self::keyring::Keyring;

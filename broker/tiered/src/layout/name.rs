@@ -1,7 +1,7 @@
 //! The keys of a segment's objects, and the custom metadata that may override them.
 
 use bytes::Bytes;
-use thalweg_engine::format::topic_id;
+use thalweg_engine_core::format::topic_id;
 use thalweg_protocol::varint;
 use thalweg_protocol::wire::{Reader, WireError};
 

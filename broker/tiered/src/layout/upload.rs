@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use thalweg_engine::log::SegmentIndexes;
+use thalweg_engine_core::log::SegmentIndexes;
 
 use super::bounds::{BATCH_BYTES, CHUNKS_MAX, INDEX_BYTES_MAX, WRITTEN_CHUNK_BYTES_MAX};
 use super::checksums::Checksums;

@@ -7,7 +7,7 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::id::PartitionId;
 use uuid::Uuid;
 
 use super::bounds::DELETED_IDS_MAX;

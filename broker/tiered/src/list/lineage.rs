@@ -3,7 +3,7 @@
 //! Two logs that have one offset in the same epoch are equal up to that offset (KIP-101). So a segment belongs to the history up to
 //! the last offset at which their epochs agree. Comparing offsets, not entries, makes epochs without records irrelevant on both sides.
 
-use thalweg_engine::log::EpochHistory;
+use thalweg_engine_core::log::EpochHistory;
 
 use crate::segment::RemoteSegment;
 

@@ -10,10 +10,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::log::decompress;
-use thalweg_engine::reactor::Io;
-use thalweg_engine::reactor::sync::{OneshotSender, oneshot};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::decompress;
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::reactor::sync::{OneshotSender, oneshot};
 use thalweg_metadata::REMOTE_LOG_METADATA_TOPIC;
 use thalweg_protocol::batch::{BatchHeaderWalker, BatchView, Records, WalkStop};
 use thalweg_runtime::LogLimiter;

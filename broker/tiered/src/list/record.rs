@@ -8,8 +8,8 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::log::EpochStart;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::EpochStart;
 use thalweg_protocol::wire::{EncodeError, Reader, WireError, Writer};
 
 use super::bounds::RECORD_BYTES_MAX;

@@ -6,7 +6,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::id::PartitionId;
 use thalweg_metadata::REMOTE_LOG_METADATA_TOPIC as TOPIC;
 use uuid::Uuid;
 

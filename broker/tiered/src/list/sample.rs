@@ -4,9 +4,9 @@ use std::cell::Cell;
 use std::ops::Range;
 use std::sync::Arc;
 
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::Prng;
-use thalweg_engine::log::{EpochHistory, EpochStart};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::{EpochHistory, EpochStart};
+use thalweg_engine_sim::Prng;
 use thalweg_runtime::testing::Seeds;
 use uuid::Uuid;
 

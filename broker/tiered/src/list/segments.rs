@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use thalweg_engine::log::EpochHistory;
+use thalweg_engine_core::log::EpochHistory;
 use uuid::Uuid;
 
 use super::lineage::{EpochRun, Lineage, epoch_in, runs};

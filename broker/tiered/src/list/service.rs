@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use thalweg_config::tiered::ListTopicConfig;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::reactor::sync::Semaphore;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::reactor::sync::Semaphore;
 use thalweg_metadata::{ControlPlane, CreationFault, REMOTE_LOG_METADATA_TOPIC, Topic};
 use thalweg_net::BrokerDirectory;
 use thalweg_protocol::batch::BatchBuilder;

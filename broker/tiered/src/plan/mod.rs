@@ -11,7 +11,7 @@ mod tests;
 mod uploads;
 
 pub(crate) use retention::{Limits, retention};
-use thalweg_engine::log::{EpochHistory, LocalSegment};
+use thalweg_engine_core::log::{EpochHistory, LocalSegment};
 pub(crate) use uploads::uploads;
 
 use crate::list::{Lineage, PartitionSegments};

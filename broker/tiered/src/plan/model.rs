@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use thalweg_engine::log::{EpochHistory, LocalSegment};
+use thalweg_engine_core::log::{EpochHistory, LocalSegment};
 use thalweg_runtime::testing::assert_coverage;
 use uuid::Uuid;
 

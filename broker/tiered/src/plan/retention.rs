@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use thalweg_engine::log::LocalSegment;
+use thalweg_engine_core::log::LocalSegment;
 use uuid::Uuid;
 
 use super::LogView;

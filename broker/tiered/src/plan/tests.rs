@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use thalweg_config::tiered::TopicTiering;
-use thalweg_engine::log::{EpochHistory, LocalSegment};
+use thalweg_engine_core::log::{EpochHistory, LocalSegment};
 use uuid::Uuid;
 
 use super::{Limits, LogView, retention, uploads};

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use thalweg_engine::format::transaction_index::{self, AbortedTransaction};
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::format::transaction_index::{self, AbortedTransaction};
+use thalweg_engine_core::reactor::Io;
 use thalweg_protocol::batch::BatchView;
 
 use super::bounds::{TURN_ENTRIES, TURN_SEGMENTS};

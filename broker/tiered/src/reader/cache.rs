@@ -10,9 +10,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::reactor::sync::Latch;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::reactor::sync::Latch;
 use uuid::Uuid;
 
 use super::RemoteError;

@@ -11,10 +11,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, try_join};
-use thalweg_engine::format::transaction_index::AbortedTransaction;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::reactor::Io;
-use thalweg_engine::reactor::sync::{OwnedPermit, Semaphore};
+use thalweg_engine_core::format::transaction_index::AbortedTransaction;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::reactor::sync::{OwnedPermit, Semaphore};
 
 use super::RemoteError;
 use super::aborted::decode_index;

@@ -1,7 +1,7 @@
 //! Why a remote read has failed. No failure means that an offset is out of range.
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::error::ReadError;
+use thalweg_engine_core::error::ReadError;
 use uuid::Uuid;
 
 use crate::layout::ObjectError;

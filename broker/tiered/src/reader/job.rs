@@ -4,11 +4,11 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use thalweg_engine::bounds::COLD_CHUNK_BYTES;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::log::{Isolation, LogRole, ReadRequest};
-use thalweg_engine::reactor::sync::{Latch, Notify, WaitGroup};
+use thalweg_engine_core::bounds::COLD_CHUNK_BYTES;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::log::{Isolation, LogRole, ReadRequest};
+use thalweg_engine_core::reactor::sync::{Latch, Notify, WaitGroup};
 use thalweg_runtime::first_of;
 
 use super::bounds::{

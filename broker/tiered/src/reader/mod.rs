@@ -38,13 +38,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use thalweg_config::tiered::TieredConfig;
-use thalweg_engine::format::transaction_index::AbortedTransaction;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::format::transaction_index::AbortedTransaction;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::io::Monotonic;
 #[cfg(not(test))]
-use thalweg_engine::log::Log;
-use thalweg_engine::reactor::Io;
-use thalweg_engine::reactor::sync::Semaphore;
+use thalweg_engine_core::log::Log;
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::reactor::sync::Semaphore;
 use thalweg_runtime::LogLimiter;
 use uuid::Uuid;
 

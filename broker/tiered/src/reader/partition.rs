@@ -4,8 +4,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use futures_util::future::LocalBoxFuture;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::log::EpochHistory;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::EpochHistory;
 
 use super::{Log, RemoteError, RemoteReader};
 use crate::list::{PartitionSegments, SegmentList};

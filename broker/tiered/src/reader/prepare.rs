@@ -2,10 +2,10 @@
 
 use std::rc::Rc;
 
-use thalweg_engine::error::ReadError;
-use thalweg_engine::format::transaction_index::AbortedTransaction;
-use thalweg_engine::log::{Isolation, ReadRequest};
-use thalweg_engine::reactor::sync::OwnedPermit;
+use thalweg_engine_core::error::ReadError;
+use thalweg_engine_core::format::transaction_index::AbortedTransaction;
+use thalweg_engine_core::log::{Isolation, ReadRequest};
+use thalweg_engine_core::reactor::sync::OwnedPermit;
 
 use super::aborted::Witnessed;
 use super::block::{Block, parts};

@@ -9,8 +9,8 @@
 use std::ops::Range;
 use std::rc::Rc;
 
-use thalweg_engine::format::index::{OffsetIndexView, OffsetPosition};
-use thalweg_engine::log::EpochHistory;
+use thalweg_engine_core::format::index::{OffsetIndexView, OffsetPosition};
+use thalweg_engine_core::log::EpochHistory;
 use thalweg_protocol::batch::{ATTRIBUTES_AT, HEADER_BYTES, NO_LEADER_EPOCH};
 use thalweg_protocol::checksum::crc32c_append;
 use thalweg_protocol::message_set::Messages;

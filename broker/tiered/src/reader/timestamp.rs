@@ -5,8 +5,8 @@
 
 use std::rc::Rc;
 
-use thalweg_engine::format::time_index::{TimeIndexView, TimestampOffset};
-use thalweg_engine::log::{Isolation, TimestampedOffset, decompress, first_batch};
+use thalweg_engine_core::format::time_index::{TimeIndexView, TimestampOffset};
+use thalweg_engine_core::log::{Isolation, TimestampedOffset, decompress, first_batch};
 use thalweg_protocol::batch::{BatchView, Codec, Records, TimestampType};
 
 use super::bounds::{TURN_ENTRIES, TURN_SEGMENTS};

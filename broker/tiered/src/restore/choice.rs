@@ -5,9 +5,9 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
-use thalweg_engine::format::topic_id;
-use thalweg_engine::id::METADATA_TOPIC_ID;
-use thalweg_engine::log::EpochHistory;
+use thalweg_engine_core::format::topic_id;
+use thalweg_engine_core::id::METADATA_TOPIC_ID;
+use thalweg_engine_core::log::EpochHistory;
 use thalweg_metadata::{InternalTopic, METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC, check_topic_name};
 use uuid::Uuid;
 

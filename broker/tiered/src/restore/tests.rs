@@ -1,8 +1,8 @@
 use std::ops::Range;
 
 use proptest::prelude::*;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::log::{EpochHistory, EpochStart};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::{EpochHistory, EpochStart};
 use uuid::Uuid;
 
 use super::*;

@@ -6,8 +6,8 @@
 
 use std::rc::Rc;
 
-use thalweg_engine::format::topic_id;
-use thalweg_engine::id::{PartitionId, ShardId};
+use thalweg_engine_core::format::topic_id;
+use thalweg_engine_core::id::{PartitionId, ShardId};
 use thalweg_metadata::{MetadataImage, Topic};
 use thalweg_runtime::{CONTROLLER_SHARD, detached_call_on, join_all, join_in_batches};
 

@@ -6,9 +6,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_config::TopicConfig;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::log::Tiering;
-use thalweg_engine::reactor::Task;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::Tiering;
+use thalweg_engine_core::reactor::Task;
 use thalweg_metadata::{MetadataImage, Partition as PartitionState, Topic};
 use uuid::Uuid;
 

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::id::PartitionId;
 use thalweg_metadata::Pending;
 use thalweg_replication::{RemoteState, RemoteTier, SegmentEnd};
 use uuid::Uuid;

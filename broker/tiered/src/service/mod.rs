@@ -31,10 +31,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_config::tiered::{RemoteQuota, TieredConfig};
-use thalweg_engine::format::topic_id;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::reactor::sync::{Latch, Notify, WaitGroup};
+use thalweg_engine_core::format::topic_id;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::reactor::sync::{Latch, Notify, WaitGroup};
 use thalweg_metadata::{ControlPlane, Metadata, REMOTE_LOG_METADATA_TOPIC};
 use thalweg_net::{Connector, PeerPool};
 use thalweg_replication::ReplicaManager;

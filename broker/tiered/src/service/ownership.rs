@@ -11,8 +11,8 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::rc::Rc;
 
-use thalweg_engine::io::{Monotonic, OpenMode};
-use thalweg_engine::reactor::sync::Latch;
+use thalweg_engine_core::io::{Monotonic, OpenMode};
+use thalweg_engine_core::reactor::sync::Latch;
 use thalweg_runtime::CONTROLLER_SHARD;
 
 use super::RemoteLogs;

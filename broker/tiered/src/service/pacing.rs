@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use thalweg_config::tiered::TieredConfig;
-use thalweg_engine::reactor::sync::{Notify, Semaphore};
+use thalweg_engine_core::reactor::sync::{Notify, Semaphore};
 
 /// How many slots of one of Kafka's thread pools are in use, on all shards.
 #[derive(Default)]

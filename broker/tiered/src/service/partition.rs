@@ -5,10 +5,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_config::TopicConfig;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::log::{LocalSegment, Log};
-use thalweg_engine::reactor::sync::Notify;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::log::{LocalSegment, Log};
+use thalweg_engine_core::reactor::sync::Notify;
 use uuid::Uuid;
 
 use super::pacing::Backoff;

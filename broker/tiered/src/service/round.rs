@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use thalweg_engine::reactor::Task;
+use thalweg_engine_core::reactor::Task;
 use thalweg_metadata::REMOTE_LOG_METADATA_TOPIC;
 
 use super::bounds::ROUND_FAILURES_QUIET;

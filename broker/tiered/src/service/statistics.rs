@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::io::Monotonic;
 use uuid::Uuid;
 
 use super::RemoteLogs;

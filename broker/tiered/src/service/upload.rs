@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
-use thalweg_engine::error::ReadError;
-use thalweg_engine::log::{LocalSegment, SegmentExport};
+use thalweg_engine_core::error::ReadError;
+use thalweg_engine_core::log::{LocalSegment, SegmentExport};
 use uuid::Uuid;
 
 use super::bounds::{PIPELINE_BYTES, PIPELINE_SEGMENTS, READ_BYTES, UPLOAD_STALL};

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::reactor::Io;
 use thalweg_net::{Transport, connect_tls, look_up};
 
 use super::error::ZkError;

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rustls::ClientConfig;
-use thalweg_engine::reactor::sync::{Notify, OneshotReceiver, OneshotSender, oneshot};
-use thalweg_engine::reactor::{Io, Task};
+use thalweg_engine_core::reactor::sync::{Notify, OneshotReceiver, OneshotSender, oneshot};
+use thalweg_engine_core::reactor::{Io, Task};
 use thalweg_security::digest_md5::Login;
 
 use super::error::{MultiFailure, ZkError};

@@ -13,9 +13,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use thalweg_engine::io::{ListenOptions, Monotonic};
-use thalweg_engine::reactor::Io;
-use thalweg_engine::reactor::sync::Notify;
+use thalweg_engine_core::io::{ListenOptions, Monotonic};
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::reactor::sync::Notify;
 use thalweg_net::Transport;
 use thalweg_security::digest_md5::{Exchange, Login, directives};
 

@@ -4,9 +4,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine::io::DriverChoice;
-use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::io::DriverChoice;
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
 use thalweg_security::Secret;
 use thalweg_security::digest_md5::Login;
 

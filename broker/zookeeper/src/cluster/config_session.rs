@@ -4,7 +4,7 @@
 //! Invariant: reading creates no node. Writing creates only what a broker would create, with the same ACLs.
 
 use thalweg_config::ClusterConfig;
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::reactor::Io;
 use thalweg_security::client::zookeeper_login;
 
 use super::configs::{self, Settings};

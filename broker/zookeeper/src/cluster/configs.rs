@@ -5,8 +5,8 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
-use thalweg_engine::reactor::Io;
-use thalweg_engine::reactor::sync::{Notify, Semaphore};
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::reactor::sync::{Notify, Semaphore};
 
 use super::membership::Cluster;
 use super::notification::NotificationLog;

@@ -1,6 +1,6 @@
 //! The state of this broker's connections to ZooKeeper and to the active controller, from which readiness is derived.
 
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 
 /// The latest state that this broker has received from ZooKeeper and from controllers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

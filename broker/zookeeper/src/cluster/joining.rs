@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use thalweg_config::ClusterConfig;
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::reactor::Io;
 use thalweg_net::Connector;
 use thalweg_security::client::TlsOptions;
 use thalweg_security::digest_md5::Login;

@@ -7,9 +7,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_config::ClusterConfig;
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::reactor::Io;
-use thalweg_engine::reactor::sync::{Notified, Notify};
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::reactor::sync::{Notified, Notify};
 use thalweg_metadata::ControllerStatistics;
 use thalweg_net::Connector;
 

@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::reactor::Io;
 
 use crate::bounds::NOTIFICATION_RETENTION;
 use crate::client::{CreateMode, Op, ZkError, ZooKeeper};

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::reactor::Io;
 use thalweg_lifecycle::Origin;
 use thalweg_runtime::run_blocking;
 

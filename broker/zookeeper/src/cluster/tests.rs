@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thalweg_config::{ClusterConfig, Protocol, resolve};
-use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
+use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
 use thalweg_metadata::AdvertisedListener;
 use thalweg_metadata::acl::{Entry, Operation, PatternKind, Permission, Resource, ResourceKind};
 use thalweg_net::Connector;

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-use thalweg_engine::reactor::sync::Semaphore;
+use thalweg_engine_core::reactor::sync::Semaphore;
 
 use super::membership::Cluster;
 use super::notification::NotificationLog;

@@ -22,8 +22,8 @@ use std::time::Duration;
 use plan::ReassignmentPlan;
 use request::Command;
 use thalweg_config::ControllerConfig;
-use thalweg_engine::reactor::sync::{Notify, Semaphore};
-use thalweg_engine::reactor::{Io, Task};
+use thalweg_engine_core::reactor::sync::{Notify, Semaphore};
+use thalweg_engine_core::reactor::{Io, Task};
 use thalweg_net::Connector;
 
 use super::super::error::ClusterError;

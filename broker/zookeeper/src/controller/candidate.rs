@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_config::ControllerConfig;
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::reactor::Io;
 use thalweg_metadata::ControllerStatistics;
 use thalweg_net::Connector;
 use thalweg_runtime::first_of;

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use thalweg_engine::io::sim::Prng;
+use thalweg_engine_sim::Prng;
 use thalweg_protocol::control::{AlterPartitionRequest, LeaderAndIsrRequest, PartitionAlteration};
 use uuid::Uuid;
 

@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use thalweg_config::BrokerConfig;
-use thalweg_engine::format::topic_id;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::format::topic_id;
+use thalweg_engine_core::io::Monotonic;
 use thalweg_metadata::bounds::PARTITIONS_PER_CREATION_MAX;
 use thalweg_metadata::{
     ChangeError, Creation, CreationError, CreationFault, DeletionError, Expansion, ExpansionError,

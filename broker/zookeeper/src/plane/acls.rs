@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use thalweg_engine::format::metadata_record::MetadataRecord;
-use thalweg_engine::reactor::sync::Latch;
+use thalweg_engine_core::format::metadata_record::MetadataRecord;
+use thalweg_engine_core::reactor::sync::Latch;
 use thalweg_metadata::acl::{Binding, Entry, Filter, Resource, acl_entry, acl_removal};
 use thalweg_metadata::{CONTROLLER_SHARD, ChangeError};
 use thalweg_runtime::detached_call_on;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::id::TopicPartition;
-use thalweg_engine::reactor::sync::{Notify, OneshotSender, oneshot};
+use thalweg_engine_core::id::TopicPartition;
+use thalweg_engine_core::reactor::sync::{Notify, OneshotSender, oneshot};
 use thalweg_metadata::{IsrOutcome, IsrProposal};
 use thalweg_protocol::control::{
     AlterPartitionRequest, AlterPartitionResponse, AlteredPartition, PartitionAlteration, TopicAlteration,

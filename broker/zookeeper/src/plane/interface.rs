@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::id::TopicPartition;
+use thalweg_engine_core::id::TopicPartition;
 use thalweg_lifecycle::{BrokerContext, FatalError, Host, Lifecycle};
 use thalweg_metadata::acl::{Binding, Filter};
 use thalweg_metadata::delegation::TokenError;

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
-use thalweg_engine::canary::Canary;
+use thalweg_engine_core::canary::Canary;
 use thalweg_protocol::control::{
     UpdateMetadataBroker, UpdateMetadataPartition, UpdateMetadataRequest, UpdateMetadataTopic,
 };

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::id::{PartitionId, TopicPartition};
-use thalweg_engine::log::LogOptions;
+use thalweg_engine_core::id::{PartitionId, TopicPartition};
+use thalweg_engine_core::log::LogOptions;
 use thalweg_lifecycle::bounds::LOG_CHANGES_MAX;
 use thalweg_metadata::Endpoint;
 use thalweg_protocol::control::{

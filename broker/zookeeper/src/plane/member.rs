@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kafka_protocol::error::ResponseError;
 use thalweg_config::{BrokerConfig, ConnectString};
-use thalweg_engine::reactor::sync::Semaphore;
+use thalweg_engine_core::reactor::sync::Semaphore;
 use thalweg_lifecycle::{BrokerContext, Host, ProducerIdLease};
 use thalweg_metadata::Metadata;
 use thalweg_replication::ReplicaManager;

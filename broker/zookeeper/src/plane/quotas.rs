@@ -4,7 +4,7 @@
 
 use std::rc::Rc;
 
-use thalweg_engine::format::metadata_record::MetadataRecord;
+use thalweg_engine_core::format::metadata_record::MetadataRecord;
 use thalweg_metadata::quota::{Entity, Name, is_quota, text_of};
 use thalweg_metadata::{ChangeError, MetadataImage, QuotaChange, quota_record};
 

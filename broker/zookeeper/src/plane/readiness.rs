@@ -5,8 +5,8 @@
 
 use std::rc::Rc;
 
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::reactor::sync::Latch;
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::reactor::sync::Latch;
 use thalweg_lifecycle::{Host, NotReady};
 use thalweg_metadata::MetadataImage;
 use thalweg_runtime::first_of;

@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use thalweg_engine::canary::Canary;
-use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord};
-use thalweg_engine::log::LogOptions;
+use thalweg_engine_core::canary::Canary;
+use thalweg_engine_core::format::metadata_record::{ConfigRecord, MetadataRecord};
+use thalweg_engine_core::log::LogOptions;
 use thalweg_lifecycle::reconfigure_logs;
 use thalweg_metadata::quota::is_quota;
 use thalweg_metadata::{

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::id::{PartitionId, TopicPartition};
+use thalweg_engine_core::id::{PartitionId, TopicPartition};
 use thalweg_protocol::control::{StopReplicaPartitionError, StopReplicaRequest};
 use thalweg_replication::RoleChange;
 use thalweg_runtime::{CONTROLLER_SHARD, detached_call_on};

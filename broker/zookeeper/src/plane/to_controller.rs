@@ -12,7 +12,7 @@ use kafka_protocol::messages::{
     CreateTopicsResponse, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::reactor::sync::Semaphore;
+use thalweg_engine_core::reactor::sync::Semaphore;
 use thalweg_lifecycle::take_producer_ids;
 use thalweg_metadata::{Creation, CreationError, CreationFault, TopicSpec};
 use thalweg_net::Peer;

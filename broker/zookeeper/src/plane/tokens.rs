@@ -5,7 +5,7 @@
 
 use std::rc::Rc;
 
-use thalweg_engine::format::metadata_record::{
+use thalweg_engine_core::format::metadata_record::{
     DelegationTokenRecord, MetadataRecord, RemoveDelegationTokenRecord,
 };
 use thalweg_metadata::delegation::TokenError;

@@ -5,11 +5,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::format::metadata_record::{
+use thalweg_engine_core::format::metadata_record::{
     BrokerEndpoint, MetadataRecord, PartitionRecord, RegisterBrokerRecord, RemoveTopicRecord, TopicRecord,
     UnregisterBrokerRecord,
 };
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::id::PartitionId;
 use thalweg_metadata::{CONTROLLER_SHARD, MetadataDelta, MetadataImage, Topic};
 use thalweg_protocol::control::{
     UpdateMetadataBroker, UpdateMetadataPartition, UpdateMetadataRequest, UpdateMetadataTopic,

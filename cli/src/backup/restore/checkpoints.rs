@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use thalweg_engine::checkpoint::{self, BASE_NAME, Encoder};
+use thalweg_engine_core::checkpoint::{self, BASE_NAME, Encoder};
 
 use crate::backup::Result;
 use crate::backup::files::{self, Access};

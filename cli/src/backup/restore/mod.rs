@@ -18,8 +18,8 @@ use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::Path;
 
-use thalweg_engine::format::{epoch_checkpoint, meta_properties};
-use thalweg_engine::handover::{ENGINE_MARK_NAME, MULTIPLE_DIRS_MARK_NAME};
+use thalweg_engine_core::format::{epoch_checkpoint, meta_properties};
+use thalweg_engine_core::handover::{ENGINE_MARK_NAME, MULTIPLE_DIRS_MARK_NAME};
 use thalweg_lifecycle::backup::{TopicDefaults, check_startable, topic_defaults};
 use thalweg_metadata::{InternalTopic, METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC};
 

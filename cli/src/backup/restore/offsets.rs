@@ -126,7 +126,7 @@ impl Offsets {
 
 #[cfg(test)]
 mod tests {
-    use thalweg_engine::log::FileKind;
+    use thalweg_engine_core::log::FileKind;
     use thalweg_lifecycle::backup::PartitionCut;
     use thalweg_protocol::batch::{Codec, TimestampType};
     use thalweg_protocol::message_set::{Message, push_message};

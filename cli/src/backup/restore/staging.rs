@@ -6,7 +6,7 @@
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use thalweg_engine::remote_part;
+use thalweg_engine_core::remote_part;
 use thalweg_lifecycle::backup::INCOMPLETE_NAME;
 
 use crate::backup::Result;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use thalweg_config::BrokerConfig;
 use thalweg_control_planes::CONTROL_PLANES;
-use thalweg_engine::handover::MULTIPLE_DIRS_MARK_NAME;
+use thalweg_engine_core::handover::MULTIPLE_DIRS_MARK_NAME;
 use thalweg_lifecycle::AUTO_MODE;
 
 use crate::backup::manifest::Manifest;

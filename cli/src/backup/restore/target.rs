@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
-use thalweg_engine::checkpoint::BASE_NAME;
-use thalweg_engine::format::meta_properties;
-use thalweg_engine::format::names::{PartitionDirectory, SegmentFile};
-use thalweg_engine::format::offset_checkpoint::RECOVERY_POINT_FILE_NAME;
-use thalweg_engine::journal::JournalFileId;
+use thalweg_engine_core::checkpoint::BASE_NAME;
+use thalweg_engine_core::format::meta_properties;
+use thalweg_engine_core::format::names::{PartitionDirectory, SegmentFile};
+use thalweg_engine_core::format::offset_checkpoint::RECOVERY_POINT_FILE_NAME;
+use thalweg_engine_core::journal::JournalFileId;
 use thalweg_lifecycle::backup::{INCOMPLETE_NAME, PartitionCut};
 
 use super::staging;
@@ -23,7 +23,7 @@ use crate::failure::Failure;
 /// The name prefix of a directory with replaced data, if it has to be inside the log directory.
 const REPLACED_PREFIX: &str = "thalweg.replaced.";
 
-/// The content of [`thalweg_engine::remote_part::MARK_NAME`] after a restore.
+/// The content of [`thalweg_engine_core::remote_part::MARK_NAME`] after a restore.
 const REMOTE_MARK_TEXT: &str = "The restore is complete. This file keeps out releases without tiered storage, which these logs need. Do not remove it.\n";
 
 /// The log directories that a restore writes to.

@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
 
-use thalweg_engine::format::epoch_checkpoint;
-use thalweg_engine::format::meta_properties::MetaProperties;
-use thalweg_engine::id::METADATA_TOPIC_ID;
-use thalweg_engine::log::FileKind;
+use thalweg_engine_core::format::epoch_checkpoint;
+use thalweg_engine_core::format::meta_properties::MetaProperties;
+use thalweg_engine_core::id::METADATA_TOPIC_ID;
+use thalweg_engine_core::log::FileKind;
 use thalweg_lifecycle::backup::TopicDefaults;
 use thalweg_metadata::{METADATA_TOPIC, MetadataImage, OFFSETS_TOPIC};
 use thalweg_protocol::batch::BatchView;

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, HashSet};
 
 use thalweg_coordinator::transaction::{Phase, Transaction, record};
-use thalweg_engine::format::snapshot;
-use thalweg_engine::log::TransactionMarker;
+use thalweg_engine_core::format::snapshot;
+use thalweg_engine_core::log::TransactionMarker;
 use thalweg_metadata::TRANSACTIONS_TOPIC;
 use thalweg_protocol::batch::BatchBuilder;
 use thalweg_protocol::coordinator::transaction::{decode_key, encode_key};

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::id::{PartitionId, ShardId};
-use thalweg_engine::log::{AppendOptions, Appended, Log, Origin, PendingAppend, Upcoming, VerificationGuard};
+use thalweg_engine_core::id::{PartitionId, ShardId};
+use thalweg_engine_core::log::{
+    AppendOptions, Appended, Log, Origin, PendingAppend, Upcoming, VerificationGuard,
+};
 use thalweg_replication::{ReplicationWait, WaitCondition};
 use thalweg_runtime::{join_in_batches, long_call_on, scatter};
 

@@ -19,8 +19,8 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 use thalweg_coordinator::transaction::{self, Producer, VerificationError, Verified};
-use thalweg_engine::id::{PartitionId, ShardId};
-use thalweg_engine::log::{LogOptions, is_legacy_format};
+use thalweg_engine_core::id::{PartitionId, ShardId};
+use thalweg_engine_core::log::{LogOptions, is_legacy_format};
 use thalweg_metadata::{Dialect, MetadataImage, Topic};
 use thalweg_protocol::batch::{BatchView, ProduceLimits, validate_produced};
 use thalweg_protocol::produce::{

@@ -1,9 +1,9 @@
 //! The result of one partition of a Produce request, and Kafka's code and message for each failure.
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::bounds::REFUSED_RECORDS_MAX;
-use thalweg_engine::error::{AppendError, ProduceError, RecordError, Rejection};
-use thalweg_engine::log::{Appended, Log};
+use thalweg_engine_core::bounds::REFUSED_RECORDS_MAX;
+use thalweg_engine_core::error::{AppendError, ProduceError, RecordError, Rejection};
+use thalweg_engine_core::log::{Appended, Log};
 
 use crate::api::refusal_report;
 use crate::conversion::ConversionError;

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::log::Isolation;
+use thalweg_engine_core::log::Isolation;
 
 use super::entry::{Entry, converts_down, resolve};
 use super::found::{Found, Reader, Records};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::id::PartitionId;
 use thalweg_protocol::TopicRef;
 use thalweg_protocol::batch::Codec;
 use thalweg_protocol::fetch::{FetchPartition, FetchRequest};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::format::transaction_index::AbortedTransaction;
-use thalweg_engine::log::{FileRange, Isolation, LogRole};
+use thalweg_engine_core::format::transaction_index::AbortedTransaction;
+use thalweg_engine_core::log::{FileRange, Isolation, LogRole};
 use thalweg_protocol::fetch::{EpochEndOffset, Payload};
 
 use super::remote::Tier;

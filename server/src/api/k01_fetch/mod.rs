@@ -35,7 +35,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 use thalweg_protocol::CurrentLeader;
 use thalweg_protocol::fetch::{FINAL_EPOCH, FetchRequest, INITIAL_EPOCH};
 
@@ -48,7 +48,7 @@ use remote::RemoteWait;
 pub(crate) use respond::isolation;
 use session::Context;
 pub(crate) use session::{FetchSessions, OpenSession};
-use thalweg_engine::log::Isolation;
+use thalweg_engine_core::log::Isolation;
 use thalweg_runtime::{LogLimiter, first_of};
 
 use super::{Api, DataServices, Handler, Reply, Request, RequestError, leader_hint, shape};

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use foldhash::HashMap;
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::log::{LogWatch, WatchSet};
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::log::{LogWatch, WatchSet};
 use thalweg_metadata::MetadataImage;
 
 use super::entry::{Entry, TopicKey};

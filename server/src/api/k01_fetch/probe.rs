@@ -6,8 +6,8 @@
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::log::{Log, LogWatch, ReadRequest, Upcoming};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::{Log, LogWatch, ReadRequest, Upcoming};
 use thalweg_protocol::fetch::EpochEndOffset;
 use thalweg_runtime::scatter;
 

@@ -6,9 +6,9 @@
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::error::ReadError;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::log::{Isolation, Log, ReadRequest};
+use thalweg_engine_core::error::ReadError;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::{Isolation, Log, ReadRequest};
 use thalweg_protocol::fetch::Payload;
 use thalweg_runtime::{join_in_batches, scatter};
 use thalweg_tiered::reader::RemoteRecords;

@@ -8,9 +8,9 @@ use std::rc::Rc;
 use std::task::Poll;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::id::{PartitionId, ShardId};
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::log::{Isolation, Log, LogRole, ReadRequest};
+use thalweg_engine_core::id::{PartitionId, ShardId};
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::log::{Isolation, Log, LogRole, ReadRequest};
 use thalweg_runtime::{by_shard, detached_call_on, first_of};
 use thalweg_tiered::reader::{Progress, RemoteRecords, Unavailable};
 

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::format::transaction_index;
-use thalweg_engine::log::{FileRange, Isolation};
+use thalweg_engine_core::format::transaction_index;
+use thalweg_engine_core::log::{FileRange, Isolation};
 use thalweg_protocol::CurrentLeader;
 use thalweg_protocol::fetch::{
     AbortedTransaction, FetchRequest, FetchResponse, PartitionFetchResponse, Piece, TopicFetchResponse,

@@ -13,9 +13,9 @@ use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use thalweg_config::BrokerConfig;
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::log::{LogWatch, WatchSet};
-use thalweg_engine::reactor::sync::Semaphore;
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::log::{LogWatch, WatchSet};
+use thalweg_engine_core::reactor::sync::Semaphore;
 use thalweg_metadata::MetadataImage;
 use thalweg_protocol::fetch::{FINAL_EPOCH, FetchRequest, INITIAL_EPOCH, next_session_epoch};
 use thalweg_runtime::budget::MemoryBudget;
@@ -341,7 +341,7 @@ mod tests {
     use kafka_protocol::messages::fetch_request::{self, FetchPartition, FetchTopic, ForgottenTopic};
     use kafka_protocol::protocol::{Encodable, StrBytes};
 
-    use thalweg_engine::log::Isolation;
+    use thalweg_engine_core::log::Isolation;
 
     use super::super::found::{Bounds, Records};
     use super::*;

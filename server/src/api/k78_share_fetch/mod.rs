@@ -18,8 +18,8 @@ use std::task::Poll;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::io::Monotonic;
 use thalweg_messages::{ShareFetchRequest, ShareFetchResponse};
 use thalweg_runtime::first_of;
 use thalweg_share::{

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::id::PartitionId;
 use thalweg_messages::share_acknowledge_response::{LeaderIdAndEpoch, NodeEndpoint};
 use thalweg_metadata::MetadataImage;
 use thalweg_protocol::wire::{EncodeError, Writer};

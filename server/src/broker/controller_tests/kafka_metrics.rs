@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use nix::errno::Errno;
-use thalweg_engine::error::IoFailure;
+use thalweg_engine_core::error::IoFailure;
 use thalweg_metrics::testing::{KAFKA_NAMES, Scraped};
 use thalweg_zookeeper::testing::Op;
 use thalweg_zookeeper::testing::node::path;

@@ -1,7 +1,7 @@
 //! Storing a new topic's `durability` takes a second metadata write, which may fail or outlast the client's connection.
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::log::Durability;
+use thalweg_engine_core::log::Durability;
 
 use super::*;
 

@@ -15,9 +15,9 @@ use kafka_protocol::messages::{CreateTopicsRequest, MetadataRequest, MetadataRes
 use kafka_protocol::protocol::Request;
 use thalweg_config::resolve;
 use thalweg_controller_model::{CLUSTER_ID, Settings, SimulatedQuorum};
-use thalweg_engine::format::meta_properties;
-use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
-use thalweg_engine::reactor::{Io, MeshEnd, Task};
+use thalweg_engine_core::format::meta_properties;
+use thalweg_engine_core::reactor::{Io, MeshEnd, Task};
+use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
 use thalweg_lifecycle::{StopRequest, identity};
 use thalweg_metadata::Endpoint;
 use thalweg_net::Peer;

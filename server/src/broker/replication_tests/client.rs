@@ -15,7 +15,7 @@ use kafka_protocol::messages::{
     ProduceRequest, RequestHeader, ResponseHeader, TopicName,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
-use thalweg_engine::log::{Origin, TransactionMarker};
+use thalweg_engine_core::log::{Origin, TransactionMarker};
 use thalweg_protocol::batch::{BatchBuilder, BatchView};
 
 use super::fixture::{Fixture, Outcome, TOPIC, TOPIC_ID, outcome};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kafka_protocol::error::ResponseError::{KafkaStorageError, NotLeaderOrFollower};
 use nix::errno::Errno;
-use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimWorld};
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 use thalweg_protocol::control::LeaderAndIsrPartition;
 
 use super::client::{CONSUMER, Fetch, LATEST, ListOffsets, offsets};

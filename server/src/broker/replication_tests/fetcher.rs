@@ -7,9 +7,9 @@ use kafka_protocol::error::ResponseError::{
     UnknownTopicId,
 };
 use nix::errno::Errno;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{Fault, OpKind};
-use thalweg_engine::log::{Isolation, ReadRequest};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::{Isolation, ReadRequest};
+use thalweg_engine_sim::{Fault, OpKind};
 use thalweg_protocol::batch::BatchBuilder;
 use thalweg_protocol::control::LeaderAndIsrPartition;
 

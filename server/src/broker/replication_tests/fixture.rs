@@ -5,10 +5,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{SimOptions, SimWorld};
-use thalweg_engine::log::Log;
-use thalweg_engine::reactor::{Io, Task};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::Log;
+use thalweg_engine_core::reactor::{Io, Task};
+use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_protocol::control::{
     LeaderAndIsrPartition, LeaderAndIsrRequest, LiveLeader, StopReplicaPartition, StopReplicaRequest,
     StopReplicaTopic, UpdateMetadataRequest,

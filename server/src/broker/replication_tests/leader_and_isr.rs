@@ -3,8 +3,8 @@
 use kafka_protocol::error::ResponseError::{
     KafkaStorageError, NotLeaderOrFollower, StaleBrokerEpoch, StaleControllerEpoch, UnknownTopicOrPartition,
 };
-use thalweg_engine::format::partition_metadata;
-use thalweg_engine::io::sim::{SimOptions, SimWorld};
+use thalweg_engine_core::format::partition_metadata;
+use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_protocol::control::{LeaderAndIsrPartition, LeaderAndIsrRequest, StopReplicaRequest};
 use uuid::Uuid;
 

@@ -21,9 +21,9 @@ use kafka_protocol::messages::{
     ProduceResponse, RequestHeader,
 };
 use kafka_protocol::protocol::{Decodable, Encodable};
-use thalweg_engine::io::ListenOptions;
-use thalweg_engine::reactor::sync::{OneshotSender, oneshot};
-use thalweg_engine::reactor::{Io, Socket};
+use thalweg_engine_core::io::ListenOptions;
+use thalweg_engine_core::reactor::sync::{OneshotSender, oneshot};
+use thalweg_engine_core::reactor::{Io, Socket};
 use thalweg_protocol::batch::BatchBuilder;
 use thalweg_protocol::control::{
     AlterPartitionRequest, AlterPartitionResponse, AlteredPartition, AlteredTopic, Message,

@@ -2,8 +2,8 @@
 
 use kafka_protocol::error::ResponseError::{KafkaStorageError, NotLeaderOrFollower};
 use nix::errno::Errno;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimWorld};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 use thalweg_protocol::control::LeaderAndIsrPartition;
 use thalweg_replication::bounds::LOG_CREATION_BACKOFF;
 

@@ -3,7 +3,7 @@
 
 use kafka_protocol::error::ResponseError::{MessageTooLarge, RecordListTooLarge};
 use thalweg_coordinator::transaction::{TransactionError, initialize};
-use thalweg_engine::log::{LogOptions, compress_batch};
+use thalweg_engine_core::log::{LogOptions, compress_batch};
 use thalweg_metadata::TRANSACTIONS_TOPIC;
 use thalweg_protocol::batch::{BatchBuilder, Codec};
 use thalweg_runtime::join_all;

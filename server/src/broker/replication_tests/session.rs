@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use kafka_protocol::error::ResponseError::NotLeaderOrFollower;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::id::PartitionId;
 use thalweg_protocol::control::LeaderAndIsrPartition;
 
 use super::client::{CONSUMER, Fetch, offsets};

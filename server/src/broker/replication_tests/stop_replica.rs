@@ -4,7 +4,7 @@ use kafka_protocol::error::ResponseError::{
     FencedLeaderEpoch, KafkaStorageError, NotLeaderOrFollower, StaleBrokerEpoch, StaleControllerEpoch,
 };
 use nix::errno::Errno;
-use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimWorld};
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 use thalweg_protocol::control::{LeaderAndIsrPartition, StopReplicaPartition, StopReplicaRequest};
 use uuid::Uuid;
 

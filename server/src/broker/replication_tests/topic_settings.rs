@@ -7,8 +7,8 @@ use bytes::{BufMut, Bytes};
 use kafka_protocol::error::ResponseError::{InvalidRecord, InvalidTimestamp};
 use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::produce_response::PartitionProduceResponse;
-use thalweg_engine::bounds::REFUSED_RECORDS_MAX;
-use thalweg_engine::log::{Isolation, ReadRequest, compress_batch, decompress};
+use thalweg_engine_core::bounds::REFUSED_RECORDS_MAX;
+use thalweg_engine_core::log::{Isolation, ReadRequest, compress_batch, decompress};
 use thalweg_protocol::batch::{
     BATCH_LENGTH_AT, BatchBuilder, BatchView, CRC_AT, Codec, HEADER_BYTES, LOG_OVERHEAD_BYTES,
     MAX_TIMESTAMP_AT, NO_TIMESTAMP, TimestampType,

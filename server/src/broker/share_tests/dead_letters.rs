@@ -1,6 +1,6 @@
 //! Dead-letter topics (KIP-1191).
 
-use thalweg_engine::log::ReadRequest;
+use thalweg_engine_core::log::ReadRequest;
 use thalweg_metadata::ConfigResource;
 use thalweg_protocol::batch::{BatchHeaderWalker, Record};
 use thalweg_share::bounds::DEAD_LETTER_BACKOFF_MAX;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use nix::errno::Errno;
-use thalweg_engine::io::sim::{Fault, OpKind};
+use thalweg_engine_sim::{Fault, OpKind};
 
 use super::member::{ACCEPT, RELEASE, got};
 use super::rig::{Rig, crash_after, run, run_on};

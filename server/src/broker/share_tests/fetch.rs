@@ -3,7 +3,7 @@
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
-use thalweg_engine::log::TransactionMarker;
+use thalweg_engine_core::log::TransactionMarker;
 use thalweg_messages::ShareFetchResponse;
 use thalweg_protocol::batch::BatchHeaderWalker;
 use thalweg_runtime::join_all;
@@ -156,7 +156,7 @@ fn read_committed_stops_at_an_open_transaction_and_skips_an_aborted_one() {
         rig.set_group("share.isolation.level", "read_committed").await;
         let transactional = batch(0, 3, b"v").producer(7, 0, 0).transactional().build();
         rig.with_log(("work", 0), async |log| {
-            let origin = thalweg_engine::log::Origin::Producer(log.verification_guard(7));
+            let origin = thalweg_engine_core::log::Origin::Producer(log.verification_guard(7));
             log.append_for(origin, transactional.into()).await.unwrap()
         })
         .await;

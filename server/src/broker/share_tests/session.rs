@@ -2,7 +2,7 @@
 
 use kafka_protocol::error::ResponseError::{self, *};
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::format::metadata_record::PartitionChangeRecord;
+use thalweg_engine_core::format::metadata_record::PartitionChangeRecord;
 use thalweg_messages::{ShareFetchRequest, ShareFetchResponse};
 use thalweg_metrics::ConnectionCounts;
 use uuid::Uuid;
@@ -42,7 +42,7 @@ fn a_session_survives_the_move_of_its_connection_and_ends_with_it_there() {
         rig.pause(1).await;
         let connection_shard = || rig.shards.iter().position(|shard| shard.connections.open() == 1).unwrap();
         let (before, topic) = (connection_shard(), member.topic);
-        let owner = |index| rig.shards[0].owning_shard(thalweg_engine::id::PartitionId { topic, index });
+        let owner = |index| rig.shards[0].owning_shard(thalweg_engine_core::id::PartitionId { topic, index });
         member.partitions = vec![i32::from(usize::from(owner(0).0) == before)];
         rig.append(member.partitions[0], batch(0, 10, b"v").build()).await;
         assert_eq!(member.fetch(10).await, [(0, 9, 1)]);

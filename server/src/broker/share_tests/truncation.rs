@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use thalweg_engine::io::sim::{SimOptions, SimWorld};
+use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_metadata::ConfigResource;
 
 use super::member::ACCEPT;

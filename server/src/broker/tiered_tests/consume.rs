@@ -11,7 +11,7 @@ use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::{FetchRequest, FetchResponse, IncrementalAlterConfigsRequest, TopicName};
 use thalweg_coordinator::share_state::ShareKey;
-use thalweg_engine::log::{Origin, ReadRequest, TransactionMarker};
+use thalweg_engine_core::log::{Origin, ReadRequest, TransactionMarker};
 use thalweg_metadata::Endpoint;
 use thalweg_net::Peer;
 use thalweg_protocol::batch::BatchBuilder;

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::id::PartitionId;
 use thalweg_tiered::segment::SegmentState;
 use thalweg_tiered::store::Operation;
 use uuid::Uuid;

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::id::PartitionId;
 use thalweg_messages::metadata::{PartitionChangeRecord, PartitionRecord};
 use thalweg_metadata::{REMOTE_LOG_METADATA_TOPIC as LIST, directory};
 use thalweg_tiered::list::ListError;

@@ -48,7 +48,7 @@ fn a_broker_on_a_copy_uploads_after_an_outage_and_neither_cleans_up_nor_overwrit
     rig.create_with_history("t", 2);
     let rig = restart_on_a_copy(rig, UNCLAIMED_NAME);
     let write_check =
-        format!("write-check-{}-0", thalweg_engine::format::topic_id::format(rig.id("t").topic));
+        format!("write-check-{}-0", thalweg_engine_core::format::topic_id::format(rig.id("t").topic));
     rig.store.insert(&write_check, "of the original broker");
     rig.store.set_down(true);
     rig.produce(1, "t", 1);

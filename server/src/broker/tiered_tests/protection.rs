@@ -12,7 +12,7 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{
     CreatePartitionsRequest, DeleteRecordsRequest, DeleteTopicsRequest, MetadataRequest, TopicName,
 };
-use thalweg_engine::format::topic_id;
+use thalweg_engine_core::format::topic_id;
 use thalweg_messages::metadata::{ConfigRecord, RemoveTopicRecord, TopicRecord};
 use thalweg_metadata::REMOTE_LOG_METADATA_TOPIC as LIST;
 use thalweg_tiered::segment::SegmentState;

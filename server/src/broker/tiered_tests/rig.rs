@@ -18,11 +18,11 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Request, StrBytes};
 use thalweg_config::resolve;
 use thalweg_controller_model::{CLUSTER_ID, Settings, SimulatedQuorum};
-use thalweg_engine::format::meta_properties::{self, MetaProperties, MetaVersion};
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
-use thalweg_engine::log::{Appended, Log};
-use thalweg_engine::reactor::MeshEnd;
+use thalweg_engine_core::format::meta_properties::{self, MetaProperties, MetaVersion};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::{Appended, Log};
+use thalweg_engine_core::reactor::MeshEnd;
+use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
 use thalweg_lifecycle::{StopRequest, identity};
 use thalweg_messages::metadata::RemoveTopicRecord;
 use thalweg_metadata::{Endpoint, REMOTE_LOG_METADATA_TOPIC};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use thalweg_engine::io::sim::Prng;
+use thalweg_engine_sim::Prng;
 use thalweg_runtime::testing::Seeds;
 
 use super::*;

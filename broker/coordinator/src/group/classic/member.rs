@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 
 use super::action::{Join, JoinedMember, Ticket};
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 
 /// The member ids that were assigned and have not joined yet.
 #[derive(Debug, Default)]

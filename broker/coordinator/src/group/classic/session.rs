@@ -1,7 +1,7 @@
 //! Member sessions: heartbeats, leaving, and timeouts.
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 
 use super::action::{Action, Clock, Identity, Joined, Synced, Timeout};
 use super::join::millis;

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 use thalweg_protocol::coordinator::consumer::subscribed_topics;
 use thalweg_runtime::occupancy;
 

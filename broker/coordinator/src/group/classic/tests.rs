@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::id::ShardId;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::id::ShardId;
+use thalweg_engine_core::io::Monotonic;
 use uuid::Uuid;
 
 use super::action::Timeout;

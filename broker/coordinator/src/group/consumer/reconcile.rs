@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::canary::Canary;
+use thalweg_engine_core::canary::Canary;
 use uuid::Uuid;
 
 use super::Context;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 
 use super::Context;
 use super::admission::too_large;

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 
 use super::Context;
 use super::member::{Current, Member, MemberState, Profile};

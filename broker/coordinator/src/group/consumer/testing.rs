@@ -8,7 +8,7 @@ use kafka_protocol::messages::consumer_protocol_subscription::TopicPartition;
 use kafka_protocol::messages::{ConsumerProtocolSubscription, TopicName};
 use kafka_protocol::protocol::{Encodable, StrBytes};
 use thalweg_config::MigrationPolicy;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 use uuid::Uuid;
 
 use super::member::by_topic;

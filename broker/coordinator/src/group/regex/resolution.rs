@@ -1,7 +1,7 @@
 //! Finds the topics that regular expressions match. It yields often, because a cluster may have very many topics.
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::reactor::Io;
 use thalweg_metadata::MetadataImage;
 
 use super::compile;

@@ -1,4 +1,4 @@
-use thalweg_engine::io::sim::Prng;
+use thalweg_engine_sim::Prng;
 use thalweg_runtime::testing::Seeds;
 
 use super::*;

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::canary::Canary;
+use thalweg_engine_core::canary::Canary;
 use thalweg_net::LogLimiter;
 use uuid::Uuid;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 
 use crate::group::assignor::Assignment;
 use crate::group::error::{GroupError, Refusal};

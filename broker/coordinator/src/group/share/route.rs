@@ -3,8 +3,8 @@
 use std::rc::Rc;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::io::Monotonic;
 use thalweg_runtime::detached_call_on;
 use uuid::Uuid;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::io::sim::Prng;
+use thalweg_engine_sim::Prng;
 use thalweg_runtime::testing::{Seeds, assert_coverage};
 use uuid::Uuid;
 

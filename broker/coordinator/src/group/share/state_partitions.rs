@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 use uuid::Uuid;
 
 use crate::group::assignor::Assignment;

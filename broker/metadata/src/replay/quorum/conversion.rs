@@ -1,6 +1,6 @@
 //! Converts the generated record types of KRaft controllers to the types that all control planes replay.
 
-use thalweg_engine::format::metadata_record::{
+use thalweg_engine_core::format::metadata_record::{
     AccessControlEntryRecord, ClientQuotaRecord, ConfigRecord, DelegationTokenRecord, PartitionChangeRecord,
     PartitionRecord, QuotaEntity,
 };

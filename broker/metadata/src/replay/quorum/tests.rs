@@ -1,7 +1,7 @@
 //! Tests of replay rules that the recorded logs of real controllers (in the KRaft control plane's tests) do not cover.
 
 use kraft::*;
-use thalweg_engine::log::Durability;
+use thalweg_engine_core::log::Durability;
 
 use super::*;
 use crate::acl::{Operation, Requester, ResourceKind, Verdict};

@@ -6,8 +6,8 @@ mod round_trip;
 use std::path::PathBuf;
 
 use thalweg_config::tiered::{CustomMetadataFields, EncryptionConfig, KeyPairFiles};
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::log::{EpochStart, SegmentIndexes};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::{EpochStart, SegmentIndexes};
 use thalweg_runtime::testing::Seeds;
 use uuid::Uuid;
 

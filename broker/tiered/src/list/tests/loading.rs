@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
 use thalweg_protocol::batch::{
     ATTRIBUTES_AT, BATCH_LENGTH_AT, BatchBuilder, BatchView, CRC_AT, HEADER_BYTES, LOG_OVERHEAD_BYTES,
 };

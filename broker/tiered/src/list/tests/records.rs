@@ -2,7 +2,7 @@
 //! `RemoteLogMetadataTopicPartitioner`.
 
 use bytes::Bytes;
-use thalweg_engine::id::PartitionId;
+use thalweg_engine_core::id::PartitionId;
 use uuid::Uuid;
 
 use crate::list::record::*;

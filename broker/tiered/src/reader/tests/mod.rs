@@ -7,7 +7,7 @@ mod wrong_bytes;
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine::log::{EpochHistory, EpochStart, Isolation, ReadRequest};
+use thalweg_engine_core::log::{EpochHistory, EpochStart, Isolation, ReadRequest};
 use thalweg_protocol::batch::{Codec, TimestampType};
 use thalweg_protocol::message_set::{Message, push_message};
 use thalweg_runtime::join_all;

@@ -9,13 +9,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use thalweg_config::tiered::TieredConfig;
-use thalweg_engine::error::ReadError;
-use thalweg_engine::format::transaction_index::{self, AbortedTransaction};
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
-use thalweg_engine::log::{
+use thalweg_engine_core::error::ReadError;
+use thalweg_engine_core::format::transaction_index::{self, AbortedTransaction};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::{
     EpochHistory, EpochStart, Isolation, LogRole, LogSlice, ReadRequest, SegmentIndexes, TimestampedOffset,
 };
+use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
 use thalweg_protocol::batch::{BatchBuilder, BatchView};
 use uuid::Uuid;
 
@@ -120,7 +120,10 @@ impl FakeLog {
     }
 
     pub(crate) async fn throttle_remote_read(&self, bytes: usize) {
-        assert!(bytes <= thalweg_engine::bounds::COLD_CHUNK_BYTES, "a larger read would escape the throttle");
+        assert!(
+            bytes <= thalweg_engine_core::bounds::COLD_CHUNK_BYTES,
+            "a larger read would escape the throttle"
+        );
         self.throttled_bytes.set(self.throttled_bytes.get() + bytes);
     }
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use thalweg_engine::io::sim::Prng;
-use thalweg_engine::log::Isolation;
+use thalweg_engine_core::log::Isolation;
+use thalweg_engine_sim::Prng;
 use thalweg_protocol::batch::{BatchBuilder, BatchView};
 
 use super::rig::{EPOCH, Rig, abort, batches, marker, transactional};

@@ -1,7 +1,7 @@
 //! Tests of when a cluster enables consumer groups (KIP-848) and share groups. Broker 1 observes; brokers 1
 //! to 3 have the replicas of `__consumer_offsets`.
 
-use thalweg_engine::reactor::Io;
+use thalweg_engine_core::reactor::Io;
 use thalweg_metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 
 use super::*;

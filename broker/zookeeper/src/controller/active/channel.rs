@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::reactor::Task;
+use thalweg_engine_core::reactor::Task;
 use thalweg_metadata::Endpoint;
 use thalweg_net::Peer;
 use thalweg_protocol::control::{LeaderAndIsrRequest, LeaderAndIsrResponse};

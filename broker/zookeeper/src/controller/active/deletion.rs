@@ -1,7 +1,7 @@
 //! Topic deletion in ZooKeeper: reads the marks in `/admin/delete_topics`, and removes a topic's nodes once
 //! all of its logs are deleted.
 
-use thalweg_engine::canary::Canary;
+use thalweg_engine_core::canary::Canary;
 
 use super::super::super::node::path;
 use super::{ActiveController, Failure};

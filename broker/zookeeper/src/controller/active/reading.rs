@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use thalweg_engine::format::topic_id;
+use thalweg_engine_core::format::topic_id;
 use thalweg_runtime::InTurns;
 use uuid::Uuid;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::reactor::sync::{OneshotSender, oneshot};
+use thalweg_engine_core::reactor::sync::{OneshotSender, oneshot};
 use thalweg_protocol::control::{AlterPartitionRequest, AlterPartitionResponse};
 
 use super::super::assignment::Assignment;

@@ -3,8 +3,8 @@
 use std::fmt::Display;
 
 use bytes::Bytes;
-use thalweg_engine::format::{epoch_checkpoint, topic_id};
-use thalweg_engine::log::{EpochHistory, EpochStart};
+use thalweg_engine_core::format::{epoch_checkpoint, topic_id};
+use thalweg_engine_core::log::{EpochHistory, EpochStart};
 use thalweg_tiered::layout::{IndexKind, Objects};
 use thalweg_tiered::restore::{self, HistoryId};
 use thalweg_tiered::segment::RemoteSegment;

@@ -2,9 +2,9 @@
 
 use thalweg_config::BrokerConfig;
 use thalweg_config::tiered::TieredConfig;
-use thalweg_engine::format::metadata_record::{MetadataRecord, ProducerIdsRecord};
-use thalweg_engine::format::{epoch_checkpoint, snapshot};
-use thalweg_engine::id::METADATA_TOPIC_ID;
+use thalweg_engine_core::format::metadata_record::{MetadataRecord, ProducerIdsRecord};
+use thalweg_engine_core::format::{epoch_checkpoint, snapshot};
+use thalweg_engine_core::id::METADATA_TOPIC_ID;
 use thalweg_metadata::{METADATA_TOPIC, creation, remote_log_metadata_spec};
 use thalweg_protocol::batch::BatchBuilder;
 use thalweg_tiered::list::record::{self, Record, SegmentUpdate};

@@ -15,7 +15,7 @@ use std::io::Write;
 
 use thalweg_config::BrokerConfig;
 use thalweg_control_planes::CONTROL_PLANES;
-use thalweg_engine::format::meta_properties;
+use thalweg_engine_core::format::meta_properties;
 use thalweg_lifecycle::AUTO_MODE;
 use thalweg_tiered::layout::Objects;
 use thalweg_tiered::restore::{HistoryId, Holes, PARTITIONS_MAX};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use thalweg_engine::format::snapshot::{self, ProducerEntry};
-use thalweg_engine::format::topic_id;
-use thalweg_engine::log::EpochHistory;
+use thalweg_engine_core::format::snapshot::{self, ProducerEntry};
+use thalweg_engine_core::format::topic_id;
+use thalweg_engine_core::log::EpochHistory;
 use thalweg_tiered::layout::{IndexKind, Objects};
 use thalweg_tiered::restore::{self, History, HistoryId, Holes, Uploads};
 use thalweg_tiered::segment::RemoteSegment;

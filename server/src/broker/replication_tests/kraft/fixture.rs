@@ -9,9 +9,9 @@ use kafka_protocol::messages::fetch_request::ReplicaState;
 use kafka_protocol::protocol::StrBytes;
 use thalweg_config::resolve;
 use thalweg_controller_model::{CLUSTER_ID, Partition, Settings, SimulatedQuorum};
-use thalweg_engine::format::meta_properties;
-use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
-use thalweg_engine::reactor::MeshEnd;
+use thalweg_engine_core::format::meta_properties;
+use thalweg_engine_core::reactor::MeshEnd;
+use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
 use thalweg_lifecycle::{StopRequest, identity};
 use thalweg_messages::metadata::register_broker_record::BrokerEndpoint;
 use thalweg_messages::metadata::{
@@ -93,7 +93,7 @@ pub(super) fn run_with(setup: Setup, test: impl AsyncFnOnce(Rc<Fixture>) + 'stat
 }
 
 fn formatted_broker(world: &SimWorld, settings: &[(&str, &str)], stop: StopRequest) -> BrokerInstance {
-    let directory_id = thalweg_engine::format::topic_id::format(DIRECTORY);
+    let directory_id = thalweg_engine_core::format::topic_id::format(DIRECTORY);
     let file = format!("version=1\nnode.id=1\ncluster.id={CLUSTER_ID}\ndirectory.id={directory_id}\n");
     world.make_dirs("/data").unwrap();
     world.put_file("/data/meta.properties", file.as_bytes()).unwrap();

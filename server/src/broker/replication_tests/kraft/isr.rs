@@ -6,7 +6,7 @@ use kafka_protocol::error::ResponseError::{InvalidUpdateVersion, NotEnoughReplic
 use kafka_protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
 use kafka_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse, ApiKey, BrokerId};
 use thalweg_controller_model::Failover;
-use thalweg_engine::format::metadata_record::{self, MetadataRecord};
+use thalweg_engine_core::format::metadata_record::{self, MetadataRecord};
 use thalweg_messages::metadata::{BrokerRegistrationChangeRecord, PartitionChangeRecord};
 use thalweg_net::{Endpoint, Peer};
 

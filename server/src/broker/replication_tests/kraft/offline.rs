@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError::NotLeaderOrFollower;
-use thalweg_engine::error::IoFailure;
-use thalweg_engine::io::sim::{SimOptions, SimWorld};
+use thalweg_engine_core::error::IoFailure;
+use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_messages::metadata::{FeatureLevelRecord, PartitionChangeRecord, PartitionRecord};
 use thalweg_metadata::directory::{LOST, UNASSIGNED};
 use uuid::Uuid;

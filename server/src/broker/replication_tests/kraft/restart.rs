@@ -3,8 +3,8 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use thalweg_engine::io::sim::{SimOptions, SimWorld};
-use thalweg_engine::runtime::write_clean_stop;
+use thalweg_engine_core::runtime::write_clean_stop;
+use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_lifecycle::StopRequest;
 use thalweg_messages::metadata::{PartitionRecord, RegisterBrokerRecord};
 

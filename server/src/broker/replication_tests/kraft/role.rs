@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use kafka_protocol::error::ResponseError::NotLeaderOrFollower;
 use nix::errno::Errno;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{Fault, OpKind};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_sim::{Fault, OpKind};
 use thalweg_messages::metadata::{PartitionChangeRecord, PartitionRecord, Record, RemoveTopicRecord};
 use thalweg_metadata::directory::UNASSIGNED;
 use thalweg_replication::bounds::LOG_CREATION_BACKOFF;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::id::ShardId;
+use thalweg_engine_core::id::ShardId;
 
 use super::TOPICS;
 use crate::group::classic::{self, Action, Identity, Join, Sync, Ticket};

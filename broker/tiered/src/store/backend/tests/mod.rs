@@ -104,7 +104,7 @@ fn the_thread_starts_with_the_first_request_and_ends_with_the_store() {
 
 #[test]
 fn the_workers_do_not_inherit_the_cpu_of_a_pinned_shard() {
-    use thalweg_engine::reactor::{allowed_cpus, spawn_shard};
+    use thalweg_engine_core::reactor::{allowed_cpus, spawn_shard};
     let all = allowed_cpus().unwrap();
     let shard = spawn_shard("shard-test", Some(all[0]), || {
         let lane = Lanes::new("test", LONG).reads;
