@@ -19,6 +19,7 @@ ROOT = Path(__file__).resolve().parents[2]
 BUILD = Path(os.environ.get("CARGO_TARGET_DIR") or ROOT / "target").resolve() / "library"
 EXAMPLES = ROOT / "engine/examples"
 CRATES_MAX = 50
+UNPUBLISHED = ("benches", "controller-model", "fuzz", "simulation")
 
 MANIFEST = """
 [package]
@@ -111,7 +112,7 @@ def check_packages(repository: Path) -> None:
     crates = {tuple(line.split()[:2]) for line in subprocess.check_output(tree, cwd=repository, text=True).splitlines()}
     if len(crates) > CRATES_MAX or any(name == "cc" for name, _ in crates):
         sys.exit(f"library: without default features, it needs a C compiler or over {CRATES_MAX} crates: {sorted(crates)}")
-    packages = ["--package=thalweg-engine*", "--package=thalweg-properties", "--package=thalweg-protocol"]
+    packages = ["--workspace", *(f"--exclude=thalweg-{name}" for name in UNPUBLISHED)]
     environment = {**os.environ, "CARGO_TARGET_DIR": str(repository / "target"), "RUSTC_WORKSPACE_WRAPPER": ""}
     subprocess.run(["cargo", "package", "--locked", "--no-verify", *packages], cwd=repository, env=environment, check=True)
     minimal = ["cargo", "check", "--locked", "--profile=checked", "-p", "thalweg-engine", "--no-default-features"]
