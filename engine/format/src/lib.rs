@@ -11,5 +11,6 @@ pub mod format;
 pub mod options;
 pub mod record;
 pub mod state;
+pub mod unit;
 
 use thalweg_engine_io::{bounds, error, id, io, reactor};

@@ -10,5 +10,5 @@ pub mod handover;
 pub mod journal;
 pub mod remote_part;
 
-use thalweg_engine_format::{batch, checkpoint, format, options, state};
+use thalweg_engine_format::{batch, checkpoint, format, options, state, unit};
 use thalweg_engine_io::{bounds, canary, error, id, io, meter, reactor, small_file, torn};

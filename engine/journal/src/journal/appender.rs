@@ -18,6 +18,7 @@ use crate::error::IoFailure;
 use crate::id::ShardId;
 use crate::reactor::Io;
 use crate::reactor::sync::{Notify, OwnedPermit};
+use crate::unit::{Offset, Sequence};
 
 /// The settings of one journal.
 pub struct JournalSettings {
@@ -63,12 +64,12 @@ pub struct Submitted {
 /// One journal of a shard in a directory. Cheap to share (`Rc`) within the shard.
 pub struct Journal {
     pub(super) io: Io,
-    pub(super) settings: JournalSettings,
+    pub(super) settings: Rc<JournalSettings>,
     pub(super) space: Rc<Space>,
     pub(super) queue: RefCell<VecDeque<Group>>,
-    next_sequence: Cell<u64>,
+    next_sequence: Cell<Sequence>,
     /// Everything up to this commit is durable, without a gap.
-    pub(super) committed_sequence: Cell<u64>,
+    pub(super) committed_sequence: Cell<Sequence>,
     /// Commits that are being written.
     pub(super) in_flight: Cell<usize>,
     pub(super) failure: RefCell<Option<IoFailure>>,
@@ -98,6 +99,7 @@ impl Journal {
         files: &[JournalFileId],
         first_file: FirstFile,
     ) -> Result<Rc<Journal>, IoFailure> {
+        let settings = Rc::new(settings);
         let space = Rc::new(Space::new(io, &settings));
         for id in files {
             match settings.lane {
@@ -115,8 +117,8 @@ impl Journal {
             settings,
             space,
             queue: RefCell::new(VecDeque::new()),
-            next_sequence: Cell::new(1),
-            committed_sequence: Cell::new(0),
+            next_sequence: Cell::new(Sequence(1)),
+            committed_sequence: Cell::new(Sequence::NONE),
             in_flight: Cell::new(0),
             failure: RefCell::new(None),
             stuck: RefCell::new(None),
@@ -155,8 +157,8 @@ impl Journal {
         admitted: OwnedPermit,
     ) -> Submitted {
         let mut group = self.open_group(1, entry.bytes.len());
-        group.add(entry, observer, end, admitted);
-        let submitted = Submitted { sequence: group.sequence, ticket: group.ticket.clone() };
+        group.add(entry, observer, Offset(end), admitted);
+        let submitted = Submitted { sequence: group.sequence.0, ticket: group.ticket.clone() };
         drop(group);
         if self.may_start() {
             self.work.notify_all();
@@ -182,9 +184,7 @@ impl Journal {
     }
 
     pub(super) fn new_group(&self) -> Group {
-        let sequence = self.next_sequence.get();
-        self.next_sequence.set(sequence + 1);
-        Group::new(sequence)
+        Group::new(self.next_sequence.replace(self.next_sequence.get().next()))
     }
 
     /// Whether the next commit may start. It may if none is in flight, and otherwise only if it is large
@@ -235,12 +235,12 @@ impl Journal {
     }
 
     pub fn committed_sequence(&self) -> u64 {
-        self.committed_sequence.get()
+        self.committed_sequence.get().0
     }
 
     /// Sequence that the next new commit will have.
     pub fn next_sequence(&self) -> u64 {
-        self.next_sequence.get()
+        self.next_sequence.get().0
     }
 
     pub fn generation(&self) -> u64 {
@@ -259,12 +259,12 @@ impl Journal {
 
     /// Bytes of all commits since the journal was opened, for [`release`](Self::release).
     pub fn committed_bytes(&self) -> u64 {
-        self.space.committed_bytes()
+        self.space.demand.committed_bytes()
     }
 
     /// The sequence of the last commit in the oldest full file; None if no full file has needed commits.
     pub fn oldest_full(&self) -> Option<u64> {
-        self.space.oldest_full()
+        self.space.oldest_full().map(|last| last.0)
     }
 
     /// Deletes an unused journal file to free disk space. Returns whether there was one.
@@ -275,7 +275,7 @@ impl Journal {
     /// Reports that `logs` logs have to flush `bytes` in total to free the oldest file of a cached journal.
     /// Small flushes make it grow.
     pub fn note_forced_flush(&self, logs: usize, bytes: u64) {
-        self.space.note_forced_flush(logs, bytes);
+        self.space.cached_size.note_forced_flush(logs, bytes);
     }
 
     /// Lets a cached journal exceed its usual size for a while, to a total of at most `bytes_max`.
@@ -307,9 +307,10 @@ impl Journal {
     }
 
     /// Frees the files that hold only commits below `needed`. The checkpoint that allows this began at
-    /// `committed_bytes`.
+    /// `committed_bytes`. All those commits must have ended.
     pub fn release(&self, needed: u64, committed_bytes: u64) {
-        self.space.release(needed, committed_bytes);
+        assert!(needed <= self.committed_sequence() + 1, "a commit is released before it has ended");
+        self.space.release(Sequence(needed), committed_bytes);
     }
 
     /// Waits until all submitted commits are durable or have failed, records that with an empty commit, and

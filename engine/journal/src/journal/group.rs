@@ -10,6 +10,7 @@ use crate::bounds::{COMMIT_BYTES_MAX, COMMIT_ENTRIES_MAX, PREFETCHED_LOGS};
 use crate::error::IoFailure;
 use crate::io::prefetch::Depth;
 use crate::reactor::sync::OwnedPermit;
+use crate::unit::{Offset, Sequence};
 
 /// Is notified, in commit order, when its entries have reached the journal's durability.
 pub trait CommitObserver {
@@ -95,7 +96,7 @@ impl CommitTicket {
 
 /// Batches that become durable together.
 pub(super) struct Group {
-    pub sequence: u64,
+    pub sequence: Sequence,
     pub entries: Vec<Entry>,
     pub payload_bytes: usize,
     pub ticket: CommitTicket,
@@ -105,12 +106,12 @@ pub(super) struct Group {
     pub reserved_entries: usize,
     /// The permits for the group's bytes in the limit on uncommitted data. They are released with the group.
     admitted: Vec<OwnedPermit>,
-    observers: Vec<(Rc<dyn CommitObserver>, i64)>,
+    observers: Vec<(Rc<dyn CommitObserver>, Offset)>,
 }
 
 impl Group {
     /// A group without entries. If it is written empty, it records that the commits before it are durable.
-    pub fn new(sequence: u64) -> Group {
+    pub fn new(sequence: Sequence) -> Group {
         Group {
             sequence,
             entries: Vec::new(),
@@ -131,7 +132,13 @@ impl Group {
                 && self.payload_bytes + bytes <= COMMIT_BYTES_MAX)
     }
 
-    pub fn add(&mut self, entry: Entry, observer: Rc<dyn CommitObserver>, end: i64, admitted: OwnedPermit) {
+    pub fn add(
+        &mut self,
+        entry: Entry,
+        observer: Rc<dyn CommitObserver>,
+        end: Offset,
+        admitted: OwnedPermit,
+    ) {
         self.reserved_entries = self.reserved_entries.saturating_sub(1);
         self.payload_bytes += entry.bytes.len();
         self.entries.push(entry);
@@ -158,7 +165,7 @@ impl Group {
                 runs.for_each(|of_log| of_log[0].0.prefetch_commit(depth));
             }
             for ((observer, end), entry) in observers.iter().cloned().zip(entries) {
-                if outcome.is_ok() { observer.committed(end, entry.bytes.len()) } else { observer.failed() }
+                if outcome.is_ok() { observer.committed(end.0, entry.bytes.len()) } else { observer.failed() }
             }
         }
         self.ticket.finish(outcome);

@@ -9,7 +9,7 @@
 //! Owned by one shard. It does not depend on logs: each entry carries an observer that is notified when the
 //! entry is durable. On-disk format: `commit`, `file`; queueing: `appender`, `group`; the writer task:
 //! `writer`, `window`; file allocation: `space`; target size: `demand`, `cached_size`; reading after a crash:
-//! `scan`; spill files of logs that cannot be flushed: `rest`.
+//! `scan`; spill files of logs that cannot be flushed: `spill`.
 
 mod appender;
 mod cached_size;

@@ -11,12 +11,11 @@
 
 use std::cell::{Cell, RefCell};
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use uuid::Uuid;
 
 use super::appender::JournalSettings;
 use super::cached_size::CachedSize;
@@ -31,19 +30,19 @@ use crate::bounds::{
     PREWRITE_UNTIL_SHARE, SWEEP_FREE_SPACE_DIVISOR, SWEEP_PREWRITTEN_AT_SHARE,
 };
 use crate::canary::Canary;
-use crate::disk::{DiskSpace, SpaceClaim};
+use crate::disk::SpaceClaim;
 use crate::error::IoFailure;
-use crate::id::ShardId;
 use crate::io::{AlignedBuf, FileUsers, OpenMode, PAGE_BYTES};
 use crate::reactor::sync::Notify;
 use crate::reactor::{File, Io};
+use crate::unit::{Position, Sequence};
 
 /// The file and position for one commit.
 #[derive(Clone)]
 pub(super) struct Slot {
     pub file: File,
     pub path: Rc<Path>,
-    pub position: u64,
+    pub position: Position,
 }
 
 struct JournalFile {
@@ -51,24 +50,29 @@ struct JournalFile {
     file: File,
     path: Rc<Path>,
     bytes: u64,
-    /// Sequence of the file's last commit; 0 if none of its commits is needed.
-    last_sequence: u64,
+    /// Sequence of the file's last commit; `NONE` if none of its commits is needed.
+    last_sequence: Sequence,
+}
+
+impl JournalFile {
+    fn is_free(&self) -> bool {
+        self.last_sequence == Sequence::NONE
+    }
+
+    fn has_room(&self, at: Position, bytes: usize) -> bool {
+        at + bytes <= Position(self.bytes)
+    }
 }
 
 pub(super) struct Space {
     io: Io,
-    dir: PathBuf,
-    journal: Uuid,
-    shard: ShardId,
-    lane: Lane,
+    settings: Rc<JournalSettings>,
     pub demand: Demand,
-    cached_size: CachedSize,
+    pub cached_size: CachedSize,
     overflow: Overflow,
-    checkpoint_wanted: Notify,
-    room: Rc<DiskSpace>,
     files: RefCell<Vec<JournalFile>>,
     /// Index of the file being written, and where in it the next commit goes.
-    active: Cell<Option<(usize, u64)>>,
+    active: Cell<Option<(usize, Position)>>,
     growing: Cell<bool>,
     /// The disk space claimed for the file that is about to be allocated.
     growth_claim: Cell<Option<SpaceClaim>>,
@@ -84,18 +88,13 @@ pub(super) struct Space {
 }
 
 impl Space {
-    pub fn new(io: &Io, settings: &JournalSettings) -> Space {
+    pub fn new(io: &Io, settings: &Rc<JournalSettings>) -> Space {
         Space {
             io: io.clone(),
-            dir: settings.dir.clone(),
-            journal: settings.journal,
-            shard: settings.shard,
-            lane: settings.lane,
+            settings: Rc::clone(settings),
             demand: Demand::new(settings.bytes_max),
             cached_size: CachedSize::new(settings.bytes_max),
             overflow: Overflow::default(),
-            checkpoint_wanted: settings.checkpoint_wanted.clone(),
-            room: Rc::clone(settings.disk_space()),
             files: RefCell::new(Vec::new()),
             active: Cell::new(None),
             growing: Cell::new(false),
@@ -111,18 +110,18 @@ impl Space {
 
     /// Reuses a file that recovery has finished with. Returns false if its header does not belong to this journal.
     pub async fn adopt(&self, id: JournalFileId) -> Result<bool, IoFailure> {
-        let path: Rc<Path> = self.dir.join(id.file_name()).into();
+        let path: Rc<Path> = self.settings.dir.join(id.file_name()).into();
         let failed = |action, error| IoFailure::new(action, &*path, error);
         let file = self.io.open(&*path, OpenMode::Direct).await.map_err(|e| failed("open", e))?;
         let (read, page) = file.read_at(AlignedBuf::zeroed(PAGE_BYTES), PAGE_BYTES, 0).await;
         read.map_err(|e| failed("read", e))?;
         let bytes = file.len().map_err(|e| failed("stat", e))? / PAGE_BYTES as u64 * PAGE_BYTES as u64;
-        if file::decode_header(&page) != Some(self.journal) || bytes <= FIRST_COMMIT {
+        if file::decode_header(&page) != Some(self.settings.journal) || bytes <= FIRST_COMMIT {
             return Ok(false);
         }
         self.expectations.add(id).await;
         self.next_number.set(self.next_number.get().max(id.number + 1));
-        self.files.borrow_mut().push(JournalFile { id, file, path, bytes, last_sequence: 0 });
+        self.files.borrow_mut().push(JournalFile { id, file, path, bytes, last_sequence: Sequence::NONE });
         Ok(true)
     }
 
@@ -130,7 +129,7 @@ impl Space {
     /// to create, and the old one may be large.
     pub async fn discard(&self, id: JournalFileId) {
         // If the file remains or reappears after a power loss, its commits are of an old generation and are ignored.
-        let _ = self.io.unlink(self.dir.join(id.file_name())).await;
+        let _ = self.io.unlink(self.settings.dir.join(id.file_name())).await;
     }
 
     /// Creates the first file when none was adopted.
@@ -153,7 +152,11 @@ impl Space {
     /// must start, so that topics can be deleted.
     async fn grow_first(&self, bytes: u64) -> Result<(), IoFailure> {
         match self.grow(bytes).await {
-            Err(failure) if failure.is_no_space() && self.lane == Lane::Durable && self.shard.0 > 0 => {
+            Err(failure)
+                if failure.is_no_space()
+                    && self.settings.lane == Lane::Durable
+                    && self.settings.shard.0 > 0 =>
+            {
                 self.grow(JOURNAL_SMALL_FILE_BYTES).await
             }
             grown => grown,
@@ -178,7 +181,7 @@ impl Space {
     }
 
     /// Waits for `bytes` of journal space for the commit with this sequence.
-    pub async fn take(self: &Rc<Self>, bytes: u64, sequence: u64) -> Result<Slot, IoFailure> {
+    pub async fn take(self: &Rc<Self>, bytes: usize, sequence: Sequence) -> Result<Slot, IoFailure> {
         loop {
             if let Some(slot) = self.take_now(bytes, sequence) {
                 self.awaited.set(false);
@@ -202,8 +205,8 @@ impl Space {
                     grown => grown?,
                 }
             } else {
-                if self.lane == Lane::Cached {
-                    self.checkpoint_wanted.notify_one();
+                if self.settings.lane == Lane::Cached {
+                    self.settings.checkpoint_wanted.notify_one();
                 }
                 changed.await;
             }
@@ -217,11 +220,11 @@ impl Space {
     }
 
     /// Returns space for a commit if some is free now. It may also start creating the next file.
-    pub fn take_now(self: &Rc<Self>, bytes: u64, sequence: u64) -> Option<Slot> {
+    pub fn take_now(self: &Rc<Self>, bytes: usize, sequence: Sequence) -> Option<Slot> {
         let slot = self.find(bytes, sequence)?;
         self.grow_ahead();
         if self.needs_flush() && self.has_full_file() {
-            self.checkpoint_wanted.notify_one();
+            self.settings.checkpoint_wanted.notify_one();
         }
         Some(slot)
     }
@@ -233,25 +236,26 @@ impl Space {
         Some(Slot { file: file.file.clone(), path: Rc::clone(&file.path), position })
     }
 
-    fn find(&self, bytes: u64, sequence: u64) -> Option<Slot> {
-        let has_room =
-            |(index, position): &(usize, u64)| position + bytes <= self.files.borrow()[*index].bytes;
-        let here = self.active.get().filter(has_room);
+    fn find(&self, bytes: usize, sequence: Sequence) -> Option<Slot> {
+        let here = self.active.get().filter(|(index, at)| self.files.borrow()[*index].has_room(*at, bytes));
         // The files that a stall has added remain for a while, but only another stall may fill them.
-        if here.is_none() && self.lane == Lane::Cached && self.used_bytes() > self.bytes_max() {
+        if here.is_none() && self.settings.lane == Lane::Cached && self.used_bytes() > self.bytes_max() {
             return None;
         }
         let mut files = self.files.borrow_mut();
         let (index, position) = match here {
             Some(place) => place,
             None => {
-                let fits = |file: &JournalFile| file.last_sequence == 0 && FIRST_COMMIT + bytes <= file.bytes;
-                (self.first_private(&mut files, fits)?, FIRST_COMMIT)
+                let fits =
+                    |file: &JournalFile| file.is_free() && file.has_room(Position(FIRST_COMMIT), bytes);
+                (self.first_private(&mut files, fits)?, Position(FIRST_COMMIT))
             }
         };
         self.active.set(Some((index, position + bytes)));
-        self.demand.commit(bytes);
+        self.demand.commit(bytes as u64);
         let file = &mut files[index];
+        assert!(position.is_page_aligned() && bytes.is_multiple_of(PAGE_BYTES), "a commit shares a page");
+        assert!(position > Position(FIRST_COMMIT) || file.is_free(), "a needed journal file is reused");
         file.last_sequence = sequence;
         Some(Slot { file: file.file.clone(), path: Rc::clone(&file.path), position })
     }
@@ -281,7 +285,7 @@ impl Space {
     /// Starts a new file in the background when the last free one is in use and the journal is below its
     /// target size. If the checkpoint that should free a file is late, the journal may grow up to its limit.
     fn grow_ahead(self: &Rc<Self>) {
-        let free = self.files.borrow().iter().any(|file| file.last_sequence == 0);
+        let free = self.files.borrow().iter().any(|file| file.is_free());
         let is_late = self.used_share() > 0.75;
         let bytes_max = if is_late { self.bytes_max() } else { self.demand.wanted_bytes() };
         // During a sweep the journal is certain to grow, and an early start leaves more time for the pre-write.
@@ -302,7 +306,7 @@ impl Space {
 
     /// Raises the target size to the limit, as far as the disk has plenty of space. Returns the new target.
     pub fn begin_sweep(&self) -> u64 {
-        let affordable = self.total_bytes() + self.room.spare_bytes() / SWEEP_FREE_SPACE_DIVISOR;
+        let affordable = self.total_bytes() + self.settings.room.spare_bytes() / SWEEP_FREE_SPACE_DIVISOR;
         self.demand.sweep_bytes.set(Some(affordable.min(self.demand.bytes_max())));
         self.demand.wanted_bytes()
     }
@@ -318,7 +322,7 @@ impl Space {
 
     /// If it returns true, the caller has to [`grow`](Self::grow).
     fn claim_next_file(&self) -> bool {
-        let claim = self.room.claim_spare(self.next_file_bytes());
+        let claim = self.settings.room.claim_spare(self.next_file_bytes());
         let has_room = claim.is_some();
         self.growth_claim.set(claim);
         has_room
@@ -340,7 +344,7 @@ impl Space {
     /// Deletes one file of a cached journal that has grown, once flushes keep up again or its overflow has ended.
     pub async fn shrink(&self) {
         self.cached_size.decay();
-        let has_grown = self.lane == Lane::Cached && self.total_bytes() > self.cached_size.bytes();
+        let has_grown = self.settings.lane == Lane::Cached && self.total_bytes() > self.cached_size.bytes();
         let has_overflowed = self.total_bytes() > self.bytes_max() + self.next_file_bytes();
         let idle = if has_grown && (has_overflowed || !self.needs_flush()) { self.drop_idle() } else { None };
         if let Some(idle) = idle
@@ -357,7 +361,7 @@ impl Space {
         let mut files = self.files.borrow_mut();
         let most = files.iter().map(|file| file.bytes).max().unwrap_or(0);
         let is_only = files.iter().filter(|file| file.bytes == most).count() == 1;
-        let is_spare = |file: &JournalFile| file.last_sequence == 0 && !(is_only && file.bytes == most);
+        let is_spare = |file: &JournalFile| file.is_free() && !(is_only && file.bytes == most);
         let idle = files.iter().enumerate().filter(|(_, file)| is_spare(file));
         let (index, _) = idle.max_by_key(|(_, file)| file.bytes)?;
         Some(self.detach_file(&mut files, index))
@@ -365,6 +369,7 @@ impl Space {
 
     /// Removes a file from the list. It must not be the active one.
     fn detach_file(&self, files: &mut Vec<JournalFile>, index: usize) -> JournalFile {
+        assert!(files[index].is_free(), "a needed journal file is deleted");
         if let Some((active, position)) = self.active.get().filter(|(active, _)| *active > index) {
             self.active.set(Some((active - 1, position)));
         }
@@ -376,7 +381,7 @@ impl Space {
     fn next_file_bytes(&self) -> u64 {
         let total = self.total_bytes();
         let bytes = total.min(self.bytes_max().saturating_sub(total));
-        let most = match self.lane {
+        let most = match self.settings.lane {
             Lane::Durable => JOURNAL_FILE_BYTES,
             // Cached files need no pre-writing, and small ones can be reused sooner.
             Lane::Cached => (self.cached_size.bytes_max() / CACHED_JOURNAL_FILES).max(2 * PAGE_BYTES as u64),
@@ -386,14 +391,14 @@ impl Space {
 
     /// The limit on the total size of the files. Only a file for a single oversized commit may exceed it.
     fn bytes_max(&self) -> u64 {
-        match self.lane {
+        match self.settings.lane {
             Lane::Durable => self.demand.bytes_max(),
             Lane::Cached => self.cached_size.bytes_max().max(self.overflow.bytes_max()),
         }
     }
 
-    fn could_fit(&self, bytes: u64) -> bool {
-        self.files.borrow().iter().any(|file| FIRST_COMMIT + bytes <= file.bytes)
+    fn could_fit(&self, bytes: usize) -> bool {
+        self.files.borrow().iter().any(|file| file.has_room(Position(FIRST_COMMIT), bytes))
     }
 
     /// Waits until a file is freed, but only briefly, because there is no notification when disk space becomes free.
@@ -405,13 +410,13 @@ impl Space {
     /// The used fraction of the active file, from 0 to 1.
     fn used_share(&self) -> f64 {
         let Some((index, position)) = self.active.get() else { return 0.0 };
-        position as f64 / self.files.borrow()[index].bytes as f64
+        position.0 as f64 / self.files.borrow()[index].bytes as f64
     }
 
     /// Creates a file of the usual size. If the disk has no space for that and no existing file is large
     /// enough, it creates one just for this commit.
-    async fn grow_for(&self, bytes: u64) -> Result<(), IoFailure> {
-        let least = (FIRST_COMMIT + bytes).next_multiple_of(PAGE_BYTES as u64);
+    async fn grow_for(&self, bytes: usize) -> Result<(), IoFailure> {
+        let least = (FIRST_COMMIT + bytes as u64).next_multiple_of(PAGE_BYTES as u64);
         let wanted = self.next_file_bytes().max(least);
         let grown = self.grow(wanted).await;
         let is_short = grown.as_ref().is_err_and(IoFailure::is_no_space);
@@ -420,17 +425,21 @@ impl Space {
 
     async fn grow(&self, bytes: u64) -> Result<(), IoFailure> {
         self.growing.set(true);
-        let id = JournalFileId { shard: self.shard, lane: self.lane, number: self.next_number.get() };
+        let id = JournalFileId {
+            shard: self.settings.shard,
+            lane: self.settings.lane,
+            number: self.next_number.get(),
+        };
         self.next_number.set(id.number + 1);
         let grown = self.create(id, bytes).await;
         self.growing.set(false);
         self.changed.notify_all();
         if let Err(failure) = &grown {
             if !self.growth_failed.replace(true) {
-                tracing::warn!("Failed to extend the journal in {}: {failure}", self.dir.display());
+                tracing::warn!("Failed to extend the journal in {}: {failure}", self.settings.dir.display());
             }
             // A partly created file only wastes space.
-            let _ = self.io.unlink(self.dir.join(id.file_name())).await;
+            let _ = self.io.unlink(self.settings.dir.join(id.file_name())).await;
         }
         self.files.borrow_mut().push(grown?);
         self.growth_failed.set(false);
@@ -439,10 +448,10 @@ impl Space {
 
     /// Creates a journal file with all blocks allocated. In the durable lane, the file and its header are synced.
     async fn create(&self, id: JournalFileId, bytes: u64) -> Result<JournalFile, IoFailure> {
-        let path: Rc<Path> = self.dir.join(id.file_name()).into();
+        let path: Rc<Path> = self.settings.dir.join(id.file_name()).into();
         let failed = |action, error| IoFailure::new(action, &*path, error);
-        let (header, claim) = (file::encode_header(self.journal).freeze(), self.growth_claim.take());
-        if self.lane == Lane::Cached {
+        let (header, claim) = (file::encode_header(self.settings.journal).freeze(), self.growth_claim.take());
+        if self.settings.lane == Lane::Cached {
             let file =
                 self.io.open(&*path, OpenMode::BufferedCreate).await.map_err(|e| failed("create", e))?;
             file.allocate(0, bytes, true).await.map_err(|e| failed("allocate", e))?;
@@ -453,7 +462,7 @@ impl Space {
             if self.used_bytes() <= self.cached_size.bytes() {
                 self.expectations.sync_in_background();
             }
-            return Ok(JournalFile { id, file, path, bytes, last_sequence: 0 });
+            return Ok(JournalFile { id, file, path, bytes, last_sequence: Sequence::NONE });
         }
         let file = self.io.open(&*path, OpenMode::DirectCreate).await.map_err(|e| failed("create", e))?;
         file.allocate(0, bytes, true).await.map_err(|e| failed("allocate", e))?;
@@ -461,9 +470,12 @@ impl Space {
         self.prewrite(&file, bytes).await.map_err(|e| failed("pre-write", e))?;
         file.write_at(header, 0, false).await.map_err(|e| failed("write", e))?;
         file.sync().await.map_err(|e| failed("sync", e))?;
-        self.io.sync_dir(&self.dir).await.map_err(|e| IoFailure::new("sync", &self.dir, e))?;
+        self.io
+            .sync_dir(&self.settings.dir)
+            .await
+            .map_err(|e| IoFailure::new("sync", &self.settings.dir, e))?;
         self.expectations.add(id).await;
-        Ok(JournalFile { id, file, path, bytes, last_sequence: 0 })
+        Ok(JournalFile { id, file, path, bytes, last_sequence: Sequence::NONE })
     }
 
     /// Writes zeros to a new file until it is full or needed. While commits share the device, it pauses after
@@ -491,12 +503,12 @@ impl Space {
 
     /// Everything below `needed` is in synced segments under a durable checkpoint, which began at
     /// `committed_bytes`: frees files that hold nothing else.
-    pub fn release(&self, needed: u64, committed_bytes: u64) {
+    pub fn release(&self, needed: Sequence, committed_bytes: u64) {
         self.demand.checkpointed(committed_bytes);
         let active = self.active.get().map(|(index, _)| index);
         for (index, file) in self.files.borrow_mut().iter_mut().enumerate() {
-            if file.last_sequence != 0 && file.last_sequence < needed {
-                file.last_sequence = 0;
+            if !file.is_free() && file.last_sequence < needed {
+                file.last_sequence = Sequence::NONE;
                 self.overflow.note_released(file.bytes);
                 if Some(index) == active {
                     self.active.set(None);
@@ -515,9 +527,9 @@ impl Space {
     fn used_bytes(&self) -> u64 {
         let active = self.active.get();
         let files = self.files.borrow();
-        let used = files.iter().enumerate().filter(|(_, file)| file.last_sequence != 0);
+        let used = files.iter().enumerate().filter(|(_, file)| !file.is_free());
         used.map(|(index, file)| match active {
-            Some((at, position)) if at == index => position,
+            Some((at, position)) if at == index => position.0,
             _ => file.bytes,
         })
         .sum()
@@ -525,23 +537,18 @@ impl Space {
 
     /// The last sequence in the oldest full file; None if no full file holds needed commits. While a commit
     /// waits for space, the active file counts as full.
-    pub fn oldest_full(&self) -> Option<u64> {
+    pub fn oldest_full(&self) -> Option<Sequence> {
         let active = self.active.get().filter(|_| !self.awaited.get()).map(|(index, _)| index);
         let files = self.files.borrow();
         let full = files.iter().enumerate().filter(|(index, _)| Some(*index) != active);
-        full.map(|(_, file)| file.last_sequence).filter(|last| *last != 0).min()
-    }
-
-    /// Reports that `logs` logs have to flush `bytes` in total to free the oldest file.
-    pub fn note_forced_flush(&self, logs: usize, bytes: u64) {
-        self.cached_size.note_forced_flush(logs, bytes);
+        full.map(|(_, file)| file.last_sequence).filter(|last| *last != Sequence::NONE).min()
     }
 
     /// Whether a checkpoint would free a file at once.
     fn has_full_file(&self) -> bool {
         let active = self.active.get().map(|(index, _)| index);
         let files = self.files.borrow();
-        files.iter().enumerate().any(|(index, file)| file.last_sequence != 0 && Some(index) != active)
+        files.iter().enumerate().any(|(index, file)| !file.is_free() && Some(index) != active)
     }
 
     /// Whether the journal is full enough that its oldest records should be flushed to segments now.
@@ -551,7 +558,7 @@ impl Space {
             // when all are in use.
             return self.uses_more_than(GROWN_JOURNAL_FLUSH_PERCENT, self.cached_size.bytes());
         }
-        let capacity_bytes = match self.lane {
+        let capacity_bytes = match self.settings.lane {
             Lane::Durable => self.capacity_bytes(),
             Lane::Cached => self.capacity_bytes().min(self.cached_size.bytes()),
         };
@@ -561,8 +568,11 @@ impl Space {
     /// Whether the journal is so full that appends would soon have to wait.
     pub fn is_nearly_full(&self) -> bool {
         // The cached lane creates files almost instantly, so its limit counts as its capacity.
-        let capacity_bytes =
-            if self.lane == Lane::Cached { self.cached_size.bytes_max() } else { self.capacity_bytes() };
+        let capacity_bytes = if self.settings.lane == Lane::Cached {
+            self.cached_size.bytes_max()
+        } else {
+            self.capacity_bytes()
+        };
         self.uses_more_than(JOURNAL_NEARLY_FULL_PERCENT, capacity_bytes)
     }
 
@@ -574,10 +584,5 @@ impl Space {
     /// The journal's current size, or its target size if that is larger.
     fn capacity_bytes(&self) -> u64 {
         self.demand.wanted_bytes().max(self.total_bytes())
-    }
-
-    /// Bytes of all commits since the journal was opened.
-    pub fn committed_bytes(&self) -> u64 {
-        self.demand.committed_bytes()
     }
 }

@@ -13,6 +13,7 @@ use std::task::{Context, Poll};
 
 use super::group::Group;
 use crate::error::IoFailure;
+use crate::unit::Sequence;
 
 type Write = Pin<Box<dyn Future<Output = io::Result<()>>>>;
 
@@ -21,7 +22,7 @@ struct InFlight {
     group: Group,
     path: Rc<Path>,
     /// The sequence up to which this commit's header records all commits as durable; see `commit`.
-    attests: u64,
+    attests: Sequence,
     state: State,
 }
 
@@ -33,7 +34,7 @@ enum State {
 /// A commit whose write has ended, like those of all earlier commits.
 pub(super) struct Ended {
     pub group: Group,
-    pub attests: u64,
+    pub attests: Sequence,
     pub outcome: Result<(), IoFailure>,
 }
 
@@ -60,7 +61,7 @@ impl Window {
     pub fn push(
         &mut self,
         group: Group,
-        attests: u64,
+        attests: Sequence,
         path: Rc<Path>,
         write: impl Future<Output = io::Result<()>> + 'static,
     ) {
@@ -105,7 +106,7 @@ mod tests {
         let path: Rc<Path> = PathBuf::from("journal").into();
         let mut window = Window::default();
         for (sequence, ended) in (1..).zip(&ended) {
-            window.push(Group::new(sequence), 0, Rc::clone(&path), write(ended));
+            window.push(Group::new(Sequence(sequence)), Sequence::NONE, Rc::clone(&path), write(ended));
         }
         let mut cx = Context::from_waker(Waker::noop());
         ended[1].set(true);
@@ -115,7 +116,7 @@ mod tests {
             let Poll::Ready(oldest) = window.poll_oldest(&mut cx) else {
                 panic!("commit {sequence} has ended")
             };
-            assert_eq!(oldest.group.sequence, sequence);
+            assert_eq!(oldest.group.sequence, Sequence(sequence));
         }
         assert!(window.is_empty());
     }

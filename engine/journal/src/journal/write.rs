@@ -14,6 +14,7 @@ use super::space::Slot;
 use crate::bounds::{COMMIT_TIMEOUT_MS, GATHERED_PARTS_MAX, JOURNAL_RETRY_MS};
 use crate::error::{IoFailure, is_no_space};
 use crate::io::{AlignedBuf, PAGE_BYTES};
+use crate::unit::Position;
 
 static ZEROS: [u8; PAGE_BYTES] = [0; PAGE_BYTES];
 
@@ -64,7 +65,7 @@ impl Encoded {
     }
 
     async fn write_once(&self, journal: &Journal, slot: &Slot) -> io::Result<()> {
-        let Slot { file, position, .. } = slot;
+        let Slot { file, position: Position(position), .. } = slot;
         match self {
             Encoded::Copied(bytes) if journal.lane() == Lane::Durable => {
                 journal.settings.disk_space().timed_write(file.write_at(bytes.clone(), *position, true)).await

@@ -19,6 +19,7 @@ use super::write::Encoded;
 use crate::bounds::{COMMIT_TIMEOUT_MS, COMMIT_YIELDS_BELOW_BYTES, COMMIT_YIELDS_MAX, EMPTY_COMMIT_AFTER_MS};
 use crate::error::IoFailure;
 use crate::io::PAGE_BYTES;
+use crate::unit::Sequence;
 
 /// The state of the writing task.
 pub(super) struct CommitWriter {
@@ -26,9 +27,9 @@ pub(super) struct CommitWriter {
     window: Window,
     previous_crc: u32,
     /// The highest sequence up to which a durable commit records all commits as durable.
-    attested: u64,
+    attested: Sequence,
     /// Sequence of the last durable commit with batches in it.
-    last_with_batches: u64,
+    last_with_batches: Sequence,
 }
 
 impl CommitWriter {
@@ -37,8 +38,8 @@ impl CommitWriter {
             journal,
             window: Window::default(),
             previous_crc: 0,
-            attested: 0,
-            last_with_batches: 0,
+            attested: Sequence::NONE,
+            last_with_batches: Sequence::NONE,
         }
     }
 
@@ -103,10 +104,10 @@ impl CommitWriter {
     }
 
     /// Sequence of the next group, and its bytes in the journal.
-    fn next_bytes(&self) -> Option<(u64, u64)> {
+    fn next_bytes(&self) -> Option<(Sequence, usize)> {
         let queue = self.journal.queue.borrow();
         let next = queue.front()?;
-        Some((next.sequence, padded_bytes(next) as u64))
+        Some((next.sequence, padded_bytes(next)))
     }
 
     fn pop(&self) -> Option<Group> {
@@ -126,7 +127,7 @@ impl CommitWriter {
     }
 
     /// Dequeues the next group and waits for its space. A group that stayed in the queue could outgrow that space.
-    async fn start_when_there_is_room(&mut self, bytes: u64, sequence: u64) {
+    async fn start_when_there_is_room(&mut self, bytes: usize, sequence: Sequence) {
         let Some(group) = self.pop() else { return };
         let journal = Rc::clone(&self.journal);
         let mut place = pin!(journal.space.take(bytes, sequence));
@@ -148,7 +149,7 @@ impl CommitWriter {
         journal.stuck.take();
         match slot {
             Ok(slot) => self.start(group, slot),
-            Err(failure) => self.finish(Ended { group, attests: 0, outcome: Err(failure) }),
+            Err(failure) => self.finish(Ended { group, attests: Sequence::NONE, outcome: Err(failure) }),
         }
     }
 
@@ -159,14 +160,15 @@ impl CommitWriter {
 
     fn start(&mut self, group: Group, slot: Slot) {
         let journal = &self.journal;
-        let id = CommitId { generation: journal.settings.generation, sequence: group.sequence };
+        let id = CommitId { generation: journal.settings.generation, sequence: group.sequence.0 };
         let attests = journal.committed_sequence.get();
-        assert!(attests < group.sequence, "commit {id} is written a second time");
+        let previous = self.window.groups().last().map_or(attests, |last| last.sequence);
+        assert_eq!(group.sequence, previous.next(), "commits are written out of order");
         assert!(
             !group.is_atomic || self.window.is_empty(),
             "atomic commit {id} could outlive an earlier one"
         );
-        let follows = CommitLink { id, previous_crc: self.previous_crc, attests };
+        let follows = CommitLink { id, previous_crc: self.previous_crc, attests: attests.0 };
         let (encoded, crc) = Encoded::new(journal, follows, &group, padded_bytes(&group));
         self.previous_crc = crc;
         let path = Rc::clone(&slot.path);
@@ -197,13 +199,11 @@ impl CommitWriter {
     /// written, even if it was already in flight.
     fn finish(&mut self, ended: Ended) {
         let Ended { group, attests, outcome } = ended;
-        let outcome = match (self.journal.failure(), outcome) {
-            (Some(failure), _) => Err(failure),
-            (None, outcome) => outcome,
-        };
+        let outcome = self.journal.failure().map_or(outcome, Err);
         match &outcome {
             Ok(()) => {
-                self.journal.committed_sequence.set(group.sequence);
+                let previous = self.journal.committed_sequence.replace(group.sequence);
+                assert_eq!(group.sequence, previous.next(), "commits are acknowledged out of order");
                 self.attested = self.attested.max(attests);
                 if !group.entries.is_empty() {
                     self.last_with_batches = group.sequence;
