@@ -10,6 +10,7 @@ mod deprecated;
 pub mod format;
 pub mod options;
 pub mod record;
+pub mod span;
 pub mod state;
 pub mod unit;
 

@@ -8,6 +8,6 @@ mod deprecated;
 pub mod log;
 pub mod volume;
 
-use thalweg_engine_format::{batch, checkpoint, format, options, record, state};
-use thalweg_engine_io::{bounds, canary, error, id, io, reactor, small_file, torn};
+use thalweg_engine_format::{batch, checkpoint, format, options, record, span, state, unit};
+use thalweg_engine_io::{bounds, canary, error, id, io, reactor, small_file};
 use thalweg_engine_journal::{disk, journal, remote_part};

@@ -5,6 +5,8 @@
 //! (from Kafka 3.7). Segment files are named `<20-digit base offset>.<kind>`, with another suffix during a
 //! deletion or a compaction.
 
+use std::path::{Path, PathBuf};
+
 use uuid::Uuid;
 
 /// The maximum length of a topic name.
@@ -187,6 +189,40 @@ fn split_directory_stage(name: &str) -> Option<(&str, DirectoryStage)> {
         "stray" => Some((stem, DirectoryStage::Stray(id))),
         _ => None,
     }
+}
+
+/// The kinds of file that belong to a segment.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum FileKind {
+    Log,
+    Index,
+    TimeIndex,
+    Snapshot,
+    TransactionIndex,
+}
+
+impl FileKind {
+    pub const ALL: [FileKind; 5] =
+        [FileKind::Log, FileKind::Index, FileKind::TimeIndex, FileKind::Snapshot, FileKind::TransactionIndex];
+
+    /// The file's path, with Kafka's name for it, such as `00000000000000000000.log`.
+    pub fn path(self, directory: &Path, base_offset: i64) -> PathBuf {
+        let kind = match self {
+            FileKind::Log => SegmentFileKind::Log,
+            FileKind::Index => SegmentFileKind::OffsetIndex,
+            FileKind::TimeIndex => SegmentFileKind::TimeIndex,
+            FileKind::Snapshot => SegmentFileKind::ProducerSnapshot,
+            FileKind::TransactionIndex => SegmentFileKind::TransactionIndex,
+        };
+        directory.join(SegmentFile::live(base_offset, kind).file_name())
+    }
+}
+
+/// The path of a live file with the suffix for `stage`.
+pub fn staged(live: &Path, stage: FileStage) -> PathBuf {
+    let mut name = live.as_os_str().to_owned();
+    name.push(stage.suffix());
+    PathBuf::from(name)
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ mod identity;
 pub mod produced;
 pub mod producer;
 pub mod producer_snapshot;
+pub mod seed;
 pub mod transactions;
 
 pub use epoch::{EpochEnd, EpochHistory, EpochStart};
@@ -15,6 +16,8 @@ pub use produced::{Produced, note_stored};
 pub use producer::{ProducedBatch, ProducerEntry, ProducerMarker, Producers};
 pub use producer_snapshot::ProducerState;
 pub use transactions::{OpenTransaction, Transactions};
+
+use crate::unit::{Offset, Position};
 
 /// A boundary between two batches, both as an offset and as a byte position in a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -28,6 +31,11 @@ pub struct LogPosition {
 }
 
 impl LogPosition {
+    #[inline]
+    pub fn new(segment: i64, Position(position): Position, Offset(offset): Offset) -> LogPosition {
+        LogPosition { segment, position, offset }
+    }
+
     pub fn start_of(segment: i64) -> LogPosition {
         LogPosition { segment, position: 0, offset: segment }
     }

@@ -9,6 +9,7 @@
 mod discard;
 mod files;
 mod ledger;
+pub mod linger;
 mod offline_links;
 mod purge;
 mod reserve_file;

@@ -11,25 +11,26 @@
 
 use super::LogPosition;
 use crate::canary::Canary;
+use crate::unit::Offset;
 
 /// A log's offsets; the module documentation gives their order.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LogOffsets {
-    log_start: i64,
+    log_start: Offset,
     /// The lowest offset on disk. The records between the two starts are only in remote storage.
-    local_start: i64,
+    local_start: Offset,
     /// The durable log start offset: a restart finds this one or a higher one.
-    durable_start: i64,
+    durable_start: Offset,
     /// The log end offset, which the next batch gets.
-    end: i64,
+    end: Offset,
     /// The offset after the last batch that is as durable as the topic requires.
-    committed: i64,
+    committed: Offset,
     /// Offset after the last batch that followers may fetch.
-    fetchable: i64,
+    fetchable: Offset,
     /// On the leader: the offset below which every in-sync follower has all records.
-    replicated: i64,
+    replicated: Offset,
     /// The offset below which consumers may read.
-    high_watermark: i64,
+    high_watermark: Offset,
     is_external: bool,
     /// The position up to which the log is written to segment files.
     written: LogPosition,
@@ -40,68 +41,68 @@ pub(crate) struct LogOffsets {
 }
 
 impl LogOffsets {
-    /// The offsets of a log whose segments are synced up to `end`. `external` is the last known high watermark,
+    /// The offsets of a log whose segments are synced up to `at`. `external` is the last known high watermark,
     /// if the log is replicated.
-    pub fn recovered(log_start: i64, end: LogPosition, external: Option<i64>) -> LogOffsets {
+    pub fn recovered(log_start: Offset, at: LogPosition, external: Option<Offset>) -> LogOffsets {
+        let end = Offset(at.offset);
         LogOffsets {
             log_start,
             local_start: log_start,
             durable_start: log_start,
-            end: end.offset,
-            committed: end.offset,
-            fetchable: end.offset,
+            end,
+            committed: end,
+            fetchable: end,
             // The last known high watermark may be far beyond the synced records. The journal's replay returns to it.
-            replicated: external.unwrap_or(-1),
-            high_watermark: external
-                .map_or(end.offset, |external| external.clamp(log_start, end.offset.max(log_start))),
+            replicated: external.unwrap_or(Offset(-1)),
+            high_watermark: external.map_or(end, |external| external.clamp(log_start, end.max(log_start))),
             is_external: external.is_some(),
-            written: end,
-            synced: end,
-            checkpointed: end,
+            written: at,
+            synced: at,
+            checkpointed: at,
         }
     }
 
-    pub fn log_start(&self) -> i64 {
+    pub fn log_start(&self) -> Offset {
         self.log_start
     }
 
-    pub fn local_start(&self) -> i64 {
+    pub fn local_start(&self) -> Offset {
         self.local_start
     }
 
     /// The log start offset, if it is below the local start.
     pub fn remote_start(&self) -> Option<i64> {
-        (self.log_start < self.local_start).then_some(self.log_start)
+        (self.log_start < self.local_start).then_some(self.log_start.0)
     }
 
     /// Lowers the log start offset of a recovered log to the start of its remote part.
-    pub fn recover_remote_part(&mut self, log_start: i64) {
+    pub fn recover_remote_part(&mut self, log_start: Offset) {
         (self.log_start, self.durable_start) = (log_start, log_start);
     }
 
-    pub fn durable_start(&self) -> i64 {
+    pub fn durable_start(&self) -> Offset {
         self.durable_start
     }
 
-    pub fn end(&self) -> i64 {
+    pub fn end(&self) -> Offset {
         self.end
     }
 
-    pub fn committed(&self) -> i64 {
+    pub fn committed(&self) -> Offset {
         self.committed
     }
 
-    pub fn fetchable(&self) -> i64 {
+    pub fn fetchable(&self) -> Offset {
         self.fetchable
     }
 
-    pub fn high_watermark(&self) -> i64 {
+    pub fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
     /// The high watermark, if replication controls it.
     pub fn external_high_watermark(&self) -> Option<i64> {
-        self.is_external.then_some(self.high_watermark)
+        self.is_external.then_some(self.high_watermark.0)
     }
 
     pub fn written(&self) -> LogPosition {
@@ -112,20 +113,38 @@ impl LogOffsets {
         self.synced
     }
 
+    pub fn written_end(&self) -> Offset {
+        Offset(self.written.offset)
+    }
+
+    pub fn synced_end(&self) -> Offset {
+        Offset(self.synced.offset)
+    }
+
+    /// The offset below which all records are committed and written.
+    pub fn flushed_end(&self) -> Offset {
+        self.written_end().min(self.committed)
+    }
+
+    pub fn is_flushed(&self) -> bool {
+        self.flushed_end() >= self.end
+    }
+
     pub fn checkpointed(&self) -> LogPosition {
         self.checkpointed
     }
 
     /// Advances the log end offset after an append.
-    pub fn append(&mut self, end: i64) {
-        debug_assert!(end > self.end, "an append that adds nothing");
+    pub fn append(&mut self, end: Offset) {
+        assert!(end > self.end, "an append that adds nothing");
         self.end = end;
     }
 
     /// Records that everything below `end` is as durable as the topic requires.
-    pub fn commit(&mut self, end: i64) {
+    pub fn commit(&mut self, end: Offset) {
         self.committed = self.committed.max(end.min(self.end));
         self.fetchable = self.fetchable.max(self.committed);
+        debug_assert!(self.fetchable <= self.end, "offsets are out of order: {self:?}");
         let visible = if self.is_external { self.committed.min(self.replicated) } else { self.committed };
         self.high_watermark = self.high_watermark.max(visible);
     }
@@ -136,7 +155,7 @@ impl LogOffsets {
     }
 
     /// Sets the offset up to which commits may advance the high watermark.
-    pub fn set_replicated(&mut self, offset: i64) {
+    pub fn set_replicated(&mut self, offset: Offset) {
         self.replicated = offset;
     }
 
@@ -157,7 +176,7 @@ impl LogOffsets {
     }
 
     /// Advances the high watermark to `offset`, but not beyond the committed offset. Returns whether it advanced.
-    pub fn advance_high_watermark(&mut self, offset: i64) -> bool {
+    pub fn advance_high_watermark(&mut self, offset: Offset) -> bool {
         let before = self.high_watermark;
         if self.is_external {
             let own = if Canary::HighWatermarkPassesLeader.is_active() { self.end } else { self.committed };
@@ -168,6 +187,7 @@ impl LogOffsets {
 
     pub fn write(&mut self, position: LogPosition) {
         if position.offset > self.written.offset {
+            assert!(Offset(position.offset) <= self.end, "a write beyond the log end");
             self.written = position;
         }
     }
@@ -176,30 +196,32 @@ impl LogOffsets {
     pub fn sync(&mut self, position: LogPosition) -> bool {
         let is_more = position.offset > self.synced.offset;
         if is_more {
+            assert!(position.offset <= self.written.offset, "unwritten records count as synced");
             self.synced = position;
         }
         is_more
     }
 
     /// Records a durable checkpoint with this log start offset and synced position.
-    pub fn checkpoint(&mut self, log_start: i64, position: LogPosition) {
+    pub fn checkpoint(&mut self, log_start: Offset, position: LogPosition) {
         self.durable_start = log_start;
         self.checkpointed = self.checkpointed.max(position);
     }
 
     /// Records that all written data is synced and covered by a durable checkpoint.
     pub fn settle(&mut self) {
+        assert!(self.is_flushed(), "a log leaves its journal before it is flushed");
         (self.synced, self.checkpointed) = (self.written, self.written);
     }
 
     /// Advances the log start offset to `offset`.
-    pub fn start_at(&mut self, offset: i64) {
+    pub fn start_at(&mut self, offset: Offset) {
         self.log_start = self.log_start.max(offset);
         self.start_locally_at(offset);
     }
 
     /// Advances the local start to `offset`.
-    pub fn start_locally_at(&mut self, offset: i64) {
+    pub fn start_locally_at(&mut self, offset: Offset) {
         self.local_start = self.local_start.max(offset);
     }
 
@@ -215,23 +237,21 @@ impl LogOffsets {
     }
 
     /// Resets the offsets for a log that starts at `log_start`, ends at `at` and has nothing on disk.
-    pub fn restart(&mut self, log_start: i64, at: LogPosition) {
-        let durable_start = self.durable_start.min(log_start);
-        *self = LogOffsets {
-            log_start,
-            durable_start,
-            ..LogOffsets::recovered(at.offset, at, self.external_high_watermark().map(|_| at.offset))
-        };
+    pub fn restart(&mut self, log_start: Offset, at: LogPosition) {
+        let (end, durable_start) = (Offset(at.offset), self.durable_start.min(log_start));
+        let empty = LogOffsets::recovered(end, at, self.is_external.then_some(end));
+        *self = LogOffsets { log_start, durable_start, ..empty };
     }
 
-    /// Resets the offsets after a truncation to `end`, which is a position in a segment.
-    pub fn truncate_to(&mut self, end: LogPosition) {
-        self.end = end.offset;
-        (self.committed, self.fetchable, self.replicated) = (end.offset, end.offset, -1);
-        self.log_start = self.log_start.min(end.offset);
-        self.local_start = self.local_start.min(end.offset);
-        self.durable_start = self.durable_start.min(end.offset);
-        self.high_watermark = self.high_watermark.min(end.offset);
-        (self.written, self.synced, self.checkpointed) = (end, end, end);
+    /// Resets the offsets after a truncation to `at`, which is a position in a segment.
+    pub fn truncate_to(&mut self, at: LogPosition) {
+        let end = Offset(at.offset);
+        self.end = end;
+        (self.committed, self.fetchable, self.replicated) = (end, end, Offset(-1));
+        self.log_start = self.log_start.min(end);
+        self.local_start = self.local_start.min(end);
+        self.durable_start = self.durable_start.min(end);
+        self.high_watermark = self.high_watermark.min(end);
+        (self.written, self.synced, self.checkpointed) = (at, at, at);
     }
 }

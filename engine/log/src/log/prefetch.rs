@@ -28,9 +28,9 @@ impl Log {
         if depth == Depth::Struct {
             return prefetch_counted(self);
         }
-        if let Some(watches) = &*self.watches.borrow() {
+        if let Some(watches) = &*self.progress.watches.borrow() {
             match (depth, upcoming) {
-                (_, Upcoming::Append(_)) if !self.replicates_early.get() => (),
+                (_, Upcoming::Append(_)) if !self.replica.replicates_early.get() => (),
                 (Depth::Parts, _) => prefetch(&**watches),
                 (Depth::Lists, _) => watches.prefetch_lists(),
                 _ => watches.prefetch_armed(),
@@ -39,7 +39,7 @@ impl Log {
         match upcoming {
             Upcoming::Append(batches) => self.prefetch_append(depth, batches),
             Upcoming::Commit if depth == Depth::Parts => {
-                self.progress.prefetch();
+                self.progress.changed.prefetch();
                 self.state.borrow().tail.chunks().iter().rev().take(2).for_each(prefetch);
             }
             // The commit releases its reference to the chunk's memory.
@@ -55,7 +55,7 @@ impl Log {
         match depth {
             Depth::Struct => (),
             Depth::Parts => {
-                self.append_lock.prefetch();
+                self.appender.lock.prefetch();
                 prefetch(chunk);
                 prefetch(active);
                 prefetch_end(state.epochs.starts());
@@ -71,7 +71,7 @@ impl Log {
             Depth::Items => {
                 chunk.prefetch_room(batches.len());
                 if let Ok(view) = BatchView::parse(batches) {
-                    state.producers.prefetch(view.producer_id());
+                    state.producers.table.prefetch(view.producer_id());
                 }
             }
         }

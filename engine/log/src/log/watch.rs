@@ -10,14 +10,17 @@
 //!
 //! A log holds its watches weakly, so a reader cancels one by dropping it.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Poll, Waker};
 
-use super::{Isolation, Log, LogRole, LogState, Status};
+use super::status::Status;
+use super::{Isolation, Log, LogRole, LogState};
 use crate::bounds::PREFETCHED_WATCHES_MAX;
 use crate::io::prefetch::{prefetch_counted, prefetch_range};
+use crate::reactor::sync::Notify;
 
 /// The changes that the watches of one reader have reported. Clones share the state.
 #[derive(Clone, Debug, Default)]
@@ -99,6 +102,15 @@ impl LogWatch {
 
 const ISOLATIONS: [Isolation; 3] = [Isolation::Uncommitted, Isolation::Committed, Isolation::Replica];
 
+/// The tasks and the readers that wait for a log to change.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// Notified after a commit and when the status changes.
+    pub(super) changed: Notify,
+    /// None until the first reader watches the log.
+    pub(super) watches: RefCell<Option<Box<Watches>>>,
+}
+
 /// The armed watches of a log, and its state when they were last informed. The arrays follow [`ISOLATIONS`].
 #[derive(Default)]
 pub(super) struct Watches {
@@ -138,11 +150,11 @@ impl Log {
         if !self.is_open() {
             return false;
         }
-        self.watches.borrow_mut().get_or_insert_default();
+        self.progress.watches.borrow_mut().get_or_insert_default();
         // The new watch starts from the current state, so the others must have heard of it.
         self.inform_watches(&self.state.borrow());
         if !watch.0.is_armed.swap(true, Ordering::AcqRel)
-            && let Some(watches) = &mut *self.watches.borrow_mut()
+            && let Some(watches) = &mut *self.progress.watches.borrow_mut()
         {
             let armed = &mut watches.armed[isolation as usize];
             if armed.len() == armed.capacity() {
@@ -157,13 +169,13 @@ impl Log {
 
     /// Wakes the tasks that wait for this log, and informs its watches.
     pub(super) fn announce_progress(&self, state: &LogState) {
-        self.progress.notify_all();
+        self.progress.changed.notify_all();
         self.inform_watches(state);
     }
 
     /// As [`announce_progress`](Self::announce_progress), and wakes all watches, because readers may no longer be served here.
     pub(super) fn announce_role(&self, state: &LogState) {
-        self.progress.notify_all();
+        self.progress.changed.notify_all();
         self.report_changes(state, true);
     }
 
@@ -172,11 +184,11 @@ impl Log {
     }
 
     fn report_changes(&self, state: &LogState, is_new_role: bool) {
-        let Some(watches) = &mut *self.watches.borrow_mut() else { return };
+        let Some(watches) = &mut *self.progress.watches.borrow_mut() else { return };
         let now = Seen {
             visible_ends: ISOLATIONS.map(|isolation| state.visible_end(isolation)),
-            high_watermark: state.offsets.high_watermark(),
-            log_start: state.offsets.log_start(),
+            high_watermark: state.high_watermark(),
+            log_start: state.log_start(),
             role: self.role(),
         };
         let seen = &watches.seen;
@@ -193,6 +205,25 @@ impl Log {
             }
         }
         watches.seen = now;
+    }
+
+    /// Resolves when the record at `offset` is visible at this isolation level, or the log is closed, removed
+    /// or corrupt.
+    pub async fn wait_past(&self, offset: i64, isolation: Isolation) {
+        self.wait_until(|state| state.visible_end(isolation) > offset).await;
+    }
+
+    pub(super) async fn wait_until(&self, is_reached: impl Fn(&LogState) -> bool) {
+        loop {
+            let progress = self.progress.changed.notified();
+            {
+                let state = self.state.borrow();
+                if is_reached(&state) || !matches!(state.status, Status::Open) {
+                    return;
+                }
+            }
+            progress.await;
+        }
     }
 }
 

@@ -13,7 +13,7 @@ use crate::reactor::sync::oneshot;
 impl Volume {
     /// Whether the durable journal has a file.
     pub(super) fn is_in_use(&self) -> bool {
-        self.durable.get().is_some_and(|journal| journal.has_files())
+        self.lanes.durable.get().is_some_and(|journal| journal.has_files())
     }
 
     /// Starts creating the journal's first file, if there is none. The future only waits, and may be dropped.
@@ -23,7 +23,7 @@ impl Volume {
             let prepare = async move {
                 sender.send(volume.journal(Lane::Durable).prepare().await);
                 // The checkpoint task enlarges the reserve file.
-                volume.checkpoint_wanted.notify_one();
+                volume.checkpoints.wanted.notify_one();
             };
             self.io.spawn("journal open", prepare).detach();
             prepared

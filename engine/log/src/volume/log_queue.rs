@@ -9,6 +9,7 @@ use std::rc::{Rc, Weak};
 
 use crate::id::PartitionId;
 use crate::reactor::sync::Notify;
+use crate::unit::Offset;
 
 /// A queued log. It is held weakly, because each log holds its volume.
 #[derive(Clone)]
@@ -69,7 +70,7 @@ impl FlushQueue {
 pub struct TailShare {
     pub bytes: Cell<usize>,
     /// The eviction queue: each sealed chunk's log and first offset, oldest first.
-    pub(crate) sealed: RefCell<VecDeque<(QueuedLog, i64)>>,
+    pub(crate) sealed: RefCell<VecDeque<(QueuedLog, Offset)>>,
     /// The logs that were seen with a large last chunk while the cache was over budget.
     pub(crate) large: RefCell<BTreeMap<PartitionId, QueuedLog>>,
 }

@@ -5,10 +5,12 @@
 //! volumes of the shard are not affected.
 
 mod checkpoint_pace;
+mod checkpoints;
 mod cold_reads;
 mod core_use;
 mod decode_gate;
 mod first_use;
+mod lanes;
 mod local_options;
 mod log_queue;
 mod other_disks;
@@ -24,9 +26,10 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
-use checkpoint_pace::CheckpointPace;
+use checkpoints::Checkpoints;
 use core_use::CoreUse;
 use decode_gate::DecodeGate;
+use lanes::Lanes;
 use local_options::LocalOptions;
 use log_queue::FlushQueue;
 use other_disks::OtherDisks;
@@ -41,18 +44,17 @@ pub use sharing::SharedSyncs;
 pub(crate) use unshare::copy_window;
 
 use crate::bounds::{
-    CACHED_JOURNAL_BYTES_MAX, CACHED_JOURNAL_SHARE, CHUNK_BYTES_MAX, CONCURRENT_REMOVALS_MAX,
-    DECOMPRESSIONS_MAX, DISK_SPACE_EVERY_MS, JOURNAL_OVERFLOW_SHARE, OPEN_SEGMENTS_MAX, OPEN_SEGMENTS_MIN,
-    RECOVERY_LOGS_MAX, RESERVE_FILE_BYTES, RESERVE_FILE_UNUSED_BYTES, SEGMENT_BACKLOG_BYTES,
-    SEGMENT_CLOSINGS_MAX, SEGMENT_WRITE_BYTES, SEGMENT_WRITES_BYTES_MAX, SEGMENT_WRITES_PACED,
-    SHARED_BYTES_MIN, UNCOMMITTED_BYTES_MAX,
+    CHUNK_BYTES_MAX, DECOMPRESSIONS_MAX, DISK_SPACE_EVERY_MS, JOURNAL_OVERFLOW_SHARE, OPEN_SEGMENTS_MAX,
+    OPEN_SEGMENTS_MIN, RECOVERY_LOGS_MAX, RESERVE_FILE_BYTES, RESERVE_FILE_UNUSED_BYTES,
+    SEGMENT_BACKLOG_BYTES, SEGMENT_CLOSINGS_MAX, SEGMENT_WRITE_BYTES, SEGMENT_WRITES_BYTES_MAX,
+    SEGMENT_WRITES_PACED, SHARED_BYTES_MIN, UNCOMMITTED_BYTES_MAX,
 };
 use crate::disk::{
     Claim, Discarder, DiskSpace, FailedMark, OfflineLinks, ProducerActivity, ReserveFile, WriteBehind,
 };
 use crate::error::{AppendError, IoFailure};
 use crate::id::ShardId;
-use crate::journal::{FirstFile, Journal, JournalFileId, JournalSettings, Lane};
+use crate::journal::{FirstFile, JournalFileId};
 use crate::reactor::Io;
 use crate::reactor::sync::{Notify, OwnedPermit, Semaphore};
 
@@ -97,12 +99,7 @@ pub struct Volume {
     seed: VolumeSeed,
     shard: ShardId,
     limits: VolumeLimits,
-    durable: OnceCell<Rc<Journal>>,
-    cached: OnceCell<Rc<Journal>>,
-    opening_cached: Cell<bool>,
-    /// The attempt to open the cached journal has ended, successfully or not.
-    cached_settled: Cell<bool>,
-    cached_opened: Notify,
+    pub lanes: Lanes,
     /// Limits the bytes that are submitted and not yet committed.
     pub admission: Semaphore,
     /// Limits the large batches that are being decompressed for an append.
@@ -145,29 +142,7 @@ pub struct Volume {
     pub(crate) backlog: FlushQueue,
     /// Logs whose small full chunks wait, so that one write takes several.
     pub deferred: FlushQueue,
-    /// Notified when a checkpoint has left its dirty logs to a sweep.
-    pub sweep_wanted: Notify,
-    /// The next checkpoint has to sync all dirty logs itself, however many they are.
-    pub sync_wanted: Cell<bool>,
-    /// Notified to request a checkpoint before the next periodic one.
-    pub checkpoint_wanted: Notify,
-    /// Notified when the cached journal is filling up.
-    pub cached_journal_filled: Notify,
-    /// The state has changed since the last durable checkpoint.
-    pub checkpoint_stale: Cell<bool>,
-    /// Logs were synced since the last checkpoint. Recovery finds their records without a new one, by a longer scan.
-    pub has_synced_logs: Cell<bool>,
-    pub checkpoint_pace: CheckpointPace,
-    /// A checkpoint takes all permits, so only one runs at a time. A partition that is being removed or moved
-    /// takes one.
-    pub checkpointing: Semaphore,
-    /// The numbers of the last checkpoint that has captured its state, and of the last durable one.
-    checkpoints: Cell<(u64, u64)>,
-    checkpoint_done: Notify,
-    /// How many checkpoints failed, and why the last one did.
-    checkpoint_failures: RefCell<(u64, Option<IoFailure>)>,
-    /// The checkpoint of a clean shutdown is written, and no other follows.
-    pub closed: Cell<bool>,
+    pub checkpoints: Checkpoints,
 }
 
 impl Volume {
@@ -194,8 +169,7 @@ impl Volume {
         let paced = Some(Semaphore::new(SEGMENT_WRITES_PACED));
         let volume = Volume::new(io, seed, shard, limits, (SEGMENT_WRITES_BYTES_MAX, paced));
         volume.disk_space().refresh();
-        let journal = volume.open_journal(Lane::Durable, first_file).await?;
-        let _ = volume.durable.set(journal);
+        volume.open_durable(first_file).await?;
         Ok(volume)
     }
 
@@ -236,11 +210,7 @@ impl Volume {
             io: io.clone(),
             shard,
             limits,
-            durable: OnceCell::new(),
-            cached: OnceCell::new(),
-            opening_cached: Cell::new(false),
-            cached_settled: Cell::new(false),
-            cached_opened: Notify::new(),
+            lanes: Lanes::default(),
             admission: Semaphore::new(UNCOMMITTED_BYTES_MAX),
             unpacking: Semaphore::new(DECOMPRESSIONS_MAX),
             decode_gate: DecodeGate::new(),
@@ -267,115 +237,15 @@ impl Volume {
             reserved_logs: Cell::new(0),
             backlog: FlushQueue::default(),
             deferred: FlushQueue::default(),
-            sweep_wanted: Notify::new(),
-            sync_wanted: Cell::new(false),
-            checkpoint_wanted: Notify::new(),
-            cached_journal_filled: Notify::new(),
-            checkpoint_stale: Cell::new(false),
-            has_synced_logs: Cell::new(false),
-            checkpoint_pace: CheckpointPace::default(),
-            checkpointing: Semaphore::new(CONCURRENT_REMOVALS_MAX),
-            checkpoints: Cell::new((0, 0)),
-            checkpoint_done: Notify::new(),
-            checkpoint_failures: RefCell::default(),
-            closed: Cell::new(false),
+            checkpoints: Checkpoints::new(),
             seed,
         })
-    }
-
-    async fn open_journal(&self, lane: Lane, first_file: FirstFile) -> Result<Rc<Journal>, IoFailure> {
-        let files: Vec<JournalFileId> = self
-            .seed
-            .journal_files
-            .iter()
-            .copied()
-            .filter(|file| file.shard == self.shard && file.lane == lane)
-            .collect();
-        let (bytes_max, checkpoint_wanted) = match lane {
-            Lane::Durable => (self.limits.journal_bytes, &self.checkpoint_wanted),
-            Lane::Cached => (self.cached_journal_bytes_max(), &self.cached_journal_filled),
-        };
-        let settings = JournalSettings {
-            dir: self.seed.dir.clone(),
-            journal: self.seed.journal,
-            shard: self.shard,
-            lane,
-            generation: self.seed.generation,
-            bytes_max,
-            checkpoint_wanted: checkpoint_wanted.clone(),
-            room: Rc::clone(self.disk_space()),
-            has_failed: self.seed.has_failed.clone(),
-        };
-        Journal::open_with(&self.io, settings, &files, first_file).await
     }
 
     /// A log with `durability=disk` bypasses the journal if it has this many bytes in flight.
     pub fn direct_bytes_min(&self) -> u64 {
         let unshared = self.limits.direct_bytes_min;
         if self.sharing.is_on() { unshared.min(SHARED_BYTES_MIN) } else { unshared }
-    }
-
-    fn cached_journal_bytes_max(&self) -> u64 {
-        let share = self.limits.write_behind_bytes / CACHED_JOURNAL_SHARE;
-        share.min(self.limits.journal_bytes).min(CACHED_JOURNAL_BYTES_MAX)
-    }
-
-    /// The cached journal, if anything uses it.
-    pub fn cached_journal(&self) -> Option<&Rc<Journal>> {
-        self.cached.get()
-    }
-
-    /// The journal of a lane. The first use of the cached lane opens it in the background, and the durable
-    /// journal is returned until then: an acknowledgement may promise more durability than requested, never
-    /// less.
-    pub fn journal(self: &Rc<Self>, lane: Lane) -> Rc<Journal> {
-        if lane == Lane::Cached {
-            if let Some(cached) = self.cached.get() {
-                return Rc::clone(cached);
-            }
-            self.open_cached_in_background();
-        }
-        match self.durable.get() {
-            Some(durable) => Rc::clone(durable),
-            None => panic!("a volume without its journal"),
-        }
-    }
-
-    fn open_cached_in_background(self: &Rc<Self>) {
-        if self.opening_cached.replace(true) {
-            return;
-        }
-        let volume = Rc::clone(self);
-        self.io
-            .spawn("journal open", async move {
-                match volume.open_journal(Lane::Cached, FirstFile::Now).await {
-                    Ok(journal) => drop(volume.cached.set(journal)),
-                    Err(failure) => {
-                        tracing::warn!(
-                            "Failed to open the journal for durability=os in {}: {failure}. Using \
-                             durability=disk instead",
-                            volume.dir().display()
-                        )
-                    }
-                }
-                volume.cached_settled.set(true);
-                volume.cached_opened.notify_all();
-            })
-            .detach();
-    }
-
-    /// Waits until the lane's own journal is open, or has failed to open.
-    pub async fn open_lane(self: &Rc<Self>, lane: Lane) {
-        if lane == Lane::Cached && !self.cached_settled.get() {
-            let opened = self.cached_opened.notified();
-            self.open_cached_in_background();
-            opened.await;
-        }
-    }
-
-    /// The journals that are open.
-    pub fn journals(&self) -> impl Iterator<Item = &Rc<Journal>> {
-        self.durable.get().into_iter().chain(self.cached.get())
     }
 
     pub fn io(&self) -> &Io {
@@ -440,7 +310,7 @@ impl Volume {
     /// Allocates or refills the reserve file for checkpoints, if the disk has space.
     pub async fn allocate_reserve_file(&self) {
         let least = if self.is_in_use() { RESERVE_FILE_BYTES } else { RESERVE_FILE_UNUSED_BYTES };
-        let bytes = least.max(self.checkpoint_pace.bytes().next_power_of_two());
+        let bytes = least.max(self.checkpoints.pace.bytes().next_power_of_two());
         self.reserve_file.allocate(self.disk_space(), bytes).await;
     }
 
@@ -480,11 +350,14 @@ impl Volume {
     /// [`AppendError::Fenced`], [`AppendError::NoSpace`], and [`AppendError::Io`] while the journal is full
     /// and cannot be flushed.
     pub fn check_writable(&self, claim: Claim, bytes: usize) -> Result<(), AppendError> {
-        self.check_acknowledging()?;
-        if let Some(failure) = self.journals().find_map(|journal| journal.stuck()) {
-            return Err(failure.into());
-        }
+        self.check_committing()?;
         self.disk_space().check_claim(claim, bytes as u64)
+    }
+
+    /// As [`check_writable`](Self::check_writable), for appends that already have their disk space.
+    pub(crate) fn check_committing(&self) -> Result<(), AppendError> {
+        self.check_acknowledging()?;
+        self.journals().find_map(|journal| journal.stuck()).map_or(Ok(()), |failure| Err(failure.into()))
     }
 
     /// Whether what was appended can still be acknowledged.
@@ -518,7 +391,7 @@ impl Volume {
     /// journal on a CPU-bound shard does not count, because direct I/O costs the least CPU.
     pub(crate) fn disk_lags(&self) -> bool {
         self.core_use.sample(&self.io);
-        let is_short = self.cached.get().is_some_and(|journal| journal.is_nearly_full());
+        let is_short = self.cached_journal().is_some_and(|journal| journal.is_nearly_full());
         self.write_behind.lags() || is_short && !self.core_use.is_busy()
     }
 
@@ -526,7 +399,7 @@ impl Volume {
     /// disk's bandwidth instead, a full journal is the backpressure that producers need.
     pub fn absorb_stall(&self) {
         self.core_use.sample(&self.io);
-        let Some(journal) = self.cached.get().filter(|journal| journal.is_nearly_full()) else { return };
+        let Some(journal) = self.cached_journal().filter(|journal| journal.is_nearly_full()) else { return };
         if !self.core_use.is_busy() && !self.write_behind.is_exhausted() {
             let share = self.limits.write_behind_bytes / JOURNAL_OVERFLOW_SHARE;
             journal.allow_overflow(share.min(self.limits.journal_bytes));
@@ -537,103 +410,6 @@ impl Volume {
     pub(crate) fn forget_files(&self, path: &Path) {
         self.files.forget(path);
         self.write_behind.forget(path);
-    }
-
-    /// Records that a checkpoint has captured its state. Returns its number.
-    pub fn begin_checkpoint(&self) -> u64 {
-        let (begun, durable) = self.checkpoints.get();
-        self.checkpoints.set((begun + 1, durable));
-        self.checkpoint_stale.set(false);
-        self.has_synced_logs.set(false);
-        begun + 1
-    }
-
-    /// Records the size of a checkpoint, and lets the journal grow so that a large one is rare under load too.
-    pub fn note_checkpoint_size(&self, bytes: usize) {
-        self.checkpoint_pace.note_checkpoint(bytes, self.io.cached_now());
-        if let Some(journal) = self.durable.get() {
-            journal.hold_between_checkpoints(self.checkpoint_pace.interval_bytes());
-        }
-    }
-
-    /// Records that the checkpoint with this number is durable.
-    pub fn end_checkpoint(&self, number: u64) {
-        self.checkpoints.set((self.checkpoints.get().0, number));
-        self.checkpoint_done.notify_all();
-    }
-
-    /// Number of the last durable checkpoint.
-    pub fn durable_checkpoint(&self) -> u64 {
-        self.checkpoints.get().1
-    }
-
-    /// Records that a checkpoint has failed. It will be retried.
-    pub fn fail_checkpoint(&self, failure: IoFailure) {
-        let mut failures = self.checkpoint_failures.borrow_mut();
-        *failures = (failures.0 + 1, Some(failure));
-        drop(failures);
-        self.checkpoint_done.notify_all();
-    }
-
-    /// Requests a checkpoint of the current state, without waiting for it.
-    pub fn request_checkpoint(&self) {
-        self.checkpoint_stale.set(true);
-        self.checkpoint_wanted.notify_one();
-    }
-
-    /// Waits until a checkpoint of the current state is durable. A log that cannot be written does not block
-    /// that. The future may be dropped at any time, because the volume's own task writes the checkpoint.
-    ///
-    /// # Errors
-    /// The error of the first checkpoint that fails.
-    pub async fn try_checkpointed(&self) -> Result<(), IoFailure> {
-        self.sync_wanted.set(true);
-        self.next_checkpoint().await
-    }
-
-    /// Waits until the current log start offsets are durable. Unlike [`try_checkpointed`](Self::try_checkpointed), it does not
-    /// make the checkpoint sync thousands of logs at once.
-    ///
-    /// # Errors
-    /// The error of the first checkpoint that fails.
-    pub async fn try_log_starts_stored(&self) -> Result<(), IoFailure> {
-        self.next_checkpoint().await
-    }
-
-    async fn next_checkpoint(&self) -> Result<(), IoFailure> {
-        let wanted = self.checkpoints.get().0 + 1;
-        let failures = self.checkpoint_failures.borrow().0;
-        self.request_checkpoint();
-        loop {
-            let done = self.checkpoint_done.notified();
-            if self.checkpoints.get().1 >= wanted {
-                return Ok(());
-            }
-            match &*self.checkpoint_failures.borrow() {
-                (count, Some(failure)) if *count > failures => return Err(failure.clone()),
-                _ => (),
-            }
-            done.await;
-        }
-    }
-
-    /// Whether half of the durable journal is in use, so that its oldest records should be flushed to segments now.
-    pub fn needs_flush(&self) -> bool {
-        self.durable.get().is_some_and(|journal| journal.needs_flush())
-    }
-
-    /// Whether the durable journal calls for a checkpoint. During a sweep, one frees only what that has synced, so the sweep
-    /// requests them until the journal is nearly full.
-    pub fn needs_checkpoint(&self) -> bool {
-        let needs = |journal: &Rc<Journal>| {
-            if journal.is_swept() { journal.is_nearly_full() } else { journal.needs_flush() }
-        };
-        self.durable.get().is_some_and(needs)
-    }
-
-    /// Whether a journal is so full that appends would soon have to wait.
-    pub fn is_journal_nearly_full(&self) -> bool {
-        self.journals().any(|journal| journal.is_nearly_full())
     }
 
     /// Returns [`room`](Self::room), a field that keeps its released name.

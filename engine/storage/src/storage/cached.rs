@@ -28,8 +28,8 @@ impl Storage {
     }
 
     async fn free_cached_journal(self: Rc<Self>, volume: Rc<Volume>) {
-        while !volume.closed.get() {
-            volume.cached_journal_filled.notified().await;
+        while !volume.checkpoints.closed.get() {
+            volume.lanes.cached_filled.notified().await;
             let mut freeing = pin!(async { while self.free_oldest_file(&volume).await {} });
             while self.io.timeout(CACHED_RELEASE_EVERY, freeing.as_mut()).await.is_err() {
                 volume.absorb_stall();
@@ -95,7 +95,7 @@ impl Storage {
     async fn sync_cached_periodically(self: Rc<Self>, volume: Rc<Volume>) {
         let interval = Duration::from_millis(CHECKPOINT_EVERY_MS);
         let mut is_spread = false;
-        while !volume.closed.get() {
+        while !volume.checkpoints.closed.get() {
             if !std::mem::take(&mut is_spread) {
                 self.io.sleep(interval).await;
             }
@@ -121,9 +121,9 @@ impl Storage {
                 .iter()
                 .any(|(log, _)| log.with_state(|state| state.awaits_checkpoint() || state.is_spilled()))
             {
-                volume.checkpoint_stale.set(true);
+                volume.checkpoints.stale.set(true);
             }
-            volume.has_synced_logs.set(true);
+            volume.checkpoints.has_synced_logs.set(true);
             for (log, failure) in failures(done) {
                 if !failure.is_no_space() {
                     tracing::error!(

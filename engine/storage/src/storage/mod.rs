@@ -324,7 +324,7 @@ impl Storage {
     async fn may_postpone_checkpoint(&self, volume: &Volume) -> bool {
         let interval_max =
             if self.in_cluster { REPLICA_CHECKPOINT_INTERVAL_MAX } else { LARGE_CHECKPOINT_INTERVAL_MAX };
-        volume.checkpoint_pace.may_postpone(self.io.cached_now(), interval_max)
+        volume.checkpoints.pace.may_postpone(self.io.cached_now(), interval_max)
             && !self.tails.is_over()
             && !volume.is_gone().await
     }
@@ -332,17 +332,17 @@ impl Storage {
     async fn checkpoint_periodically(self: Rc<Self>, volume: Rc<Volume>) {
         let (mut failing_since, mut has_failed) = (None, false);
         // Keep running until a shutdown is complete, because it may have to wait for journal space too.
-        while !volume.closed.get() {
+        while !volume.checkpoints.closed.get() {
             if !self.closing.get() {
                 volume.allocate_reserve_file().await;
             }
-            let wanted = volume.checkpoint_wanted.notified();
+            let wanted = volume.checkpoints.wanted.notified();
             let every = Duration::from_millis(CHECKPOINT_EVERY_MS);
             let is_early = self.io.timeout(every, wanted).await.is_ok();
-            if volume.closed.get() {
+            if volume.checkpoints.closed.get() {
                 return;
             }
-            let is_needed = volume.needs_checkpoint() || volume.checkpoint_stale.get();
+            let is_needed = volume.needs_checkpoint() || volume.checkpoints.stale.get();
             if is_early && !is_needed {
                 // The request came from commits during the checkpoint that has just finished, so it is obsolete.
                 continue;
@@ -350,7 +350,7 @@ impl Storage {
             if !is_needed && !has_failed && self.may_postpone_checkpoint(&volume).await {
                 continue;
             }
-            let durable = volume.durable_checkpoint();
+            let durable = volume.checkpoints.durable();
             let scope = if has_failed { Scope::All } else { Scope::UnlessMany };
             let Err(failure) = self.write_checkpoint(&volume, scope).await else {
                 (failing_since, has_failed) = (None, false);
@@ -365,7 +365,7 @@ impl Storage {
                 );
             }
             // A checkpoint that became durable despite one failed log is a success for all others.
-            let is_written = volume.durable_checkpoint() != durable;
+            let is_written = volume.checkpoints.durable() != durable;
             let is_failing = !is_written && !failure.is_shortage();
             let now = self.io.now();
             failing_since = is_failing.then(|| failing_since.unwrap_or(now));
@@ -374,7 +374,7 @@ impl Storage {
                 volume.fence(failure.clone());
             }
             if !is_written {
-                volume.fail_checkpoint(failure);
+                volume.checkpoints.fail(failure);
             }
             self.io.sleep(Duration::from_millis(500)).await;
         }
@@ -395,19 +395,19 @@ impl Storage {
 
     async fn write_checkpoint(&self, volume: &Rc<Volume>, scope: Scope) -> Result<(), IoFailure> {
         let clean = scope == Scope::Clean;
-        let _alone = volume.checkpointing.acquire(CONCURRENT_REMOVALS_MAX).await;
+        let _alone = volume.checkpoints.lock.acquire(CONCURRENT_REMOVALS_MAX).await;
         let is_due = |log: &Log| log.is_dirty() && (clean || log.waits_for_checkpoint());
         let mut dirty = self.find_logs(|log| is_due(log) && self.is_on(log, volume)).await;
         if scope == Scope::UnlessMany && self.leaves_to_sweep(volume, &dirty) {
             dirty.clear();
         }
-        volume.sync_wanted.set(false);
-        let is_stale = volume.checkpoint_stale.get() || volume.has_synced_logs.get();
+        volume.checkpoints.sync_wanted.set(false);
+        let is_stale = volume.checkpoints.stale.get() || volume.checkpoints.has_synced_logs.get();
         let has_news = !dirty.is_empty() || is_stale || volume.needs_flush();
-        if !(has_news || clean) || volume.closed.get() {
+        if !(has_news || clean) || volume.checkpoints.closed.get() {
             return Ok(());
         }
-        volume.checkpoint_stale.set(true);
+        volume.checkpoints.stale.set(true);
         let began = volume.journals().map(|journal| journal.committed_bytes()).collect::<Vec<_>>();
         let (reached, failed) = self.settle(dirty).await;
         self.in_turns(reached, |(log, position)| log.note_synced(position)).await;
@@ -417,7 +417,7 @@ impl Storage {
             return Err(failure.clone());
         }
         self.spill_failed_logs(volume, &failed).await;
-        let number = volume.begin_checkpoint();
+        let number = volume.checkpoints.begin();
         // List the logs again: one that was created meanwhile has commits that must not be released.
         let (bytes, needed, synced) = self.snapshot(volume, &self.logs_of(volume), clean).await;
         volume.note_checkpoint_size(bytes.len());
@@ -428,7 +428,7 @@ impl Storage {
         if checkpoint::has_remote_parts(&bytes) {
             remote_part::mark(&self.io, volume.dir())
                 .await
-                .inspect_err(|_| volume.checkpoint_stale.set(true))?;
+                .inspect_err(|_| volume.checkpoints.stale.set(true))?;
         }
         let path = volume.dir().join(checkpoint::running_name(self.shard.0));
         let bytes = Bytes::from(bytes);
@@ -436,11 +436,11 @@ impl Storage {
         while written.as_ref().is_err_and(IoFailure::is_no_space) && volume.make_room(bytes.len()).await {
             written = replace_file(&self.io, &path, bytes.clone()).await;
         }
-        written.inspect_err(|_| volume.checkpoint_stale.set(true))?;
-        volume.closed.set(clean);
+        written.inspect_err(|_| volume.checkpoints.stale.set(true))?;
+        volume.checkpoints.closed.set(clean);
         self.in_turns(&synced, |(log, checkpointed)| log.note_checkpointed(*checkpointed)).await;
         self.removals.borrow_mut().checkpointed(volume, needed);
-        volume.end_checkpoint(number);
+        volume.checkpoints.end(number);
         for (place, journal) in volume.journals().enumerate() {
             // A journal that was opened meanwhile started at 0 bytes.
             let began = began.get(place).copied().unwrap_or_default();
@@ -588,10 +588,10 @@ impl Storage {
             }
             volume.refresh_disk_space();
             if volume.needs_checkpoint() {
-                volume.checkpoint_wanted.notify_one();
+                volume.checkpoints.wanted.notify_one();
             }
             if volume.cached_journal().is_some_and(|journal| journal.needs_flush()) {
-                volume.cached_journal_filled.notify_one();
+                volume.lanes.cached_filled.notify_one();
             }
         }
     }

@@ -69,7 +69,7 @@ impl Storage {
         let _departure = loop {
             let Some(log) = self.log(id) else { break None };
             let volume = log.volume();
-            let departure = volume.checkpointing.acquire(1).await;
+            let departure = volume.checkpoints.lock.acquire(1).await;
             if Rc::ptr_eq(&volume, &log.volume()) {
                 break Some(departure);
             }
@@ -123,7 +123,7 @@ impl Storage {
         if log.corruption().is_none() {
             log.finish().await?;
         }
-        let _departure = volume.checkpointing.acquire(1).await;
+        let _departure = volume.checkpoints.lock.acquire(1).await;
         log.leave_tombstone().await?;
         let stray = log.directory_in(&volume, DirectoryStage::Stray(log.new_id()));
         let renamed = self.io.rename(&directory, &stray).await;

@@ -31,7 +31,7 @@ impl Storage {
 
     /// Flushes a fixed share of the queue in each step, so a log waits equally long however many there are.
     async fn flush_deferred(self: Rc<Self>, volume: Rc<Volume>) {
-        while !volume.closed.get() {
+        while !volume.checkpoints.closed.get() {
             volume.deferred.wait().await;
             let mut logs = if self.tails.reclaim(&volume.tails) && !volume.tails.next_to_evict().is_empty() {
                 self.io.sleep(DEFERRED_FLUSH_URGENT_STEP).await;
@@ -59,7 +59,8 @@ impl Storage {
 
     /// Whether a checkpoint may leave these dirty logs to a sweep. If so, this starts one.
     pub(super) fn leaves_to_sweep(&self, volume: &Rc<Volume>, dirty: &[Rc<Log>]) -> bool {
-        if dirty.len() <= self.tails.many_logs() || volume.sync_wanted.get() || self.closing.get() {
+        if dirty.len() <= self.tails.many_logs() || volume.checkpoints.sync_wanted.get() || self.closing.get()
+        {
             return false;
         }
         let journal = volume.journal(Lane::Durable);
@@ -68,14 +69,14 @@ impl Storage {
         }
         if !journal.is_swept() {
             journal.begin_sweep();
-            volume.sweep_wanted.notify_one();
+            volume.checkpoints.sweep_wanted.notify_one();
         }
         true
     }
 
     async fn sweep_when_asked(self: Rc<Self>, volume: Rc<Volume>) {
-        while !volume.closed.get() {
-            volume.sweep_wanted.notified().await;
+        while !volume.checkpoints.closed.get() {
+            volume.checkpoints.sweep_wanted.notified().await;
             while self.sweep(&volume).await {}
             volume.journal(Lane::Durable).end_sweep();
         }
@@ -98,7 +99,7 @@ impl Storage {
                 return false;
             }
             if !self.sync_group(volume, group).await {
-                volume.sync_wanted.set(true);
+                volume.checkpoints.sync_wanted.set(true);
                 volume.request_checkpoint();
                 return false;
             }
@@ -122,7 +123,7 @@ impl Storage {
 
     /// Flushes and syncs a few logs. Returns whether that succeeded for all.
     async fn sync_group(&self, volume: &Rc<Volume>, group: &[Rc<Log>]) -> bool {
-        let _alone = volume.checkpointing.acquire(CONCURRENT_REMOVALS_MAX).await;
+        let _alone = volume.checkpoints.lock.acquire(CONCURRENT_REMOVALS_MAX).await;
         let is_due =
             |log: &&Rc<Log>| log.waits_for_checkpoint() && !log.is_removed() && self.is_on(log, volume);
         let due: Vec<Rc<Log>> = group.iter().filter(is_due).cloned().collect();
@@ -132,10 +133,10 @@ impl Storage {
         for (log, position) in reached {
             // Compaction takes only segments that a checkpoint covers, so that checkpoint must not be postponed.
             if log.options().compact && log.with_state(|state| state.synced().segment) < position.segment {
-                volume.checkpoint_stale.set(true);
+                volume.checkpoints.stale.set(true);
             }
             log.note_synced(position);
-            volume.has_synced_logs.set(true);
+            volume.checkpoints.has_synced_logs.set(true);
         }
         failed.is_empty() && volume.failure().is_none()
     }

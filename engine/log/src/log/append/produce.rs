@@ -1,0 +1,432 @@
+//! The append path: backpressure, offset assignment, the copy into the tail, and the journal commit.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use thalweg_protocol::batch::{BatchView, MAGIC_AT, NO_TIMESTAMP, stamp, stamp_log_append_time};
+
+use super::pending::Wait;
+use crate::batch::BatchHeader;
+use crate::bounds::{BATCH_BYTES_MAX, MEMORY_EVERY_MS, UNCOMMITTED_BYTES_MAX};
+use crate::disk::Claim;
+use crate::error::{AppendError, ProduceError, Rejection};
+use crate::id::METADATA_TOPIC_ID;
+use crate::io::{AlignedBuf, PAGE_BYTES};
+use crate::journal::CommitTicket;
+use crate::journal::commit::Entry;
+use crate::log::commit::gap_between;
+use crate::log::tail::Mark;
+use crate::log::{
+    AppendOptions, FileKind, Log, LogState, PendingAppend, Produced, ProducedBatch, TimestampType,
+    TransactionMarker, VerificationGuard,
+};
+use crate::reactor::sync::{OwnedPermit, Semaphore};
+use crate::state::produced::BatchOffsets;
+use crate::state::producer::Verdict;
+use crate::unit::{Offset, Sequence};
+
+/// The result of an acknowledged append.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Appended {
+    pub base_offset: i64,
+    pub last_offset: i64,
+    /// The append time; -1 unless the topic uses LogAppendTime.
+    pub log_append_time_ms: i64,
+    pub log_start: i64,
+    /// Whether the batch is a duplicate of an earlier one, in which case nothing was appended.
+    pub duplicate: bool,
+}
+
+/// The source of a batch, which determines how it is validated.
+#[derive(Clone, Copy, Debug)]
+pub enum Origin {
+    /// A producer. Sequence numbers are checked, and a batch can begin a transaction only with a verification guard.
+    Producer(Option<VerificationGuard>),
+    /// The group coordinator, on behalf of a producer. Sequence numbers are not checked.
+    Group(Option<VerificationGuard>),
+    /// The transaction coordinator.
+    Transaction,
+}
+
+/// A batch to append, with its offsets, leader epoch and producer data.
+pub(crate) struct NewBatch<'a> {
+    pub batch: &'a [u8],
+    pub place: BatchOffsets,
+    pub epoch: i32,
+    pub produced: Option<Produced>,
+    /// The wall-clock time of the append.
+    pub now_ms: i64,
+}
+
+pub(super) enum Placed {
+    New { ticket: Option<CommitTicket>, appended: Appended },
+    Duplicate { appended: Appended },
+}
+
+impl Log {
+    /// Appends exactly one RecordBatch that was checked with `validate_produced`.
+    ///
+    /// Offsets are assigned in the order in which the futures are first polled. The future resolves when the
+    /// batch is as durable as the topic's `durability` requires. Dropping it does not undo an append that has
+    /// its offsets.
+    ///
+    /// # Errors
+    /// See [`AppendError`]. No error acknowledges anything, and only after `Io` or `Fenced` may the batch
+    /// have been appended.
+    pub async fn append(self: &Rc<Self>, batch: Bytes) -> Result<Appended, AppendError> {
+        self.append_for(Origin::Producer(None), batch).await
+    }
+
+    /// Appends a transaction marker. It may use the disk's reserve, because consumers and the coordinator wait for it.
+    ///
+    /// # Errors
+    /// As [`append`](Self::append), and if the producer epoch or coordinator epoch is older than the one in the log.
+    pub async fn end_transaction(
+        self: &Rc<Self>,
+        marker: TransactionMarker,
+    ) -> Result<Appended, AppendError> {
+        self.append_for(Origin::Transaction, marker.batch(self.io.wall_clock_ms()).into()).await
+    }
+
+    /// As [`end_transaction`](Self::end_transaction), for a producer whose epoch is bumped with each
+    /// transaction (KIP-890).
+    ///
+    /// # Errors
+    /// As `end_transaction`, and if the open transaction has the marker's epoch: the marker then belongs to
+    /// the previous transaction.
+    pub async fn end_transaction_with_epoch_bump(
+        self: &Rc<Self>,
+        marker: TransactionMarker,
+    ) -> Result<Appended, AppendError> {
+        let batch = marker.batch(self.io.wall_clock_ms()).into();
+        let begun = self.begin(Origin::Transaction, batch, &AppendOptions::DEFAULT, Some(&marker)).await;
+        begun.map_err(|failure| failure.error)?.committed().await
+    }
+
+    /// As [`append`](Self::append), for a batch from the given origin.
+    ///
+    /// # Errors
+    /// As `append`.
+    pub async fn append_for(self: &Rc<Self>, origin: Origin, batch: Bytes) -> Result<Appended, AppendError> {
+        self.append_with(origin, batch, &AppendOptions::DEFAULT).await.map_err(|failure| failure.error)
+    }
+
+    /// As [`append_for`](Self::append_for), with the topic's settings for producers.
+    ///
+    /// # Errors
+    /// As `append`. The error also lists the invalid records.
+    pub fn append_with(
+        self: &Rc<Self>,
+        origin: Origin,
+        batch: Bytes,
+        append_options: &AppendOptions,
+    ) -> impl Future<Output = Result<Appended, ProduceError>> {
+        let begun = self.begin_append(origin, batch, append_options);
+        async move { Ok(begun.await?.committed().await?) }
+    }
+
+    /// The first half of [`append_with`](Self::append_with): validates the batch, assigns its offsets and queues it for the
+    /// next commit. Without backpressure, it is ready at its first poll. A duplicate waits for its original here.
+    ///
+    /// # Errors
+    /// As `append_with`.
+    pub fn begin_append(
+        self: &Rc<Self>,
+        origin: Origin,
+        batch: Bytes,
+        append_options: &AppendOptions,
+    ) -> impl Future<Output = Result<PendingAppend, ProduceError>> {
+        self.begin(origin, batch, append_options, None)
+    }
+
+    /// `raising` is the marker in `batch`, if that must bump its producer's epoch.
+    ///
+    /// This future is moved for every batch, so the rare paths are boxed.
+    async fn begin(
+        self: &Rc<Self>,
+        origin: Origin,
+        mut batch: Bytes,
+        append_options: &AppendOptions,
+        raising: Option<&TransactionMarker>,
+    ) -> Result<PendingAppend, ProduceError> {
+        self.check_appendable()?;
+        self.check_size(&batch)?;
+        let is_marker = matches!(origin, Origin::Transaction);
+        let claim = if is_marker { self.claim().max(Claim::Reserve) } else { self.claim() };
+        self.check_room(claim, batch.len())?;
+        let permit = self.acquire_unless_full(claim, &self.appender.lock, 1).await?;
+        if self.appender.lane_stale.get() {
+            Box::pin(self.change_lane()).await?;
+        }
+        if !is_marker && !self.accepts_at_once(&batch, append_options) {
+            batch = Box::pin(self.validate_and_convert(batch, append_options)).await?;
+        }
+        if append_options.must_fit_segment {
+            self.check_fits_segment(batch.len())?;
+        }
+        if self.should_leave_journal() {
+            Box::pin(self.leave_journal()).await;
+        }
+        if self.tails.is_full() {
+            Box::pin(self.wait_for_memory(claim)).await?;
+        }
+        let room = batch.len().min(UNCOMMITTED_BYTES_MAX);
+        let admitted = self.acquire_unless_full(claim, &self.volume().admission, room).await?;
+        if !self.is_tail_ready() {
+            Box::pin(self.prepare_tail()).await?;
+        }
+        if claim == Claim::Reserve || !self.disk_space().has_credit(batch.len() as u64) {
+            // Other appends may have used up the free space during the waits. From here on, this batch counts
+            // against it.
+            self.check_room(claim, batch.len())?;
+        }
+        if let Some(marker) = raising {
+            self.state.borrow().producers.check_raises_epoch(marker).map_err(AppendError::Rejected)?;
+        }
+        let placed = self.assign_and_add(origin, &batch, admitted)?;
+        drop(permit);
+        match placed {
+            Placed::New { ticket, appended } => {
+                self.count_appended(&appended, batch.len());
+                let wait = if self.is_metadata() { Wait::FinalOutcome } else { Wait::Commit };
+                Ok(PendingAppend { appended, wait: ticket.map_or(Wait::Nothing, wait) })
+            }
+            Placed::Duplicate { appended } => {
+                Box::pin(self.wait_committed(appended.last_offset)).await?;
+                Ok(PendingAppend { appended, wait: Wait::Nothing })
+            }
+        }
+    }
+
+    fn is_metadata(&self) -> bool {
+        self.id.topic == METADATA_TOPIC_ID
+    }
+
+    pub(crate) fn claim(&self) -> Claim {
+        if self.is_metadata() {
+            Claim::All
+        } else if self.state.borrow().options.uses_reserve {
+            Claim::Reserve
+        } else {
+            Claim::Spare
+        }
+    }
+
+    pub(crate) fn check_room(&self, claim: Claim, bytes: usize) -> Result<(), AppendError> {
+        match claim {
+            Claim::All => self.volume().check_acknowledging(),
+            claim if self.is_on_other_disk() => {
+                self.volume().check_writable(claim, 0)?;
+                self.disk_space().check_claim(claim, bytes as u64)
+            }
+            claim => self.volume().check_writable(claim, bytes),
+        }
+    }
+
+    /// Takes `permits`, but fails if the disk becomes full while it waits for them.
+    pub(crate) async fn acquire_unless_full(
+        &self,
+        claim: Claim,
+        semaphore: &Semaphore,
+        permits: usize,
+    ) -> Result<OwnedPermit, AppendError> {
+        match (semaphore.try_acquire(permits), claim) {
+            (Some(permit), _) => Ok(permit),
+            (None, Claim::All) => Ok(semaphore.acquire(permits).await),
+            (None, claim) => {
+                Box::pin(self.volume().wait_while_writable(claim, semaphore.acquire(permits))).await
+            }
+        }
+    }
+
+    /// Applies backpressure while the tail cache is full of unflushed records. Metadata and appends that may
+    /// use the reserve, such as transaction markers, are exempt.
+    pub(crate) async fn wait_for_memory(&self, claim: Claim) -> Result<(), AppendError> {
+        let volume = self.volume();
+        while claim == Claim::Spare && self.tails.is_full_for(&volume.tails) {
+            let freed = self.tails.freed();
+            if !self.tails.reclaim(&volume.tails) {
+                break;
+            }
+            self.tails.write_oldest(&volume.tails);
+            // Poll with a timeout, because the log whose flush would free memory may fail meanwhile.
+            let _ = self.io.timeout(Duration::from_millis(MEMORY_EVERY_MS), freed).await;
+            self.check_appendable()?;
+            self.check_room(claim, 0)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_size(&self, batch: &Bytes) -> Result<(), Rejection> {
+        let max = usize::try_from(self.state.borrow().options.message_bytes_max).unwrap_or(usize::MAX);
+        let max = max.min(BATCH_BYTES_MAX);
+        if batch.len() > max { Err(Rejection::TooLarge { bytes: batch.len(), max }) } else { Ok(()) }
+    }
+
+    fn check_fits_segment(&self, bytes: usize) -> Result<(), Rejection> {
+        let max = self.state.borrow().options.segment_bytes as usize;
+        if bytes > max { Err(Rejection::TooLarge { bytes, max }) } else { Ok(()) }
+    }
+
+    /// Waits until `last_offset` is committed, for example before a duplicate of an uncommitted batch is acknowledged.
+    pub(crate) async fn wait_committed(&self, last_offset: i64) -> Result<(), AppendError> {
+        loop {
+            let progress = self.progress.changed.notified();
+            if self.state.borrow().offsets.committed() > Offset(last_offset) {
+                return Ok(());
+            }
+            self.check_appendable()?;
+            self.check_room(self.claim(), 0)?;
+            progress.await;
+        }
+    }
+
+    pub(super) fn assign_and_add(
+        self: &Rc<Self>,
+        origin: Origin,
+        batch: &Bytes,
+        admitted: OwnedPermit,
+    ) -> Result<Placed, AppendError> {
+        self.check_appendable()?;
+        if !self.replica.leads() {
+            // Leadership moved while the batch waited. It would be stamped with another leader's epoch.
+            return Err(AppendError::Following);
+        }
+        let Ok(view) = BatchView::parse(batch) else { panic!("append of bytes that were not validated") };
+        let now_ms = self.io.wall_clock_ms();
+        let mut guard = self.state.borrow_mut();
+        let state = &mut *guard;
+        let produced = Produced::of(&view);
+        if let Some(Verdict::Duplicate(batch)) =
+            produced.map(|produced| state.producers.validate(&produced, origin)).transpose()?
+        {
+            return Ok(Placed::Duplicate { appended: duplicate(state, &batch) });
+        }
+        if let (Origin::Producer(_), Some(Produced::Records { claim, .. })) = (origin, &produced) {
+            self.admit_producer(state, claim)?;
+        }
+        let base_offset = state.end();
+        let Some(last_offset) =
+            base_offset.checked_add(i64::from(view.last_offset_delta())).filter(|o| *o < i64::MAX)
+        else {
+            return Err(Rejection::OffsetsExhausted.into());
+        };
+        let stamps_time = state.options.timestamp_type == TimestampType::LogAppendTime;
+        let log_append_time_ms = if stamps_time { now_ms } else { -1 };
+        let timestamp_ms = if stamps_time { now_ms } else { view.max_timestamp() };
+
+        let appended = Appended {
+            base_offset,
+            last_offset,
+            log_append_time_ms,
+            log_start: state.log_start(),
+            duplicate: false,
+        };
+        drop(guard);
+        let epoch = self.leader_epoch();
+        let patch = |bytes: &mut [u8]| {
+            stamp(bytes, base_offset, epoch);
+            if stamps_time {
+                stamp_log_append_time(bytes, now_ms);
+            }
+        };
+        let place = BatchOffsets { base_offset, last_offset, timestamp_ms };
+        let ticket = self.add(NewBatch { batch, place, epoch, produced, now_ms }, patch, admitted);
+        Ok(Placed::New { ticket, appended })
+    }
+
+    /// Copies a batch into the tail and submits it to the journal. Returns None if it is acknowledged from memory.
+    pub(crate) fn add(
+        self: &Rc<Self>,
+        NewBatch { batch, place, epoch, produced, now_ms }: NewBatch<'_>,
+        patch: impl FnOnce(&mut [u8]),
+        admitted: OwnedPermit,
+    ) -> Option<CommitTicket> {
+        let mut guard = self.state.borrow_mut();
+        let state = &mut *guard;
+        let BatchOffsets { base_offset, last_offset, timestamp_ms } = place;
+        let journal = self.choose_journal(state);
+        let sealed = self.make_room(state, batch.len(), last_offset, timestamp_ms);
+        // The batch covers any offset gap before it, so a fetch from within the gap returns this batch.
+        let follows = state.end();
+        let mark = Mark { base_offset: Offset(follows), start: 0, sequence: Sequence::NONE };
+        let now = self.io.cached_now();
+        let stored = state.tail.append(batch, mark, Offset(last_offset + 1), patch, now);
+        state.segments.active_mut().record_append(batch.len(), last_offset, timestamp_ms, now);
+        state.offsets.append(Offset(last_offset + 1));
+        state.epochs.note_batch(batch[MAGIC_AT].cast_signed(), epoch, base_offset);
+        if let Some(produced) = produced {
+            state.producers.note(produced, place, now_ms);
+        }
+        if !state.options.uses_reserve {
+            // Offset commits do not count as producer load, or a consumer would be throttled by its own commits.
+            self.cold.pace.note_appended(batch.len(), now);
+            self.volume().producers().note_append(now);
+        }
+        let entry = Entry { partition: self.id, bytes: stored, gap: gap_between(follows, base_offset) };
+        let ticket = self.submit(state, &journal, entry, admitted);
+        self.replicate_early(state);
+        drop(guard);
+        if let Some(first_offset) = sealed {
+            let volume = self.volume();
+            self.tails.sealed(&volume.tails, self, first_offset);
+            self.schedule_flush();
+            self.tails.reclaim(&volume.tails);
+        } else if self.tails.is_over() {
+            self.tails.note_last_chunk(self);
+        }
+        ticket
+    }
+
+    /// Reads what the next append needs from the active segment if it is not in memory: the last partial
+    /// page, for the next chunk, and the timestamp of the first batch, which determines the segment's age.
+    pub(crate) async fn prepare_tail(self: &Rc<Self>) -> Result<(), AppendError> {
+        if let Some(base_offset) = self.segment_of_unknown_age() {
+            let first_ms = self.first_timestamp_on_disk(base_offset).await;
+            if let Some(segment) = self.state.borrow_mut().segments.find_mut(base_offset) {
+                segment.first_timestamp_ms.get_or_insert(first_ms.unwrap_or(NO_TIMESTAMP));
+            }
+        }
+        while self.needs_carry() {
+            self.load_carry().await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn is_tail_ready(&self) -> bool {
+        self.segment_of_unknown_age().is_none() && !self.needs_carry()
+    }
+
+    fn segment_of_unknown_age(&self) -> Option<i64> {
+        let state = self.state.borrow();
+        let active = state.active();
+        (active.bytes > 0 && active.first_timestamp_ms.is_none()).then_some(active.base_offset)
+    }
+
+    /// Reads the timestamp of the segment's first batch, bypassing the caches. None on an error, which a
+    /// later read reports.
+    pub(crate) async fn first_timestamp_on_disk(&self, base_offset: i64) -> Option<i64> {
+        let file = self.volume().files.open(&self.path_of(FileKind::Log, base_offset)).await.ok()?;
+        let (read, page) = file.read_at(AlignedBuf::zeroed(PAGE_BYTES), PAGE_BYTES, 0).await;
+        BatchHeader::decode(page.get(..read.ok()?)?).ok().map(|header| header.max_timestamp)
+    }
+
+    fn needs_carry(&self) -> bool {
+        let state = self.state.borrow();
+        state.tail.needs_carry(state.end_position())
+    }
+}
+
+fn duplicate(state: &LogState, batch: &ProducedBatch) -> Appended {
+    Appended {
+        base_offset: batch.base_offset,
+        last_offset: batch.last_offset,
+        log_append_time_ms: match state.options.timestamp_type {
+            TimestampType::LogAppendTime => batch.timestamp_ms,
+            TimestampType::CreateTime => -1,
+        },
+        log_start: state.log_start(),
+        duplicate: true,
+    }
+}

@@ -1,0 +1,89 @@
+//! Replays batches that already have their offsets, from a journal or an unchecked segment, into a log.
+
+use std::rc::Rc;
+
+use crate::batch::{BatchHeader, StoredBatch};
+use crate::error::{AppendError, IoFailure};
+use crate::log::tail::Mark;
+use crate::log::{Goal, Log, LogState, Written};
+use crate::state::produced::note_stored;
+use crate::unit::{Offset, Sequence};
+
+/// The outcome of replaying a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Replayed {
+    Appended {
+        /// Whether a chunk was sealed and can be flushed.
+        sealed: bool,
+    },
+    /// The log already has the batch.
+    Known,
+    /// The batch starts after the log end offset, so records are missing in between.
+    Gap { end: i64 },
+}
+
+impl Log {
+    /// Appends a stored batch unchanged, after `gap` unused offsets. It is idempotent: a batch that the log
+    /// already has is skipped.
+    ///
+    /// # Errors
+    /// If the segment's last partial page cannot be read.
+    pub async fn replay(self: &Rc<Self>, batch: &StoredBatch<'_>, gap: u32) -> Result<Replayed, AppendError> {
+        let end = self.end();
+        let BatchHeader { base_offset, last_offset, total_bytes, max_timestamp, .. } = batch.header;
+        if last_offset < end {
+            return Ok(Replayed::Known);
+        }
+        if base_offset != end + i64::from(gap) {
+            return Ok(Replayed::Gap { end });
+        }
+        self.prepare_tail().await?;
+        let state = &mut *self.state.borrow_mut();
+        let sealed = self.make_room(state, total_bytes, last_offset, max_timestamp);
+        let mark = Mark { base_offset: Offset(end), start: 0, sequence: Sequence(1) };
+        let now = self.io.now();
+        state.tail.append(batch.bytes, mark, Offset(last_offset + 1), |_| (), now);
+        state.segments.active_mut().record_append(total_bytes, last_offset, max_timestamp, now);
+        state.offsets.append(Offset(last_offset + 1));
+        state.offsets.commit(Offset(last_offset + 1));
+        self.disk_space().appended(total_bytes as u64);
+        state.remember(batch, self.io.wall_clock_ms());
+        Ok(Replayed::Appended { sealed: sealed.is_some() })
+    }
+
+    /// Flushes the sealed chunks and evicts them.
+    ///
+    /// # Errors
+    /// The first failed step.
+    pub async fn write_full_chunks(self: &Rc<Self>) -> Result<(), IoFailure> {
+        while self.flush(Goal::Sealed).await? == Written::Yielded {}
+        while self.drop_oldest_chunk() {}
+        Ok(())
+    }
+
+    /// Flushes the whole tail and evicts it, except for the last partial page, which the next chunk needs.
+    ///
+    /// # Errors
+    /// The first failed step.
+    pub async fn write_tail(self: &Rc<Self>) -> Result<(), IoFailure> {
+        let _ = self.flush(Goal::Committed).await?;
+        let state = &mut *self.state.borrow_mut();
+        if state.offsets.written().offset < state.end() {
+            return Ok(());
+        }
+        state.tail.keep_last_page(state.end_position());
+        while self.drop_front(state) {}
+        Ok(())
+    }
+}
+
+impl LogState {
+    /// Applies a batch to the leader epoch cache and the producer state.
+    fn remember(&mut self, batch: &StoredBatch<'_>, now_ms: i64) {
+        self.epochs.note_batch(batch.header.format, batch.header.leader_epoch, batch.header.base_offset);
+        if let Some(view) = batch.view() {
+            note_stored(&view, &mut self.producers.table, &mut self.producers.transactions, now_ms);
+        }
+        self.settle_transactions();
+    }
+}

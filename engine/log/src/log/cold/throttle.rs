@@ -1,0 +1,98 @@
+//! Throttles reads of old records from disk while the shard receives appends.
+//!
+//! An unthrottled replay reads, verifies and sends megabytes at once, and appends wait behind it for CPU and
+//! disk. So while producers are active, its reads are spread evenly at a configured rate. Without producers,
+//! reads are not throttled.
+//!
+//! Invariant: throttling never keeps a consumer from catching up. All consumers together get a multiple of
+//! the shard's append rate, and each, however many there are, gets a multiple of its own log's append rate.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use super::cpu_load::CpuLoad;
+use crate::bounds::{
+    CATCH_UP_FACTOR, COLD_CHUNK_BYTES, COLD_PACED_FOR, COLD_WAIT_MAX, LOW_BYTE_RATE_MAX,
+    MODERATE_BATCH_RATE_MAX, MODERATE_BYTE_RATE_MAX, PRODUCED_RATE_WINDOW,
+};
+use crate::io::Monotonic;
+
+/// A shard's throttle for cold reads.
+#[derive(Default)]
+pub(crate) struct ColdThrottle {
+    /// The throttled read rate. None disables throttling.
+    bytes_per_second: Option<f64>,
+    /// Until when producers count as active after the last append.
+    paced_until: Cell<Monotonic>,
+    /// The current measurement window: its start, and the bytes and batches appended since.
+    window: Cell<(Monotonic, u64, u64)>,
+    /// Bytes and batches appended per second in the previous window.
+    produced_rate: Cell<f64>,
+    batch_rate: Cell<f64>,
+    cpu: CpuLoad,
+    /// The earliest time at which the next throttled read may start.
+    next_slot: Cell<Monotonic>,
+}
+
+impl ColdThrottle {
+    pub fn new(bytes_per_second: Option<u64>) -> ColdThrottle {
+        ColdThrottle {
+            bytes_per_second: bytes_per_second.map(|rate| rate.max(1) as f64),
+            ..ColdThrottle::default()
+        }
+    }
+
+    pub fn note_appended(&self, bytes: usize, now: Monotonic) {
+        self.paced_until.set(now.after(COLD_PACED_FOR));
+        let (began, before, batches) = self.window.get();
+        let (passed, bytes, batches) = (now.since(began), before + bytes as u64, batches + 1);
+        if passed < PRODUCED_RATE_WINDOW {
+            return self.window.set((began, bytes, batches));
+        }
+        self.produced_rate.set(bytes as f64 / passed.as_secs_f64());
+        self.batch_rate.set(batches as f64 / passed.as_secs_f64());
+        self.window.set((now, 0, 0));
+    }
+
+    /// Whether appends leave the shard CPU to spare.
+    pub fn is_load_moderate(&self, now: Monotonic, cpu_time: impl FnOnce() -> Duration) -> bool {
+        let rate = self.produced_rate.get();
+        self.batch_rate.get() <= MODERATE_BATCH_RATE_MAX
+            && (rate <= LOW_BYTE_RATE_MAX
+                || self.cpu.has_spare(now, cpu_time).unwrap_or(rate <= MODERATE_BYTE_RATE_MAX))
+    }
+
+    /// The current read limit in bytes per second. None while reads are not throttled.
+    fn rate(&self, now: Monotonic) -> Option<f64> {
+        let set = self.bytes_per_second.filter(|_| now < self.paced_until.get())?;
+        Some(set.max(self.produced_rate.get() * CATCH_UP_FACTOR))
+    }
+
+    /// Whether reads are being throttled.
+    pub fn is_active(&self, now: Monotonic) -> bool {
+        self.rate(now).is_some()
+    }
+
+    /// Whether so many reads are delayed that readahead should pause.
+    pub fn is_backlogged(&self, now: Monotonic) -> bool {
+        self.next_slot.get().since(now) > COLD_WAIT_MAX / 2
+    }
+
+    /// Reserves a time slot for a read of `bytes` and returns its delay. A read whose slot is more than
+    /// `max_delay` away waits only that long and takes no slot.
+    pub fn reserve_slot(&self, bytes: usize, max_delay: Duration, now: Monotonic) -> Duration {
+        let Some(rate) = self.rate(now) else { return Duration::ZERO };
+        let wait = self.next_slot.get().since(now);
+        if wait >= max_delay {
+            return max_delay;
+        }
+        self.next_slot.set(now.after(wait + Duration::from_secs_f64(bytes as f64 / rate)));
+        wait
+    }
+}
+
+/// The maximum delay per chunk for a consumer of a log that grows by `growth_rate` bytes per second.
+pub(crate) fn max_delay(growth_rate: f64) -> Duration {
+    let seconds = COLD_CHUNK_BYTES as f64 / (growth_rate.max(1.0) * CATCH_UP_FACTOR);
+    Duration::from_secs_f64(seconds).min(COLD_WAIT_MAX)
+}

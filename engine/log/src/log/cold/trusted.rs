@@ -1,0 +1,251 @@
+//! Tracks which bytes in the page cache need no validation: those that this broker wrote or validated, and
+//! that the kernel has not evicted since.
+//!
+//! The kernel does not report evictions, so trust is checked where it could go wrong:
+//! - Bytes are used only while they are cached.
+//! - Before each read, the spans that its readahead can reach are dropped unless they are cached.
+//! - A [`FileRange`](crate::log::FileRange) that starts readahead or has to be read again, on whichever shard, revokes all spans of its segment.
+//!
+//! That misses a page which is evicted and then read by another process. So a span expires after [`SPAN_LIFETIME`].
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::bounds::{COLD_CHUNK_BYTES, KERNEL_READAHEAD_BYTES_MAX, SPAN_EXPIRY_INTERVAL, SPAN_LIFETIME};
+use crate::canary::Canary;
+use crate::io::Monotonic;
+use crate::reactor::File;
+use crate::span::{Limit, Span, Spans, runs};
+
+/// The log's cache key, and a segment's base offset.
+pub(super) type SegmentKey = (u64, i64);
+
+/// A token that is valid while a segment's spans have not been revoked. Any shard can check or revoke it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Trust {
+    revocations: Arc<AtomicU64>,
+    seen: u64,
+}
+
+impl Trust {
+    pub fn holds(&self) -> bool {
+        self.revocations.load(Ordering::SeqCst) == self.seen
+    }
+
+    pub fn revoke(&self) {
+        self.revocations.fetch_add(1, Ordering::SeqCst);
+    }
+}
+
+#[derive(Default)]
+struct Segment {
+    spans: Spans,
+    trust: Trust,
+    /// The range that a sequential reader is loading from disk. Readahead makes it look cached before the
+    /// reader gets there.
+    missing: Range<u64>,
+    used: Monotonic,
+    /// Whether the trust was revoked and no batch has been added since.
+    is_revoked: bool,
+    /// Batches that were copied from the page cache before this time cannot become spans, because the pages
+    /// may have changed.
+    copies_count_from: Monotonic,
+}
+
+impl Drop for Segment {
+    /// Revokes the trust, because evictions of this segment are no longer tracked.
+    fn drop(&mut self) {
+        self.trust.revoke();
+    }
+}
+
+impl Segment {
+    fn memory_bytes(&self) -> usize {
+        2 * size_of::<Segment>() + self.spans.memory_bytes()
+    }
+
+    /// Drops the spans within the range that are not wholly cached.
+    fn drop_evicted(&mut self, file: &File, range: &Range<u64>) {
+        let within = self.spans.within(range);
+        if runs(within).all(|run| file.is_cached(run)) {
+            return;
+        }
+        // The eviction probably extends further, so drop the rest too. Finding it piece by piece would revoke
+        // every response of a sequential reader.
+        let last = within[within.len() - 1].range();
+        let goes_on = last.end >= range.end && !file.is_cached(last.clone());
+        let dropped_rest = goes_on && self.spans.retain_within(&(last.start..u64::MAX), |_| false);
+        if self.spans.retain_within(range, |span| file.is_cached(span.range())) || dropped_rest {
+            // Revoke the file ranges that are being sent, but keep the remaining spans.
+            self.trust.revoke();
+            self.trust.seen += 1;
+        }
+    }
+
+    /// Whether the bytes of this read come from the disk.
+    fn follow_misses(&mut self, file: &File, read: &Range<u64>, is_cached: bool, end: u64) -> bool {
+        if is_cached && !self.missing.contains(&read.start) {
+            return false;
+        }
+        let known =
+            if self.missing.contains(&read.start) { self.missing.end.max(read.end) } else { read.end };
+        self.missing = read.end..known;
+        while self.missing.end < end.min(read.end + KERNEL_READAHEAD_BYTES_MAX) {
+            let next = self.missing.end..end.min(self.missing.end + COLD_CHUNK_BYTES as u64);
+            if file.is_cached(next.clone()) {
+                break;
+            }
+            self.missing.end = next.end;
+        }
+        true
+    }
+}
+
+/// The source of the bytes of a read.
+pub(super) struct ReadOrigin {
+    /// The batches within this range need no validation.
+    pub trusted: Range<u64>,
+    pub is_disk: bool,
+}
+
+/// The trusted spans of one shard, by segment.
+pub(crate) struct TrustedSpans {
+    segments: RefCell<BTreeMap<SegmentKey, Segment>>,
+    bytes: Cell<usize>,
+    bytes_max: usize,
+    next_expiry: Cell<Monotonic>,
+}
+
+impl TrustedSpans {
+    pub fn new(bytes_max: usize) -> TrustedSpans {
+        TrustedSpans {
+            segments: RefCell::default(),
+            bytes: Cell::new(0),
+            bytes_max,
+            next_expiry: Cell::default(),
+        }
+    }
+
+    /// Runs `change` on a segment's entry, after applying any revocation. None if the segment has no entry.
+    fn with<T>(&self, key: SegmentKey, change: impl FnOnce(&mut Segment) -> T) -> Option<T> {
+        let mut segments = self.segments.borrow_mut();
+        let segment = segments.get_mut(&key)?;
+        let before = segment.memory_bytes();
+        if !segment.trust.holds() {
+            // Keep the shared counter, so that earlier file ranges can still revoke the trust.
+            segment.trust.seen = segment.trust.revocations.load(Ordering::SeqCst);
+            (segment.spans, segment.is_revoked) = (Spans::default(), true);
+        }
+        let result = change(segment);
+        self.bytes.set(self.bytes.get() - before + segment.memory_bytes());
+        Some(result)
+    }
+
+    fn touch(&self, key: SegmentKey, now: Monotonic) {
+        if self.bytes.get() > self.bytes_max {
+            self.drop_least_used();
+        }
+        let mut segments = self.segments.borrow_mut();
+        let segment = segments.entry(key).or_insert_with(|| {
+            let segment = Segment::default();
+            self.bytes.set(self.bytes.get() + segment.memory_bytes());
+            segment
+        });
+        segment.used = now;
+    }
+
+    /// Evicts the least recently used eighth of the segments at once, because finding them takes a pass over all.
+    fn drop_least_used(&self) {
+        let mut used: Vec<_> = self.segments.borrow().iter().map(|(key, it)| (it.used, *key)).collect();
+        let eighth = used.len() / 8;
+        let last = *used.select_nth_unstable(eighth).1;
+        self.retain(|key, segment| (segment.used, *key) > last);
+    }
+
+    fn retain(&self, wanted: impl FnMut(&SegmentKey, &mut Segment) -> bool) {
+        let mut segments = self.segments.borrow_mut();
+        segments.retain(wanted);
+        self.bytes.set(segments.values().map(Segment::memory_bytes).sum());
+    }
+
+    /// Adds batches that were just written through the page cache, or validated after a read from it.
+    pub fn add(&self, key: SegmentKey, batches: impl IntoIterator<Item = Span>, now: Monotonic) {
+        self.touch(key, now);
+        self.with(key, |segment| {
+            if std::mem::take(&mut segment.is_revoked) {
+                segment.copies_count_from = now;
+            }
+            let from = segment.copies_count_from;
+            batches
+                .into_iter()
+                .filter(|batch| batch.since >= from)
+                .for_each(|batch| segment.spans.add(batch));
+        });
+    }
+
+    /// Drops the spans from `position` on, after a direct write there.
+    pub fn forget_from(&self, key: SegmentKey, position: u64) {
+        self.with(key, |segment| segment.spans.retain_within(&(position..u64::MAX), |_| false));
+    }
+
+    pub fn forget(&self, keys: Range<SegmentKey>) {
+        let mut segments = self.segments.borrow_mut();
+        let gone: usize = segments.extract_if(keys, |_, _| true).map(|(_, it)| it.memory_bytes()).sum();
+        self.bytes.set(self.bytes.get().saturating_sub(gone));
+    }
+
+    /// Must be called right before each read of a segment through the page cache. `end` is the segment's written size.
+    pub(super) fn before_read(
+        &self,
+        key: SegmentKey,
+        file: &File,
+        read: Range<u64>,
+        end: u64,
+        now: Monotonic,
+    ) -> ReadOrigin {
+        let is_cached = file.is_cached(read.clone());
+        if !is_cached {
+            self.touch(key, now);
+        }
+        let origin = self.with(key, |segment| {
+            // Check before a read of cached pages too, because one may carry the kernel's readahead mark.
+            if !Canary::EvictedPagesTrusted.is_active() {
+                segment.drop_evicted(file, &(read.start..read.end + KERNEL_READAHEAD_BYTES_MAX));
+            }
+            let trusted = segment.spans.first_run_within(&read);
+            let is_known = is_cached && trusted.start <= read.start && read.end <= trusted.end;
+            ReadOrigin { is_disk: !is_known && segment.follow_misses(file, &read, is_cached, end), trusted }
+        });
+        origin.unwrap_or(ReadOrigin { trusted: 0..0, is_disk: false })
+    }
+
+    /// Whether this byte is cached, if at all, only because the kernel has just read ahead.
+    pub fn is_missing(&self, key: SegmentKey, position: u64) -> bool {
+        self.segments.borrow().get(&key).is_some_and(|segment| segment.missing.contains(&position))
+    }
+
+    /// See [`Spans::run_from`]. The caller checks that the run is cached.
+    pub fn run_from(&self, key: SegmentKey, offset: i64, limit: Limit) -> Option<((i64, Span), Trust)> {
+        self.with(key, |segment| Some((segment.spans.run_from(offset, limit)?, segment.trust.clone())))?
+    }
+
+    /// Drops the spans that would exceed their lifetime before the next pass.
+    pub fn expire(&self, now: Monotonic) {
+        if now < self.next_expiry.get() {
+            return;
+        }
+        self.next_expiry.set(now.after(SPAN_EXPIRY_INTERVAL));
+        self.retain(|_, segment| {
+            let is_young = |span: &Span| now.since(span.since) + 2 * SPAN_EXPIRY_INTERVAL < SPAN_LIFETIME;
+            segment.spans.retain_within(&(0..u64::MAX), is_young);
+            !segment.spans.is_empty() || now.since(segment.used) < SPAN_EXPIRY_INTERVAL
+        });
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.bytes.get()
+    }
+}

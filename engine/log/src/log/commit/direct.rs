@@ -1,0 +1,313 @@
+//! Direct appends: large appends with `durability=disk` are written once, straight to their segment.
+//!
+//! Small batches share the journal's writes. A log with many bytes in flight (`load`) justifies its own
+//! writes, and the journal would write those bytes twice. Such a log bypasses the journal once all of its
+//! records are in synced segments and a durable checkpoint tells recovery to look for more there (`may_exceed_journal`).
+//! From then on, one durable write at a time takes everything that has arrived meanwhile, and is acknowledged
+//! when it returns. When the load drops, the log returns to the journal. Where disk bandwidth is the limit,
+//! several logs with less load do the same together and share their syncs (`volume::sharing`).
+//!
+//! Invariant: while a log writes this way, everything that it has acknowledged is a durable prefix of its
+//! segments.
+
+use std::ops::Range;
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use super::gap_between;
+use super::load::Load;
+use crate::batch::{BatchHeader, StoredBatch};
+use crate::disk::linger::{Ended, Linger};
+use crate::error::AppendError;
+use crate::id::METADATA_TOPIC_ID;
+use crate::io::Monotonic;
+use crate::journal::commit::Entry;
+use crate::journal::{CommitObserver, CommitTicket, Lane};
+use crate::log::{Goal, Log, LogState};
+use crate::reactor::sync::{Notify, OwnedPermit};
+use crate::unit::Offset;
+
+/// The state that decides whether a log's batches go to the journal or directly to its segment.
+#[derive(Default)]
+pub(super) struct Direct {
+    pub load: Load,
+    /// The offset after the last directly written batch.
+    end: Offset,
+    /// None while the log uses the journal.
+    on: Option<Box<DirectWriter>>,
+}
+
+/// The state of a log that bypasses the journal.
+struct DirectWriter {
+    waiting: Option<Waiting>,
+    is_running: bool,
+    linger: Linger,
+}
+
+/// Batches that the next write makes durable.
+#[derive(Default)]
+struct Waiting {
+    end: Offset,
+    bytes: usize,
+    ticket: CommitTicket,
+    /// Each batch's arrival time, and its permit against the limit on uncommitted bytes.
+    batches: Vec<(Monotonic, OwnedPermit)>,
+    /// Notified when all expected batches have arrived.
+    complete: Notify,
+}
+
+impl Direct {
+    /// Whether the load is high enough to bypass the journal.
+    fn is_wanted(&self) -> bool {
+        self.load.is_large()
+    }
+
+    fn is_idle(&self) -> bool {
+        self.on.as_ref().is_none_or(|on| on.waiting.is_none() && !on.is_running)
+    }
+
+    /// Returns to the journal. Recovery still has to scan the segments for the data that was written directly.
+    pub fn stop(&mut self) {
+        debug_assert!(self.is_idle(), "a log that goes back to its journal has nothing on its way");
+        self.on = None;
+        self.load.forget();
+    }
+}
+
+impl Log {
+    /// Records that `bytes` became durable. The peak of bytes in flight decides between the journal and direct appends.
+    pub(super) fn note_durable(&self, state: &mut LogState, bytes: usize) {
+        let most = state.journal.direct.load.remove(bytes);
+        if !state.waits_for_disk() || self.id.topic == METADATA_TOPIC_ID {
+            return;
+        }
+        let volume = self.volume();
+        volume.sharing.note_durable(bytes as u64, self.io.cached_now());
+        let Some(most) = most else { return };
+        volume.sharing.note_load(most, &mut state.journal.direct.load.counted);
+        if state.journal.direct.load.note(most, volume.direct_bytes_min()) {
+            volume.request_checkpoint();
+        }
+    }
+
+    /// Whether to switch to direct appends before the next batch. Also switches back to the journal if the
+    /// load has dropped.
+    pub(crate) fn should_leave_journal(&self) -> bool {
+        let mut state = self.state.borrow_mut();
+        if !state.waits_for_disk() {
+            return false;
+        }
+        if !state.journal.direct.is_wanted() && state.journal.direct.is_idle() {
+            state.journal.direct.on = None;
+        }
+        state.journal.direct.is_wanted()
+            && state.journal.direct.on.is_none()
+            && state.journal.may_exceed_journal
+    }
+
+    /// Switches to direct appends. The caller holds the append lock.
+    pub(crate) async fn leave_journal(self: &Rc<Self>) {
+        // First flush and sync all of the log's data that is in the journal.
+        if self.wait_committed(self.end() - 1).await.is_err() {
+            return;
+        }
+        let Ok(reached) = self.flush_and_sync().await else {
+            self.state.borrow_mut().journal.direct.stop();
+            return;
+        };
+        self.note_synced(reached);
+        let mut state = self.state.borrow_mut();
+        if reached.offset != state.end()
+            || !state.journal.may_exceed_journal
+            || !state.journal.direct.is_wanted()
+        {
+            return;
+        }
+        state.journal.direct.on = Some(Box::new(DirectWriter {
+            waiting: None,
+            is_running: false,
+            linger: Linger::new(self.io.now()),
+        }));
+        tracing::debug!(
+            "Writing large appends to {} directly to its segments from offset {}",
+            self.name,
+            state.end()
+        );
+    }
+
+    /// Makes the next batch go to the journal. The caller holds the append lock.
+    pub(crate) async fn return_to_journal(&self) -> Result<(), AppendError> {
+        self.wait_direct().await;
+        self.volume().check_acknowledging()?;
+        let direct = &mut self.state.borrow_mut().journal.direct;
+        if direct.on.is_some() {
+            direct.stop();
+        }
+        Ok(())
+    }
+
+    /// Queues the batch that was just appended for the next direct write. Returns the permit as the error if
+    /// the log uses the journal.
+    pub(super) fn submit_direct(
+        self: &Rc<Self>,
+        state: &mut LogState,
+        bytes: usize,
+        admitted: OwnedPermit,
+    ) -> Result<CommitTicket, OwnedPermit> {
+        let end = state.offsets.end();
+        let Some(on) = &mut state.journal.direct.on else { return Err(admitted) };
+        let waiting = on.waiting.get_or_insert_with(Waiting::default);
+        waiting.end = end;
+        waiting.bytes += bytes;
+        waiting.batches.push((self.io.cached_now(), admitted));
+        if on.linger.is_complete(waiting.batches.len()) {
+            waiting.complete.notify_all();
+        }
+        let ticket = waiting.ticket.clone();
+        if !std::mem::replace(&mut on.is_running, true) {
+            self.io.spawn("direct append", Rc::clone(self).write_direct()).detach();
+        }
+        Ok(ticket)
+    }
+
+    async fn write_direct(self: Rc<Self>) {
+        loop {
+            self.wait_for_more_batches().await;
+            let Some(waiting) = self.take_waiting() else { break };
+            let (room, began) = (Rc::clone(self.volume().disk_space()), self.io.now());
+            if let Err(failure) = room.timed_write(self.write_durably(waiting.end)).await {
+                tracing::warn!(
+                    "Direct write to a segment of {} failed: {failure}. Falling back to the journal",
+                    self.name
+                );
+                self.fall_back(waiting);
+                break;
+            }
+            self.note_direct(&waiting, began);
+            Rc::clone(&self).committed(waiting.end.0, waiting.bytes);
+            drop(waiting.batches);
+            waiting.ticket.finish(Ok(()));
+        }
+        self.progress.changed.notify_all();
+        // The flush trims and indexes any segment that was rolled meanwhile.
+        self.enqueue();
+    }
+
+    /// Lingers briefly for more batches, if that has improved throughput and latency.
+    async fn wait_for_more_batches(&self) {
+        let (complete, delay) = {
+            let state = self.state.borrow();
+            let Some(on) = &state.journal.direct.on else { return };
+            let Some(waiting) = &on.waiting else { return };
+            (waiting.complete.notified(), on.linger.delay(waiting.batches.len(), self.io.now()))
+        };
+        if !delay.is_zero() {
+            let _ = self.io.timeout(delay, complete).await;
+        }
+    }
+
+    /// Takes the batches for the next write. If there are none, the writer task must end, and the next append
+    /// starts a new one.
+    fn take_waiting(&self) -> Option<Waiting> {
+        let mut state = self.state.borrow_mut();
+        let on = state.journal.direct.on.as_mut()?;
+        let waiting = on.waiting.take();
+        on.is_running = waiting.is_some();
+        waiting
+    }
+
+    fn note_direct(&self, written: &Waiting, began: Monotonic) {
+        let now = self.io.now();
+        let direct = &mut self.state.borrow_mut().journal.direct;
+        direct.end = written.end;
+        let Some(on) = &mut direct.on else { return };
+        on.linger.note(&Ended {
+            began,
+            now,
+            batches: written.batches.len(),
+            waited: written.batches.iter().map(|(arrived, _)| now.since(*arrived)).sum(),
+            arrived: on.waiting.as_ref().map_or(0, |next| next.batches.len()),
+        });
+    }
+
+    /// Submits all uncommitted batches to the journal after a failed direct write.
+    fn fall_back(self: &Rc<Self>, failed: Waiting) {
+        let journal = self.volume().journal(Lane::Durable);
+        let mut state = self.state.borrow_mut();
+        let next = state.journal.direct.on.take().and_then(|on| on.waiting);
+        let groups: Vec<Waiting> = [Some(failed), next].into_iter().flatten().collect();
+        state.journal.direct.stop();
+        let (from, end) = (state.offsets.committed(), state.offsets.end());
+        let slices = state.tail.read(from, end, usize::MAX, true).unwrap_or_default();
+        drop(state);
+        let mut last = None;
+        let (mut tickets, mut permits) = (Vec::new(), Vec::new());
+        for group in groups {
+            tickets.push(group.ticket);
+            permits.extend(group.batches.into_iter().map(|(_, admitted)| admitted));
+        }
+        let batches = slices.iter().flat_map(|slice| batches_of(&slice.bytes));
+        let mut follows = from.0;
+        for ((bytes, offsets), admitted) in batches.zip(permits) {
+            let entry = Entry { partition: self.id, bytes, gap: gap_between(follows, offsets.start) };
+            follows = offsets.end;
+            last = Some(journal.submit(entry, follows, Rc::clone(self) as Rc<_>, admitted).ticket);
+        }
+        let completion = async move {
+            let outcome = match last {
+                Some(last) => last.done().await,
+                None => Ok(()),
+            };
+            tickets.iter().for_each(|ticket| ticket.finish(outcome.clone()));
+        };
+        self.io.spawn("direct append", completion).detach();
+    }
+
+    /// Waits until no direct write is queued or in flight.
+    pub async fn wait_direct(&self) {
+        loop {
+            let progress = self.progress.changed.notified();
+            if self.state.borrow().journal.direct.is_idle() || self.volume().failure().is_some() {
+                return;
+            }
+            progress.await;
+        }
+    }
+}
+
+/// The batches of a slice, each with its offsets.
+fn batches_of(slice: &Bytes) -> impl Iterator<Item = (Bytes, Range<i64>)> {
+    StoredBatch::all(slice).map(|batch| {
+        let BatchHeader { base_offset, last_offset, .. } = batch.header;
+        (slice.slice_ref(batch.bytes), base_offset..last_offset + 1)
+    })
+}
+
+impl LogState {
+    fn waits_for_disk(&self) -> bool {
+        self.journal.lane == Lane::Durable && self.options.lane() == Lane::Durable
+    }
+
+    /// Whether the segments may be ahead of the journal, so that recovery has to scan them.
+    pub(crate) fn needs_segment_scan(&self) -> bool {
+        let direct = &self.journal.direct;
+        let is_direct = direct.is_wanted() || direct.on.is_some() || direct.end > self.offsets.synced_end();
+        // During a truncation, the segments may still hold truncated batches, which recovery must not pick up.
+        !self.history.is_truncating() && (self.journal.lane == Lane::Cached || is_direct)
+    }
+
+    /// Whether a rolled segment is not closed yet.
+    pub(crate) fn has_closing(&self) -> bool {
+        self.segments.open().len() > 1
+    }
+
+    /// The offset up to which a flush with this goal may write.
+    pub(crate) fn writable_end(&self, goal: Goal) -> Offset {
+        debug_assert!(
+            goal != Goal::Appended || self.journal.direct.on.is_some(),
+            "a write before its commit"
+        );
+        if goal == Goal::Appended { self.offsets.end() } else { self.offsets.committed() }
+    }
+}

@@ -1,0 +1,224 @@
+//! How a log's batches become durable: through a journal lane, by direct appends, or in a spill file.
+//!
+//! Invariants: each committed batch is recoverable without the journal, or is in a commit of `lane` from the first needed sequence on.
+//! The lane changes only under the append lock, once a durable checkpoint covers the whole log.
+
+mod direct;
+mod load;
+mod spill;
+mod tombstone;
+
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+use self::direct::Direct;
+use self::spill::Spill;
+use super::offsets::LogOffsets;
+use super::tail::Chunk;
+use super::{Checkpointed, Durability, Log, LogPosition, LogState, Unflushed, Upcoming};
+use crate::io::prefetch::Depth;
+use crate::journal::commit::Entry;
+use crate::journal::{CommitObserver, CommitTicket, Journal, Lane};
+use crate::reactor::sync::OwnedPermit;
+use crate::unit::{Offset, Sequence};
+use crate::volume::Volume;
+
+/// What a log needs of its volume's journals.
+pub(crate) struct JournalPosition {
+    lane: Lane,
+    /// Whether a durable checkpoint tells recovery to scan the segments for data that neither checkpoint nor
+    /// journals cover.
+    may_exceed_journal: bool,
+    /// Chunks that were evicted before their data was synced, each with its end offset and the first journal
+    /// commit that it needs.
+    evicted: VecDeque<EvictedChunk>,
+    /// Per lane, a commit sequence: a truncation has invalidated this log's entries in all earlier commits.
+    pub(super) truncated_below: [Sequence; 2],
+    direct: Direct,
+    /// Set while the segments cannot be written and the unflushed records are in a spill file instead of the journal.
+    spill: Option<Spill>,
+}
+
+/// The bookkeeping for an evicted chunk whose data is written to its segment but not synced yet.
+#[derive(Clone, Copy, Debug)]
+struct EvictedChunk {
+    end_offset: Offset,
+    first_sequence: Sequence,
+}
+
+impl JournalPosition {
+    pub fn new(unflushed: Option<Unflushed>) -> JournalPosition {
+        let (lane, spill, truncated_below) = (Lane::Durable, unflushed.map(Spill::from), [Sequence::NONE; 2]);
+        let (may_exceed_journal, evicted, direct) = Default::default();
+        JournalPosition { lane, may_exceed_journal, evicted, truncated_below, direct, spill }
+    }
+
+    pub fn lane(&self) -> Lane {
+        self.lane
+    }
+
+    /// The offset below which records are recoverable without the journal, after the failures that the lane protects against.
+    /// For the cached lane, written segment data is enough, because the page cache survives a process crash.
+    fn recoverable(&self, offsets: &LogOffsets) -> Offset {
+        let is_scanned = self.may_exceed_journal && self.lane == Lane::Cached;
+        if is_scanned { self.kept(offsets).max(offsets.written_end()) } else { self.kept(offsets) }
+    }
+
+    pub fn note_evicted(&mut self, chunk: &Chunk, offsets: &LogOffsets) {
+        let kept = self.recoverable(offsets);
+        if let Some(first_sequence) = chunk.sequence_from(kept).filter(|_| chunk.end_offset > kept) {
+            self.evicted.push_back(EvictedChunk { end_offset: chunk.end_offset, first_sequence });
+        }
+    }
+
+    pub fn forget_evicted(&mut self, synced: Offset) {
+        self.evicted.retain(|evicted| evicted.end_offset > synced);
+    }
+
+    /// Gives up the log's entries in all commits so far.
+    pub fn truncate(&mut self, volume: &Volume) {
+        for journal in volume.journals() {
+            self.truncated_below[journal.lane().index()] = Sequence(journal.committed_sequence()).next();
+        }
+        self.evicted.clear();
+        (self.direct, self.may_exceed_journal) = (Direct::default(), false);
+    }
+
+    /// Starts over in the journals of another volume. The whole log is synced.
+    pub fn change_volume(&mut self) {
+        self.evicted.clear();
+        (self.truncated_below, self.may_exceed_journal) = ([Sequence::NONE; 2], false);
+        self.direct.stop();
+    }
+}
+
+impl Log {
+    /// Returns the journal for the next append, and switches lanes if that is due and safe.
+    pub(super) fn choose_journal(&self, state: &mut LogState) -> Rc<Journal> {
+        let wanted = state.options.lane();
+        if state.journal.lane != wanted && state.is_drained() {
+            state.journal.lane = wanted;
+            state.journal.direct.stop();
+        }
+        let journal = self.volume().journal(state.journal.lane);
+        state.journal.lane = journal.lane();
+        journal
+    }
+
+    /// Hands the stored batch to the journal. None when the topic is acknowledged from memory.
+    pub(super) fn submit(
+        self: &Rc<Self>,
+        state: &mut LogState,
+        journal: &Journal,
+        entry: Entry,
+        admitted: OwnedPermit,
+    ) -> Option<CommitTicket> {
+        self.disk_space().appended(entry.bytes.len() as u64);
+        self.volume().checkpoints.pace.note_append(entry.bytes.len());
+        state.journal.direct.load.add(entry.bytes.len());
+        let admitted = match self.submit_direct(state, entry.bytes.len(), admitted) {
+            Ok(ticket) => {
+                // This batch bypasses the journal, so only later commits can be needed for recovery.
+                state.tail.set_last_sequence(Sequence(journal.committed_sequence()).next());
+                return Some(ticket);
+            }
+            Err(admitted) => admitted,
+        };
+        let submitted = journal.submit(entry, state.end(), Rc::clone(self) as Rc<_>, admitted);
+        state.tail.set_last_sequence(Sequence(submitted.sequence));
+        if state.options.effective_durability() == Durability::Memory {
+            state.offsets.expose_all();
+            state.settle_transactions();
+            self.announce_progress(state);
+            return None;
+        }
+        Some(submitted.ticket)
+    }
+
+    /// Sequence of the first commit that is still needed to recover this log; None when none is.
+    pub fn first_needed_sequence(&self, lane: Lane) -> Option<u64> {
+        let LogState { journal, offsets, tail, .. } = &*self.state.borrow();
+        let kept = (journal.lane == lane).then(|| journal.recoverable(offsets))?;
+        let evicted = journal.evicted.iter().find(|evicted| evicted.end_offset > kept);
+        evicted.map(|it| it.first_sequence).or_else(|| tail.sequence_from(kept)).map(|first| first.0)
+    }
+
+    /// Records that a checkpoint with this entry is durable.
+    pub fn note_checkpointed(&self, Checkpointed { log_start, synced, may_exceed_journal }: Checkpointed) {
+        let mut state = self.state.borrow_mut();
+        state.offsets.checkpoint(Offset(log_start), synced);
+        state.journal.may_exceed_journal = may_exceed_journal && state.is_contiguous_from(synced);
+    }
+
+    /// Clears `may_exceed_journal` while a checkpoint without that flag is written, because it supersedes the earlier one.
+    pub fn clear_may_exceed_journal(&self) {
+        self.state.borrow_mut().journal.may_exceed_journal = false;
+    }
+
+    /// Marks the journal commits below these sequences, per lane, as belonging to an earlier log with this id.
+    pub fn ignore_commits_below(&self, sequences: [u64; 2]) {
+        self.state.borrow_mut().journal.truncated_below = sequences.map(Sequence);
+    }
+}
+
+impl LogState {
+    /// Whether unflushed records are in a spill file, in which case appends are refused until a checkpoint ends that.
+    pub fn is_spilled(&self) -> bool {
+        self.journal.spill.is_some()
+    }
+
+    /// Whether the cached lane must keep all of this log's entries until the next checkpoint.
+    pub fn awaits_checkpoint(&self) -> bool {
+        self.journal.lane == Lane::Cached
+            && !self.journal.may_exceed_journal
+            && self.end() > self.offsets.checkpointed().offset
+    }
+
+    /// Whether recovery, scanning from a checkpoint's `position`, finds all written data after the failures
+    /// that the lane protects against.
+    /// A deleted segment is never synced, so a power loss can leave a hole in it. It is complete in the page
+    /// cache, though, and its file stays until a later checkpoint is durable.
+    fn is_contiguous_from(&self, position: LogPosition) -> bool {
+        self.journal.lane == Lane::Cached
+            || self.segments.first().is_none_or(|first| first.base_offset <= position.segment)
+    }
+
+    /// Deleted segments are never synced, so a power loss can leave a hole before the next segment.
+    pub(super) fn note_deleted_segments(&mut self) {
+        self.journal.may_exceed_journal &= self.is_contiguous_from(self.offsets.checkpointed());
+    }
+}
+
+impl CommitObserver for Log {
+    fn committed(self: Rc<Self>, end_offset: i64, bytes: usize) {
+        let backlog = {
+            let mut state = self.state.borrow_mut();
+            self.note_durable(&mut state, bytes);
+            state.offsets.commit(Offset(end_offset));
+            state.settle_transactions();
+            !self.flusher.is_deferred.get() && state.tail.has_backlog()
+        };
+        if backlog {
+            self.schedule_flush();
+        }
+        self.announce_progress(&self.state.borrow());
+    }
+
+    fn prefetch_commit(&self, depth: Depth) {
+        self.prefetch(depth, Upcoming::Commit);
+    }
+
+    fn delayed(self: Rc<Self>) {
+        self.progress.changed.notify_all();
+    }
+
+    fn failed(self: Rc<Self>) {
+        self.progress.changed.notify_all();
+    }
+}
+
+/// The number of unused offsets between the log end offset and the next batch. A gap within one segment fits
+/// in a `u32`.
+pub(super) fn gap_between(end: i64, base_offset: i64) -> u32 {
+    u32::try_from(base_offset.saturating_sub(end)).unwrap_or(u32::MAX)
+}

@@ -1,0 +1,224 @@
+//! Spilling: frees the journal space of a log whose segments cannot be written.
+//!
+//! The batches that are in no synced segment are written to a spill file in the log directory
+//! (`journal/spill.rs`), and the log rejects appends. So the file stays complete, and no other log has to wait
+//! for this one. Both end with the checkpoint that covers the whole log. Until then every shutdown is
+//! unclean, and the next recovery begins with the spill file.
+//!
+//! Invariants: the file is durable before the journal releases its batches, and stays until a durable
+//! checkpoint covers them.
+
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use super::{JournalPosition, gap_between};
+use crate::batch::{BatchHeader, StoredBatch};
+use crate::bounds::COMMIT_BYTES_MAX;
+use crate::error::{IoFailure, ReadError};
+use crate::io::PAGE_BYTES;
+use crate::journal::commit::Entry;
+use crate::journal::spill::{SpillFileId, SpillWriter};
+use crate::log::files::retention::unlink_all;
+use crate::log::offsets::LogOffsets;
+use crate::log::read::slice::joined;
+use crate::log::status::Status;
+use crate::log::{Isolation, Log, LogState, ReadRequest, Unflushed};
+use crate::small_file::sync;
+use crate::unit::Offset;
+
+/// The state of a log that has spilled.
+pub(super) struct Spill {
+    /// The error with which appends are rejected.
+    cause: IoFailure,
+    /// Appends resume once a durable checkpoint covers everything below this offset.
+    until: i64,
+    /// The offset below which all records are in `files` or in synced segments.
+    kept: i64,
+    files: Vec<PathBuf>,
+}
+
+/// An offset that no checkpoint reaches, so the log stays offline until a restart.
+const NEVER: i64 = i64::MAX;
+
+impl From<Unflushed> for Spill {
+    fn from(Unflushed { cause, file }: Unflushed) -> Spill {
+        Spill { cause, until: NEVER, kept: NEVER, files: vec![file] }
+    }
+}
+
+impl Log {
+    /// Rejects appends with `cause`, and moves the unflushed committed records from the journal to a spill
+    /// file. If that fails, they stay in the journal.
+    pub async fn spill(self: &Rc<Self>, cause: &IoFailure) {
+        // The lock keeps the log from being flushed or removed meanwhile.
+        let _lock = self.flusher.lock.acquire(1).await;
+        let Some(missing) = self.refuse_appends(cause) else { return };
+        let generation = self.volume().generation();
+        if let Err(error) = self.create_spill_file(missing, generation).await {
+            tracing::error!(
+                event = "spill_failed",
+                "Failed to write a spill file for {}: {error}. Its unflushed records stay in the journal",
+                self.name
+            );
+        }
+    }
+
+    /// Starts to reject appends. Returns the offsets that only the journal has, if any.
+    fn refuse_appends(&self, cause: &IoFailure) -> Option<Range<i64>> {
+        let mut state = self.state.borrow_mut();
+        if !matches!(state.status, Status::Open | Status::Closing) {
+            return None;
+        }
+        let missing = state.journal.kept(&state.offsets).0..state.offsets.committed().0;
+        if state.journal.spill.is_none() {
+            tracing::error!(
+                event = "log_spilled",
+                "Failed to flush {} to its segments: {cause}. Appends to it are rejected until a flush succeeds",
+                self.name
+            );
+        }
+        let spill = state.journal.spill.get_or_insert_with(|| Spill {
+            cause: cause.clone(),
+            until: missing.end,
+            kept: missing.start,
+            files: Vec::new(),
+        });
+        spill.until = missing.end;
+        drop(state);
+        self.progress.changed.notify_all();
+        (!missing.is_empty()).then_some(missing)
+    }
+
+    /// Spills the replayed records when recovery cannot flush the log because of `cause`. The file is for the
+    /// next recovery, which will read `generation`.
+    ///
+    /// # Errors
+    /// If the spill file cannot be written either.
+    pub async fn spill_in_recovery(
+        self: &Rc<Self>,
+        cause: IoFailure,
+        generation: u64,
+    ) -> Result<Unflushed, ReadError> {
+        let missing = self.with_state(|state| state.synced().offset..state.offsets.committed().0);
+        let file = self.create_spill_file(missing, generation).await?;
+        Ok(Unflushed { cause, file })
+    }
+
+    /// The error that keeps the log offline, if recovery could not flush it.
+    pub fn unflushed_cause(&self) -> Option<IoFailure> {
+        let state = self.state.borrow();
+        state.journal.spill.as_ref().filter(|spill| spill.until == NEVER).map(|spill| spill.cause.clone())
+    }
+
+    async fn create_spill_file(
+        self: &Rc<Self>,
+        missing: Range<i64>,
+        generation: u64,
+    ) -> Result<PathBuf, ReadError> {
+        let volume = self.volume();
+        let id = SpillFileId { generation, partition: self.id, start: missing.start, end: missing.end };
+        let path = volume.dir().join(id.file_name());
+        if !volume.disk_space().fits_above_reserve(self.state.borrow().unsynced_bytes()) {
+            return Err(
+                IoFailure::new("allocate space for", path, std::io::ErrorKind::StorageFull.into()).into()
+            );
+        }
+        let mut beside = path.clone().into_os_string();
+        beside.push(".tmp");
+        let beside = PathBuf::from(beside);
+        if let Err(error) = self.write_spill_file(&beside, id).await {
+            unlink_all(&self.volume().discarder, vec![beside]).await;
+            return Err(error);
+        }
+        if let Some(spill) = &mut self.state.borrow_mut().journal.spill {
+            spill.files.push(path.clone());
+        }
+        let renamed = self.io.rename(&beside, &path).await;
+        renamed.map_err(|error| IoFailure::new("rename", beside, error))?;
+        sync(&self.io, volume.dir()).await?;
+        if let Some(spill) = &mut self.state.borrow_mut().journal.spill {
+            spill.kept = missing.end;
+        }
+        Ok(path)
+    }
+
+    async fn write_spill_file(self: &Rc<Self>, path: &Path, id: SpillFileId) -> Result<(), ReadError> {
+        let journal = self.volume().journal_id();
+        let mut writer = SpillWriter::create(&self.io, path, journal, id.generation).await?;
+        let mut offset = id.start;
+        while offset < id.end {
+            let bytes = self.unsynced_from(offset, id.end).await?;
+            let mut batches = Vec::new();
+            let mut at = 0;
+            for BatchHeader { base_offset, last_offset, total_bytes, .. } in
+                StoredBatch::all(&bytes).map(|batch| batch.header)
+            {
+                if base_offset != offset && self.local_start() > offset {
+                    break;
+                }
+                let (batch, gap) = (bytes.slice(at..at + total_bytes), gap_between(offset, base_offset));
+                batches.push(Entry { partition: self.id, bytes: batch, gap });
+                offset = last_offset + 1;
+                at += total_bytes;
+            }
+            if batches.is_empty() || at < bytes.len() {
+                // The records were deleted meanwhile. The next checkpoint records that, and the spill is then
+                // retried for the rest.
+                return Err(ReadError::OutOfRange { log_start: self.log_start(), high_watermark: id.end });
+            }
+            writer.add(&batches).await?;
+        }
+        Ok(writer.finish().await?)
+    }
+
+    /// Reads whole batches from `offset` on, even below the log start offset: they are part of the log until
+    /// a checkpoint records their deletion.
+    async fn unsynced_from(self: &Rc<Self>, offset: i64, end: i64) -> Result<Bytes, ReadError> {
+        let tail = self.state.borrow().tail.read(Offset(offset), Offset(end), COMMIT_BYTES_MAX, true);
+        if let Some(slices) = tail {
+            return Ok(joined(slices.into_iter().map(|slice| slice.bytes).collect()));
+        }
+        let request = ReadRequest { offset, max_bytes: COMMIT_BYTES_MAX, at_least_one: true, once: true };
+        let slice =
+            self.consistent(async || self.read_cold(&request, Isolation::Replica, i64::MAX).await).await?;
+        Ok(joined(slice.bytes))
+    }
+
+    /// Resumes appends and deletes the spill files, if a durable checkpoint up to `offset` covers the whole log.
+    pub async fn resume_after_spill(&self, offset: i64) {
+        let is_whole = |spill: &mut Spill| spill.until <= offset;
+        let spill = self.state.borrow_mut().journal.spill.take_if(is_whole);
+        if let Some(spill) = spill {
+            tracing::info!("Flushed {} to its segments. Accepting appends again", self.name);
+            unlink_all(&self.volume().discarder, spill.files).await;
+        }
+    }
+
+    /// Takes the paths of the spill files of a removed log.
+    pub(crate) fn take_spill_files(&self) -> Vec<PathBuf> {
+        self.state.borrow_mut().journal.spill.take().map_or(Vec::new(), |spill| spill.files)
+    }
+}
+
+impl LogState {
+    /// The size of the data after the synced position, rounded up to whole pages.
+    fn unsynced_bytes(&self) -> u64 {
+        let behind = self.segments.iter().filter(|segment| segment.base_offset >= self.synced().segment);
+        let bytes = behind.map(|segment| segment.bytes).sum::<u64>();
+        bytes.saturating_sub(self.synced().position).next_multiple_of(PAGE_BYTES as u64)
+    }
+}
+
+impl JournalPosition {
+    /// The offset below which all records survive without the journal.
+    pub(crate) fn kept(&self, offsets: &LogOffsets) -> Offset {
+        self.spill.as_ref().map_or(offsets.synced_end(), |spill| Offset(spill.kept).max(offsets.synced_end()))
+    }
+
+    pub fn check_not_spilled(&self) -> Result<(), IoFailure> {
+        self.spill.as_ref().map_or(Ok(()), |spill| Err(spill.cause.clone()))
+    }
+}

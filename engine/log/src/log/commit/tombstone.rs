@@ -1,0 +1,58 @@
+//! Tombstone files, which record for recovery that the broker itself removed a log from its log directory.
+//!
+//! Without one, the log's journal entries would look like those of a directory that an operator has moved away.
+
+use std::path::PathBuf;
+
+use crate::canary::Canary;
+use crate::error::IoFailure;
+use crate::io::OpenMode;
+use crate::journal::sidecar::Tombstone;
+use crate::log::Log;
+use crate::small_file::sync;
+use crate::unit::Sequence;
+use crate::volume::Volume;
+
+impl Log {
+    /// Creates the log's tombstone file. Call it after the last append and before the directory is renamed.
+    /// If the file cannot be created, as on a full disk, the only cost is a needless held file.
+    ///
+    /// # Errors
+    /// If the log directory cannot be synced.
+    pub async fn leave_tombstone(&self) -> Result<(), IoFailure> {
+        let has_had_no_record =
+            self.with_state(|it| it.end() == 0 && it.journal.truncated_below == [Sequence::NONE; 2]);
+        if has_had_no_record || Canary::RemovalNotRecorded.is_active() {
+            return Ok(());
+        }
+        let volume = self.volume();
+        let tombstone =
+            Tombstone { generation: volume.generation(), partition: self.id, below: volume.next_sequences() };
+        if self.io.open(volume.dir().join(tombstone.file_name()), OpenMode::BufferedCreate).await.is_ok() {
+            volume.tombstones.borrow_mut().push(tombstone);
+            sync(&self.io, volume.dir()).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Volume {
+    /// Per lane, the sequence that the next new commit will have.
+    pub fn next_sequences(&self) -> [u64; 2] {
+        let mut next = [0, 0];
+        self.journals().for_each(|journal| next[journal.lane().index()] = journal.next_sequence());
+        next
+    }
+
+    /// Takes the tombstones that are obsolete once a durable checkpoint starts the journal replay at the
+    /// sequences `needed`. There may be thousands, so each path is built when it is needed.
+    pub fn take_expired_tombstones(
+        &self,
+        needed: [u64; 2],
+    ) -> impl ExactSizeIterator<Item = PathBuf> + use<> {
+        let is_expired = |it: &mut Tombstone| needed[0] >= it.below[0] && needed[1] >= it.below[1];
+        let expired: Vec<_> = self.tombstones.borrow_mut().extract_if(.., is_expired).collect();
+        let dir = self.dir().to_path_buf();
+        expired.into_iter().map(move |it| dir.join(it.file_name()))
+    }
+}

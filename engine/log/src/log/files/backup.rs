@@ -1,0 +1,106 @@
+//! A consistent cut of a log for a backup: a description of everything up to the log end offset, which stays
+//! valid while appends continue.
+//!
+//! The caller [pins](Log::pin_segments) the segments, takes the [cut](Log::cut_for_backup), has it
+//! [flushed](Log::flush_to), and opens the segment files before it drops the pin. An open file outlives its deletion.
+
+use std::io::ErrorKind;
+use std::rc::Rc;
+
+use super::PIN_PERMITS;
+use crate::error::{AppendError, IoFailure};
+use crate::format::epoch_checkpoint::EpochStart;
+use crate::format::transaction_index::AbortedTransaction;
+use crate::log::status::Status;
+use crate::log::{Goal, Log, SegmentSeed};
+use crate::reactor::sync::OwnedPermit;
+use crate::unit::Offset;
+
+/// A point-in-time snapshot of a log's state. Together with the segment data, it has all that a clean
+/// shutdown would leave.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct LogCut {
+    /// The lowest offset on disk.
+    pub log_start: i64,
+    /// The log start offset, if the records from there up to `log_start` are only in remote storage.
+    pub remote_start: Option<i64>,
+    pub log_end: i64,
+    /// The first dirty offset: the log is compacted below it.
+    pub cleaned: i64,
+    /// The segments, in offset order. Their files may be longer than the sizes given here.
+    pub segments: Vec<SegmentSeed>,
+    pub epochs: Vec<EpochStart>,
+    /// The aborted transactions, in the order of their markers.
+    pub aborted: Vec<AbortedTransaction>,
+    /// The content of the producer snapshot at `log_end`.
+    pub producer_snapshot: Vec<u8>,
+}
+
+impl Log {
+    /// Keeps retention and compaction from removing or replacing a segment until the permit is dropped. It waits for a replacement
+    /// that is under way. The removal of the partition, a move to another log directory and a truncation are not held up.
+    pub async fn pin_segments(&self) -> OwnedPermit {
+        self.files.pin.acquire(PIN_PERMITS).await
+    }
+
+    /// Held by compaction from its first change of the log's state until the new segment is in place.
+    pub async fn exclude_pins(&self) -> OwnedPermit {
+        self.files.pin.acquire(1).await
+    }
+
+    /// Makes appends wait until the permit is dropped.
+    pub async fn pause_appends(&self) -> OwnedPermit {
+        self.appender.lock.acquire(1).await
+    }
+
+    /// Describes all that has been appended, committed or not. None if the partition has been removed.
+    ///
+    /// # Errors
+    /// If the log is corrupt, or has records that could not be written to its segments.
+    pub fn cut_for_backup(&self) -> Result<Option<LogCut>, AppendError> {
+        if let Some(corruption) = self.corruption().or_else(|| self.half_replaced()) {
+            return Err(corruption.into());
+        }
+        if let Some(cause) = self.unflushed_cause() {
+            return Err(cause.into());
+        }
+        let state = self.state.borrow();
+        if matches!(state.status, Status::Removed) {
+            return Ok(None);
+        }
+        let log_end = state.end();
+        let segments = state.segments.iter().filter(|segment| segment.bytes > 0);
+        let epochs = state.epochs.starts().iter();
+        Ok(Some(LogCut {
+            log_start: state.local_start().min(log_end),
+            remote_start: state.offsets.remote_start(),
+            log_end,
+            cleaned: state.history.cleaned,
+            segments: segments.map(|s| SegmentSeed { base_offset: s.base_offset, bytes: s.bytes }).collect(),
+            epochs: epochs.map(|s| EpochStart { epoch: s.epoch, start_offset: s.start_offset }).collect(),
+            aborted: state.producers.transactions.markers_in(i64::MIN..i64::MAX),
+            producer_snapshot: self.producer_snapshot(log_end),
+        }))
+    }
+
+    /// Returns when everything below offset `end` is committed and in segment files, synced or not.
+    ///
+    /// # Errors
+    /// If a commit or write fails, or the log has been truncated below `end`.
+    pub async fn flush_to(self: &Rc<Self>, end: i64) -> Result<(), AppendError> {
+        while self.with_state(|state| state.offsets.flushed_end() < Offset(end)) {
+            if self.end() < end {
+                return Err(IoFailure::new("flush", self.directory(), ErrorKind::UnexpectedEof.into()).into());
+            }
+            let progress = self.progress.changed.notified();
+            if self.state.borrow().offsets.committed() >= Offset(end) {
+                return Ok(self.write_out(Goal::Committed).await.map(drop)?);
+            }
+            self.check_appendable()?;
+            self.volume().check_acknowledging()?;
+            progress.await;
+        }
+        Ok(())
+    }
+}

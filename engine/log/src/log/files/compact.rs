@@ -1,0 +1,98 @@
+//! The log's interface to the log cleaner.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::rc::Rc;
+
+use crate::error::{IoFailure, ReadError};
+use crate::format::transaction_index::AbortedTransaction;
+use crate::log::{Log, Phase};
+
+/// A closed segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SegmentInfo {
+    pub base_offset: i64,
+    pub bytes: u64,
+    /// Base offset of the segment after it.
+    pub next_offset: i64,
+}
+
+impl Log {
+    /// The segments that may be compacted, in order, and the first dirty offset. Only segments before the
+    /// durable checkpoint qualify, because recovery expects the checkpoint's segment at its recorded length.
+    /// The list is empty while the log is copied to another log directory.
+    pub fn cleanable_segments(&self) -> (Vec<SegmentInfo>, i64) {
+        let state = self.state.borrow();
+        if self.files.is_swapping() || self.relocation().is_some() {
+            return (Vec::new(), state.history.cleaned);
+        }
+        let pairs = state.segments.iter().zip(state.segments.iter().skip(1));
+        // Records above the high watermark may still be truncated.
+        let closed = pairs.take_while(|(segment, next)| {
+            segment.phase == Phase::Closed
+                && segment.base_offset < state.offsets.checkpointed().segment
+                && next.base_offset <= state.high_watermark()
+        });
+        let info = closed.map(|(segment, next)| SegmentInfo {
+            base_offset: segment.base_offset,
+            bytes: segment.bytes,
+            next_offset: next.base_offset,
+        });
+        (info.collect(), state.history.cleaned)
+    }
+
+    /// Records that the log is durably compacted below `end`.
+    pub fn note_cleaned(&self, end: i64) {
+        let mut state = self.state.borrow_mut();
+        state.history.cleaned = state.history.cleaned.max(end);
+        self.volume().checkpoints.stale.set(true);
+    }
+
+    /// The timestamp of a segment's first batch.
+    pub async fn first_timestamp(self: &Rc<Self>, base_offset: i64) -> Result<Option<i64>, ReadError> {
+        let known = self.state.borrow().segments.find(base_offset).and_then(|s| s.first_timestamp_ms);
+        if known.is_some() {
+            return Ok(known);
+        }
+        let first = async || match self.cold_segment(base_offset) {
+            Some(segment) => self.header_at(&segment, 0).await,
+            None => Ok(None),
+        };
+        let first = self.consistent(first).await?.map(|found| found.max_timestamp);
+        if let Some(segment) = self.state.borrow_mut().segments.find_mut(base_offset) {
+            segment.first_timestamp_ms = first;
+        }
+        Ok(first)
+    }
+
+    /// The last offset of each known producer. Compaction keeps that batch, even if it removes all its
+    /// records. For a producer that has written nothing since its epoch was bumped, this is the marker that
+    /// bumped it.
+    pub fn last_offsets_of_producers(&self) -> HashMap<i64, i64> {
+        let state = self.state.borrow();
+        let last = state.producers.table.entries().into_iter().filter_map(|entry| {
+            let last = entry.batches.back().map(|batch| batch.last_offset);
+            Some((entry.producer_id, last.or(entry.marker.map(|marker| marker.offset))?))
+        });
+        last.collect()
+    }
+
+    /// The aborted transactions that have records in the log.
+    pub fn aborted(&self) -> Vec<AbortedTransaction> {
+        self.state.borrow().producers.transactions.markers_in(i64::MIN..i64::MAX)
+    }
+
+    /// Before a group of segments is replaced, writes the aborted transactions of the whole group to the
+    /// first segment's transaction index. `gone` lists those of which compaction leaves neither records nor
+    /// marker.
+    ///
+    /// # Errors
+    /// If the transaction index cannot be written.
+    pub async fn merge_transaction_indexes(&self, group: Range<i64>, gone: &[i64]) -> Result<(), IoFailure> {
+        if self.state.borrow().producers.transactions.markers_in(group.clone()).is_empty() {
+            return Ok(());
+        }
+        self.state.borrow_mut().producers.transactions.forget_aborted(gone);
+        self.write_aborted(group).await
+    }
+}

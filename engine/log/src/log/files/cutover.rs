@@ -1,0 +1,250 @@
+//! The cutover at the end of a move to another log directory.
+//!
+//! Appends are paused, all data is copied and synced, and the copy is marked as complete. Then the original
+//! directory is renamed for deletion, which is the commit point. This process then gives the copy the
+//! partition's name, and so does a recovery that finds a complete copy and no live directory. Nothing is
+//! appended in between, so after a power loss at any step, either directory has all acknowledged records.
+
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::relocation::{Copy, Relocation, RelocationError};
+use super::{LogLocation, Swap};
+use crate::bounds::RELOCATION_SWITCH_TIMEOUT_MS;
+use crate::checkpoint::{Checkpoint, PartitionCheckpoint};
+use crate::disk::purge_slowly;
+use crate::error::{AppendError, IoFailure};
+use crate::format::epoch_checkpoint;
+use crate::format::names::{DirectoryStage, PartitionDirectory, SegmentFile, SegmentFileKind};
+use crate::io::PAGE_BYTES;
+use crate::log::flush::unsynced::Unsynced;
+use crate::log::tier::exact_snapshot::LIST_NAME;
+use crate::log::{Goal, Log, Phase, Segment};
+use crate::small_file::sync;
+use crate::volume::Volume;
+
+/// The part of a segment that is written to its file.
+#[derive(Clone, Copy, Debug)]
+pub struct WrittenSegment {
+    pub base_offset: i64,
+    pub bytes: u64,
+    /// Whether the segment is closed: it no longer grows, and its index files are written.
+    pub is_closed: bool,
+}
+
+impl Log {
+    /// The move to another log directory, if one is in progress.
+    pub fn relocation(&self) -> Option<Rc<Relocation>> {
+        self.files.relocation.borrow().clone()
+    }
+
+    pub fn set_relocation(&self, relocation: Option<Rc<Relocation>>) {
+        self.files.relocation.replace(relocation);
+    }
+
+    pub fn has_segment(&self, base_offset: i64) -> bool {
+        self.state.borrow().segments.find(base_offset).is_some()
+    }
+
+    /// The segments that have a file.
+    pub fn written_segments(&self) -> Vec<WrittenSegment> {
+        let state = self.state.borrow();
+        let written = |segment: &Segment| WrittenSegment {
+            base_offset: segment.base_offset,
+            bytes: state.written_bytes(segment.base_offset, segment.bytes),
+            is_closed: segment.phase == Phase::Closed,
+        };
+        state.segments.iter().filter(|segment| segment.created).map(written).collect()
+    }
+
+    /// Flushes all committed data to the segment files.
+    pub async fn flush_committed(self: &Rc<Self>) -> Result<(), IoFailure> {
+        self.flush(Goal::Committed).await.map(drop)
+    }
+
+    /// Durably replaces the log's directory with the copy. Returns false if the log did not quiesce in time;
+    /// appends then continue, and the caller may retry.
+    ///
+    /// # Errors
+    /// The failed step. The log continues in its old directory, except after [`RelocationError::Undecided`]:
+    /// then it rejects appends until a restart.
+    pub async fn hand_over(
+        self: &Rc<Self>,
+        copy: &mut Copy,
+        relocation: &Relocation,
+        head: &Checkpoint,
+    ) -> Result<bool, RelocationError> {
+        let source = self.volume();
+        // Block checkpoints of the source, which would otherwise record the log's state in the target.
+        let _unchecked = source.checkpoints.lock.acquire(1).await;
+        let timeout = Duration::from_millis(RELOCATION_SWITCH_TIMEOUT_MS);
+        let Ok(_permit) = self.io.timeout(timeout, self.appender.lock.acquire(1)).await else {
+            return Ok(false);
+        };
+        match self.io.timeout(timeout, self.wait_committed(self.end() - 1)).await {
+            Ok(Ok(())) => (),
+            Ok(Err(AppendError::Io(failure))) => return Err(failure.into()),
+            Ok(Err(_)) | Err(_) => return Ok(false),
+        }
+        self.flush_committed().await?;
+        let _files = self.flusher.lock.acquire(1).await;
+        let _indexes = self.indexer.lock.acquire(1).await;
+        if !self.is_quiescent() {
+            return Ok(false);
+        }
+        relocation.check(self)?;
+        // From here on, no segment is read or deleted, and the move cannot be cancelled.
+        self.files.set_swap(Swap::Running);
+        // Make reads in progress retry, because their files may disappear.
+        self.invalidate_cache();
+        let outcome = self.switch_directory(copy, relocation, head, &source).await;
+        self.files.set_swap(Swap::Idle);
+        outcome.map(|()| true)
+    }
+
+    fn is_quiescent(&self) -> bool {
+        self.state.borrow().offsets.is_flushed() && self.is_open() && !self.files.is_swapping()
+    }
+
+    async fn switch_directory(
+        &self,
+        copy: &mut Copy,
+        relocation: &Relocation,
+        head: &Checkpoint,
+        source: &Rc<Volume>,
+    ) -> Result<(), RelocationError> {
+        copy.stop_throttling();
+        copy.catch_up(self).await?;
+        copy.copy_open_indexes(self).await?;
+        if self.is_tiered() {
+            // These may have changed since their segments were copied, or belong to none.
+            let snapshot =
+                SegmentFile::live(self.local_start(), SegmentFileKind::ProducerSnapshot).file_name();
+            copy.copy_named(self, &[&snapshot, LIST_NAME, epoch_checkpoint::FILE_NAME]).await?;
+        }
+        let live = self.free_name_in(&relocation.target).await?;
+        copy.complete(self.checkpoint_after_move(), head).await?;
+        let away = self.retire_original(source).await?;
+        let directory = self.activate_copy(relocation, live, source, &away).await?;
+        self.use_location(LogLocation::new(directory, Rc::clone(&relocation.target)));
+        Ok(())
+    }
+
+    /// The log's checkpoint entry for its new directory.
+    fn checkpoint_after_move(&self) -> PartitionCheckpoint {
+        let written = self.state.borrow().offsets.written();
+        let now = self.checkpoint_entry_up_to(written);
+        // `truncated_below` refers to the source's journals, so it is reset.
+        PartitionCheckpoint { moves: now.moves + 1, cut_below: [0, 0], ..now }
+    }
+
+    /// The partition's path in `target`. Fails if that exists, for example as a leftover of a deleted topic.
+    async fn free_name_in(&self, target: &Volume) -> Result<PathBuf, IoFailure> {
+        let live = target.dir().join(self.name.to_string());
+        let entries = self.io.list_dir(target.dir()).await;
+        let entries = entries.map_err(|error| IoFailure::new("list", target.dir(), error))?;
+        match entries.iter().any(|entry| live.ends_with(&entry.name)) {
+            true => Err(IoFailure::new("rename the copy to", live, std::io::ErrorKind::AlreadyExists.into())),
+            false => Ok(live),
+        }
+    }
+
+    /// The commit point: durably renames the original directory for deletion. Returns its new path.
+    async fn retire_original(&self, source: &Volume) -> Result<PathBuf, RelocationError> {
+        self.leave_tombstone().await.inspect_err(|failure| source.fence(failure.clone()))?;
+        let here = self.directory();
+        let away = self.directory_in(source, DirectoryStage::Delete(self.new_id()));
+        if let Err(error) = self.io.rename(&here, &away).await {
+            let failure = IoFailure::new("rename", &here, error);
+            if failure.is_no_space() {
+                return Err(failure.into());
+            }
+            source.fence(failure.clone());
+            return Err(RelocationError::Undecided(failure));
+        }
+        if let Err(failure) = sync(&self.io, source.dir()).await {
+            source.fence(failure.clone());
+            // Rename it back for the log's readers. The next recovery decides which copy is live.
+            let _ = self.io.rename(&away, &here).await;
+            return Err(RelocationError::Undecided(failure));
+        }
+        Ok(away)
+    }
+
+    /// Gives the copy the partition's name, and removes the original, which is at `away`. If that rename
+    /// fails, the original is renamed back.
+    async fn activate_copy(
+        &self,
+        relocation: &Relocation,
+        live: PathBuf,
+        source: &Volume,
+        away: &Path,
+    ) -> Result<PathBuf, RelocationError> {
+        let target = &relocation.target;
+        if let Err(error) = self.io.rename(&relocation.directory, &live).await {
+            let failure = IoFailure::new("rename", &relocation.directory, error);
+            target.fence(failure.clone());
+            if self.free_name_in(target).await.is_err_and(|error| is_taken(&error)) {
+                // The rename took effect despite the error.
+                return Ok(live);
+            }
+            let back = self.io.rename(away, &self.directory()).await;
+            if let Err(error) = back.and(self.io.sync_dir(source.dir()).await) {
+                source.fence(IoFailure::new("rename", away, error));
+                return Err(RelocationError::Undecided(failure));
+            }
+            return Err(failure.into());
+        }
+        if let Err(error) = self.io.sync_dir(target.dir()).await {
+            // Keep the original. The next recovery removes it.
+            target.fence(IoFailure::new("sync", target.dir(), error));
+            return Ok(live);
+        }
+        let (discarder, away) = (source.discarder.clone(), away.to_path_buf());
+        self.io.spawn("partition removal", async move { purge_slowly(&discarder, &away).await }).detach();
+        Ok(live)
+    }
+
+    fn use_location(&self, location: LogLocation) {
+        let (source, target) = (self.volume(), Rc::clone(&location.volume));
+        source.forget_files(&self.directory());
+        self.files.location.replace(location);
+        let mut guard = self.state.borrow_mut();
+        let state = &mut *guard;
+        source.tails.hand_over(state.tail.memory_bytes(), &target.tails);
+        // The copy is synced, and its own checkpoint file records that until the target directory's checkpoint does.
+        state.offsets.settle();
+        state.unsynced = Unsynced::default();
+        state.unsynced.note_trimmed(state.active().base_offset);
+        state.journal.change_volume();
+        state.history.moves += 1;
+        state.forget_uploaded_end();
+        for segment in state.segments.iter_mut().filter(|segment| segment.phase != Phase::Closed) {
+            segment.allocated = segment.bytes.next_multiple_of(PAGE_BYTES as u64);
+        }
+        // A closed segment's index may have been rebuilt since it was copied.
+        let first_open = state.segments.open().first().map_or(i64::MAX, |segment| segment.base_offset);
+        state.indexes.reopen_below(first_open);
+        drop(guard);
+        self.invalidate_cache();
+        source.checkpoints.stale.set(true);
+        // Until the target has a new checkpoint, only a file in the partition's own directory records the log's state.
+        target.request_checkpoint();
+    }
+
+    /// The path of this partition's directory in `volume`, with the suffix for `stage`.
+    pub fn directory_in(&self, volume: &Volume, stage: DirectoryStage) -> PathBuf {
+        let live = PartitionDirectory::live(&self.name.topic, self.name.partition);
+        volume.dir().join(PartitionDirectory { stage, ..live }.directory_name())
+    }
+
+    /// An id that makes a directory's name unique.
+    pub fn new_id(&self) -> uuid::Uuid {
+        uuid::Uuid::from_u64_pair(self.io.random(), self.io.random())
+    }
+}
+
+fn is_taken(failure: &IoFailure) -> bool {
+    failure.source.kind() == std::io::ErrorKind::AlreadyExists
+}

@@ -1,0 +1,89 @@
+//! Deletes a log: its directory is durably renamed, and then its files are deleted in the background.
+//!
+//! If the directory is a symbolic link, the link and the partition's files in its target are deleted. As in
+//! Kafka, the target directory stays, with any other files in it.
+
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use super::retention::unlink_all;
+use crate::disk::purge_slowly;
+use crate::error::IoFailure;
+use crate::format::names::DirectoryStage;
+use crate::log::Log;
+use crate::log::status::Status;
+use crate::small_file::sync;
+use crate::unit::Offset;
+use crate::volume::Volume;
+
+impl Log {
+    /// Removes the partition durably. Its readers and writers get `Removed`.
+    ///
+    /// # Errors
+    /// If the directory cannot be renamed. The log is closed in any case.
+    pub async fn remove(self: &Rc<Self>) -> Result<(), IoFailure> {
+        self.close_permanently().await;
+        self.leave_tombstone().await?;
+        let volume = self.volume();
+        let away = self.rename_away(&volume).await?;
+        let io = self.io.clone();
+        sync(&io, volume.dir()).await?;
+        let background = volume.discarder.clone();
+        let spill_files = self.take_spill_files();
+        let removal = async move {
+            unlink_all(&background, spill_files).await;
+            purge_slowly(&background, &away).await;
+        };
+        io.spawn("partition removal", removal).detach();
+        Ok(())
+    }
+
+    /// Marks the log as removed, waits until nothing writes to its files, and frees its memory.
+    pub async fn close_permanently(&self) {
+        self.state.borrow_mut().status = Status::Removed;
+        self.announce_progress(&self.state.borrow());
+        let _lock = self.flusher.lock.acquire(1).await;
+        let _index = self.indexer.lock.acquire(1).await;
+        let unwritten = {
+            let mut state = self.state.borrow_mut();
+            let unwritten = state.tail.unwritten_bytes();
+            while self.drop_front(&mut state) {}
+            state.journal.forget_evicted(Offset(i64::MAX));
+            state.producers.release_charge();
+            unwritten
+        };
+        let (volume, directory) = (self.volume(), self.directory());
+        self.disk_space().discarded(unwritten);
+        // Deleting the files frees space. The next write shows whether the disk is still full.
+        self.disk_space().set_full(false);
+        volume.forget_files(&directory);
+        // Request a checkpoint: if this log could not be flushed, it may have been all that kept the journal full.
+        volume.checkpoints.stale.set(true);
+        // A large one waits for its interval, because many partitions may be removed in a row.
+        if !volume.checkpoints.pace.is_large() {
+            volume.checkpoints.wanted.notify_one();
+        }
+        self.cold.forget(self.files.content(), None);
+    }
+
+    /// Renames the directory to a `-delete` name, and returns the new path.
+    async fn rename_away(&self, volume: &Volume) -> Result<PathBuf, IoFailure> {
+        let directory = self.directory();
+        let mut away = self.directory_in(volume, DirectoryStage::Delete(self.id.topic));
+        let mut renamed = self.io.rename(&directory, &away).await;
+        let is_taken = |kind| matches!(kind, ErrorKind::DirectoryNotEmpty | ErrorKind::AlreadyExists);
+        if renamed.as_ref().is_err_and(|error| is_taken(error.kind())) {
+            // An earlier replica of this partition is still being deleted.
+            away = self.directory_in(volume, DirectoryStage::Delete(self.new_id()));
+            renamed = self.io.rename(&directory, &away).await;
+        }
+        match renamed {
+            // NotFound is no error: an earlier attempt has renamed the directory, or it was deleted externally.
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                Err(IoFailure::new("rename", &directory, error))
+            }
+            _ => Ok(away),
+        }
+    }
+}

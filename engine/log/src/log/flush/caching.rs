@@ -1,0 +1,41 @@
+//! Decides whether a segment write goes through the page cache, where later readers find it, or uses direct I/O.
+//!
+//! The page cache costs a copy. A log uses it while one of its readers lags. It also uses it for future
+//! readers while the shard has spare CPU, unless producers wait for the write or the log's append rate is
+//! negligible.
+
+use crate::bounds::CACHED_LOG_RATE_MIN;
+use crate::log::Log;
+use crate::log::tail::Chunk;
+use crate::span::Span;
+
+impl Log {
+    /// Whether a write should go through the page cache. `is_commit` means that producers wait for it.
+    pub(super) fn should_cache_write(&self, is_commit: bool) -> bool {
+        let now = self.io.cached_now();
+        let cpu_time = || self.io.driver().cpu_wanted().saturating_sub(self.io.driver().busy_polled());
+        self.reader.lag(self.end(), now)
+            || !is_commit
+                && self.cold.pace.is_load_moderate(now, cpu_time)
+                && self.state.borrow().tail.growth_rate(now) >= CACHED_LOG_RATE_MIN
+    }
+
+    /// Updates the trusted spans after bytes `from..to` of the chunk were written. A batch is added as soon
+    /// as its first byte is cached: a fetch never reads unwritten data, and a direct write of the remainder
+    /// removes the batch again.
+    pub(super) fn note_caching(&self, chunk: &Chunk, from: usize, to: usize, is_cached: bool) {
+        let (key, now) = ((self.files.content(), chunk.segment), self.io.cached_now());
+        if is_cached {
+            // The next chunk writes the last page but has no record of the batches that start in it, so add them now.
+            let to = if chunk.sealed && to >= chunk.flush_end() { chunk.filled() } else { to };
+            let batches = chunk.batches_starting_in(from..to);
+            self.cold.trusted.add(
+                key,
+                batches.map(|(position, header)| Span::of_batch(position, &header, now)),
+                now,
+            );
+        } else {
+            self.cold.trusted.forget_from(key, (chunk.file_start + from).0);
+        }
+    }
+}

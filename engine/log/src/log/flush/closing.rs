@@ -1,0 +1,173 @@
+//! Closes rolled segments: truncates each to its data length, then writes its indexes and the producer snapshot.
+//!
+//! The size is set before anything is written to the next segment, because it shows recovery that nothing is
+//! missing between the two. The remaining steps take seconds on a slow disk, so appends continue meanwhile.
+//! Until they finish, a stale index may exist that recovery would trust, so the log does not count as synced
+//! beyond that segment. Small segments are closed in groups, whose cache flushes the device merges.
+
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use crate::bounds::{CLOSING_RETRY_MS, SEGMENT_CLOSINGS_MAX};
+use crate::error::IoFailure;
+use crate::log::index::writer::WriteReason;
+use crate::log::{Log, LogPosition, LogState, Phase, Segment};
+use crate::reactor::sync::OwnedPermit;
+
+impl Log {
+    /// Truncates rolled, fully written segments to their data length. The caller holds the flush lock.
+    pub(super) async fn trim_rolled_segments(&self) -> Result<(), IoFailure> {
+        loop {
+            let next = self.state.borrow().rolled(Phase::Closing);
+            let Some((base_offset, _)) = next else { return Ok(()) };
+            let bytes = self.state.borrow().segments.find(base_offset).map_or(0, |segment| segment.bytes);
+            self.trim_segment(base_offset, bytes).await?;
+            let mut state = self.state.borrow_mut();
+            state.unsynced.note(base_offset);
+            if let Some(segment) = state.segments.find_mut(base_offset) {
+                segment.phase = Phase::Whole;
+                segment.allocated = bytes;
+            }
+        }
+    }
+
+    /// Writes the indexes and producer snapshots of the segments in [`Phase::Whole`].
+    ///
+    /// # Errors
+    /// The first failed step.
+    pub(super) async fn close_segments(self: &Rc<Self>) -> Result<(), IoFailure> {
+        if self.state.borrow().rolled(Phase::Whole).is_none() {
+            return Ok(());
+        }
+        let _lock = self.indexer.lock.acquire(1).await;
+        // Fix the target now, or continuous appends could keep the loop running forever.
+        let written = self.state.borrow().offsets.written().offset;
+        while !self.is_removed() {
+            let mut group = self.state.borrow().ready_to_close(written);
+            if group.is_empty() {
+                break;
+            }
+            let permits = self.permits_for_group(group.len());
+            group.truncate(1 + permits.len());
+            self.close_group(group).await.inspect_err(|_| self.flusher.failing.set(true))?;
+        }
+        Ok(())
+    }
+
+    /// Closes segments in a background task, until none is left.
+    pub(super) fn close_in_background(self: &Rc<Self>) {
+        if self.state.borrow().rolled(Phase::Whole).is_none()
+            || self.flusher.is_closing_segments.replace(true)
+        {
+            return;
+        }
+        let log = Rc::clone(self);
+        let closing = async move {
+            loop {
+                let volume = log.volume();
+                let permit = volume.closings.acquire(1).await;
+                let closed = log.close_segments().await;
+                // Release the permit, so that other logs go first.
+                drop(permit);
+                let Err(failure) = closed else {
+                    if log.is_removed() || log.state.borrow().rolled(Phase::Whole).is_none() {
+                        break;
+                    }
+                    continue;
+                };
+                if volume.failure().is_some() {
+                    break;
+                }
+                // The volume reports a full disk once for all its logs.
+                if !failure.is_no_space() {
+                    tracing::error!(
+                        event = "segment_close_failed",
+                        "Failed to close a segment of {}: {failure}. Retrying",
+                        log.name
+                    );
+                }
+                log.io.sleep(Duration::from_millis(CLOSING_RETRY_MS)).await;
+            }
+            log.flusher.is_closing_segments.set(false);
+        };
+        self.io.spawn("segment closing", closing).detach();
+    }
+
+    /// Closes consecutive segments, given as offset ranges, with one sync of the directory. A snapshot need
+    /// not be durable, but recovery takes it as proof that the preceding index is.
+    async fn close_group(self: &Rc<Self>, group: Vec<Range<i64>>) -> Result<(), IoFailure> {
+        self.concurrently(group.clone(), async |log, segment| {
+            log.write_index(segment.start, WriteReason::Closing).await
+        })
+        .await?;
+        // This also syncs the active segment's directory entry, which the next roll would otherwise wait for.
+        self.sync_names().await?;
+        for segment in &group {
+            if !self.state.borrow().producers.transactions.markers_in(segment.clone()).is_empty() {
+                self.write_aborted(segment.clone()).await?;
+            }
+        }
+        self.concurrently(group.clone(), async |log, segment| log.write_snapshot(segment.end).await).await?;
+        self.list_rolled_snapshots(group.last().map_or(i64::MIN, |last| last.end)).await?;
+        for closed in group {
+            if let Some(segment) = self.state.borrow_mut().segments.find_mut(closed.start) {
+                segment.phase = Phase::Closed;
+            }
+            self.rebuild_index_in_background(closed.start);
+        }
+        if self.state.borrow().options.compact {
+            // Compaction takes only segments that a checkpoint covers, so that checkpoint must not be postponed.
+            self.volume().checkpoints.stale.set(true);
+        }
+        self.count_open_index_entries();
+        Ok(())
+    }
+
+    /// Takes the free permits for closing up to `segments` segments at once. The first segment needs none, so
+    /// that a checkpoint never waits for other logs.
+    pub(super) fn permits_for_group(&self, segments: usize) -> Vec<OwnedPermit> {
+        let volume = self.volume();
+        (1..segments).map_while(|_| volume.closings.try_acquire(1)).collect()
+    }
+
+    /// Runs `work` for all items concurrently. Every task runs to completion, even if another fails.
+    pub(super) async fn concurrently<T: 'static>(
+        self: &Rc<Self>,
+        items: impl IntoIterator<Item = T>,
+        work: impl AsyncFn(Rc<Log>, T) -> Result<(), IoFailure> + Copy + 'static,
+    ) -> Result<(), IoFailure> {
+        let start = |item| {
+            let log = Rc::clone(self);
+            self.io.spawn("segment files", async move { work(log, item).await })
+        };
+        let mut outcome = Ok(());
+        for task in items.into_iter().map(start).collect::<Vec<_>>() {
+            outcome = outcome.and(task.await);
+        }
+        outcome
+    }
+}
+
+impl LogState {
+    /// The base offset and end offset of the first rolled, fully written segment in this phase.
+    fn rolled(&self, phase: Phase) -> Option<(i64, i64)> {
+        let written = self.offsets.written().offset;
+        let is_ready = |pair: &&[Segment]| pair[0].phase == phase && written >= pair[1].base_offset;
+        self.segments.open().windows(2).find(is_ready).map(|pair| (pair[0].base_offset, pair[1].base_offset))
+    }
+
+    /// The offsets of the oldest [`Phase::Whole`] segments that end by offset `end`, as many as can be closed together.
+    fn ready_to_close(&self, end: i64) -> Vec<Range<i64>> {
+        let is_ready = |pair: &&[Segment]| pair[0].phase == Phase::Whole && pair[1].base_offset <= end;
+        let ready = self.segments.open().windows(2).take_while(is_ready).take(SEGMENT_CLOSINGS_MAX);
+        ready.map(|pair| pair[0].base_offset..pair[1].base_offset).collect()
+    }
+
+    /// The written position, capped at the start of the first segment that still has to be closed.
+    pub(super) fn closed_end(&self) -> LogPosition {
+        let written = self.offsets.written();
+        let first = self.rolled(Phase::Closing).into_iter().chain(self.rolled(Phase::Whole)).min();
+        first.map_or(written, |(segment, _)| written.min(LogPosition::start_of(segment)))
+    }
+}

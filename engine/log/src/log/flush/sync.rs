@@ -1,0 +1,202 @@
+//! Syncs a log's segments, and tracks the position up to which they are durable.
+
+use std::io::ErrorKind;
+use std::path::Path;
+use std::rc::Rc;
+
+use super::unsynced::SyncMark;
+use crate::error::IoFailure;
+use crate::journal::Lane;
+use crate::log::{FileKind, Goal, Log, LogPosition, LogState};
+use crate::unit::Offset;
+
+/// The fields of a log's checkpoint entry that the log itself needs.
+#[derive(Clone, Copy)]
+pub struct Checkpointed {
+    pub log_start: i64,
+    /// The position up to which the segments are synced.
+    pub synced: LogPosition,
+    /// Whether recovery scans the segments beyond `synced`.
+    pub may_exceed_journal: bool,
+}
+
+impl Log {
+    /// Flushes and syncs all committed data. Returns the synced position.
+    ///
+    /// # Errors
+    /// The first failed step. If the flush fails, nothing is synced: a rolled segment may not be trimmed yet,
+    /// and recovery takes its length from the file size.
+    pub async fn flush_and_sync(self: &Rc<Self>) -> Result<LogPosition, IoFailure> {
+        let _ = self.flush(Goal::Committed).await?;
+        self.sync().await
+    }
+
+    /// Syncs the written data, and returns the synced position. Writes wait only for the sync of the last
+    /// segment, because closing and syncing many small earlier ones can take seconds. The caller excludes
+    /// truncations and moves, for example with the append lock.
+    ///
+    /// # Errors
+    /// A failed sync fences the volume, because the data that it covered may be lost.
+    pub async fn sync(self: &Rc<Self>) -> Result<LogPosition, IoFailure> {
+        let _sync = self.flusher.syncing.acquire(1).await;
+        let (written, mut rolled) = {
+            let _lock = self.flusher.lock.acquire(1).await;
+            // Another segment may have been rolled and flushed since the last trim.
+            self.trim_rolled_segments().await?;
+            let state = self.state.borrow();
+            (state.offsets.written(), state.unsynced.marks())
+        };
+        self.close_segments().await?;
+        let last = rolled.split_off(rolled.partition_point(|mark| mark.segment < written.segment));
+        while !rolled.is_empty() {
+            let permits = self.permits_for_group(rolled.len());
+            let group: Vec<SyncMark> = rolled.drain(..=permits.len()).collect();
+            self.concurrently(group, async |log, mark| log.sync_unless_gone(mark).await).await?;
+        }
+        // The lock excludes direct appends during this sync.
+        let _lock = self.flusher.lock.acquire(1).await;
+        for mark in last {
+            self.sync_unless_gone(mark).await?;
+        }
+        self.sync_new_names().await?;
+        Ok(written)
+    }
+
+    /// Syncs a segment, unless retention has deleted it since its mark was taken.
+    async fn sync_unless_gone(&self, mark: SyncMark) -> Result<(), IoFailure> {
+        if self.is_gone(mark) {
+            return Ok(());
+        }
+        self.sync_segment(mark)
+            .await
+            .or_else(|failure| if self.is_gone(mark) { Ok(()) } else { Err(failure) })
+    }
+
+    fn is_gone(&self, mark: SyncMark) -> bool {
+        self.is_removed() || !self.has_segment(mark.segment)
+    }
+
+    /// As [`sync`](Self::sync), but without blocking writes, because the kernel may have many dirty pages to
+    /// write back. It stops at the first segment that has too many of them or is not closed yet.
+    ///
+    /// # Errors
+    /// After a failed sync the volume is fenced.
+    pub async fn sync_in_background(self: &Rc<Self>) -> Result<LogPosition, IoFailure> {
+        let content = self.files.content();
+        let reached = self.sync_written().await?;
+        // After a truncation the position may be of records that are gone.
+        Ok(if content == self.files.content() { reached } else { self.state.borrow().synced() })
+    }
+
+    async fn sync_written(self: &Rc<Self>) -> Result<LogPosition, IoFailure> {
+        let (end, segments) = {
+            let _lock = self.flusher.lock.acquire(1).await;
+            let state = self.state.borrow();
+            (state.closed_end(), state.unsynced.marks())
+        };
+        if self.is_removed() {
+            return Ok(self.state.borrow().synced());
+        }
+        self.sync_new_names().await?;
+        for mark in segments {
+            if self.volume().write_behind.has_many_dirty_bytes(&self.path_of(FileKind::Log, mark.segment)) {
+                return Ok(end.min(LogPosition::start_of(mark.segment)));
+            }
+            if let Err(failure) = self.sync_segment(mark).await {
+                // If the segment was deleted or moved meanwhile, the failure does not concern this log.
+                return if self.is_gone(mark) { Ok(self.state.borrow().synced()) } else { Err(failure) };
+            }
+        }
+        Ok(end)
+    }
+
+    /// Syncs all segments with unsynced writes. No write may be in flight.
+    pub(super) async fn sync_segments(&self) -> Result<(), IoFailure> {
+        let segments = self.state.borrow().unsynced.marks();
+        for mark in segments {
+            self.sync_segment(mark).await?;
+        }
+        Ok(())
+    }
+
+    async fn sync_segment(&self, mark: SyncMark) -> Result<(), IoFailure> {
+        self.sync_file(mark.segment).await?;
+        self.state.borrow_mut().unsynced.synced(mark);
+        Ok(())
+    }
+
+    async fn sync_file(&self, segment: i64) -> Result<(), IoFailure> {
+        let path = self.path_of(FileKind::Log, segment);
+        let file = self.volume().files.open(&path).await?;
+        self.synced_or_fenced(
+            file.sync_serialized().await.map_err(|error| IoFailure::new("sync", &path, error)),
+        )
+    }
+
+    pub(super) async fn sync_new_names(&self) -> Result<(), IoFailure> {
+        let is_due = self.state.borrow().unsynced.has_names() && !self.is_removed();
+        if is_due { self.sync_names().await } else { Ok(()) }
+    }
+
+    pub(crate) async fn sync_names(&self) -> Result<(), IoFailure> {
+        let (directory, names) = (self.directory(), self.state.borrow().unsynced.names());
+        match self.io.sync_dir(&directory).await {
+            // The log was removed or moved meanwhile, so the old directory needs no sync.
+            Err(error) if error.kind() == ErrorKind::NotFound && self.has_left(&directory) => return Ok(()),
+            synced => self.synced_or_fenced(synced.map_err(|e| IoFailure::new("sync", &directory, e)))?,
+        }
+        self.state.borrow_mut().unsynced.names_synced(names);
+        Ok(())
+    }
+
+    fn has_left(&self, directory: &Path) -> bool {
+        self.is_removed() || self.files.is_swapping() || self.directory() != directory
+    }
+
+    fn synced_or_fenced(&self, outcome: Result<(), IoFailure>) -> Result<(), IoFailure> {
+        outcome.inspect_err(|failure| self.volume().fence(failure.clone()))
+    }
+
+    /// Records that the segments are synced up to `position`.
+    pub fn note_synced(&self, position: LogPosition) {
+        let mut state = self.state.borrow_mut();
+        if state.offsets.sync(position) {
+            state.producers.transactions.forget_synced(position.offset);
+            state.journal.forget_evicted(Offset(position.offset));
+        }
+    }
+
+    /// Before a segment file is created, syncs the previous segment's directory entry, and its growth if it
+    /// had been trimmed. Otherwise a power loss could leave a gap before the new file, which a recovery
+    /// without a checkpoint would mistake for deletion or compaction.
+    pub(super) async fn sync_before_creating_segment(&self) -> Result<(), IoFailure> {
+        self.sync_growth().await?;
+        let has_names = self.state.borrow().unsynced.has_names();
+        if has_names { self.sync_names().await } else { Ok(()) }
+    }
+
+    /// Syncs a segment that has grown since it was trimmed, so that it cannot look complete after a power loss.
+    pub(super) async fn sync_growth(&self) -> Result<(), IoFailure> {
+        let is_there = |base: &i64| self.state.borrow().segments.find(*base).is_some_and(|it| it.created);
+        let grown = self.state.borrow().unsynced.trimmed_segment.filter(is_there);
+        if let Some(segment) = grown {
+            self.sync_file(segment).await?;
+        }
+        self.state.borrow_mut().unsynced.trimmed_segment = None;
+        Ok(())
+    }
+
+    /// Whether any committed data is not in a synced segment yet.
+    pub fn is_dirty(&self) -> bool {
+        let state = self.state.borrow();
+        state.offsets.synced_end() < state.offsets.committed()
+    }
+
+    /// Whether a checkpoint must sync this log, to free durable journal space or to let it switch lanes.
+    /// Other logs are synced in the background.
+    pub fn waits_for_checkpoint(&self) -> bool {
+        let is_durable =
+            |state: &LogState| state.journal.lane() == Lane::Durable || state.options.lane() == Lane::Durable;
+        self.is_dirty() && is_durable(&self.state.borrow())
+    }
+}

@@ -1,0 +1,290 @@
+//! Flushes tail chunks to segment files.
+//!
+//! One flush per log runs at a time, and chunks are written in order. Therefore at most one write in flight
+//! covers a page, and `written` is always a prefix of the log. Nothing is written before it is committed to
+//! the journal, unless the write itself is the commit (`direct`).
+
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use super::segment_write::{Part, Route, Write};
+use crate::bounds::SEGMENT_WRITES_BYTES_MAX;
+use crate::error::IoFailure;
+use crate::journal::Lane;
+use crate::log::tail::Chunk;
+use crate::log::{FileKind, Log, LogPosition};
+use crate::reactor::File;
+use crate::reactor::sync::OwnedPermit;
+use crate::unit::{Offset, Position};
+
+/// How much of the tail is to be written.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Goal {
+    /// Sealed chunks: whole pages, and the last page of a closed segment.
+    Sealed,
+    /// Everything committed so far, the partial last page padded with zeros.
+    Committed,
+    /// Everything appended so far, durably: the write is the commit. See `direct`.
+    Appended,
+}
+
+/// The outcome of a flush.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[must_use]
+pub enum Written {
+    Complete,
+    /// The flush yielded to a task that waits for the flush lock. Sealed chunks may be left.
+    Yielded,
+}
+
+impl Log {
+    /// Whether a sealed chunk has to be flushed before it can be evicted, even if only the page that it shares with the next.
+    pub fn has_unwritten_chunk(&self) -> bool {
+        let state = self.state.borrow();
+        let last = state.tail.chunks().iter().rev().find(|chunk| chunk.sealed);
+        last.is_some_and(|chunk| chunk.end_offset > state.offsets.written_end())
+    }
+
+    /// Writes the tail as far as `goal` says, and closes segments that were rolled.
+    ///
+    /// # Errors
+    /// The first failed step. A full disk is also noted on the volume; the data stays in
+    /// memory and in the journal.
+    pub async fn flush(self: &Rc<Self>, goal: Goal) -> Result<Written, IoFailure> {
+        let written = self.write_chunks(goal).await?;
+        self.close_segments().await?;
+        Ok(written)
+    }
+
+    /// As [`flush`](Self::flush), but closes rolled segments in the background.
+    ///
+    /// # Errors
+    /// The first failed write.
+    pub async fn write_out(self: &Rc<Self>, goal: Goal) -> Result<Written, IoFailure> {
+        let written = self.write_chunks(goal).await?;
+        self.tails.reclaim(&self.volume().tails);
+        self.close_in_background();
+        Ok(written)
+    }
+
+    /// Flushes the sealed chunks. Under memory pressure it also flushes the open chunk, because the last
+    /// sealed chunk cannot be evicted until the page that the two share is written.
+    ///
+    /// # Errors
+    /// The first failed write.
+    pub async fn write_backlog(self: &Rc<Self>) -> Result<Written, IoFailure> {
+        let written = self.write_out(Goal::Sealed).await?;
+        if written == Written::Yielded || !self.tails.is_full() {
+            return Ok(written);
+        }
+        let before = self.tails.memory_bytes();
+        let written = self.write_out(Goal::Committed).await;
+        if self.tails.memory_bytes() < before {
+            self.tails.write_oldest(&self.volume().tails);
+        }
+        written
+    }
+
+    /// Writes chunks up to `goal`. A flush of sealed chunks yields to any task that waits for the flush lock:
+    /// it is throttled and may never catch up, whereas a checkpoint must finish.
+    async fn write_chunks(&self, goal: Goal) -> Result<Written, IoFailure> {
+        let _lock = self.flusher.lock.acquire(1).await;
+        if goal == Goal::Sealed {
+            self.flusher.queued.set(false);
+        }
+        if self.is_removed() {
+            return Ok(Written::Complete);
+        }
+        self.count_open_index_entries();
+        // Retry any trimming that failed during the last flush.
+        self.trim_rolled_segments().await.inspect_err(|_| self.flusher.failing.set(true))?;
+        let until = match goal {
+            Goal::Sealed => Offset(i64::MAX),
+            // Fix the target now, or continuous appends could keep the loop running forever.
+            goal => self.state.borrow().writable_end(goal),
+        };
+        loop {
+            let next = self.next_write(goal, until);
+            let Some(write) = next else { return Ok(Written::Complete) };
+            let outcome = self.write(&write, goal).await;
+            self.note_disk(&outcome);
+            self.note_written(&write, outcome?);
+            self.trim_rolled_segments().await.inspect_err(|_| self.flusher.failing.set(true))?;
+            if goal == Goal::Sealed && self.flusher.lock.has_waiters() {
+                return Ok(Written::Yielded);
+            }
+        }
+    }
+
+    /// Durably writes everything below offset `end` to the segments.
+    ///
+    /// # Errors
+    /// The first failed step.
+    pub(crate) async fn write_durably(self: &Rc<Self>, end: Offset) -> Result<(), IoFailure> {
+        let _lock = self.flusher.lock.acquire(1).await;
+        let volume = self.volume();
+        let mut shared_sync =
+            if volume.sharing.is_on() { Some(volume.shared_sync.join().await) } else { None };
+        while !self.is_removed()
+            && let Some(mut write) = self.next_write(Goal::Appended, end)
+        {
+            write.is_durable = shared_sync.is_none();
+            let outcome = self.write(&write, Goal::Appended).await;
+            self.note_disk(&outcome);
+            self.note_written(&write, outcome?);
+        }
+        if let Some(shared_sync) = &mut shared_sync {
+            shared_sync.wait_written().await;
+            if !self.is_removed() {
+                self.sync_segments().await?;
+            }
+        }
+        self.sync_new_names().await?;
+        let state = self.state.borrow();
+        // A rolled segment may not be trimmed yet, and recovery takes its length from the file size.
+        let is_synced = state.unsynced.is_empty() && !state.has_closing();
+        let written = state.offsets.written();
+        drop(state);
+        if is_synced {
+            self.note_synced(written);
+        }
+        Ok(())
+    }
+
+    fn note_disk(&self, outcome: &Result<Route, IoFailure>) {
+        self.flusher.failing.set(outcome.is_err());
+        // Any other error clears the disk-full state too: this log may be the only one that could detect free space.
+        self.disk_space().set_full(outcome.as_ref().is_err_and(IoFailure::is_no_space));
+    }
+
+    /// Plans the next write of data below offset `until`.
+    fn next_write(&self, goal: Goal, until: Offset) -> Option<Write> {
+        let state = self.state.borrow();
+        let committed = state.writable_end(goal).min(until);
+        let mut writes = state.tail.chunks().iter().filter_map(|chunk| Write::plan(chunk, committed, goal));
+        let first = writes.next()?;
+        Some(if goal != Goal::Appended && self.tails.has_many_logs() { first.merge(writes) } else { first })
+    }
+
+    async fn write(&self, write: &Write, goal: Goal) -> Result<Route, IoFailure> {
+        // Acquire this first, because it may take long, and logs with `durability=disk` also need the other permits.
+        let room = if goal == Goal::Appended { None } else { self.reserve_write_behind(write).await };
+        let is_paced = goal == Goal::Sealed && room.is_none();
+        let _permit = if is_paced { self.volume().pace().await } else { None };
+        let bytes = write.bytes();
+        let end = write.position + bytes;
+        if !self.has_room_for(write.segment, end) {
+            // Create and allocate the file before taking a write slot: that takes as long as a write, but
+            // uses no disk bandwidth.
+            self.file_for(write.segment, end).await?;
+        }
+        let _slot = self.volume().writes.acquire(bytes.min(SEGMENT_WRITES_BYTES_MAX)).await;
+        // Look up the file only now, because the log may have been moved during the waits.
+        let (file, path) = self.file_for(write.segment, end).await?;
+        if !write.is_durable {
+            self.state.borrow_mut().unsynced.note(write.segment);
+        }
+        if let Some(room) = room {
+            if self.state.borrow().unsynced.trimmed_segment == Some(write.segment) {
+                // Sync now, before so many pages are dirty that the sync takes long.
+                self.sync_growth().await?;
+            }
+            return self.write_behind(write, &path, room).await.map(|()| Route::PageCache);
+        }
+        let is_commit = goal == Goal::Appended;
+        let (file, route) = self.choose_route(file, &path, is_commit).await;
+        // Write in pieces, because one large write would delay the journal's commits in the device queue.
+        let piece_bytes = if is_commit { usize::MAX } else { self.volume().write_bytes_max() };
+        let began = self.io.now();
+        let written = write.perform(&file, route, piece_bytes).await;
+        written.map_err(|error| IoFailure::new("write", &path, error))?;
+        if !is_commit {
+            self.volume().sharing.note_background_flush(bytes as u64, began, self.io.now());
+        }
+        Ok(route)
+    }
+
+    /// Chooses between the page cache and direct I/O. Falls back to direct I/O if the file cannot be opened
+    /// for buffered I/O.
+    async fn choose_route(&self, direct: File, path: &Path, is_commit: bool) -> (File, Route) {
+        if self.should_cache_write(is_commit)
+            && let Ok(buffered) = self.volume().files.open_buffered(path).await
+        {
+            return (buffered, Route::PageCache);
+        }
+        (direct, Route::Direct)
+    }
+
+    /// Reserves write-behind capacity for a log in the cached lane, if the disk lags or readers need the data
+    /// cached. The capacity is bounded per log directory, and is held until the pages are written back.
+    async fn reserve_write_behind(&self, write: &Write) -> Option<OwnedPermit> {
+        let volume = self.volume();
+        if self.state.borrow().journal.lane() == Lane::Durable
+            || !volume.disk_lags() && !self.should_cache_write(false)
+        {
+            return None;
+        }
+        let path = self.path_of(FileKind::Log, write.segment);
+        volume.write_behind.acquire(&path, write.bytes()).await
+    }
+
+    async fn write_behind(&self, write: &Write, path: &Path, room: OwnedPermit) -> Result<(), IoFailure> {
+        let open = self.volume().write_behind.open(&self.io, path).await?;
+        let Position(position) = write.position;
+        let failed = |error| IoFailure::new("write", path, error);
+        open.file
+            .write_both(write.pages(), write.last_page.clone(), position, false)
+            .await
+            .map_err(failed)?;
+        self.volume().write_behind.add(open, path, position, room, self.io.now());
+        Ok(())
+    }
+
+    /// Whether the segment's file exists and is allocated up to `end`.
+    fn has_room_for(&self, segment: i64, end: Position) -> bool {
+        self.state
+            .borrow()
+            .segments
+            .find(segment)
+            .is_none_or(|segment| segment.created && Position(segment.allocated) >= end)
+    }
+
+    /// Returns the segment's file, allocated up to `end`, and its path.
+    async fn file_for(&self, segment: i64, end: Position) -> Result<(File, PathBuf), IoFailure> {
+        let path = self.path_of(FileKind::Log, segment);
+        let file = self.segment_file(segment, &path).await?;
+        self.allocate(&file, &path, segment, end).await?;
+        Ok((file, path))
+    }
+
+    pub(crate) async fn segment_file(&self, segment: i64, path: &Path) -> Result<File, IoFailure> {
+        let created = self.state.borrow().segments.find(segment).is_some_and(|segment| segment.created);
+        if created {
+            return self.open_to_write(segment, path).await;
+        }
+        self.sync_before_creating_segment().await?;
+        let file = self.volume().files.create(path).await?;
+        let mut state = self.state.borrow_mut();
+        state.unsynced.note_name();
+        if let Some(segment) = state.segments.find_mut(segment) {
+            segment.created = true;
+        }
+        Ok(file)
+    }
+
+    fn note_written(&self, write: &Write, route: Route) {
+        write.parts().for_each(|part| self.note_part_written(part, route));
+    }
+
+    fn note_part_written(&self, part: &Part, route: Route) {
+        let state = &mut *self.state.borrow_mut();
+        self.disk_space().flushed(part.fresh_bytes);
+        let is_it = |chunk: &&mut Chunk| chunk.first_offset() == part.first_offset;
+        let Some(chunk) = state.tail.chunks_mut().iter_mut().find(is_it) else { return };
+        self.note_caching(chunk, part.from, part.to, route == Route::PageCache);
+        chunk.written = chunk.written.max(part.to);
+        let (byte, offset) = chunk.boundary_at(chunk.written);
+        state.history.note_flush(chunk, state.offsets.synced_end());
+        state.offsets.write(LogPosition::new(chunk.segment, chunk.file_start + byte, offset));
+    }
+}

@@ -1,0 +1,93 @@
+//! Restarts a follower's log after its remote part: the disk is emptied, and the leader epochs and the producer
+//! state come from elsewhere.
+//!
+//! It is a full truncation, so one checkpoint replaces the old log with the new one (see `truncation`). The
+//! producer snapshot is durable before that.
+
+use std::rc::Rc;
+
+use super::truncation::Remainder;
+use crate::bounds::RECEIVED_STATE_BYTES_MAX;
+use crate::error::{AppendError, Rejection};
+use crate::log::{EpochHistory, Log, LogPosition, ProducerState};
+
+/// What an empty log knows of the records before it.
+#[derive(Default)]
+pub(super) struct Predecessor {
+    /// The log start offset, if those records are in remote storage.
+    pub remote_start: Option<i64>,
+    pub epochs: EpochHistory,
+    pub state: ProducerState,
+}
+
+impl Log {
+    /// Durably replaces the log with one whose records from `log_start` up to `next_offset` are in remote storage,
+    /// and that has none on disk. `leader_epochs` and `producer_snapshot` are the files that were uploaded with the
+    /// segment that ends at `next_offset`; the snapshot may be empty. A crash leaves the old log or the new one.
+    ///
+    /// # Errors
+    /// [`Rejection::Unreadable`] if the offsets or the files are invalid; the log is then unchanged. Otherwise as
+    /// [`truncate_to`](Self::truncate_to).
+    pub async fn restart_after_remote(
+        self: &Rc<Self>,
+        log_start: i64,
+        next_offset: i64,
+        leader_epochs: &[u8],
+        producer_snapshot: &[u8],
+    ) -> Result<(), AppendError> {
+        let now_ms = self.io.wall_clock_ms();
+        let predecessor = validated(log_start, next_offset, leader_epochs, producer_snapshot, now_ms)
+            .map_err(|what| Rejection::Unreadable { what })?;
+        let _permit = self.quiesce().await?;
+        self.restart_at(next_offset, predecessor).await
+    }
+
+    /// Truncates the log to `end`, which is in its remote part. The snapshot at the local start is all that is
+    /// left of the producer state. The caller has quiesced the log.
+    pub(super) async fn truncate_into_remote(self: &Rc<Self>, end: i64) -> Result<(), AppendError> {
+        let state = self.state_in_snapshot(self.local_start(), end).await?;
+        let mut epochs = self.epoch_history();
+        epochs.truncate_from_end(end);
+        self.restart_at(end, Predecessor { remote_start: Some(self.log_start()), epochs, state }).await
+    }
+
+    async fn restart_at(self: &Rc<Self>, offset: i64, predecessor: Predecessor) -> Result<(), AppendError> {
+        tracing::info!(
+            event = "log_restarted_after_remote",
+            "Truncating {} fully and starting at offset {offset}. The records from offset {} up to there are in remote storage",
+            self.name,
+            predecessor.remote_start.unwrap_or(offset)
+        );
+        {
+            let _index = self.indexer.lock.acquire(1).await;
+            self.check_appendable()?;
+            self.store_snapshot(offset, predecessor.state.encode(offset)).await?;
+        }
+        let at = LogPosition::start_of(offset);
+        self.truncate_durably(at, Remainder::Nothing(predecessor)).await?;
+        let _files = self.flusher.lock.acquire(1).await;
+        self.check_appendable()?;
+        Ok(self.describe_local_start(offset).await?)
+    }
+}
+
+fn validated(
+    log_start: i64,
+    next_offset: i64,
+    leader_epochs: &[u8],
+    producer_snapshot: &[u8],
+    now_ms: i64,
+) -> Result<Predecessor, String> {
+    if !(0..=next_offset).contains(&log_start) {
+        return Err(format!("log start offset {log_start} is not between 0 and offset {next_offset}"));
+    }
+    let bytes = leader_epochs.len().max(producer_snapshot.len());
+    if bytes > RECEIVED_STATE_BYTES_MAX {
+        return Err(format!("an index has {bytes} bytes, more than the limit of {RECEIVED_STATE_BYTES_MAX}"));
+    }
+    let mut epochs = EpochHistory::decode(leader_epochs).map_err(|fault| fault.to_string())?;
+    epochs.truncate_from_end(next_offset);
+    epochs.truncate_from_start(log_start);
+    let state = ProducerState::received(producer_snapshot, next_offset, now_ms)?;
+    Ok(Predecessor { remote_start: Some(log_start), epochs, state })
+}

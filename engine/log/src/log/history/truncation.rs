@@ -1,0 +1,327 @@
+//! Log truncation: back to the offset where the log diverges from the leader's, or fully, to restart at a
+//! later offset.
+//!
+//! Truncated records must not reappear, although journals still have their batches and segments their bytes.
+//! So before any file is shortened, a durable checkpoint records where the log ends and which commits no
+//! longer apply to it. Appends resume only after the files are shortened. A crash before the checkpoint
+//! leaves the log unchanged, and it is truncated again.
+
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::restart::Predecessor;
+use crate::bounds::JOURNAL_RETRY_MS;
+use crate::canary::Canary;
+use crate::error::{AppendError, IoFailure, ReadError};
+use crate::format::names::{FileStage, staged};
+use crate::io::Monotonic;
+use crate::log::files::retention::unlink_all;
+use crate::log::producers::rebuild::RebuiltProducers;
+use crate::log::segment::linked::if_linked;
+use crate::log::{FileKind, Log, LogPosition, LogState, Segment};
+use crate::reactor::sync::OwnedPermit;
+use crate::small_file::sync;
+use crate::unit::Offset;
+
+/// What a truncation leaves on disk.
+pub(super) enum Remainder {
+    /// The records before the new log end offset, and the producer state that had to be read from them.
+    Prefix(RebuiltProducers),
+    Nothing(Predecessor),
+}
+
+impl Log {
+    /// Durably truncates the log to offset `end`, and returns the new log end offset. A batch that spans
+    /// `end` is removed whole.
+    /// If `end` is below the log start offset, the log is truncated fully and starts at `end`, because the
+    /// leader may have other records there. If it is in the remote part, the log keeps that part up to `end`.
+    ///
+    /// # Errors
+    /// If the log is offline or its directory fails. It then rejects appends until a restart.
+    pub async fn truncate_to(self: &Rc<Self>, end: i64) -> Result<i64, AppendError> {
+        let permit = self.quiesce().await?;
+        if end >= self.end() {
+            self.forget_empty_epoch();
+            return Ok(self.end());
+        }
+        if end < self.log_start() {
+            drop(permit);
+            self.truncate_fully_and_start_at(end).await?;
+            return Ok(end);
+        }
+        if end < self.local_start() {
+            self.truncate_into_remote(end).await?;
+            return Ok(end);
+        }
+        let at = self.position_of(end).await.map_err(append_error)?;
+        let rebuilt = self.rebuild_producers(at.offset).await.map_err(append_error)?;
+        tracing::info!(
+            "Truncating {} from offset {} to {} to match the leader's log",
+            self.name,
+            self.end(),
+            at.offset
+        );
+        self.truncate_durably(at, Remainder::Prefix(rebuilt)).await?;
+        drop(permit);
+        Ok(at.offset)
+    }
+
+    /// Truncates the log fully and starts it at `offset`, because the leader has none of its records.
+    ///
+    /// # Errors
+    /// As [`truncate_to`](Self::truncate_to).
+    pub async fn truncate_fully_and_start_at(self: &Rc<Self>, offset: i64) -> Result<(), AppendError> {
+        let permit = self.quiesce().await?;
+        tracing::info!(
+            "Truncating {} fully and starting at offset {offset}: the leader has none of its records",
+            self.name
+        );
+        let at = LogPosition::start_of(offset);
+        self.truncate_durably(at, Remainder::Nothing(Predecessor::default())).await?;
+        drop(permit);
+        Ok(())
+    }
+
+    pub fn is_truncating(&self) -> bool {
+        self.state.borrow().history.is_truncating
+    }
+
+    /// Changes with each truncation, after which an offset may have another record.
+    pub fn truncations(&self) -> u32 {
+        self.state.borrow().history.truncations
+    }
+
+    /// Takes the append lock, and flushes and syncs all appended data.
+    pub(super) async fn quiesce(self: &Rc<Self>) -> Result<OwnedPermit, AppendError> {
+        let permit = self.appender.lock.acquire(1).await;
+        self.flush_all_appends().await.map(|()| permit)
+    }
+
+    /// The caller holds the append lock.
+    pub(super) async fn flush_all_appends(self: &Rc<Self>) -> Result<(), AppendError> {
+        if let Some(relocation) = self.relocation() {
+            // Cancel the move, because its copy has the records that are about to be truncated.
+            relocation.stop();
+        }
+        self.wait_for_replacement().await;
+        loop {
+            self.check_appendable()?;
+            self.wait_committed(self.end() - 1).await?;
+            self.wait_direct().await;
+            let reached = self.flush_and_sync().await?;
+            self.note_synced(reached);
+            if reached.offset == self.end() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// The end of the last batch that is entirely below `offset`. That is below `offset` if a gap follows the
+    /// batch: a log must not end in a gap, because a fetch from there would find no batch.
+    pub(super) async fn position_of(self: &Rc<Self>, offset: i64) -> Result<LogPosition, ReadError> {
+        self.consistent(async || {
+            let Some(segment) = self.cold_segment(offset) else { return Err(ReadError::Removed) };
+            if let Some(found) = self.seek(&segment, offset).await? {
+                // Usually a batch ends right before this one, which saves a scan of the segment.
+                let end = found.base_offset.min(offset);
+                if self.has_batch_at(end - 1).await? {
+                    return Ok(LogPosition {
+                        segment: segment.base_offset,
+                        position: found.position,
+                        offset: end,
+                    });
+                }
+            }
+            let at = self.end_below(offset, offset).await?;
+            if at.position > 0 || at.segment <= self.local_start() {
+                return Ok(at);
+            }
+            let before = self.end_below(at.segment, at.segment - 1).await?;
+            Ok(if before.offset < at.segment && before.position > 0 { before } else { at })
+        })
+        .await
+    }
+
+    async fn has_batch_at(self: &Rc<Self>, offset: i64) -> Result<bool, ReadError> {
+        let Some(segment) = self.cold_segment(offset) else { return Ok(false) };
+        Ok(self.seek(&segment, offset).await?.is_some_and(|found| found.base_offset <= offset))
+    }
+
+    /// Scans the segment that holds offset `inside` for the end of the last batch that is entirely below `offset`.
+    async fn end_below(self: &Rc<Self>, offset: i64, inside: i64) -> Result<LogPosition, ReadError> {
+        let Some(segment) = self.cold_segment(inside) else { return Err(ReadError::Removed) };
+        let mut at = LogPosition::start_of(segment.base_offset);
+        while let Some(found) = self.header_at(&segment, at.position).await?
+            && found.last_offset < offset
+        {
+            at.position += found.total as u64;
+            at.offset = found.last_offset + 1;
+        }
+        Ok(at)
+    }
+
+    /// Truncates the in-memory state to `at`. Returns the base offsets of the removed segments. The caller holds
+    /// the append lock.
+    async fn truncate_state(&self, at: LogPosition, remainder: Remainder) -> Result<Vec<i64>, AppendError> {
+        // Wait for a checkpoint in progress, which would record the state before the truncation.
+        let volume = self.volume();
+        let _departure = volume.checkpoints.lock.acquire(1).await;
+        let _lock = self.flusher.lock.acquire(1).await;
+        // The lock keeps the segment that becomes active again from being closed meanwhile.
+        let _index = self.indexer.lock.acquire(1).await;
+        self.check_appendable()?;
+        // Make reads in progress retry.
+        self.invalidate_cache();
+        let mut guard = self.state.borrow_mut();
+        let state = &mut *guard;
+        self.disk_space().discarded(state.tail.unwritten_bytes());
+        while self.drop_front(state) {}
+        state.journal.truncate(&volume);
+        let gone = match remainder {
+            Remainder::Prefix(rebuilt) => state.truncate_to(at, rebuilt, self.io.now()),
+            Remainder::Nothing(predecessor) => state.truncate_fully(at, predecessor),
+        };
+        drop(guard);
+        self.indexer.indexed.set(false);
+        self.count_all_index_entries();
+        self.announce_progress(&self.state.borrow());
+        Ok(gone)
+    }
+
+    /// Truncates the state, durably checkpoints that the log ends at `at`, and then truncates its files.
+    pub(super) async fn truncate_durably(
+        self: &Rc<Self>,
+        at: LogPosition,
+        remainder: Remainder,
+    ) -> Result<(), AppendError> {
+        let gone = self.truncate_state(at, remainder).await?;
+        let volume = self.volume();
+        while let Err(failure) = volume.try_checkpointed().await {
+            self.check_appendable()?;
+            volume.check_acknowledging()?;
+            tracing::warn!(
+                "Failed to write the checkpoint that must precede the truncation of {}: {failure}. Retrying",
+                self.name
+            );
+            self.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
+        }
+        let _deleting = self.files.deleting.acquire(1).await;
+        let _lock = self.flusher.lock.acquire(1).await;
+        self.check_appendable()?;
+        while let Err(failure) = self.truncate_files(at, &gone).await {
+            let appendable = self.check_appendable();
+            if failure.is_shortage() && matches!(appendable, Err(AppendError::Removed)) {
+                return appendable;
+            }
+            if failure.is_shortage() && appendable.is_ok() && volume.failure().is_none() {
+                tracing::warn!("Failed to truncate {}: {failure}. Retrying", self.name);
+                self.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
+                continue;
+            }
+            // Fence the volume, or later appends would be written among the truncated data.
+            volume.fence(failure.clone());
+            return Err(failure.into());
+        }
+        self.invalidate_cache();
+        self.files.sent_below.set(self.files.sent_below.get().min(at.offset));
+        self.state.borrow_mut().history.is_truncating = false;
+        volume.checkpoints.stale.set(true);
+        Ok(())
+    }
+
+    async fn truncate_files(&self, at: LogPosition, gone: &[i64]) -> Result<(), IoFailure> {
+        assert!(self.is_truncating(), "files are shortened outside a truncation");
+        let directory = self.directory();
+        let is_created = self.state.borrow().active().created;
+        if is_created {
+            let path = FileKind::Log.path(&directory, at.segment);
+            let file = if at.offset < self.files.sent_below.get() && !Canary::SentPagesTruncated.is_active() {
+                self.volume().open_copy(&path, at.position).await?
+            } else {
+                self.volume().truncate_unshared(&path, at.position).await?
+            };
+            self.state.borrow_mut().segments.linked_end = if_linked(&self.io, &directory, at);
+            file.sync().await.map_err(|error| IoFailure::new("sync", &path, error))?;
+        }
+        let mut deleted: Vec<PathBuf> = Vec::new();
+        for &base_offset in gone {
+            // The snapshot at the new local start has replaced that of a segment with the same base offset.
+            let keeps_snapshot = base_offset == at.segment && self.is_remote(base_offset - 1);
+            for kind in
+                FileKind::ALL.into_iter().filter(|kind| !keeps_snapshot || *kind != FileKind::Snapshot)
+            {
+                let live = kind.path(&directory, base_offset);
+                self.volume().forget_files(&live);
+                let away = staged(&live, FileStage::Deleted);
+                match self.io.rename(&live, &away).await {
+                    Ok(()) => deleted.push(away),
+                    Err(error) if error.kind() == std::io::ErrorKind::NotFound => (),
+                    Err(error) => return Err(IoFailure::new("rename", &live, error)),
+                }
+            }
+        }
+        self.trim_transaction_indexes(at.offset).await?;
+        if self.is_tiered() {
+            self.unlist_snapshots_above(at.offset).await?;
+        }
+        sync(&self.io, &directory).await?;
+        let discarder = self.volume().discarder.clone();
+        self.io.spawn("segment deletion", async move { unlink_all(&discarder, deleted).await }).detach();
+        Ok(())
+    }
+}
+
+impl LogState {
+    /// Truncates the state to `at`. Returns the base offsets of the segment files after it.
+    fn truncate_to(&mut self, at: LogPosition, rebuilt: RebuiltProducers, now: Monotonic) -> Vec<i64> {
+        let gone = self.segments.split_after(at.segment);
+        let active = self.segments.active_mut();
+        active.bytes = at.position;
+        active.reopen(&self.options);
+        active.allocated = at.position;
+        (active.max_timestamp, active.untimed) = (None, false);
+        if at.position == 0 {
+            (active.first_timestamp_ms, active.started) = (None, None);
+        } else {
+            active.started.get_or_insert(now);
+        }
+        self.offsets.truncate_to(at);
+        self.epochs.truncate_from_end(at.offset);
+        self.producers.truncate_to(at.offset, rebuilt);
+        self.finish_truncation(at, gone)
+    }
+
+    /// Resets the state to an empty log at `at`. Returns the base offsets of all previous segment files.
+    fn truncate_fully(&mut self, at: LogPosition, predecessor: Predecessor) -> Vec<i64> {
+        let gone = self.segments.restart(Segment::new(at.segment, &self.options, 0));
+        let Predecessor { remote_start, epochs, state } = predecessor;
+        self.offsets.restart(Offset(remote_start.unwrap_or(at.offset)), at);
+        self.epochs = epochs;
+        self.producers.replace(state);
+        self.finish_truncation(at, gone)
+    }
+
+    fn finish_truncation(&mut self, at: LogPosition, gone: Vec<Segment>) -> Vec<i64> {
+        let is_changed = |segment| segment == at.segment || self.segments.find(segment).is_none();
+        self.unsynced.forget(is_changed);
+        self.indexes.forget(is_changed);
+        self.unsynced.note_trimmed(at.segment);
+        self.tail.forget_carry();
+        self.history.begin_truncation(at.offset);
+        self.forget_uploaded_end();
+        self.tier.iter_mut().for_each(|tier| tier.rolled.clear());
+        self.settle_transactions();
+        gone.iter().filter(|segment| segment.created).map(|segment| segment.base_offset).collect()
+    }
+}
+
+pub(crate) fn append_error(error: ReadError) -> AppendError {
+    match error {
+        ReadError::Io(failure) => failure.into(),
+        ReadError::Corrupt(corruption) => corruption.into(),
+        ReadError::Removed | ReadError::OutOfRange { .. } | ReadError::NoMemory { .. } => {
+            AppendError::Removed
+        }
+    }
+}

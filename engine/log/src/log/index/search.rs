@@ -1,0 +1,374 @@
+//! Index lookups by offset and by timestamp, and the rebuilding of missing or corrupt indexes.
+//!
+//! A closed segment's index is in its files. An open segment has its newest entries in memory. Those before
+//! `complete_from` are in the files, or, after a crash, are rebuilt on demand. An offset entry is only a
+//! hint, which is checked against the batch header at its position. The last time entry is checked against
+//! the batches before retention or a lookup relies on it. So a lost, torn or corrupt index makes a lookup
+//! slower, but not wrong.
+
+use std::rc::Rc;
+
+use super::reader::{IndexFile, StoredIndex};
+use super::writer::{WriteReason, entries_after};
+use crate::bounds::{COLD_CHUNK_BYTES, INDEX_BUILDS_BYTES_MAX, TIME_INDEX_VERIFIED_BYTES};
+use crate::error::{IoFailure, ReadError};
+use crate::format::index;
+use crate::format::segment_index::{BatchSpan, IndexBytes, SegmentIndexer};
+use crate::format::time_index::{self, TimeIndexView, TimestampOffset};
+use crate::log::read::slice::ColdSegment;
+use crate::log::read::walk::{Step, Walk};
+use crate::log::segment::state::limits;
+use crate::log::{FileKind, Index, Log, LogState, Phase};
+use crate::small_file::read_file;
+
+/// Why an index is being rebuilt.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Read,
+    /// A background rebuild, which a shutdown cancels.
+    Background,
+}
+
+impl Log {
+    /// The byte position in the segment at which a search for `offset` starts.
+    pub(crate) async fn position_hint(
+        self: &Rc<Self>,
+        segment: &ColdSegment,
+        offset: i64,
+    ) -> Result<u64, ReadError> {
+        let in_memory = || self.state.borrow().segments.find(segment.base_offset)?.position_hint(offset);
+        let mut position = in_memory().unwrap_or(0);
+        if position == 0 {
+            position = match self.stored_or_rebuilt(segment).await? {
+                Some(stored) => self.stored_position(segment, &stored, offset).await?,
+                None => in_memory().unwrap_or(0),
+            };
+        }
+        Ok(if position < segment.valid { position } else { 0 })
+    }
+
+    /// Two offsets in the segment at or before the first record with the timestamp. The earlier one is valid
+    /// even if one index entry is corrupt, which the segment data would not reveal.
+    pub(crate) async fn time_hints(
+        self: &Rc<Self>,
+        base_offset: i64,
+        timestamp_ms: i64,
+    ) -> Result<[i64; 2], ReadError> {
+        let mut hints = [base_offset; 2];
+        let Some(segment) = self.cold_segment_at(base_offset) else { return Ok(hints) };
+        let stored = self.stored_or_rebuilt(&segment).await?;
+        if let Some(stored) = stored {
+            match self.stored_offsets_before(&segment, &stored, timestamp_ms).await? {
+                Some(offsets) => hints = offsets,
+                None => self.rebuild_index(&segment).await,
+            }
+        }
+        if let Some(Index::Memory { bytes, .. }) =
+            self.state.borrow().segments.find(base_offset).map(|s| &s.index)
+        {
+            // Find the greatest entry strictly below the timestamp. All records before an entry have at most
+            // its timestamp.
+            let times =
+                entries_after(base_offset, &bytes.time_index, stored.and_then(|stored| stored.max_timestamp));
+            let entry = TimeIndexView::new(base_offset, times).lookup(timestamp_ms.saturating_sub(1));
+            hints = hints.map(|hint| hint.max(entry.offset));
+        }
+        Ok(hints)
+    }
+
+    /// The greatest timestamp of a segment.
+    pub(crate) async fn segment_max_timestamp(
+        self: &Rc<Self>,
+        base_offset: i64,
+    ) -> Result<Option<TimestampOffset>, ReadError> {
+        let known =
+            || self.state.borrow().segments.find(base_offset).and_then(|segment| segment.max_timestamp);
+        let is_closed = |state: &LogState| {
+            state.segments.find(base_offset).is_some_and(|segment| matches!(segment.index, Index::Files))
+        };
+        if known().is_some() && self.with_state(is_closed) {
+            return Ok(known());
+        }
+        let Some(segment) = self.cold_segment_at(base_offset) else { return Ok(None) };
+        let mut stored = self.stored_or_rebuilt(&segment).await?;
+        if let Some(found) = stored.filter(|stored| !stored.is_verified) {
+            if !self.is_max_timestamp(&segment, &found).await? {
+                self.distrust_index(base_offset, found.times);
+            } else if let Some(now) = self.state.borrow_mut().indexes.known.get_mut(&base_offset) {
+                now.is_verified |= now.max_timestamp == found.max_timestamp;
+            }
+            stored = self.stored_or_rebuilt(&segment).await?;
+        }
+        let max = later(stored.and_then(|stored| stored.max_timestamp), known());
+        // A segment that was truncated or replaced meanwhile has other records.
+        if segment.content == self.files.content()
+            && let Some(segment) = self.state.borrow_mut().segments.find_mut(base_offset)
+        {
+            (segment.max_timestamp, segment.untimed) = (max, max.is_none());
+        }
+        Ok(max)
+    }
+
+    /// Checks the last entry of a time index against the batch that it points to, some batches after it, and
+    /// those at the segment's end. An index that has lost its last entries makes the segment look older than
+    /// it is. Corrupt batches are skipped.
+    async fn is_max_timestamp(
+        self: &Rc<Self>,
+        segment: &ColdSegment,
+        stored: &StoredIndex,
+    ) -> Result<bool, ReadError> {
+        let entry = stored.max_timestamp;
+        let start = match entry {
+            Some(entry) => match self.seek(segment, entry.offset).await {
+                Ok(Some(found)) if found.max_timestamp == entry.timestamp => Some(found.position),
+                Ok(_) => return Ok(false),
+                Err(ReadError::Corrupt(_)) => None,
+                Err(error) => return Err(error),
+            },
+            None => Some(0),
+        };
+        let (timestamp, mut reached) = (entry.map_or(-1, |entry| entry.timestamp), 0);
+        let end = self.state.borrow().stored_bytes(segment);
+        let last = self.stored_position(segment, stored, i64::MAX).await?;
+        let mut is_max_timestamp = true;
+        for start in start.into_iter().chain([last]) {
+            let mut walk = Walk::new(self, segment, start.max(reached));
+            let (first, end) = (walk.chunk(), end.min(walk.position + TIME_INDEX_VERIFIED_BYTES));
+            while is_max_timestamp && walk.position < end {
+                match walk.next().await? {
+                    Some(Step::Batch(found)) => is_max_timestamp = found.max_timestamp <= timestamp,
+                    Some(Step::Damage { .. }) => (),
+                    None => break,
+                }
+            }
+            reached = walk.position;
+            self.cold.evict(segment.source(), first.saturating_sub(1)..walk.chunk() + 2);
+        }
+        // Evict the index blocks: retention runs this check once on every log, and must not fill the cache of
+        // an idle broker.
+        for file in [stored.offsets, stored.times] {
+            self.cold.indexes.forget(file.version, file.bytes);
+        }
+        Ok(is_max_timestamp)
+    }
+
+    /// All index entries of a closed segment: its files if they are sound, and otherwise from its batches.
+    pub(crate) async fn whole_index(self: &Rc<Self>, segment: &ColdSegment) -> Result<IndexBytes, ReadError> {
+        let stored = self.stored_or_rebuilt(segment).await?;
+        let is_all = self.state.borrow().stored_bytes(segment) == segment.valid;
+        if let Some(stored) = stored.filter(|_| is_all) {
+            let read = async |kind: FileKind, file: IndexFile| {
+                let bytes = read_file(&self.io, &self.path_of(kind, segment.base_offset)).await;
+                bytes.ok()?.filter(|bytes| bytes.len() == file.bytes)
+            };
+            if let Some(offset_index) = read(FileKind::Index, stored.offsets).await
+                && let Some(time_index) = read(FileKind::TimeIndex, stored.times).await
+            {
+                return Ok(IndexBytes { offset_index, time_index });
+            }
+        }
+        Ok(self.build_index(segment, segment.valid, Purpose::Read).await?.unwrap_or_default())
+    }
+
+    fn cold_segment_at(&self, base_offset: i64) -> Option<ColdSegment> {
+        self.cold_segment(base_offset).filter(|segment| segment.base_offset == base_offset)
+    }
+
+    /// The segment's index files, rebuilt if necessary. None if all entries are in memory, or the segment has changed.
+    async fn stored_or_rebuilt(
+        self: &Rc<Self>,
+        segment: &ColdSegment,
+    ) -> Result<Option<StoredIndex>, ReadError> {
+        if self.state.borrow().stored_bytes(segment) == 0 {
+            return Ok(None);
+        }
+        if let Some(stored) = self.state.borrow().indexes.known.get(&segment.base_offset) {
+            return Ok(Some(*stored));
+        }
+        // Boxed, because it is rare and would enlarge the future of every read.
+        Box::pin(self.complete_index(segment, Purpose::Read)).await?;
+        let state = self.state.borrow();
+        Ok(state.indexes.known.get(&segment.base_offset).copied().filter(|_| state.stored_bytes(segment) > 0))
+    }
+
+    /// Opens the index files, unless they are already open or known to be unusable. It reads no segment data.
+    pub(super) async fn stored_index(&self, segment: &ColdSegment) -> Result<Option<StoredIndex>, IoFailure> {
+        let base_offset = segment.base_offset;
+        let view = || {
+            let state = self.state.borrow();
+            let is_closed = state.segments.find(base_offset).is_some_and(|s| matches!(s.index, Index::Files));
+            let may_open =
+                (is_closed || self.indexer.indexed.get()) && !state.indexes.corrupt.contains(&base_offset);
+            (state.indexes.known.get(&base_offset).copied(), may_open, state.stored_bytes(segment))
+        };
+        let before @ (known, may_open, covered) = view();
+        if known.is_some() || !may_open || covered == 0 {
+            return Ok(known);
+        }
+        let opened = self.open_index(segment, covered).await?;
+        if let Some(opened) = opened.filter(|_| view() == before && segment.content == self.files.content()) {
+            self.state.borrow_mut().indexes.known.insert(base_offset, opened);
+        }
+        Ok(view().0)
+    }
+
+    /// Marks the index that `file` belongs to as corrupt, so that it is rebuilt on its next use.
+    pub(super) fn distrust_index(&self, base_offset: i64, file: IndexFile) {
+        let mut state = self.state.borrow_mut();
+        if state.indexes.known.get(&base_offset).is_some_and(|now| [now.offsets, now.times].contains(&file)) {
+            tracing::warn!("Found a corrupted index of {}, segment {base_offset}", self.name);
+            state.indexes.known.remove(&base_offset);
+            state.indexes.corrupt.insert(base_offset);
+        }
+    }
+
+    /// Rebuilds an index that has returned a wrong result.
+    pub(crate) async fn rebuild_index(self: &Rc<Self>, segment: &ColdSegment) {
+        let stored = self.state.borrow().indexes.known.get(&segment.base_offset).copied();
+        let Some(stored) = stored.filter(|_| segment.content == self.files.content()) else { return };
+        self.distrust_index(segment.base_offset, stored.offsets);
+        if let Err(error) = self.stored_or_rebuilt(segment).await {
+            tracing::warn!(
+                "Failed to rebuild the index of {}, segment {}: {error}",
+                self.name,
+                segment.base_offset
+            );
+        }
+    }
+
+    /// Rebuilds a missing index in the background. A segment that was reopened after a crash is closed
+    /// without an index. During recovery, which has no journals, the rebuild is left to the first reader.
+    pub(crate) fn rebuild_index_in_background(self: &Rc<Self>, base_offset: i64) {
+        let is_stored = self.state.borrow().indexes.known.contains_key(&base_offset);
+        if is_stored || self.is_closing() || self.volume().journals().next().is_none() {
+            return;
+        }
+        let log = Rc::clone(self);
+        let rebuild = async move {
+            let complete = async || match log.cold_segment_at(base_offset) {
+                Some(segment) => log.complete_index(&segment, Purpose::Background).await,
+                None => Ok(()),
+            };
+            if let Err(error @ ReadError::Io(_)) = log.consistent(complete).await {
+                tracing::warn!("Failed to build the index of {}, segment {base_offset}: {error}", log.name);
+            }
+        };
+        self.io.spawn("index rebuild", rebuild).detach();
+    }
+
+    /// Ensures that the index, in files and memory together, covers the segment from its start.
+    async fn complete_index(
+        self: &Rc<Self>,
+        segment: &ColdSegment,
+        purpose: Purpose,
+    ) -> Result<(), ReadError> {
+        let missing = || {
+            let state = self.state.borrow();
+            let is_missing = !state.indexes.known.contains_key(&segment.base_offset);
+            if is_missing && segment.content == self.files.content() {
+                state.stored_bytes(segment)
+            } else {
+                0
+            }
+        };
+        if self.stored_index(segment).await?.is_some() || missing() == 0 {
+            return Ok(());
+        }
+        let _lock = self.indexer.rebuilding.acquire(1).await;
+        // Loop, because an open segment may be closed during the rebuild, and then its whole index is missing.
+        while let bytes @ 1.. = missing() {
+            let entries = bytes / u64::from(self.options().index_interval_bytes.max(64));
+            let expected = entries * (index::ENTRY_BYTES + time_index::ENTRY_BYTES) as u64;
+            let expected = usize::try_from(expected).unwrap_or(usize::MAX).clamp(1, INDEX_BUILDS_BYTES_MAX);
+            let _memory = segment.volume.index_builds.acquire(expected).await;
+            tracing::info!("Rebuilding the index of {}, segment {}", self.name, segment.base_offset);
+            let Some(fresh) = self.cold_segment_at(segment.base_offset) else { break };
+            let Some(front) = self.build_index(&fresh, bytes, purpose).await? else { break };
+            let _writer = self.indexer.lock.acquire(1).await;
+            if missing() == bytes {
+                self.install_index(segment.base_offset, front).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Builds the index entries for the batches below byte `to`. None if a shutdown cancels it.
+    async fn build_index(
+        self: &Rc<Self>,
+        segment: &ColdSegment,
+        to: u64,
+        purpose: Purpose,
+    ) -> Result<Option<IndexBytes>, ReadError> {
+        let mut indexer = SegmentIndexer::new(segment.base_offset, limits(&self.options()));
+        let mut bytes = IndexBytes::default();
+        let (mut walk, mut chunk) = (Walk::new(self, segment, 0), 0);
+        while walk.position < to {
+            if purpose == Purpose::Background && self.is_closing() {
+                return Ok(None);
+            }
+            let Some(step) = walk.next().await? else { break };
+            if let Step::Batch(found) = step {
+                let position = u32::try_from(found.position).unwrap_or(u32::MAX);
+                let span = BatchSpan {
+                    last_offset: found.last_offset,
+                    max_timestamp: found.max_timestamp,
+                    position,
+                };
+                // If the index is full, later batches are found by scanning from the last entry.
+                let _ = indexer.append(span, &mut bytes);
+            }
+            if walk.chunk() > chunk {
+                self.evict_and_read_ahead(segment, chunk..walk.chunk());
+                chunk = walk.chunk();
+            }
+        }
+        self.cold.evict(segment.source(), chunk..to.div_ceil(COLD_CHUNK_BYTES as u64));
+        let _ = indexer.finish(&mut bytes);
+        Ok(Some(bytes))
+    }
+
+    /// Prepends rebuilt entries to those in memory. For a closed segment they are written to its files, or
+    /// stay in memory if that fails.
+    async fn install_index(self: &Rc<Self>, base_offset: i64, mut front: IndexBytes) {
+        let is_closed = {
+            let (options, mut state) = (self.options(), self.state.borrow_mut());
+            state.indexes.corrupt.remove(&base_offset);
+            let Some(segment) = state.segments.find_mut(base_offset) else { return };
+            let mut known = None;
+            if let Index::Memory { bytes, indexer, .. } = &segment.index {
+                let last = TimeIndexView::new(base_offset, &front.time_index).last();
+                front.offset_index.extend_from_slice(&bytes.offset_index);
+                front.time_index.extend_from_slice(entries_after(base_offset, &bytes.time_index, last));
+                known = indexer.max_timestamp();
+            }
+            segment.index_from(&options, Some(front));
+            segment.max_timestamp = later(segment.max_timestamp, known);
+            if let (Index::Memory { indexer, .. }, Some(max)) = (&mut segment.index, segment.max_timestamp) {
+                indexer.note_max(max);
+            }
+            segment.phase == Phase::Closed
+        };
+        if is_closed && let Err(failure) = self.write_index(base_offset, WriteReason::Closed).await {
+            tracing::warn!("Failed to write the index of {}, segment {base_offset}: {failure}", self.name);
+        }
+        self.count_all_index_entries();
+    }
+}
+
+impl LogState {
+    /// The length of the segment's prefix whose index entries are not in memory.
+    fn stored_bytes(&self, segment: &ColdSegment) -> u64 {
+        self.segments.find(segment.base_offset).map_or(0, |segment| match segment.index {
+            Index::Memory { complete_from, .. } => complete_from,
+            Index::Files => segment.bytes,
+        })
+    }
+}
+
+/// The later of two timestamps; the first if they are equal.
+pub(super) fn later(one: Option<TimestampOffset>, two: Option<TimestampOffset>) -> Option<TimestampOffset> {
+    match (one, two) {
+        (Some(a), Some(b)) if b.timestamp > a.timestamp => Some(b),
+        (a, b) => a.or(b),
+    }
+}

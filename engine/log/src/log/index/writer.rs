@@ -1,0 +1,276 @@
+//! Writes a segment's index entries from memory to `.index` and `.timeindex`: when the segment is closed, at
+//! shutdown, and when the shard's entries take too much memory. It never reads the segment.
+//!
+//! Entries are appended to the existing files. After a crash, recovery does not trust the files of a segment
+//! that was open.
+
+use std::io::ErrorKind;
+use std::path::Path;
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use super::reader::{IndexFile, StoredIndex};
+use super::search::later;
+use crate::error::IoFailure;
+use crate::format::index;
+use crate::format::segment_index::IndexBytes;
+use crate::format::time_index::{self, TimeIndexView, TimestampOffset};
+use crate::io::OpenMode;
+use crate::log::segment::state::limits;
+use crate::log::{FileKind, Index, Log, Phase, Segment};
+use crate::small_file::{create_with, read_file, rename_into_place, replace_file, unlink};
+
+const KINDS: [FileKind; 2] = [FileKind::Index, FileKind::TimeIndex];
+
+/// The reason for writing index entries.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WriteReason {
+    /// To free memory. Nothing is synced.
+    Spill,
+    /// The segment is being closed. The files are synced, and the caller syncs the directory.
+    Closing,
+    /// The segment was closed earlier. The files and the directory are synced.
+    Closed,
+    /// The broker shuts down. The files are synced, and the log's next sync covers the directory.
+    Shutdown,
+}
+
+impl WriteReason {
+    fn is_final(self) -> bool {
+        matches!(self, WriteReason::Closing | WriteReason::Closed)
+    }
+}
+
+impl Log {
+    /// Updates the memory accounting for the open segments' index entries. Flushes call it, to keep it off
+    /// the append path.
+    pub(crate) fn count_open_index_entries(&self) {
+        self.indexer
+            .open_entries
+            .set(self.state.borrow().segments.open().iter().map(Segment::memory_bytes).sum());
+    }
+
+    /// Updates the memory accounting for all index entries, including those of closed segments whose files
+    /// could not be written.
+    pub(crate) fn count_all_index_entries(&self) {
+        self.count_open_index_entries();
+        let all: usize = self.state.borrow().segments.iter().map(Segment::memory_bytes).sum();
+        self.indexer.closed_entries.set(all - self.indexer.open_entries.bytes());
+    }
+
+    /// The memory of the index entries that are not written to a file, as last counted.
+    pub fn index_entry_bytes(&self) -> usize {
+        self.indexer.open_entries.bytes() + self.indexer.closed_entries.bytes()
+    }
+
+    /// Writes the in-memory index entries to files, unless the log is already writing or rebuilding an index.
+    ///
+    /// # Errors
+    /// The first failed write. Its entries stay in memory.
+    pub async fn spill_indexes(self: &Rc<Self>) -> Result<(), IoFailure> {
+        let Some(_permits) = self.indexer.rebuilding.try_acquire(1).zip(self.indexer.lock.try_acquire(1))
+        else {
+            return Ok(());
+        };
+        let held: Vec<(i64, Phase)> = self.with_state(|state| {
+            let held = state.segments.iter().filter(|segment| segment.created && segment.memory_bytes() > 0);
+            held.map(|segment| (segment.base_offset, segment.phase)).collect()
+        });
+        for (base_offset, phase) in held {
+            let reason = if phase == Phase::Closed { WriteReason::Closed } else { WriteReason::Spill };
+            self.write_index(base_offset, reason).await?;
+        }
+        self.count_all_index_entries();
+        Ok(())
+    }
+
+    /// Writes a segment's in-memory index entries. The caller holds the index lock. If the earlier entries are
+    /// unknown, the segment is left without index files: Thalweg and Kafka both rebuild them.
+    pub(crate) async fn write_index(
+        self: &Rc<Self>,
+        base_offset: i64,
+        reason: WriteReason,
+    ) -> Result<(), IoFailure> {
+        let Some(segment) = self.cold_segment(base_offset).filter(|_| !self.is_removed()) else {
+            return Ok(());
+        };
+        let before = self.stored_index(&segment).await?;
+        let (entries, complete_from, reached) = {
+            let mut state = self.state.borrow_mut();
+            let Some(Segment {
+                index: Index::Memory { indexer, bytes, complete_from }, bytes: reached, ..
+            }) = state.segments.find_mut(base_offset)
+            else {
+                return Ok(());
+            };
+            // Ignore a full index: missing entries only make a lookup scan more.
+            let _ = indexer.finish(bytes);
+            (bytes.clone(), *complete_from, *reached)
+        };
+        let stored = match before {
+            _ if complete_from == 0 => Some(self.create_index(base_offset, &entries, reason).await?),
+            Some(before) => self.extend_index(base_offset, before, &entries, reason).await?,
+            None => None,
+        };
+        if reason == WriteReason::Spill {
+            self.indexer.indexed.set(false);
+        }
+        if stored.is_none() {
+            self.remove_index(base_offset, reason).await?;
+        }
+        let state = &mut *self.state.borrow_mut();
+        let Some(segment) = state.segments.find_mut(base_offset) else { return Ok(()) };
+        if reason.is_final() {
+            // The greatest timestamp seen since startup may not cover the whole segment, so keep only a verified one.
+            let verified = stored.filter(|stored| stored.is_verified);
+            (segment.index, segment.max_timestamp) = (Index::Files, verified.and_then(|s| s.max_timestamp));
+        } else if let Index::Memory { bytes, complete_from, .. } = &mut segment.index {
+            bytes.offset_index = bytes.offset_index[entries.offset_index.len()..].to_vec();
+            bytes.time_index = bytes.time_index[entries.time_index.len()..].to_vec();
+            *complete_from = reached;
+        }
+        state.indexes.corrupt.remove(&base_offset);
+        match stored {
+            Some(stored) => state.indexes.known.insert(base_offset, stored),
+            None => state.indexes.known.remove(&base_offset),
+        };
+        Ok(())
+    }
+
+    async fn create_index(
+        &self,
+        base_offset: i64,
+        entries: &IndexBytes,
+        reason: WriteReason,
+    ) -> Result<StoredIndex, IoFailure> {
+        for (kind, content) in KINDS.into_iter().zip([&entries.offset_index, &entries.time_index]) {
+            let (path, bytes) = (self.path_of(kind, base_offset), Bytes::copy_from_slice(content));
+            if reason.is_final() {
+                rename_into_place(&self.io, &path, bytes).await?;
+                continue;
+            }
+            // Unlink the old file instead of truncating it, because a backup may have a hard link to it.
+            unlink(&self.io, &path).await?;
+            let file = create_with(&self.io, &path, bytes).await?;
+            if reason == WriteReason::Shutdown && !content.is_empty() {
+                file.sync().await.map_err(|error| IoFailure::new("sync", &path, error))?;
+            }
+        }
+        self.settle_index_names(reason).await?;
+        Ok(StoredIndex {
+            offsets: self.index_file_of(entries.offset_index.len()),
+            times: self.index_file_of(entries.time_index.len()),
+            max_timestamp: TimeIndexView::new(base_offset, &entries.time_index).last(),
+            is_verified: true,
+        })
+    }
+
+    /// Appends as many entries as `segment.index.bytes` allows, and always the greatest timestamp. None if a
+    /// file is missing or has shrunk.
+    async fn extend_index(
+        &self,
+        base_offset: i64,
+        before: StoredIndex,
+        entries: &IndexBytes,
+        reason: WriteReason,
+    ) -> Result<Option<StoredIndex>, IoFailure> {
+        let bytes_max = limits(&self.options()).index_bytes_max;
+        let room = |file: IndexFile, entry: usize| bytes_max.saturating_sub(file.bytes) / entry * entry;
+        let offsets = &entries.offset_index;
+        let offsets = &offsets[..offsets.len().min(room(before.offsets, index::ENTRY_BYTES))];
+        let times = entries_after(base_offset, &entries.time_index, before.max_timestamp);
+        let greatest = TimeIndexView::new(base_offset, times).last();
+        let (times, times_at) = match room(before.times, time_index::ENTRY_BYTES) {
+            0 if greatest.is_some() => {
+                let at = before.times.bytes.saturating_sub(time_index::ENTRY_BYTES);
+                (&times[times.len() - time_index::ENTRY_BYTES..], at)
+            }
+            room => (&times[times.len().saturating_sub(room)..], before.times.bytes),
+        };
+        let is_synced = reason != WriteReason::Spill;
+        // There is nothing to write. An index found at startup is durable, but one that this process has
+        // created may need a sync.
+        if offsets.is_empty()
+            && times.is_empty()
+            && self.end_at_open() == Some(self.end())
+            && self.indexer.indexed.get()
+        {
+            return Ok(Some(before));
+        }
+        for (kind, (content, at)) in
+            KINDS.into_iter().zip([(offsets, before.offsets.bytes), (times, times_at)])
+        {
+            if !self.write_entries(&self.path_of(kind, base_offset), content, at, is_synced).await? {
+                return Ok(None);
+            }
+        }
+        self.settle_index_names(reason).await?;
+        Ok(Some(StoredIndex {
+            offsets: self.index_file_of(before.offsets.bytes + offsets.len()),
+            times: self.index_file_of(times_at + times.len()),
+            max_timestamp: later(before.max_timestamp, greatest),
+            is_verified: before.is_verified || greatest.is_some(),
+        }))
+    }
+
+    /// Writes `entries` at byte `at`. Returns false if the file is missing or ends before `at`.
+    async fn write_entries(
+        &self,
+        path: &Path,
+        entries: &[u8],
+        at: usize,
+        is_synced: bool,
+    ) -> Result<bool, IoFailure> {
+        let failed = |what| move |error| IoFailure::new(what, path, error);
+        let file = match self.io.open(path, OpenMode::WriteBehind).await {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
+            opened => opened.map_err(failed("open"))?,
+        };
+        if file.len().map_err(failed("stat"))? < at as u64 {
+            return Ok(false);
+        }
+        if !entries.is_empty() && file.users().is_ok_and(|users| users.hard_links > 1) {
+            // Copy on write: a broker that uses the other hard link would write different entries at the same position.
+            let before = read_file(&self.io, path).await?.unwrap_or_default();
+            let Some(before) = before.get(..at) else { return Ok(false) };
+            return replace_file(&self.io, path, [before, entries].concat().into()).await.map(|()| true);
+        }
+        file.write_at(Bytes::copy_from_slice(entries), at as u64, false).await.map_err(failed("write"))?;
+        if is_synced && at + entries.len() > 0 {
+            file.sync().await.map_err(failed("sync"))?;
+        }
+        Ok(true)
+    }
+
+    /// Deletes the index files, because stale ones from an earlier shutdown would be mistaken for the segment's index.
+    async fn remove_index(&self, base_offset: i64, reason: WriteReason) -> Result<(), IoFailure> {
+        for kind in KINDS {
+            unlink(&self.io, &self.path_of(kind, base_offset)).await?;
+        }
+        self.settle_index_names(reason).await
+    }
+
+    async fn settle_index_names(&self, reason: WriteReason) -> Result<(), IoFailure> {
+        match reason {
+            WriteReason::Spill | WriteReason::Closing => Ok(()),
+            WriteReason::Closed => self.sync_directory().await,
+            WriteReason::Shutdown => {
+                self.state.borrow_mut().unsynced.note_name();
+                Ok(())
+            }
+        }
+    }
+
+    fn index_file_of(&self, bytes: usize) -> IndexFile {
+        IndexFile { version: self.cold.new_key(), bytes }
+    }
+}
+
+/// The time entries that are later than `last`. The others were created without knowing the segment's earlier
+/// timestamps.
+pub(super) fn entries_after(base_offset: i64, times: &[u8], last: Option<TimestampOffset>) -> &[u8] {
+    let is_earlier = |entry: &TimestampOffset| last.is_some_and(|last| entry.timestamp <= last.timestamp);
+    &times[TimeIndexView::new(base_offset, times).iter().take_while(is_earlier).count()
+        * time_index::ENTRY_BYTES..]
+}

@@ -1,0 +1,166 @@
+//! A log as the sum of its owners. Those here have locks and flags that tasks use across yields; the others are in its state.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use super::append::Appender;
+use super::files::Files;
+use super::flush::Flusher;
+use super::index::Indexer;
+use super::read::Reader;
+use super::replica::Replica;
+use super::tail::Tail;
+use super::watch::Progress;
+use super::{ColdCache, Isolation, LogOptions, LogSeed, LogState, Segment, SegmentSeed, TailCache};
+use crate::id::{PartitionId, TopicPartition};
+use crate::reactor::Io;
+use crate::volume::Volume;
+
+/// One partition's log; see the module documentation.
+pub struct Log {
+    pub(super) id: PartitionId,
+    pub(super) name: TopicPartition,
+    pub(super) io: Io,
+    pub(super) cold: Rc<ColdCache>,
+    pub(super) tails: Rc<TailCache>,
+    pub(super) state: RefCell<LogState>,
+    pub(super) appender: Appender,
+    pub(super) flusher: Flusher,
+    pub(super) files: Files,
+    pub(super) indexer: Indexer,
+    pub(super) reader: Reader,
+    pub(super) replica: Replica,
+    pub(super) progress: Progress,
+}
+
+impl Log {
+    /// Opens a log from its recovered state.
+    ///
+    /// # Panics
+    /// If the seed has no id or name, which is a bug in recovery.
+    pub fn open(
+        mut seed: LogSeed,
+        volume: Rc<Volume>,
+        cold: Rc<ColdCache>,
+        tails: Rc<TailCache>,
+        options: Arc<LogOptions>,
+        leader_epoch: i32,
+    ) -> Rc<Log> {
+        let (Some(id), Some(name)) = (seed.id, seed.name.take()) else { panic!("a log without identity") };
+        let tail = Tail::with_chunks_of(tails.chunk_bytes());
+        Rc::new(Log {
+            id,
+            name,
+            io: volume.io().clone(),
+            appender: Appender::new(),
+            flusher: Flusher::new(),
+            files: Files::new(seed.directory.clone(), Rc::clone(&volume), cold.new_key()),
+            indexer: Indexer::new(&cold.indexes, seed.indexed),
+            reader: Reader::default(),
+            replica: Replica::new(&seed, leader_epoch),
+            progress: Progress::default(),
+            state: RefCell::new(LogState::recovered(seed, &volume, tail, options)),
+            cold,
+            tails,
+        })
+    }
+
+    pub fn id(&self) -> PartitionId {
+        self.id
+    }
+
+    pub fn name(&self) -> &TopicPartition {
+        &self.name
+    }
+
+    pub fn io(&self) -> &Io {
+        &self.io
+    }
+
+    pub fn options(&self) -> Arc<LogOptions> {
+        Arc::clone(&self.state.borrow().options)
+    }
+
+    /// The lowest offset of the log, on disk or [in remote storage](Self::is_remote).
+    pub fn log_start(&self) -> i64 {
+        self.state.borrow().log_start()
+    }
+
+    /// The log start offset that survives a crash. It follows [`log_start`](Self::log_start) with the next checkpoint.
+    pub fn durable_log_start(&self) -> i64 {
+        self.state.borrow().offsets.durable_start().0
+    }
+
+    /// The offset after the last one that consumers may see.
+    pub fn high_watermark(&self) -> i64 {
+        self.state.borrow().high_watermark()
+    }
+
+    /// The offset after the last batch, committed or not.
+    pub fn end(&self) -> i64 {
+        self.state.borrow().end()
+    }
+
+    /// The total size of the log's segments.
+    pub fn size_bytes(&self) -> u64 {
+        self.state.borrow().segments.bytes()
+    }
+
+    /// The number of segments, including the active one.
+    pub fn segment_count(&self) -> usize {
+        self.state.borrow().segments.len()
+    }
+
+    /// Heap bytes of tail chunks and indexes.
+    pub fn memory_bytes(&self) -> usize {
+        let state = self.state.borrow();
+        state.tail.memory_bytes() + state.segments.iter().map(Segment::memory_bytes).sum::<usize>()
+    }
+
+    /// The last stable offset (LSO): the first offset of the earliest open transaction, or else the high watermark.
+    pub fn last_stable_offset(&self) -> i64 {
+        self.state.borrow().visible_end(Isolation::Committed)
+    }
+
+    /// The offset after the last record that is visible at this isolation level.
+    pub fn visible_end(&self, isolation: Isolation) -> i64 {
+        self.state.borrow().visible_end(isolation)
+    }
+
+    /// The state from which another `Log` can continue. Valid only when everything is written and synced.
+    pub fn to_seed(&self) -> LogSeed {
+        let state = self.state.borrow();
+        let created = state.segments.iter().filter(|segment| segment.created);
+        LogSeed {
+            id: Some(self.id),
+            name: Some(self.name.clone()),
+            directory: self.directory(),
+            // With a durability below `Disk`, a new log start offset may survive a crash that loses the
+            // records below it.
+            log_start: state.local_start().min(state.end()),
+            segments: created.map(|s| SegmentSeed { base_offset: s.base_offset, bytes: s.bytes }).collect(),
+            active_base: state.active().base_offset,
+            end_offset: state.end(),
+            epochs: state.stored_epochs(),
+            producers: state.producers.table.clone(),
+            indexed: self.indexer.indexed.get(),
+            cleaned: state.history.cleaned,
+            moves: state.history.moves,
+            transactions: state.producers.transactions.clone(),
+            corruption: None,
+            left_out: None,
+            told: state.offsets.external_high_watermark(),
+        }
+    }
+
+    /// Runs `view` on the log's state, for example to build a checkpoint.
+    pub fn with_state<R>(&self, view: impl FnOnce(&LogState) -> R) -> R {
+        view(&self.state.borrow())
+    }
+
+    /// The offset after the last record that is as durable on this broker as the topic requires.
+    pub fn committed(&self) -> i64 {
+        self.state.borrow().offsets.committed().0
+    }
+}

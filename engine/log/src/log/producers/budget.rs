@@ -1,0 +1,122 @@
+//! The memory limit for the producer state of a broker's logs, which all shards share.
+//!
+//! Invariant: the limit only refuses a producer's first batch to a partition. State that is recovered or
+//! replicated is always kept, and counted, because a forgotten producer's retry would be stored twice.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use super::LogProducers;
+use crate::bounds::{PRODUCER_STATE_BYTES, REFUSED_PRODUCER_WINDOW};
+use crate::error::IoFailure;
+use crate::io::Monotonic;
+use crate::log::{Log, LogState};
+use crate::state::producer::ProducerSequence;
+
+/// The memory that producer state takes, and its limit.
+#[derive(Debug)]
+pub struct ProducerBudget {
+    bytes_max: usize,
+    /// Each producer counts once for each of its partitions.
+    entries: AtomicUsize,
+}
+
+impl ProducerBudget {
+    /// A budget of `bytes_max` (`producer.state.bytes`), for
+    /// [`Storage::set_producer_budget`](crate::storage::Storage::set_producer_budget).
+    pub fn new(bytes_max: usize) -> Arc<ProducerBudget> {
+        Arc::new(ProducerBudget { bytes_max, entries: AtomicUsize::new(0) })
+    }
+
+    /// The estimated memory of all producer state, bytes.
+    pub fn used_bytes(&self) -> usize {
+        self.entries.load(Ordering::Relaxed) * PRODUCER_STATE_BYTES
+    }
+
+    /// The limit, bytes.
+    pub fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+}
+
+/// One log's share of a budget, which is released on drop.
+pub(super) struct ProducerCharge {
+    budget: Arc<ProducerBudget>,
+    entries: usize,
+    /// When the log last refused a producer because the budget was used up.
+    refused_at: Option<Monotonic>,
+}
+
+impl ProducerCharge {
+    fn set(&mut self, entries: usize) {
+        let before = std::mem::replace(&mut self.entries, entries);
+        if entries > before {
+            self.budget.entries.fetch_add(entries - before, Ordering::Relaxed);
+        } else if entries < before {
+            self.budget.entries.fetch_sub(before - entries, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Drop for ProducerCharge {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+impl Log {
+    pub fn charge_producers_to(&self, budget: &Arc<ProducerBudget>) {
+        let mut state = self.state.borrow_mut();
+        state.producers.charge =
+            Some(ProducerCharge { budget: Arc::clone(budget), entries: 0, refused_at: None });
+        state.producers.recharge();
+    }
+
+    /// Checks that the producer is known, or that there is memory for it. The broker's own topics are exempt.
+    pub(crate) fn admit_producer(
+        &self,
+        state: &mut LogState,
+        claim: &ProducerSequence,
+    ) -> Result<(), IoFailure> {
+        let Some(ProducerCharge { budget, refused_at, .. }) = &mut state.producers.charge else {
+            return Ok(());
+        };
+        let (used_bytes, now) = (budget.used_bytes(), self.io.cached_now());
+        let has_room = used_bytes + PRODUCER_STATE_BYTES <= budget.bytes_max;
+        // A later batch of a refused producer would overtake the retry of its first.
+        let may_overtake =
+            claim.base_sequence > 0 && refused_at.is_some_and(|at| now.since(at) < REFUSED_PRODUCER_WINDOW);
+        if has_room && !may_overtake
+            || state.options.uses_reserve
+            || state.producers.table.epoch(claim.producer_id).is_some()
+        {
+            return Ok(());
+        }
+        if !has_room {
+            *refused_at = Some(now);
+        }
+        let what = format!(
+            "producer state takes {used_bytes} of {} bytes. Raise producer.state.bytes, or lower producer.id.expiration.ms",
+            budget.bytes_max
+        );
+        Err(IoFailure::new(
+            "add a producer to",
+            self.directory(),
+            io::Error::new(io::ErrorKind::OutOfMemory, what),
+        ))
+    }
+}
+
+impl LogProducers {
+    /// Updates the budget after producers were added or removed.
+    pub(super) fn recharge(&mut self) {
+        if let Some(charge) = &mut self.charge {
+            charge.set(self.table.count());
+        }
+    }
+
+    pub fn release_charge(&mut self) {
+        self.charge = None;
+    }
+}

@@ -1,0 +1,70 @@
+//! A log's idempotent producers and their transactions.
+//!
+//! Invariant: the state reflects every batch up to the log end offset, committed or not. It changes in the same step as that offset,
+//! so it needs no lock.
+
+pub(super) mod budget;
+pub(super) mod rebuild;
+pub(super) mod rescan;
+mod snapshot;
+pub(super) mod verification;
+
+use std::ops::Range;
+
+use self::budget::ProducerCharge;
+use super::{Log, Produced, ProducerEntry, ProducerState, Producers, Transactions};
+use crate::format::transaction_index::AbortedTransaction;
+use crate::state::produced::BatchOffsets;
+use crate::state::producer_snapshot;
+
+#[derive(Default)]
+pub(crate) struct LogProducers {
+    pub table: Producers,
+    pub transactions: Transactions,
+    /// None if their memory is not limited.
+    charge: Option<ProducerCharge>,
+}
+
+impl LogProducers {
+    pub fn is_empty(&self) -> bool {
+        self.table.is_empty() && self.transactions.is_empty()
+    }
+
+    pub fn note(&mut self, produced: Produced, place: BatchOffsets, now_ms: i64) {
+        produced.note(&mut self.table, &mut self.transactions, place, now_ms);
+        self.recharge();
+    }
+
+    /// Forgets the producers that have been idle for `idle_ms` and have no open transaction.
+    pub fn expire(&mut self, now_ms: i64, idle_ms: u64) {
+        self.table.expire(now_ms, idle_ms, |id| self.transactions.of_producer(id).is_some());
+        self.recharge();
+    }
+
+    pub fn replace(&mut self, state: ProducerState) {
+        (self.table, self.transactions) = (state.producers, state.transactions);
+        self.recharge();
+    }
+
+    /// Encodes the state as the snapshot at `offset`.
+    pub fn snapshot(&self, offset: i64) -> Vec<u8> {
+        producer_snapshot::encode(&self.table, &self.transactions, offset)
+    }
+}
+
+impl Log {
+    /// The aborted transactions that have records in a range of offsets.
+    pub fn aborted_in(&self, offsets: Range<i64>) -> Vec<AbortedTransaction> {
+        self.state.borrow().producers.transactions.aborted_in(offsets)
+    }
+
+    /// The first offset of a producer's open transaction.
+    pub fn open_transaction_offset(&self, producer_id: i64) -> Option<i64> {
+        self.state.borrow().producers.transactions.of_producer(producer_id)
+    }
+
+    /// The producers whose state is kept, in order of their ids.
+    pub fn active_producers(&self) -> Vec<ProducerEntry> {
+        self.state.borrow().producers.table.entries().into_iter().cloned().collect()
+    }
+}

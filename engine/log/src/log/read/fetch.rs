@@ -1,0 +1,144 @@
+//! Serves a fetch with a range of a segment file, if the page cache has batches that need no validation (`trusted`).
+//!
+//! Invariant: a range lies below the high watermark, so only an unclean leader election truncates it. The log
+//! remembers the highest offset that it has sent this way, because a socket may hold the pages indefinitely.
+
+use std::rc::Rc;
+
+use super::slice::ColdSegment;
+use crate::bounds::{CACHED_READ_COST_SHARE, COLD_CHUNK_BYTES, LARGE_BATCH_BYTES, SEND_FILE_BYTES_MIN};
+use crate::error::ReadError;
+use crate::log::cold::trusted::Trust;
+use crate::log::{FileRange, Isolation, Log, LogSlice, ReadRequest};
+use crate::reactor::File;
+use crate::span::{Limit, Span};
+
+/// A file range that may be returned to a fetch, if it is still in the page cache.
+struct Candidate {
+    segment: ColdSegment,
+    /// If the fetch offset lies within a span, the batches up to this offset are read into memory.
+    prefix_end: i64,
+    span: Span,
+    trust: Trust,
+}
+
+impl Log {
+    /// As [`read_isolated`](Self::read_isolated), for a reader whose connection has no TLS. The batches of the range, if there is one,
+    /// follow the slice's bytes. The slice's `total_bytes` and `next_offset` include them.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn fetch(
+        self: &Rc<Self>,
+        request: ReadRequest,
+        isolation: Isolation,
+    ) -> Result<(LogSlice, Option<FileRange>), ReadError> {
+        // Boxed, because most fetches read the tail.
+        if let Some(candidate) = self.candidate(&request, isolation)
+            && let Some((slice, range)) = Box::pin(self.fetch_range(candidate, request, isolation)).await?
+        {
+            return Ok((slice, Some(range)));
+        }
+        let (content, is_cold) = (self.files.content(), !self.is_in_tail(request.offset));
+        let mut slice = self.read_isolated(request, isolation).await?;
+        if !is_cold || slice.total_bytes < SEND_FILE_BYTES_MIN {
+            return Ok((slice, None));
+        }
+        let range = Box::pin(self.move_to_file_range(&mut slice, request.offset, content)).await;
+        Ok((slice, range))
+    }
+
+    /// Replaces the batches that a read has just validated with a file range, which saves copying them into the socket.
+    async fn move_to_file_range(&self, slice: &mut LogSlice, offset: i64, content: u64) -> Option<FileRange> {
+        let segment = self.cold_segment(offset).filter(|segment| segment.content == content)?;
+        let limit = Limit {
+            bytes_max: LARGE_BATCH_BYTES,
+            first_bytes_max: 0,
+            end_offset: slice.next_offset.min(slice.high_watermark),
+            end_position: segment.valid,
+        };
+        let candidate = self.candidate_within(segment, offset, limit)?;
+        let kept_bytes = slice.total_bytes.checked_sub(candidate.span.bytes as usize)?;
+        if candidate.span.next_offset != slice.next_offset {
+            return None;
+        }
+        let file = candidate.segment.volume.files.open_buffered(&candidate.segment.path).await.ok()?;
+        let (segment, span) = (candidate.segment.clone(), candidate.span);
+        let range = self.confirm(candidate, &file)?;
+        // Evict the chunks: the page cache serves other readers, and the next read reuses memory that is
+        // still in the CPU cache.
+        let chunk_of = |position| position / COLD_CHUNK_BYTES as u64;
+        self.cold.evict(segment.source(), chunk_of(span.position)..chunk_of(span.end()));
+        let mut left = kept_bytes;
+        slice.bytes.retain_mut(|piece| {
+            piece.truncate(left);
+            left -= piece.len();
+            !piece.is_empty()
+        });
+        Some(range)
+    }
+
+    fn candidate(&self, request: &ReadRequest, isolation: Isolation) -> Option<Candidate> {
+        if request.max_bytes < SEND_FILE_BYTES_MIN
+            || request.offset >= self.state.borrow().offsets.written().offset
+        {
+            return None;
+        }
+        let segment = self.cold_segment(request.offset)?;
+        let limit = Limit {
+            bytes_max: request.max_bytes.min(LARGE_BATCH_BYTES),
+            first_bytes_max: if request.at_least_one { LARGE_BATCH_BYTES } else { 0 },
+            end_offset: self.visible_end(isolation).min(self.high_watermark()),
+            end_position: segment.valid,
+        };
+        self.candidate_within(segment, request.offset, limit)
+    }
+
+    fn candidate_within(&self, segment: ColdSegment, offset: i64, limit: Limit) -> Option<Candidate> {
+        let ((prefix_end, span), trust) =
+            self.cold.trusted.run_from(segment.source().key(), offset, limit)?;
+        (span.bytes as usize >= SEND_FILE_BYTES_MIN).then_some(Candidate { segment, prefix_end, span, trust })
+    }
+
+    /// Completes a fetch with the candidate's range. None if the range cannot be sent from the file.
+    async fn fetch_range(
+        self: &Rc<Self>,
+        candidate: Candidate,
+        request: ReadRequest,
+        isolation: Isolation,
+    ) -> Result<Option<(LogSlice, FileRange)>, ReadError> {
+        let Candidate { segment, prefix_end, span, .. } = &candidate;
+        let Ok(file) = segment.volume.files.open_buffered(&segment.path).await else { return Ok(None) };
+        if !self.is_in_tail(request.offset) {
+            let cost_bytes = span.bytes as usize / CACHED_READ_COST_SHARE;
+            self.cold.throttle(cost_bytes, self.max_delay(&request, isolation)).await;
+        }
+        let mut slice = self.read_below(request, isolation, *prefix_end).await?;
+        // After a batch from the tail, `next_offset` is the base offset of the next batch, even across an offset gap.
+        let is_adjacent = (*prefix_end..=span.base_offset).contains(&slice.next_offset);
+        let is_visible = span.next_offset <= slice.visible_end.min(slice.high_watermark);
+        let added = (span.bytes as usize, span.next_offset);
+        let range = (is_adjacent && is_visible).then(|| self.confirm(candidate, &file)).flatten();
+        let Some(range) = range else { return Ok(None) };
+        (slice.total_bytes, slice.next_offset) = (slice.total_bytes + added.0, added.1);
+        self.cold.count_fetched(range.bytes(), 0);
+        self.count_read(isolation, slice.total_bytes);
+        Ok(Some((slice, range)))
+    }
+
+    /// Checks that the candidate is still valid, and returns its range. The caller must send the range.
+    fn confirm(&self, Candidate { segment, span, trust, .. }: Candidate, file: &File) -> Option<FileRange> {
+        // If pages were evicted, the caller falls back to a read, which drops their spans.
+        if self.files.is_swapping()
+            || segment.content != self.files.content()
+            || !trust.holds()
+            || !file.is_cached(span.range())
+        {
+            return None;
+        }
+        let file = segment.volume.files.share(&segment.path, file)?;
+        self.files.sent_below.set(self.files.sent_below.get().max(span.next_offset));
+        self.cold.count_sent_from_file(span.bytes as usize);
+        Some(FileRange { file, path: segment.path, span, trust })
+    }
+}

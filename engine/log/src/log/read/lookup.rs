@@ -1,0 +1,194 @@
+//! ListOffsets by timestamp: the first record at or after a timestamp, and the record with the greatest timestamp.
+//!
+//! The segments' maximum timestamps and the time index narrow the search to one batch. Only that batch is
+//! decompressed, up to a size limit. Records in remote storage are not searched.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use thalweg_protocol::batch::{BatchView, Codec, Records, TimestampType};
+
+use super::slice::joined;
+use crate::batch::BatchHeader;
+use crate::bounds::LOOKUP_RECORDS_PER_TURN;
+use crate::error::{Corruption, ReadError};
+use crate::format::time_index::TimestampOffset;
+use crate::log::{Isolation, Log, ReadRequest};
+use crate::record::decompress::decompress;
+use crate::record::old_format::first_batch;
+
+/// The result of a timestamp lookup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TimestampedOffset {
+    pub offset: i64,
+    pub timestamp_ms: i64,
+    pub leader_epoch: i32,
+}
+
+impl Log {
+    /// The first record with a timestamp at or after `timestamp_ms`, in offset
+    /// order, below the high watermark.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn offset_for_timestamp(
+        self: &Rc<Self>,
+        timestamp_ms: i64,
+    ) -> Result<Option<TimestampedOffset>, ReadError> {
+        self.look_up_timestamp(Some(timestamp_ms), Isolation::Uncommitted).await
+    }
+
+    /// As [`offset_for_timestamp`](Self::offset_for_timestamp), or as [`max_timestamp`](Self::max_timestamp)
+    /// if `timestamp_ms` is None, at the given isolation level.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn look_up_timestamp(
+        self: &Rc<Self>,
+        timestamp_ms: Option<i64>,
+        isolation: Isolation,
+    ) -> Result<Option<TimestampedOffset>, ReadError> {
+        self.consistent(async || match timestamp_ms {
+            Some(timestamp_ms) => self.find_timestamp(timestamp_ms, isolation).await,
+            None => self.find_max_timestamp(isolation).await,
+        })
+        .await
+    }
+
+    async fn find_timestamp(
+        self: &Rc<Self>,
+        timestamp_ms: i64,
+        isolation: Isolation,
+    ) -> Result<Option<TimestampedOffset>, ReadError> {
+        for base_offset in self.segment_bases() {
+            let Some(max) = self.segment_max_timestamp(base_offset).await? else { continue };
+            if max.timestamp >= timestamp_ms {
+                let hints = self.time_hints(base_offset, timestamp_ms).await?;
+                let [earlier, later] = hints.map(|hint| hint.max(self.local_start()));
+                return match self.scan_for(earlier, timestamp_ms, isolation).await {
+                    Err(ReadError::Corrupt(_)) if later > earlier => {
+                        self.scan_for(later, timestamp_ms, isolation).await
+                    }
+                    outcome => outcome,
+                };
+            }
+        }
+        Ok(None)
+    }
+
+    /// The first record with the greatest timestamp (KIP-734).
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn max_timestamp(self: &Rc<Self>) -> Result<Option<TimestampedOffset>, ReadError> {
+        self.look_up_timestamp(None, Isolation::Uncommitted).await
+    }
+
+    async fn find_max_timestamp(
+        self: &Rc<Self>,
+        isolation: Isolation,
+    ) -> Result<Option<TimestampedOffset>, ReadError> {
+        let mut greatest: Option<TimestampOffset> = None;
+        for base_offset in self.segment_bases() {
+            if let Some(max) = self.segment_max_timestamp(base_offset).await?
+                && greatest.is_none_or(|greatest| max.timestamp > greatest.timestamp)
+            {
+                greatest = Some(max);
+            }
+        }
+        let Some(greatest) = greatest else { return Ok(None) };
+        // The maximum is updated on append, so its record may not be visible to consumers yet.
+        if greatest.offset >= self.high_watermark() {
+            // If the commit fails, search without that record.
+            let _ = self.wait_committed(greatest.offset).await;
+        }
+        self.scan_for(greatest.offset.max(self.local_start()), greatest.timestamp, isolation).await
+    }
+
+    pub fn segment_bases(&self) -> Vec<i64> {
+        self.state.borrow().segments.iter().map(|segment| segment.base_offset).collect()
+    }
+
+    /// Scans batches from the one that contains `offset` until one reaches the timestamp, and searches its records.
+    async fn scan_for(
+        self: &Rc<Self>,
+        offset: i64,
+        timestamp_ms: i64,
+        isolation: Isolation,
+    ) -> Result<Option<TimestampedOffset>, ReadError> {
+        let mut offset = offset;
+        while offset < self.visible_end(isolation) {
+            let slice = self
+                .read_isolated(
+                    ReadRequest { offset, max_bytes: 64 << 10, at_least_one: true, once: false },
+                    isolation,
+                )
+                .await?;
+            if slice.total_bytes == 0 {
+                break;
+            }
+            let bytes = joined(slice.bytes);
+            let mut at = 0;
+            while at < bytes.len() {
+                let header =
+                    BatchHeader::decode(&bytes[at..]).map_err(|what| self.unreadable(offset, &what))?;
+                let end = at + header.total_bytes;
+                if header.max_timestamp >= timestamp_ms {
+                    let batch = bytes.slice(at..end);
+                    if let Some(found) = self.find_in_batch(batch, timestamp_ms).await? {
+                        return Ok(Some(found));
+                    }
+                }
+                offset = header.last_offset + 1;
+                at = end;
+            }
+            self.io.yield_now().await;
+        }
+        Ok(None)
+    }
+
+    async fn find_in_batch(
+        &self,
+        batch: Bytes,
+        timestamp_ms: i64,
+    ) -> Result<Option<TimestampedOffset>, ReadError> {
+        let fault = |what: &str| self.unreadable(-1, what);
+        let (batch, _) = first_batch(&self.io, &batch).await.map_err(|what| fault(&what))?;
+        let view = BatchView::parse(&batch).map_err(|error| fault(&error.to_string()))?;
+        let leader_epoch = view.leader_epoch();
+        // The log start offset may lie inside a batch.
+        let log_start = self.local_start();
+        if view.timestamp_type() == TimestampType::LogAppendTime {
+            let found = TimestampedOffset {
+                offset: view.base_offset().max(log_start),
+                timestamp_ms: view.max_timestamp(),
+                leader_epoch,
+            };
+            return Ok(Some(found));
+        }
+        let codec = view.codec().ok_or_else(|| fault("unknown compression codec"))?;
+        let unpacked = match codec {
+            Codec::None => None,
+            codec => Some(decompress(&self.io, codec, view.body()).await.map_err(|what| fault(&what))?),
+        };
+        let body = unpacked.as_deref().unwrap_or(view.body());
+        for (index, record) in Records::new(body, view.count()).enumerate() {
+            if index % LOOKUP_RECORDS_PER_TURN == LOOKUP_RECORDS_PER_TURN - 1 {
+                self.io.yield_now().await;
+            }
+            let record = record.map_err(|error| fault(&error.to_string()))?;
+            let record_ms = view.base_timestamp().saturating_add(record.timestamp_delta);
+            let offset = view.base_offset() + i64::from(record.offset_delta);
+            if record_ms >= timestamp_ms && offset >= log_start {
+                return Ok(Some(TimestampedOffset { offset, timestamp_ms: record_ms, leader_epoch }));
+            }
+        }
+        Ok(None)
+    }
+
+    fn unreadable(&self, offset: i64, what: &str) -> ReadError {
+        let corruption = Corruption { path: self.directory(), position: 0, offset, what: what.to_string() };
+        tracing::error!(event = "segment_corrupt", "{}: {corruption}", self.name);
+        ReadError::Corrupt(corruption)
+    }
+}

@@ -1,0 +1,166 @@
+//! Finds the batch that contains an offset in a segment, starting from an index entry.
+//!
+//! The search reads only batch headers. A corrupt header can make its batch seem to end early, which looks
+//! like an offset gap from compaction. So a gap is accepted only after the batch before it has been
+//! validated. A search that hits corruption is repeated as a `Walk`, which can skip it.
+
+use std::rc::Rc;
+
+use super::slice::{ColdSegment, OFFSETS_GO_BACK};
+use super::walk::{Step, Walk};
+use super::window::{BatchLocation, SegmentWindow};
+use crate::bounds::LARGE_BATCH_BYTES;
+use crate::error::ReadError;
+use crate::log::Log;
+
+/// The result of a search for an offset.
+struct Search {
+    /// The byte position at which the search began.
+    start: u64,
+    /// The last batch that the search skipped.
+    skipped: Option<BatchLocation>,
+    found: Option<BatchLocation>,
+}
+
+impl Search {
+    fn contains(&self, offset: i64) -> bool {
+        self.found.is_some_and(|found| found.base_offset <= offset)
+    }
+
+    /// Whether the search neither stopped at zeros nor started after the offset.
+    fn is_plausible(&self, segment: &ColdSegment, offset: i64) -> bool {
+        let reached = self.skipped.map_or(self.start, |skipped| skipped.end());
+        (self.found.is_some() || reached >= segment.valid)
+            && (self.start == 0 || self.skipped.is_some() || self.contains(offset))
+    }
+}
+
+impl Log {
+    /// Finds the first batch whose last offset is at or above `offset`. None if the segment has no such batch.
+    pub(crate) async fn seek(
+        self: &Rc<Self>,
+        segment: &ColdSegment,
+        offset: i64,
+    ) -> Result<Option<BatchLocation>, ReadError> {
+        if let Some(position) = self.reader.ends.position(segment, offset) {
+            match self.header_at(segment, position).await {
+                Ok(Some(found)) if found.base_offset == offset => return Ok(Some(found)),
+                // The data was corrupted since the previous read. The full search determines the extent.
+                Ok(_) | Err(ReadError::Corrupt(_)) => (),
+                Err(error) => return Err(error),
+            }
+        }
+        let hint = self.position_hint(segment, offset).await?;
+        let search = self.search_from_hint(segment, hint, offset).await?;
+        if let Some(skipped) = search.skipped.filter(|_| !search.contains(offset)) {
+            // Boxed, because it is rare and would enlarge the future of every read.
+            Box::pin(self.validate_skipped(segment, &skipped, search.start)).await?;
+        }
+        Ok(search.found)
+    }
+
+    /// Checks the CRC of a batch before a gap, and its base offset, which no CRC covers, against the batch before it.
+    async fn validate_skipped(
+        self: &Rc<Self>,
+        segment: &ColdSegment,
+        skipped: &BatchLocation,
+        search_start: u64,
+    ) -> Result<(), ReadError> {
+        if skipped.position == search_start && search_start > 0 {
+            let earlier = self.position_hint(segment, skipped.base_offset - 1).await?;
+            let earlier = if earlier < search_start { earlier } else { 0 };
+            let owner = self.search_from_hint(segment, earlier, skipped.base_offset).await?.found;
+            if owner.is_none_or(|owner| owner.position != skipped.position) {
+                return Err(self.damage(segment, skipped.position, skipped.base_offset, OFFSETS_GO_BACK));
+            }
+        }
+        let _room = match skipped.total {
+            ..=LARGE_BATCH_BYTES => None,
+            bytes => Some(self.cold.large.room_for(&self.io, bytes).await?),
+        };
+        SegmentWindow::new(self, segment, skipped.position).check(skipped).await.map(drop)
+    }
+
+    async fn search_from_hint(
+        self: &Rc<Self>,
+        segment: &ColdSegment,
+        hint: u64,
+        offset: i64,
+    ) -> Result<Search, ReadError> {
+        match self.search_from(segment, hint, offset).await {
+            Ok(search) if search.is_plausible(segment, offset) => Ok(search),
+            Ok(_) | Err(ReadError::Corrupt(_)) => {
+                let found = Box::pin(self.walk_to(segment, hint, offset)).await?;
+                Ok(Search { start: 0, skipped: None, found })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Searches with full validation after a search from `hint` has failed. If no corruption explains the
+    /// failure, the index is rebuilt.
+    async fn walk_to(
+        self: &Rc<Self>,
+        segment: &ColdSegment,
+        hint: u64,
+        offset: i64,
+    ) -> Result<Option<BatchLocation>, ReadError> {
+        let mut walk = Walk::new(self, segment, self.earlier_hint(segment, hint, offset).await?);
+        let mut is_index_wrong = hint > 0;
+        let found = loop {
+            match walk.next().await? {
+                Some(Step::Batch(found)) if found.last_offset >= offset => break Some(found),
+                Some(Step::Batch(_)) => (),
+                Some(Step::Damage { lost, error }) if offset < lost.end => return Err(error),
+                Some(Step::Damage { .. }) => is_index_wrong = false,
+                None => break None,
+            }
+        };
+        if is_index_wrong {
+            self.rebuild_index(segment).await;
+        }
+        Ok(found)
+    }
+
+    /// The position of an earlier index entry than `hint` that points to a batch, or 0.
+    async fn earlier_hint(
+        self: &Rc<Self>,
+        segment: &ColdSegment,
+        hint: u64,
+        offset: i64,
+    ) -> Result<u64, ReadError> {
+        let (mut tried, mut back) = (hint, 1_i64);
+        while tried > 0 && offset.saturating_sub(back) >= segment.base_offset {
+            let position = self.position_hint(segment, offset - back).await?;
+            back = back.saturating_mul(2);
+            if position != std::mem::replace(&mut tried, position)
+                && self
+                    .header_at(segment, position)
+                    .await
+                    .is_ok_and(|at| at.is_some_and(|at| at.base_offset < offset))
+            {
+                return Ok(position);
+            }
+        }
+        Ok(0)
+    }
+
+    async fn search_from(
+        self: &Rc<Self>,
+        segment: &ColdSegment,
+        start: u64,
+        offset: i64,
+    ) -> Result<Search, ReadError> {
+        let mut skipped: Option<BatchLocation> = None;
+        loop {
+            let position = skipped.map_or(start, |skipped| skipped.end());
+            match self.header_at(segment, position).await? {
+                Some(found) if skipped.is_some_and(|skipped| found.base_offset <= skipped.last_offset) => {
+                    return Err(self.damage(segment, position, found.base_offset, OFFSETS_GO_BACK));
+                }
+                Some(found) if found.last_offset < offset => skipped = Some(found),
+                found => return Ok(Search { start, skipped, found }),
+            }
+        }
+    }
+}

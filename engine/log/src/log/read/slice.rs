@@ -1,0 +1,406 @@
+//! Serves reads: from the tail's chunks without a copy, and from segments through the cold cache.
+//!
+//! A read returns whole batches, starting with the one that contains the requested offset. Batches from a
+//! segment are validated (`window`): each header against its neighbours and, unless the batch is `trusted`,
+//! the content against its CRC.
+//! Corrupt data is reported with file, position and offset, and never served.
+
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+
+use super::window::{BatchLocation, SegmentWindow};
+use crate::bounds::{COLD_CHUNK_BYTES, LARGE_BATCH_BYTES};
+use crate::error::{Corruption, IoFailure, ReadError};
+use crate::io::PAGE_BYTES;
+use crate::log::cold::ColdSource;
+use crate::log::cold::throttle::max_delay;
+use crate::log::{FileKind, Log, LogPosition, LogState, Phase, Segment};
+use crate::unit::Offset;
+use crate::volume::Volume;
+
+/// The isolation level, which determines the records that a reader sees.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Isolation {
+    /// `read_uncommitted`: the records below the high watermark.
+    #[default]
+    Uncommitted,
+    /// `read_committed`: the records below the last stable offset.
+    Committed,
+    /// For followers: the records that are committed here, and those that are [replicated
+    /// early](Log::allow_early_replication).
+    Replica,
+}
+
+/// The parameters of a read.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadRequest {
+    pub offset: i64,
+    /// The maximum total size of the returned batches.
+    pub max_bytes: usize,
+    /// Return the first batch whole even if it is larger (KIP-74).
+    pub at_least_one: bool,
+    /// Whether this is a one-time scan. Its chunks are then evicted from the cold cache as soon as they are read.
+    pub once: bool,
+}
+
+/// Whole batches, starting with the one that contains the requested offset; empty at the end of the log.
+#[derive(Clone, Debug, Default)]
+pub struct LogSlice {
+    pub bytes: Vec<Bytes>,
+    pub total_bytes: usize,
+    pub high_watermark: i64,
+    /// See [`Log::last_stable_offset`].
+    pub last_stable: i64,
+    /// The offset after the last record that is visible at the read's isolation level.
+    pub visible_end: i64,
+    pub log_start: i64,
+    /// The offset after the last batch in this slice.
+    pub next_offset: i64,
+}
+
+/// The part of a segment that can be read from its file.
+#[derive(Clone)]
+pub(crate) struct ColdSegment {
+    pub base_offset: i64,
+    pub volume: Rc<Volume>,
+    pub path: PathBuf,
+    pub valid: u64,
+    /// The log's cache key when this segment was looked up; see `Files::content`.
+    pub content: u64,
+    /// The longest time for which the read of each chunk may be throttled in favour of appends.
+    pub max_delay: Duration,
+}
+
+impl ColdSegment {
+    /// Describes the segment to the cold cache.
+    pub fn source(&self) -> ColdSource<'_> {
+        ColdSource {
+            volume: &self.volume,
+            path: &self.path,
+            log: self.content,
+            segment: self.base_offset,
+            valid: self.valid,
+            max_delay: self.max_delay,
+        }
+    }
+}
+
+pub(super) const OFFSETS_GO_BACK: &str = "the batch's offsets are lower than those of the previous batch";
+
+impl Log {
+    /// Reads batches from the request's offset up to the high watermark.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn read(self: &Rc<Self>, request: ReadRequest) -> Result<LogSlice, ReadError> {
+        self.read_isolated(request, Isolation::Uncommitted).await
+    }
+
+    /// As [`read`](Self::read), at the given isolation level.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn read_isolated(
+        self: &Rc<Self>,
+        request: ReadRequest,
+        isolation: Isolation,
+    ) -> Result<LogSlice, ReadError> {
+        let slice = self.read_below(request, isolation, i64::MAX).await?;
+        self.count_read(isolation, slice.total_bytes);
+        Ok(slice)
+    }
+
+    /// Reads only batches below offset `end`.
+    pub(super) async fn read_below(
+        self: &Rc<Self>,
+        request: ReadRequest,
+        isolation: Isolation,
+        end: i64,
+    ) -> Result<LogSlice, ReadError> {
+        let slice = loop {
+            self.check_readable()?;
+            if let Some(slice) = self.read_tail(&request, isolation, end)? {
+                break slice;
+            }
+            // Boxed, because a fetch moves this future for each partition, and most read the tail.
+            let cold = Box::pin(self.attempt(async || self.read_cold(&request, isolation, end).await));
+            if let Some(slice) = cold.await? {
+                break slice;
+            }
+        };
+        if isolation == Isolation::Committed && request.offset < self.local_start() {
+            // The records were deleted during the read, and so was the list of their aborted transactions.
+            return Err(self.with_state(LogState::out_of_range));
+        }
+        Ok(slice)
+    }
+
+    /// The size of the visible batches from `offset` on. None if `offset` is below the tail, where that would take I/O.
+    pub fn readable_bytes(&self, offset: i64, isolation: Isolation) -> Option<usize> {
+        let state = self.state.borrow();
+        let end = state.visible_end(isolation);
+        if offset >= end {
+            return Some(0);
+        }
+        state.tail.bytes_from(Offset(offset), Offset(end))
+    }
+
+    /// Runs a read of segment files, and retries it if they changed meanwhile.
+    pub(crate) async fn consistent<T>(
+        &self,
+        read: impl AsyncFn() -> Result<T, ReadError>,
+    ) -> Result<T, ReadError> {
+        loop {
+            if let Some(outcome) = self.attempt(&read).await? {
+                return Ok(outcome);
+            }
+        }
+    }
+
+    /// Runs `read` once. None if the files were replaced or truncated meanwhile, or if it failed while
+    /// segments were deleted.
+    async fn attempt<T>(
+        &self,
+        read: impl AsyncFnOnce() -> Result<T, ReadError>,
+    ) -> Result<Option<T>, ReadError> {
+        if let Some(corruption) = self.half_replaced() {
+            return Err(corruption.into());
+        }
+        if self.files.is_swapping() {
+            self.wait_for_replacement().await;
+            return Ok(None);
+        }
+        self.check_readable()?;
+        let (content, local_start) = (self.files.content(), self.local_start());
+        let outcome = read().await;
+        if content != self.files.content()
+            || outcome.is_err() && (local_start != self.local_start() || self.is_removed())
+        {
+            return Ok(None);
+        }
+        outcome.map(Some).map_err(|error| self.attributed(error))
+    }
+
+    /// Reports corruption as an I/O error if a failed sync explains it. The journal has the missing data, and
+    /// the next recovery restores it.
+    fn attributed(&self, error: ReadError) -> ReadError {
+        let ReadError::Corrupt(corruption) = &error else { return error };
+        let base = corruption.path.file_stem().and_then(|stem| stem.to_str()?.parse::<i64>().ok());
+        let failure = base.and_then(|base| self.failed_sync(base, corruption.position));
+        failure.map_or(error, Into::into)
+    }
+
+    /// The I/O failure that may explain missing data at this position: one in the log directory, if the
+    /// position was not synced yet.
+    pub(super) fn failed_sync(&self, base_offset: i64, at: u64) -> Option<IoFailure> {
+        let failure = self.volume().failure()?;
+        let LogPosition { segment, position, .. } = self.state.borrow().synced();
+        // The last partial page is rewritten with later data, so it does not count as synced.
+        let synced_pages = position / PAGE_BYTES as u64 * PAGE_BYTES as u64;
+        (base_offset > segment || base_offset == segment && at >= synced_pages).then_some(failure)
+    }
+
+    fn read_tail(
+        &self,
+        request: &ReadRequest,
+        isolation: Isolation,
+        end: i64,
+    ) -> Result<Option<LogSlice>, ReadError> {
+        let state = self.state.borrow();
+        if request.offset < state.local_start() || request.offset > state.end() {
+            return Err(state.out_of_range());
+        }
+        let mut slice = state.empty_slice(request.offset, isolation);
+        let end = end.min(slice.visible_end);
+        if request.offset >= end {
+            return Ok(Some(slice));
+        }
+        let tail =
+            state.tail.read(Offset(request.offset), Offset(end), request.max_bytes, request.at_least_one);
+        let Some(slices) = tail else { return Ok(None) };
+        for part in slices {
+            slice.total_bytes += part.bytes.len();
+            slice.next_offset = part.next_offset.0;
+            slice.bytes.push(part.bytes);
+        }
+        if !request.once {
+            self.cold.count_fetched(slice.total_bytes, 0);
+        }
+        Ok(Some(slice))
+    }
+
+    pub(crate) async fn read_cold(
+        self: &Rc<Self>,
+        request: &ReadRequest,
+        isolation: Isolation,
+        end: i64,
+    ) -> Result<LogSlice, ReadError> {
+        let mut offset = request.offset;
+        loop {
+            let Some(segment) = self.cold_segment(offset) else { return Err(ReadError::Removed) };
+            let segment = ColdSegment { max_delay: self.max_delay(request, isolation), ..segment };
+            let start = self.seek(&segment, offset).await?;
+            if let Some(first) = start {
+                return self.collect(&segment, first, request, isolation, end).await;
+            }
+            // This segment has nothing at or above the offset, so continue with the next segment or the tail.
+            let next = self.state.borrow().segments.base_after(segment.base_offset);
+            let missing =
+                || self.damage(&segment, segment.valid, offset, "expected a record batch, found none");
+            offset = offset.max(next.ok_or_else(missing)?);
+            let again = ReadRequest { offset, ..*request };
+            if let Some(slice) = self.read_tail(&again, isolation, end)? {
+                return Ok(slice);
+            }
+        }
+    }
+
+    /// The maximum throttle delay per chunk. Only consumers are throttled here: followers have their own
+    /// limits, and clients wait for the broker's internal reads.
+    pub(crate) fn max_delay(&self, request: &ReadRequest, isolation: Isolation) -> Duration {
+        if request.once || isolation == Isolation::Replica {
+            return Duration::ZERO;
+        }
+        max_delay(self.state.borrow().tail.growth_rate(self.io.cached_now()))
+    }
+
+    /// The on-disk part of the segment that would hold `offset`.
+    pub(crate) fn cold_segment(&self, offset: i64) -> Option<ColdSegment> {
+        let state = self.state.borrow();
+        let Segment { base_offset, bytes, .. } = *state.segments.starting_at(offset).first()?;
+        let (path, valid) =
+            (self.path_of(FileKind::Log, base_offset), state.written_bytes(base_offset, bytes));
+        let (volume, content) = (self.volume(), self.files.content());
+        Some(ColdSegment { base_offset, volume, path, valid, content, max_delay: Duration::ZERO })
+    }
+
+    /// See [`SegmentWindow::header`].
+    pub(crate) async fn header_at(
+        self: &Rc<Self>,
+        segment: &ColdSegment,
+        position: u64,
+    ) -> Result<Option<BatchLocation>, ReadError> {
+        SegmentWindow::new(self, segment, position).header(position).await
+    }
+
+    /// Collects whole batches from `first` on, up to the request's limits or the end of the segment's written data.
+    pub(crate) async fn collect(
+        self: &Rc<Self>,
+        segment: &ColdSegment,
+        first: BatchLocation,
+        request: &ReadRequest,
+        isolation: Isolation,
+        end_offset: i64,
+    ) -> Result<LogSlice, ReadError> {
+        let mut slice = self.state.borrow().empty_slice(request.offset, isolation);
+        let visible_end = slice.visible_end.min(end_offset);
+        // With an end offset, the caller sends the rest with sendfile, so there is no need to read ahead.
+        let reads_on = end_offset == i64::MAX;
+        let mut window = SegmentWindow::new(self, segment, first.position).for_request(request);
+        let mut next = Some(first);
+        let mut end = first.position;
+        while let Some(found) = next.filter(|found| found.last_offset < visible_end) {
+            let fits = slice.total_bytes + found.total <= request.max_bytes;
+            let forced = request.at_least_one && slice.total_bytes == 0;
+            if !fits && !forced {
+                break;
+            }
+            if found.total > LARGE_BATCH_BYTES {
+                if slice.total_bytes > 0 {
+                    break;
+                }
+                return self.collect_large(segment, &found, request, slice).await;
+            }
+            next = match window.check(&found).await {
+                Ok(following) => following,
+                // Serve the valid batches before the corrupt one. The next read reports the error.
+                Err(_) if slice.total_bytes > 0 => break,
+                Err(error) => return Err(error),
+            };
+            slice.total_bytes += found.total;
+            slice.next_offset = found.last_offset + 1;
+            end = found.end();
+        }
+        if end == first.position {
+            return Ok(slice);
+        }
+        if let Some(next) = next.filter(|next| next.base_offset == slice.next_offset) {
+            self.reader.ends.advance(segment, request.offset, &next);
+        }
+        slice.bytes = window.into_slices(first.position..end);
+        let chunks = first.position / COLD_CHUNK_BYTES as u64..end / COLD_CHUNK_BYTES as u64;
+        if request.once {
+            self.evict_and_read_ahead(segment, chunks);
+        } else if reads_on {
+            self.cold.read_ahead(segment.source(), chunks.end);
+        }
+        Ok(slice)
+    }
+
+    /// Evicts the `chunks` that a sequential scan has finished with, and reads ahead into the freed memory.
+    pub(crate) fn evict_and_read_ahead(self: &Rc<Self>, segment: &ColdSegment, chunks: std::ops::Range<u64>) {
+        let next = chunks.end;
+        self.cold.evict(segment.source(), chunks);
+        self.cold.read_ahead(segment.source(), next);
+    }
+
+    /// The offset after the last batch that a segment's file can hold. No CRC covers a base offset, so this
+    /// bound detects a corrupt one.
+    pub(crate) fn cold_end(&self, base_offset: i64) -> i64 {
+        let state = self.state.borrow();
+        let next = state.segments.base_after(base_offset).unwrap_or(state.end());
+        let written = state.offsets.written();
+        if written.segment == base_offset { next.min(written.offset) } else { next }
+    }
+
+    pub(crate) fn is_closed(&self, base_offset: i64) -> bool {
+        self.state.borrow().segments.find(base_offset).is_some_and(|segment| segment.phase != Phase::Active)
+    }
+
+    pub(crate) fn damage(&self, segment: &ColdSegment, position: u64, offset: i64, what: &str) -> ReadError {
+        let corruption = Corruption { path: segment.path.clone(), position, offset, what: what.to_string() };
+        // If the file was replaced meanwhile, this is no corruption, and the read is retried.
+        if segment.content == self.files.content() {
+            tracing::error!(event = "segment_corrupt", "{}: {corruption}", self.name);
+        }
+        ReadError::Corrupt(corruption)
+    }
+}
+
+/// Joins the parts of a batch, and copies only if it spans chunks.
+pub(crate) fn joined(parts: Vec<Bytes>) -> Bytes {
+    match <[Bytes; 1]>::try_from(parts) {
+        Ok([only]) => only,
+        Err(parts) => {
+            let mut joined = BytesMut::with_capacity(parts.iter().map(Bytes::len).sum());
+            parts.iter().for_each(|part| joined.extend_from_slice(part));
+            joined.freeze()
+        }
+    }
+}
+
+impl LogState {
+    fn empty_slice(&self, offset: i64, isolation: Isolation) -> LogSlice {
+        LogSlice {
+            log_start: self.log_start(),
+            high_watermark: self.high_watermark(),
+            last_stable: self.visible_end(Isolation::Committed),
+            visible_end: self.visible_end(isolation),
+            next_offset: offset,
+            ..LogSlice::default()
+        }
+    }
+
+    /// How many of a segment's `bytes` are in its file: all of an earlier segment, and up to the written
+    /// position of the current one.
+    pub(crate) fn written_bytes(&self, base_offset: i64, bytes: u64) -> u64 {
+        match self.offsets.written().segment.cmp(&base_offset) {
+            std::cmp::Ordering::Greater => bytes,
+            std::cmp::Ordering::Equal => self.offsets.written().position,
+            std::cmp::Ordering::Less => 0,
+        }
+    }
+}

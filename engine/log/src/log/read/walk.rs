@@ -1,0 +1,119 @@
+//! Iterates over a segment that may be corrupt: validates each batch, and after a corrupt range continues at
+//! the next valid one.
+//!
+//! Readers use it only when a plain search has failed. It never skips corruption silently: each corrupt range
+//! is a step of its own.
+
+use std::ops::Range;
+use std::rc::Rc;
+
+use super::slice::{ColdSegment, OFFSETS_GO_BACK};
+use super::window::{BatchLocation, SegmentWindow};
+use crate::bounds::{COLD_CHUNK_BYTES, LARGE_BATCH_BYTES};
+use crate::canary::Canary;
+use crate::error::{Corruption, ReadError};
+use crate::log::{Log, SegmentScan};
+
+const ZEROS: &str = "expected a record batch, found zeros";
+
+pub(crate) enum Step {
+    Batch(BatchLocation),
+    /// A corrupt range, which makes the offsets in `lost` unreadable.
+    Damage {
+        lost: Range<i64>,
+        error: ReadError,
+    },
+}
+
+/// The point at which a walk resumed after corruption. A log caches the last one, because consumers retry.
+#[derive(Clone, Copy)]
+pub(super) struct Resumption {
+    /// The log's cache key, the segment's base offset and written size, and the position of the corruption.
+    key: (u64, i64, u64, u64),
+    position: u64,
+    offset: i64,
+}
+
+/// A validating iterator over a segment's batches and corrupt ranges.
+pub(crate) struct Walk<'a> {
+    log: &'a Rc<Log>,
+    segment: &'a ColdSegment,
+    /// The position of the next batch.
+    pub position: u64,
+    /// The offset after the last batch.
+    end: i64,
+}
+
+impl<'a> Walk<'a> {
+    pub fn new(log: &'a Rc<Log>, segment: &'a ColdSegment, position: u64) -> Walk<'a> {
+        Walk { log, segment, position, end: segment.base_offset }
+    }
+
+    /// The index of the cold chunk that the walk has reached.
+    pub fn chunk(&self) -> u64 {
+        self.position / COLD_CHUNK_BYTES as u64
+    }
+
+    /// The next batch or corrupt range. None at the end of the segment.
+    pub async fn next(&mut self) -> Result<Option<Step>, ReadError> {
+        if self.position >= self.segment.valid {
+            return Ok(None);
+        }
+        self.log.io.yield_now().await;
+        let what = match self.sound_batch().await {
+            Ok(Some(found)) => {
+                (self.position, self.end) = (found.end(), found.last_offset + 1);
+                return Ok(Some(Step::Batch(found)));
+            }
+            // Preallocated space: no offset is missing.
+            Ok(None) if self.end >= self.log.cold_end(self.segment.base_offset) => return Ok(None),
+            Ok(None) => ZEROS.to_owned(),
+            Err(ReadError::Corrupt(Corruption { what, .. })) => what,
+            Err(error) => return Err(error),
+        };
+        if Canary::ZeroedBlockEndsSegment.is_active() {
+            return Ok(None);
+        }
+        let Resumption { position, offset, .. } = self.resumption().await?;
+        let what = format!("{what}. The next readable offset is {offset}");
+        let error = self.log.damage(self.segment, self.position, self.end, &what);
+        let lost = self.end..offset;
+        (self.position, self.end) = (position, offset);
+        Ok(Some(Step::Damage { lost, error }))
+    }
+
+    /// Validates the batch at the current position. None if there are only zeros.
+    async fn sound_batch(&self) -> Result<Option<BatchLocation>, ReadError> {
+        let mut window = SegmentWindow::new(self.log, self.segment, self.position);
+        let Some(found) = window.header(self.position).await? else { return Ok(None) };
+        if found.base_offset < self.end {
+            return Err(self.log.damage(self.segment, self.position, found.base_offset, OFFSETS_GO_BACK));
+        }
+        if found.total > LARGE_BATCH_BYTES {
+            // A large batch is validated when it is read, within the memory budget for large batches.
+            return Ok(Some(found));
+        }
+        match window.check(&found).await {
+            // This batch continues the previous one, so the wrong offsets are those of the next batch.
+            Err(ReadError::Corrupt(at)) if at.position > self.position && found.base_offset == self.end => (),
+            checked => drop(checked?),
+        }
+        Ok(Some(found))
+    }
+
+    async fn resumption(&self) -> Result<Resumption, ReadError> {
+        let Walk { log, segment, position, end } = *self;
+        let key = (segment.content, segment.base_offset, segment.valid, position);
+        if let Some(known) = log.reader.last_damage.get().filter(|known| known.key == key) {
+            return Ok(known);
+        }
+        let next = log.cold_end(segment.base_offset);
+        let _permit = log.cold.read_permit(&segment.volume).await;
+        let mut scan = SegmentScan::open_at(&log.io, &segment.path, segment.valid).await?;
+        scan.position = position;
+        let offset = scan.resynchronize(end..next).await?.map_or(next, |header| header.base_offset);
+        let resumption = Resumption { key, position: scan.position, offset };
+        log.reader.last_damage.set(Some(resumption));
+        Ok(resumption)
+    }
+}

@@ -1,0 +1,147 @@
+//! The log as one of a partition's replicas: its role, its leader epochs and its high watermark.
+//!
+//! Invariant: the epoch and the leadership change together. That takes no lock, so an append checks the role in the step in which it
+//! assigns offsets.
+
+mod early;
+mod follower;
+mod wide_gap;
+
+use std::cell::Cell;
+
+use thalweg_protocol::batch::MAGIC;
+
+use super::{EpochEnd, Isolation, Log, LogSeed};
+use crate::batch::BatchHeader;
+use crate::canary::Canary;
+use crate::unit::Offset;
+
+pub(crate) struct Replica {
+    role: Cell<LogRole>,
+    /// Followers may fetch batches before they are committed.
+    pub(super) replicates_early: Cell<bool>,
+    /// Whether the log was loaded at the startup of a cluster member and has not become leader or follower yet.
+    awaits_role: Cell<bool>,
+    end_at_open: Option<i64>,
+}
+
+/// A log's leader epoch, and whether this broker leads in it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogRole {
+    leader_epoch: i32,
+    leads: bool,
+}
+
+impl Replica {
+    pub fn new(seed: &LogSeed, leader_epoch: i32) -> Replica {
+        let role = Cell::new(LogRole { leader_epoch, leads: seed.high_watermark().is_none() });
+        let end_at_open = (seed.corruption.is_none() && seed.left_out.is_none()).then_some(seed.end_offset);
+        Replica { role, replicates_early: Cell::new(false), awaits_role: Cell::new(false), end_at_open }
+    }
+
+    pub fn leads(&self) -> bool {
+        self.role.get().leads
+    }
+}
+
+impl Log {
+    /// Starts a leader epoch, as leader or as follower. A follower rejects producers' batches, including
+    /// those that are already waiting. A leader starts the epoch at its log end offset, even before it
+    /// appends a record.
+    pub fn begin_epoch(&self, epoch: i32, leads: bool) {
+        self.replica.role.set(LogRole { leader_epoch: epoch, leads });
+        self.replica.awaits_role.set(false);
+        self.allow_early_replication(false);
+        self.set_replicated(-1);
+        if leads {
+            let mut state = self.state.borrow_mut();
+            let end = state.end();
+            state.epochs.assign(epoch, end);
+        } else {
+            self.forget_empty_epoch();
+        }
+        self.announce_role(&self.state.borrow());
+    }
+
+    /// The role that the last [`begin_epoch`](Self::begin_epoch) has set.
+    pub fn role(&self) -> LogRole {
+        self.replica.role.get()
+    }
+
+    /// As [`wait_past`](Self::wait_past), and also resolves when the log no longer has this `role`.
+    pub async fn wait_past_in(&self, role: LogRole, offset: i64, isolation: Isolation) {
+        self.wait_until(|state| state.visible_end(isolation) > offset || self.role() != role).await;
+    }
+
+    /// Drops an epoch in which this broker led and wrote nothing. No other log has it, so every leader would answer a fetch in
+    /// it with a divergence that no truncation removes.
+    pub(super) fn forget_empty_epoch(&self) {
+        if !Canary::EmptyEpochKept.is_active() {
+            let state = &mut *self.state.borrow_mut();
+            state.epochs.truncate_from_end(state.end());
+        }
+    }
+
+    /// Sets whether replication controls the high watermark, through
+    /// [`advance_high_watermark`](Self::advance_high_watermark). Otherwise it advances as soon as a batch is as
+    /// durable as the topic requires.
+    pub fn set_external_high_watermark(&self, is_external: bool) {
+        let mut state = self.state.borrow_mut();
+        if state.offsets.set_external(is_external) {
+            state.settle_transactions();
+            self.announce_progress(&state);
+        }
+    }
+
+    /// Advances the high watermark to `offset`, as far as this replica has the records.
+    pub fn advance_high_watermark(&self, offset: i64) {
+        let mut state = self.state.borrow_mut();
+        if state.offsets.advance_high_watermark(Offset(offset)) {
+            state.settle_transactions();
+            self.announce_progress(&state);
+        }
+    }
+
+    /// The end offset of `epoch` in this replica, or of the latest epoch before it. A follower uses it to
+    /// find where its log diverges from the leader's.
+    pub fn end_offset_for_epoch(&self, epoch: i32) -> EpochEnd {
+        let state = self.state.borrow();
+        let current = state.epochs.latest().unwrap_or(-1).max(epoch);
+        // Pass a later epoch as the current one, so that this replica's latest epoch also gets an end offset.
+        state.epochs.end_of(epoch, current.saturating_add(1), state.end())
+    }
+
+    /// The latest epoch in the leader epoch cache; -1 if the cache is empty.
+    pub fn last_epoch(&self) -> i32 {
+        self.state.borrow().epochs.latest().unwrap_or(-1)
+    }
+
+    /// The log end offset when this process opened or created the log. None if recovery could not restore the whole log.
+    pub fn end_at_open(&self) -> Option<i64> {
+        self.replica.end_at_open
+    }
+
+    /// The leader epoch that is written into appended batches. A standalone broker bumps it after every
+    /// unclean shutdown; in a cluster, [`begin_epoch`](Self::begin_epoch) sets it.
+    pub fn leader_epoch(&self) -> i32 {
+        self.role().leader_epoch
+    }
+
+    /// The end offset of `epoch`, for an OffsetForLeaderEpoch response.
+    pub fn epoch_end(&self, epoch: i32) -> EpochEnd {
+        let state = self.state.borrow();
+        state.epochs.end_of(epoch, self.leader_epoch(), state.visible_end(Isolation::Replica))
+    }
+
+    /// The leader epoch in which `offset` was written; -1 if unknown.
+    pub fn epoch_of(&self, offset: i64) -> i32 {
+        self.state.borrow().epochs.at(offset)
+    }
+
+    /// The leader epoch that a stored batch should have, if its header has a different one. The CRC does not
+    /// cover that field. None also where the epoch cache is not exact.
+    pub fn epoch_expected(&self, header: &BatchHeader) -> Option<i32> {
+        let expected = self.state.borrow().epochs.exactly_at(header.base_offset)?;
+        (header.format == MAGIC && header.leader_epoch != expected).then_some(expected)
+    }
+}

@@ -1,0 +1,57 @@
+//! Protects an active segment whose file is a hard or symbolic link at startup.
+//!
+//! Another log directory may have the same file, and a broker may have appended to it there. So the first
+//! append rolls a new segment, and the file stays unchanged. Only if it is empty or has more than this log's
+//! batches is it [copied](crate::volume::Volume) first.
+//!
+//! A link that is created while the broker runs needs no handling: appends continue as in Kafka, and the log
+//! loses only its own preallocation.
+
+use std::path::Path;
+
+use super::Segments;
+use crate::canary::Canary;
+use crate::error::IoFailure;
+use crate::log::{FileKind, Log, LogPosition};
+use crate::reactor::{File, Io};
+
+/// Returns `end` if its segment file is a symbolic link or has several hard links.
+pub(crate) fn if_linked(io: &Io, directory: &Path, end: LogPosition) -> Option<LogPosition> {
+    let status = io.driver().path_status(&FileKind::Log.path(directory, end.segment)).ok()?;
+    let is_linked = status.hard_links > 1 || status.link_target.is_some();
+    (is_linked && !Canary::SharedSegmentOverwritten.is_active()).then_some(end)
+}
+
+impl Segments {
+    /// Whether the next batch would be the first that this process appends to a linked segment.
+    pub(crate) fn must_leave_linked_segment(&self) -> bool {
+        self.linked_end.is_some_and(|end| {
+            let active = self.active();
+            end.position > 0 && (end.segment, end.position) == (active.base_offset, active.bytes)
+        })
+    }
+}
+
+impl Log {
+    /// Opens an existing segment for a write. The caller holds the flush lock.
+    pub(crate) async fn open_to_write(&self, segment: i64, path: &Path) -> Result<File, IoFailure> {
+        let Some(end) = self.linked_end(segment) else { return self.volume().files.open(path).await };
+        let file = self.volume().open_unshared(path, end.position).await?;
+        self.state.borrow_mut().segments.linked_end = None;
+        Ok(file)
+    }
+
+    /// Truncates a segment file to its data length, `bytes`.
+    pub(crate) async fn trim_segment(&self, segment: i64, bytes: u64) -> Result<(), IoFailure> {
+        let path = self.path_of(FileKind::Log, segment);
+        if self.linked_end(segment).is_some() {
+            return self.volume().truncate_unshared(&path, bytes).await.map(drop);
+        }
+        let file = self.volume().files.open(&path).await?;
+        file.truncate(bytes).await.map_err(|error| IoFailure::new("truncate", &path, error))
+    }
+
+    fn linked_end(&self, segment: i64) -> Option<LogPosition> {
+        self.state.borrow().segments.linked_end.filter(|end| end.segment == segment)
+    }
+}

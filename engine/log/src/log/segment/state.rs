@@ -1,0 +1,223 @@
+//! The in-memory state of one segment: its base offset, size and index.
+
+use crate::format::index::OffsetIndexView;
+use crate::format::segment_index::{BatchSpan, IndexBytes, IndexLimits, SegmentIndexer};
+use crate::format::time_index::{TimeIndexView, TimestampOffset};
+use crate::io::Monotonic;
+use crate::log::LogOptions;
+
+/// The stage of a segment's life, from active to closed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Phase {
+    /// The segment receives appends, and its index is in memory.
+    Active,
+    /// The segment is rolled, but its last bytes are not flushed yet.
+    Closing,
+    /// The segment is flushed and trimmed to its data length, but its index is not written yet.
+    Whole,
+    /// The segment and its indexes are completely written and trimmed.
+    Closed,
+}
+
+/// Where a segment's index entries are kept.
+#[derive(Debug)]
+pub enum Index {
+    /// Memory has the entries from byte `complete_from` of the segment on. Earlier ones are in the files, or
+    /// unknown after an unclean shutdown.
+    Memory { indexer: Box<SegmentIndexer>, bytes: IndexBytes, complete_from: u64 },
+    /// All entries are in `.index` and `.timeindex`.
+    Files,
+}
+
+/// A contiguous part of a log in one file.
+#[derive(Debug)]
+pub struct Segment {
+    pub base_offset: i64,
+    /// Bytes appended so far, whether on disk yet or not.
+    pub bytes: u64,
+    pub phase: Phase,
+    pub index: Index,
+    /// The allocated size of the file, in bytes.
+    pub allocated: u64,
+    /// Whether the file exists.
+    pub created: bool,
+    /// The timestamp of the first batch in milliseconds; -1 if it has none. None if it has not been read yet.
+    pub first_timestamp_ms: Option<i64>,
+    /// The greatest timestamp and its offset. None if it has not been read from disk yet, or no record has a timestamp.
+    pub max_timestamp: Option<TimestampOffset>,
+    /// Whether a lookup has established that no record has a timestamp.
+    pub untimed: bool,
+    /// When the first batch was appended, or when this process loaded the segment.
+    pub started: Option<Monotonic>,
+    /// A random number that selects this segment's jitter within `segment.jitter.ms`.
+    pub jitter: u64,
+}
+
+impl Segment {
+    /// A new, empty segment at the end of a log.
+    pub fn new(base_offset: i64, options: &LogOptions, jitter: u64) -> Segment {
+        Segment {
+            base_offset,
+            phase: Phase::Active,
+            index: Index::Memory {
+                indexer: Box::new(SegmentIndexer::new(base_offset, limits(options))),
+                bytes: IndexBytes::default(),
+                complete_from: 0,
+            },
+            created: false,
+            jitter,
+            ..Segment::recovered(base_offset, 0)
+        }
+    }
+
+    /// A closed segment that was loaded from disk, whose file has no preallocated space.
+    pub fn recovered(base_offset: i64, bytes: u64) -> Segment {
+        Segment {
+            base_offset,
+            bytes,
+            phase: Phase::Closed,
+            index: Index::Files,
+            allocated: bytes,
+            created: true,
+            first_timestamp_ms: None,
+            max_timestamp: None,
+            untimed: false,
+            started: None,
+            jitter: 0,
+        }
+    }
+
+    /// Makes a closed segment the active one. New index entries are kept in memory.
+    pub fn reopen(&mut self, options: &LogOptions) {
+        self.phase = Phase::Active;
+        self.index_from(options, None);
+    }
+
+    /// Switches to an in-memory index. It covers the whole segment if `indexed` has the existing entries, and
+    /// otherwise only later appends.
+    pub fn index_from(&mut self, options: &LogOptions, indexed: Option<IndexBytes>) {
+        let (indexer, bytes, complete_from) = match indexed {
+            Some(bytes) => {
+                let offsets = OffsetIndexView::new(self.base_offset, &bytes.offset_index);
+                let times = TimeIndexView::new(self.base_offset, &bytes.time_index);
+                (SegmentIndexer::resume(&offsets, &times, limits(options)), bytes, 0)
+            }
+            None => {
+                (SegmentIndexer::new(self.base_offset, limits(options)), IndexBytes::default(), self.bytes)
+            }
+        };
+        self.max_timestamp = indexer.max_timestamp();
+        self.index = Index::Memory { indexer: Box::new(indexer), bytes, complete_from };
+    }
+
+    /// Records that a batch of `total` bytes was appended.
+    pub fn record_append(&mut self, total: usize, last_offset: i64, timestamp_ms: i64, now: Monotonic) {
+        if self.bytes == 0 {
+            self.first_timestamp_ms = Some(timestamp_ms);
+        }
+        self.started.get_or_insert(now);
+        if let Index::Memory { indexer, bytes, .. } = &mut self.index {
+            let position = u32::try_from(self.bytes).unwrap_or(u32::MAX);
+            // The caller rolls before the index is full or out of range (`must_roll`). A missing entry would
+            // only make a lookup scan more.
+            let _ = indexer.append(BatchSpan { last_offset, max_timestamp: timestamp_ms, position }, bytes);
+        }
+        if timestamp_ms > self.max_timestamp.map_or(-1, |max| max.timestamp) {
+            self.max_timestamp = Some(TimestampOffset { timestamp: timestamp_ms, offset: last_offset });
+        }
+        self.bytes += total as u64;
+    }
+
+    /// Whether a batch of `total` bytes that ends at `last_offset` needs a new segment
+    /// (Kafka's `LogSegment.shouldRoll`).
+    pub fn must_roll(
+        &self,
+        options: &LogOptions,
+        total: usize,
+        last_offset: i64,
+        timestamp_ms: i64,
+        now: Monotonic,
+    ) -> bool {
+        if self.bytes == 0 {
+            return false;
+        }
+        let index_full = matches!(&self.index, Index::Memory { indexer, .. } if indexer.is_full());
+        self.bytes + total as u64 > u64::from(options.segment_bytes)
+            || last_offset - self.base_offset > i64::from(i32::MAX)
+            || index_full
+            || self.age_ms(timestamp_ms, now) > self.age_max_ms(options)
+    }
+
+    /// The age at which the segment is rolled. A compacted log rolls in time for `max.compaction.lag.ms`,
+    /// because only closed segments are compacted.
+    fn age_max_ms(&self, options: &LogOptions) -> u64 {
+        let lag_ms = if options.compact { options.max_compaction_lag_ms } else { u64::MAX };
+        let jitter_max_ms = options.segment_jitter_ms.min(options.segment_ms);
+        let jitter_ms = self.jitter.checked_rem(jitter_max_ms).unwrap_or(0);
+        options.segment_ms.min(lag_ms).saturating_sub(jitter_ms)
+    }
+
+    /// The segment's age, by record timestamps if there are any and by the broker's clock otherwise (Kafka's
+    /// `timeWaitedForRoll`).
+    fn age_ms(&self, timestamp_ms: i64, now: Monotonic) -> u64 {
+        if let Some(first_ms) = self.first_timestamp_ms.filter(|first_ms| *first_ms >= 0)
+            && timestamp_ms >= 0
+        {
+            return u64::try_from(timestamp_ms.saturating_sub(first_ms)).unwrap_or(0);
+        }
+        self.started.map_or(0, |started| u64::try_from(now.since(started).as_millis()).unwrap_or(u64::MAX))
+    }
+
+    /// The byte position at which a search for `offset` starts. None unless the index is in memory.
+    pub fn position_hint(&self, offset: i64) -> Option<u64> {
+        let Index::Memory { bytes, .. } = &self.index else { return None };
+        let entry = OffsetIndexView::new(self.base_offset, &bytes.offset_index).lookup(offset);
+        Some(u64::from(entry.position))
+    }
+
+    /// Heap bytes of the index.
+    pub fn memory_bytes(&self) -> usize {
+        match &self.index {
+            Index::Memory { bytes, .. } => bytes.offset_index.capacity() + bytes.time_index.capacity(),
+            Index::Files => 0,
+        }
+    }
+}
+
+pub(crate) fn limits(options: &LogOptions) -> IndexLimits {
+    IndexLimits {
+        interval_bytes: options.index_interval_bytes,
+        index_bytes_max: usize::try_from(options.segment_index_bytes).unwrap_or(usize::MAX),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::log::FileKind;
+
+    fn options() -> LogOptions {
+        LogOptions { segment_bytes: 1000, segment_ms: 100, ..LogOptions::default() }
+    }
+
+    #[test]
+    fn a_segment_rolls_by_size_time_and_offset_range() {
+        let mut segment = Segment::new(5, &options(), 0);
+        let now = Monotonic(0);
+        assert!(!segment.must_roll(&options(), 5000, 5, 0, now), "an empty segment takes any batch");
+        segment.record_append(600, 5, 1_000, now);
+        assert!(!segment.must_roll(&options(), 400, 6, 1_100, now));
+        assert!(segment.must_roll(&options(), 401, 6, 1_100, now), "size");
+        assert!(segment.must_roll(&options(), 10, 6, 1_101, now), "time of the records");
+        assert!(segment.must_roll(&options(), 10, 6, -1, Monotonic(101_000_000)), "time of the broker");
+        assert!(segment.must_roll(&options(), 10, 5 + i64::from(i32::MAX) + 1, 1_000, now), "offset range");
+    }
+
+    #[test]
+    fn segment_file_names_match_kafka() {
+        let path = FileKind::TimeIndex.path(Path::new("/d/t-0"), 17);
+        assert_eq!(path, Path::new("/d/t-0/00000000000000000017.timeindex"));
+    }
+}

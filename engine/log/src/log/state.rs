@@ -1,0 +1,159 @@
+//! The owners that an append, a flush or a truncation changes in one step. They share one `RefCell`, which is never held across a yield.
+
+use std::sync::Arc;
+
+use super::commit::JournalPosition;
+use super::flush::unsynced::Unsynced;
+use super::history::History;
+use super::index::IndexFiles;
+use super::offsets::LogOffsets;
+use super::producers::LogProducers;
+use super::segment::Segments;
+use super::segment::linked::if_linked;
+use super::status::Status;
+use super::tail::Tail;
+use super::tier::TieringState;
+use super::{EpochHistory, Isolation, LogOptions, LogPosition, LogSeed, ProducerState, Producers, Segment};
+use crate::error::ReadError;
+use crate::unit::{Offset, Position};
+use crate::volume::Volume;
+
+pub struct LogState {
+    pub(super) options: Arc<LogOptions>,
+    pub(super) status: Status,
+    pub(super) offsets: LogOffsets,
+    pub(super) segments: Segments,
+    pub(super) tail: Tail,
+    pub(super) unsynced: Unsynced,
+    pub(super) indexes: IndexFiles,
+    pub(super) journal: JournalPosition,
+    pub(super) producers: LogProducers,
+    pub(super) epochs: EpochHistory,
+    pub(super) history: History,
+    pub(super) tier: Option<Box<TieringState>>,
+}
+
+impl LogState {
+    pub(super) fn recovered(
+        seed: LogSeed,
+        volume: &Volume,
+        tail: Tail,
+        options: Arc<LogOptions>,
+    ) -> LogState {
+        let mut segments = Segments::recovered(&seed, &options);
+        let (active, io) = (segments.active_mut(), volume.io());
+        (active.jitter, active.started) = (io.random(), (active.bytes > 0).then(|| io.now()));
+        let end =
+            LogPosition { segment: active.base_offset, position: active.bytes, offset: seed.end_offset };
+        let mut unsynced = Unsynced::default();
+        if end.position > 0 {
+            unsynced.note_trimmed(end.segment);
+        } else if active.created {
+            // The process that created the file may have been killed before it synced the directory.
+            unsynced.note_name();
+        }
+        segments.linked_end = if_linked(io, &seed.directory, end);
+        let mut offsets =
+            LogOffsets::recovered(Offset(seed.log_start), end, seed.high_watermark().map(Offset));
+        let (history, mut transactions, mut epochs) = (History::new(&seed), seed.transactions, seed.epochs);
+        if let Some(log_start) = epochs.take_remote_start().filter(|start| *start < seed.log_start) {
+            offsets.recover_remote_part(Offset(log_start));
+            epochs.truncate_from_start(log_start);
+            // A transaction index that outlived its segment may be of another history than the remote part.
+            transactions.trim(seed.log_start);
+        }
+        transactions.advance_high_watermark(offsets.high_watermark().0);
+        transactions.forget_synced(seed.end_offset);
+        let mut producers = LogProducers::default();
+        producers.replace(ProducerState { producers: seed.producers, transactions });
+        LogState {
+            options: volume.options.copy_of(options),
+            status: seed.corruption.map_or(Status::Open, Status::Corrupt),
+            offsets,
+            segments,
+            tail,
+            unsynced,
+            indexes: IndexFiles::default(),
+            journal: JournalPosition::new(seed.left_out),
+            producers,
+            epochs,
+            history,
+            tier: None,
+        }
+    }
+
+    /// The offset after the last record that is visible at this isolation level.
+    pub(super) fn visible_end(&self, isolation: Isolation) -> i64 {
+        let unstable = match isolation {
+            Isolation::Replica => return self.offsets.fetchable().0,
+            Isolation::Uncommitted => None,
+            Isolation::Committed => self.producers.transactions.first_unstable(),
+        };
+        let (log_start, high_watermark) = (self.log_start(), self.high_watermark());
+        unstable.map_or(high_watermark, |first| first.max(log_start).min(high_watermark))
+    }
+
+    /// Updates the transaction state after the high watermark may have advanced.
+    pub(super) fn settle_transactions(&mut self) {
+        self.producers.transactions.advance_high_watermark(self.high_watermark());
+    }
+
+    pub fn producers(&self) -> &Producers {
+        &self.producers.table
+    }
+
+    pub fn epochs(&self) -> &EpochHistory {
+        &self.epochs
+    }
+
+    pub fn local_start(&self) -> i64 {
+        self.offsets.local_start().0
+    }
+
+    pub(super) fn log_start(&self) -> i64 {
+        self.offsets.log_start().0
+    }
+
+    pub(super) fn high_watermark(&self) -> i64 {
+        self.offsets.high_watermark().0
+    }
+
+    pub(super) fn out_of_range(&self) -> ReadError {
+        ReadError::OutOfRange { log_start: self.log_start(), high_watermark: self.high_watermark() }
+    }
+
+    pub(super) fn active(&self) -> &Segment {
+        self.segments.active()
+    }
+
+    pub(super) fn end_position(&self) -> LogPosition {
+        LogPosition::new(self.active().base_offset, Position(self.active().bytes), self.offsets.end())
+    }
+
+    /// The first dirty offset: the log is compacted below it.
+    pub fn cleaned(&self) -> i64 {
+        self.history.cleaned
+    }
+
+    /// The offset that the next batch gets.
+    pub fn end(&self) -> i64 {
+        self.offsets.end().0
+    }
+
+    /// The position up to which the segments are synced, so that the data survives without the journal.
+    pub fn synced(&self) -> LogPosition {
+        self.offsets.synced()
+    }
+
+    /// The number of bytes that are not written to a segment file yet.
+    pub fn unwritten_bytes(&self) -> u64 {
+        self.tail.unwritten_bytes()
+    }
+
+    /// Closes the active segment and starts the next at the end of the log. `random` picks its jitter.
+    pub(super) fn roll(&mut self, random: u64) {
+        self.tail.seal();
+        self.take_snapshot_for_roll();
+        self.segments.roll(Segment::new(self.end(), &self.options, random));
+    }
+}

@@ -1,0 +1,135 @@
+//! Opens and evicts a log's chunks, and accounts for them in the shard's cache.
+
+use std::io::ErrorKind;
+use std::rc::Rc;
+
+use super::{Chunk, ChunkRequest};
+use crate::bounds::{CHUNK_BYTES_MIN, CHUNK_IDLE_MS};
+use crate::disk::Claim;
+use crate::error::{AppendError, IoFailure};
+use crate::io::{AlignedBuf, PAGE_BYTES};
+use crate::log::{FileKind, Log, LogState};
+use crate::unit::{Offset, Position};
+
+impl Log {
+    /// Makes room for the batch in the open chunk, and rolls the segment if that is due. Returns the first
+    /// offset of the chunk that was sealed, if any.
+    pub(crate) fn make_room(
+        &self,
+        state: &mut LogState,
+        bytes: usize,
+        last_offset: i64,
+        timestamp_ms: i64,
+    ) -> Option<Offset> {
+        let now = self.io.cached_now();
+        if state.active().must_roll(&state.options, bytes, last_offset, timestamp_ms, now)
+            || state.segments.must_leave_linked_segment()
+        {
+            state.roll(self.io.random());
+        }
+        if state.tail.has_room(state.active().base_offset, bytes) {
+            if let grown @ 1.. = state.tail.reserve_mark() {
+                self.tails.grown(&self.volume().tails, grown);
+            }
+            return None;
+        }
+        let sealed = state.tail.chunks().back().map(Chunk::first_offset);
+        let bytes = ChunkRequest {
+            bytes,
+            chunk_bytes_min: self.tails.chunk_bytes_min(),
+            chunk_bytes_max: self.tails.chunk_bytes_max(),
+        };
+        state.tail.open(state.end_position(), bytes, now);
+        let opened = state.tail.chunks().back().map_or(0, Chunk::capacity) + state.tail.reserve_mark();
+        let is_first = state.tail.chunks().len() == 1;
+        self.tails.opened(&self.volume().tails, opened, is_first);
+        if is_first {
+            self.tails.track(self.id());
+        }
+        sealed
+    }
+
+    /// Whether the oldest chunk in memory is sealed and starts at or before `first_offset`.
+    pub(super) fn holds_chunk(&self, first_offset: Offset) -> bool {
+        self.state
+            .borrow()
+            .tail
+            .chunks()
+            .front()
+            .is_some_and(|chunk| chunk.sealed && chunk.first_offset() <= first_offset)
+    }
+
+    /// Evicts the oldest chunk if it is completely written to its segment. Returns whether it was evicted.
+    pub(crate) fn drop_oldest_chunk(&self) -> bool {
+        let mut state = self.state.borrow_mut();
+        let written = state.offsets.written_end();
+        let droppable = |chunk: &Chunk| chunk.sealed && chunk.is_written() && chunk.end_offset <= written;
+        state.tail.chunks().front().is_some_and(droppable) && self.drop_front(&mut state)
+    }
+
+    pub(crate) fn drop_front(&self, state: &mut LogState) -> bool {
+        let Some(chunk) = state.tail.chunks_mut().pop_front() else { return false };
+        self.tails.dropped(&self.volume().tails, chunk.memory_bytes(), state.tail.chunks().is_empty());
+        state.journal.note_evicted(&chunk, &state.offsets);
+        true
+    }
+
+    pub fn has_tail(&self) -> bool {
+        !self.state.borrow().tail.chunks().is_empty()
+    }
+
+    /// Evicts chunks that have been idle for long, including the open one, so that an idle log holds no memory.
+    pub(crate) fn drop_idle_chunks(&self) {
+        let now = self.io.now();
+        let mut state = self.state.borrow_mut();
+        loop {
+            let (synced, end) = (state.offsets.synced_end(), state.offsets.end());
+            let idle = |chunk: &Chunk| now.since(chunk.touched).as_millis() >= u128::from(CHUNK_IDLE_MS);
+            let droppable =
+                |chunk: &Chunk| idle(chunk) && chunk.end_offset <= synced && (chunk.sealed || synced == end);
+            if !state.tail.chunks().front().is_some_and(droppable) || !self.drop_front(&mut state) {
+                return;
+            }
+        }
+    }
+
+    /// Whether the tail is a single chunk above the size of a slow log's, which a flush makes evictable. A log that is exempt
+    /// from backpressure does not count, because its flushes may never catch up.
+    pub(super) fn has_large_last_chunk(&self) -> bool {
+        let is_large = |state: &LogState| {
+            let chunks = state.tail.chunks();
+            chunks.len() == 1 && chunks[0].capacity() > CHUNK_BYTES_MIN
+        };
+        self.with_state(is_large) && self.claim() == Claim::Spare && !self.is_failing() && !self.is_removed()
+    }
+
+    /// Evicts the whole tail if it is committed and written, and returns whether it did. The last partial page stays in
+    /// memory, so the next append does not wait for a read.
+    pub(super) fn evict_tail(&self) -> bool {
+        let state = &mut *self.state.borrow_mut();
+        if !state.offsets.is_flushed() {
+            return false;
+        }
+        state.tail.keep_last_page(state.offsets.written());
+        while self.drop_front(state) {}
+        true
+    }
+
+    /// Reads the active segment's last partial page, with which the next chunk must start.
+    pub(crate) async fn load_carry(self: &Rc<Self>) -> Result<(), AppendError> {
+        let _lock = self.flusher.lock.acquire(1).await;
+        self.check_appendable()?;
+        let at = self.with_state(LogState::end_position);
+        let path = self.path_of(FileKind::Log, at.segment);
+        let (page, wanted) = Position(at.position).split_page();
+        let file = self.volume().files.open(&path).await?;
+        let (read, buf) = file.read_at(AlignedBuf::zeroed(PAGE_BYTES), PAGE_BYTES, page.0).await;
+        let read = read.map_err(|error| IoFailure::new("read", &path, error))?;
+        if read < wanted {
+            let error = std::io::Error::from(ErrorKind::UnexpectedEof);
+            return Err(IoFailure::new("read", &path, error).into());
+        }
+        self.state.borrow_mut().tail.carry = Some((at, buf[..wanted].to_vec()));
+        Ok(())
+    }
+}

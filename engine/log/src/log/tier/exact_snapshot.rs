@@ -1,0 +1,208 @@
+//! Exact producer snapshots at the segment boundaries of a tiered log.
+//!
+//! An ordinary snapshot is written when its segment is closed, and may show later batches. Kafka and a new
+//! replica rely on an uploaded one, and so does this log once the segments below it are gone. So a tiered log
+//! takes its snapshots at the moment of the roll. For any other boundary, it replays the batches from the last
+//! exact snapshot on, once.
+//!
+//! [`LIST_NAME`] says which snapshots are exact. It names each by offset and checksum, so it needs no sync and
+//! does not apply to a snapshot that was written again.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::rc::Rc;
+
+use thalweg_protocol::checksum::crc32c;
+
+use super::export::SegmentCursor;
+use crate::batch::StoredBatch;
+use crate::bounds::COLD_CHUNK_BYTES;
+use crate::error::{IoFailure, ReadError};
+use crate::format::snapshot;
+use crate::log::read::slice::joined;
+use crate::log::{FileKind, Log, LogState, ProducerState};
+use crate::small_file::{read_file, replace_file};
+use crate::state::produced::note_stored;
+
+/// The file in a partition's directory that lists its exact snapshots.
+pub(crate) const LIST_NAME: &str = "thalweg.snapshots";
+
+/// An entry of the list: the snapshot's offset, and the CRC-32C of its file.
+const ENTRY_BYTES: usize = 8 + 4;
+
+impl Log {
+    /// The producer snapshot at `end`, the end of a closed segment. It is exact, unless a segment below it is
+    /// unreadable, or the first segment's predecessors were deleted before the log was tiered.
+    ///
+    /// # Errors
+    /// If the log is truncated or removed meanwhile, or a shortage prevents a read that may succeed later.
+    pub(super) async fn exact_snapshot(self: &Rc<Self>, end: i64) -> Result<Vec<u8>, ReadError> {
+        if self.with_state(|state| state.producers.is_empty()) {
+            return Ok(snapshot::encode(&[]));
+        }
+        let content = self.files.content();
+        let bases: Vec<i64> = self.with_state(|state| {
+            let bases = state.local_segments().iter().map(|segment| segment.base_offset);
+            bases.take_while(|base| *base <= end).collect()
+        });
+        let (first, known) = self.last_exact_snapshot(&bases).await?;
+        let mut bytes = match known {
+            Some(bytes) => bytes,
+            None => {
+                let base = bases.first().copied().unwrap_or(end);
+                self.state_in_snapshot(base, base).await?.encode(base)
+            }
+        };
+        for pair in bases[first..].windows(2) {
+            bytes = self.next_snapshot(content, pair[0]..pair[1], &bytes).await?;
+        }
+        self.check_unchanged(content, end)?;
+        Ok(bytes)
+    }
+
+    /// The last exact snapshot at one of these offsets, and its index among them. Without one, the index is 0.
+    async fn last_exact_snapshot(&self, offsets: &[i64]) -> Result<(usize, Option<Vec<u8>>), IoFailure> {
+        let listed = self.listed_snapshots().await;
+        for (index, offset) in offsets.iter().enumerate().rev() {
+            if let Some(crc) = listed.get(offset)
+                && let Some(bytes) = self.snapshot_file(*offset).await?
+                && crc32c(&bytes) == *crc
+            {
+                return Ok((index, Some(bytes)));
+            }
+        }
+        Ok((0, None))
+    }
+
+    /// Computes the snapshot at a segment's end from the one `before` it, and stores it if possible.
+    async fn next_snapshot(
+        self: &Rc<Self>,
+        content: u64,
+        segment: Range<i64>,
+        before: &[u8],
+    ) -> Result<Vec<u8>, ReadError> {
+        let mut state = ProducerState::of(&snapshot::decode(before).unwrap_or_default(), segment.start);
+        if let Err(error) = self.replay_segment(segment.start, &mut state).await {
+            self.check_unchanged(content, segment.start)?;
+            let is_shortage = match &error {
+                ReadError::Io(failure) => failure.is_shortage(),
+                other => matches!(other, ReadError::NoMemory { .. }),
+            };
+            if is_shortage {
+                return Err(error);
+            }
+            tracing::warn!(
+                event = "producer_snapshot_inexact",
+                "Failed to read segment {} of {}: {error}. The producer snapshot at its end may lack producers",
+                segment.start,
+                self.name
+            );
+            state = self.state_in_snapshot(segment.end, segment.end).await?;
+        }
+        // Without this, expired producers would be handed on from snapshot to snapshot for ever.
+        self.with_state(|now| {
+            let is_open = |id| state.transactions.of_producer(id).is_some();
+            state.producers.forget(|id| now.producers.table.epoch(id).is_none() && !is_open(id));
+        });
+        let bytes = state.encode(segment.end);
+        let _lock = self.indexer.lock.acquire(1).await;
+        self.check_unchanged(content, segment.end)?;
+        if let Err(failure) = self.store_snapshot(segment.end, bytes.clone()).await {
+            tracing::debug!("Failed to store a producer snapshot of {}: {failure}", self.name);
+        }
+        Ok(bytes)
+    }
+
+    async fn replay_segment(self: &Rc<Self>, base: i64, state: &mut ProducerState) -> Result<(), ReadError> {
+        let mut cursor = SegmentCursor::open(self, base).await?;
+        loop {
+            let bytes = joined(cursor.read(4 * COLD_CHUNK_BYTES).await?);
+            if bytes.is_empty() {
+                return Ok(());
+            }
+            for batch in StoredBatch::all(&bytes).filter_map(|batch| batch.view()) {
+                note_stored(&batch, &mut state.producers, &mut state.transactions, batch.max_timestamp());
+            }
+        }
+    }
+
+    /// The state at offset `end`, as far as the snapshot file at `offset` shows it. It is empty without that file.
+    ///
+    /// # Errors
+    /// If a shortage prevents the read. A file that is unreadable for another reason counts as missing.
+    pub(crate) async fn state_in_snapshot(&self, offset: i64, end: i64) -> Result<ProducerState, IoFailure> {
+        let entries = self.snapshot_file(offset).await?.and_then(|bytes| snapshot::decode(&bytes).ok());
+        Ok(ProducerState::before(entries.unwrap_or_default(), end))
+    }
+
+    async fn snapshot_file(&self, offset: i64) -> Result<Option<Vec<u8>>, IoFailure> {
+        let read = read_file(&self.io, &self.path_of(FileKind::Snapshot, offset)).await;
+        read.or_else(|failure| if failure.is_shortage() { Err(failure) } else { Ok(None) })
+    }
+
+    /// Durably writes an exact snapshot. The caller holds the index lock.
+    pub(crate) async fn store_snapshot(&self, offset: i64, bytes: Vec<u8>) -> Result<(), IoFailure> {
+        let crc = crc32c(&bytes);
+        replace_file(&self.io, &self.path_of(FileKind::Snapshot, offset), bytes.into()).await?;
+        self.change_list(|list| list.extend([(offset, crc)])).await
+    }
+
+    /// Lists the snapshots up to offset `end` that were taken at a roll, once they are written. The caller
+    /// holds the index lock.
+    pub(crate) async fn list_rolled_snapshots(&self, end: i64) -> Result<(), IoFailure> {
+        let written: Vec<(i64, u32)> = self.with_state(|state| {
+            let rolled = state.tier.iter().flat_map(|tier| &tier.rolled);
+            rolled.filter(|(at, _)| *at <= end).map(|(at, bytes)| (*at, crc32c(bytes))).collect()
+        });
+        if written.is_empty() {
+            return Ok(());
+        }
+        self.change_list(|list| list.extend(written)).await?;
+        if let Some(tier) = &mut self.state.borrow_mut().tier {
+            tier.rolled.retain(|(offset, _)| *offset > end);
+        }
+        Ok(())
+    }
+
+    /// Removes the snapshots above `end` from the list, after a truncation.
+    pub(crate) async fn unlist_snapshots_above(&self, end: i64) -> Result<(), IoFailure> {
+        let _lock = self.indexer.lock.acquire(1).await;
+        self.change_list(|list| list.retain(|offset, _| *offset <= end)).await
+    }
+
+    async fn change_list(&self, change: impl FnOnce(&mut BTreeMap<i64, u32>)) -> Result<(), IoFailure> {
+        let mut list = self.listed_snapshots().await;
+        change(&mut list);
+        let mut bytes = Vec::new();
+        for (offset, crc) in list.range(self.local_start()..) {
+            bytes.extend(offset.to_le_bytes());
+            bytes.extend(crc.to_le_bytes());
+        }
+        self.write_if_changed(&self.directory().join(LIST_NAME), bytes).await
+    }
+
+    /// The checksums of the exact snapshots, by offset. An unreadable list only causes a replay.
+    async fn listed_snapshots(&self) -> BTreeMap<i64, u32> {
+        let bytes = read_file(&self.io, &self.directory().join(LIST_NAME)).await.ok().flatten();
+        let entry = |entry: &[u8]| {
+            Some((i64::from_le_bytes(*entry.first_chunk()?), u32::from_le_bytes(*entry.last_chunk()?)))
+        };
+        bytes.unwrap_or_default().chunks_exact(ENTRY_BYTES).filter_map(entry).collect()
+    }
+}
+
+impl LogState {
+    /// Takes the snapshot at the log end offset, where the active segment is about to end.
+    pub(crate) fn take_snapshot_for_roll(&mut self) {
+        if let Some(tier) = &mut self.tier {
+            let end = self.offsets.end().0;
+            tier.rolled.push((end, self.producers.snapshot(end)));
+        }
+    }
+
+    /// The snapshot that a roll has taken at `offset`.
+    pub(crate) fn rolled_snapshot(&self, offset: i64) -> Option<Vec<u8>> {
+        let rolled = &self.tier.as_ref()?.rolled;
+        rolled.iter().find(|(at, _)| *at == offset).map(|(_, bytes)| bytes.clone())
+    }
+}

@@ -1,0 +1,252 @@
+//! Hands out closed segments for an upload to remote storage: their validated bytes, and their indexes in
+//! Kafka's formats.
+//!
+//! An export holds nothing up. If the log is truncated or moved, or the segment deleted, its next read fails.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use crate::bounds::COLD_CHUNK_BYTES;
+use crate::error::{IoFailure, ReadError};
+use crate::format::transaction_index;
+use crate::log::cold::throttle::max_delay;
+use crate::log::files::retention::WriteTimes;
+use crate::log::read::slice::ColdSegment;
+use crate::log::{EpochStart, Goal, Isolation, Log, LogState, Phase, ReadRequest, Segment};
+
+/// A segment on this broker's disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LocalSegment {
+    pub base_offset: i64,
+    /// The base offset of the next segment, or else the log end offset.
+    pub next_offset: i64,
+    pub bytes: u64,
+    /// The greatest timestamp, or the time of the file's last write if its records have none.
+    pub max_timestamp_ms: i64,
+    pub is_active: bool,
+    /// Whether the segment is closed, covered by a durable checkpoint, and wholly below the last stable offset.
+    pub is_uploadable: bool,
+}
+
+/// The files that are uploaded with a segment, in Kafka's formats.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SegmentIndexes {
+    pub offset: Bytes,
+    pub time: Bytes,
+    /// The producer snapshot at the segment's end.
+    pub producer_snapshot: Bytes,
+    /// All leader epochs from the log start to the segment's end, as in `leader-epoch-checkpoint`.
+    pub leader_epochs: Bytes,
+    /// The transactions whose abort markers are in the segment. None if there are none.
+    pub transactions: Option<Bytes>,
+}
+
+/// One segment on its way to remote storage.
+pub struct SegmentExport {
+    /// The segment. Its `bytes` are exactly what [`read`](Self::read) returns in all.
+    pub segment: LocalSegment,
+    /// The leader epochs of the segment's records. The first starts at its base offset.
+    pub epochs: Vec<EpochStart>,
+    pub indexes: SegmentIndexes,
+    cursor: SegmentCursor,
+}
+
+impl SegmentExport {
+    /// The next batches of the segment's file, validated. They are at most `bytes_max` bytes, unless a single
+    /// batch is larger, and none at the end.
+    ///
+    /// # Errors
+    /// [`ReadError::OutOfRange`] if the log was truncated or moved, or the segment deleted. Otherwise as [`Log::read`].
+    pub async fn read(&mut self, bytes_max: usize) -> Result<Vec<Bytes>, ReadError> {
+        self.cursor.read(bytes_max).await
+    }
+}
+
+/// Reads a closed segment once, from its first byte to its last batch.
+pub(super) struct SegmentCursor {
+    log: Rc<Log>,
+    segment: ColdSegment,
+    next_offset: i64,
+    /// The length of the batches. The file is longer if Kafka has preallocated it.
+    bytes: u64,
+    position: u64,
+}
+
+impl SegmentCursor {
+    pub async fn open(log: &Rc<Log>, base_offset: i64) -> Result<SegmentCursor, ReadError> {
+        log.check_unchanged(log.files.content(), base_offset)?;
+        let segment = log.cold_segment(base_offset).ok_or(ReadError::Removed)?;
+        let next_offset = log.cold_end(base_offset);
+        let last = log.seek(&segment, next_offset - 1).await;
+        log.check_unchanged(segment.content, base_offset)?;
+        let bytes = last?.map_or(segment.valid, |last| last.end());
+        Ok(SegmentCursor { log: Rc::clone(log), segment, next_offset, bytes, position: 0 })
+    }
+
+    pub async fn read(&mut self, bytes_max: usize) -> Result<Vec<Bytes>, ReadError> {
+        let ColdSegment { content, base_offset, .. } = self.segment;
+        self.log.check_unchanged(content, base_offset)?;
+        if self.position >= self.bytes {
+            return Ok(Vec::new());
+        }
+        let read = self.next_batches(bytes_max).await;
+        self.log.check_unchanged(content, base_offset)?;
+        let batches = read?;
+        self.position += batches.iter().map(|part| part.len() as u64).sum::<u64>();
+        if self.position >= self.bytes {
+            let last = self.bytes / COLD_CHUNK_BYTES as u64;
+            self.log.cold.evict(self.segment.source(), last..last + 1);
+        }
+        Ok(batches)
+    }
+
+    async fn next_batches(&self, bytes_max: usize) -> Result<Vec<Bytes>, ReadError> {
+        let log = &self.log;
+        log.io.yield_in_background().await;
+        // Like a consumer's, these reads yield to producers, and still outpace the log's growth.
+        let growth_rate = log.state.borrow().tail.growth_rate(log.io.cached_now());
+        let segment = ColdSegment { max_delay: max_delay(growth_rate), ..self.segment.clone() };
+        if let Some(first) = log.header_at(&segment, self.position).await? {
+            let request = ReadRequest {
+                offset: first.base_offset,
+                max_bytes: bytes_max,
+                at_least_one: true,
+                once: true,
+            };
+            let slice = log.collect(&segment, first, &request, Isolation::Replica, self.next_offset).await?;
+            if slice.total_bytes > 0 {
+                return Ok(slice.bytes);
+            }
+        }
+        Err(log.damage(&segment, self.position, -1, "expected a record batch, found none"))
+    }
+}
+
+impl Log {
+    /// The segments on disk, oldest first. If a closed segment lacks only a checkpoint to be uploadable, this
+    /// waits for one.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn local_segments(self: &Rc<Self>) -> Result<Vec<LocalSegment>, ReadError> {
+        self.check_readable()?;
+        if let Err(failure) = self.checkpoint_closed_segments().await {
+            // The volume reports this. The segments that an earlier checkpoint covers can still be uploaded.
+            tracing::debug!("Failed to checkpoint the closed segments of {}: {failure}", self.name);
+        }
+        self.consistent(async || {
+            let (mut segments, written) =
+                (self.with_state(LogState::describe_segments), WriteTimes::of(self));
+            for segment in &mut segments {
+                self.add_timestamp(segment, &written).await?;
+            }
+            let local_start = self.local_start();
+            segments.retain(|segment| segment.is_active || segment.next_offset > local_start);
+            Ok(segments)
+        })
+        .await
+    }
+
+    /// Starts to export the segment at `base_offset`.
+    ///
+    /// # Errors
+    /// [`ReadError::OutOfRange`] unless there is such an [uploadable](LocalSegment::is_uploadable) segment.
+    /// Otherwise as [`read`](Self::read).
+    pub async fn export_segment(self: &Rc<Self>, base_offset: i64) -> Result<SegmentExport, ReadError> {
+        self.wait_for_replacement().await;
+        let content = self.files.content();
+        let export = self.start_export(base_offset).await;
+        self.check_unchanged(content, base_offset)?;
+        export
+    }
+
+    async fn start_export(self: &Rc<Self>, base_offset: i64) -> Result<SegmentExport, ReadError> {
+        let mut segments = self.with_state(LogState::describe_segments).into_iter();
+        let Some(mut segment) = segments.find(|it| it.base_offset == base_offset && it.is_uploadable) else {
+            return Err(self.with_state(LogState::out_of_range));
+        };
+        self.add_timestamp(&mut segment, &WriteTimes::of(self)).await?;
+        let cursor = SegmentCursor::open(self, base_offset).await?;
+        segment.bytes = cursor.bytes;
+        let index = self.whole_index(&cursor.segment).await?;
+        let producer_snapshot = self.exact_snapshot(segment.next_offset).await?.into();
+        let state = self.state.borrow();
+        let aborted = state.producers.transactions.markers_in(base_offset..segment.next_offset);
+        let mut history = state.epochs.clone();
+        history.truncate_from_end(segment.next_offset);
+        let indexes = SegmentIndexes {
+            offset: index.offset_index.into(),
+            time: index.time_index.into(),
+            producer_snapshot,
+            leader_epochs: history.encode().into(),
+            transactions: (!aborted.is_empty()).then(|| transaction_index::encode(&aborted).into()),
+        };
+        history.truncate_from_start(base_offset);
+        let mut epochs = history.starts().to_vec();
+        // The cache has forgotten the part of the segment that lies below the log start.
+        if let Some(first) = epochs.first_mut().filter(|first| first.start_offset <= state.log_start()) {
+            first.start_offset = base_offset;
+        }
+        Ok(SegmentExport { segment, epochs, indexes, cursor })
+    }
+
+    async fn add_timestamp(
+        self: &Rc<Self>,
+        segment: &mut LocalSegment,
+        written: &WriteTimes<'_>,
+    ) -> Result<(), ReadError> {
+        let mut newest_ms = None;
+        if segment.bytes > 0 || !segment.is_active {
+            let max = self.segment_max_timestamp(segment.base_offset).await?;
+            newest_ms = written.newest_ms(segment.base_offset, max).await;
+        }
+        segment.max_timestamp_ms = newest_ms.unwrap_or_else(|| self.io.wall_clock_ms());
+        Ok(())
+    }
+
+    /// Makes a durable checkpoint cover the closed segments that are stable.
+    async fn checkpoint_closed_segments(self: &Rc<Self>) -> Result<(), IoFailure> {
+        let (end, offsets) = self.with_state(|state| {
+            let stable = state.visible_end(Isolation::Committed);
+            let is_due = |pair: &&[Segment]| pair[0].phase == Phase::Closed && pair[1].base_offset <= stable;
+            let last = state.local_segments().windows(2).rfind(is_due);
+            (last.map_or(i64::MIN, |pair| pair[1].base_offset), state.offsets)
+        });
+        let volume = self.volume();
+        if end <= offsets.checkpointed().offset || self.is_closing() || volume.failure().is_some() {
+            return Ok(());
+        }
+        if end > offsets.synced().offset && !self.waits_for_checkpoint() {
+            // A checkpoint does not sync a log without `durability=disk`.
+            let _ = self.write_out(Goal::Committed).await?;
+            self.note_synced(self.sync_in_background().await?);
+        }
+        // No checkpoint follows that of a shutdown.
+        let _ = self.io.timeout(crate::bounds::EXPORT_CHECKPOINT_TIMEOUT, volume.try_checkpointed()).await;
+        Ok(())
+    }
+}
+
+impl LogState {
+    /// The segments without those below the local start, whose deletion is pending.
+    pub(super) fn local_segments(&self) -> &[Segment] {
+        self.segments.starting_at(self.local_start())
+    }
+
+    /// Describes the local segments, without their timestamps.
+    fn describe_segments(&self) -> Vec<LocalSegment> {
+        let segments = self.local_segments();
+        let ends = segments.iter().skip(1).map(|next| next.base_offset).chain([self.end()]);
+        let settled = self.visible_end(Isolation::Committed).min(self.offsets.checkpointed().offset);
+        let describe = |(segment, next_offset): (&Segment, i64)| LocalSegment {
+            base_offset: segment.base_offset,
+            next_offset,
+            bytes: segment.bytes,
+            max_timestamp_ms: -1,
+            is_active: segment.phase == Phase::Active,
+            is_uploadable: segment.phase == Phase::Closed && next_offset <= settled,
+        };
+        segments.iter().zip(ends).map(describe).collect()
+    }
+}

@@ -1,0 +1,166 @@
+//! A log with two starts (KIP-405): its oldest records are in remote storage, and only the newer ones on disk.
+//!
+//! ```text
+//! log start <= local start <= high watermark        remote part: log start..local start
+//! ```
+//!
+//! The engine knows nothing of remote storage. Its caller uploads segments (`export`), and reports how far it
+//! has come. Local retention then moves the local start, while the leader epochs keep reaching back to the
+//! log start.
+//!
+//! Invariant: a log with a remote part has a durable producer snapshot at its local start.
+
+pub(super) mod exact_snapshot;
+pub(super) mod export;
+
+use std::rc::Rc;
+
+use super::cold::throttle::max_delay;
+use super::{EpochHistory, FileKind, Log, LogState};
+use crate::bounds::{COLD_CHUNK_BYTES, COLD_WAIT_MAX};
+use crate::error::{IoFailure, ReadError};
+use crate::format::epoch_checkpoint;
+use crate::small_file::replace_file;
+use crate::unit::Offset;
+
+/// The limits of a tiered log's local part. None means no limit.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Tiering {
+    /// `local.retention.ms`.
+    pub local_retention_ms: Option<u64>,
+    /// `local.retention.bytes`.
+    pub local_retention_bytes: Option<u64>,
+}
+
+/// What a log knows only while its topic is tiered. None of it is stored.
+#[derive(Default)]
+pub(crate) struct TieringState {
+    tiering: Option<Tiering>,
+    uploaded_end: Option<i64>,
+    /// The producer snapshots at the ends of the segments that are rolled but not closed yet, by offset.
+    pub rolled: Vec<(i64, Vec<u8>)>,
+}
+
+impl Log {
+    /// The lowest offset on disk. It is above the [log start](Self::log_start) if older records are only in remote storage.
+    pub fn local_start(&self) -> i64 {
+        self.state.borrow().local_start()
+    }
+
+    /// Whether `offset` is only in remote storage. A read of it fails with [`ReadError::OutOfRange`].
+    pub fn is_remote(&self, offset: i64) -> bool {
+        let offsets = &self.state.borrow().offsets;
+        (offsets.log_start()..offsets.local_start()).contains(&Offset(offset))
+    }
+
+    /// Delays a read of `bytes` from the remote part while the shard has producers, like a cold read from the disk.
+    pub async fn throttle_remote_read(&self, bytes: usize) {
+        let now = self.io.now();
+        let per_chunk = max_delay(self.state.borrow().tail.growth_rate(now));
+        let max_delay = per_chunk.mul_f64(bytes as f64 / COLD_CHUNK_BYTES as f64).min(COLD_WAIT_MAX);
+        let wait = self.cold.pace.reserve_slot(bytes, max_delay, now);
+        if !wait.is_zero() {
+            self.io.sleep(wait).await;
+        }
+    }
+
+    /// Turns tiering on or off. While it is on, these limits replace `retention.ms` and `retention.bytes`. They apply only below
+    /// the [uploaded end](Self::set_uploaded_end), and move only the local start. While it is off, a log with a remote part
+    /// has no retention.
+    pub fn set_tiering(&self, tiering: Option<Tiering>) {
+        let state = &mut *self.state.borrow_mut();
+        match tiering {
+            Some(_) => state.tier.get_or_insert_default().tiering = tiering,
+            None => state.tier = None,
+        }
+    }
+
+    /// What [`set_tiering`](Self::set_tiering) has set.
+    pub fn tiering(&self) -> Option<Tiering> {
+        self.state.borrow().tiering()
+    }
+
+    /// Declares that remote storage durably has every offset of this log's history from the log start up to `end`
+    /// (exclusive). A restart, a truncation, a move to another log directory and the end of tiering discard that.
+    pub fn set_uploaded_end(&self, end: i64) {
+        self.state.borrow_mut().tier.get_or_insert_default().uploaded_end = Some(end);
+    }
+
+    /// What [`set_uploaded_end`](Self::set_uploaded_end) has set, unless it was discarded since.
+    pub fn uploaded_end(&self) -> Option<i64> {
+        self.state.borrow().tier.as_ref()?.uploaded_end
+    }
+
+    /// The leader epoch cache. It reaches back to the log start.
+    pub fn epoch_history(&self) -> EpochHistory {
+        self.state.borrow().epochs.clone()
+    }
+
+    /// Whether the log has a remote part or is to get one.
+    pub fn is_tiered(&self) -> bool {
+        self.with_state(|state| state.tiering().is_some() || state.offsets.remote_start().is_some())
+    }
+
+    /// Stores what the log needs once the segments below `start` are gone from the disk. A full disk does not
+    /// prevent their deletion, which frees space: the checkpoint has the same state for the usual recovery.
+    ///
+    /// # Errors
+    /// If a file cannot be read or written, or the log has changed meanwhile.
+    pub(super) async fn prepare_local_start(self: &Rc<Self>, start: i64) -> Result<(), ReadError> {
+        let content = self.files.content();
+        let snapshot = self.exact_snapshot(start).await?;
+        let _files = self.flusher.lock.acquire(1).await;
+        let _index = self.indexer.lock.acquire(1).await;
+        self.check_unchanged(content, start)?;
+        let stored = async {
+            self.store_snapshot(start, snapshot).await?;
+            self.describe_local_start(start).await
+        };
+        match stored.await {
+            Err(failure) if !failure.is_no_space() => Err(failure.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Stores what a recovery without a checkpoint needs: the leader epochs of the remote part, and a segment
+    /// whose name keeps the log end offset. The caller holds the flush lock.
+    pub(super) async fn describe_local_start(&self, start: i64) -> Result<(), IoFailure> {
+        let directory = self.directory();
+        if self.with_state(|state| state.active().base_offset == start && !state.active().created) {
+            self.segment_file(start, &FileKind::Log.path(&directory, start)).await?;
+        }
+        let epochs = self.with_state(|state| state.epochs.encode());
+        replace_file(&self.io, &directory.join(epoch_checkpoint::FILE_NAME), epochs.into()).await
+    }
+
+    /// Fails if the log's files have changed since it had this cache key, or it has lost the segment at `base_offset`.
+    pub(super) fn check_unchanged(&self, content: u64, base_offset: i64) -> Result<(), ReadError> {
+        self.check_readable()?;
+        if content == self.files.content() && self.has_segment(base_offset) {
+            return Ok(());
+        }
+        Err(self.with_state(LogState::out_of_range))
+    }
+}
+
+impl LogState {
+    pub(super) fn tiering(&self) -> Option<Tiering> {
+        self.tier.as_ref()?.tiering
+    }
+
+    /// Whether remote storage has all records below `offset`.
+    pub(super) fn is_uploaded_below(&self, offset: i64) -> bool {
+        self.tier.as_ref().and_then(|tier| tier.uploaded_end).is_some_and(|end| offset <= end)
+    }
+
+    pub(super) fn forget_uploaded_end(&mut self) {
+        if let Some(tier) = &mut self.tier {
+            tier.uploaded_end = None;
+        }
+    }
+
+    /// The leader epoch cache for a checkpoint or a seed, which carries the start of the remote part.
+    pub fn stored_epochs(&self) -> EpochHistory {
+        self.epochs.clone().with_remote_start(self.offsets.remote_start())
+    }
+}
