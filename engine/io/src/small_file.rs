@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::error::IoFailure;
 use crate::io::{AlignedBuf, OpenMode};
-use crate::reactor::Io;
+use crate::reactor::{Boxed, Io};
 
 /// Largest small file that is read whole, bytes.
 const FILE_BYTES_MAX: u64 = 256 << 20;
@@ -16,10 +16,12 @@ const FILE_BYTES_MAX: u64 = 256 << 20;
 ///
 /// # Errors
 /// The error of the step that failed. The file keeps its old content.
-pub async fn replace_file(io: &Io, path: &Path, content: Bytes) -> Result<(), IoFailure> {
-    rename_into_place(io, path, content).await?;
-    let parent = path.parent().unwrap_or(Path::new("."));
-    io.sync_dir(parent).await.map_err(|error| IoFailure::new("sync", parent, error))
+pub fn replace_file<'a>(io: &'a Io, path: &'a Path, content: Bytes) -> Boxed<'a, Result<(), IoFailure>> {
+    Box::pin(async move {
+        rename_into_place(io, path, content).await?;
+        let parent = path.parent().unwrap_or(Path::new("."));
+        io.sync_dir(parent).await.map_err(|error| IoFailure::new("sync", parent, error))
+    })
 }
 
 /// Like [`replace_file`], but a power loss may restore the old content until the caller has synced the directory.
@@ -56,19 +58,25 @@ pub async fn write_synced(io: &Io, path: &Path, content: Bytes) -> Result<(), Io
 ///
 /// # Errors
 /// The error of the step that failed.
-pub async fn create_with(io: &Io, path: &Path, content: Bytes) -> Result<crate::reactor::File, IoFailure> {
-    let created = io.open(path, OpenMode::BufferedCreate).await;
-    let file = created.map_err(|error| IoFailure::new("create", path, error))?;
-    file.write_at(content, 0, false).await.map_err(|error| IoFailure::new("write", path, error))?;
-    Ok(file)
+pub fn create_with<'a>(
+    io: &'a Io,
+    path: &'a Path,
+    content: Bytes,
+) -> Boxed<'a, Result<crate::reactor::File, IoFailure>> {
+    Box::pin(async move {
+        let created = io.open(path, OpenMode::BufferedCreate).await;
+        let file = created.map_err(|error| IoFailure::new("create", path, error))?;
+        file.write_at(content, 0, false).await.map_err(|error| IoFailure::new("write", path, error))?;
+        Ok(file)
+    })
 }
 
 /// The content of a small file; None when it does not exist.
 ///
 /// # Errors
 /// As open(2) and read(2), or if the file exceeds the size limit.
-pub async fn read_file(io: &Io, path: &Path) -> Result<Option<Vec<u8>>, IoFailure> {
-    read_file_within(io, path, FILE_BYTES_MAX).await
+pub fn read_file<'a>(io: &'a Io, path: &'a Path) -> Boxed<'a, Result<Option<Vec<u8>>, IoFailure>> {
+    Box::pin(async move { read_file_within(io, path, FILE_BYTES_MAX).await })
 }
 
 /// Like [`read_file`], with a size limit of `bytes_max`.

@@ -38,7 +38,7 @@ use crate::authorizer::{Access, Operation};
 use crate::bounds::LOOKUPS_MAX;
 use crate::errors;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 2,
     name: "ListOffsets",
     versions: (0, 11),

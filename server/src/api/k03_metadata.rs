@@ -27,7 +27,7 @@ use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, CLUSTER, Operation, ResourceKind};
 use crate::bounds::AUTO_CREATIONS_MAX;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 3,
     name: "Metadata",
     versions: (0, 13),

@@ -9,7 +9,7 @@ use thalweg_protocol::control::LeaderAndIsrResponse;
 use super::{Api, Handler, InterBrokerServices, Reply, Request, RequestError, control};
 use crate::errors;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 4,
     name: "LeaderAndIsr",
     versions: (6, 6),

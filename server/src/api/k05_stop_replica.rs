@@ -7,7 +7,7 @@ use thalweg_protocol::control::StopReplicaResponse;
 use super::{Api, Handler, InterBrokerServices, Reply, Request, RequestError, control};
 use crate::errors;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 5,
     name: "StopReplica",
     versions: (3, 3),

@@ -9,7 +9,7 @@ use thalweg_protocol::control::UpdateMetadataResponse;
 use super::{Api, Handler, InterBrokerServices, Reply, Request, RequestError, control};
 use crate::errors;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 6,
     name: "UpdateMetadata",
     versions: (7, 7),

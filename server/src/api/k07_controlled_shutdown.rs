@@ -11,7 +11,7 @@ use thalweg_protocol::control::{ControlledShutdownRequest, ControlledShutdownRes
 use super::{Api, Handler, InterBrokerServices, Reply, Request, RequestError, control};
 use crate::errors;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 7,
     name: "ControlledShutdown",
     versions: (0, 3),

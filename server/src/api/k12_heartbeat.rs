@@ -13,7 +13,7 @@ use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::errors;
 
-pub const API: Api = Api {
+pub static API: Api = Api {
     key: 12,
     name: "Heartbeat",
     versions: (0, 4),

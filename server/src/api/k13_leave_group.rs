@@ -14,7 +14,7 @@ use crate::authorizer::Operation;
 use crate::bounds::LOGGED_BYTES_MAX;
 use crate::errors;
 
-pub const API: Api = Api {
+pub static API: Api = Api {
     key: 13,
     name: "LeaveGroup",
     versions: (0, 5),

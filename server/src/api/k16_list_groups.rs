@@ -15,7 +15,7 @@ use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{CLUSTER, Operation, ResourceKind};
 use crate::errors;
 
-pub const API: Api = Api {
+pub static API: Api = Api {
     key: 16,
     name: "ListGroups",
     versions: (0, 5),

@@ -13,7 +13,7 @@ use thalweg_config::Mechanism;
 use super::k36_sasl_authenticate::log_failure;
 use super::{Api, AuthenticationServices, Handler, Reply, Request, RequestError};
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 17,
     name: "SaslHandshake",
     versions: (0, 1),

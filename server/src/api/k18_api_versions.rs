@@ -20,7 +20,7 @@ use super::{
     APIS, Api, AuthenticationServices, Handler, HandlerFuture, Reply, Request, RequestError, encode_reply,
 };
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 18,
     name: "ApiVersions",
     versions: (0, 5),

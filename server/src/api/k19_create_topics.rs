@@ -23,7 +23,7 @@ use super::{AdminServices, Api, Handler, Reply, Request, RequestError, config_wa
 use crate::authorizer::{CLUSTER, Operation, ResourceKind};
 use crate::quota;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 19,
     name: "CreateTopics",
     versions: (0, 7),

@@ -21,7 +21,7 @@ use uuid::Uuid;
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Access, Operation};
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 20,
     name: "DeleteTopics",
     versions: (0, 6),

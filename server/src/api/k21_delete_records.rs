@@ -27,7 +27,7 @@ use super::{Api, DataServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::errors;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 21,
     name: "DeleteRecords",
     versions: (0, 2),

@@ -16,7 +16,7 @@ use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::{Access, CLUSTER, Operation, ResourceKind};
 use crate::errors;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 22,
     name: "InitProducerId",
     versions: (0, 5),

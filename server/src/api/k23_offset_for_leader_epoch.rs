@@ -23,7 +23,7 @@ use thalweg_runtime::{InTurns, Turns, scatter};
 use super::{Api, DataServices, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Access, CLUSTER, Operation, ResourceKind};
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 23,
     name: "OffsetForLeaderEpoch",
     versions: (0, 4),

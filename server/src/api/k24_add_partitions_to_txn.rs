@@ -24,7 +24,7 @@ use crate::authorizer::Operation;
 use crate::bounds::ENTRIES_AT_ONCE;
 use crate::errors;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 24,
     name: "AddPartitionsToTxn",
     versions: (0, 5),

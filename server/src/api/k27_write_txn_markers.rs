@@ -20,7 +20,7 @@ use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::{CLUSTER, Operation, ResourceKind};
 use crate::errors;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 27,
     name: "WriteTxnMarkers",
     versions: (0, 2),

@@ -16,7 +16,7 @@ use super::acl::{Fields, is_known};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Binding, Operation};
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 29,
     name: "DescribeAcls",
     versions: (0, 3),

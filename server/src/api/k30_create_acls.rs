@@ -15,7 +15,7 @@ use super::acl::{Fields, refusal};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, shape};
 use crate::authorizer::Binding;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 30,
     name: "CreateAcls",
     versions: (0, 3),

@@ -18,7 +18,7 @@ use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest, s
 use crate::authorizer::Binding;
 use crate::bounds::ACL_MATCH_FILTERS_MAX;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 31,
     name: "DeleteAcls",
     versions: (0, 3),

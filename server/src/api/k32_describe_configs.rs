@@ -25,7 +25,7 @@ use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::Operation;
 use crate::loggers;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 32,
     name: "DescribeConfigs",
     versions: (0, 4),

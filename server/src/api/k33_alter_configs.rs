@@ -15,7 +15,7 @@ use super::config_resource::{Batch, Refusal, allowed, each_once};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 33,
     name: "AlterConfigs",
     versions: (0, 2),

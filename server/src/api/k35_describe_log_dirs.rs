@@ -22,7 +22,7 @@ use thalweg_runtime::{InTurns, scatter};
 
 use super::{Api, DataServices, Handler, Reply, Request, RequestError};
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 35,
     name: "DescribeLogDirs",
     versions: (0, 5),

@@ -21,7 +21,7 @@ use crate::security::{
     self, Authenticator, Denied, KeyRing, LoginFailure, Refusal, Step, TokenIdentity, scram,
 };
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 36,
     name: "SaslAuthenticate",
     versions: (0, 2),

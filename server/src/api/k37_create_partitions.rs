@@ -22,7 +22,7 @@ use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::quota;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 37,
     name: "CreatePartitions",
     versions: (0, 3),

@@ -15,7 +15,7 @@ use thalweg_metadata::delegation::{self, TokenRequest};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, token};
 use crate::authorizer::{Operation, ResourceKind};
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 38,
     name: "CreateDelegationToken",
     versions: (0, 3),

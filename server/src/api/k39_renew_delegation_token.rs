@@ -10,7 +10,7 @@ use thalweg_metadata::delegation::ExpiryChange;
 
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, token};
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 39,
     name: "RenewDelegationToken",
     versions: (0, 2),

@@ -19,7 +19,7 @@ use thalweg_metadata::delegation::{DelegationToken, token_hmac};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, token};
 use crate::authorizer::{Operation, ResourceKind};
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 41,
     name: "DescribeDelegationToken",
     versions: (0, 3),

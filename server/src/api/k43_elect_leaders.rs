@@ -19,7 +19,7 @@ use thalweg_runtime::InTurns;
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 43,
     name: "ElectLeaders",
     versions: (0, 2),

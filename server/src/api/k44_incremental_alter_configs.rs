@@ -23,7 +23,7 @@ use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::loggers::{self, LoggerError};
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 44,
     name: "IncrementalAlterConfigs",
     versions: (0, 1),

@@ -23,7 +23,7 @@ use thalweg_runtime::{EventLoop, InTurns, Turns};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::errors;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 45,
     name: "AlterPartitionReassignments",
     versions: (0, 1),

@@ -22,7 +22,7 @@ use super::k03_metadata::broker_ids;
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::errors;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 46,
     name: "ListPartitionReassignments",
     versions: (0, 0),

@@ -13,7 +13,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::quota::Entity;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 48,
     name: "DescribeClientQuotas",
     versions: (0, 1),

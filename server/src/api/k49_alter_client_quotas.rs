@@ -21,7 +21,7 @@ use thalweg_runtime::occupancy::Occupancy;
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::quota::{Entity, InvalidQuota, check_address, value_of};
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 49,
     name: "AlterClientQuotas",
     versions: (0, 1),

@@ -14,7 +14,7 @@ use thalweg_metadata::MetadataImage;
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::security::scram::{Credential, mechanism_of, type_of};
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 50,
     name: "DescribeUserScramCredentials",
     versions: (0, 0),

@@ -25,7 +25,7 @@ use crate::bounds::{SCRAM_ITERATIONS, SCRAM_SALT_BYTES_MAX};
 use crate::errors;
 use crate::security::scram::{Credential, mechanism_of_type};
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 51,
     name: "AlterUserScramCredentials",
     versions: (0, 0),

@@ -13,7 +13,7 @@ use thalweg_metadata::METADATA_TOPIC;
 
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 55,
     name: "DescribeQuorum",
     versions: (0, 2),

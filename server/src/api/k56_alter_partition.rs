@@ -10,7 +10,7 @@ use thalweg_protocol::control::{AlterPartitionRequest, AlterPartitionResponse};
 
 use super::{Api, Handler, InterBrokerServices, Reply, Request, RequestError, control};
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 56,
     name: "AlterPartition",
     versions: (0, 1),

@@ -15,7 +15,7 @@ use super::k18_api_versions::feature_levels;
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::bounds::LOGGED_BYTES_MAX;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 57,
     name: "UpdateFeatures",
     versions: (0, 2),

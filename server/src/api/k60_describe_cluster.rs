@@ -15,7 +15,7 @@ use super::k03_metadata::{NO_OPERATIONS, cluster_operations, controller_id};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Access;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 60,
     name: "DescribeCluster",
     versions: (0, 2),

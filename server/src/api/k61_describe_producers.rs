@@ -20,7 +20,7 @@ use thalweg_runtime::{InTurns, Turns, scatter};
 use super::{Api, DataServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 61,
     name: "DescribeProducers",
     versions: (0, 0),

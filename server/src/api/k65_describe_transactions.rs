@@ -19,7 +19,7 @@ use crate::authorizer::{Access, Operation};
 use crate::bounds::LOOKUPS_MAX;
 use crate::errors;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 65,
     name: "DescribeTransactions",
     versions: (0, 0),

@@ -17,7 +17,7 @@ use crate::authorizer::{Operation, ResourceKind};
 use crate::bounds::{MATCHED_BYTES_PER_TURN, PATTERN_BYTES_MAX};
 use crate::errors;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 66,
     name: "ListTransactions",
     versions: (0, 2),

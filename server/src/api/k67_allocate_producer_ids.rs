@@ -6,7 +6,7 @@ use kafka_protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsRe
 
 use super::{Api, Handler, InterBrokerServices, Reply, Request, RequestError};
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 67,
     name: "AllocateProducerIds",
     versions: (0, 0),

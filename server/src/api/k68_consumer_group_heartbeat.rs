@@ -16,7 +16,7 @@ use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
 use crate::errors;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 68,
     name: "ConsumerGroupHeartbeat",
     versions: (0, 1),

@@ -14,7 +14,7 @@ use thalweg_metadata::MetadataImage;
 use super::config_resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 74,
     name: "ListConfigResources",
     versions: (0, 1),

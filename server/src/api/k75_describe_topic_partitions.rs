@@ -21,7 +21,7 @@ use super::k03_metadata::{NO_OPERATIONS, broker_ids};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation, ResourceKind};
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 75,
     name: "DescribeTopicPartitions",
     versions: (0, 0),

@@ -18,7 +18,7 @@ use super::share_state::refusal_fields;
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation, ResourceKind};
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 77,
     name: "ShareGroupDescribe",
     versions: (1, 1),

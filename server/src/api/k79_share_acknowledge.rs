@@ -21,7 +21,7 @@ use uuid::Uuid;
 use super::{Api, Handler, Reply, Request, RequestError, ShareServices, leader_hint};
 use crate::authorizer::{Access, Operation};
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 79,
     name: "ShareAcknowledge",
     versions: (1, 2),

@@ -4,7 +4,7 @@
 
 use super::{Api, Handler};
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 81,
     name: "RemoveRaftVoter",
     versions: (0, 0),

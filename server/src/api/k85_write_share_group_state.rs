@@ -12,7 +12,7 @@ use thalweg_messages::{WriteShareGroupStateRequest, WriteShareGroupStateResponse
 use super::share_state::{Served, serve};
 use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 85,
     name: "WriteShareGroupState",
     versions: (0, 1),

@@ -10,7 +10,7 @@ use thalweg_coordinator::share_state::Operation;
 use super::share_state::{Served, serve};
 use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 86,
     name: "DeleteShareGroupState",
     versions: (0, 0),

@@ -10,7 +10,7 @@ use thalweg_messages::{ReadShareGroupStateSummaryRequest, ReadShareGroupStateSum
 use super::share_state::{Served, serve};
 use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 87,
     name: "ReadShareGroupStateSummary",
     versions: (0, 1),

@@ -29,7 +29,7 @@ use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
 use crate::bounds::ENTRIES_AT_ONCE;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 90,
     name: "DescribeShareGroupOffsets",
     versions: (0, 1),

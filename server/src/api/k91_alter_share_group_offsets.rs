@@ -18,7 +18,7 @@ use super::share_state::{error_fields, refusal_fields, standard_error};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 91,
     name: "AlterShareGroupOffsets",
     versions: (0, 0),

@@ -12,6 +12,7 @@ use kafka_protocol::messages::{
     read_share_group_state_request as read,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
+use thalweg_engine_core::reactor::Boxed;
 use thalweg_messages::{
     ReadShareGroupStateSummaryRequest, ReadShareGroupStateSummaryResponse, WriteShareGroupStateRequest,
     WriteShareGroupStateResponse, read_share_group_state_summary_request as summary,
@@ -56,21 +57,23 @@ fn check(code: i16, message: &Option<StrBytes>) -> Result<(), StateError> {
 }
 
 /// Sends the operations to `broker` in one request.
-pub(super) async fn exchange(
-    coordinator: &ShareCoordinator,
+pub(super) fn exchange<'a>(
+    coordinator: &'a ShareCoordinator,
     broker: i32,
-    group: &StrBytes,
-    operations: &Operations,
-) -> io::Result<Results> {
-    let request = Request { coordinator, broker, group, operations };
-    match operations.values().next() {
-        Some(Operation::Initialize { .. }) => request.initialize().await,
-        Some(Operation::Read { .. }) => request.read().await,
-        Some(Operation::Write(_)) => request.write().await,
-        Some(Operation::Delete) => request.delete().await,
-        Some(Operation::ReadSummary) => request.read_summary().await,
-        None => Ok(Results::new()),
-    }
+    group: &'a StrBytes,
+    operations: &'a Operations,
+) -> Boxed<'a, io::Result<Results>> {
+    Box::pin(async move {
+        let request = Request { coordinator, broker, group, operations };
+        match operations.values().next() {
+            Some(Operation::Initialize { .. }) => request.initialize().await,
+            Some(Operation::Read { .. }) => request.read().await,
+            Some(Operation::Write(_)) => request.write().await,
+            Some(Operation::Delete) => request.delete().await,
+            Some(Operation::ReadSummary) => request.read_summary().await,
+            None => Ok(Results::new()),
+        }
+    })
 }
 
 struct Request<'a> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, Encodable};
 use thalweg_engine_core::io::Monotonic;
-use thalweg_engine_core::reactor::{Io, Socket};
+use thalweg_engine_core::reactor::{Boxed, Io, Socket};
 use thalweg_protocol::control::{Message, Request};
 use thalweg_protocol::wire::Reader;
 use thalweg_runtime::run_blocking;
@@ -78,30 +78,32 @@ impl Peer {
     }
 
     /// Authenticates with SASL, if the listener requires it.
-    async fn log_in(&mut self) -> io::Result<()> {
-        let Some((mut login, mut frame)) = self.connector.begin_login(&self.client_id)? else {
-            return Ok(());
-        };
-        loop {
-            self.transport.send_counting(vec![frame.into()], |_| ()).await?;
-            let response = self.receive(LOGIN_BYTES_MAX).await?;
-            // The other broker chooses the SCRAM iteration count, so this step can take long.
-            let compute = move || {
-                let step = login.handle_response(&response);
-                (login, step)
+    fn log_in(&mut self) -> Boxed<'_, io::Result<()>> {
+        Box::pin(async move {
+            let Some((mut login, mut frame)) = self.connector.begin_login(&self.client_id)? else {
+                return Ok(());
             };
-            let step;
-            (login, step) = run_blocking("login", compute).await?;
-            match step? {
-                Step::Send(next) => frame = next,
-                Step::Done(lifetime) => {
-                    // Like Kafka's clients, re-authenticate before the session expires.
-                    self.reauthenticate_at =
-                        lifetime.map(|lifetime| self.io.now().after(lifetime.mul_f32(0.85)));
-                    return Ok(());
+            loop {
+                self.transport.send_counting(vec![frame.into()], |_| ()).await?;
+                let response = self.receive(LOGIN_BYTES_MAX).await?;
+                // The other broker chooses the SCRAM iteration count, so this step can take long.
+                let compute = move || {
+                    let step = login.handle_response(&response);
+                    (login, step)
+                };
+                let step;
+                (login, step) = run_blocking("login", compute).await?;
+                match step? {
+                    Step::Send(next) => frame = next,
+                    Step::Done(lifetime) => {
+                        // Like Kafka's clients, re-authenticate before the session expires.
+                        self.reauthenticate_at =
+                            lifetime.map(|lifetime| self.io.now().after(lifetime.mul_f32(0.85)));
+                        return Ok(());
+                    }
                 }
             }
-        }
+        })
     }
 
     /// Sends an inter-broker or controller request and returns its response.

@@ -10,6 +10,7 @@ use kafka_protocol::error::ResponseError;
 use thalweg_engine_core::id::{ByPartition, PartitionId, TopicPartition};
 use thalweg_engine_core::io::Monotonic;
 use thalweg_engine_core::log::LogOptions;
+use thalweg_engine_core::reactor::Boxed;
 use thalweg_engine_core::reactor::sync::Notify;
 use thalweg_metadata::log_options;
 use thalweg_net::Endpoint;
@@ -133,64 +134,67 @@ impl ReplicaManager {
     }
 
     /// Applies a role. The caller holds the partition's role lock.
-    pub(super) async fn take_role(self: &Rc<Self>, role: RoleAssignment) -> Result<(), ResponseError> {
-        let Some(membership) = &self.membership else { return Err(ResponseError::NotController) };
-        // The topic name becomes part of a directory name.
-        if role.name.topic.contains(['/', '\0']) {
-            return Err(ResponseError::KafkaStorageError);
-        }
-        let (leader, leader_epoch) = (role.assignment.leader, role.assignment.leader_epoch);
-        let known = self.table.get(role.id);
-        let known_epoch = known.as_ref().map(|replica| replica.leader_epoch());
-        let offline_epoch = self.offline_epoch(role.id);
-        let is_deleted = self.deleted.borrow().covers(role.id, leader_epoch, self.io.now());
-        if is_deleted || known_epoch.max(offline_epoch) > Some(leader_epoch) {
-            return Err(ResponseError::StaleControllerEpoch);
-        }
-        let broker_id = self.broker_id();
-        if !role.assignment.replicas.contains(&broker_id) {
-            return Err(ResponseError::UnknownTopicOrPartition);
-        }
-        // A KRaft controller also marks the election of the last known leader as unclean, although no
-        // operator has accepted data loss.
-        let is_loss_accepted = role.is_unclean && leader == broker_id && !membership.follows_metadata_log();
-        let may_be_empty = role.is_new || is_loss_accepted;
-        let is_same_epoch = known_epoch == Some(leader_epoch) && offline_epoch.is_none();
-        // A truncation holds the lock until its checkpoint is written, which a full disk delays indefinitely.
-        let log_lock = loop {
-            if let Some(offline_reason) =
-                eligibility::offline_reason(self, role.id, &role.assignment, may_be_empty)
-            {
-                return self.refuse(&role, &offline_reason).await;
+    pub(super) fn take_role(self: &Rc<Self>, role: RoleAssignment) -> Boxed<'_, Result<(), ResponseError>> {
+        Box::pin(async move {
+            let Some(membership) = &self.membership else { return Err(ResponseError::NotController) };
+            // The topic name becomes part of a directory name.
+            if role.name.topic.contains(['/', '\0']) {
+                return Err(ResponseError::KafkaStorageError);
             }
-            let Some(replica) = &known else { break None };
-            if is_same_epoch && membership.follows_metadata_log() {
-                replica.reassigning.set(role.reassigning);
-                metadata_role::update_within_epoch(self, replica, role.assignment);
-                return Ok(());
+            let (leader, leader_epoch) = (role.assignment.leader, role.assignment.leader_epoch);
+            let known = self.table.get(role.id);
+            let known_epoch = known.as_ref().map(|replica| replica.leader_epoch());
+            let offline_epoch = self.offline_epoch(role.id);
+            let is_deleted = self.deleted.borrow().covers(role.id, leader_epoch, self.io.now());
+            if is_deleted || known_epoch.max(offline_epoch) > Some(leader_epoch) {
+                return Err(ResponseError::StaleControllerEpoch);
             }
-            if let Ok(lock) = self.io.timeout(DISK_CHECK_INTERVAL, replica.lock.acquire(1)).await {
-                break Some(lock);
+            let broker_id = self.broker_id();
+            if !role.assignment.replicas.contains(&broker_id) {
+                return Err(ResponseError::UnknownTopicOrPartition);
             }
-        };
-        if is_same_epoch {
-            // The controller also resends partitions that have not changed.
-            return Err(ResponseError::StaleControllerEpoch);
-        }
-        let replica = match known {
-            Some(replica) => {
-                self.storage.accept_rewound(role.id).await;
-                replica
+            // A KRaft controller also marks the election of the last known leader as unclean, although no
+            // operator has accepted data loss.
+            let is_loss_accepted =
+                role.is_unclean && leader == broker_id && !membership.follows_metadata_log();
+            let may_be_empty = role.is_new || is_loss_accepted;
+            let is_same_epoch = known_epoch == Some(leader_epoch) && offline_epoch.is_none();
+            // A truncation holds the lock until its checkpoint is written, which a full disk delays indefinitely.
+            let log_lock = loop {
+                if let Some(offline_reason) =
+                    eligibility::offline_reason(self, role.id, &role.assignment, may_be_empty)
+                {
+                    return self.refuse(&role, &offline_reason).await;
+                }
+                let Some(replica) = &known else { break None };
+                if is_same_epoch && membership.follows_metadata_log() {
+                    replica.reassigning.set(role.reassigning);
+                    metadata_role::update_within_epoch(self, replica, role.assignment);
+                    return Ok(());
+                }
+                if let Ok(lock) = self.io.timeout(DISK_CHECK_INTERVAL, replica.lock.acquire(1)).await {
+                    break Some(lock);
+                }
+            };
+            if is_same_epoch {
+                // The controller also resends partitions that have not changed.
+                return Err(ResponseError::StaleControllerEpoch);
             }
-            None => self.create(&role).await?,
-        };
-        if self.offline.borrow_mut().remove(&role.id).is_some() {
-            self.has_eligibility_changed.set(true);
-        }
-        self.begin_epoch(membership, &replica, role);
-        drop(log_lock);
-        self.announce(&replica).await;
-        Ok(())
+            let replica = match known {
+                Some(replica) => {
+                    self.storage.accept_rewound(role.id).await;
+                    replica
+                }
+                None => self.create(&role).await?,
+            };
+            if self.offline.borrow_mut().remove(&role.id).is_some() {
+                self.has_eligibility_changed.set(true);
+            }
+            self.begin_epoch(membership, &replica, role);
+            drop(log_lock);
+            self.announce(&replica).await;
+            Ok(())
+        })
     }
 
     /// Tells tiered storage and the topic's subscriber that the replica's role has changed.

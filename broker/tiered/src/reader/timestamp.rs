@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use thalweg_engine_core::format::time_index::{TimeIndexView, TimestampOffset};
 use thalweg_engine_core::log::{Isolation, TimestampedOffset, decompress, first_batch};
+use thalweg_engine_core::reactor::Boxed;
 use thalweg_protocol::batch::{BatchView, Codec, Records, TimestampType};
 
 use super::bounds::{TURN_ENTRIES, TURN_SEGMENTS};
@@ -23,43 +24,45 @@ impl RemoteReader {
     ///
     /// # Errors
     /// If a segment that may have the record cannot be read.
-    pub async fn offset_for_timestamp(
-        &self,
-        log: &Rc<Log>,
+    pub fn offset_for_timestamp<'a>(
+        &'a self,
+        log: &'a Rc<Log>,
         timestamp_ms: i64,
         isolation: Isolation,
-    ) -> Found {
-        let (view, mut from, mut visited) = (View::new(self, log), 0, 0);
-        loop {
-            from = from.max(log.log_start());
-            if from >= log.local_start() {
-                let found = log.look_up_timestamp(Some(timestamp_ms), isolation).await;
+    ) -> Boxed<'a, Found> {
+        Box::pin(async move {
+            let (view, mut from, mut visited) = (View::new(self, log), 0, 0);
+            loop {
+                from = from.max(log.log_start());
                 if from >= log.local_start() {
-                    return Ok(found?);
+                    let found = log.look_up_timestamp(Some(timestamp_ms), isolation).await;
+                    if from >= log.local_start() {
+                        return Ok(found?);
+                    }
+                    continue;
                 }
-                continue;
-            }
-            let searched = async {
-                let located = view.locate(from).await?;
-                Ok((self.search(&view, &located, from, timestamp_ms).await?, located.end))
-            };
-            match searched.await {
-                Ok((Some(found), _)) if found.offset >= log.log_start() => {
-                    return Ok(Some(found).filter(|found| found.offset < log.visible_end(isolation)));
+                let searched = async {
+                    let located = view.locate(from).await?;
+                    Ok((self.search(&view, &located, from, timestamp_ms).await?, located.end))
+                };
+                match searched.await {
+                    Ok((Some(found), _)) if found.offset >= log.log_start() => {
+                        return Ok(Some(found).filter(|found| found.offset < log.visible_end(isolation)));
+                    }
+                    Ok((None, end)) => from = end,
+                    Err(error) if from >= log.log_start() => {
+                        self.report(log, from, &error);
+                        return Err(error);
+                    }
+                    // The log start has moved meanwhile.
+                    Ok((Some(_), _)) | Err(_) => {}
                 }
-                Ok((None, end)) => from = end,
-                Err(error) if from >= log.log_start() => {
-                    self.report(log, from, &error);
-                    return Err(error);
+                visited += 1;
+                if visited % TURN_SEGMENTS == 0 {
+                    self.io.yield_now().await;
                 }
-                // The log start has moved meanwhile.
-                Ok((Some(_), _)) | Err(_) => {}
             }
-            visited += 1;
-            if visited % TURN_SEGMENTS == 0 {
-                self.io.yield_now().await;
-            }
-        }
+        })
     }
 
     /// Searches one segment, from the offset `from` on.

@@ -137,10 +137,6 @@ impl PartitionCheckpoint {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::VecDeque;
-
-    use thalweg_protocol::checksum::crc32c;
-
     use super::*;
     use crate::state::{EpochStart, LogIdentity, ProducedBatch, ProducerMarker};
 

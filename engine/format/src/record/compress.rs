@@ -10,7 +10,7 @@ use super::lz4_high;
 use super::reseal::with_new_body;
 use crate::bounds::DECOMPRESS_SLICE_BYTES;
 use crate::options::CompressionLevels;
-use crate::reactor::Io;
+use crate::reactor::{Boxed, Io};
 
 /// The block size of xerial snappy, as in the Java client.
 const SNAPPY_BLOCK_BYTES: usize = 32 << 10;
@@ -24,42 +24,45 @@ pub async fn compress(io: &Io, codec: Codec, body: &[u8]) -> Result<Vec<u8>, Str
 ///
 /// # Errors
 /// The codec's error message.
-pub async fn compress_at(
-    io: &Io,
+pub fn compress_at<'a>(
+    io: &'a Io,
     codec: Codec,
     levels: CompressionLevels,
-    body: &[u8],
-) -> Result<Vec<u8>, String> {
-    let failed = |error: std::io::Error| format!("failed to compress the records with {codec:?}: {error}");
-    match codec {
-        Codec::None => Ok(body.to_vec()),
-        Codec::Gzip => {
-            let level = u32::try_from(levels.gzip).map(flate2::Compression::new).unwrap_or_default();
-            let mut encoder = flate2::write::GzEncoder::new(Vec::new(), level);
-            write_slices(io, &mut encoder, body).await.map_err(failed)?;
-            encoder.finish().map_err(failed)
+    body: &'a [u8],
+) -> Boxed<'a, Result<Vec<u8>, String>> {
+    Box::pin(async move {
+        let failed =
+            |error: std::io::Error| format!("failed to compress the records with {codec:?}: {error}");
+        match codec {
+            Codec::None => Ok(body.to_vec()),
+            Codec::Gzip => {
+                let level = u32::try_from(levels.gzip).map(flate2::Compression::new).unwrap_or_default();
+                let mut encoder = flate2::write::GzEncoder::new(Vec::new(), level);
+                write_slices(io, &mut encoder, body).await.map_err(failed)?;
+                encoder.finish().map_err(failed)
+            }
+            Codec::Snappy => compress_snappy(io, body).await,
+            Codec::Lz4 if !levels.is_default_for(codec) => Ok(compress_lz4_high(io, levels.lz4, body).await),
+            Codec::Lz4 => {
+                let frame = lz4_flex::frame::FrameInfo::new()
+                    .block_size(lz4_flex::frame::BlockSize::Max64KB)
+                    .block_mode(lz4_flex::frame::BlockMode::Independent);
+                let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(frame, Vec::new());
+                write_slices(io, &mut encoder, body).await.map_err(failed)?;
+                encoder
+                    .finish()
+                    .map_err(|error| format!("failed to compress the records with {codec:?}: {error}"))
+            }
+            #[cfg(not(feature = "zstd"))]
+            Codec::Zstd => Err(super::WITHOUT_ZSTD.to_owned()),
+            #[cfg(feature = "zstd")]
+            Codec::Zstd => {
+                let mut encoder = zstd_encoder(levels.zstd, body.len()).map_err(failed)?;
+                write_slices(io, &mut encoder, body).await.map_err(failed)?;
+                encoder.finish().map_err(failed)
+            }
         }
-        Codec::Snappy => compress_snappy(io, body).await,
-        Codec::Lz4 if !levels.is_default_for(codec) => Ok(compress_lz4_high(io, levels.lz4, body).await),
-        Codec::Lz4 => {
-            let frame = lz4_flex::frame::FrameInfo::new()
-                .block_size(lz4_flex::frame::BlockSize::Max64KB)
-                .block_mode(lz4_flex::frame::BlockMode::Independent);
-            let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(frame, Vec::new());
-            write_slices(io, &mut encoder, body).await.map_err(failed)?;
-            encoder
-                .finish()
-                .map_err(|error| format!("failed to compress the records with {codec:?}: {error}"))
-        }
-        #[cfg(not(feature = "zstd"))]
-        Codec::Zstd => Err(super::WITHOUT_ZSTD.to_owned()),
-        #[cfg(feature = "zstd")]
-        Codec::Zstd => {
-            let mut encoder = zstd_encoder(levels.zstd, body.len()).map_err(failed)?;
-            write_slices(io, &mut encoder, body).await.map_err(failed)?;
-            encoder.finish().map_err(failed)
-        }
-    }
+    })
 }
 
 /// Compresses an uncompressed batch with `codec`.

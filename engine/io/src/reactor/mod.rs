@@ -30,7 +30,7 @@ pub use file::File;
 pub use mesh::{Mesh, MeshEnd, ShardGone};
 pub use socket::Socket;
 pub use stall::Stalls;
-pub use task::{Task, TaskName};
+pub use task::{Boxed, Task, TaskName};
 pub use thread::{allowed_cpus, explain_thread_failure, spawn_shard};
 pub use timer::{Elapsed, Sleep};
 pub use turn::Io;

@@ -13,6 +13,10 @@ use slab::Slab;
 
 use super::queue::RunQueue;
 
+/// A future that is compiled once. That of an `async fn` is compiled again in each crate that awaits it, with all that it awaits.
+/// So large ones that do I/O, beside which an allocation costs nothing, are returned as this.
+pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
 /// A task's name in the reports of the stall detector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TaskName(pub &'static str);

@@ -24,7 +24,7 @@ use crate::canary::Canary;
 use crate::disk::DiskSpace;
 use crate::io::{FileUsers, Monotonic, OpenMode};
 use crate::reactor::sync::Semaphore;
-use crate::reactor::{File, Io};
+use crate::reactor::{Boxed, File, Io};
 
 /// Deletes large files one at a time, in throttled steps. Clones share the queue.
 #[derive(Clone)]
@@ -55,19 +55,21 @@ impl Discarder {
     ///
     /// # Errors
     /// As unlink(2).
-    pub async fn discard_file(&self, path: &Path) -> io::Result<()> {
-        let open = || self.io.open(path, OpenMode::Direct);
-        // The file is closed again before the wait for the lock, because thousands of files may be waiting.
-        if !open().await.and_then(|file| file.len()).is_ok_and(|bytes| bytes > DISCARD_STEP_BYTES) {
-            return self.io.unlink(path).await;
-        }
-        let _one = self.lock.acquire(1).await;
-        let file = open().await;
-        self.io.unlink(path).await?;
-        if let Ok(file) = file {
-            self.shorten(&file).await;
-        }
-        Ok(())
+    pub fn discard_file<'a>(&'a self, path: &'a Path) -> Boxed<'a, io::Result<()>> {
+        Box::pin(async move {
+            let open = || self.io.open(path, OpenMode::Direct);
+            // The file is closed again before the wait for the lock, because thousands of files may be waiting.
+            if !open().await.and_then(|file| file.len()).is_ok_and(|bytes| bytes > DISCARD_STEP_BYTES) {
+                return self.io.unlink(path).await;
+            }
+            let _one = self.lock.acquire(1).await;
+            let file = open().await;
+            self.io.unlink(path).await?;
+            if let Ok(file) = file {
+                self.shorten(&file).await;
+            }
+            Ok(())
+        })
     }
 
     /// Frees all but the last step of a file whose name was removed, without waiting for other deletions. Closing it frees the rest.

@@ -16,8 +16,8 @@ use crate::bounds::{COMMITS_IN_FLIGHT_MAX, CONCURRENT_COMMIT_BYTES_MIN};
 use crate::disk::{DiskSpace, FailedMark};
 use crate::error::IoFailure;
 use crate::id::ShardId;
-use crate::reactor::Io;
 use crate::reactor::sync::{Notify, OwnedPermit};
+use crate::reactor::{Boxed, Io};
 use crate::unit::{Offset, Sequence};
 
 /// The settings of one journal.
@@ -93,41 +93,43 @@ impl Journal {
         Journal::open_with(io, settings, files, FirstFile::Now).await
     }
 
-    pub async fn open_with(
-        io: &Io,
+    pub fn open_with<'a>(
+        io: &'a Io,
         settings: JournalSettings,
-        files: &[JournalFileId],
+        files: &'a [JournalFileId],
         first_file: FirstFile,
-    ) -> Result<Rc<Journal>, IoFailure> {
-        let settings = Rc::new(settings);
-        let space = Rc::new(Space::new(io, &settings));
-        for id in files {
-            match settings.lane {
-                Lane::Durable => drop(space.adopt(*id).await?),
-                Lane::Cached => space.discard(*id).await,
+    ) -> Boxed<'a, Result<Rc<Journal>, IoFailure>> {
+        Box::pin(async move {
+            let settings = Rc::new(settings);
+            let space = Rc::new(Space::new(io, &settings));
+            for id in files {
+                match settings.lane {
+                    Lane::Durable => drop(space.adopt(*id).await?),
+                    Lane::Cached => space.discard(*id).await,
+                }
             }
-        }
-        match first_file {
-            FirstFile::Now => space.prepare().await?,
-            FirstFile::Unwritten => space.prepare_unwritten().await?,
-            FirstFile::Deferred => (),
-        }
-        let journal = Rc::new(Journal {
-            io: io.clone(),
-            settings,
-            space,
-            queue: RefCell::new(VecDeque::new()),
-            next_sequence: Cell::new(Sequence(1)),
-            committed_sequence: Cell::new(Sequence::NONE),
-            in_flight: Cell::new(0),
-            failure: RefCell::new(None),
-            stuck: RefCell::new(None),
-            closing: Cell::new(false),
-            work: Notify::new(),
-            idle: Notify::new(),
-        });
-        io.spawn("journal", Rc::clone(&journal).write_commits()).detach();
-        Ok(journal)
+            match first_file {
+                FirstFile::Now => space.prepare().await?,
+                FirstFile::Unwritten => space.prepare_unwritten().await?,
+                FirstFile::Deferred => (),
+            }
+            let journal = Rc::new(Journal {
+                io: io.clone(),
+                settings,
+                space,
+                queue: RefCell::new(VecDeque::new()),
+                next_sequence: Cell::new(Sequence(1)),
+                committed_sequence: Cell::new(Sequence::NONE),
+                in_flight: Cell::new(0),
+                failure: RefCell::new(None),
+                stuck: RefCell::new(None),
+                closing: Cell::new(false),
+                work: Notify::new(),
+                idle: Notify::new(),
+            });
+            io.spawn("journal", Rc::clone(&journal).write_commits()).detach();
+            Ok(journal)
+        })
     }
 
     /// Creates the first file, if that was deferred.

@@ -11,39 +11,48 @@ use crate::canary::Canary;
 use crate::disk::settled_users;
 use crate::error::IoFailure;
 use crate::io::{AlignedBuf, FileUsers, OpenMode, PAGE_BYTES, UNSHARED_EXTENSION};
-use crate::reactor::File;
+use crate::reactor::{Boxed, File};
 
 impl Volume {
     /// Opens a segment in order to write from byte `kept` on.
     ///
     /// # Errors
     /// The error of the step that failed. The segment is unchanged.
-    pub(crate) async fn open_unshared(&self, path: &Path, kept: u64) -> Result<File, IoFailure> {
-        self.forget_files(path);
-        let file = self.files.open(path).await?;
-        let is_shared = settled_users(&self.io, &file).await.is_ok_and(FileUsers::is_shared);
-        if !is_shared || Canary::SharedSegmentOverwritten.is_active() {
-            return Ok(file);
-        }
-        tracing::info!("{} has another hard link or reader. Replacing it with a copy", path.display());
-        drop(file);
-        self.open_copy(path, kept).await
+    pub(crate) fn open_unshared<'a>(
+        &'a self,
+        path: &'a Path,
+        kept: u64,
+    ) -> Boxed<'a, Result<File, IoFailure>> {
+        Box::pin(async move {
+            self.forget_files(path);
+            let file = self.files.open(path).await?;
+            let is_shared = settled_users(&self.io, &file).await.is_ok_and(FileUsers::is_shared);
+            if !is_shared || Canary::SharedSegmentOverwritten.is_active() {
+                return Ok(file);
+            }
+            tracing::info!("{} has another hard link or reader. Replacing it with a copy", path.display());
+            drop(file);
+            self.open_copy(path, kept).await
+        })
     }
 
     /// Replaces a segment with a copy of its first `kept` bytes, whether or not it is shared.
     ///
     /// # Errors
     /// The error of the step that failed. The segment is unchanged.
-    pub(crate) async fn open_copy(&self, path: &Path, kept: u64) -> Result<File, IoFailure> {
-        let (file, temporary) = (self.files.open(path).await?, path.with_added_extension(UNSHARED_EXTENSION));
-        let replaced = self.replace_with_copy(&file, path, &temporary, kept).await;
-        self.forget_files(path);
-        if replaced.is_err() {
-            // If the temporary file remains, the next start removes it.
-            let _ = self.io.unlink(temporary).await;
-        }
-        replaced?;
-        self.files.open(path).await
+    pub(crate) fn open_copy<'a>(&'a self, path: &'a Path, kept: u64) -> Boxed<'a, Result<File, IoFailure>> {
+        Box::pin(async move {
+            let (file, temporary) =
+                (self.files.open(path).await?, path.with_added_extension(UNSHARED_EXTENSION));
+            let replaced = self.replace_with_copy(&file, path, &temporary, kept).await;
+            self.forget_files(path);
+            if replaced.is_err() {
+                // If the temporary file remains, the next start removes it.
+                let _ = self.io.unlink(temporary).await;
+            }
+            replaced?;
+            self.files.open(path).await
+        })
     }
 
     /// Sets the size of a segment. Returns its file, for the caller to sync.

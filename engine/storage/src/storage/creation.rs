@@ -13,6 +13,7 @@ use crate::id::{METADATA_TOPIC_ID, PartitionId, TopicPartition};
 use crate::io::OpenMode;
 use crate::log::{Log, LogOptions, LogSeed};
 use crate::partition_mark::{is_unmarked, mark, topic_of};
+use crate::reactor::Boxed;
 use crate::volume::Volume;
 
 const BOOTSTRAP_SNAPSHOT: &str = "00000000000000000000-0000000000.checkpoint";
@@ -41,58 +42,60 @@ impl Storage {
     /// # Errors
     /// If no log directory is online, the partition's directory cannot be created, or its name belongs to
     /// another topic.
-    pub async fn create(
-        self: &Rc<Self>,
-        name: &TopicPartition,
+    pub fn create<'a>(
+        self: &'a Rc<Self>,
+        name: &'a TopicPartition,
         id: PartitionId,
         options: Arc<LogOptions>,
-    ) -> Result<Rc<Log>, StorageError> {
-        if let Some(log) = self.log(id) {
-            if log.name() != name {
-                // The partition's directory was renamed externally.
-                return Err(StorageError::NameTaken(log.directory()));
+    ) -> Boxed<'a, Result<Rc<Log>, StorageError>> {
+        Box::pin(async move {
+            if let Some(log) = self.log(id) {
+                if log.name() != name {
+                    // The partition's directory was renamed externally.
+                    return Err(StorageError::NameTaken(log.directory()));
+                }
+                if let Err(error) = self.set_options(id, options).await {
+                    tracing::warn!(
+                        "Appends to {name} are rejected until its earlier records are durable: {error}"
+                    );
+                }
+                return Ok(log);
             }
-            if let Err(error) = self.set_options(id, options).await {
-                tracing::warn!(
-                    "Appends to {name} are rejected until its earlier records are durable: {error}"
-                );
+            self.check_links(name)?;
+            self.finish_removal(id).await?;
+            self.check_nothing_is_held(name, id)?;
+            let begun = self.begun.borrow().get(&id).cloned();
+            let volume = match begun {
+                Some((volume, _)) if volume.takes_new_logs() => volume,
+                Some(_) => return Err(StorageError::NoDirectory),
+                None => self.place(id)?,
+            };
+            let directory = volume.dir().join(name.to_string());
+            if !self.begun.borrow().contains_key(&id) {
+                let _counted = Reservation::new(&volume);
+                self.check_free(&directory, id).await?;
             }
-            return Ok(log);
-        }
-        self.check_links(name)?;
-        self.finish_removal(id).await?;
-        self.check_nothing_is_held(name, id)?;
-        let begun = self.begun.borrow().get(&id).cloned();
-        let volume = match begun {
-            Some((volume, _)) if volume.takes_new_logs() => volume,
-            Some(_) => return Err(StorageError::NoDirectory),
-            None => self.place(id)?,
-        };
-        let directory = volume.dir().join(name.to_string());
-        if !self.begun.borrow().contains_key(&id) {
-            let _counted = Reservation::new(&volume);
-            self.check_free(&directory, id).await?;
-        }
-        // A concurrent call for this partition may have started meanwhile, on another volume, or even finished.
-        if let Some(log) = self.log(id) {
-            return Ok(log);
-        }
-        let chosen = (volume, directory);
-        let (volume, directory) = self.begun.borrow_mut().entry(id).or_insert(chosen).clone();
-        let journal_prepared = volume.begin_use();
-        self.forget_removed(&volume, name, id).await?;
-        self.make_directory(&directory).await?;
-        mark(&self.io, &directory, &name.topic, id.topic).await?;
-        self.sync_names(volume.dir()).await?;
-        journal_prepared.await?;
-        self.begun.borrow_mut().remove(&id);
-        let seed = LogSeed { id: Some(id), name: Some(name.clone()), directory, ..LogSeed::default() };
-        if self.log(id).is_none() {
-            self.adopt(seed, &options);
-        }
-        self.log(id).inspect(|log| self.removals.borrow_mut().created(log));
-        volume.open_lane(options.lane()).await;
-        self.log(id).ok_or(StorageError::NoDirectory)
+            // A concurrent call for this partition may have started meanwhile, on another volume, or even finished.
+            if let Some(log) = self.log(id) {
+                return Ok(log);
+            }
+            let chosen = (volume, directory);
+            let (volume, directory) = self.begun.borrow_mut().entry(id).or_insert(chosen).clone();
+            let journal_prepared = volume.begin_use();
+            self.forget_removed(&volume, name, id).await?;
+            self.make_directory(&directory).await?;
+            mark(&self.io, &directory, &name.topic, id.topic).await?;
+            self.sync_names(volume.dir()).await?;
+            journal_prepared.await?;
+            self.begun.borrow_mut().remove(&id);
+            let seed = LogSeed { id: Some(id), name: Some(name.clone()), directory, ..LogSeed::default() };
+            if self.log(id).is_none() {
+                self.adopt(seed, &options);
+            }
+            self.log(id).inspect(|log| self.removals.borrow_mut().created(log));
+            volume.open_lane(options.lane()).await;
+            self.log(id).ok_or(StorageError::NoDirectory)
+        })
     }
 
     /// Checks that a partition without a log is not hidden behind a symbolic link that was broken at startup.

@@ -39,8 +39,8 @@ use crate::log::{
     Checkpointed, ColdCache, ColdTotals, Log, LogOptions, LogPosition, LogSeed, ProducerBudget, TailCache,
     Written, unlink_all,
 };
-use crate::reactor::Io;
 use crate::reactor::sync::Semaphore;
+use crate::reactor::{Boxed, Io};
 use crate::remote_part;
 use crate::small_file::replace_file;
 use crate::volume::{SharedSyncs, Volume, VolumeLimits, VolumeSeed, open_segments_max};
@@ -393,72 +393,78 @@ impl Storage {
         self.write_checkpoint(volume, if clean { Scope::Clean } else { Scope::All }).await
     }
 
-    async fn write_checkpoint(&self, volume: &Rc<Volume>, scope: Scope) -> Result<(), IoFailure> {
-        let clean = scope == Scope::Clean;
-        let _alone = volume.checkpoints.lock.acquire(CONCURRENT_REMOVALS_MAX).await;
-        let is_due = |log: &Log| log.is_dirty() && (clean || log.waits_for_checkpoint());
-        let mut dirty = self.find_logs(|log| is_due(log) && self.is_on(log, volume)).await;
-        if scope == Scope::UnlessMany && self.leaves_to_sweep(volume, &dirty) {
-            dirty.clear();
-        }
-        volume.checkpoints.sync_wanted.set(false);
-        let is_stale = volume.checkpoints.stale.get() || volume.checkpoints.has_synced_logs.get();
-        let has_news = !dirty.is_empty() || is_stale || volume.needs_flush();
-        if !(has_news || clean) || volume.checkpoints.closed.get() {
-            return Ok(());
-        }
-        volume.checkpoints.stale.set(true);
-        let began = volume.journals().map(|journal| journal.committed_bytes()).collect::<Vec<_>>();
-        let (reached, failed) = self.settle(dirty).await;
-        self.in_turns(reached, |(log, position)| log.note_synced(position)).await;
-        if let Some((_, failure)) = failed.first()
-            && clean
-        {
-            return Err(failure.clone());
-        }
-        self.spill_failed_logs(volume, &failed).await;
-        let number = volume.checkpoints.begin();
-        // List the logs again: one that was created meanwhile has commits that must not be released.
-        let (bytes, needed, synced) = self.snapshot(volume, &self.logs_of(volume), clean).await;
-        volume.note_checkpoint_size(bytes.len());
-        if let Some(failure) = volume.failure() {
-            // After a failed sync the state of the segments is unknown, so the journal must keep its copy.
-            return Err(failure);
-        }
-        if checkpoint::has_remote_parts(&bytes) {
-            remote_part::mark(&self.io, volume.dir())
-                .await
-                .inspect_err(|_| volume.checkpoints.stale.set(true))?;
-        }
-        let path = volume.dir().join(checkpoint::running_name(self.shard.0));
-        let bytes = Bytes::from(bytes);
-        let mut written = replace_file(&self.io, &path, bytes.clone()).await;
-        while written.as_ref().is_err_and(IoFailure::is_no_space) && volume.make_room(bytes.len()).await {
-            written = replace_file(&self.io, &path, bytes.clone()).await;
-        }
-        written.inspect_err(|_| volume.checkpoints.stale.set(true))?;
-        volume.checkpoints.closed.set(clean);
-        self.in_turns(&synced, |(log, checkpointed)| log.note_checkpointed(*checkpointed)).await;
-        self.removals.borrow_mut().checkpointed(volume, needed);
-        volume.checkpoints.end(number);
-        for (place, journal) in volume.journals().enumerate() {
-            // A journal that was opened meanwhile started at 0 bytes.
-            let began = began.get(place).copied().unwrap_or_default();
-            journal.release(needed[journal.lane().index()], began);
-        }
-        for (done, (log, checkpointed)) in (1..).zip(synced) {
-            log.resume_after_spill(checkpointed.synced.offset).await;
-            if done % (8 * SNAPSHOT_LOGS_PER_TURN) == 0 {
-                self.io.yield_in_background().await;
+    fn write_checkpoint<'a>(
+        &'a self,
+        volume: &'a Rc<Volume>,
+        scope: Scope,
+    ) -> Boxed<'a, Result<(), IoFailure>> {
+        Box::pin(async move {
+            let clean = scope == Scope::Clean;
+            let _alone = volume.checkpoints.lock.acquire(CONCURRENT_REMOVALS_MAX).await;
+            let is_due = |log: &Log| log.is_dirty() && (clean || log.waits_for_checkpoint());
+            let mut dirty = self.find_logs(|log| is_due(log) && self.is_on(log, volume)).await;
+            if scope == Scope::UnlessMany && self.leaves_to_sweep(volume, &dirty) {
+                dirty.clear();
             }
-        }
-        let (discarder, expired) = (volume.discarder.clone(), volume.take_expired_tombstones(needed));
-        if expired.len() > 0 {
-            let removal =
-                self.io.spawn("tombstone removal", async move { unlink_all(&discarder, expired).await });
-            if clean { removal.await } else { removal.detach() }
-        }
-        failed.into_iter().next().map_or(Ok(()), |(_, failure)| Err(failure))
+            volume.checkpoints.sync_wanted.set(false);
+            let is_stale = volume.checkpoints.stale.get() || volume.checkpoints.has_synced_logs.get();
+            let has_news = !dirty.is_empty() || is_stale || volume.needs_flush();
+            if !(has_news || clean) || volume.checkpoints.closed.get() {
+                return Ok(());
+            }
+            volume.checkpoints.stale.set(true);
+            let began = volume.journals().map(|journal| journal.committed_bytes()).collect::<Vec<_>>();
+            let (reached, failed) = self.settle(dirty).await;
+            self.in_turns(reached, |(log, position)| log.note_synced(position)).await;
+            if let Some((_, failure)) = failed.first()
+                && clean
+            {
+                return Err(failure.clone());
+            }
+            self.spill_failed_logs(volume, &failed).await;
+            let number = volume.checkpoints.begin();
+            // List the logs again: one that was created meanwhile has commits that must not be released.
+            let (bytes, needed, synced) = self.snapshot(volume, &self.logs_of(volume), clean).await;
+            volume.note_checkpoint_size(bytes.len());
+            if let Some(failure) = volume.failure() {
+                // After a failed sync the state of the segments is unknown, so the journal must keep its copy.
+                return Err(failure);
+            }
+            if checkpoint::has_remote_parts(&bytes) {
+                remote_part::mark(&self.io, volume.dir())
+                    .await
+                    .inspect_err(|_| volume.checkpoints.stale.set(true))?;
+            }
+            let path = volume.dir().join(checkpoint::running_name(self.shard.0));
+            let bytes = Bytes::from(bytes);
+            let mut written = replace_file(&self.io, &path, bytes.clone()).await;
+            while written.as_ref().is_err_and(IoFailure::is_no_space) && volume.make_room(bytes.len()).await {
+                written = replace_file(&self.io, &path, bytes.clone()).await;
+            }
+            written.inspect_err(|_| volume.checkpoints.stale.set(true))?;
+            volume.checkpoints.closed.set(clean);
+            self.in_turns(&synced, |(log, checkpointed)| log.note_checkpointed(*checkpointed)).await;
+            self.removals.borrow_mut().checkpointed(volume, needed);
+            volume.checkpoints.end(number);
+            for (place, journal) in volume.journals().enumerate() {
+                // A journal that was opened meanwhile started at 0 bytes.
+                let began = began.get(place).copied().unwrap_or_default();
+                journal.release(needed[journal.lane().index()], began);
+            }
+            for (done, (log, checkpointed)) in (1..).zip(synced) {
+                log.resume_after_spill(checkpointed.synced.offset).await;
+                if done % (8 * SNAPSHOT_LOGS_PER_TURN) == 0 {
+                    self.io.yield_in_background().await;
+                }
+            }
+            let (discarder, expired) = (volume.discarder.clone(), volume.take_expired_tombstones(needed));
+            if expired.len() > 0 {
+                let removal =
+                    self.io.spawn("tombstone removal", async move { unlink_all(&discarder, expired).await });
+                if clean { removal.await } else { removal.detach() }
+            }
+            failed.into_iter().next().map_or(Ok(()), |(_, failure)| Err(failure))
+        })
     }
 
     /// Spills the logs that cannot be flushed if the journal is short of space, so that they do not block the
@@ -613,27 +619,29 @@ impl Storage {
     ///
     /// # Errors
     /// If data could not be written. The journal keeps it, and the next startup recovers it.
-    pub async fn shutdown(&self) -> Result<(), StorageError> {
-        self.closing.set(true);
-        self.cleaner.borrow().over.set();
-        let logs = self.logs();
-        for log in &logs {
-            log.close_to_appends();
-        }
-        self.stop_relocations().await;
-        let _cleaned = self.cleaning.acquire(1).await;
-        let mut failed = None;
-        for volume in &self.volumes {
-            // Close the other log directories cleanly even if this one fails.
-            failed = self.close(volume).await.err().or(failed);
-        }
-        match failed {
-            Some(failure) => Err(failure.into()),
-            None => {
-                self.clean.set(true);
-                Ok(())
+    pub fn shutdown(&self) -> Boxed<'_, Result<(), StorageError>> {
+        Box::pin(async move {
+            self.closing.set(true);
+            self.cleaner.borrow().over.set();
+            let logs = self.logs();
+            for log in &logs {
+                log.close_to_appends();
             }
-        }
+            self.stop_relocations().await;
+            let _cleaned = self.cleaning.acquire(1).await;
+            let mut failed = None;
+            for volume in &self.volumes {
+                // Close the other log directories cleanly even if this one fails.
+                failed = self.close(volume).await.err().or(failed);
+            }
+            match failed {
+                Some(failure) => Err(failure.into()),
+                None => {
+                    self.clean.set(true);
+                    Ok(())
+                }
+            }
+        })
     }
 
     async fn close(&self, volume: &Rc<Volume>) -> Result<(), IoFailure> {

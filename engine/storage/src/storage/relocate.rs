@@ -15,6 +15,7 @@ use crate::id::PartitionId;
 use crate::log::Log;
 use crate::log::relocation::{Copy, Relocation, RelocationError};
 use crate::partition_mark::{mark_with_id, unmark};
+use crate::reactor::Boxed;
 use crate::volume::Volume;
 
 impl Storage {
@@ -24,45 +25,51 @@ impl Storage {
     ///
     /// # Errors
     /// If the partition or either log directory is offline, or the copy's directory cannot be created.
-    pub async fn relocate(self: &Rc<Self>, id: PartitionId, dir: &Path) -> Result<(), StorageError> {
-        let log = self.log(id).ok_or(StorageError::NoDirectory)?;
-        log.wait_for_replacement().await;
-        if self.closing.get() {
-            return Err(StorageError::Closing);
-        }
-        if let Some(corruption) = log.corruption().or_else(|| log.half_replaced()) {
-            return Err(corruption.into());
-        }
-        if let Some(failure) = log.volume().failure().or_else(|| log.unflushed_cause()) {
-            return Err(failure.into());
-        }
-        if log.relocation().is_some_and(|running| running.dir() == dir) {
-            return Ok(());
-        }
-        let found = self.volumes.iter().find(|volume| volume.dir() == dir && volume.takes_new_logs());
-        let target = found.ok_or_else(|| StorageError::DirectoryFailed(dir.to_path_buf()))?;
-        while let Some(running) = log.relocation() {
-            running.stop();
-            self.cancel_move(&running).await;
-            end(&log, &running);
+    pub fn relocate<'a>(
+        self: &'a Rc<Self>,
+        id: PartitionId,
+        dir: &'a Path,
+    ) -> Boxed<'a, Result<(), StorageError>> {
+        Box::pin(async move {
+            let log = self.log(id).ok_or(StorageError::NoDirectory)?;
+            log.wait_for_replacement().await;
+            if self.closing.get() {
+                return Err(StorageError::Closing);
+            }
+            if let Some(corruption) = log.corruption().or_else(|| log.half_replaced()) {
+                return Err(corruption.into());
+            }
+            if let Some(failure) = log.volume().failure().or_else(|| log.unflushed_cause()) {
+                return Err(failure.into());
+            }
+            if log.relocation().is_some_and(|running| running.dir() == dir) {
+                return Ok(());
+            }
+            let found = self.volumes.iter().find(|volume| volume.dir() == dir && volume.takes_new_logs());
+            let target = found.ok_or_else(|| StorageError::DirectoryFailed(dir.to_path_buf()))?;
+            while let Some(running) = log.relocation() {
+                running.stop();
+                self.cancel_move(&running).await;
+                end(&log, &running);
+                self.placement_changed();
+            }
+            if self.closing.get() {
+                return Err(StorageError::Closing);
+            }
+            if Rc::ptr_eq(target, &log.volume()) {
+                return Ok(());
+            }
+            let directory = log.directory_in(target, DirectoryStage::Future(log.new_id()));
+            let relocation = Relocation::new(Rc::clone(target), directory.clone(), log.local_start());
+            log.set_relocation(Some(Rc::clone(&relocation)));
+            if let Err(failure) = self.make_copy_directory(&directory, id, target).await {
+                end(&log, &relocation);
+                return Err(failure.into());
+            }
             self.placement_changed();
-        }
-        if self.closing.get() {
-            return Err(StorageError::Closing);
-        }
-        if Rc::ptr_eq(target, &log.volume()) {
-            return Ok(());
-        }
-        let directory = log.directory_in(target, DirectoryStage::Future(log.new_id()));
-        let relocation = Relocation::new(Rc::clone(target), directory.clone(), log.local_start());
-        log.set_relocation(Some(Rc::clone(&relocation)));
-        if let Err(failure) = self.make_copy_directory(&directory, id, target).await {
-            end(&log, &relocation);
-            return Err(failure.into());
-        }
-        self.placement_changed();
-        self.io.spawn("relocation", Rc::clone(self).run_move(log, relocation)).detach();
-        Ok(())
+            self.io.spawn("relocation", Rc::clone(self).run_move(log, relocation)).detach();
+            Ok(())
+        })
     }
 
     /// Makes every cutover wait for [`Relocation::approve`], because a KRaft controller has to know the new

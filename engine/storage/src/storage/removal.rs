@@ -16,6 +16,7 @@ use crate::error::{IoFailure, StorageError};
 use crate::format::names::DirectoryStage;
 use crate::id::{PartitionId, TopicPartition};
 use crate::log::{Log, Traffic};
+use crate::reactor::Boxed;
 use crate::volume::Volume;
 
 /// Tracks the removed logs that may still have traces on disk.
@@ -63,36 +64,38 @@ impl Storage {
     ///
     /// # Errors
     /// If its directory cannot be renamed. The log is closed in any case, and the next call retries.
-    pub async fn remove(&self, id: PartitionId) -> Result<(), StorageError> {
-        // Block checkpoints, because one without the log would release its commits. Until the rename is
-        // durable, a power loss may bring the directory back, and it would then lack those records.
-        let _departure = loop {
-            let Some(log) = self.log(id) else { break None };
-            let volume = log.volume();
-            let departure = volume.checkpoints.lock.acquire(1).await;
-            if Rc::ptr_eq(&volume, &log.volume()) {
-                break Some(departure);
-            }
-        };
-        let begun = self.begun.borrow_mut().remove(&id);
-        let open = self.take_log(id);
-        self.removals.borrow_mut().declared.remove(&id);
-        let log = open.or_else(|| self.removals.borrow().failed.get(&id).cloned());
-        let removed = match (log, begun) {
-            (Some(log), _) => {
-                let removed = log.remove().await;
-                let failed = &mut self.removals.borrow_mut().failed;
-                drop(if removed.is_ok() { failed.remove(&id) } else { failed.insert(id, log) });
-                removed
-            }
-            (None, Some((_, directory))) if self.io.list_dir(&directory).await.is_ok() => {
-                purge(&self.io, &directory).await;
-                Ok(())
-            }
-            _ => Ok(()),
-        };
-        removed?;
-        Ok(self.remove_sidecars(id).await?)
+    pub fn remove(&self, id: PartitionId) -> Boxed<'_, Result<(), StorageError>> {
+        Box::pin(async move {
+            // Block checkpoints, because one without the log would release its commits. Until the rename is
+            // durable, a power loss may bring the directory back, and it would then lack those records.
+            let _departure = loop {
+                let Some(log) = self.log(id) else { break None };
+                let volume = log.volume();
+                let departure = volume.checkpoints.lock.acquire(1).await;
+                if Rc::ptr_eq(&volume, &log.volume()) {
+                    break Some(departure);
+                }
+            };
+            let begun = self.begun.borrow_mut().remove(&id);
+            let open = self.take_log(id);
+            self.removals.borrow_mut().declared.remove(&id);
+            let log = open.or_else(|| self.removals.borrow().failed.get(&id).cloned());
+            let removed = match (log, begun) {
+                (Some(log), _) => {
+                    let removed = log.remove().await;
+                    let failed = &mut self.removals.borrow_mut().failed;
+                    drop(if removed.is_ok() { failed.remove(&id) } else { failed.insert(id, log) });
+                    removed
+                }
+                (None, Some((_, directory))) if self.io.list_dir(&directory).await.is_ok() => {
+                    purge(&self.io, &directory).await;
+                    Ok(())
+                }
+                _ => Ok(()),
+            };
+            removed?;
+            Ok(self.remove_sidecars(id).await?)
+        })
     }
 
     fn take_log(&self, id: PartitionId) -> Option<Rc<Log>> {
@@ -114,24 +117,26 @@ impl Storage {
     ///
     /// # Errors
     /// When its segments cannot be completed or its directory cannot be renamed. The log stays open then.
-    pub async fn mark_stray(&self, id: PartitionId) -> Result<Option<PathBuf>, StorageError> {
-        let Some(log) = self.log(id) else { return Ok(None) };
-        let (volume, directory) = (log.volume(), log.directory());
-        if let Some(failure) = volume.failure().or_else(|| log.unflushed_cause()) {
-            return Err(failure.into());
-        }
-        if log.corruption().is_none() {
-            log.finish().await?;
-        }
-        let _departure = volume.checkpoints.lock.acquire(1).await;
-        log.leave_tombstone().await?;
-        let stray = log.directory_in(&volume, DirectoryStage::Stray(log.new_id()));
-        let renamed = self.io.rename(&directory, &stray).await;
-        renamed.map_err(|error| IoFailure::new("rename", &directory, error))?;
-        self.take_log(id);
-        log.close_permanently().await;
-        self.sync_names(volume.dir()).await.inspect_err(|failure| volume.fence(failure.clone()))?;
-        Ok(Some(stray))
+    pub fn mark_stray(&self, id: PartitionId) -> Boxed<'_, Result<Option<PathBuf>, StorageError>> {
+        Box::pin(async move {
+            let Some(log) = self.log(id) else { return Ok(None) };
+            let (volume, directory) = (log.volume(), log.directory());
+            if let Some(failure) = volume.failure().or_else(|| log.unflushed_cause()) {
+                return Err(failure.into());
+            }
+            if log.corruption().is_none() {
+                log.finish().await?;
+            }
+            let _departure = volume.checkpoints.lock.acquire(1).await;
+            log.leave_tombstone().await?;
+            let stray = log.directory_in(&volume, DirectoryStage::Stray(log.new_id()));
+            let renamed = self.io.rename(&directory, &stray).await;
+            renamed.map_err(|error| IoFailure::new("rename", &directory, error))?;
+            self.take_log(id);
+            log.close_permanently().await;
+            self.sync_names(volume.dir()).await.inspect_err(|failure| volume.fence(failure.clone()))?;
+            Ok(Some(stray))
+        })
     }
 
     /// Partitions that are closed, and whose [removal](Self::remove) has failed.

@@ -38,7 +38,7 @@ use crate::authorizer::{Access, Operation};
 use crate::bounds::{PARTITIONS_WITH_RECORD_ERRORS_MAX, PRODUCE_PARTITIONS_MAX};
 use crate::errors;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 0,
     name: "Produce",
     versions: (0, 13),

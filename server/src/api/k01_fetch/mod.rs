@@ -59,7 +59,7 @@ use crate::bounds::{
 };
 use crate::response_memory::Reservation;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 1,
     name: "Fetch",
     versions: (0, 18),

@@ -33,7 +33,7 @@ use crate::authorizer::Access;
 use crate::bounds::{FETCH_RESPONSE_BYTES_MAX, FETCH_RESPONSE_BYTES_MIN, SHARD_UNSENT_BYTES};
 use crate::response_memory::Reservation;
 
-pub(crate) const API: Api = Api {
+pub(crate) static API: Api = Api {
     key: 78,
     name: "ShareFetch",
     versions: (1, 2),

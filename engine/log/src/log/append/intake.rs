@@ -17,6 +17,7 @@ use thalweg_protocol::batch::{BatchView, Codec, RecordError, RecordScanner, renu
 use crate::bounds::{DECODE_RECORD_WORK, DECOMPRESSED_BYTES_MAX, SMALL_BODY_BYTES_MAX};
 use crate::error::{ProduceError, Rejection};
 use crate::log::{AppendOptions, Log, LogOptions, TimestampType, Validation};
+use crate::reactor::Boxed;
 use crate::record::compress::compress_at;
 use crate::record::decoder::{DecodeError, Decoder};
 use crate::record::record_check::{Findings, RecordCheck, TimestampLimits};
@@ -51,29 +52,31 @@ impl Log {
     ///
     /// # Errors
     /// If a record is malformed or violates the topic's settings.
-    pub(super) async fn validate_and_convert(
-        &self,
+    pub(super) fn validate_and_convert<'a>(
+        &'a self,
         batch: Bytes,
-        append_options: &AppendOptions,
-    ) -> Result<Bytes, ProduceError> {
-        let options = self.options();
-        let intake = Intake::new(self, &options, append_options, &batch);
-        let Intake { view, codec, .. } = intake;
-        if intake.recompression().is_none() {
-            let (findings, is_irregular) = intake.scan_in_turn().await?;
-            if let Some(misnumbered) = findings.misnumbered.filter(|_| codec != Codec::None) {
-                return Err(unreadable(misnumbered));
+        append_options: &'a AppendOptions,
+    ) -> Boxed<'a, Result<Bytes, ProduceError>> {
+        Box::pin(async move {
+            let options = self.options();
+            let intake = Intake::new(self, &options, append_options, &batch);
+            let Intake { view, codec, .. } = intake;
+            if intake.recompression().is_none() {
+                let (findings, is_irregular) = intake.scan_in_turn().await?;
+                if let Some(misnumbered) = findings.misnumbered.filter(|_| codec != Codec::None) {
+                    return Err(unreadable(misnumbered));
+                }
+                if findings.misnumbered.is_none() && !is_irregular {
+                    return Ok(match intake.corrected_max_timestamp(&findings) {
+                        Some(max_timestamp) => with_new_body(&view, codec, max_timestamp, view.body()).into(),
+                        None => batch.clone(),
+                    });
+                }
             }
-            if findings.misnumbered.is_none() && !is_irregular {
-                return Ok(match intake.corrected_max_timestamp(&findings) {
-                    Some(max_timestamp) => with_new_body(&view, codec, max_timestamp, view.body()).into(),
-                    None => batch.clone(),
-                });
-            }
-        }
-        let stored = Bytes::from(intake.rewrite().await?);
-        self.check_size(&stored)?;
-        Ok(stored)
+            let stored = Bytes::from(intake.rewrite().await?);
+            self.check_size(&stored)?;
+            Ok(stored)
+        })
     }
 }
 

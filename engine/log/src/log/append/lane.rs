@@ -12,6 +12,7 @@ use std::sync::Arc;
 use crate::error::{AppendError, IoFailure};
 use crate::journal::Lane;
 use crate::log::{Log, LogOptions, LogState};
+use crate::reactor::Boxed;
 
 impl Log {
     /// Replaces the options, starting with the next append. Written data stays as it is, and
@@ -44,51 +45,56 @@ impl Log {
     /// # Errors
     /// If earlier appends cannot be made durable; appends then fail with the same error until they can. A
     /// change to a weaker durability never fails: the log keeps the stronger guarantee for the time being.
-    pub async fn apply_durability(self: &Rc<Self>) -> Result<(), AppendError> {
-        let wanted = self.options().lane();
-        self.volume().open_lane(wanted).await;
-        if self.state.borrow().journal.lane() == wanted {
-            return Ok(());
-        }
-        let change = async {
-            // A truncation holds the lock until its checkpoint is written, which a full disk delays indefinitely.
-            let _permit = self.acquire_unless_full(self.claim(), &self.appender.lock, 1).await?;
-            self.change_lane().await
-        };
-        match change.await {
-            Err(error) if wanted == Lane::Cached => {
-                tracing::info!(
-                    "Failed to lower the durability of {}: {error}. It keeps durability=disk for now",
-                    self.name
-                );
-                Ok(())
+    pub fn apply_durability(self: &Rc<Self>) -> Boxed<'_, Result<(), AppendError>> {
+        Box::pin(async move {
+            let wanted = self.options().lane();
+            self.volume().open_lane(wanted).await;
+            if self.state.borrow().journal.lane() == wanted {
+                return Ok(());
             }
-            outcome => outcome,
-        }
+            let change = async {
+                // A truncation holds the lock until its checkpoint is written, which a full disk delays indefinitely.
+                let _permit = self.acquire_unless_full(self.claim(), &self.appender.lock, 1).await?;
+                self.change_lane().await
+            };
+            match change.await {
+                Err(error) if wanted == Lane::Cached => {
+                    tracing::info!(
+                        "Failed to lower the durability of {}: {error}. It keeps durability=disk for now",
+                        self.name
+                    );
+                    Ok(())
+                }
+                outcome => outcome,
+            }
+        })
     }
 
     /// Waits until the log may switch lanes. The caller holds the append lock.
-    pub(crate) async fn change_lane(self: &Rc<Self>) -> Result<(), AppendError> {
-        loop {
-            self.check_appendable()?;
-            let end = {
-                let state = self.state.borrow();
-                if state.is_drained() || state.journal.lane() == state.options.lane() {
-                    break;
+    pub(crate) fn change_lane(self: &Rc<Self>) -> Boxed<'_, Result<(), AppendError>> {
+        Box::pin(async move {
+            loop {
+                self.check_appendable()?;
+                let end = {
+                    let state = self.state.borrow();
+                    if state.is_drained() || state.journal.lane() == state.options.lane() {
+                        break;
+                    }
+                    state.end()
+                };
+                self.wait_committed(end - 1).await?;
+                self.volume().try_checkpointed().await?;
+                if self.flusher.failing.get() {
+                    // The checkpoint left this log out because its writes fail, so waiting for another one would never end.
+                    let error = io::Error::other(
+                        "the previous write failed (see the earlier error in the broker log)",
+                    );
+                    return Err(IoFailure::new("write", self.directory(), error).into());
                 }
-                state.end()
-            };
-            self.wait_committed(end - 1).await?;
-            self.volume().try_checkpointed().await?;
-            if self.flusher.failing.get() {
-                // The checkpoint left this log out because its writes fail, so waiting for another one would never end.
-                let error =
-                    io::Error::other("the previous write failed (see the earlier error in the broker log)");
-                return Err(IoFailure::new("write", self.directory(), error).into());
             }
-        }
-        self.appender.lane_stale.set(false);
-        Ok(())
+            self.appender.lane_stale.set(false);
+            Ok(())
+        })
     }
 }
 

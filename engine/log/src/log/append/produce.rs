@@ -21,6 +21,7 @@ use crate::log::{
     AppendOptions, FileKind, Log, LogState, PendingAppend, Produced, ProducedBatch, TimestampType,
     TransactionMarker, VerificationGuard,
 };
+use crate::reactor::Boxed;
 use crate::reactor::sync::{OwnedPermit, Semaphore};
 use crate::state::produced::BatchOffsets;
 use crate::state::producer::Verdict;
@@ -157,24 +158,24 @@ impl Log {
         self.check_room(claim, batch.len())?;
         let permit = self.acquire_unless_full(claim, &self.appender.lock, 1).await?;
         if self.appender.lane_stale.get() {
-            Box::pin(self.change_lane()).await?;
+            self.change_lane().await?;
         }
         if !is_marker && !self.accepts_at_once(&batch, append_options) {
-            batch = Box::pin(self.validate_and_convert(batch, append_options)).await?;
+            batch = self.validate_and_convert(batch, append_options).await?;
         }
         if append_options.must_fit_segment {
             self.check_fits_segment(batch.len())?;
         }
         if self.should_leave_journal() {
-            Box::pin(self.leave_journal()).await;
+            self.leave_journal().await;
         }
         if self.tails.is_full() {
-            Box::pin(self.wait_for_memory(claim)).await?;
+            self.wait_for_memory(claim).await?;
         }
         let room = batch.len().min(UNCOMMITTED_BYTES_MAX);
         let admitted = self.acquire_unless_full(claim, &self.volume().admission, room).await?;
         if !self.is_tail_ready() {
-            Box::pin(self.prepare_tail()).await?;
+            self.prepare_tail().await?;
         }
         if claim == Claim::Reserve || !self.disk_space().has_credit(batch.len() as u64) {
             // Other appends may have used up the free space during the waits. From here on, this batch counts
@@ -242,20 +243,22 @@ impl Log {
 
     /// Applies backpressure while the tail cache is full of unflushed records. Metadata and appends that may
     /// use the reserve, such as transaction markers, are exempt.
-    pub(crate) async fn wait_for_memory(&self, claim: Claim) -> Result<(), AppendError> {
-        let volume = self.volume();
-        while claim == Claim::Spare && self.tails.is_full_for(&volume.tails) {
-            let freed = self.tails.freed();
-            if !self.tails.reclaim(&volume.tails) {
-                break;
+    pub(crate) fn wait_for_memory(&self, claim: Claim) -> Boxed<'_, Result<(), AppendError>> {
+        Box::pin(async move {
+            let volume = self.volume();
+            while claim == Claim::Spare && self.tails.is_full_for(&volume.tails) {
+                let freed = self.tails.freed();
+                if !self.tails.reclaim(&volume.tails) {
+                    break;
+                }
+                self.tails.write_oldest(&volume.tails);
+                // Poll with a timeout, because the log whose flush would free memory may fail meanwhile.
+                let _ = self.io.timeout(Duration::from_millis(MEMORY_EVERY_MS), freed).await;
+                self.check_appendable()?;
+                self.check_room(claim, 0)?;
             }
-            self.tails.write_oldest(&volume.tails);
-            // Poll with a timeout, because the log whose flush would free memory may fail meanwhile.
-            let _ = self.io.timeout(Duration::from_millis(MEMORY_EVERY_MS), freed).await;
-            self.check_appendable()?;
-            self.check_room(claim, 0)?;
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     pub(super) fn check_size(&self, batch: &Bytes) -> Result<(), Rejection> {
@@ -381,17 +384,19 @@ impl Log {
 
     /// Reads what the next append needs from the active segment if it is not in memory: the last partial
     /// page, for the next chunk, and the timestamp of the first batch, which determines the segment's age.
-    pub(crate) async fn prepare_tail(self: &Rc<Self>) -> Result<(), AppendError> {
-        if let Some(base_offset) = self.segment_of_unknown_age() {
-            let first_ms = self.first_timestamp_on_disk(base_offset).await;
-            if let Some(segment) = self.state.borrow_mut().segments.find_mut(base_offset) {
-                segment.first_timestamp_ms.get_or_insert(first_ms.unwrap_or(NO_TIMESTAMP));
+    pub(crate) fn prepare_tail(self: &Rc<Self>) -> Boxed<'_, Result<(), AppendError>> {
+        Box::pin(async move {
+            if let Some(base_offset) = self.segment_of_unknown_age() {
+                let first_ms = self.first_timestamp_on_disk(base_offset).await;
+                if let Some(segment) = self.state.borrow_mut().segments.find_mut(base_offset) {
+                    segment.first_timestamp_ms.get_or_insert(first_ms.unwrap_or(NO_TIMESTAMP));
+                }
             }
-        }
-        while self.needs_carry() {
-            self.load_carry().await?;
-        }
-        Ok(())
+            while self.needs_carry() {
+                self.load_carry().await?;
+            }
+            Ok(())
+        })
     }
 
     pub(crate) fn is_tail_ready(&self) -> bool {

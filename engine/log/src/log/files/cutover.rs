@@ -21,6 +21,7 @@ use crate::io::PAGE_BYTES;
 use crate::log::flush::unsynced::Unsynced;
 use crate::log::tier::exact_snapshot::LIST_NAME;
 use crate::log::{Goal, Log, Phase, Segment};
+use crate::reactor::Boxed;
 use crate::small_file::sync;
 use crate::volume::Volume;
 
@@ -69,38 +70,40 @@ impl Log {
     /// # Errors
     /// The failed step. The log continues in its old directory, except after [`RelocationError::Undecided`]:
     /// then it rejects appends until a restart.
-    pub async fn hand_over(
-        self: &Rc<Self>,
-        copy: &mut Copy,
-        relocation: &Relocation,
-        head: &Checkpoint,
-    ) -> Result<bool, RelocationError> {
-        let source = self.volume();
-        // Block checkpoints of the source, which would otherwise record the log's state in the target.
-        let _unchecked = source.checkpoints.lock.acquire(1).await;
-        let timeout = Duration::from_millis(RELOCATION_SWITCH_TIMEOUT_MS);
-        let Ok(_permit) = self.io.timeout(timeout, self.appender.lock.acquire(1)).await else {
-            return Ok(false);
-        };
-        match self.io.timeout(timeout, self.wait_committed(self.end() - 1)).await {
-            Ok(Ok(())) => (),
-            Ok(Err(AppendError::Io(failure))) => return Err(failure.into()),
-            Ok(Err(_)) | Err(_) => return Ok(false),
-        }
-        self.flush_committed().await?;
-        let _files = self.flusher.lock.acquire(1).await;
-        let _indexes = self.indexer.lock.acquire(1).await;
-        if !self.is_quiescent() {
-            return Ok(false);
-        }
-        relocation.check(self)?;
-        // From here on, no segment is read or deleted, and the move cannot be cancelled.
-        self.files.set_swap(Swap::Running);
-        // Make reads in progress retry, because their files may disappear.
-        self.invalidate_cache();
-        let outcome = self.switch_directory(copy, relocation, head, &source).await;
-        self.files.set_swap(Swap::Idle);
-        outcome.map(|()| true)
+    pub fn hand_over<'a>(
+        self: &'a Rc<Self>,
+        copy: &'a mut Copy,
+        relocation: &'a Relocation,
+        head: &'a Checkpoint,
+    ) -> Boxed<'a, Result<bool, RelocationError>> {
+        Box::pin(async move {
+            let source = self.volume();
+            // Block checkpoints of the source, which would otherwise record the log's state in the target.
+            let _unchecked = source.checkpoints.lock.acquire(1).await;
+            let timeout = Duration::from_millis(RELOCATION_SWITCH_TIMEOUT_MS);
+            let Ok(_permit) = self.io.timeout(timeout, self.appender.lock.acquire(1)).await else {
+                return Ok(false);
+            };
+            match self.io.timeout(timeout, self.wait_committed(self.end() - 1)).await {
+                Ok(Ok(())) => (),
+                Ok(Err(AppendError::Io(failure))) => return Err(failure.into()),
+                Ok(Err(_)) | Err(_) => return Ok(false),
+            }
+            self.flush_committed().await?;
+            let _files = self.flusher.lock.acquire(1).await;
+            let _indexes = self.indexer.lock.acquire(1).await;
+            if !self.is_quiescent() {
+                return Ok(false);
+            }
+            relocation.check(self)?;
+            // From here on, no segment is read or deleted, and the move cannot be cancelled.
+            self.files.set_swap(Swap::Running);
+            // Make reads in progress retry, because their files may disappear.
+            self.invalidate_cache();
+            let outcome = self.switch_directory(copy, relocation, head, &source).await;
+            self.files.set_swap(Swap::Idle);
+            outcome.map(|()| true)
+        })
     }
 
     fn is_quiescent(&self) -> bool {

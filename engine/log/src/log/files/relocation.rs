@@ -21,7 +21,7 @@ use crate::error::{Corruption, IoFailure};
 use crate::io::OpenMode;
 use crate::log::{FileKind, Log, LogSeed, SegmentScan, Throttle};
 use crate::reactor::sync::Latch;
-use crate::reactor::{File, Io};
+use crate::reactor::{Boxed, File, Io};
 use crate::remote_part;
 use crate::small_file::{create_with, read_file, replace_file};
 use crate::volume::{Volume, copy_window};
@@ -185,29 +185,31 @@ impl Copy {
     ///
     /// # Errors
     /// The first failed step. The copy is unusable then.
-    pub async fn catch_up(&mut self, log: &Log) -> Result<(), RelocationError> {
-        for segment in log.written_segments() {
-            let is_complete = self.parts.get(&segment.base_offset).is_some_and(|part| part.is_complete);
-            if !is_complete {
-                self.copy_segment(log, &segment).await?;
+    pub fn catch_up<'a>(&'a mut self, log: &'a Log) -> Boxed<'a, Result<(), RelocationError>> {
+        Box::pin(async move {
+            for segment in log.written_segments() {
+                let is_complete = self.parts.get(&segment.base_offset).is_some_and(|part| part.is_complete);
+                if !is_complete {
+                    self.copy_segment(log, &segment).await?;
+                }
+                if self.unsynced.len() >= RELOCATION_SYNCS_MAX {
+                    self.sync().await?;
+                }
             }
-            if self.unsynced.len() >= RELOCATION_SYNCS_MAX {
-                self.sync().await?;
+            self.sync().await?;
+            let kept = log.written_segments();
+            let is_kept = |base: &i64| kept.iter().any(|segment| segment.base_offset == *base);
+            let gone: Vec<i64> = self.parts.keys().copied().filter(|base| !is_kept(base)).collect();
+            for base in gone {
+                for kind in FileKind::ALL {
+                    // A file that remains is below the log start offset, so the next start deletes it.
+                    let _ = self.io.unlink(kind.path(&self.relocation.directory, base)).await;
+                }
+                self.parts.remove(&base);
             }
-        }
-        self.sync().await?;
-        let kept = log.written_segments();
-        let is_kept = |base: &i64| kept.iter().any(|segment| segment.base_offset == *base);
-        let gone: Vec<i64> = self.parts.keys().copied().filter(|base| !is_kept(base)).collect();
-        for base in gone {
-            for kind in FileKind::ALL {
-                // A file that remains is below the log start offset, so the next start deletes it.
-                let _ = self.io.unlink(kind.path(&self.relocation.directory, base)).await;
-            }
-            self.parts.remove(&base);
-        }
-        self.relocation.bytes.set(self.bytes());
-        Ok(())
+            self.relocation.bytes.set(self.bytes());
+            Ok(())
+        })
     }
 
     /// Brings the copy of one segment up to date. A segment that the log has deleted meanwhile is skipped.

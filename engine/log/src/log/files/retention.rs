@@ -19,6 +19,7 @@ use crate::error::{AppendError, ReadError};
 use crate::format::names::{FileStage, SegmentFile, SegmentFileKind, staged};
 use crate::format::time_index::TimestampOffset;
 use crate::log::{FileKind, Log, LogPosition, LogState, Phase};
+use crate::reactor::Boxed;
 use crate::unit::Offset;
 
 /// Why a segment is deleted, in Kafka's words.
@@ -62,42 +63,45 @@ type Deletion = (i64, DeletionReason);
 impl Log {
     /// Applies `retention.ms` and `retention.bytes`, and expires producers that were idle for
     /// `producer.id.expiration.ms`. Returns the number of deleted segments.
-    pub async fn apply_retention(self: &Rc<Self>) -> usize {
-        if self.unflushed_cause().is_some()
-            || !(self.has_topic_options() || Canary::RetentionWithDefaults.is_active())
-        {
-            return 0;
-        }
-        let written = WriteTimes::of(self);
-        self.roll_if_expired(&written).await;
-        let now_ms = self.io.wall_clock_ms();
-        let by_age = {
-            let state = &mut *self.state.borrow_mut();
-            state.producers.expire(now_ms, state.options.producer_id_expiration_ms);
-            state.limits().ms.is_some()
-        };
-        let content = self.files.content();
-        let mut candidates: Vec<_> = self.closed_segments().into_iter().map(|base| (base, None)).collect();
-        if by_age {
-            self.add_ages(&mut candidates, now_ms, &written).await;
-        }
-        if content != self.files.content() {
-            // After a truncation or a compaction, a candidate may hold newer records or be the active segment.
-            return 0;
-        }
-        let (gone, fate) = {
-            let state = self.state.borrow();
-            candidates.retain(|(base, _)| !self.keeps_for_epoch(&state, *base));
-            // DeleteRecords leaves segments below the log start offset if they were not closed yet.
-            let below = state.below(state.local_start());
-            let fate =
-                if below.is_empty() && state.tiering().is_some() { Fate::Remote } else { Fate::Deleted };
-            (if below.is_empty() { state.expired(&candidates) } else { below }, fate)
-        };
-        match fate {
-            Fate::Deleted => self.drop_segments(gone, fate),
-            Fate::Remote => self.drop_uploaded(gone).await,
-        }
+    pub fn apply_retention(self: &Rc<Self>) -> Boxed<'_, usize> {
+        Box::pin(async move {
+            if self.unflushed_cause().is_some()
+                || !(self.has_topic_options() || Canary::RetentionWithDefaults.is_active())
+            {
+                return 0;
+            }
+            let written = WriteTimes::of(self);
+            self.roll_if_expired(&written).await;
+            let now_ms = self.io.wall_clock_ms();
+            let by_age = {
+                let state = &mut *self.state.borrow_mut();
+                state.producers.expire(now_ms, state.options.producer_id_expiration_ms);
+                state.limits().ms.is_some()
+            };
+            let content = self.files.content();
+            let mut candidates: Vec<_> =
+                self.closed_segments().into_iter().map(|base| (base, None)).collect();
+            if by_age {
+                self.add_ages(&mut candidates, now_ms, &written).await;
+            }
+            if content != self.files.content() {
+                // After a truncation or a compaction, a candidate may hold newer records or be the active segment.
+                return 0;
+            }
+            let (gone, fate) = {
+                let state = self.state.borrow();
+                candidates.retain(|(base, _)| !self.keeps_for_epoch(&state, *base));
+                // DeleteRecords leaves segments below the log start offset if they were not closed yet.
+                let below = state.below(state.local_start());
+                let fate =
+                    if below.is_empty() && state.tiering().is_some() { Fate::Remote } else { Fate::Deleted };
+                (if below.is_empty() { state.expired(&candidates) } else { below }, fate)
+            };
+            match fate {
+                Fate::Deleted => self.drop_segments(gone, fate),
+                Fate::Remote => self.drop_uploaded(gone).await,
+            }
+        })
     }
 
     /// Removes uploaded segments from the disk, once the log no longer depends on them.
@@ -185,9 +189,11 @@ impl Log {
     }
 
     /// The greatest timestamp of a segment, or the time of its last write if its records have none.
-    pub async fn newest_timestamp(self: &Rc<Self>, base: i64) -> Result<Option<i64>, ReadError> {
-        let max = self.consistent(async || self.segment_max_timestamp(base).await).await?;
-        Ok(WriteTimes::of(self).newest_ms(base, max).await)
+    pub fn newest_timestamp(self: &Rc<Self>, base: i64) -> Boxed<'_, Result<Option<i64>, ReadError>> {
+        Box::pin(async move {
+            let max = self.consistent(async || self.segment_max_timestamp(base).await).await?;
+            Ok(WriteTimes::of(self).newest_ms(base, max).await)
+        })
     }
 
     /// As `newest_timestamp`, but None if the time index cannot be read, so that the segment is kept.
@@ -265,32 +271,34 @@ impl Log {
     ///
     /// # Errors
     /// [`ReadError::OutOfRange`] when `before` is above the high watermark.
-    pub async fn delete_records(self: &Rc<Self>, before: i64) -> Result<i64, ReadError> {
-        let target = if before == -1 { self.high_watermark() } else { before };
-        // Wait for a cutover to another log directory, which has already recorded the log start offset.
-        self.wait_for_replacement().await;
-        while self.with_state(|state| state.must_keep_below(Offset(target))) {
-            if !self.wait_for_early_batches().await {
-                return Err(self.volume().failure().map_or(ReadError::Removed, Into::into));
-            }
+    pub fn delete_records(self: &Rc<Self>, before: i64) -> Boxed<'_, Result<i64, ReadError>> {
+        Box::pin(async move {
+            let target = if before == -1 { self.high_watermark() } else { before };
+            // Wait for a cutover to another log directory, which has already recorded the log start offset.
             self.wait_for_replacement().await;
-        }
-        self.check_readable()?;
-        let gone = {
-            let state = &mut *self.state.borrow_mut();
-            if target > state.high_watermark() || target < 0 {
-                return Err(state.out_of_range());
+            while self.with_state(|state| state.must_keep_below(Offset(target))) {
+                if !self.wait_for_early_batches().await {
+                    return Err(self.volume().failure().map_or(ReadError::Removed, Into::into));
+                }
+                self.wait_for_replacement().await;
             }
-            state.offsets.start_at(Offset(target));
-            let log_start = state.log_start();
-            self.volume().checkpoints.stale.set(true);
-            state.epochs.truncate_from_start(log_start);
-            state.producers.transactions.trim(state.local_start());
-            self.inform_watches(state);
-            state.below(state.local_start())
-        };
-        self.drop_segments(gone, Fate::Deleted);
-        Ok(self.log_start())
+            self.check_readable()?;
+            let gone = {
+                let state = &mut *self.state.borrow_mut();
+                if target > state.high_watermark() || target < 0 {
+                    return Err(state.out_of_range());
+                }
+                state.offsets.start_at(Offset(target));
+                let log_start = state.log_start();
+                self.volume().checkpoints.stale.set(true);
+                state.epochs.truncate_from_start(log_start);
+                state.producers.transactions.trim(state.local_start());
+                self.inform_watches(state);
+                state.below(state.local_start())
+            };
+            self.drop_segments(gone, Fate::Deleted);
+            Ok(self.log_start())
+        })
     }
 
     /// Removes segments from the front of the log, and deletes their files in the background. It does nothing

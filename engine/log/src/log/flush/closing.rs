@@ -13,46 +13,51 @@ use crate::bounds::{CLOSING_RETRY_MS, SEGMENT_CLOSINGS_MAX};
 use crate::error::IoFailure;
 use crate::log::index::writer::WriteReason;
 use crate::log::{Log, LogPosition, LogState, Phase, Segment};
+use crate::reactor::Boxed;
 use crate::reactor::sync::OwnedPermit;
 
 impl Log {
     /// Truncates rolled, fully written segments to their data length. The caller holds the flush lock.
-    pub(super) async fn trim_rolled_segments(&self) -> Result<(), IoFailure> {
-        loop {
-            let next = self.state.borrow().rolled(Phase::Closing);
-            let Some((base_offset, _)) = next else { return Ok(()) };
-            let bytes = self.state.borrow().segments.find(base_offset).map_or(0, |segment| segment.bytes);
-            self.trim_segment(base_offset, bytes).await?;
-            let mut state = self.state.borrow_mut();
-            state.unsynced.note(base_offset);
-            if let Some(segment) = state.segments.find_mut(base_offset) {
-                segment.phase = Phase::Whole;
-                segment.allocated = bytes;
+    pub(super) fn trim_rolled_segments(&self) -> Boxed<'_, Result<(), IoFailure>> {
+        Box::pin(async move {
+            loop {
+                let next = self.state.borrow().rolled(Phase::Closing);
+                let Some((base_offset, _)) = next else { return Ok(()) };
+                let bytes = self.state.borrow().segments.find(base_offset).map_or(0, |segment| segment.bytes);
+                self.trim_segment(base_offset, bytes).await?;
+                let mut state = self.state.borrow_mut();
+                state.unsynced.note(base_offset);
+                if let Some(segment) = state.segments.find_mut(base_offset) {
+                    segment.phase = Phase::Whole;
+                    segment.allocated = bytes;
+                }
             }
-        }
+        })
     }
 
     /// Writes the indexes and producer snapshots of the segments in [`Phase::Whole`].
     ///
     /// # Errors
     /// The first failed step.
-    pub(super) async fn close_segments(self: &Rc<Self>) -> Result<(), IoFailure> {
-        if self.state.borrow().rolled(Phase::Whole).is_none() {
-            return Ok(());
-        }
-        let _lock = self.indexer.lock.acquire(1).await;
-        // Fix the target now, or continuous appends could keep the loop running forever.
-        let written = self.state.borrow().offsets.written().offset;
-        while !self.is_removed() {
-            let mut group = self.state.borrow().ready_to_close(written);
-            if group.is_empty() {
-                break;
+    pub(super) fn close_segments(self: &Rc<Self>) -> Boxed<'_, Result<(), IoFailure>> {
+        Box::pin(async move {
+            if self.state.borrow().rolled(Phase::Whole).is_none() {
+                return Ok(());
             }
-            let permits = self.permits_for_group(group.len());
-            group.truncate(1 + permits.len());
-            self.close_group(group).await.inspect_err(|_| self.flusher.failing.set(true))?;
-        }
-        Ok(())
+            let _lock = self.indexer.lock.acquire(1).await;
+            // Fix the target now, or continuous appends could keep the loop running forever.
+            let written = self.state.borrow().offsets.written().offset;
+            while !self.is_removed() {
+                let mut group = self.state.borrow().ready_to_close(written);
+                if group.is_empty() {
+                    break;
+                }
+                let permits = self.permits_for_group(group.len());
+                group.truncate(1 + permits.len());
+                self.close_group(group).await.inspect_err(|_| self.flusher.failing.set(true))?;
+            }
+            Ok(())
+        })
     }
 
     /// Closes segments in a background task, until none is left.

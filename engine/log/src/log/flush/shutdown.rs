@@ -5,6 +5,7 @@ use std::rc::Rc;
 use crate::error::IoFailure;
 use crate::log::index::writer::WriteReason;
 use crate::log::{FileKind, Goal, Log};
+use crate::reactor::Boxed;
 
 impl Log {
     /// Flushes and syncs everything, trims the active segment, and writes the index, snapshot and leader
@@ -12,30 +13,32 @@ impl Log {
     ///
     /// # Errors
     /// The first failed step.
-    pub async fn finish(self: &Rc<Self>) -> Result<(), IoFailure> {
-        self.unflushed_cause().map_or(Ok(()), Err)?;
-        self.wait_direct().await;
-        drop(self.files.deleting.acquire(1).await);
-        let _ = self.flush(Goal::Committed).await?;
-        let (segment, bytes, is_created, is_only) = self.with_state(|state| {
-            let active = state.active();
-            (active.base_offset, active.bytes, active.created, state.segments.len() == 1)
-        });
-        // Once retention has deleted every record, only the name of an empty segment keeps the log end offset.
-        if is_created || is_only && segment > 0 {
-            self.trim_active(segment, bytes).await?;
-        }
-        if is_created || self.end() > 0 {
-            self.write_all_aborted().await?;
-            // The snapshot at the local start is durable, and a new one would not be.
-            if !self.is_remote(self.end() - 1) {
-                self.write_snapshot(self.end()).await?;
+    pub fn finish(self: &Rc<Self>) -> Boxed<'_, Result<(), IoFailure>> {
+        Box::pin(async move {
+            self.unflushed_cause().map_or(Ok(()), Err)?;
+            self.wait_direct().await;
+            drop(self.files.deleting.acquire(1).await);
+            let _ = self.flush(Goal::Committed).await?;
+            let (segment, bytes, is_created, is_only) = self.with_state(|state| {
+                let active = state.active();
+                (active.base_offset, active.bytes, active.created, state.segments.len() == 1)
+            });
+            // Once retention has deleted every record, only the name of an empty segment keeps the log end offset.
+            if is_created || is_only && segment > 0 {
+                self.trim_active(segment, bytes).await?;
             }
-            self.write_epochs(&self.with_state(|state| state.epochs.clone())).await?;
-        }
-        let reached = self.sync().await?;
-        self.note_synced(reached);
-        Ok(())
+            if is_created || self.end() > 0 {
+                self.write_all_aborted().await?;
+                // The snapshot at the local start is durable, and a new one would not be.
+                if !self.is_remote(self.end() - 1) {
+                    self.write_snapshot(self.end()).await?;
+                }
+                self.write_epochs(&self.with_state(|state| state.epochs.clone())).await?;
+            }
+            let reached = self.sync().await?;
+            self.note_synced(reached);
+            Ok(())
+        })
     }
 
     async fn trim_active(self: &Rc<Self>, segment: i64, bytes: u64) -> Result<(), IoFailure> {

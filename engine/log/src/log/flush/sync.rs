@@ -8,6 +8,7 @@ use super::unsynced::SyncMark;
 use crate::error::IoFailure;
 use crate::journal::Lane;
 use crate::log::{FileKind, Goal, Log, LogPosition, LogState};
+use crate::reactor::Boxed;
 use crate::unit::Offset;
 
 /// The fields of a log's checkpoint entry that the log itself needs.
@@ -26,9 +27,11 @@ impl Log {
     /// # Errors
     /// The first failed step. If the flush fails, nothing is synced: a rolled segment may not be trimmed yet,
     /// and recovery takes its length from the file size.
-    pub async fn flush_and_sync(self: &Rc<Self>) -> Result<LogPosition, IoFailure> {
-        let _ = self.flush(Goal::Committed).await?;
-        self.sync().await
+    pub fn flush_and_sync(self: &Rc<Self>) -> Boxed<'_, Result<LogPosition, IoFailure>> {
+        Box::pin(async move {
+            let _ = self.flush(Goal::Committed).await?;
+            self.sync().await
+        })
     }
 
     /// Syncs the written data, and returns the synced position. Writes wait only for the sync of the last
@@ -37,29 +40,31 @@ impl Log {
     ///
     /// # Errors
     /// A failed sync fences the volume, because the data that it covered may be lost.
-    pub async fn sync(self: &Rc<Self>) -> Result<LogPosition, IoFailure> {
-        let _sync = self.flusher.syncing.acquire(1).await;
-        let (written, mut rolled) = {
+    pub fn sync(self: &Rc<Self>) -> Boxed<'_, Result<LogPosition, IoFailure>> {
+        Box::pin(async move {
+            let _sync = self.flusher.syncing.acquire(1).await;
+            let (written, mut rolled) = {
+                let _lock = self.flusher.lock.acquire(1).await;
+                // Another segment may have been rolled and flushed since the last trim.
+                self.trim_rolled_segments().await?;
+                let state = self.state.borrow();
+                (state.offsets.written(), state.unsynced.marks())
+            };
+            self.close_segments().await?;
+            let last = rolled.split_off(rolled.partition_point(|mark| mark.segment < written.segment));
+            while !rolled.is_empty() {
+                let permits = self.permits_for_group(rolled.len());
+                let group: Vec<SyncMark> = rolled.drain(..=permits.len()).collect();
+                self.concurrently(group, async |log, mark| log.sync_unless_gone(mark).await).await?;
+            }
+            // The lock excludes direct appends during this sync.
             let _lock = self.flusher.lock.acquire(1).await;
-            // Another segment may have been rolled and flushed since the last trim.
-            self.trim_rolled_segments().await?;
-            let state = self.state.borrow();
-            (state.offsets.written(), state.unsynced.marks())
-        };
-        self.close_segments().await?;
-        let last = rolled.split_off(rolled.partition_point(|mark| mark.segment < written.segment));
-        while !rolled.is_empty() {
-            let permits = self.permits_for_group(rolled.len());
-            let group: Vec<SyncMark> = rolled.drain(..=permits.len()).collect();
-            self.concurrently(group, async |log, mark| log.sync_unless_gone(mark).await).await?;
-        }
-        // The lock excludes direct appends during this sync.
-        let _lock = self.flusher.lock.acquire(1).await;
-        for mark in last {
-            self.sync_unless_gone(mark).await?;
-        }
-        self.sync_new_names().await?;
-        Ok(written)
+            for mark in last {
+                self.sync_unless_gone(mark).await?;
+            }
+            self.sync_new_names().await?;
+            Ok(written)
+        })
     }
 
     /// Syncs a segment, unless retention has deleted it since its mark was taken.
@@ -125,12 +130,14 @@ impl Log {
         Ok(())
     }
 
-    async fn sync_file(&self, segment: i64) -> Result<(), IoFailure> {
-        let path = self.path_of(FileKind::Log, segment);
-        let file = self.volume().files.open(&path).await?;
-        self.synced_or_fenced(
-            file.sync_serialized().await.map_err(|error| IoFailure::new("sync", &path, error)),
-        )
+    fn sync_file(&self, segment: i64) -> Boxed<'_, Result<(), IoFailure>> {
+        Box::pin(async move {
+            let path = self.path_of(FileKind::Log, segment);
+            let file = self.volume().files.open(&path).await?;
+            self.synced_or_fenced(
+                file.sync_serialized().await.map_err(|error| IoFailure::new("sync", &path, error)),
+            )
+        })
     }
 
     pub(super) async fn sync_new_names(&self) -> Result<(), IoFailure> {
@@ -138,15 +145,19 @@ impl Log {
         if is_due { self.sync_names().await } else { Ok(()) }
     }
 
-    pub(crate) async fn sync_names(&self) -> Result<(), IoFailure> {
-        let (directory, names) = (self.directory(), self.state.borrow().unsynced.names());
-        match self.io.sync_dir(&directory).await {
-            // The log was removed or moved meanwhile, so the old directory needs no sync.
-            Err(error) if error.kind() == ErrorKind::NotFound && self.has_left(&directory) => return Ok(()),
-            synced => self.synced_or_fenced(synced.map_err(|e| IoFailure::new("sync", &directory, e)))?,
-        }
-        self.state.borrow_mut().unsynced.names_synced(names);
-        Ok(())
+    pub(crate) fn sync_names(&self) -> Boxed<'_, Result<(), IoFailure>> {
+        Box::pin(async move {
+            let (directory, names) = (self.directory(), self.state.borrow().unsynced.names());
+            match self.io.sync_dir(&directory).await {
+                // The log was removed or moved meanwhile, so the old directory needs no sync.
+                Err(error) if error.kind() == ErrorKind::NotFound && self.has_left(&directory) => {
+                    return Ok(());
+                }
+                synced => self.synced_or_fenced(synced.map_err(|e| IoFailure::new("sync", &directory, e)))?,
+            }
+            self.state.borrow_mut().unsynced.names_synced(names);
+            Ok(())
+        })
     }
 
     fn has_left(&self, directory: &Path) -> bool {

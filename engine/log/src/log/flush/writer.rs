@@ -13,8 +13,8 @@ use crate::error::IoFailure;
 use crate::journal::Lane;
 use crate::log::tail::Chunk;
 use crate::log::{FileKind, Log, LogPosition};
-use crate::reactor::File;
 use crate::reactor::sync::OwnedPermit;
+use crate::reactor::{Boxed, File};
 use crate::unit::{Offset, Position};
 
 /// How much of the tail is to be written.
@@ -87,33 +87,35 @@ impl Log {
 
     /// Writes chunks up to `goal`. A flush of sealed chunks yields to any task that waits for the flush lock:
     /// it is throttled and may never catch up, whereas a checkpoint must finish.
-    async fn write_chunks(&self, goal: Goal) -> Result<Written, IoFailure> {
-        let _lock = self.flusher.lock.acquire(1).await;
-        if goal == Goal::Sealed {
-            self.flusher.queued.set(false);
-        }
-        if self.is_removed() {
-            return Ok(Written::Complete);
-        }
-        self.count_open_index_entries();
-        // Retry any trimming that failed during the last flush.
-        self.trim_rolled_segments().await.inspect_err(|_| self.flusher.failing.set(true))?;
-        let until = match goal {
-            Goal::Sealed => Offset(i64::MAX),
-            // Fix the target now, or continuous appends could keep the loop running forever.
-            goal => self.state.borrow().writable_end(goal),
-        };
-        loop {
-            let next = self.next_write(goal, until);
-            let Some(write) = next else { return Ok(Written::Complete) };
-            let outcome = self.write(&write, goal).await;
-            self.note_disk(&outcome);
-            self.note_written(&write, outcome?);
-            self.trim_rolled_segments().await.inspect_err(|_| self.flusher.failing.set(true))?;
-            if goal == Goal::Sealed && self.flusher.lock.has_waiters() {
-                return Ok(Written::Yielded);
+    fn write_chunks(&self, goal: Goal) -> Boxed<'_, Result<Written, IoFailure>> {
+        Box::pin(async move {
+            let _lock = self.flusher.lock.acquire(1).await;
+            if goal == Goal::Sealed {
+                self.flusher.queued.set(false);
             }
-        }
+            if self.is_removed() {
+                return Ok(Written::Complete);
+            }
+            self.count_open_index_entries();
+            // Retry any trimming that failed during the last flush.
+            self.trim_rolled_segments().await.inspect_err(|_| self.flusher.failing.set(true))?;
+            let until = match goal {
+                Goal::Sealed => Offset(i64::MAX),
+                // Fix the target now, or continuous appends could keep the loop running forever.
+                goal => self.state.borrow().writable_end(goal),
+            };
+            loop {
+                let next = self.next_write(goal, until);
+                let Some(write) = next else { return Ok(Written::Complete) };
+                let outcome = self.write(&write, goal).await;
+                self.note_disk(&outcome);
+                self.note_written(&write, outcome?);
+                self.trim_rolled_segments().await.inspect_err(|_| self.flusher.failing.set(true))?;
+                if goal == Goal::Sealed && self.flusher.lock.has_waiters() {
+                    return Ok(Written::Yielded);
+                }
+            }
+        })
     }
 
     /// Durably writes everything below offset `end` to the segments.

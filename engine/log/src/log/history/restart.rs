@@ -10,6 +10,7 @@ use super::truncation::Remainder;
 use crate::bounds::RECEIVED_STATE_BYTES_MAX;
 use crate::error::{AppendError, Rejection};
 use crate::log::{EpochHistory, Log, LogPosition, ProducerState};
+use crate::reactor::Boxed;
 
 /// What an empty log knows of the records before it.
 #[derive(Default)]
@@ -28,18 +29,20 @@ impl Log {
     /// # Errors
     /// [`Rejection::Unreadable`] if the offsets or the files are invalid; the log is then unchanged. Otherwise as
     /// [`truncate_to`](Self::truncate_to).
-    pub async fn restart_after_remote(
-        self: &Rc<Self>,
+    pub fn restart_after_remote<'a>(
+        self: &'a Rc<Self>,
         log_start: i64,
         next_offset: i64,
-        leader_epochs: &[u8],
-        producer_snapshot: &[u8],
-    ) -> Result<(), AppendError> {
-        let now_ms = self.io.wall_clock_ms();
-        let predecessor = validated(log_start, next_offset, leader_epochs, producer_snapshot, now_ms)
-            .map_err(|what| Rejection::Unreadable { what })?;
-        let _permit = self.quiesce().await?;
-        self.restart_at(next_offset, predecessor).await
+        leader_epochs: &'a [u8],
+        producer_snapshot: &'a [u8],
+    ) -> Boxed<'a, Result<(), AppendError>> {
+        Box::pin(async move {
+            let now_ms = self.io.wall_clock_ms();
+            let predecessor = validated(log_start, next_offset, leader_epochs, producer_snapshot, now_ms)
+                .map_err(|what| Rejection::Unreadable { what })?;
+            let _permit = self.quiesce().await?;
+            self.restart_at(next_offset, predecessor).await
+        })
     }
 
     /// Truncates the log to `end`, which is in its remote part. The snapshot at the local start is all that is

@@ -20,6 +20,7 @@ use crate::log::files::retention::unlink_all;
 use crate::log::producers::rebuild::RebuiltProducers;
 use crate::log::segment::linked::if_linked;
 use crate::log::{FileKind, Log, LogPosition, LogState, Segment};
+use crate::reactor::Boxed;
 use crate::reactor::sync::OwnedPermit;
 use crate::small_file::sync;
 use crate::unit::Offset;
@@ -39,48 +40,52 @@ impl Log {
     ///
     /// # Errors
     /// If the log is offline or its directory fails. It then rejects appends until a restart.
-    pub async fn truncate_to(self: &Rc<Self>, end: i64) -> Result<i64, AppendError> {
-        let permit = self.quiesce().await?;
-        if end >= self.end() {
-            self.forget_empty_epoch();
-            return Ok(self.end());
-        }
-        if end < self.log_start() {
+    pub fn truncate_to(self: &Rc<Self>, end: i64) -> Boxed<'_, Result<i64, AppendError>> {
+        Box::pin(async move {
+            let permit = self.quiesce().await?;
+            if end >= self.end() {
+                self.forget_empty_epoch();
+                return Ok(self.end());
+            }
+            if end < self.log_start() {
+                drop(permit);
+                self.truncate_fully_and_start_at(end).await?;
+                return Ok(end);
+            }
+            if end < self.local_start() {
+                self.truncate_into_remote(end).await?;
+                return Ok(end);
+            }
+            let at = self.position_of(end).await.map_err(append_error)?;
+            let rebuilt = self.rebuild_producers(at.offset).await.map_err(append_error)?;
+            tracing::info!(
+                "Truncating {} from offset {} to {} to match the leader's log",
+                self.name,
+                self.end(),
+                at.offset
+            );
+            self.truncate_durably(at, Remainder::Prefix(rebuilt)).await?;
             drop(permit);
-            self.truncate_fully_and_start_at(end).await?;
-            return Ok(end);
-        }
-        if end < self.local_start() {
-            self.truncate_into_remote(end).await?;
-            return Ok(end);
-        }
-        let at = self.position_of(end).await.map_err(append_error)?;
-        let rebuilt = self.rebuild_producers(at.offset).await.map_err(append_error)?;
-        tracing::info!(
-            "Truncating {} from offset {} to {} to match the leader's log",
-            self.name,
-            self.end(),
-            at.offset
-        );
-        self.truncate_durably(at, Remainder::Prefix(rebuilt)).await?;
-        drop(permit);
-        Ok(at.offset)
+            Ok(at.offset)
+        })
     }
 
     /// Truncates the log fully and starts it at `offset`, because the leader has none of its records.
     ///
     /// # Errors
     /// As [`truncate_to`](Self::truncate_to).
-    pub async fn truncate_fully_and_start_at(self: &Rc<Self>, offset: i64) -> Result<(), AppendError> {
-        let permit = self.quiesce().await?;
-        tracing::info!(
-            "Truncating {} fully and starting at offset {offset}: the leader has none of its records",
-            self.name
-        );
-        let at = LogPosition::start_of(offset);
-        self.truncate_durably(at, Remainder::Nothing(Predecessor::default())).await?;
-        drop(permit);
-        Ok(())
+    pub fn truncate_fully_and_start_at(self: &Rc<Self>, offset: i64) -> Boxed<'_, Result<(), AppendError>> {
+        Box::pin(async move {
+            let permit = self.quiesce().await?;
+            tracing::info!(
+                "Truncating {} fully and starting at offset {offset}: the leader has none of its records",
+                self.name
+            );
+            let at = LogPosition::start_of(offset);
+            self.truncate_durably(at, Remainder::Nothing(Predecessor::default())).await?;
+            drop(permit);
+            Ok(())
+        })
     }
 
     pub fn is_truncating(&self) -> bool {

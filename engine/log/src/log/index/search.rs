@@ -8,6 +8,7 @@
 
 use std::rc::Rc;
 
+use crate::reactor::Boxed;
 use super::reader::{IndexFile, StoredIndex};
 use super::writer::{WriteReason, entries_after};
 use crate::bounds::{COLD_CHUNK_BYTES, INDEX_BUILDS_BYTES_MAX, TIME_INDEX_VERIFIED_BYTES};
@@ -77,36 +78,38 @@ impl Log {
     }
 
     /// The greatest timestamp of a segment.
-    pub(crate) async fn segment_max_timestamp(
+    pub(crate) fn segment_max_timestamp(
         self: &Rc<Self>,
         base_offset: i64,
-    ) -> Result<Option<TimestampOffset>, ReadError> {
-        let known =
-            || self.state.borrow().segments.find(base_offset).and_then(|segment| segment.max_timestamp);
-        let is_closed = |state: &LogState| {
-            state.segments.find(base_offset).is_some_and(|segment| matches!(segment.index, Index::Files))
-        };
-        if known().is_some() && self.with_state(is_closed) {
-            return Ok(known());
-        }
-        let Some(segment) = self.cold_segment_at(base_offset) else { return Ok(None) };
-        let mut stored = self.stored_or_rebuilt(&segment).await?;
-        if let Some(found) = stored.filter(|stored| !stored.is_verified) {
-            if !self.is_max_timestamp(&segment, &found).await? {
-                self.distrust_index(base_offset, found.times);
-            } else if let Some(now) = self.state.borrow_mut().indexes.known.get_mut(&base_offset) {
-                now.is_verified |= now.max_timestamp == found.max_timestamp;
+    ) -> Boxed<'_, Result<Option<TimestampOffset>, ReadError>> {
+        Box::pin(async move {
+            let known =
+                || self.state.borrow().segments.find(base_offset).and_then(|segment| segment.max_timestamp);
+            let is_closed = |state: &LogState| {
+                state.segments.find(base_offset).is_some_and(|segment| matches!(segment.index, Index::Files))
+            };
+            if known().is_some() && self.with_state(is_closed) {
+                return Ok(known());
             }
-            stored = self.stored_or_rebuilt(&segment).await?;
-        }
-        let max = later(stored.and_then(|stored| stored.max_timestamp), known());
-        // A segment that was truncated or replaced meanwhile has other records.
-        if segment.content == self.files.content()
-            && let Some(segment) = self.state.borrow_mut().segments.find_mut(base_offset)
-        {
-            (segment.max_timestamp, segment.untimed) = (max, max.is_none());
-        }
-        Ok(max)
+            let Some(segment) = self.cold_segment_at(base_offset) else { return Ok(None) };
+            let mut stored = self.stored_or_rebuilt(&segment).await?;
+            if let Some(found) = stored.filter(|stored| !stored.is_verified) {
+                if !self.is_max_timestamp(&segment, &found).await? {
+                    self.distrust_index(base_offset, found.times);
+                } else if let Some(now) = self.state.borrow_mut().indexes.known.get_mut(&base_offset) {
+                    now.is_verified |= now.max_timestamp == found.max_timestamp;
+                }
+                stored = self.stored_or_rebuilt(&segment).await?;
+            }
+            let max = later(stored.and_then(|stored| stored.max_timestamp), known());
+            // A segment that was truncated or replaced meanwhile has other records.
+            if segment.content == self.files.content()
+                && let Some(segment) = self.state.borrow_mut().segments.find_mut(base_offset)
+            {
+                (segment.max_timestamp, segment.untimed) = (max, max.is_none());
+            }
+            Ok(max)
+        })
     }
 
     /// Checks the last entry of a time index against the batch that it points to, some batches after it, and
@@ -175,20 +178,27 @@ impl Log {
     }
 
     /// The segment's index files, rebuilt if necessary. None if all entries are in memory, or the segment has changed.
-    async fn stored_or_rebuilt(
-        self: &Rc<Self>,
-        segment: &ColdSegment,
-    ) -> Result<Option<StoredIndex>, ReadError> {
-        if self.state.borrow().stored_bytes(segment) == 0 {
-            return Ok(None);
-        }
-        if let Some(stored) = self.state.borrow().indexes.known.get(&segment.base_offset) {
-            return Ok(Some(*stored));
-        }
-        // Boxed, because it is rare and would enlarge the future of every read.
-        Box::pin(self.complete_index(segment, Purpose::Read)).await?;
-        let state = self.state.borrow();
-        Ok(state.indexes.known.get(&segment.base_offset).copied().filter(|_| state.stored_bytes(segment) > 0))
+    fn stored_or_rebuilt<'a>(
+        self: &'a Rc<Self>,
+        segment: &'a ColdSegment,
+    ) -> Boxed<'a, Result<Option<StoredIndex>, ReadError>> {
+        Box::pin(async move {
+            if self.state.borrow().stored_bytes(segment) == 0 {
+                return Ok(None);
+            }
+            if let Some(stored) = self.state.borrow().indexes.known.get(&segment.base_offset) {
+                return Ok(Some(*stored));
+            }
+            // Boxed, because it is rare and would enlarge the future of every read.
+            self.complete_index(segment, Purpose::Read).await?;
+            let state = self.state.borrow();
+            Ok(state
+                .indexes
+                .known
+                .get(&segment.base_offset)
+                .copied()
+                .filter(|_| state.stored_bytes(segment) > 0))
+        })
     }
 
     /// Opens the index files, unless they are already open or known to be unusable. It reads no segment data.
@@ -257,39 +267,42 @@ impl Log {
     }
 
     /// Ensures that the index, in files and memory together, covers the segment from its start.
-    async fn complete_index(
-        self: &Rc<Self>,
-        segment: &ColdSegment,
+    fn complete_index<'a>(
+        self: &'a Rc<Self>,
+        segment: &'a ColdSegment,
         purpose: Purpose,
-    ) -> Result<(), ReadError> {
-        let missing = || {
-            let state = self.state.borrow();
-            let is_missing = !state.indexes.known.contains_key(&segment.base_offset);
-            if is_missing && segment.content == self.files.content() {
-                state.stored_bytes(segment)
-            } else {
-                0
+    ) -> Boxed<'a, Result<(), ReadError>> {
+        Box::pin(async move {
+            let missing = || {
+                let state = self.state.borrow();
+                let is_missing = !state.indexes.known.contains_key(&segment.base_offset);
+                if is_missing && segment.content == self.files.content() {
+                    state.stored_bytes(segment)
+                } else {
+                    0
+                }
+            };
+            if self.stored_index(segment).await?.is_some() || missing() == 0 {
+                return Ok(());
             }
-        };
-        if self.stored_index(segment).await?.is_some() || missing() == 0 {
-            return Ok(());
-        }
-        let _lock = self.indexer.rebuilding.acquire(1).await;
-        // Loop, because an open segment may be closed during the rebuild, and then its whole index is missing.
-        while let bytes @ 1.. = missing() {
-            let entries = bytes / u64::from(self.options().index_interval_bytes.max(64));
-            let expected = entries * (index::ENTRY_BYTES + time_index::ENTRY_BYTES) as u64;
-            let expected = usize::try_from(expected).unwrap_or(usize::MAX).clamp(1, INDEX_BUILDS_BYTES_MAX);
-            let _memory = segment.volume.index_builds.acquire(expected).await;
-            tracing::info!("Rebuilding the index of {}, segment {}", self.name, segment.base_offset);
-            let Some(fresh) = self.cold_segment_at(segment.base_offset) else { break };
-            let Some(front) = self.build_index(&fresh, bytes, purpose).await? else { break };
-            let _writer = self.indexer.lock.acquire(1).await;
-            if missing() == bytes {
-                self.install_index(segment.base_offset, front).await;
+            let _lock = self.indexer.rebuilding.acquire(1).await;
+            // Loop, because an open segment may be closed during the rebuild, and then its whole index is missing.
+            while let bytes @ 1.. = missing() {
+                let entries = bytes / u64::from(self.options().index_interval_bytes.max(64));
+                let expected = entries * (index::ENTRY_BYTES + time_index::ENTRY_BYTES) as u64;
+                let expected =
+                    usize::try_from(expected).unwrap_or(usize::MAX).clamp(1, INDEX_BUILDS_BYTES_MAX);
+                let _memory = segment.volume.index_builds.acquire(expected).await;
+                tracing::info!("Rebuilding the index of {}, segment {}", self.name, segment.base_offset);
+                let Some(fresh) = self.cold_segment_at(segment.base_offset) else { break };
+                let Some(front) = self.build_index(&fresh, bytes, purpose).await? else { break };
+                let _writer = self.indexer.lock.acquire(1).await;
+                if missing() == bytes {
+                    self.install_index(segment.base_offset, front).await;
+                }
             }
-        }
-        Ok(())
+            Ok(())
+        })
     }
 
     /// Builds the index entries for the batches below byte `to`. None if a shutdown cancels it.

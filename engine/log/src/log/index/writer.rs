@@ -19,6 +19,7 @@ use crate::format::time_index::{self, TimeIndexView, TimestampOffset};
 use crate::io::OpenMode;
 use crate::log::segment::state::limits;
 use crate::log::{FileKind, Index, Log, Phase, Segment};
+use crate::reactor::Boxed;
 use crate::small_file::{create_with, read_file, rename_into_place, replace_file, unlink};
 
 const KINDS: [FileKind; 2] = [FileKind::Index, FileKind::TimeIndex];
@@ -87,55 +88,60 @@ impl Log {
 
     /// Writes a segment's in-memory index entries. The caller holds the index lock. If the earlier entries are
     /// unknown, the segment is left without index files: Thalweg and Kafka both rebuild them.
-    pub(crate) async fn write_index(
+    pub(crate) fn write_index(
         self: &Rc<Self>,
         base_offset: i64,
         reason: WriteReason,
-    ) -> Result<(), IoFailure> {
-        let Some(segment) = self.cold_segment(base_offset).filter(|_| !self.is_removed()) else {
-            return Ok(());
-        };
-        let before = self.stored_index(&segment).await?;
-        let (entries, complete_from, reached) = {
-            let mut state = self.state.borrow_mut();
-            let Some(Segment {
-                index: Index::Memory { indexer, bytes, complete_from }, bytes: reached, ..
-            }) = state.segments.find_mut(base_offset)
-            else {
+    ) -> Boxed<'_, Result<(), IoFailure>> {
+        Box::pin(async move {
+            let Some(segment) = self.cold_segment(base_offset).filter(|_| !self.is_removed()) else {
                 return Ok(());
             };
-            // Ignore a full index: missing entries only make a lookup scan more.
-            let _ = indexer.finish(bytes);
-            (bytes.clone(), *complete_from, *reached)
-        };
-        let stored = match before {
-            _ if complete_from == 0 => Some(self.create_index(base_offset, &entries, reason).await?),
-            Some(before) => self.extend_index(base_offset, before, &entries, reason).await?,
-            None => None,
-        };
-        if reason == WriteReason::Spill {
-            self.indexer.indexed.set(false);
-        }
-        if stored.is_none() {
-            self.remove_index(base_offset, reason).await?;
-        }
-        let state = &mut *self.state.borrow_mut();
-        let Some(segment) = state.segments.find_mut(base_offset) else { return Ok(()) };
-        if reason.is_final() {
-            // The greatest timestamp seen since startup may not cover the whole segment, so keep only a verified one.
-            let verified = stored.filter(|stored| stored.is_verified);
-            (segment.index, segment.max_timestamp) = (Index::Files, verified.and_then(|s| s.max_timestamp));
-        } else if let Index::Memory { bytes, complete_from, .. } = &mut segment.index {
-            bytes.offset_index = bytes.offset_index[entries.offset_index.len()..].to_vec();
-            bytes.time_index = bytes.time_index[entries.time_index.len()..].to_vec();
-            *complete_from = reached;
-        }
-        state.indexes.corrupt.remove(&base_offset);
-        match stored {
-            Some(stored) => state.indexes.known.insert(base_offset, stored),
-            None => state.indexes.known.remove(&base_offset),
-        };
-        Ok(())
+            let before = self.stored_index(&segment).await?;
+            let (entries, complete_from, reached) = {
+                let mut state = self.state.borrow_mut();
+                let Some(Segment {
+                    index: Index::Memory { indexer, bytes, complete_from },
+                    bytes: reached,
+                    ..
+                }) = state.segments.find_mut(base_offset)
+                else {
+                    return Ok(());
+                };
+                // Ignore a full index: missing entries only make a lookup scan more.
+                let _ = indexer.finish(bytes);
+                (bytes.clone(), *complete_from, *reached)
+            };
+            let stored = match before {
+                _ if complete_from == 0 => Some(self.create_index(base_offset, &entries, reason).await?),
+                Some(before) => self.extend_index(base_offset, before, &entries, reason).await?,
+                None => None,
+            };
+            if reason == WriteReason::Spill {
+                self.indexer.indexed.set(false);
+            }
+            if stored.is_none() {
+                self.remove_index(base_offset, reason).await?;
+            }
+            let state = &mut *self.state.borrow_mut();
+            let Some(segment) = state.segments.find_mut(base_offset) else { return Ok(()) };
+            if reason.is_final() {
+                // The greatest timestamp seen since startup may not cover the whole segment, so keep only a verified one.
+                let verified = stored.filter(|stored| stored.is_verified);
+                (segment.index, segment.max_timestamp) =
+                    (Index::Files, verified.and_then(|s| s.max_timestamp));
+            } else if let Index::Memory { bytes, complete_from, .. } = &mut segment.index {
+                bytes.offset_index = bytes.offset_index[entries.offset_index.len()..].to_vec();
+                bytes.time_index = bytes.time_index[entries.time_index.len()..].to_vec();
+                *complete_from = reached;
+            }
+            state.indexes.corrupt.remove(&base_offset);
+            match stored {
+                Some(stored) => state.indexes.known.insert(base_offset, stored),
+                None => state.indexes.known.remove(&base_offset),
+            };
+            Ok(())
+        })
     }
 
     async fn create_index(

@@ -7,6 +7,7 @@ use crate::error::IoFailure;
 use crate::format::names::{FileStage, SegmentFile, SegmentFileKind};
 use crate::format::{epoch_checkpoint, transaction_index};
 use crate::log::{EpochHistory, FileKind, Log};
+use crate::reactor::Boxed;
 use crate::small_file::{read_file, replace_file, unlink, write_file};
 
 impl Log {
@@ -75,13 +76,19 @@ impl Log {
 
     /// Writes a file unless it already has this content. The old file is unlinked and not truncated, because
     /// a backup may have a hard link to it.
-    pub(crate) async fn write_if_changed(&self, path: &Path, content: Vec<u8>) -> Result<(), IoFailure> {
-        match read_file(&self.io, path).await {
-            Ok(Some(old)) if old == content => return Ok(()),
-            Ok(None) => (),
-            _ => unlink(&self.io, path).await?,
-        }
-        write_file(&self.io, path, content.into()).await
+    pub(crate) fn write_if_changed<'a>(
+        &'a self,
+        path: &'a Path,
+        content: Vec<u8>,
+    ) -> Boxed<'a, Result<(), IoFailure>> {
+        Box::pin(async move {
+            match read_file(&self.io, path).await {
+                Ok(Some(old)) if old == content => return Ok(()),
+                Ok(None) => (),
+                _ => unlink(&self.io, path).await?,
+            }
+            write_file(&self.io, path, content.into()).await
+        })
     }
 
     /// The base offsets of the `.txnindex` files.

@@ -5,6 +5,7 @@
 
 use std::rc::Rc;
 
+use crate::reactor::Boxed;
 use super::slice::ColdSegment;
 use crate::bounds::{CACHED_READ_COST_SHARE, COLD_CHUNK_BYTES, LARGE_BATCH_BYTES, SEND_FILE_BYTES_MIN};
 use crate::error::ReadError;
@@ -35,7 +36,7 @@ impl Log {
     ) -> Result<(LogSlice, Option<FileRange>), ReadError> {
         // Boxed, because most fetches read the tail.
         if let Some(candidate) = self.candidate(&request, isolation)
-            && let Some((slice, range)) = Box::pin(self.fetch_range(candidate, request, isolation)).await?
+            && let Some((slice, range)) = self.fetch_range(candidate, request, isolation).await?
         {
             return Ok((slice, Some(range)));
         }
@@ -44,38 +45,45 @@ impl Log {
         if !is_cold || slice.total_bytes < SEND_FILE_BYTES_MIN {
             return Ok((slice, None));
         }
-        let range = Box::pin(self.move_to_file_range(&mut slice, request.offset, content)).await;
+        let range = self.move_to_file_range(&mut slice, request.offset, content).await;
         Ok((slice, range))
     }
 
     /// Replaces the batches that a read has just validated with a file range, which saves copying them into the socket.
-    async fn move_to_file_range(&self, slice: &mut LogSlice, offset: i64, content: u64) -> Option<FileRange> {
-        let segment = self.cold_segment(offset).filter(|segment| segment.content == content)?;
-        let limit = Limit {
-            bytes_max: LARGE_BATCH_BYTES,
-            first_bytes_max: 0,
-            end_offset: slice.next_offset.min(slice.high_watermark),
-            end_position: segment.valid,
-        };
-        let candidate = self.candidate_within(segment, offset, limit)?;
-        let kept_bytes = slice.total_bytes.checked_sub(candidate.span.bytes as usize)?;
-        if candidate.span.next_offset != slice.next_offset {
-            return None;
-        }
-        let file = candidate.segment.volume.files.open_buffered(&candidate.segment.path).await.ok()?;
-        let (segment, span) = (candidate.segment.clone(), candidate.span);
-        let range = self.confirm(candidate, &file)?;
-        // Evict the chunks: the page cache serves other readers, and the next read reuses memory that is
-        // still in the CPU cache.
-        let chunk_of = |position| position / COLD_CHUNK_BYTES as u64;
-        self.cold.evict(segment.source(), chunk_of(span.position)..chunk_of(span.end()));
-        let mut left = kept_bytes;
-        slice.bytes.retain_mut(|piece| {
-            piece.truncate(left);
-            left -= piece.len();
-            !piece.is_empty()
-        });
-        Some(range)
+    fn move_to_file_range<'a>(
+        &'a self,
+        slice: &'a mut LogSlice,
+        offset: i64,
+        content: u64,
+    ) -> Boxed<'a, Option<FileRange>> {
+        Box::pin(async move {
+            let segment = self.cold_segment(offset).filter(|segment| segment.content == content)?;
+            let limit = Limit {
+                bytes_max: LARGE_BATCH_BYTES,
+                first_bytes_max: 0,
+                end_offset: slice.next_offset.min(slice.high_watermark),
+                end_position: segment.valid,
+            };
+            let candidate = self.candidate_within(segment, offset, limit)?;
+            let kept_bytes = slice.total_bytes.checked_sub(candidate.span.bytes as usize)?;
+            if candidate.span.next_offset != slice.next_offset {
+                return None;
+            }
+            let file = candidate.segment.volume.files.open_buffered(&candidate.segment.path).await.ok()?;
+            let (segment, span) = (candidate.segment.clone(), candidate.span);
+            let range = self.confirm(candidate, &file)?;
+            // Evict the chunks: the page cache serves other readers, and the next read reuses memory that is
+            // still in the CPU cache.
+            let chunk_of = |position| position / COLD_CHUNK_BYTES as u64;
+            self.cold.evict(segment.source(), chunk_of(span.position)..chunk_of(span.end()));
+            let mut left = kept_bytes;
+            slice.bytes.retain_mut(|piece| {
+                piece.truncate(left);
+                left -= piece.len();
+                !piece.is_empty()
+            });
+            Some(range)
+        })
     }
 
     fn candidate(&self, request: &ReadRequest, isolation: Isolation) -> Option<Candidate> {
@@ -101,29 +109,31 @@ impl Log {
     }
 
     /// Completes a fetch with the candidate's range. None if the range cannot be sent from the file.
-    async fn fetch_range(
+    fn fetch_range(
         self: &Rc<Self>,
         candidate: Candidate,
         request: ReadRequest,
         isolation: Isolation,
-    ) -> Result<Option<(LogSlice, FileRange)>, ReadError> {
-        let Candidate { segment, prefix_end, span, .. } = &candidate;
-        let Ok(file) = segment.volume.files.open_buffered(&segment.path).await else { return Ok(None) };
-        if !self.is_in_tail(request.offset) {
-            let cost_bytes = span.bytes as usize / CACHED_READ_COST_SHARE;
-            self.cold.throttle(cost_bytes, self.max_delay(&request, isolation)).await;
-        }
-        let mut slice = self.read_below(request, isolation, *prefix_end).await?;
-        // After a batch from the tail, `next_offset` is the base offset of the next batch, even across an offset gap.
-        let is_adjacent = (*prefix_end..=span.base_offset).contains(&slice.next_offset);
-        let is_visible = span.next_offset <= slice.visible_end.min(slice.high_watermark);
-        let added = (span.bytes as usize, span.next_offset);
-        let range = (is_adjacent && is_visible).then(|| self.confirm(candidate, &file)).flatten();
-        let Some(range) = range else { return Ok(None) };
-        (slice.total_bytes, slice.next_offset) = (slice.total_bytes + added.0, added.1);
-        self.cold.count_fetched(range.bytes(), 0);
-        self.count_read(isolation, slice.total_bytes);
-        Ok(Some((slice, range)))
+    ) -> Boxed<'_, Result<Option<(LogSlice, FileRange)>, ReadError>> {
+        Box::pin(async move {
+            let Candidate { segment, prefix_end, span, .. } = &candidate;
+            let Ok(file) = segment.volume.files.open_buffered(&segment.path).await else { return Ok(None) };
+            if !self.is_in_tail(request.offset) {
+                let cost_bytes = span.bytes as usize / CACHED_READ_COST_SHARE;
+                self.cold.throttle(cost_bytes, self.max_delay(&request, isolation)).await;
+            }
+            let mut slice = self.read_below(request, isolation, *prefix_end).await?;
+            // After a batch from the tail, `next_offset` is the base offset of the next batch, even across an offset gap.
+            let is_adjacent = (*prefix_end..=span.base_offset).contains(&slice.next_offset);
+            let is_visible = span.next_offset <= slice.visible_end.min(slice.high_watermark);
+            let added = (span.bytes as usize, span.next_offset);
+            let range = (is_adjacent && is_visible).then(|| self.confirm(candidate, &file)).flatten();
+            let Some(range) = range else { return Ok(None) };
+            (slice.total_bytes, slice.next_offset) = (slice.total_bytes + added.0, added.1);
+            self.cold.count_fetched(range.bytes(), 0);
+            self.count_read(isolation, slice.total_bytes);
+            Ok(Some((slice, range)))
+        })
     }
 
     /// Checks that the candidate is still valid, and returns its range. The caller must send the range.

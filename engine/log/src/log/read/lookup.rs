@@ -14,6 +14,7 @@ use crate::bounds::LOOKUP_RECORDS_PER_TURN;
 use crate::error::{Corruption, ReadError};
 use crate::format::time_index::TimestampOffset;
 use crate::log::{Isolation, Log, ReadRequest};
+use crate::reactor::Boxed;
 use crate::record::decompress::decompress;
 use crate::record::old_format::first_batch;
 
@@ -43,16 +44,18 @@ impl Log {
     ///
     /// # Errors
     /// See [`ReadError`].
-    pub async fn look_up_timestamp(
+    pub fn look_up_timestamp(
         self: &Rc<Self>,
         timestamp_ms: Option<i64>,
         isolation: Isolation,
-    ) -> Result<Option<TimestampedOffset>, ReadError> {
-        self.consistent(async || match timestamp_ms {
-            Some(timestamp_ms) => self.find_timestamp(timestamp_ms, isolation).await,
-            None => self.find_max_timestamp(isolation).await,
+    ) -> Boxed<'_, Result<Option<TimestampedOffset>, ReadError>> {
+        Box::pin(async move {
+            self.consistent(async || match timestamp_ms {
+                Some(timestamp_ms) => self.find_timestamp(timestamp_ms, isolation).await,
+                None => self.find_max_timestamp(isolation).await,
+            })
+            .await
         })
-        .await
     }
 
     async fn find_timestamp(
@@ -80,8 +83,8 @@ impl Log {
     ///
     /// # Errors
     /// See [`ReadError`].
-    pub async fn max_timestamp(self: &Rc<Self>) -> Result<Option<TimestampedOffset>, ReadError> {
-        self.look_up_timestamp(None, Isolation::Uncommitted).await
+    pub fn max_timestamp(self: &Rc<Self>) -> Boxed<'_, Result<Option<TimestampedOffset>, ReadError>> {
+        Box::pin(async move { self.look_up_timestamp(None, Isolation::Uncommitted).await })
     }
 
     async fn find_max_timestamp(
@@ -110,41 +113,43 @@ impl Log {
     }
 
     /// Scans batches from the one that contains `offset` until one reaches the timestamp, and searches its records.
-    async fn scan_for(
+    fn scan_for(
         self: &Rc<Self>,
         offset: i64,
         timestamp_ms: i64,
         isolation: Isolation,
-    ) -> Result<Option<TimestampedOffset>, ReadError> {
-        let mut offset = offset;
-        while offset < self.visible_end(isolation) {
-            let slice = self
-                .read_isolated(
-                    ReadRequest { offset, max_bytes: 64 << 10, at_least_one: true, once: false },
-                    isolation,
-                )
-                .await?;
-            if slice.total_bytes == 0 {
-                break;
-            }
-            let bytes = joined(slice.bytes);
-            let mut at = 0;
-            while at < bytes.len() {
-                let header =
-                    BatchHeader::decode(&bytes[at..]).map_err(|what| self.unreadable(offset, &what))?;
-                let end = at + header.total_bytes;
-                if header.max_timestamp >= timestamp_ms {
-                    let batch = bytes.slice(at..end);
-                    if let Some(found) = self.find_in_batch(batch, timestamp_ms).await? {
-                        return Ok(Some(found));
-                    }
+    ) -> Boxed<'_, Result<Option<TimestampedOffset>, ReadError>> {
+        Box::pin(async move {
+            let mut offset = offset;
+            while offset < self.visible_end(isolation) {
+                let slice = self
+                    .read_isolated(
+                        ReadRequest { offset, max_bytes: 64 << 10, at_least_one: true, once: false },
+                        isolation,
+                    )
+                    .await?;
+                if slice.total_bytes == 0 {
+                    break;
                 }
-                offset = header.last_offset + 1;
-                at = end;
+                let bytes = joined(slice.bytes);
+                let mut at = 0;
+                while at < bytes.len() {
+                    let header =
+                        BatchHeader::decode(&bytes[at..]).map_err(|what| self.unreadable(offset, &what))?;
+                    let end = at + header.total_bytes;
+                    if header.max_timestamp >= timestamp_ms {
+                        let batch = bytes.slice(at..end);
+                        if let Some(found) = self.find_in_batch(batch, timestamp_ms).await? {
+                            return Ok(Some(found));
+                        }
+                    }
+                    offset = header.last_offset + 1;
+                    at = end;
+                }
+                self.io.yield_now().await;
             }
-            self.io.yield_now().await;
-        }
-        Ok(None)
+            Ok(None)
+        })
     }
 
     async fn find_in_batch(

@@ -6,6 +6,7 @@
 
 use std::rc::Rc;
 
+use crate::reactor::Boxed;
 use super::slice::{ColdSegment, OFFSETS_GO_BACK};
 use super::walk::{Step, Walk};
 use super::window::{BatchLocation, SegmentWindow};
@@ -81,20 +82,22 @@ impl Log {
         SegmentWindow::new(self, segment, skipped.position).check(skipped).await.map(drop)
     }
 
-    async fn search_from_hint(
-        self: &Rc<Self>,
-        segment: &ColdSegment,
+    fn search_from_hint<'a>(
+        self: &'a Rc<Self>,
+        segment: &'a ColdSegment,
         hint: u64,
         offset: i64,
-    ) -> Result<Search, ReadError> {
-        match self.search_from(segment, hint, offset).await {
-            Ok(search) if search.is_plausible(segment, offset) => Ok(search),
-            Ok(_) | Err(ReadError::Corrupt(_)) => {
-                let found = Box::pin(self.walk_to(segment, hint, offset)).await?;
-                Ok(Search { start: 0, skipped: None, found })
+    ) -> Boxed<'a, Result<Search, ReadError>> {
+        Box::pin(async move {
+            match self.search_from(segment, hint, offset).await {
+                Ok(search) if search.is_plausible(segment, offset) => Ok(search),
+                Ok(_) | Err(ReadError::Corrupt(_)) => {
+                    let found = Box::pin(self.walk_to(segment, hint, offset)).await?;
+                    Ok(Search { start: 0, skipped: None, found })
+                }
+                Err(error) => Err(error),
             }
-            Err(error) => Err(error),
-        }
+        })
     }
 
     /// Searches with full validation after a search from `hint` has failed. If no corruption explains the

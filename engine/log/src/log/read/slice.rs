@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
+use crate::reactor::Boxed;
 use super::window::{BatchLocation, SegmentWindow};
 use crate::bounds::{COLD_CHUNK_BYTES, LARGE_BATCH_BYTES};
 use crate::error::{Corruption, IoFailure, ReadError};
@@ -232,30 +233,32 @@ impl Log {
         Ok(Some(slice))
     }
 
-    pub(crate) async fn read_cold(
-        self: &Rc<Self>,
-        request: &ReadRequest,
+    pub(crate) fn read_cold<'a>(
+        self: &'a Rc<Self>,
+        request: &'a ReadRequest,
         isolation: Isolation,
         end: i64,
-    ) -> Result<LogSlice, ReadError> {
-        let mut offset = request.offset;
-        loop {
-            let Some(segment) = self.cold_segment(offset) else { return Err(ReadError::Removed) };
-            let segment = ColdSegment { max_delay: self.max_delay(request, isolation), ..segment };
-            let start = self.seek(&segment, offset).await?;
-            if let Some(first) = start {
-                return self.collect(&segment, first, request, isolation, end).await;
+    ) -> Boxed<'a, Result<LogSlice, ReadError>> {
+        Box::pin(async move {
+            let mut offset = request.offset;
+            loop {
+                let Some(segment) = self.cold_segment(offset) else { return Err(ReadError::Removed) };
+                let segment = ColdSegment { max_delay: self.max_delay(request, isolation), ..segment };
+                let start = self.seek(&segment, offset).await?;
+                if let Some(first) = start {
+                    return self.collect(&segment, first, request, isolation, end).await;
+                }
+                // This segment has nothing at or above the offset, so continue with the next segment or the tail.
+                let next = self.state.borrow().segments.base_after(segment.base_offset);
+                let missing =
+                    || self.damage(&segment, segment.valid, offset, "expected a record batch, found none");
+                offset = offset.max(next.ok_or_else(missing)?);
+                let again = ReadRequest { offset, ..*request };
+                if let Some(slice) = self.read_tail(&again, isolation, end)? {
+                    return Ok(slice);
+                }
             }
-            // This segment has nothing at or above the offset, so continue with the next segment or the tail.
-            let next = self.state.borrow().segments.base_after(segment.base_offset);
-            let missing =
-                || self.damage(&segment, segment.valid, offset, "expected a record batch, found none");
-            offset = offset.max(next.ok_or_else(missing)?);
-            let again = ReadRequest { offset, ..*request };
-            if let Some(slice) = self.read_tail(&again, isolation, end)? {
-                return Ok(slice);
-            }
-        }
+        })
     }
 
     /// The maximum throttle delay per chunk. Only consumers are throttled here: followers have their own

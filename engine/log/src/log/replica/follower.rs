@@ -73,11 +73,11 @@ impl Log {
             && (first.header.base_offset + 1..=first.header.last_offset).contains(&self.end())
             && first.has_valid_crc()
         {
-            Box::pin(self.truncate_to(first.header.base_offset)).await?;
+            self.truncate_to(first.header.base_offset).await?;
         }
         let permit = self.acquire_unless_full(claim, &self.appender.lock, 1).await?;
         if self.appender.lane_stale.get() {
-            Box::pin(self.change_lane()).await?;
+            self.change_lane().await?;
         }
         let (mut at, mut last, mut outcome, mut has_gaps) = (0, None, Ok(()), false);
         while at < batches.len() {
@@ -97,18 +97,18 @@ impl Log {
                 continue;
             }
             if self.is_behind_wide_gap(last_offset) {
-                Box::pin(self.cross_gap(base_offset)).await?;
+                self.cross_gap(base_offset).await?;
             }
             if self.should_leave_journal() {
-                Box::pin(self.leave_journal()).await;
+                self.leave_journal().await;
             }
             if self.tails.is_full() {
-                Box::pin(self.wait_for_memory(claim)).await?;
+                self.wait_for_memory(claim).await?;
             }
             let room = batch.len().min(UNCOMMITTED_BYTES_MAX);
             let admitted = self.acquire_unless_full(claim, &self.volume().admission, room).await?;
             if !self.is_tail_ready() {
-                Box::pin(self.prepare_tail()).await?;
+                self.prepare_tail().await?;
             }
             self.check_appendable()?;
             if !self.disk_space().has_credit(batch.len() as u64) {
@@ -129,7 +129,7 @@ impl Log {
             // When recovery scans the segments, it would mistake an offset gap for lost data, so checkpoint
             // past the gap.
             let permit = self.appender.lock.acquire(1).await;
-            self.note_synced(Box::pin(self.flush_and_sync()).await?);
+            self.note_synced(self.flush_and_sync().await?);
             drop(permit);
             Box::pin(self.volume().try_checkpointed()).await?;
         }

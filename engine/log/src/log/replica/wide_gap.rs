@@ -10,6 +10,7 @@ use std::time::Duration;
 use crate::bounds::JOURNAL_RETRY_MS;
 use crate::error::{AppendError, IoFailure};
 use crate::log::{FileKind, Log, LogPosition, Segment};
+use crate::reactor::Boxed;
 use crate::unit::Offset;
 
 impl Log {
@@ -19,21 +20,23 @@ impl Log {
     }
 
     /// Advances the log end offset to `base_offset`. The caller holds the append lock.
-    pub(super) async fn cross_gap(self: &Rc<Self>, base_offset: i64) -> Result<(), AppendError> {
-        self.wait_for_replacement().await;
-        self.wait_committed(self.end() - 1).await?;
-        self.wait_direct().await;
-        self.note_synced(self.flush_and_sync().await?);
-        self.roll_to(base_offset).await?;
-        // The roll cannot be undone, so retry. Without the checkpoint, recovery would find offsets missing
-        // before the next commit.
-        while let Err(failure) = self.checkpoint_end().await {
-            self.check_appendable()?;
-            self.volume().check_acknowledging()?;
-            tracing::warn!("Failed to roll {} at offset {base_offset}: {failure}. Retrying", self.name);
-            self.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
-        }
-        Ok(())
+    pub(super) fn cross_gap(self: &Rc<Self>, base_offset: i64) -> Boxed<'_, Result<(), AppendError>> {
+        Box::pin(async move {
+            self.wait_for_replacement().await;
+            self.wait_committed(self.end() - 1).await?;
+            self.wait_direct().await;
+            self.note_synced(self.flush_and_sync().await?);
+            self.roll_to(base_offset).await?;
+            // The roll cannot be undone, so retry. Without the checkpoint, recovery would find offsets missing
+            // before the next commit.
+            while let Err(failure) = self.checkpoint_end().await {
+                self.check_appendable()?;
+                self.volume().check_acknowledging()?;
+                tracing::warn!("Failed to roll {} at offset {base_offset}: {failure}. Retrying", self.name);
+                self.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
+            }
+            Ok(())
+        })
     }
 
     /// Rolls a new segment at `base_offset`. The whole log must be in synced segments.

@@ -14,6 +14,7 @@ use crate::log::cold::throttle::max_delay;
 use crate::log::files::retention::WriteTimes;
 use crate::log::read::slice::ColdSegment;
 use crate::log::{EpochStart, Goal, Isolation, Log, LogState, Phase, ReadRequest, Segment};
+use crate::reactor::Boxed;
 
 /// A segment on this broker's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -153,12 +154,14 @@ impl Log {
     /// # Errors
     /// [`ReadError::OutOfRange`] unless there is such an [uploadable](LocalSegment::is_uploadable) segment.
     /// Otherwise as [`read`](Self::read).
-    pub async fn export_segment(self: &Rc<Self>, base_offset: i64) -> Result<SegmentExport, ReadError> {
-        self.wait_for_replacement().await;
-        let content = self.files.content();
-        let export = self.start_export(base_offset).await;
-        self.check_unchanged(content, base_offset)?;
-        export
+    pub fn export_segment(self: &Rc<Self>, base_offset: i64) -> Boxed<'_, Result<SegmentExport, ReadError>> {
+        Box::pin(async move {
+            self.wait_for_replacement().await;
+            let content = self.files.content();
+            let export = self.start_export(base_offset).await;
+            self.check_unchanged(content, base_offset)?;
+            export
+        })
     }
 
     async fn start_export(self: &Rc<Self>, base_offset: i64) -> Result<SegmentExport, ReadError> {
