@@ -1,0 +1,304 @@
+//! Writes a volume's running checkpoint, which frees its journals.
+//!
+//! Invariants: one runs at a time for each volume. It records only synced positions, and a commit is released only after a durable
+//! checkpoint has ceased to need it. None follows a failed sync or a clean shutdown.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{HashMap, VecDeque};
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::{CleanPartition, CleanStop, Storage};
+use crate::bounds::{
+    CHECKPOINT_EVERY_MS, CHECKPOINT_FAILING_MAX, CHECKPOINT_SYNCS_MAX, CONCURRENT_REMOVALS_MAX,
+    LARGE_CHECKPOINT_INTERVAL_MAX, OTHER_FILES_SHARE, REPLICA_CHECKPOINT_INTERVAL_MAX, SHUTDOWN_LOGS_MAX,
+    SNAPSHOT_LOGS_PER_TURN, SNAPSHOT_PRODUCERS_PER_LOG,
+};
+use crate::checkpoint::{self, Checkpoint};
+use crate::clean::CleanerOptions;
+use crate::disk::purge_slowly;
+use crate::error::{AppendError, IoFailure, StorageError};
+use crate::id::{PartitionId, ShardId};
+use crate::io::trim_recycled;
+use crate::journal::{FirstFile, Lane};
+use crate::log::{
+    Checkpointed, ColdCache, ColdTotals, Log, LogOptions, LogPosition, LogSeed, ProducerBudget, TailCache,
+    Written, unlink_all,
+};
+use crate::reactor::sync::Semaphore;
+use crate::reactor::{Boxed, Io};
+use crate::remote_part;
+use crate::small_file::replace_file;
+use crate::volume::{SharedSyncs, Volume, VolumeLimits, VolumeSeed, open_segments_max};
+
+/// The dirty logs that a checkpoint syncs first.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    /// Those with `durability=disk`, unless they are so many that a sweep does it.
+    UnlessMany,
+    /// Those with `durability=disk`.
+    All,
+    /// All of them, for a clean shutdown.
+    Clean,
+}
+
+impl Storage {
+    /// Whether a checkpoint may wait that nothing has asked for. It also frees tails, and finds a removed directory.
+    async fn may_postpone_checkpoint(&self, volume: &Volume) -> bool {
+        let interval_max =
+            if self.in_cluster { REPLICA_CHECKPOINT_INTERVAL_MAX } else { LARGE_CHECKPOINT_INTERVAL_MAX };
+        volume.checkpoints.pace.may_postpone(self.io.cached_now(), interval_max)
+            && !self.tails.is_over()
+            && !volume.is_gone().await
+    }
+
+    pub(super) async fn checkpoint_periodically(self: Rc<Self>, volume: Rc<Volume>) {
+        let (mut failing_since, mut has_failed) = (None, false);
+        // Keep running until a shutdown is complete, because it may have to wait for journal space too.
+        while !volume.checkpoints.closed.get() {
+            if !self.closing.get() {
+                volume.allocate_reserve_file().await;
+            }
+            let wanted = volume.checkpoints.wanted.notified();
+            let every = Duration::from_millis(CHECKPOINT_EVERY_MS);
+            let is_early = self.io.timeout(every, wanted).await.is_ok();
+            if volume.checkpoints.closed.get() {
+                return;
+            }
+            let is_needed = volume.needs_checkpoint() || volume.checkpoints.stale.get();
+            if is_early && !is_needed {
+                // The request came from commits during the checkpoint that has just finished, so it is obsolete.
+                continue;
+            }
+            if !is_needed && !has_failed && self.may_postpone_checkpoint(&volume).await {
+                continue;
+            }
+            let durable = volume.checkpoints.durable();
+            let scope = if has_failed { Scope::All } else { Scope::UnlessMany };
+            let Err(failure) = self.write_checkpoint(&volume, scope).await else {
+                (failing_since, has_failed) = (None, false);
+                continue;
+            };
+            has_failed = true;
+            if volume.failure().is_none() {
+                tracing::error!(
+                    event = "checkpoint_failed",
+                    "Failed to write the checkpoint in {}: {failure}. Retrying",
+                    volume.dir().display()
+                );
+            }
+            // A checkpoint that became durable despite one failed log is a success for all others.
+            let is_written = volume.checkpoints.durable() != durable;
+            let is_failing = !is_written && !failure.is_shortage();
+            let now = self.io.now();
+            failing_since = is_failing.then(|| failing_since.unwrap_or(now));
+            let is_lasting = failing_since.is_some_and(|since| now.since(since) >= CHECKPOINT_FAILING_MAX);
+            if is_lasting || is_failing && failure.is_read_only() || volume.is_gone().await {
+                volume.fence(failure.clone());
+            }
+            if !is_written {
+                volume.checkpoints.fail(failure);
+            }
+            self.io.sleep(Duration::from_millis(500)).await;
+        }
+    }
+
+    /// Flushes and syncs the committed data, writes a durable checkpoint, and frees the journal space before it.
+    ///
+    /// # Errors
+    /// The first failed step; the journal keeps what was not checkpointed. A log that cannot be flushed does
+    /// not block the checkpoint of the others, unless this is the checkpoint of a `clean` shutdown.
+    pub async fn checkpoint(&self, volume: &Rc<Volume>, clean: bool) -> Result<(), IoFailure> {
+        self.write_checkpoint(volume, if clean { Scope::Clean } else { Scope::All }).await
+    }
+
+    fn write_checkpoint<'a>(
+        &'a self,
+        volume: &'a Rc<Volume>,
+        scope: Scope,
+    ) -> Boxed<'a, Result<(), IoFailure>> {
+        Box::pin(async move {
+            let clean = scope == Scope::Clean;
+            let _alone = volume.checkpoints.lock.acquire(CONCURRENT_REMOVALS_MAX).await;
+            let is_due = |log: &Log| log.is_dirty() && (clean || log.waits_for_checkpoint());
+            let mut dirty = self.find_logs(|log| is_due(log) && self.is_on(log, volume)).await;
+            if scope == Scope::UnlessMany && self.leaves_to_sweep(volume, &dirty) {
+                dirty.clear();
+            }
+            volume.checkpoints.sync_wanted.set(false);
+            let is_stale = volume.checkpoints.stale.get() || volume.checkpoints.has_synced_logs.get();
+            let has_news = !dirty.is_empty() || is_stale || volume.needs_flush();
+            if !(has_news || clean) || volume.checkpoints.closed.get() {
+                return Ok(());
+            }
+            volume.checkpoints.stale.set(true);
+            let began = volume.journals().map(|journal| journal.committed_bytes()).collect::<Vec<_>>();
+            let (reached, failed) = self.settle(dirty).await;
+            self.in_turns(reached, |(log, position)| log.note_synced(position)).await;
+            if let Some((_, failure)) = failed.first()
+                && clean
+            {
+                return Err(failure.clone());
+            }
+            self.spill_failed_logs(volume, &failed).await;
+            let number = volume.checkpoints.begin();
+            // List the logs again: one that was created meanwhile has commits that must not be released.
+            let (bytes, needed, synced) = self.snapshot(volume, &self.logs_of(volume), clean).await;
+            volume.note_checkpoint_size(bytes.len());
+            if let Some(failure) = volume.failure() {
+                // After a failed sync the state of the segments is unknown, so the journal must keep its copy.
+                return Err(failure);
+            }
+            if checkpoint::has_remote_parts(&bytes) {
+                remote_part::mark(&self.io, volume.dir())
+                    .await
+                    .inspect_err(|_| volume.checkpoints.stale.set(true))?;
+            }
+            let path = volume.dir().join(checkpoint::running_name(self.shard.0));
+            let bytes = Bytes::from(bytes);
+            let mut written = replace_file(&self.io, &path, bytes.clone()).await;
+            while written.as_ref().is_err_and(IoFailure::is_no_space) && volume.make_room(bytes.len()).await {
+                written = replace_file(&self.io, &path, bytes.clone()).await;
+            }
+            written.inspect_err(|_| volume.checkpoints.stale.set(true))?;
+            volume.checkpoints.closed.set(clean);
+            self.in_turns(&synced, |(log, checkpointed)| log.note_checkpointed(*checkpointed)).await;
+            self.removals.borrow_mut().checkpointed(volume, needed);
+            volume.checkpoints.end(number);
+            for (place, journal) in volume.journals().enumerate() {
+                // A journal that was opened meanwhile started at 0 bytes.
+                let began = began.get(place).copied().unwrap_or_default();
+                journal.release(needed[journal.lane().index()], began);
+            }
+            for (done, (log, checkpointed)) in (1..).zip(synced) {
+                log.resume_after_spill(checkpointed.synced.offset).await;
+                if done % (8 * SNAPSHOT_LOGS_PER_TURN) == 0 {
+                    self.io.yield_in_background().await;
+                }
+            }
+            let (discarder, expired) = (volume.discarder.clone(), volume.take_expired_tombstones(needed));
+            if expired.len() > 0 {
+                let removal =
+                    self.io.spawn("tombstone removal", async move { unlink_all(&discarder, expired).await });
+                if clean { removal.await } else { removal.detach() }
+            }
+            failed.into_iter().next().map_or(Ok(()), |(_, failure)| Err(failure))
+        })
+    }
+
+    /// Spills the logs that cannot be flushed if the journal is short of space, so that they do not block the
+    /// others. It skips logs that failed because the journal's own disk is full: that rejects all appends,
+    /// and has no room for a spill file either.
+    async fn spill_failed_logs(&self, volume: &Volume, failed: &[(Rc<Log>, IoFailure)]) {
+        if !volume.is_journal_nearly_full() || volume.failure().is_some() {
+            return;
+        }
+        for (log, failure) in
+            failed.iter().filter(|(log, failure)| !failure.is_no_space() || log.is_on_other_disk())
+        {
+            log.spill(failure).await;
+        }
+    }
+
+    /// Flushes and syncs the committed data of these logs. Returns their synced positions, and the logs that failed.
+    pub(super) async fn settle(
+        &self,
+        logs: Vec<Rc<Log>>,
+    ) -> (Vec<(Rc<Log>, LogPosition)>, Vec<(Rc<Log>, IoFailure)>) {
+        let (mut reached, mut failed) = (Vec::with_capacity(logs.len()), Vec::new());
+        let sound = logs.into_iter().filter(|log| log.corruption().is_none()).collect();
+        for (log, settled) in
+            self.each(sound, CHECKPOINT_SYNCS_MAX, |log| async move { log.flush_and_sync().await }).await
+        {
+            match settled {
+                Ok(position) => reached.push((log, position)),
+                Err(failure) => failed.push((log, failure)),
+            }
+        }
+        (reached, failed)
+    }
+
+    /// Runs `work` for each log, at most `running_max` at a time. Every task runs to completion, even if
+    /// another fails: a write that is abandoned while in the kernel could still overwrite a later write to
+    /// its page.
+    pub(super) async fn each<T: 'static, F: Future<Output = T> + 'static>(
+        &self,
+        logs: Vec<Rc<Log>>,
+        running_max: usize,
+        work: impl Fn(Rc<Log>) -> F,
+    ) -> Vec<(Rc<Log>, T)> {
+        let (mut running, mut done) = (VecDeque::new(), Vec::with_capacity(logs.len()));
+        for log in logs {
+            if running.len() >= running_max
+                && let Some(oldest) = running.pop_front()
+            {
+                done.push(oldest.await);
+            }
+            let work = work(Rc::clone(&log));
+            running.push_back(self.io.spawn("checkpoint of a log", async move { (log, work.await) }));
+        }
+        for task in running {
+            done.push(task.await);
+        }
+        done
+    }
+
+    /// Encodes a checkpoint. Also returns the first journal sequences that it needs, and each log's entry.
+    /// It may yield between logs, because a batch that is appended meanwhile belongs to a commit after those
+    /// that were complete at the start.
+    async fn snapshot(
+        &self,
+        volume: &Rc<Volume>,
+        logs: &[Rc<Log>],
+        clean: bool,
+    ) -> (Vec<u8>, [u64; 2], Vec<(Rc<Log>, Checkpointed)>) {
+        let mut needed = [0, 0];
+        for journal in volume.journals() {
+            needed[journal.lane().index()] = journal.committed_sequence() + 1;
+        }
+        let head = Checkpoint {
+            journal: volume.journal_id(),
+            generation: volume.generation(),
+            shards: self.shards,
+            leader_epoch: self.leader_epoch,
+            clean,
+            needed,
+            partitions: Vec::new(),
+        };
+        let mut encoder = checkpoint::Encoder::new(&head);
+        self.removals.borrow().declared_on(volume).iter().for_each(|empty| encoder.push(empty));
+        let mut synced = Vec::with_capacity(logs.len());
+        let mut logs = logs.iter().peekable();
+        while logs.peek().is_some() {
+            let mut work = 0;
+            while let Some(log) = logs.next_if(|_| work < SNAPSHOT_LOGS_PER_TURN) {
+                work += 1 + log.with_state(|state| state.producers().count()) / SNAPSHOT_PRODUCERS_PER_LOG;
+                for lane in [Lane::Durable, Lane::Cached] {
+                    let first = log.first_needed_sequence(lane).unwrap_or(u64::MAX);
+                    needed[lane.index()] = needed[lane.index()].min(first);
+                }
+                // A corrupt or offline log is skipped, because its entry in the base checkpoint is still current.
+                if log.corruption().is_none() && log.unflushed_cause().is_none() {
+                    let partition = log.checkpoint_entry();
+                    if !partition.may_exceed_journal() {
+                        log.clear_may_exceed_journal();
+                    }
+                    assert!(partition.synced.offset <= log.end(), "{} is synced beyond its end", log.name());
+                    encoder.push_with(&partition, &log.identity(partition.synced));
+                    let log_start = partition.remote_start().unwrap_or(partition.log_start);
+                    let may_exceed_journal = partition.may_exceed_journal();
+                    synced.push((
+                        Rc::clone(log),
+                        Checkpointed { log_start, synced: partition.synced, may_exceed_journal },
+                    ));
+                }
+            }
+            self.io.yield_in_background().await;
+        }
+        (encoder.finish(needed), needed, synced)
+    }
+}

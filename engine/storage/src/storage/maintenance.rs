@@ -1,0 +1,135 @@
+//! Starts a shard's background tasks, and runs those for flushes, retention and cache eviction.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{HashMap, VecDeque};
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::{CleanPartition, CleanStop, Storage};
+use crate::bounds::{
+    CHECKPOINT_EVERY_MS, CHECKPOINT_FAILING_MAX, CHECKPOINT_SYNCS_MAX, CONCURRENT_REMOVALS_MAX,
+    LARGE_CHECKPOINT_INTERVAL_MAX, OTHER_FILES_SHARE, REPLICA_CHECKPOINT_INTERVAL_MAX, SHUTDOWN_LOGS_MAX,
+    SNAPSHOT_LOGS_PER_TURN, SNAPSHOT_PRODUCERS_PER_LOG,
+};
+use crate::checkpoint::{self, Checkpoint};
+use crate::clean::CleanerOptions;
+use crate::disk::purge_slowly;
+use crate::error::{AppendError, IoFailure, StorageError};
+use crate::id::{PartitionId, ShardId};
+use crate::io::trim_recycled;
+use crate::journal::{FirstFile, Lane};
+use crate::log::{
+    Checkpointed, ColdCache, ColdTotals, Log, LogOptions, LogPosition, LogSeed, ProducerBudget, TailCache,
+    Written, unlink_all,
+};
+use crate::reactor::sync::Semaphore;
+use crate::reactor::{Boxed, Io};
+use crate::remote_part;
+use crate::small_file::replace_file;
+use crate::volume::{SharedSyncs, Volume, VolumeLimits, VolumeSeed, open_segments_max};
+
+impl Storage {
+    /// Starts retention and compaction, and resumes interrupted moves and removals. A standalone broker calls
+    /// it only once every partition has its topic's options (see [`set_options`](Self::set_options)), because
+    /// the defaults might delete records that the topic keeps. In a cluster, each log is skipped until it has
+    /// been given options.
+    pub fn start_maintenance(self: &Rc<Self>) {
+        for volume in &self.volumes {
+            self.io.spawn("retention", Rc::clone(self).retain_periodically(Rc::clone(volume))).detach();
+        }
+        if self.cleaner.borrow().options.enabled {
+            self.io.spawn("cleaner", Rc::clone(self).clean_periodically()).detach();
+        }
+        self.io.spawn("relocation", Rc::clone(self).resume_relocations()).detach();
+        let (volumes, removed) = (self.volumes.clone(), self.removed.take());
+        let removal = async move {
+            for directory in removed {
+                // If the log directory is offline, the next startup deletes the directory.
+                if let Some(volume) = volumes.iter().find(|volume| directory.parent() == Some(volume.dir())) {
+                    purge_slowly(&volume.discarder, &directory).await;
+                }
+            }
+        };
+        self.io.spawn("partition removal", removal).detach();
+    }
+
+    pub(super) fn start_writers(self: &Rc<Self>) {
+        for volume in &self.volumes {
+            for _ in 0..crate::bounds::SEGMENT_WRITERS {
+                self.io.spawn("segment writer", write_backlog(Rc::clone(volume))).detach();
+            }
+            self.io.spawn("checkpoint", Rc::clone(self).checkpoint_periodically(Rc::clone(volume))).detach();
+            self.io
+                .spawn("index spill", Rc::clone(self).spill_indexes_when_asked(Rc::clone(volume)))
+                .detach();
+            self.start_cached_writers(volume);
+            self.start_spread_writers(volume);
+        }
+        self.io.spawn("cache trim", Rc::clone(self).trim_periodically()).detach();
+    }
+
+    async fn trim_periodically(self: Rc<Self>) {
+        while !self.clean.get() {
+            self.io.sleep(Duration::from_millis(100)).await;
+            self.trim();
+        }
+    }
+
+    /// Evicts idle chunks, samples the free disk space, and requests a checkpoint where a journal is filling up.
+    fn trim(&self) {
+        self.tails.trim(|id| self.log(id));
+        trim_recycled(self.tails.memory_bytes() == 0);
+        self.cold.trim();
+        let is_idle = self.tails.memory_bytes() == 0;
+        for volume in &self.volumes {
+            if self.cold.indexes.is_over() || is_idle && !self.cold.indexes.is_half_free() {
+                volume.index_spill_wanted.notify_one();
+            }
+            volume.refresh_disk_space();
+            if volume.needs_checkpoint() {
+                volume.checkpoints.wanted.notify_one();
+            }
+            if volume.cached_journal().is_some_and(|journal| journal.needs_flush()) {
+                volume.lanes.cached_filled.notify_one();
+            }
+        }
+    }
+
+    /// Applies retention periodically. Each log directory has its own task, because retention reads files and
+    /// a hung disk must not let the others fill up.
+    async fn retain_periodically(self: Rc<Self>, volume: Rc<Volume>) {
+        while !self.closing.get() {
+            self.io.sleep(self.retention_check_interval).await;
+            for log in self.logs_of(&volume) {
+                log.apply_retention().await;
+                self.io.yield_in_background().await;
+            }
+        }
+    }
+}
+
+async fn write_backlog(volume: Rc<Volume>) {
+    loop {
+        let log = volume.next_backlog().await;
+        match log.write_backlog().await {
+            Ok(Written::Complete) => (),
+            Ok(Written::Yielded) => log.enqueue(),
+            Err(failure) => {
+                // The volume reports a full disk once for all its logs.
+                if !failure.is_no_space() {
+                    tracing::error!(
+                        event = "segment_flush_failed",
+                        "Failed to flush {} to its segments: {failure}. The records stay in the journal. Retrying",
+                        log.name()
+                    );
+                }
+                volume.io().sleep(Duration::from_millis(500)).await;
+                log.enqueue();
+            }
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! A shard's clean shutdown, after which the next start has nothing to recover.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{HashMap, VecDeque};
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::{CleanPartition, CleanStop, Storage};
+use crate::bounds::{
+    CHECKPOINT_EVERY_MS, CHECKPOINT_FAILING_MAX, CHECKPOINT_SYNCS_MAX, CONCURRENT_REMOVALS_MAX,
+    LARGE_CHECKPOINT_INTERVAL_MAX, OTHER_FILES_SHARE, REPLICA_CHECKPOINT_INTERVAL_MAX, SHUTDOWN_LOGS_MAX,
+    SNAPSHOT_LOGS_PER_TURN, SNAPSHOT_PRODUCERS_PER_LOG,
+};
+use crate::checkpoint::{self, Checkpoint};
+use crate::clean::CleanerOptions;
+use crate::disk::purge_slowly;
+use crate::error::{AppendError, IoFailure, StorageError};
+use crate::id::{PartitionId, ShardId};
+use crate::io::trim_recycled;
+use crate::journal::{FirstFile, Lane};
+use crate::log::{
+    Checkpointed, ColdCache, ColdTotals, Log, LogOptions, LogPosition, LogSeed, ProducerBudget, TailCache,
+    Written, unlink_all,
+};
+use crate::reactor::sync::Semaphore;
+use crate::reactor::{Boxed, Io};
+use crate::remote_part;
+use crate::small_file::replace_file;
+use crate::volume::{SharedSyncs, Volume, VolumeLimits, VolumeSeed, open_segments_max};
+
+impl Storage {
+    /// Shuts down cleanly: rejects appends, flushes and trims all segments, writes Kafka's index and snapshot
+    /// files, and writes a clean checkpoint. The next startup then has nothing to recover.
+    ///
+    /// # Errors
+    /// If data could not be written. The journal keeps it, and the next startup recovers it.
+    pub fn shutdown(&self) -> Boxed<'_, Result<(), StorageError>> {
+        Box::pin(async move {
+            self.closing.set(true);
+            self.cleaner.borrow().over.set();
+            let logs = self.logs();
+            for log in &logs {
+                log.close_to_appends();
+            }
+            self.stop_relocations().await;
+            let _cleaned = self.cleaning.acquire(1).await;
+            let mut failed = None;
+            for volume in &self.volumes {
+                // Close the other log directories cleanly even if this one fails.
+                failed = self.close(volume).await.err().or(failed);
+            }
+            match failed {
+                Some(failure) => Err(failure.into()),
+                None => {
+                    self.clean.set(true);
+                    Ok(())
+                }
+            }
+        })
+    }
+
+    async fn close(&self, volume: &Rc<Volume>) -> Result<(), IoFailure> {
+        volume.release_reserve_file().await;
+        for journal in volume.journals() {
+            journal.close().await;
+        }
+        if let Some(failure) = volume.failure() {
+            return Err(failure);
+        }
+        let sound = self.logs_on(volume, |log| log.corruption().is_none());
+        let finished = self.each(sound, SHUTDOWN_LOGS_MAX, |log| async move { log.finish().await }).await;
+        finished.into_iter().try_for_each(|(_, outcome)| outcome)?;
+        self.checkpoint(volume, true).await?;
+        for journal in volume.journals() {
+            journal.mark_unneeded().await;
+        }
+        Ok(())
+    }
+
+    /// The final state of the partitions. None unless `shutdown` has succeeded.
+    pub fn clean_partitions(&self) -> Option<Vec<CleanPartition>> {
+        self.clean.get().then(|| self.logs().iter().map(|log| CleanPartition::of(log)).collect())
+    }
+
+    /// The shard's part of the files of a clean shutdown, for
+    /// [`write_clean_stop`](super::write_clean_stop). None unless `shutdown` has succeeded.
+    pub fn clean_shutdown_state(&self) -> Option<CleanStop> {
+        self.clean.get().then(|| CleanStop::of(&self.logs(), &self.volumes, self.broker_epoch.get()))
+    }
+}
