@@ -2,45 +2,35 @@
 
 use std::ops::Range;
 
+use thalweg_engine_io::renamed;
+
 use crate::format::transaction_index::AbortedTransaction;
 use crate::state::{EpochHistory, OpenTransaction, Producers, Transactions};
 
 #[doc(hidden)]
 impl EpochHistory {
-    #[deprecated(since = "0.2.0", note = "renamed to `assign`")]
-    pub fn note(&mut self, epoch: i32, offset: i64) {
-        self.assign(epoch, offset)
-    }
-
-    #[deprecated(since = "0.2.0", note = "renamed to `truncate_from_end`")]
-    pub fn trim_above(&mut self, end: i64) {
-        self.truncate_from_end(end)
-    }
-
-    #[deprecated(since = "0.2.0", note = "renamed to `truncate_from_start`")]
-    pub fn trim_below(&mut self, log_start: i64) {
-        self.truncate_from_start(log_start)
+    renamed! {
+        fn note(self: &mut Self, epoch: i32, offset: i64) = assign;
+        fn trim_above(self: &mut Self, end: i64) = truncate_from_end;
+        fn trim_below(self: &mut Self, log_start: i64) = truncate_from_start;
     }
 }
 
 #[doc(hidden)]
 impl Producers {
-    #[deprecated(since = "0.2.0", note = "renamed to `merge_missing`")]
-    pub fn learn(&mut self, others: Producers) {
-        self.merge_missing(others)
-    }
-
-    #[deprecated(since = "0.2.0", note = "renamed to `truncate_to`")]
-    pub fn trim_above(&mut self, end: i64) {
-        self.truncate_to(end)
+    renamed! {
+        fn learn(self: &mut Self, others: Producers) = merge_missing;
+        fn trim_above(self: &mut Self, end: i64) = truncate_to;
     }
 }
 
 #[doc(hidden)]
 impl Transactions {
-    #[deprecated(since = "0.2.0", note = "renamed to `truncate_to`")]
-    pub fn cut(&mut self, end: i64) {
-        self.truncate_to(end)
+    renamed! {
+        fn cut(self: &mut Self, end: i64) = truncate_to;
+        fn settle(self: &mut Self, high_watermark: i64) = advance_high_watermark;
+        fn unstored(self: &Self, end: i64) -> Vec<AbortedTransaction> = unindexed;
+        fn note_stored(self: &mut Self, offsets: &Range<i64>) = mark_indexed;
     }
 
     #[deprecated(since = "0.2.0", note = "renamed to `recovered`")]
@@ -50,20 +40,5 @@ impl Transactions {
         noted: impl IntoIterator<Item = AbortedTransaction>,
     ) -> Transactions {
         Self::recovered(open, stored, noted)
-    }
-
-    #[deprecated(since = "0.2.0", note = "renamed to `advance_high_watermark`")]
-    pub fn settle(&mut self, high_watermark: i64) {
-        self.advance_high_watermark(high_watermark)
-    }
-
-    #[deprecated(since = "0.2.0", note = "renamed to `unindexed`")]
-    pub fn unstored(&self, end: i64) -> Vec<AbortedTransaction> {
-        self.unindexed(end)
-    }
-
-    #[deprecated(since = "0.2.0", note = "renamed to `mark_indexed`")]
-    pub fn note_stored(&mut self, offsets: &Range<i64>) {
-        self.mark_indexed(offsets)
     }
 }

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use thalweg_engine_io::renamed;
 
 use crate::disk::{DiskSpace, FailedMark};
 use crate::error::IoFailure;
@@ -12,14 +13,9 @@ use crate::reactor::Io;
 
 #[doc(hidden)]
 impl DiskSpace {
-    #[deprecated(since = "0.2.0", note = "renamed to `fits_above_reserve`")]
-    pub fn has_beside_reserve(&self, bytes: u64) -> bool {
-        self.fits_above_reserve(bytes)
-    }
-
-    #[deprecated(since = "0.2.0", note = "renamed to `discarded`")]
-    pub fn written(&self, bytes: u64) {
-        self.discarded(bytes)
+    renamed! {
+        fn has_beside_reserve(self: &Self, bytes: u64) -> bool = fits_above_reserve;
+        fn written(self: &Self, bytes: u64) = discarded;
     }
 
     #[deprecated(since = "0.2.0", note = "renamed to `timed_write`")]
@@ -30,45 +26,27 @@ impl DiskSpace {
 
 #[doc(hidden)]
 impl FailedMark {
-    #[deprecated(since = "0.2.0", note = "renamed to `set`")]
-    pub fn note(&self) {
-        self.set()
-    }
+    renamed! { fn note(self: &Self) = set; }
 }
 
 #[doc(hidden)]
 impl Journal {
-    #[deprecated(since = "0.2.0", note = "renamed to `delete_unused_file`")]
-    pub async fn give_back(&self) -> bool {
-        self.delete_unused_file().await
+    renamed! {
+        fn gathered(self: &Self, logs: usize, bytes: u64) = note_forced_flush;
+        fn is_pressed(self: &Self) -> bool = needs_flush;
+        fn is_short(self: &Self) -> bool = is_nearly_full;
     }
-
-    #[deprecated(since = "0.2.0", note = "renamed to `note_forced_flush`")]
-    pub fn gathered(&self, logs: usize, bytes: u64) {
-        self.note_forced_flush(logs, bytes)
-    }
-
-    #[deprecated(since = "0.2.0", note = "renamed to `needs_flush`")]
-    pub fn is_pressed(&self) -> bool {
-        self.needs_flush()
-    }
-
-    #[deprecated(since = "0.2.0", note = "renamed to `is_nearly_full`")]
-    pub fn is_short(&self) -> bool {
-        self.is_nearly_full()
-    }
+    renamed! { async fn give_back(self: &Self) -> bool = delete_unused_file; }
 }
 
 #[doc(hidden)]
 impl Scan {
-    #[deprecated(since = "0.2.0", note = "renamed to `remnant_after`")]
-    pub fn ruin_behind(&self, last: Option<&FoundCommit>) -> Option<(&Path, u64)> {
-        self.remnant_after(last)
+    renamed! {
+        fn ruin_behind(self: &Self, last: Option<&FoundCommit>) -> Option<(&Path, u64)> = remnant_after;
+        fn attested(self: &Self) -> u64 = durable_sequence;
     }
-
-    #[deprecated(since = "0.2.0", note = "renamed to `bytes_of_remnant`")]
-    pub async fn bytes_of_ruin(&self, path: &Path, position: u64) -> Result<Bytes, IoFailure> {
-        self.bytes_of_remnant(path, position).await
+    renamed! {
+        async fn bytes_of_ruin(self: &Self, path: &Path, position: u64) -> Result<Bytes, IoFailure> = bytes_of_remnant;
     }
 
     #[deprecated(since = "0.2.0", note = "renamed to `damaged_after`")]
@@ -78,11 +56,6 @@ impl Scan {
         last: Option<&'s FoundCommit>,
     ) -> impl Iterator<Item = (&'s FoundCommit, &'s str)> {
         self.damaged_after(expected, last)
-    }
-
-    #[deprecated(since = "0.2.0", note = "renamed to `durable_sequence`")]
-    pub fn attested(&self) -> u64 {
-        self.durable_sequence()
     }
 
     #[deprecated(since = "0.2.0", note = "renamed to `valid_from`")]

@@ -2,25 +2,19 @@
 
 use std::time::Duration;
 
+use thalweg_engine_io::renamed;
+
 use crate::{FaultId, RunError, SimRunner, SimWorld};
 
 #[doc(hidden)]
 impl SimRunner {
-    #[deprecated(since = "0.2.0", note = "renamed to `run_until_idle`")]
-    pub fn run_to_rest(&self, limit: Duration) -> Result<bool, RunError> {
-        self.run_until_idle(limit)
-    }
+    renamed! { fn run_to_rest(self: &Self, limit: Duration) -> Result<bool, RunError> = run_until_idle; }
 }
 
 #[doc(hidden)]
 impl SimWorld {
-    #[deprecated(since = "0.2.0", note = "renamed to `remove_fault`")]
-    pub fn lift(&self, fault: FaultId) {
-        self.remove_fault(fault)
-    }
-
-    #[deprecated(since = "0.2.0", note = "renamed to `clear_faults`")]
-    pub fn lift_all(&self) {
-        self.clear_faults()
+    renamed! {
+        fn lift(self: &Self, fault: FaultId) = remove_fault;
+        fn lift_all(self: &Self) = clear_faults;
     }
 }
