@@ -17,6 +17,7 @@ use crate::journal::scan::OpenedCommit;
 pub(super) struct Commit {
     pub header: CommitHeader,
     pub position: u64,
+    is_atomic: bool,
     /// The commit's entries, each with the byte range of its payload.
     pub entries: Vec<(EntryHeader, Range<usize>)>,
 }
@@ -38,11 +39,27 @@ pub(super) fn commit_at(
         Ok(header) => header,
         Err(fault) => return Ok(Err(fault)),
     };
-    let opened = OpenedCommit::decode(&header, source.bytes(position, header.table_end())?);
-    Ok(opened.map(|opened| Commit { header, position, entries: opened.entries }))
+    let table = source.bytes(position, header.table_end())?;
+    let opened = OpenedCommit::decode(&header, table);
+    Ok(opened.map(|opened| Commit {
+        header,
+        position,
+        is_atomic: commit::is_atomic(table),
+        entries: opened.entries,
+    }))
 }
 
 impl Commit {
+    /// Whether the commit is atomic and has an invalid payload. Unless it is attested, recovery then drops all its entries.
+    pub fn is_broken_atomic(&self, source: &mut Source) -> io::Result<bool> {
+        for placed in self.entries.iter().take_while(|_| self.is_atomic) {
+            if self.check(source, placed)?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     pub fn check(
         &self,
         source: &mut Source,

@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use super::checkpoints::Shutdown;
-use super::commits::{Commit, commit_at};
+use super::commits::{Commit, PayloadFault, commit_at};
 use super::directory::LogDir;
 use super::report::{Report, Severity};
 use super::source::{Source, is_zero};
@@ -218,6 +218,7 @@ impl<'a> Journals<'a> {
         is_attested: bool,
         report: &mut Report<'_>,
     ) -> io::Result<()> {
+        let is_dropped = !is_attested && commit.is_broken_atomic(source)?;
         for placed @ (entry, range) in &commit.entries {
             let stored = self.stored.get(&entry.partition);
             // A truncation or removal makes a partition's earlier entries obsolete.
@@ -231,7 +232,9 @@ impl<'a> Journals<'a> {
             {
                 continue;
             }
-            let Some(fault) = commit.check(source, placed)? else {
+            let dropped =
+                || PayloadFault { why: "its atomic commit is incomplete".to_owned(), is_bit_flip: false };
+            let Some(fault) = commit.check(source, placed)?.or_else(|| is_dropped.then(dropped)) else {
                 report.count_batch(range.len());
                 self.journaled.entry(entry.partition).or_default().add(entry, is_attested);
                 continue;

@@ -204,7 +204,7 @@ pub(super) fn mark_atomic(table: &mut [u8]) -> u32 {
     crc
 }
 
-pub(super) fn is_atomic(commit: &[u8]) -> bool {
+pub fn is_atomic(commit: &[u8]) -> bool {
     commit.get(FLAGS_AT).is_some_and(|flags| flags & FLAG_ATOMIC != 0)
 }
 
