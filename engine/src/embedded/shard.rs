@@ -65,6 +65,7 @@ impl Shard {
         for log in context.storage.logs() {
             lock(&shared.catalog).insert(log.name(), log.id());
         }
+        context.storage.space_out_syncs();
         context.storage.start_maintenance();
         Rc::new(Shard {
             io: context.io.clone(),

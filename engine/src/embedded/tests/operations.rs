@@ -311,3 +311,22 @@ fn a_truncation_interrupts_compaction() {
     machine.runner.run_for(Duration::from_secs(60)).unwrap();
     assert_eq!(offsets_by_key(&machine, &log), (0..10).map(|key| (key, vec![u64::from(key)])).collect());
 }
+
+#[test]
+fn concurrent_deletions_share_a_checkpoint_that_syncs_no_log() {
+    for count in [100, 1000] {
+        let machine = Machine::new(1);
+        let logs: Vec<_> = (0..count).map(|partition| machine.engine.log_async("a", partition)).collect();
+        let logs: Vec<_> = logs.into_iter().map(|log| machine.wait(log).unwrap()).collect();
+        let syncs = (1..=3).map(|end| {
+            let appends: Vec<_> = logs.iter().map(|log| log.append([Record::new("a")])).collect();
+            assert!(appends.into_iter().all(|append| machine.wait(append).is_ok()));
+            let before = machine.runner.world().syncs_issued();
+            let deletions: Vec<_> = logs[..50].iter().map(|log| log.delete_before(end)).collect();
+            deletions.into_iter().for_each(|deletion| machine.wait(deletion).unwrap());
+            machine.runner.world().syncs_issued() - before
+        });
+        let syncs = Vec::from_iter(syncs);
+        assert!(syncs.iter().any(|syncs| *syncs <= 4), "{syncs:?} with {count} logs");
+    }
+}

@@ -126,7 +126,7 @@ impl Storage {
             let _alone = volume.checkpoints.lock.acquire(CONCURRENT_REMOVALS_MAX).await;
             let is_due = |log: &Log| log.is_dirty() && (clean || log.waits_for_checkpoint());
             let mut dirty = self.find_logs(|log| is_due(log) && self.is_on(log, volume)).await;
-            if scope == Scope::UnlessMany && self.leaves_to_sweep(volume, &dirty) {
+            if scope == Scope::UnlessMany && (self.leaves_to_sweep(volume, &dirty) || self.defers_syncs(volume)) {
                 dirty.clear();
             }
             volume.checkpoints.sync_wanted.set(false);

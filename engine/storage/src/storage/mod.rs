@@ -116,6 +116,8 @@ pub struct Storage {
     /// See [`placement_version`](Self::placement_version).
     placement_version: Cell<u64>,
     broker_epoch: Cell<Option<i64>>,
+    /// See [`space_out_syncs`](Self::space_out_syncs).
+    next_sync: Cell<Option<crate::io::Monotonic>>,
     closing: Cell<bool>,
     /// Whether `shutdown` has succeeded.
     clean: Cell<bool>,
@@ -165,6 +167,7 @@ impl Storage {
             moves_need_approval: Cell::new(false),
             placement_version: Cell::new(0),
             broker_epoch: Cell::new(None),
+            next_sync: Cell::new(None),
             closing: Cell::new(false),
             clean: Cell::new(false),
         });

@@ -74,6 +74,24 @@ impl Storage {
         true
     }
 
+    /// Lets only one checkpoint per interval sync the dirty logs, unless a task, the journal or the cache needs that. The others only
+    /// record the logs' state, as during a sweep. It is for a shard with one volume, whose log start offsets advance many times a second.
+    pub fn space_out_syncs(&self) {
+        self.next_sync.set(Some(self.io.now()));
+    }
+
+    /// Whether a checkpoint may leave the dirty logs to a later one. If not, the next interval begins.
+    pub(super) fn defers_syncs(&self, volume: &Volume) -> bool {
+        let (Some(due), now) = (self.next_sync.get(), self.io.now()) else { return false };
+        let is_short_of_room =
+            volume.needs_flush() || volume.is_journal_nearly_full() || self.tails.is_over();
+        let defers = now < due && !is_short_of_room && !volume.checkpoints.sync_wanted.get() && !self.closing.get();
+        if !defers {
+            self.next_sync.set(Some(now.after(Duration::from_millis(CHECKPOINT_EVERY_MS))));
+        }
+        defers
+    }
+
     async fn sweep_when_asked(self: Rc<Self>, volume: Rc<Volume>) {
         while !volume.checkpoints.closed.get() {
             volume.checkpoints.sweep_wanted.notified().await;

@@ -189,7 +189,6 @@ impl Log {
             if let Some(stored) = self.state.borrow().indexes.known.get(&segment.base_offset) {
                 return Ok(Some(*stored));
             }
-            // Boxed, because it is rare and would enlarge the future of every read.
             self.complete_index(segment, Purpose::Read).await?;
             let state = self.state.borrow();
             Ok(state

@@ -34,7 +34,6 @@ impl Log {
         request: ReadRequest,
         isolation: Isolation,
     ) -> Result<(LogSlice, Option<FileRange>), ReadError> {
-        // Boxed, because most fetches read the tail.
         if let Some(candidate) = self.candidate(&request, isolation)
             && let Some((slice, range)) = self.fetch_range(candidate, request, isolation).await?
         {
