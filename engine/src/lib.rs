@@ -106,6 +106,8 @@
 //! | keep the last record of each key | [`Retention::compact`] |
 //! | load in bulk | [`append_unsynced`](LogHandle::append_unsynced), [`sync`](LogHandle::sync) |
 //! | limit or remove a tenant | [`size_bytes`](LogHandle::size_bytes), [`Engine::delete_log`] |
+//! | read from another process, or without write permission | [`Snapshot`] |
+//! | back up while the engine runs | [`Snapshot::backup`] |
 //!
 //! `examples/event_store.rs` is an event store. `examples/raft` is the log storage of `openraft`, and runs that crate's test suite.
 //!
@@ -177,7 +179,8 @@ pub mod io {
 #[doc(no_inline)]
 pub use bytes::Bytes;
 pub use embedded::{
-    Batch, Engine, Error, Header, LogHandle, Options, Pending, Record, Records, Retention, StoredRecord,
+    Batch, Engine, Error, Header, LogHandle, Options, Pending, Record, Records, Retention, Snapshot,
+    StoredRecord,
 };
 #[doc(inline)]
 pub use error::{Corruption, IoFailure};

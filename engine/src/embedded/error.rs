@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use crate::dir_lock::LockError;
 use crate::error::{AppendError, Corruption, IoFailure, Rejection, StartError, StorageError};
+use crate::recovery::snapshot::SnapshotError;
 
 /// Why an operation of the engine has failed.
 ///
@@ -83,12 +84,45 @@ pub enum Error {
     /// [`Engine::close`](super::Engine::close) returns the cause.
     #[error("the engine has stopped: {0}. Close it and open the directory again")]
     Crashed(String),
+    /// The writer has changed files that a [`Snapshot`](super::Snapshot) needs.
+    #[error("the writer has changed the files of the snapshot. Refresh or open it, and try again")]
+    Changed,
+}
+
+/// The layers below address the operator of a broker. These are their phrases, and what they mean for a program with one directory.
+const LIBRARY_TERMS: [(&str, &str); 9] = [
+    ("all log directories have failed: ", "cannot open "),
+    ("Duplicate log directories for one partition", "two directories hold the same log"),
+    ("out of log.dirs", "elsewhere"),
+    ("Stop the broker", "Close the engine"),
+    ("stop the broker", "close the engine"),
+    ("Restart the broker", "Open the engine again"),
+    ("restart the broker", "open the engine again"),
+    ("the broker was not shut down", "the engine was not closed"),
+    ("the broker ", "the engine "),
+];
+
+fn in_library_terms(text: String) -> String {
+    LIBRARY_TERMS.iter().fold(text, |text, (of_broker, of_library)| text.replace(of_broker, of_library))
 }
 
 impl Error {
     /// The error of an operation whose shard has stopped without a result.
     pub(super) fn abandoned() -> Error {
         Error::Crashed("one of its threads has failed".to_owned())
+    }
+
+    pub(super) fn of_corruption(corruption: Corruption) -> Error {
+        Error::Corrupt(Corruption { what: in_library_terms(corruption.what), ..corruption })
+    }
+
+    pub(super) fn of_snapshot(error: SnapshotError) -> Error {
+        match error {
+            SnapshotError::Changed => Error::Changed,
+            SnapshotError::Unusable(why) => Error::Unusable(why),
+            SnapshotError::Corrupt(corruption) => Error::of_corruption(corruption),
+            SnapshotError::Io(failure) => Error::Io(failure),
+        }
     }
 
     pub(super) fn of_lock(error: LockError) -> Error {
@@ -103,7 +137,9 @@ impl Error {
         match error {
             StartError::Io(failure) => Error::Io(failure),
             StartError::Shard { .. } => Error::Crashed(error.to_string()),
-            StartError::Unsupported(_) | StartError::Format { .. } => Error::Unusable(error.to_string()),
+            StartError::Unsupported(_) | StartError::Format { .. } => {
+                Error::Unusable(in_library_terms(error.to_string()))
+            }
         }
     }
 
@@ -117,7 +153,7 @@ impl Error {
             AppendError::NoSpace { dir, .. } => Error::NoSpace(dir),
             AppendError::Io(failure) => Error::Io(failure),
             AppendError::Fenced { cause, .. } => Error::Fenced(cause),
-            AppendError::Corrupt(corruption) => Error::Corrupt(corruption),
+            AppendError::Corrupt(corruption) => Error::of_corruption(corruption),
             AppendError::Closing => Error::Closed,
             other => Error::Unusable(other.to_string()),
         }
@@ -125,8 +161,15 @@ impl Error {
 
     pub(super) fn of_storage(error: StorageError) -> Error {
         match error {
+            // The cause is a text of recovery, such as that for a broken link.
+            StorageError::Io(IoFailure { action, path, source })
+                if source.kind() == std::io::ErrorKind::Other =>
+            {
+                IoFailure::new(action, path, std::io::Error::other(in_library_terms(source.to_string())))
+                    .into()
+            }
             StorageError::Io(failure) => Error::Io(failure),
-            StorageError::Corrupt(corruption) => Error::Corrupt(corruption),
+            StorageError::Corrupt(corruption) => Error::of_corruption(corruption),
             StorageError::Closing => Error::Closed,
             StorageError::NameTaken(path) => Error::Unusable(format!(
                 "{} belongs to another log with the same name. Move it elsewhere",

@@ -20,6 +20,7 @@ mod queue;
 mod read;
 mod record;
 mod shard;
+mod snapshot;
 #[cfg(test)]
 mod tests;
 mod write;
@@ -33,6 +34,7 @@ pub use handle::LogHandle;
 pub use options::{Options, Retention};
 pub use pending::Pending;
 pub use record::{Header, Record, Records, StoredRecord};
+pub use snapshot::Snapshot;
 
 /// Ignores poisoning, because no critical section of this module can leave its state half changed.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -2,6 +2,7 @@
 //! log's shard.
 
 use std::borrow::Cow;
+use std::path::PathBuf;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -11,10 +12,12 @@ use super::{Error, Header, Records, StoredRecord};
 use crate::error::{Corruption, ReadError};
 use crate::format::transaction_index::AbortedTransaction;
 use crate::log::{Isolation, Log, ReadRequest, decompress, first_batch};
+use crate::reactor::Io;
 
 /// Reads from `offset` until it has records or reaches the end of the log.
 pub(super) async fn read(log: &Rc<Log>, offset: u64, max_bytes: usize) -> Result<Records, Error> {
-    let mut reader = Reader { log, records: Vec::new(), next: signed(offset), bytes_left: max_bytes };
+    let mut reader =
+        Reader { io: log.io(), records: Vec::new(), next: signed(offset), bytes_left: max_bytes };
     loop {
         let from = reader.next;
         let request = ReadRequest { offset: from, max_bytes, at_least_one: true, once: false };
@@ -32,7 +35,7 @@ pub(super) async fn read(log: &Rc<Log>, offset: u64, max_bytes: usize) -> Result
         match decoded {
             // Return the records before an invalid batch. The next read reports the error.
             _ if !reader.records.is_empty() => break,
-            Err(what) => return Err(undecodable(log, reader.next, &what)),
+            Err(what) => return Err(undecodable(log.directory(), reader.next, &what)),
             Ok(()) => reader.next = reader.next.max(slice.next_offset),
         }
         log.io().yield_now().await;
@@ -61,7 +64,7 @@ pub(super) fn error_at(offset: u64, error: ReadError) -> Error {
             end: high_watermark.cast_unsigned(),
         },
         ReadError::Io(failure) => Error::Io(failure),
-        ReadError::Corrupt(corruption) => Error::Corrupt(corruption),
+        ReadError::Corrupt(corruption) => Error::of_corruption(corruption),
         ReadError::Removed => Error::Deleted,
         ReadError::NoMemory { bytes, available } => Error::Unusable(format!(
             "not enough memory to read an append of {bytes} bytes ({available} are available)"
@@ -69,24 +72,24 @@ pub(super) fn error_at(offset: u64, error: ReadError) -> Error {
     }
 }
 
-fn undecodable(log: &Log, offset: i64, what: &str) -> Error {
+pub(super) fn undecodable(directory: PathBuf, offset: i64, what: &str) -> Error {
     let what = format!("the batch at offset {offset} cannot be decoded: {what}");
-    Error::Corrupt(Corruption::of_file(log.directory(), what))
+    Error::Corrupt(Corruption::of_file(directory, what))
 }
 
-struct Reader<'a> {
-    log: &'a Log,
-    records: Vec<StoredRecord>,
+pub(super) struct Reader<'a> {
+    pub io: &'a Io,
+    pub records: Vec<StoredRecord>,
     /// The first offset that has not been decoded.
-    next: i64,
+    pub next: i64,
     /// The remaining budget. It counts decompressed bytes, because a small batch can expand enormously.
-    bytes_left: usize,
+    pub bytes_left: usize,
 }
 
 impl Reader<'_> {
-    async fn decode(&mut self, mut stored: Bytes, aborted: &[AbortedTransaction]) -> Result<(), String> {
+    pub async fn decode(&mut self, mut stored: Bytes, aborted: &[AbortedTransaction]) -> Result<(), String> {
         while !stored.is_empty() && (self.bytes_left > 0 || self.records.is_empty()) {
-            let (batch, stored_bytes) = first_batch(self.log.io(), &stored).await?;
+            let (batch, stored_bytes) = first_batch(self.io, &stored).await?;
             let batch = match batch {
                 Cow::Borrowed(batch) => stored.slice_ref(batch),
                 Cow::Owned(converted) => Bytes::from(converted),
@@ -96,7 +99,7 @@ impl Reader<'_> {
             if !view.is_control() && !is_aborted(&view, aborted) {
                 let body = match view.codec().ok_or("unknown compression codec")? {
                     Codec::None => batch.slice_ref(view.body()),
-                    codec => Bytes::from(decompress(self.log.io(), codec, view.body()).await?),
+                    codec => Bytes::from(decompress(self.io, codec, view.body()).await?),
                 };
                 let before = self.records.len();
                 self.push_records(&view, &body).inspect_err(|_| self.records.truncate(before))?;

@@ -128,7 +128,7 @@ impl Shard {
             .log(id)
             .filter(|_| !self.deletions.borrow().contains_key(&id))
             .ok_or(Error::Deleted)?;
-        log.corruption().map_or(Ok(log), |corruption| Err(Error::Corrupt(corruption)))
+        log.corruption().map_or(Ok(log), |corruption| Err(Error::of_corruption(corruption)))
     }
 
     pub fn check_not_fenced(&self) -> Result<(), Error> {

@@ -370,7 +370,7 @@ impl Directory {
 }
 
 /// Why a valid commit does not continue the journal after `last`, where sequence `expected` should be.
-fn fault_of(found: &FoundCommit, expected: u64, last: Option<&FoundCommit>) -> Option<String> {
+pub(super) fn fault_of(found: &FoundCommit, expected: u64, last: Option<&FoundCommit>) -> Option<String> {
     if found.header.id.sequence != expected {
         return Some(format!("found commit {}, expected {expected}", found.header.id));
     }

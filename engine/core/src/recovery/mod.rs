@@ -30,6 +30,7 @@ mod replacement;
 pub mod resolve;
 mod room;
 mod seal;
+pub mod snapshot;
 mod spill;
 mod survey;
 mod takeover;

@@ -256,7 +256,7 @@ fn recover_all(
 }
 
 /// Runs one future on a temporary reactor on this thread, with up to `workers` blocking calls at a time.
-fn with_reactor<T, F: Future<Output = T>>(
+pub fn with_reactor<T, F: Future<Output = T>>(
     driver: &SelectedDriver,
     capabilities: &Capabilities,
     workers: u32,

@@ -96,6 +96,19 @@ pub const EMBEDDED_STAGING_BYTES: usize = 64 << 10;
 /// How long an embedded engine that closes waits for a truncation.
 pub const EMBEDDED_CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// How often a read-only opening starts over because of the writer. Each pause is one step longer than the last.
+pub const READ_ONLY_ATTEMPTS_MAX: u32 = 32;
+pub const READ_ONLY_RETRY_STEP: Duration = Duration::from_millis(2);
+
+/// The unit in which a read-only opening reads segments, and its backup writes them.
+pub const READ_ONLY_CHUNK_BYTES: usize = 256 << 10;
+
+/// A backup by the library keeps at most the open file limit divided by this open.
+pub const BACKUP_OPEN_FILES_SHARE: usize = 4;
+
+/// The size at which a backup by the library rolls the segment with the journal's batches.
+pub const BACKUP_SEGMENT_BYTES: u64 = 128 << 20;
+
 /// How often a wait for new records checks whether the log directory has failed.
 pub const EMBEDDED_FAILURE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -77,8 +77,29 @@ impl Scan {
         io: &Io,
         dir: &Path,
         ids: &[JournalFileId],
+        run: (Uuid, u64),
+        observer: TableObserver,
+    ) -> Result<Scan, IoFailure> {
+        Scan::in_mode(io, dir, ids, run, observer, OpenMode::Direct).await
+    }
+
+    /// Like [`of`](Self::of), but through the page cache, which needs no write permission.
+    pub async fn read_only(
+        io: &Io,
+        dir: &Path,
+        ids: &[JournalFileId],
+        run: (Uuid, u64),
+    ) -> Result<Scan, IoFailure> {
+        Scan::in_mode(io, dir, ids, run, Rc::new(|_, _| ()), OpenMode::Buffered).await
+    }
+
+    async fn in_mode(
+        io: &Io,
+        dir: &Path,
+        ids: &[JournalFileId],
         (journal, generation): (Uuid, u64),
         observer: TableObserver,
+        mode: OpenMode,
     ) -> Result<Scan, IoFailure> {
         let mut scan = Scan::default();
         // Each file is read sequentially, so several are scanned concurrently to keep the disk busy.
@@ -91,7 +112,7 @@ impl Scan {
                 let observer = Rc::clone(&observer);
                 let task = async move {
                     let _slot = slots.acquire(1).await;
-                    let file = ScannedFile::open(&io, path, id).await?;
+                    let file = ScannedFile::open(&io, path, id, mode).await?;
                     let scanned = file.commits(index, journal, &observer).await?;
                     Ok::<_, IoFailure>((file, scanned))
                 };
@@ -353,10 +374,15 @@ pub(super) async fn read_padded(
 type FileScan = (Vec<FoundCommit>, Vec<(usize, u64)>);
 
 impl ScannedFile {
-    async fn open(io: &Io, path: PathBuf, id: JournalFileId) -> Result<ScannedFile, IoFailure> {
+    async fn open(
+        io: &Io,
+        path: PathBuf,
+        id: JournalFileId,
+        mode: OpenMode,
+    ) -> Result<ScannedFile, IoFailure> {
         let failed = |action, error| IoFailure::new(action, &path, error);
         // A cached journal may have many dirty pages, and a direct read would wait for their writeback.
-        let mode = if id.lane == Lane::Cached { OpenMode::Buffered } else { OpenMode::Direct };
+        let mode = if id.lane == Lane::Cached { OpenMode::Buffered } else { mode };
         let file = io.open(&path, mode).await.map_err(|error| failed("open", error))?;
         let bytes = file.len().map_err(|error| failed("stat", error))?;
         Ok(ScannedFile { id, path, bytes, file })

@@ -4,12 +4,15 @@
 mod seeds;
 
 use std::pin::pin;
+use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use super::model::{Model, ModelLog, NAMES, Operation, Outcome};
+use super::model::{COMPACTED, Found, FoundLog, Model, NAMES, Operation, Outcome, admits, assert_admits};
+use super::observer::{Observer, read_directory, unless_changed};
+use super::snapshot::findings;
 use super::{LIMIT, Machine};
-use crate::{Engine, LogHandle, Options};
+use crate::{Engine, LogHandle, Options, Retention, Snapshot};
 use thalweg_engine_sim::{CrashPoint, Prng, SimOptions, SimWorld};
 
 /// The operations of a burst, each with its outcome if the caller has got one.
@@ -40,37 +43,64 @@ fn run(machine: &Machine, logs: &[LogHandle], operations: Vec<Operation>, prng: 
     operations.into_iter().zip(outcomes).collect()
 }
 
-/// Whether `found` results from all acknowledged operations, and from each of the others entirely or not at all.
-fn explains(before: &Model, burst: &Burst, found: &Model) -> bool {
-    (0..1 << burst.len()).any(|survivors: u32| {
+/// The model for `found`, which must result from all acknowledged operations, and from each of the others entirely or not at all.
+#[track_caller]
+fn explain(before: &Model, burst: &Burst, found: &Found) -> Model {
+    let model = (0..1 << burst.len()).rev().find_map(|survivors: u32| {
         let mut model = before.clone();
         let fits = |(at, (operation, outcome)): (usize, &(Operation, Option<Outcome>))| match outcome {
             Some(None) => true,
             Some(offsets) => operation.apply(&mut model) == *offsets,
             None => survivors & 1 << at == 0 || operation.apply(&mut model).is_some(),
         };
-        burst.iter().enumerate().all(fits) && model == *found
-    })
+        (burst.iter().enumerate().all(fits) && admits(&model, found)).then_some(model)
+    });
+    let Some(model) = model else { panic!("before: {before:?}\nburst: {burst:?}\nfound: {found:?}") };
+    model
 }
 
-fn read(machine: &Machine, logs: &[LogHandle]) -> Model {
+pub fn read(machine: &Machine, logs: &[LogHandle]) -> Found {
     std::array::from_fn(|at| {
         let log = logs[at].clone();
-        machine.runner.run(0, LIMIT, async move { ModelLog::read(&log).await }).unwrap()
+        machine.runner.run(0, LIMIT, async move { FoundLog::read(&log).await }).unwrap()
     })
 }
 
 /// Runs bursts until a crash. Returns the one that it has interrupted, which `model` does not include.
-fn run_until_crash(machine: &Machine, logs: &[LogHandle], model: &mut Model, prng: &mut Prng) -> Burst {
+fn run_until_crash(
+    machine: &Machine,
+    logs: &[LogHandle],
+    model: &mut Model,
+    observers: &mut Vec<Rc<Observer>>,
+    prng: &mut Prng,
+) -> Burst {
     let (world, bytes_max) = (machine.runner.world(), prng.pick(&[200, 6_000, 6_000, 100_000]));
     let calm_bursts = prng.below(8);
     for number in 0..calm_bursts + 2 {
         if number == calm_bursts {
-            assert_eq!(read(machine, logs), *model);
-            let span = prng.pick(&[3, 20, 150]);
+            assert_admits(model, &read(machine, logs));
+            let span = prng.pick(&[3, 20, 150, 400]);
             world.crash_at(CrashPoint::OpIssued(world.ops_issued() + prng.between(1, span)));
         }
-        let burst = run(machine, logs, Operation::burst(prng, model, bytes_max), prng);
+        drop(logs[COMPACTED].set_retention(Retention::default().compact()));
+        let operations = match machine.engine.shared().options.buffer_bytes {
+            1 => Operation::waiting_burst(prng, bytes_max),
+            _ => Operation::burst(prng, model, bytes_max),
+        };
+        let observer = prng.chance(0.25).then(|| Observer::start(machine, prng));
+        let burst = run(machine, logs, operations, prng);
+        if let Some(observer) = observer {
+            assert!(machine.runner.run_until(LIMIT, || observer.is_done.get()).is_ok() || world.is_dead());
+            if let Some((_, found)) = observer.seen.get() {
+                explain(
+                    model,
+                    &burst.iter().map(|(operation, _)| (operation.clone(), None)).collect(),
+                    found,
+                );
+            }
+            observers.push(observer);
+        }
+        observers.first().inspect(|observer| observer.read_again(machine));
         if world.is_dead() {
             return burst;
         }
@@ -84,10 +114,11 @@ fn run_until_crash(machine: &Machine, logs: &[LogHandle], model: &mut Model, prn
     Vec::new()
 }
 
-/// Kills the process or cuts the power, and sometimes does so again during the recovery.
-fn restart(mut world: SimWorld, options: &Options, prng: &mut Prng) -> Machine {
+/// Kills the process or cuts the power, and sometimes does so again during the recovery. `check` gets each crashed disk.
+fn restart(mut world: SimWorld, options: &Options, prng: &mut Prng, check: impl Fn(&SimWorld)) -> Machine {
     loop {
         world = if prng.chance(0.7) { world.power_loss() } else { world.process_kill() };
+        check(&world);
         if prng.chance(0.7) {
             return Machine::start(&world, options.clone());
         }
@@ -100,19 +131,21 @@ fn restart(mut world: SimWorld, options: &Options, prng: &mut Prng) -> Machine {
 fn a_crash_keeps_acknowledged_operations_and_splits_none() {
     seeds::run("embedded::tests::crash::a_crash_keeps_acknowledged_operations_and_splits_none", 60, |seed| {
         let prng = &mut Prng::new(seed);
-        let options = Options::default().segment_bytes(prng.pick(&[4096, 30_000, 1 << 20]));
+        let options = Options::default()
+            .segment_bytes(prng.pick(&[4096, 30_000, 1 << 20]))
+            .retention_check_interval(Duration::from_millis(prng.pick(&[20, 5_000])));
+        let options = if prng.chance(0.15) { options.buffer_bytes(1) } else { options };
         let mut machine = Machine::start(&SimWorld::new(SimOptions::varied(seed)), options.clone());
         let (mut model, mut logs) = (Model::default(), NAMES.map(|name| machine.log(name)));
         for _ in 0..4 {
-            let burst = run_until_crash(&machine, &logs, &mut model, prng);
-            machine = restart(machine.runner.world().clone(), &options, prng);
+            let mut observers = Vec::new();
+            let burst = run_until_crash(&machine, &logs, &mut model, &mut observers, prng);
+            machine = restart(machine.runner.world().clone(), &options, prng, |world| {
+                explain(&model, &burst, &read_directory(world, "/data").unwrap());
+                observers.last().inspect(|observer| observer.check_backup(world));
+            });
             logs = NAMES.map(|name| machine.log(name));
-            let found = read(&machine, &logs);
-            assert!(
-                explains(&model, &burst, &found),
-                "before: {model:?}\nburst: {burst:?}\nfound: {found:?}"
-            );
-            model = found;
+            model = explain(&model, &burst, &read(&machine, &logs));
         }
     });
 }
@@ -135,10 +168,17 @@ fn the_logs_match_the_model_across_clean_restarts() {
             let (dir, prng, mut model) =
                 (tempfile::tempdir().unwrap(), &mut Prng::new(seed), Model::default());
             for _ in 0..6 {
-                let engine = Engine::open(&dir, Options::default().segment_bytes(20_000)).unwrap();
+                let engine = Engine::open(
+                    &dir,
+                    Options::default()
+                        .segment_bytes(20_000)
+                        .retention_check_interval(Duration::from_millis(5)),
+                )
+                .unwrap();
                 let logs = NAMES.map(|name| engine.log(name, 0).unwrap());
                 for _ in 0..5 {
-                    assert_eq!(logs.each_ref().map(|log| block_on(ModelLog::read(log))), model);
+                    logs[COMPACTED].set_retention(Retention::default().compact()).wait().unwrap();
+                    assert_admits(&model, &logs.each_ref().map(|log| block_on(FoundLog::read(log))));
                     let burst = Operation::burst(prng, &model, 6_000);
                     let results: Vec<_> =
                         burst.iter().map(|operation| operation.start(&engine, &logs)).collect();
@@ -146,7 +186,18 @@ fn the_logs_match_the_model_across_clean_restarts() {
                         assert_eq!(block_on(result), operation.apply(&mut model), "{operation:?}");
                     }
                 }
+                let backups = tempfile::tempdir().unwrap();
+                let backup = backups.path().join("backup");
+                (0..100).find_map(|_| unless_changed(Snapshot::open(&dir).unwrap().backup(&backup))).unwrap();
+                assert_eq!(findings(&backup), [""; 0]);
                 engine.close().unwrap();
+                for snapshot in [dir.path(), &backup].map(|dir| Snapshot::open(dir).unwrap()) {
+                    let read = |name| {
+                        let read = async |offset| snapshot.read(name, 0, offset, 9_000);
+                        block_on(FoundLog::collect(snapshot.offsets(name, 0).unwrap(), read)).unwrap()
+                    };
+                    assert_admits(&model, &NAMES.map(read));
+                }
             }
         },
     );

@@ -3,7 +3,9 @@
 
 mod crash;
 mod model;
+mod observer;
 mod operations;
+mod snapshot;
 
 use std::pin::Pin;
 use std::rc::Rc;

@@ -1,25 +1,48 @@
 //! A model of the logs in plain vectors, and random operations that run on both it and an engine.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::pin::Pin;
+use std::task::{Context, Poll, Waker};
 
-use crate::{Engine, Error, LogHandle, Record};
+use crate::{Engine, Error, LogHandle, Record, Records};
 use thalweg_engine_sim::Prng;
 
 pub const LOGS: usize = 3;
 pub const NAMES: [&str; LOGS] = ["a", "b", "c"];
+/// The log that has `Retention::compact`.
+pub const COMPACTED: usize = 2;
 
 /// Stands for a record. Its timestamp is random, and so identifies it.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Item {
     pub timestamp_ms: i64,
     bytes: usize,
     is_first_of_append: bool,
+    /// Whether compaction may have removed it. That outlasts a truncation of the later record.
+    is_superseded: bool,
 }
 
 impl Item {
+    fn of_append(prng: &mut Prng, bytes_max: u64) -> Vec<Item> {
+        let item = |number| Item {
+            timestamp_ms: prng.below(1 << 40) as i64,
+            bytes: prng.below(bytes_max) as usize,
+            is_first_of_append: number == 0,
+            is_superseded: false,
+        };
+        let mut items: Vec<_> = (0..2).map(item).collect();
+        items.truncate(prng.between(1, 2) as usize);
+        items
+    }
+
+    fn key(&self) -> u8 {
+        self.timestamp_ms as u8 % 4
+    }
+
     fn record(&self) -> Record {
         let value = vec![self.timestamp_ms as u8 | 1; self.bytes];
-        Record::new(value).key([u8::from(self.is_first_of_append)]).timestamp_ms(self.timestamp_ms)
+        Record::new(value).key([self.key()]).timestamp_ms(self.timestamp_ms)
     }
 }
 
@@ -34,27 +57,91 @@ impl ModelLog {
         self.start + self.items.len() as u64
     }
 
-    /// Reads a log, and checks its size and a search by time against its records.
-    pub async fn read(log: &LogHandle) -> ModelLog {
-        let offsets = log.offsets().await.unwrap();
-        let mut found = ModelLog { start: offsets.start, items: Vec::new() };
-        while found.end() < offsets.end {
-            let records = log.read(found.end(), 1 << 20).await.unwrap();
-            assert!(!records.is_empty());
-            for record in records {
-                let (bytes, is_first_of_append) =
-                    (record.value.as_ref().unwrap().len(), record.key.unwrap()[0] == 1);
-                let item = Item { timestamp_ms: record.timestamp_ms, bytes, is_first_of_append };
-                assert!(record.offset == found.end() && record.value == item.record().value);
-                found.items.push(item);
+    fn push(&mut self, item: Item, is_compacted: bool) {
+        self.items.iter_mut().for_each(|old| old.is_superseded |= is_compacted && old.key() == item.key());
+        self.items.push(item);
+    }
+
+    fn is_superseded(&self, offset: u64) -> bool {
+        offset
+            .checked_sub(self.start)
+            .and_then(|at| self.items.get(at as usize))
+            .is_some_and(|item| item.is_superseded)
+    }
+
+    fn admits(&self, found: &FoundLog) -> bool {
+        let fits = |(offset, item): (u64, &Item)| {
+            found
+                .records
+                .get(&offset)
+                .map_or(item.is_superseded, |record| *record == (item.timestamp_ms, item.bytes))
+        };
+        found.offsets == (self.start..self.end()) && (self.start..).zip(&self.items).all(fits)
+    }
+}
+
+/// What a reader has got of a log.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct FoundLog {
+    offsets: Range<u64>,
+    /// The timestamp and size of each record.
+    records: BTreeMap<u64, (i64, usize)>,
+}
+
+impl FoundLog {
+    pub async fn collect(
+        offsets: Range<u64>,
+        read: impl AsyncFn(u64) -> Result<Records, Error>,
+    ) -> Result<FoundLog, Error> {
+        let (mut next, mut records) = (offsets.start, BTreeMap::new());
+        while next < offsets.end {
+            let read = read(next).await?;
+            assert!(read.next_offset() > next);
+            for record in &read {
+                let (timestamp_ms, bytes) = (record.timestamp_ms, record.value.as_ref().unwrap().len());
+                let expected = Item { timestamp_ms, bytes, ..Item::default() }.record();
+                assert!(
+                    (next..offsets.end).contains(&record.offset)
+                        && record.key == expected.key
+                        && record.value == expected.value
+                );
+                records.insert(record.offset, (timestamp_ms, bytes));
+                next = record.offset + 1;
             }
+            next = read.next_offset();
         }
-        assert!(log.size_bytes().await.unwrap() >= found.items.iter().map(|item| item.bytes as u64).sum());
-        let time = found.items.last().map_or(0, |last| last.timestamp_ms);
-        let first = found.items.iter().position(|item| item.timestamp_ms >= time);
-        assert_eq!(log.offset_for_timestamp(time).await.unwrap(), first.map(|at| found.start + at as u64));
+        Ok(FoundLog { offsets, records })
+    }
+
+    /// Reads a log, and checks its size and a search by time against its records, unless compaction may change them meanwhile.
+    pub async fn read(log: &LogHandle) -> FoundLog {
+        let found =
+            FoundLog::collect(log.offsets().await.unwrap(), async |offset| log.read(offset, 1 << 20).await)
+                .await
+                .unwrap();
+        if log.name() != NAMES[COMPACTED] {
+            assert!(
+                log.size_bytes().await.unwrap()
+                    >= found.records.values().map(|(_, bytes)| *bytes as u64).sum()
+            );
+            let time = found.records.values().last().map_or(0, |(time, _)| *time);
+            let first = found.records.iter().find(|(_, (timestamp_ms, _))| *timestamp_ms >= time);
+            assert_eq!(log.offset_for_timestamp(time).await.unwrap(), first.map(|(offset, _)| *offset));
+        }
         found
     }
+}
+
+pub type Found = [FoundLog; LOGS];
+
+/// Whether the logs have the model's records, except for some that compaction may remove.
+pub fn admits(model: &Model, found: &Found) -> bool {
+    model.iter().zip(found).all(|(model, found)| model.admits(found))
+}
+
+#[track_caller]
+pub fn assert_admits(model: &Model, found: &Found) {
+    assert!(admits(model, found), "model: {model:?}\nfound: {found:?}");
 }
 
 pub type Model = [ModelLog; LOGS];
@@ -62,6 +149,7 @@ pub type Model = [ModelLog; LOGS];
 #[derive(Clone, Debug)]
 pub enum Operation {
     Append(usize, Vec<Item>),
+    AppendAsync(usize, Vec<Item>),
     AppendAndSync(usize, Vec<Item>),
     AppendAt(usize, u64, Vec<Item>),
     Batch(Vec<(usize, Option<u64>, Vec<Item>)>),
@@ -91,23 +179,20 @@ impl Operation {
         burst
     }
 
+    /// A burst for a full buffer. It has one append for each log, because they get their room in any order.
+    pub fn waiting_burst(prng: &mut Prng, bytes_max: u64) -> Vec<Operation> {
+        (0..LOGS).map(|log| Operation::AppendAsync(log, Item::of_append(prng, bytes_max))).collect()
+    }
+
     /// Deletions come only `is_first`, because they do not wait for appends in flight.
     fn random(prng: &mut Prng, model: &Model, bytes_max: u64, is_first: bool) -> Operation {
-        let items = |prng: &mut Prng| {
-            let item = |number| Item {
-                timestamp_ms: prng.below(1 << 40) as i64,
-                bytes: prng.below(bytes_max) as usize,
-                is_first_of_append: number == 0,
-            };
-            let mut items: Vec<_> = (0..2).map(item).collect();
-            items.truncate(prng.between(1, 2) as usize);
-            items
-        };
+        let items = |prng: &mut Prng| Item::of_append(prng, bytes_max);
         let log = prng.below(LOGS as u64) as usize;
         let (start, end) = (model[log].start, model[log].end());
         let offset = prng.between(start.saturating_sub(1), end + 1);
         match prng.below(if is_first { 20 } else { 15 }) {
-            0..4 => Operation::Append(log, items(prng)),
+            0..3 => Operation::Append(log, items(prng)),
+            3 => Operation::AppendAsync(log, items(prng)),
             4 => Operation::AppendAndSync(log, items(prng)),
             5 => Operation::AppendAt(log, prng.pick(&[offset, end]), items(prng)),
             6..12 => {
@@ -117,6 +202,8 @@ impl Operation {
                 };
                 Operation::Batch((0..3).map(part).collect())
             }
+            // Whether the log can end there would depend on the progress of compaction.
+            12..14 if model[log].is_superseded(offset.saturating_sub(1)) => Operation::Truncate(log, end),
             12..14 => Operation::Truncate(log, offset),
             14 => Operation::RestartAt(log, prng.pick(&[0, start, offset, end, end + (1 << 33)])),
             15..19 => Operation::DeleteBefore(log, prng.pick(&[offset, end])),
@@ -128,14 +215,14 @@ impl Operation {
         let mut changed = model.clone();
         let mut append = |log: usize, expected: Option<u64>, items: &[Item]| {
             let end = changed[log].end();
-            changed[log].items.extend(items);
+            items.iter().for_each(|item| changed[log].push(*item, log == COMPACTED));
             expected.is_none_or(|expected| expected == end).then_some(end)
         };
         let mut offsets = Vec::new();
         match *self {
-            Operation::Append(log, ref items) | Operation::AppendAndSync(log, ref items) => {
-                offsets.push(append(log, None, items)?)
-            }
+            Operation::Append(log, ref items)
+            | Operation::AppendAsync(log, ref items)
+            | Operation::AppendAndSync(log, ref items) => offsets.push(append(log, None, items)?),
             Operation::AppendAt(log, offset, ref items) => offsets.push(append(log, Some(offset), items)?),
             Operation::Batch(ref parts) => {
                 offsets = parts
@@ -175,6 +262,15 @@ impl Operation {
         match *self {
             Operation::Append(log, ref items) => {
                 outcome(logs[log].append(records(items)), |offset| vec![offset])
+            }
+            Operation::AppendAsync(log, ref items) => {
+                let (log, records) = (logs[log].clone(), records(items));
+                let mut append =
+                    outcome(async move { log.append_async(records).await }, |offset| vec![offset]);
+                match append.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+                    Poll::Ready(outcome) => Box::pin(async { outcome }),
+                    Poll::Pending => append,
+                }
             }
             Operation::AppendAndSync(log, ref items) => {
                 let (append, sync) = (logs[log].append_unsynced(records(items)), logs[log].sync());

@@ -1,0 +1,367 @@
+//! Takes a snapshot. The order of the steps makes it consistent:
+//!
+//! 1. Identify the logs, and read the checkpoints.
+//! 2. List the segments, and follow those of logs that bypass the journal.
+//! 3. Read the journals. They come last, so they have the rest of each atomic append of which step 2 has seen a part.
+//! 4. Read the checkpoints again, and check that the writer has not invalidated an earlier step.
+//!
+//! A race with the writer can look like damage, so damage counts only if two attempts in a row find the same.
+
+use std::collections::{BTreeMap, HashMap};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+
+use super::journal::JournalReader;
+use super::segment::{Segment, closed_segments, follow};
+use super::version::{Version, created_ms, first_needed, read_checkpoints, run_of};
+use super::{DirectorySnapshot, LogSnapshot, Result, SnapshotError, damaged, list};
+use crate::batch::BatchHeader;
+use crate::bounds::{READ_ONLY_ATTEMPTS_MAX, READ_ONLY_RETRY_STEP};
+use crate::error::{Corruption, IoFailure};
+use crate::format::names::{DirectoryStage, PartitionDirectory};
+use crate::format::offset_checkpoint::{
+    self, CLEANER_FILE_NAME, LOG_START_FILE_NAME, RECOVERY_POINT_FILE_NAME,
+};
+use crate::format::{clean_shutdown, meta_properties, partition_metadata};
+use crate::handover::{INCOMPLETE_NAME, METADATA_LOG_NAME};
+use crate::id::{PartitionId, ShardId, TopicPartition};
+use crate::io::DirEntry;
+use crate::journal::Lane;
+use crate::journal::commit::EntryHeader;
+use crate::journal::sidecar::HeldId;
+use crate::log::{FileKind, LogPosition};
+use crate::reactor::Io;
+use crate::recovery::checkpoints::{Checkpoints, Stored};
+use crate::recovery::completeness::{LastUse, is_guarded};
+use crate::recovery::directory::{REFUSED_MARK, reason_of_refusal, segments_on_disk};
+use crate::recovery::spill::spill_files_of;
+use crate::recovery::survey::Floor;
+use crate::small_file::read_file;
+
+impl DirectorySnapshot {
+    /// Takes a snapshot with all that was acknowledged before this call.
+    pub async fn capture(io: &Io, dir: &Path) -> Result<DirectorySnapshot> {
+        let mut previous = Vec::new();
+        for number in 0..READ_ONLY_ATTEMPTS_MAX {
+            let outcome = attempt(io, dir).await;
+            let damage: Vec<Corruption> = match &outcome {
+                Ok(snapshot) => {
+                    snapshot.logs.values().filter_map(|log| log.as_ref().err().cloned()).collect()
+                }
+                Err(SnapshotError::Corrupt(damage)) => vec![damage.clone()],
+                Err(_) => Vec::new(),
+            };
+            if !matches!(outcome, Err(SnapshotError::Changed))
+                && damage.iter().all(|it| previous.contains(it))
+            {
+                return outcome;
+            }
+            previous = damage;
+            io.sleep(READ_ONLY_RETRY_STEP * number).await;
+        }
+        Err(SnapshotError::Changed)
+    }
+}
+
+/// A log during an attempt.
+struct Draft {
+    log: LogSnapshot,
+    stored: Stored,
+    /// Where the batches in the segments ended, if the log bypasses the journal.
+    followed_to: Option<LogPosition>,
+    damage: Option<Corruption>,
+}
+
+async fn attempt(io: &Io, dir: &Path) -> Result<DirectorySnapshot> {
+    let entries = io.list_dir(dir).await.map_err(|error| IoFailure::new("list", dir, error))?;
+    check_is_of_library(dir, &entries)?;
+    let (mut drafts, mut logs) = (BTreeMap::new(), BTreeMap::new());
+    for (name, path) in log_directories(dir, &entries) {
+        match Draft::identify(io, &name, path).await {
+            Ok(None) => (),
+            Ok(Some(draft)) => {
+                if let Some(other) = drafts.insert(draft.log.id, draft) {
+                    return Err(damaged(
+                        &other.log.path,
+                        format!("{name} has the same id. Move one of them elsewhere"),
+                    )
+                    .into());
+                }
+            }
+            Err(error) => drop(logs.insert(name, Err(only_damage(error)?))),
+        }
+    }
+
+    let checkpoints = read_checkpoints(io, dir).await?;
+    check_journals_suffice(io, dir, &checkpoints, &mut drafts).await?;
+    if checkpoints.base.is_none() && !drafts.is_empty() {
+        read_offsets_of_backup(io, dir, &entries, &mut drafts).await?;
+    }
+    for draft in drafts.values_mut() {
+        if let Err(error) = draft.add_segments(io, &checkpoints).await {
+            draft.damage.get_or_insert(only_damage(error)?);
+        }
+    }
+
+    let (mut ends, mut has_other_logs) =
+        (Vec::new(), checkpoints.partitions.keys().any(|id| !drafts.contains_key(id)));
+    if let Some(base) = checkpoints.base.as_ref().filter(|_| !checkpoints.clean) {
+        for shard in (0..base.shards).map(ShardId) {
+            let journal = JournalReader { io, dir, base, shard };
+            let replay =
+                |sequence, entry: &EntryHeader, payload: &[u8]| match drafts.get_mut(&entry.partition) {
+                    Some(draft) => draft.replay(sequence, entry, payload),
+                    None => has_other_logs = true,
+                };
+            ends.push((journal.read(first_needed(&checkpoints, shard)..u64::MAX, replay).await?, journal));
+        }
+    }
+
+    let later = read_checkpoints(io, dir).await?;
+    if run_of(&later) != run_of(&checkpoints) {
+        return Err(SnapshotError::Changed);
+    }
+    for (end, journal) in ends {
+        journal.check_end(end, &later).await?;
+    }
+    for mut draft in drafts.into_values() {
+        draft.validate(io, &later).await?;
+        logs.insert(draft.stored.checkpoint.name, draft.damage.map_or(Ok(draft.log), Err));
+    }
+    // A log that was created meanwhile may have a part of an atomic append.
+    for (name, path) in log_directories(dir, &list(io, dir).await?) {
+        if has_other_logs && !logs.contains_key(&name) && created_ms(&list(io, &path).await?).is_some() {
+            return Err(SnapshotError::Changed);
+        }
+    }
+    Ok(DirectorySnapshot { dir: dir.to_owned(), logs })
+}
+
+/// Damage affects one log, and any other error the whole attempt.
+fn only_damage(error: SnapshotError) -> Result<Corruption> {
+    if let SnapshotError::Corrupt(damage) = error { Ok(damage) } else { Err(error) }
+}
+
+fn has(entries: &[DirEntry], name: &str) -> bool {
+    entries.iter().any(|entry| entry.name == name)
+}
+
+fn check_is_of_library(dir: &Path, entries: &[DirEntry]) -> Result<()> {
+    let why = if has(entries, meta_properties::FILE_NAME) || has(entries, METADATA_LOG_NAME) {
+        "a broker has used it. Use a Kafka client, or `thalweg backup`"
+    } else if has(entries, INCOMPLETE_NAME) {
+        "a backup or a restore into it has not finished"
+    } else {
+        return Ok(());
+    };
+    Err(SnapshotError::Unusable(format!("cannot open {} read-only, because {why}", dir.display())))
+}
+
+fn log_directories(dir: &Path, entries: &[DirEntry]) -> Vec<(TopicPartition, PathBuf)> {
+    let of_log = |entry: &DirEntry| {
+        let PartitionDirectory { topic, partition, stage } = PartitionDirectory::parse(&entry.name)?;
+        // A link without a target is listed as a file without a time.
+        ((entry.is_dir || entry.modified_ms == 0) && stage == DirectoryStage::Live)
+            .then(|| (TopicPartition { topic, partition }, dir.join(&entry.name)))
+    };
+    entries.iter().filter_map(of_log).collect()
+}
+
+/// Looks for acknowledged records that are in neither the segments nor the journal files.
+async fn check_journals_suffice(
+    io: &Io,
+    dir: &Path,
+    checkpoints: &Checkpoints,
+    drafts: &mut BTreeMap<PartitionId, Draft>,
+) -> Result<()> {
+    let entries = list(io, dir).await?;
+    if let Some(name) = LastUse::of(&entries, is_guarded(&entries)).missing_journals(checkpoints).first() {
+        return Err(damaged(
+            &dir.join(name),
+            "the journal file is missing, and may have held acknowledged records",
+        )
+        .into());
+    }
+    let spills = spill_files_of(&entries, checkpoints.base.as_ref().map_or(0, |base| base.generation));
+    let held = entries.iter().filter_map(|entry| HeldId::parse(&entry.name)).filter(|held| !held.is_aside);
+    let spills = spills.iter().map(|spill| (spill.partition, spill.file_name()));
+    for (id, name) in spills.chain(held.map(|held| (held.partition, held.file_name()))) {
+        let damage =
+            damaged(&dir.join(name), "only a writer can restore the records in this file to their log");
+        match drafts.get_mut(&id) {
+            Some(draft) => draft.damage = Some(damage),
+            None => return Err(damage.into()),
+        }
+    }
+    Ok(())
+}
+
+/// A backup has Kafka's offset checkpoints instead of Thalweg's checkpoint, and only closed segments.
+async fn read_offsets_of_backup(
+    io: &Io,
+    dir: &Path,
+    entries: &[DirEntry],
+    drafts: &mut BTreeMap<PartitionId, Draft>,
+) -> Result<()> {
+    let read = async |name| {
+        let path = dir.join(name);
+        let decoded = read_file(io, &path).await?.map(|bytes| offset_checkpoint::decode(&bytes));
+        let offsets = decoded.transpose().map_err(|fault| damaged(&path, fault))?.into_iter().flatten();
+        Result::<HashMap<_, _>>::Ok(
+            offsets
+                .map(|it| (TopicPartition { topic: it.topic, partition: it.partition }, it.offset))
+                .collect(),
+        )
+    };
+    let (cleaned, starts, ends) = (
+        read(CLEANER_FILE_NAME).await?,
+        read(LOG_START_FILE_NAME).await?,
+        read(RECOVERY_POINT_FILE_NAME).await?,
+    );
+    let is_clean = has(entries, clean_shutdown::FILE_NAME);
+    for stored in drafts.values_mut().map(|draft| &mut draft.stored.checkpoint) {
+        let (Some(start), Some(end), true) = (starts.get(&stored.name), ends.get(&stored.name), is_clean)
+        else {
+            return Err(damaged(
+                dir,
+                "the checkpoint is missing. Open the directory for writing to repair it",
+            )
+            .into());
+        };
+        (stored.log_start, stored.synced) = (*start, LogPosition::start_of(*end));
+        stored.cleaned = cleaned.get(&stored.name).copied().unwrap_or(0);
+    }
+    Ok(())
+}
+
+impl Draft {
+    /// None if the log's creation is unfinished.
+    async fn identify(io: &Io, name: &TopicPartition, path: PathBuf) -> Result<Option<Draft>> {
+        if io.driver().path_status(&path).is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
+            return Err(damaged(&path, "the directory is missing, or is a link without a target").into());
+        }
+        let (files, mark) = (list(io, &path).await?, path.join(partition_metadata::FILE_NAME));
+        if has(&files, REFUSED_MARK) {
+            return Err(reason_of_refusal(io, &path).await?.into());
+        }
+        let Some(created_ms) = created_ms(&files) else {
+            return if segments_on_disk(&files).is_empty() {
+                Ok(None)
+            } else {
+                Err(damaged(&mark, "the file is missing").into())
+            };
+        };
+        let topic = partition_metadata::decode(&read_file(io, &mark).await?.ok_or(SnapshotError::Changed)?);
+        let id = PartitionId { topic: topic.map_err(|fault| damaged(&mark, fault))?, index: name.partition };
+        let (version, segments, journaled) = Default::default();
+        let log = LogSnapshot {
+            path,
+            offsets: 0..0,
+            id,
+            version,
+            created_ms,
+            cleaned: 0,
+            segments,
+            segments_end: 0,
+            journaled,
+        };
+        Ok(Some(Draft {
+            log,
+            stored: Stored::empty(id, name.topic.clone()),
+            followed_to: None,
+            damage: None,
+        }))
+    }
+
+    async fn add_segments(&mut self, io: &Io, checkpoints: &Checkpoints) -> Result<()> {
+        let Draft { log, stored, .. } = self;
+        log.version = Version::of(checkpoints, log.id);
+        match checkpoints.partitions.get(&log.id) {
+            Some(found) if found.name == stored.name => stored.clone_from(found),
+            None if !checkpoints.clean => (),
+            _ => {
+                return Err(damaged(
+                    &log.path,
+                    "the checkpoint lacks this log. Open the directory for writing to add it",
+                )
+                .into());
+            }
+        }
+        let (start, synced) = (stored.log_start, stored.synced);
+        if start < synced.segment {
+            log.segments = closed_segments(io, &log.path, synced.segment).await?;
+        }
+        let mut ends = vec![synced];
+        if stored.may_exceed_journal() {
+            ends.extend(follow(io, &log.path, synced, i64::MAX).await?);
+            self.followed_to = ends.last().copied();
+        }
+        for end in ends {
+            log.segments.pop_if(|last| last.offsets.start == end.segment);
+            log.segments.extend((end.position > 0).then(|| Segment::new(end.segment..end.offset, None)));
+            log.segments_end = end.offset;
+        }
+        log.segments.retain(|segment| segment.offsets.end > start);
+        (log.offsets, log.cleaned) = (start..log.segments_end, stored.cleaned);
+        let first = log.segments.first().map_or(log.segments_end, |first| first.offsets.start);
+        if first > start {
+            return Err(damaged(
+                &log.path,
+                format!("the segments with offsets {start} to {} are missing", first - 1),
+            )
+            .into());
+        }
+        let is_needed = synced.position > 0 && start < synced.offset;
+        if is_needed
+            && !segments_on_disk(&list(io, &log.path).await?)
+                .iter()
+                .any(|it| it.base_offset == synced.segment)
+        {
+            return Err(damaged(&FileKind::Log.path(&log.path, synced.segment), "the file is missing").into());
+        }
+        Ok(())
+    }
+
+    fn replay(&mut self, sequence: u64, entry: &EntryHeader, payload: &[u8]) {
+        let floor = Floor { offset: self.log.segments_end, sequences: self.stored.truncated_below() };
+        if self.damage.is_some() || !floor.admits(entry, Lane::Durable, sequence) {
+            return;
+        }
+        let end = self.log.offsets.end;
+        match BatchHeader::decode(payload) {
+            Ok(header) if header.base_offset == end => {
+                self.log.offsets.end = header.last_offset + 1;
+                self.log.journaled.push((header, Bytes::copy_from_slice(payload)));
+            }
+            _ => {
+                let what = format!(
+                    "the log ends at offset {end}, but the journal continues at {}",
+                    entry.base_offset
+                );
+                self.damage = Some(damaged(&self.log.path, what));
+            }
+        }
+    }
+
+    async fn validate(&mut self, io: &Io, later: &Checkpoints) -> Result<()> {
+        let (log, before) = (&self.log, self.stored.synced);
+        log.files_if_unchanged(io, later).await?;
+        let synced = later.partitions.get(&log.id).map_or(before, |stored| stored.synced);
+        // Compaction may have merged the last closed segment with later ones before it was listed.
+        if before.position == 0 && log.offsets.start < before.segment && synced.segment > before.segment {
+            return Err(SnapshotError::Changed);
+        }
+        // The batches may have ended only because their file was compacted or deleted. Otherwise they continue now.
+        if let Some(at) = self.followed_to.filter(|at| at.offset < synced.offset)
+            && follow(io, &log.path, at, at.offset + 1).await?.is_empty()
+        {
+            return Err(SnapshotError::Changed);
+        }
+        if log.offsets.start > log.offsets.end {
+            let what = format!("the log ends at offset {}, before its start", log.offsets.end);
+            self.damage.get_or_insert(damaged(&log.path, what));
+        }
+        Ok(())
+    }
+}

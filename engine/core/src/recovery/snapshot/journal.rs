@@ -1,0 +1,75 @@
+//! Reads the consecutive, whole commits of one shard's durable journal.
+//!
+//! Commits are acknowledged in order, so none is acknowledged after one that is missing or torn. A commit counts entirely or not at
+//! all, which keeps atomic appends whole.
+
+use std::ops::Range;
+use std::path::Path;
+
+use super::version::first_needed;
+use super::{Result, changed_if_missing, damaged, list};
+use crate::checkpoint::Checkpoint;
+use crate::id::ShardId;
+use crate::journal::commit::{EntryHeader, check_payload};
+use crate::journal::scan::{OpenedCommit, Scan};
+use crate::journal::{JournalFileId, Lane};
+use crate::reactor::Io;
+use crate::recovery::checkpoints::Checkpoints;
+use crate::recovery::journals::fault_of;
+
+pub(super) struct JournalReader<'a> {
+    pub io: &'a Io,
+    pub dir: &'a Path,
+    pub base: &'a Checkpoint,
+    pub shard: ShardId,
+}
+
+/// Where a read has stopped.
+pub(super) struct JournalEnd {
+    /// The sequence of the first commit that was missing or torn.
+    sequence: u64,
+    /// Whether a later commit says that it was durable.
+    is_attested: bool,
+}
+
+impl JournalReader<'_> {
+    /// Passes each entry of these commits to `each`, with its commit's sequence and its payload.
+    pub async fn read(
+        &self,
+        sequences: Range<u64>,
+        mut each: impl FnMut(u64, &EntryHeader, &[u8]),
+    ) -> Result<JournalEnd> {
+        let entries = list(self.io, self.dir).await?;
+        let files = entries.iter().filter_map(|entry| JournalFileId::parse(&entry.name));
+        let files: Vec<_> =
+            files.filter(|file| (file.shard, file.lane) == (self.shard, Lane::Durable)).collect();
+        let scan =
+            Scan::read_only(self.io, self.dir, &files, (self.base.journal, self.base.generation)).await;
+        let scan = scan.map_err(changed_if_missing)?;
+        let (mut sequence, mut last) = (sequences.start, None);
+        let mut commits = scan.valid_from(self.io, sequence);
+        while sequence < sequences.end
+            && let Some((found, bytes)) = commits.next().await?
+            && fault_of(found, sequence, last).is_none()
+            && let Ok(OpenedCommit { entries }) = OpenedCommit::decode(&found.header, &bytes)
+            && entries.iter().all(|(entry, range)| check_payload(entry, &bytes[range.clone()]).is_ok())
+        {
+            entries.into_iter().for_each(|(entry, range)| each(sequence, &entry, &bytes[range]));
+            (sequence, last) = (sequence + 1, Some(found));
+        }
+        Ok(JournalEnd { sequence, is_attested: sequence <= scan.durable_sequence() })
+    }
+
+    /// Checks that the commit at `end` was not written yet, rather than overwritten or damaged. If it is known to have been
+    /// written by now, the proof is that it can be read now.
+    pub async fn check_end(&self, end: JournalEnd, later: &Checkpoints) -> Result<()> {
+        let JournalEnd { sequence, is_attested } = end;
+        let is_written = is_attested || sequence < first_needed(later, self.shard);
+        if is_written && self.read(sequence..sequence + 1, |_, _, _| ()).await?.sequence == sequence {
+            let what =
+                format!("commit {sequence} in the journal of shard {} is damaged or missing", self.shard.0);
+            return Err(damaged(self.dir, what).into());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,144 @@
+//! A read-only view of a directory of the engine library, which another process may be writing.
+//!
+//! It has no lock, so it reads first and validates afterwards. It relies on these rules of the writer:
+//!
+//! - A journaled batch reaches a segment only after its commit is durable.
+//! - A commit is overwritten only after a checkpoint no longer needs it.
+//! - Segments are truncated only after a checkpoint has recorded that.
+//! - Compaction replaces only closed segments that a checkpoint covers.
+//!
+//! `capture` takes the view, `journal` and `segment` read the files, `version` detects changes, and `backup` copies the view.
+//! A broker's directory is deliberately refused: it may have transactions, a cached lane, and logs in other places.
+
+mod backup;
+mod capture;
+mod journal;
+mod segment;
+mod version;
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+
+use super::checkpoints::Checkpoints;
+use crate::batch::BatchHeader;
+use crate::error::{Corruption, IoFailure};
+use crate::id::{PartitionId, TopicPartition};
+use crate::io::DirEntry;
+use crate::reactor::Io;
+use segment::{Segment, SegmentReader};
+use version::{Version, created_ms, read_checkpoints};
+
+#[derive(Debug, thiserror::Error)]
+pub enum SnapshotError {
+    #[error("the writer has changed the files")]
+    Changed,
+    #[error("{0}")]
+    Unusable(String),
+    #[error(transparent)]
+    Corrupt(#[from] Corruption),
+    #[error(transparent)]
+    Io(#[from] IoFailure),
+}
+
+type Result<T, E = SnapshotError> = std::result::Result<T, E>;
+
+/// A batch whose checksum is valid.
+type Batch = (BatchHeader, Bytes);
+
+/// The logs of a directory. It is plain data, without open files.
+pub struct DirectorySnapshot {
+    dir: PathBuf,
+    pub logs: BTreeMap<TopicPartition, Result<LogSnapshot, Corruption>>,
+}
+
+/// One log: `segments` hold its records up to `segments_end`, and `journaled` the rest.
+pub struct LogSnapshot {
+    pub path: PathBuf,
+    pub offsets: Range<i64>,
+    id: PartitionId,
+    version: Version,
+    created_ms: i64,
+    /// The log is compacted below this offset.
+    cleaned: i64,
+    segments: Vec<Segment>,
+    segments_end: i64,
+    journaled: Vec<Batch>,
+}
+
+impl DirectorySnapshot {
+    /// About `bytes_max` of batches, from the one with `offset` on, and the offset after them. There may be none where the log is
+    /// compacted. `offset` must be in the log's range.
+    pub async fn read(
+        &self,
+        io: &Io,
+        log: &LogSnapshot,
+        offset: i64,
+        bytes_max: usize,
+    ) -> Result<(Bytes, i64)> {
+        assert!(log.offsets.contains(&offset), "a read outside the snapshot");
+        let Some(segment) = log.segments.iter().find(|segment| offset < segment.offsets.end) else {
+            return Ok(log.read_journaled(offset, bytes_max));
+        };
+        let mut reader = SegmentReader::open(io, &log.path, segment).await?;
+        let read = reader.read(io, offset, bytes_max).await;
+        self.validate(io, log, &reader, read).await
+    }
+
+    /// Returns the `outcome` of reading a segment, unless a change by the writer may have caused it.
+    async fn validate<T>(
+        &self,
+        io: &Io,
+        log: &LogSnapshot,
+        reader: &SegmentReader<'_>,
+        outcome: Result<T>,
+    ) -> Result<T> {
+        let checkpoints = read_checkpoints(io, &self.dir).await?;
+        let files = log.files_if_unchanged(io, &checkpoints).await?;
+        // A later compaction may have removed records in favour of those that the snapshot lacks.
+        let is_doubtful = outcome.is_err() || reader.has_gap && !reader.is_original;
+        if is_doubtful && !reader.segment.is_original(&files, checkpoints.partitions.get(&log.id)) {
+            return Err(SnapshotError::Changed);
+        }
+        outcome
+    }
+}
+
+impl LogSnapshot {
+    fn read_journaled(&self, mut offset: i64, bytes_max: usize) -> (Bytes, i64) {
+        let first = self.journaled.partition_point(|(header, _)| header.last_offset < offset);
+        let mut batches = Vec::new();
+        for (header, bytes) in &self.journaled[first..] {
+            batches.extend_from_slice(bytes);
+            offset = header.last_offset + 1;
+            if batches.len() >= bytes_max {
+                break;
+            }
+        }
+        (batches.into(), offset)
+    }
+
+    /// Lists the log's files. It fails if the log may have been truncated or deleted since the snapshot.
+    async fn files_if_unchanged(&self, io: &Io, checkpoints: &Checkpoints) -> Result<Vec<DirEntry>> {
+        let files = list(io, &self.path).await?;
+        let is_same =
+            Version::of(checkpoints, self.id) == self.version && created_ms(&files) == Some(self.created_ms);
+        if is_same { Ok(files) } else { Err(SnapshotError::Changed) }
+    }
+}
+
+async fn list(io: &Io, path: &Path) -> Result<Vec<DirEntry>> {
+    io.list_dir(path).await.map_err(|error| changed_if_missing(IoFailure::new("list", path, error)))
+}
+
+/// The error for a file that has existed earlier.
+fn changed_if_missing(failure: IoFailure) -> SnapshotError {
+    if failure.source.kind() == ErrorKind::NotFound { SnapshotError::Changed } else { failure.into() }
+}
+
+fn damaged(path: &Path, what: impl ToString) -> Corruption {
+    Corruption::of_file(path.to_owned(), what.to_string())
+}
