@@ -3,37 +3,26 @@
 //! Invariants: one runs at a time for each volume. It records only synced positions, and a commit is released only after a durable
 //! checkpoint has ceased to need it. None follows a failed sync or a clean shutdown.
 
-use std::cell::{Cell, RefCell};
-use std::collections::{HashMap, VecDeque};
-use std::path::PathBuf;
+use std::collections::VecDeque;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{CleanPartition, CleanStop, Storage};
+use super::Storage;
 use crate::bounds::{
     CHECKPOINT_EVERY_MS, CHECKPOINT_FAILING_MAX, CHECKPOINT_SYNCS_MAX, CONCURRENT_REMOVALS_MAX,
-    LARGE_CHECKPOINT_INTERVAL_MAX, OTHER_FILES_SHARE, REPLICA_CHECKPOINT_INTERVAL_MAX, SHUTDOWN_LOGS_MAX,
-    SNAPSHOT_LOGS_PER_TURN, SNAPSHOT_PRODUCERS_PER_LOG,
+    LARGE_CHECKPOINT_INTERVAL_MAX, REPLICA_CHECKPOINT_INTERVAL_MAX, SNAPSHOT_LOGS_PER_TURN,
+    SNAPSHOT_PRODUCERS_PER_LOG,
 };
 use crate::checkpoint::{self, Checkpoint};
-use crate::clean::CleanerOptions;
-use crate::disk::purge_slowly;
-use crate::error::{AppendError, IoFailure, StorageError};
-use crate::id::{PartitionId, ShardId};
-use crate::io::trim_recycled;
-use crate::journal::{FirstFile, Lane};
-use crate::log::{
-    Checkpointed, ColdCache, ColdTotals, Log, LogOptions, LogPosition, LogSeed, ProducerBudget, TailCache,
-    Written, unlink_all,
-};
-use crate::reactor::sync::Semaphore;
-use crate::reactor::{Boxed, Io};
+use crate::error::IoFailure;
+use crate::journal::Lane;
+use crate::log::{Checkpointed, Log, LogPosition, unlink_all};
+use crate::reactor::Boxed;
 use crate::remote_part;
 use crate::small_file::replace_file;
-use crate::volume::{SharedSyncs, Volume, VolumeLimits, VolumeSeed, open_segments_max};
+use crate::volume::Volume;
 
 /// The dirty logs that a checkpoint syncs first.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -126,7 +115,9 @@ impl Storage {
             let _alone = volume.checkpoints.lock.acquire(CONCURRENT_REMOVALS_MAX).await;
             let is_due = |log: &Log| log.is_dirty() && (clean || log.waits_for_checkpoint());
             let mut dirty = self.find_logs(|log| is_due(log) && self.is_on(log, volume)).await;
-            if scope == Scope::UnlessMany && (self.leaves_to_sweep(volume, &dirty) || self.defers_syncs(volume)) {
+            if scope == Scope::UnlessMany
+                && (self.leaves_to_sweep(volume, &dirty) || self.defers_syncs(volume))
+            {
                 dirty.clear();
             }
             volume.checkpoints.sync_wanted.set(false);
@@ -193,7 +184,7 @@ impl Storage {
     /// Spills the logs that cannot be flushed if the journal is short of space, so that they do not block the
     /// others. It skips logs that failed because the journal's own disk is full: that rejects all appends,
     /// and has no room for a spill file either.
-    async fn spill_failed_logs(&self, volume: &Volume, failed: &[(Rc<Log>, IoFailure)]) {
+    pub(super) async fn spill_failed_logs(&self, volume: &Volume, failed: &[(Rc<Log>, IoFailure)]) {
         if !volume.is_journal_nearly_full() || volume.failure().is_some() {
             return;
         }

@@ -18,34 +18,20 @@ mod spread;
 mod table;
 
 use std::cell::{Cell, RefCell};
-use std::collections::{HashMap, VecDeque};
+use std::collections::HashMap;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-
-use crate::bounds::{
-    CHECKPOINT_EVERY_MS, CHECKPOINT_FAILING_MAX, CHECKPOINT_SYNCS_MAX, CONCURRENT_REMOVALS_MAX,
-    LARGE_CHECKPOINT_INTERVAL_MAX, OTHER_FILES_SHARE, REPLICA_CHECKPOINT_INTERVAL_MAX, SHUTDOWN_LOGS_MAX,
-    SNAPSHOT_LOGS_PER_TURN, SNAPSHOT_PRODUCERS_PER_LOG,
-};
-use crate::checkpoint::{self, Checkpoint};
+use crate::bounds::OTHER_FILES_SHARE;
 use crate::clean::CleanerOptions;
-use crate::disk::purge_slowly;
-use crate::error::{AppendError, IoFailure, StorageError};
+use crate::error::{AppendError, IoFailure};
 use crate::id::{PartitionId, ShardId};
-use crate::io::trim_recycled;
-use crate::journal::{FirstFile, Lane};
-use crate::log::{
-    Checkpointed, ColdCache, ColdTotals, Log, LogOptions, LogPosition, LogSeed, ProducerBudget, TailCache,
-    Written, unlink_all,
-};
+use crate::journal::FirstFile;
+use crate::log::{ColdCache, ColdTotals, Log, LogOptions, LogSeed, ProducerBudget, TailCache};
+use crate::reactor::Io;
 use crate::reactor::sync::Semaphore;
-use crate::reactor::{Boxed, Io};
-use crate::remote_part;
-use crate::small_file::replace_file;
 use crate::volume::{SharedSyncs, Volume, VolumeLimits, VolumeSeed, open_segments_max};
 pub use clean_stop::{CleanPartition, CleanStop, write_clean_stop};
 

@@ -1,36 +1,12 @@
 //! A shard's clean shutdown, after which the next start has nothing to recover.
 
-use std::cell::{Cell, RefCell};
-use std::collections::{HashMap, VecDeque};
-use std::path::PathBuf;
 use std::rc::Rc;
-use std::sync::Arc;
-use std::time::Duration;
-
-use bytes::Bytes;
 
 use super::{CleanPartition, CleanStop, Storage};
-use crate::bounds::{
-    CHECKPOINT_EVERY_MS, CHECKPOINT_FAILING_MAX, CHECKPOINT_SYNCS_MAX, CONCURRENT_REMOVALS_MAX,
-    LARGE_CHECKPOINT_INTERVAL_MAX, OTHER_FILES_SHARE, REPLICA_CHECKPOINT_INTERVAL_MAX, SHUTDOWN_LOGS_MAX,
-    SNAPSHOT_LOGS_PER_TURN, SNAPSHOT_PRODUCERS_PER_LOG,
-};
-use crate::checkpoint::{self, Checkpoint};
-use crate::clean::CleanerOptions;
-use crate::disk::purge_slowly;
-use crate::error::{AppendError, IoFailure, StorageError};
-use crate::id::{PartitionId, ShardId};
-use crate::io::trim_recycled;
-use crate::journal::{FirstFile, Lane};
-use crate::log::{
-    Checkpointed, ColdCache, ColdTotals, Log, LogOptions, LogPosition, LogSeed, ProducerBudget, TailCache,
-    Written, unlink_all,
-};
-use crate::reactor::sync::Semaphore;
-use crate::reactor::{Boxed, Io};
-use crate::remote_part;
-use crate::small_file::replace_file;
-use crate::volume::{SharedSyncs, Volume, VolumeLimits, VolumeSeed, open_segments_max};
+use crate::bounds::SHUTDOWN_LOGS_MAX;
+use crate::error::{IoFailure, StorageError};
+use crate::reactor::Boxed;
+use crate::volume::Volume;
 
 impl Storage {
     /// Shuts down cleanly: rejects appends, flushes and trims all segments, writes Kafka's index and snapshot

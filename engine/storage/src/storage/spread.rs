@@ -85,7 +85,8 @@ impl Storage {
         let (Some(due), now) = (self.next_sync.get(), self.io.now()) else { return false };
         let is_short_of_room =
             volume.needs_flush() || volume.is_journal_nearly_full() || self.tails.is_over();
-        let defers = now < due && !is_short_of_room && !volume.checkpoints.sync_wanted.get() && !self.closing.get();
+        let defers =
+            now < due && !is_short_of_room && !volume.checkpoints.sync_wanted.get() && !self.closing.get();
         if !defers {
             self.next_sync.set(Some(now.after(Duration::from_millis(CHECKPOINT_EVERY_MS))));
         }

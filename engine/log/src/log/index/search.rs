@@ -8,7 +8,6 @@
 
 use std::rc::Rc;
 
-use crate::reactor::Boxed;
 use super::reader::{IndexFile, StoredIndex};
 use super::writer::{WriteReason, entries_after};
 use crate::bounds::{COLD_CHUNK_BYTES, INDEX_BUILDS_BYTES_MAX, TIME_INDEX_VERIFIED_BYTES};
@@ -20,6 +19,7 @@ use crate::log::read::slice::ColdSegment;
 use crate::log::read::walk::{Step, Walk};
 use crate::log::segment::state::limits;
 use crate::log::{FileKind, Index, Log, LogState, Phase};
+use crate::reactor::Boxed;
 use crate::small_file::read_file;
 
 /// Why an index is being rebuilt.

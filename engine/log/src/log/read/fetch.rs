@@ -5,12 +5,12 @@
 
 use std::rc::Rc;
 
-use crate::reactor::Boxed;
 use super::slice::ColdSegment;
 use crate::bounds::{CACHED_READ_COST_SHARE, COLD_CHUNK_BYTES, LARGE_BATCH_BYTES, SEND_FILE_BYTES_MIN};
 use crate::error::ReadError;
 use crate::log::cold::trusted::Trust;
 use crate::log::{FileRange, Isolation, Log, LogSlice, ReadRequest};
+use crate::reactor::Boxed;
 use crate::reactor::File;
 use crate::span::{Limit, Span};
 

@@ -6,13 +6,13 @@
 
 use std::rc::Rc;
 
-use crate::reactor::Boxed;
 use super::slice::{ColdSegment, OFFSETS_GO_BACK};
 use super::walk::{Step, Walk};
 use super::window::{BatchLocation, SegmentWindow};
 use crate::bounds::LARGE_BATCH_BYTES;
 use crate::error::ReadError;
 use crate::log::Log;
+use crate::reactor::Boxed;
 
 /// The result of a search for an offset.
 struct Search {

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::reactor::Boxed;
 use super::window::{BatchLocation, SegmentWindow};
 use crate::bounds::{COLD_CHUNK_BYTES, LARGE_BATCH_BYTES};
 use crate::error::{Corruption, IoFailure, ReadError};
@@ -19,6 +18,7 @@ use crate::io::PAGE_BYTES;
 use crate::log::cold::ColdSource;
 use crate::log::cold::throttle::max_delay;
 use crate::log::{FileKind, Log, LogPosition, LogState, Phase, Segment};
+use crate::reactor::Boxed;
 use crate::unit::Offset;
 use crate::volume::Volume;
 
