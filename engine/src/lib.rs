@@ -145,6 +145,11 @@
 //! With many busy logs, raise the open file limit (`ulimit -n`). The engine leaves the limit as it is, and keeps
 //! at most half as many segment files open.
 //!
+//! # Features
+//!
+//! Two are on by default: `zstd` reads what a broker has stored with that codec, and `sim` has the broker's simulated disk. The
+//! library's own logs need neither. With `default-features = false`, it builds without a C compiler.
+//!
 //! # The directory and the broker
 //!
 //! The logs are Kafka partitions. Set a standalone Thalweg broker's `log.dirs` to the directory, also after a crash, and it serves

@@ -37,7 +37,7 @@ class Table(unittest.TestCase):
 
     def test_a_change_on_the_path_of_a_request_makes_the_crash_and_cluster_steps_due(self):
         path = {"server/src/connection/serve.rs", "server/src/dispatch/mod.rs", "server/src/api/k00_produce/mod.rs",
-                "crates/protocol/src/batch/produced.rs", "broker/runtime/src/shard.rs", "engine/src/journal/writer.rs"}
+                "crates/protocol/src/batch/produced.rs", "broker/runtime/src/shard.rs", "engine/journal/src/journal/writer.rs"}
         for step in ("crash", "cluster", "kraft"):
             self.assertEqual(path - set(self.checkout.files(self.checkout.steps[step])), set(), step)
 
