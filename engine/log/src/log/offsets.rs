@@ -255,3 +255,17 @@ impl LogOffsets {
         (self.written, self.synced, self.checkpointed) = (at, at, at);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A checkpoint with this position would free the only durable copy of the records.
+    #[test]
+    #[should_panic(expected = "unwritten records count as synced")]
+    fn a_sync_cannot_pass_the_written_position() {
+        let mut offsets = LogOffsets::recovered(Offset(0), LogPosition::default(), None);
+        offsets.append(Offset(1));
+        offsets.sync(LogPosition { segment: 0, position: 70, offset: 1 });
+    }
+}

@@ -60,7 +60,9 @@ pub async fn append_atomically(mut parts: Vec<AtomicPart>) -> Result<Vec<i64>, A
     for part in &mut parts {
         part.prepare().await?;
     }
-    first.wait_for_memory(Claim::Spare).await?;
+    if first.tails.is_full_for(&volume.tails) {
+        first.wait_for_memory(Claim::Spare).await?;
+    }
     let bytes: usize = parts.iter().map(|part| part.batch.len()).sum();
     let mut admitted =
         first.acquire_unless_full(Claim::Spare, &volume.admission, bytes.min(UNCOMMITTED_BYTES_MAX)).await?;
@@ -106,8 +108,7 @@ impl AtomicPart {
     async fn prepare(&mut self) -> Result<(), AppendError> {
         self.log.check_size(&self.batch)?;
         if !self.log.accepts_at_once(&self.batch, &AppendOptions::DEFAULT) {
-            let validated =
-                Box::pin(self.log.validate_and_convert(self.batch.clone(), &AppendOptions::DEFAULT));
+            let validated = self.log.validate_and_convert(self.batch.clone(), &AppendOptions::DEFAULT);
             self.batch = validated.await.map_err(|failure| failure.error)?;
         }
         self.log.return_to_journal().await
@@ -118,7 +119,7 @@ impl AtomicPart {
 async fn prepare_tails(logs: &Logs) -> Result<(), AppendError> {
     while !logs.values().all(|log| log.is_tail_ready()) {
         for log in logs.values() {
-            Box::pin(log.prepare_tail()).await?;
+            log.prepare_tail().await?;
         }
     }
     Ok(())

@@ -37,7 +37,9 @@ impl Log {
         if base_offset != end + i64::from(gap) {
             return Ok(Replayed::Gap { end });
         }
-        self.prepare_tail().await?;
+        if !self.is_tail_ready() {
+            self.prepare_tail().await?;
+        }
         let state = &mut *self.state.borrow_mut();
         let sealed = self.make_room(state, total_bytes, last_offset, max_timestamp);
         let mark = Mark { base_offset: Offset(end), start: 0, sequence: Sequence(1) };
