@@ -18,7 +18,7 @@ use crate::id::TopicPartition;
 use crate::io::{OpenMode, PAGE_BYTES};
 use crate::log::{FileKind, LogPosition, LogSeed, Producers, SegmentScan, SegmentSeed};
 use crate::reactor::Io;
-use crate::small_file::read_file;
+use crate::small_file::{read_file, sync};
 
 /// What may explain the bytes after the last valid batch of a log.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -60,10 +60,8 @@ impl Directory {
             .await?;
         seed.cleaned = cleaned.unwrap_or(0).min(last.base_offset);
         self.take_kafkas_high_watermark(seed).await?;
-        let open;
-        (seed.producers, open) = self.stored_producers(&seed.directory, last.base_offset).await?;
-        open.into_iter().for_each(|open| seed.transactions.begin(open.producer_id, open.first_offset));
-        let start = LogPosition { segment: last.base_offset, position: 0, offset: last.base_offset };
+        self.load_producers(seed, last.base_offset).await?;
+        let start = LogPosition::start_of(last.base_offset);
         let stored_epochs = seed.epochs.clone();
         // The scan adds the last segment's epochs again.
         seed.epochs.truncate_from_end(start.offset);
@@ -72,7 +70,7 @@ impl Directory {
             self.sync_scanned(seed).await?;
         } else {
             seed.indexed = true;
-            let (end, _) = self.stored_producers(&seed.directory, seed.end_offset).await?;
+            let (end, _) = self.snapshot(&seed.directory, seed.end_offset).await?.unwrap_or_default();
             if !end.is_empty() {
                 seed.producers = end;
             }
@@ -150,12 +148,10 @@ impl Directory {
         let mut whole = LogSeed { log_start, ..fresh };
         if self.has_remote_mark {
             // Only this snapshot has the producers and the open transactions of a remote part.
-            let open;
-            (whole.producers, open) = self.stored_producers(&whole.directory, first.base_offset).await?;
+            self.load_producers(&mut whole, first.base_offset).await?;
             whole.producers.truncate_to(first.base_offset);
-            open.into_iter().for_each(|open| whole.transactions.begin(open.producer_id, open.first_offset));
         }
-        let start = LogPosition { segment: first.base_offset, position: 0, offset: first.base_offset };
+        let start = LogPosition::start_of(first.base_offset);
         self.scan_from(&mut whole, on_disk, start, TrailingBytes::Journaled).await?;
         if stored.is_none() || seed.corruption.is_some() || whole.end_offset > seed.end_offset {
             seed = whole;
@@ -270,7 +266,7 @@ impl Directory {
             let file = file.map_err(|error| IoFailure::new("open", &path, error))?;
             file.sync().await.map_err(|error| IoFailure::new("sync", &path, error))?;
         }
-        self.sync_partition(&seed.directory).await
+        sync(&self.io, &seed.directory).await
     }
 
     /// The log's offset in one of Kafka's offset checkpoint files. Each file is read once.

@@ -10,11 +10,11 @@ use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 use std::rc::Rc;
 
-use super::directory::{Directory, segments_on_disk};
+use super::directory::{Directory, live, segments_on_disk};
 use crate::bounds::{RECOVERY_RESCANS_MAX, RECOVERY_VERIFIED_BYTES_MAX};
 use crate::canary::Canary;
 use crate::error::IoFailure;
-use crate::format::names::{FileStage, SegmentFile, SegmentFileKind};
+use crate::format::names::SegmentFileKind;
 use crate::format::transaction_index::{self, AbortedTransaction};
 use crate::format::{epoch_checkpoint, snapshot};
 use crate::id::PartitionId;
@@ -127,9 +127,7 @@ impl Directory {
         }
         let (mut allowance, mut started) = (RECOVERY_VERIFIED_BYTES_MAX, 0);
         for (id, findings) in self.derived.0.take() {
-            let Some(log) = self.logs.get(&id).filter(|_| !self.refused.contains_key(&id)).cloned() else {
-                continue;
-            };
+            let Some(log) = self.served(id).cloned() else { continue };
             self.rebuild_epochs(&log, &findings).await?;
             let Some(rescan) = self.plan_rescan(&log, &findings, &mut allowance).await? else { continue };
             self.writeback.start(async move { log.rescan(rescan).await }).await?;
@@ -222,11 +220,7 @@ impl Directory {
         files: &[DirEntry],
     ) -> Result<Vec<AbortedTransaction>, IoFailure> {
         let (mut findings, mut aborted, mut indexed) = (Findings::default(), Vec::new(), HashSet::new());
-        for entry in files {
-            let Some(file) = SegmentFile::parse(&entry.name).filter(|file| file.stage == FileStage::Live)
-            else {
-                continue;
-            };
+        for file in files.iter().filter_map(live) {
             match file.kind {
                 SegmentFileKind::OffsetIndex => drop(indexed.insert(file.base_offset)),
                 SegmentFileKind::ProducerSnapshot => findings.snapshots.push(file.base_offset),
@@ -281,16 +275,15 @@ impl Directory {
         }))
     }
 
-    /// The producers in `NNN.snapshot` and their open transactions. Both are empty if the file is missing or corrupt.
-    pub(super) async fn stored_producers(
-        &self,
-        directory: &Path,
-        offset: i64,
-    ) -> Result<(Producers, Vec<OpenTransaction>), IoFailure> {
-        Ok(self.snapshot(directory, offset).await?.unwrap_or_default())
+    /// Gives `seed` the producers and open transactions in `NNN.snapshot`, or none if the file is missing or corrupt.
+    pub(super) async fn load_producers(&self, seed: &mut LogSeed, offset: i64) -> Result<(), IoFailure> {
+        let (producers, open) = self.snapshot(&seed.directory, offset).await?.unwrap_or_default();
+        seed.producers = producers;
+        open.into_iter().for_each(|open| seed.transactions.begin(open.producer_id, open.first_offset));
+        Ok(())
     }
 
-    async fn snapshot(
+    pub(super) async fn snapshot(
         &self,
         directory: &Path,
         offset: i64,

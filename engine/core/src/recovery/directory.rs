@@ -35,15 +35,15 @@ use crate::journal::JournalFileId;
 use crate::journal::sidecar::{ACCEPT_LOSS_NAME, Expected, HeldId, Rewound, Tombstone};
 use crate::journal::spill::SpillFileId;
 use crate::log::{
-    Anchor, ColdCache, FileKind, Log, LogPosition, LogSeed, Producers, SegmentSeed, TailCache, Transactions,
-    Unflushed,
+    Anchor, ColdCache, FileKind, Log, LogOptions, LogPosition, LogSeed, Producers, SegmentSeed, TailCache,
+    Transactions, Unflushed,
 };
 use crate::reactor::Io;
 use crate::small_file::read_file;
 use crate::volume::{Volume, VolumeSeed};
 
 /// A marker file in the directory of a corrupt partition, which stays offline until the operator removes it.
-pub(super) const REFUSED_MARK: &str = "thalweg.refused";
+pub(crate) const REFUSED_MARK: &str = "thalweg.refused";
 
 /// The suffix of journal and spill files that are kept as evidence of corruption.
 pub(super) const REFUSED_SUFFIX: &str = ".refused";
@@ -55,7 +55,7 @@ const KAFKAS_INDEX_CACHE: &str = "remote-log-index-cache";
 pub(super) struct Directory {
     pub io: Io,
     pub path: PathBuf,
-    pub options: Rc<RecoveryOptions>,
+    options: Arc<LogOptions>,
     pub handover: Handover,
     pub journal: Uuid,
     pub generation: u64,
@@ -97,7 +97,6 @@ pub(super) struct Directory {
     pub synced_by_name: HashMap<TopicPartition, i64>,
     /// Partitions to which Kafka's offset checkpoints do not apply.
     pub ignored_kafka_offsets: HashSet<TopicPartition>,
-    pub journal_files: Vec<JournalFileId>,
     /// The files of cached journals that a power loss left incomplete.
     pub torn_journals: Vec<JournalFileId>,
     /// Spill files of any generation.
@@ -144,7 +143,7 @@ impl Directory {
     pub async fn read(
         io: &Io,
         path: &Path,
-        options: Rc<RecoveryOptions>,
+        options: &RecoveryOptions,
         handover: Handover,
         topic_ids: Rc<TopicIds>,
         links: &crate::disk::OfflineLinks,
@@ -192,14 +191,13 @@ impl Directory {
             journal,
             generation,
             shards: checkpoints.base.as_ref().map_or(options.shards, |base| base.shards),
-            options,
+            options: Arc::clone(&options.options),
             handover,
             leader_epoch: checkpoints.leader_epoch,
             next_generation: 0,
             has_kafka_run: last_use.has_kafka_run(&checkpoints),
             is_tiered: false,
             has_remote_mark: crate::remote_part::is_marked(&entries),
-            journal_files: last_use.journal_files.clone(),
             synced_by_name: checkpoints.synced_by_name(),
             checkpoints,
             last_use,
@@ -262,6 +260,11 @@ impl Directory {
         self.checkpoints.is_any_distrusted()
     }
 
+    /// The partition's log, unless it is offline.
+    pub fn served(&self, id: PartitionId) -> Option<&Rc<Log>> {
+        self.logs.get(&id).filter(|_| !self.refused.contains_key(&id))
+    }
+
     /// The spill files of this generation, whose records the journals may no longer have.
     pub fn spills(&self) -> Vec<SpillFileId> {
         spill_files_of(&self.spill_files, self.generation)
@@ -269,14 +272,11 @@ impl Directory {
 
     async fn find_partitions(&mut self, entries: &[DirEntry]) -> Result<(), StartError> {
         for entry in entries.iter().filter(|entry| entry.is_dir) {
+            let path = self.path.join(&entry.name);
             let Some(parsed) = PartitionDirectory::parse(&entry.name) else {
-                tracing::warn!(
-                    "Ignoring {}: it is not a partition directory",
-                    self.path.join(&entry.name).display()
-                );
+                tracing::warn!("Ignoring {}: it is not a partition directory", path.display());
                 continue;
             };
-            let path = self.path.join(&entry.name);
             if matches!(parsed.stage, DirectoryStage::Delete(_) | DirectoryStage::Stray(_)) {
                 self.departed
                     .insert(TopicPartition { topic: parsed.topic.clone(), partition: parsed.partition });
@@ -306,9 +306,8 @@ impl Directory {
         remote: Option<RangeInclusive<i64>>,
     ) {
         let Partition { path, files, on_disk, .. } = partition;
-        let parsed = files.iter().filter_map(|entry| SegmentFile::parse(&entry.name));
-        let snapshots = parsed
-            .filter(|file| file.kind == SegmentFileKind::ProducerSnapshot && file.stage == FileStage::Live);
+        let snapshots =
+            files.iter().filter_map(live).filter(|file| file.kind == SegmentFileKind::ProducerSnapshot);
         let mut offsets: Vec<i64> = snapshots.map(|file| file.base_offset).collect();
         offsets.sort_unstable();
         offsets.pop();
@@ -362,7 +361,7 @@ impl Directory {
             return self.seed_across_gap(log, on_disk).await;
         }
         let first = on_disk[at].base_offset;
-        let start = LogPosition { segment: first, position: 0, offset: first };
+        let start = LogPosition::start_of(first);
         let mut seed = LogSeed { log_start: first, producers: Producers::default(), ..log.to_seed() };
         self.scan_from(&mut seed, &on_disk[at..], start, trailing).await?;
         let nothing_gained = if end == 0 { 0 } else { first };
@@ -418,7 +417,7 @@ impl Directory {
                     let what = format!(
                         "the log ends at offset {end}, and the records from there to this segment are missing"
                     );
-                    let path = crate::log::FileKind::Log.path(&log.directory(), segment.base_offset);
+                    let path = FileKind::Log.path(&log.directory(), segment.base_offset);
                     broken.push((*id, Corruption { path, position: 0, offset: segment.base_offset, what }));
                     break;
                 }
@@ -435,7 +434,7 @@ impl Directory {
         if let Some(corruption) = &seed.corruption {
             self.refused.insert(id, corruption.clone());
         }
-        let options = Arc::clone(&self.options.options);
+        let options = Arc::clone(&self.options);
         let log = Log::open(
             seed,
             Rc::clone(&self.volume),
@@ -528,12 +527,20 @@ pub(super) fn list(io: &Io, path: &Path) -> Result<Vec<DirEntry>, IoFailure> {
     io.driver().list_dir(path).map_err(|error| IoFailure::new("list", path, error))
 }
 
+pub(super) async fn rename(io: &Io, from: &Path, to: &Path) -> Result<(), IoFailure> {
+    io.rename(from, to).await.map_err(|error| IoFailure::new("rename", from, error))
+}
+
+/// The entry as a file of a segment, unless it is being deleted or compacted.
+pub(super) fn live(entry: &DirEntry) -> Option<SegmentFile> {
+    SegmentFile::parse(&entry.name).filter(|file| file.stage == FileStage::Live)
+}
+
 /// The `.log` files of a partition by base offset, with their file sizes.
 pub(super) fn segments_on_disk(files: &[DirEntry]) -> Vec<SegmentSeed> {
     let segment = |entry: &DirEntry| {
-        let file = SegmentFile::parse(&entry.name)?;
-        let is_log = file.kind == SegmentFileKind::Log && file.stage == FileStage::Live;
-        is_log.then_some(SegmentSeed { base_offset: file.base_offset, bytes: entry.len })
+        let file = live(entry).filter(|file| file.kind == SegmentFileKind::Log)?;
+        Some(SegmentSeed { base_offset: file.base_offset, bytes: entry.len })
     };
     let mut segments: Vec<_> = files.iter().filter_map(segment).collect();
     segments.sort_by_key(|segment| segment.base_offset);
@@ -541,13 +548,8 @@ pub(super) fn segments_on_disk(files: &[DirEntry]) -> Vec<SegmentSeed> {
 }
 
 fn missing(seed: &LogSeed, synced: LogPosition, bytes: u64) -> Corruption {
-    Corruption {
-        path: crate::log::FileKind::Log.path(&seed.directory, synced.segment),
-        position: bytes,
-        offset: -1,
-        what: format!(
-            "the file has {bytes} bytes, but the checkpoint records {} synced bytes",
-            synced.position
-        ),
-    }
+    let path = FileKind::Log.path(&seed.directory, synced.segment);
+    let what =
+        format!("the file has {bytes} bytes, but the checkpoint records {} synced bytes", synced.position);
+    Corruption { path, position: bytes, offset: -1, what }
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::RecoveryReport;
 use super::checkpoints::Stored;
-use super::directory::Directory;
+use super::directory::{Directory, rename};
 use super::survey::{Batches, ScannedJournal};
 use crate::bounds::HELD_WRITERS_MAX;
 use crate::canary::Canary;
@@ -82,9 +82,7 @@ impl Held {
             Some(_) => renamed.make_way(io, self.batches(io).await?.unwrap_or_default().sorted()).await?,
             None => None,
         };
-        io.rename(self.path(), renamed.path())
-            .await
-            .map_err(|error| IoFailure::new("rename", self.path(), error))?;
+        rename(io, &self.path(), &renamed.path()).await?;
         sync(io, &self.dir).await?;
         Ok((renamed, superseded))
     }
@@ -132,15 +130,8 @@ impl Directory {
             // A later run has already replayed or held them.
             let is_aside =
                 self.has_kafka_run || (is_distrusted || self.has_later_run()) && found.contains(id);
-            (
-                *id,
-                Hold {
-                    stored,
-                    is_aside,
-                    is_attested: self.survey.batches[id].is_attested(),
-                    may_be_empty: false,
-                },
-            )
+            let is_attested = self.survey.batches[id].is_attested();
+            (*id, Hold { stored, is_aside, is_attested, may_be_empty: false })
         };
         let mut holds: BTreeMap<_, _> = missing.iter().map(hold).collect();
         for held in self.held.iter().filter(|held| held.id.is_aside && held.id.generation == self.generation)
@@ -313,9 +304,7 @@ impl Directory {
     pub(super) async fn replay_held_files(&mut self, report: &mut RecoveryReport) -> Result<(), StartError> {
         for (index, Applied { held, end, .. }) in self.applied.clone().into_iter().enumerate() {
             let id = held.id.partition;
-            let Some(log) = self.logs.get(&id).cloned().filter(|_| !self.refused.contains_key(&id)) else {
-                continue;
-            };
+            let Some(log) = self.served(id).cloned() else { continue };
             self.applied[index].skipped_from.take_if(|gap| log.end() <= *gap);
             // Repeat while the log grows: the batches are in journal order, which differs from offset order
             // if the topic changed its durability.
@@ -357,10 +346,8 @@ impl Directory {
 
     /// Deletes the held files that were applied, and sets the rest aside. The new base checkpoint must be durable.
     pub(super) async fn remove_applied_files(&self) -> Result<(), IoFailure> {
-        for Applied { held, end, skipped_from } in
-            self.applied.iter().filter(|applied| !self.refused.contains_key(&applied.held.id.partition))
-        {
-            let Some(log) = self.logs.get(&held.id.partition) else { continue };
+        for Applied { held, end, skipped_from } in &self.applied {
+            let Some(log) = self.served(held.id.partition) else { continue };
             if log.end() >= *end && skipped_from.is_none() {
                 tracing::info!(
                     event = "journal_applied",

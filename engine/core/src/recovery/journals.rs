@@ -56,8 +56,8 @@ impl Directory {
         let mut postponed = Vec::new();
         self.replay_spill_files(false, report).await?;
         let journals = std::mem::take(&mut self.survey.journals);
-        for ScannedJournal { shard, lane, scan } in &journals {
-            self.replay_journal(*shard, *lane, scan, &mut postponed, report).await?;
+        for journal in &journals {
+            self.replay_journal(journal, &mut postponed, report).await?;
         }
         self.survey.journals = journals;
         postponed.sort_by_key(|postponed| (postponed.entry.partition, postponed.entry.base_offset));
@@ -73,9 +73,7 @@ impl Directory {
     /// Loads from their segments the logs of which the journals have only a later part. The earlier part is
     /// in the segments, and the checkpoint that described it is corrupt.
     async fn adopt_partly_journaled(&mut self, postponed: &[Postponed]) -> Result<(), StartError> {
-        let by_partition = postponed.chunk_by(|one, next| one.entry.partition == next.entry.partition);
-        let later: HashSet<PartitionId> =
-            by_partition.filter_map(|batches| batches.first()).map(|first| first.entry.partition).collect();
+        let later: HashSet<PartitionId> = postponed.iter().map(|batch| batch.entry.partition).collect();
         let all = std::mem::take(&mut self.unexplained);
         let (now, rest) = all.into_iter().partition(|id| later.contains(id));
         self.unexplained = now;
@@ -86,16 +84,13 @@ impl Directory {
 
     async fn replay_journal(
         &mut self,
-        shard: ShardId,
-        lane: Lane,
-        scan: &Scan,
+        &ScannedJournal { shard, lane, ref scan }: &ScannedJournal,
         postponed: &mut Vec<Postponed>,
         report: &mut RecoveryReport,
     ) -> Result<(), StartError> {
-        let stored = self.checkpoints.needed.get(&shard).map(|needed| needed[lane.index()]);
         // With a corrupt checkpoint, the first needed commit is unknown, and earlier ones may have been overwritten.
-        let is_start_known = stored.is_some() || !self.distrusted();
-        let needed = stored.unwrap_or(1);
+        let is_start_known = self.checkpoints.needed.contains_key(&shard) || !self.distrusted();
+        let needed = self.needed(shard, lane);
         let attested = scan.durable_sequence();
         let mut expected = needed.max(1);
         let mut last: Option<&FoundCommit> = None;
@@ -260,23 +255,21 @@ impl Directory {
         report: &mut RecoveryReport,
     ) -> Result<(), StartError> {
         let mut cut: BTreeMap<PartitionId, i64> = BTreeMap::new();
-        for batch in postponed {
+        for Postponed { entry, bytes, path, position, attestation } in postponed {
+            let EntryHeader { partition, base_offset, .. } = entry;
             let mut gap = Vec::new();
-            let at = (batch.path.as_path(), batch.position);
-            self.replay_batch(&batch.entry, &batch.bytes, at, batch.attestation, &mut gap, report).await?;
+            self.replay_batch(&entry, &bytes, (&path, position), attestation, &mut gap, report).await?;
             if gap.is_empty() {
                 continue;
             }
-            if batch.attestation == Attestation::Unattested {
-                cut.entry(batch.entry.partition).or_insert(batch.entry.base_offset);
+            if attestation == Attestation::Unattested {
+                cut.entry(partition).or_insert(base_offset);
             } else {
-                let end = self.logs.get(&batch.entry.partition).map_or(0, |log| log.end());
+                let end = self.logs.get(&partition).map_or(0, |log| log.end());
                 let what = format!(
-                    "offset gap: the log ends at offset {end}, but this batch starts at {}",
-                    batch.entry.base_offset
+                    "offset gap: the log ends at offset {end}, but this batch starts at {base_offset}"
                 );
-                let found = corruption(&batch.path, batch.position, batch.entry.base_offset, what);
-                self.refuse(batch.entry.partition, found);
+                self.refuse(partition, corruption(&path, position, base_offset, what));
             }
         }
         Ok(self.hold_after_gap(&cut).await?)
@@ -354,11 +347,8 @@ impl Directory {
         bytes: &[u8],
         what: &str,
     ) -> Result<(), IoFailure> {
-        let beside = path.with_file_name(format!(
-            "{}.{}.torn",
-            path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default(),
-            commit
-        ));
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let beside = path.with_file_name(format!("{name}.{commit}.torn"));
         tracing::warn!(
             "Truncating journal file {} at byte {position}: the last commit is incomplete ({what}). The \
              removed bytes are saved in {}",

@@ -11,6 +11,7 @@ use crate::checkpoint::PartitionCheckpoint;
 use crate::error::IoFailure;
 use crate::id::PartitionId;
 use crate::log::{FileKind, LogSeed, SegmentScan, SegmentSeed};
+use crate::small_file::sync;
 
 /// A segment to truncate to the bytes that belong to its log.
 pub(super) struct Truncation {
@@ -84,7 +85,7 @@ impl Directory {
     /// their truncation.
     pub(super) async fn save_trailing_bytes(&mut self) -> Result<(), IoFailure> {
         for id in std::mem::take(&mut self.leading) {
-            let Some(log) = self.logs.get(&id).filter(|_| !self.refused.contains_key(&id)) else { continue };
+            let Some(log) = self.served(id) else { continue };
             let seed = log.to_seed();
             let found = self.found.get(&id).into_iter().flatten();
             let is_last = |segment: &SegmentSeed| segment.base_offset == seed.active_base;
@@ -130,11 +131,8 @@ impl Directory {
                 continue;
             };
             let directory = log.directory();
-            for kind in [FileKind::Index, FileKind::TimeIndex] {
-                self.unlink(&kind.path(&directory, base_offset)).await?;
-            }
-            let synced = self.io.sync_dir(&directory).await;
-            synced.map_err(|error| IoFailure::new("sync", &directory, error))?;
+            self.remove_indexes(&directory, base_offset).await?;
+            sync(&self.io, &directory).await?;
         }
         Ok(())
     }

@@ -12,8 +12,7 @@ use std::sync::Arc;
 
 use super::directory::list;
 use crate::canary::Canary;
-use crate::disk::is_reserve_file;
-use crate::disk::{Ledgers, OfflineLinks};
+use crate::disk::{Ledgers, OfflineLinks, is_reserve_file};
 use crate::error::IoFailure;
 use crate::format::names::{FileStage, PartitionDirectory, SegmentFile, SegmentFileKind};
 use crate::format::partition_metadata;
@@ -93,14 +92,10 @@ pub fn broken_links(io: &Io, dirs: &[PathBuf]) -> Vec<String> {
 
 /// Deletes the temporary copies of linked segments that a crash left in a partition's directory.
 pub(super) async fn remove_unfinished_copies(io: &Io, directory: &Path, files: &[DirEntry]) {
-    let paths = files
-        .iter()
-        .filter(|file| file.name.ends_with(UNSHARED_EXTENSION))
-        .map(|file| directory.join(&file.name));
-    for path in paths.filter(|path| path.extension().is_some_and(|extension| extension == UNSHARED_EXTENSION))
-    {
+    let is_copy = |file: &&DirEntry| Path::new(&file.name).extension() == Some(UNSHARED_EXTENSION.as_ref());
+    for file in files.iter().filter(is_copy) {
         // Ignore errors, because a leftover file only wastes space.
-        let _ = io.unlink(path).await;
+        let _ = io.unlink(directory.join(&file.name)).await;
     }
 }
 

@@ -17,8 +17,7 @@ use crate::error::IoFailure;
 use crate::id::PartitionId;
 use crate::journal::sidecar::{Rewound, Trimmed};
 use crate::log::LogSeed;
-use crate::small_file::sync;
-use crate::small_file::write_file;
+use crate::small_file::{sync, write_file};
 
 const CONSEQUENCE: &str = "Unless another replica has the missing records, their offsets will be assigned again or have other \
                            records, so check the offsets of the groups that read it";
@@ -148,9 +147,8 @@ impl Directory {
         &mut self,
         written: &HashMap<PartitionId, i64>,
     ) -> Result<(), IoFailure> {
-        let is_older = |id: &&PartitionId| self.logs.get(id).is_some_and(|log| log.end() < written[id]);
-        let mut older: Vec<_> =
-            written.keys().filter(is_older).filter(|id| !self.refused.contains_key(id)).copied().collect();
+        let is_older = |id: &&PartitionId| self.served(**id).is_some_and(|log| log.end() < written[id]);
+        let mut older: Vec<_> = written.keys().filter(is_older).copied().collect();
         older.sort_unstable();
         for (log, written) in older.iter().map(|id| (&self.logs[id], written[id])) {
             tracing::warn!(

@@ -54,7 +54,9 @@ use directory::Directory;
 use holding::HeldFiles;
 use topic_ids::TopicIds;
 
+pub(crate) use directory::REFUSED_MARK;
 pub use links::broken_links;
+pub(crate) use takeover::KAFKAS_CHECKPOINTS;
 
 /// What to recover, and for how many shards.
 #[derive(Clone, Debug)]
@@ -192,9 +194,7 @@ pub(crate) async fn recover_as(
     }
     let topic_ids = Rc::new(topic_ids);
     for dir in dirs {
-        match Directory::read(io, dir, Rc::new(options.clone()), handover, Rc::clone(&topic_ids), &links)
-            .await
-        {
+        match Directory::read(io, dir, options, handover, Rc::clone(&topic_ids), &links).await {
             Ok(mut directory) => {
                 directory.is_tiered = is_tiered;
                 directories.push(directory);
@@ -281,7 +281,7 @@ fn duplicate(one: &Path, other: &Path) -> StartError {
 
 /// Whether a partition is offline because its directory and the journal disagree, and not because of damage.
 pub(crate) fn is_conflict(cause: &Corruption) -> bool {
-    cause.is_of_file() && !cause.path.ends_with(directory::REFUSED_MARK)
+    cause.is_of_file() && !cause.path.ends_with(REFUSED_MARK)
 }
 
 /// Why a directory's recovery has failed, with the fix where it is known.

@@ -23,6 +23,7 @@ use crate::io::{DirEntry, PAGE_BYTES};
 use crate::journal::Lane;
 use crate::log::relocation::ARRIVAL_NAME;
 use crate::log::{FileKind, LogPosition, LogSeed, SegmentSeed, Transactions};
+use crate::small_file::sync;
 
 /// A live partition directory.
 pub(super) struct Partition {
@@ -222,8 +223,8 @@ impl Directory {
         let is_anchored = plan.comparison.as_ref().is_some_and(|comparison| comparison.is_anchored);
         let stored =
             plan.stored.as_ref().filter(|_| is_anchored).map(|stored| with_restored(stored, partition));
-        if let Some((stored, anchor)) =
-            stored.as_ref().and_then(|stored| Some((stored, stored.identity.anchor?)))
+        if let Some(stored) = &stored
+            && let Some(anchor) = stored.identity.anchor
         {
             self.anchors.borrow_mut().insert(partition.id, (stored.synced.segment, anchor));
         }
@@ -384,7 +385,7 @@ impl Directory {
     /// Whether a power loss may have left a gap in a log, which then has to end there. That requires a topic
     /// without `durability=disk`. Otherwise the records after a gap are served, as in Kafka.
     pub(super) fn may_have_holes(&self) -> bool {
-        !self.has_later_run() && self.journal_files.iter().any(|file| file.lane == Lane::Cached)
+        !self.has_later_run() && self.last_use.journal_files.iter().any(|file| file.lane == Lane::Cached)
     }
 
     /// Recovers a partition from its own files only, as Kafka would.
@@ -460,12 +461,10 @@ impl Directory {
             unexplained.copied().chain(skipped).filter(|base_offset| !is_in_log(*base_offset)).collect();
         for base_offset in &later {
             self.keep_as_torn(&FileKind::Log.path(&partition.path, *base_offset)).await?;
-            for kind in [FileKind::Index, FileKind::TimeIndex] {
-                self.unlink(&kind.path(&partition.path, *base_offset)).await?;
-            }
+            self.remove_indexes(&partition.path, *base_offset).await?;
         }
         partition.on_disk.retain(|segment| !later.contains(&segment.base_offset));
-        if later.is_empty() { Ok(()) } else { self.sync_partition(&partition.path).await }
+        if later.is_empty() { Ok(()) } else { sync(&self.io, &partition.path).await }
     }
 }
 

@@ -8,15 +8,15 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use super::adopt::corruption;
-use super::checkpoints::Checkpoints;
+use super::checkpoints::{Checkpoints, Stored};
 use super::comparison::{Claim, Fit, Segments, Trust};
 use super::directory::{REFUSED_MARK, list, reason_of_refusal, segments_on_disk};
 use super::spill::spill_files_of;
 use super::survey::Batches;
 use super::topic_ids::TopicIds;
 use crate::batch::StoredBatch;
-use crate::checkpoint::{Checkpoint, PartitionCheckpoint};
-use crate::error::{Corruption, IoFailure, StartError};
+use crate::checkpoint::Checkpoint;
+use crate::error::{Corruption, IoFailure, ReadError, StartError};
 use crate::format::names::{DirectoryStage, PartitionDirectory};
 use crate::handover::Handover;
 use crate::id::PartitionId;
@@ -93,20 +93,12 @@ pub async fn log(
 ) -> Result<Option<LogPreview>, Corruption> {
     match read_log(io, directory, id, depth).await {
         Ok(preview) => Ok(preview),
-        Err(Stop::Corrupt(corruption)) => Err(corruption),
-        Err(Stop::Io(failure)) => {
+        Err(ReadError::Corrupt(corruption)) => Err(corruption),
+        Err(failure) => {
             tracing::debug!("Failed to read {} before recovery: {failure}", directory.display());
             Ok(None)
         }
     }
-}
-
-#[derive(Debug, thiserror::Error)]
-enum Stop {
-    #[error(transparent)]
-    Corrupt(#[from] Corruption),
-    #[error(transparent)]
-    Io(#[from] IoFailure),
 }
 
 async fn read_log(
@@ -114,7 +106,7 @@ async fn read_log(
     directory: &Path,
     id: PartitionId,
     depth: PreviewDepth,
-) -> Result<Option<LogPreview>, Stop> {
+) -> Result<Option<LogPreview>, ReadError> {
     let Some(dir) = directory.parent() else { return Ok(None) };
     let (entries, files) = (list(io, dir)?, list(io, directory)?);
     let has = |name: &str| files.iter().any(|file| file.name == name);
@@ -136,7 +128,7 @@ async fn read_log(
     {
         return Ok(None);
     }
-    let Some(mut preview) = read_segments(io, directory, &files, stored).await? else { return Ok(None) };
+    let Some(mut preview) = read_segments(&segments, stored).await? else { return Ok(None) };
     let is_spilled = spill_files_of(&entries, base.generation).iter().any(|spill| spill.partition == id);
     preview.is_complete = match depth {
         _ if is_spilled => false,
@@ -153,13 +145,9 @@ async fn read_log(
 
 /// Reads the batches up to the checkpoint's synced position. None if there is corruption below the log start
 /// offset, which a real read may or may not hit.
-async fn read_segments(
-    io: &Io,
-    directory: &Path,
-    files: &[DirEntry],
-    stored: &PartitionCheckpoint,
-) -> Result<Option<LogPreview>, Stop> {
-    let mut bases: Vec<i64> = segments_on_disk(files).iter().map(|segment| segment.base_offset).collect();
+async fn read_segments(segments: &Segments, stored: &Stored) -> Result<Option<LogPreview>, ReadError> {
+    let Segments { io, directory, on_disk } = segments;
+    let mut bases: Vec<i64> = on_disk.iter().map(|segment| segment.base_offset).collect();
     bases.retain(|base| *base < stored.synced.segment);
     bases.push(stored.synced.segment);
     let first = bases.partition_point(|base| *base <= stored.log_start).saturating_sub(1);

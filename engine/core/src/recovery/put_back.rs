@@ -5,15 +5,12 @@
 //! matched with a transaction that began in the remote part.
 
 use super::checkpoints::Stored;
-use super::directory::Directory;
+use super::directory::{Directory, live};
 use super::partition::Partition;
 use crate::error::IoFailure;
-use crate::format::names::{FileStage, SegmentFile, SegmentFileKind};
+use crate::format::names::{SegmentFile, SegmentFileKind};
 use crate::io::DirEntry;
-
-fn live(entry: &DirEntry) -> Option<SegmentFile> {
-    SegmentFile::parse(&entry.name).filter(|file| file.stage == FileStage::Live)
-}
+use crate::small_file::sync;
 
 impl Directory {
     /// Renames the files of those segments to `*.torn`, and removes them from `partition`.
@@ -42,7 +39,7 @@ impl Directory {
         for entry in files {
             self.keep_as_torn(&partition.path.join(entry.name)).await?;
         }
-        self.sync_partition(&partition.path).await
+        sync(&self.io, &partition.path).await
     }
 
     /// How many of the first segments must not be served. At least one segment remains.

@@ -238,10 +238,9 @@ impl Directory {
         }
         let may_hide = comparison.may_hide_segments(claim.batches.end.max(stored.synced.offset));
         if !comparison.fit.allows_replay() || held.id.is_aside && (comparison.has_gap || may_hide) {
-            plan.conflict = plan
-                .conflict
-                .take()
-                .or((!held.id.is_aside).then(|| conflict(partition, held, comparison.fit)));
+            if is_conflict {
+                plan.conflict.get_or_insert_with(|| conflict(partition, held, comparison.fit));
+            }
             return Ok(());
         }
         let (end, skipped_from) = (claim.batches.end, comparison.skipped_from);

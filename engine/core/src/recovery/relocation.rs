@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use uuid::Uuid;
 
-use super::directory::{REFUSED_MARK, list, segments_on_disk};
+use super::directory::{REFUSED_MARK, list, rename, segments_on_disk};
 use crate::bounds::CHECKPOINT_BYTES_MAX;
 use crate::checkpoint::{self, PartitionCheckpoint};
 use crate::disk::purge;
@@ -28,8 +28,7 @@ use crate::io::DirEntry;
 use crate::log::relocation::ARRIVAL_NAME;
 use crate::partition_mark::topic_of;
 use crate::reactor::Io;
-use crate::small_file;
-use crate::small_file::{read_file_within, replace_file};
+use crate::small_file::{read_file_within, replace_file, sync};
 
 /// A partition that is to be moved to a log directory.
 pub type Intent = (PartitionId, PathBuf);
@@ -77,45 +76,43 @@ struct Found {
     /// Whether these are all log directories, and none has failed.
     is_all: bool,
     handover: Handover,
+    settled: Settled,
 }
 
 /// Resolves the copies in `dirs`. `is_all` means that there are no other log directories.
 pub(super) async fn settle(io: &Io, dirs: &[&PathBuf], is_all: bool, handover: Handover) -> Settled {
     let mut found = Found { is_all, handover, ..Found::default() };
-    let mut settled = Settled::default();
     for dir in dirs {
         if let Err(failure) = found.scan_directory(io, dir) {
-            found.is_all = false;
-            settled.failed.push((dir.to_path_buf(), failure));
+            found.fail(dir, failure);
         }
     }
     if found.copies.is_empty() {
-        return settled;
+        return found.settled;
     }
-    settled.had_copies = true;
+    found.settled.had_copies = true;
     for dir in dirs {
         // Sync first, so that no decision depends on a rename that is not durable.
-        if let Err(error) = io.sync_dir(dir.as_path()).await {
-            found.is_all = false;
-            settled.failed.push((dir.to_path_buf(), IoFailure::new("sync", dir.as_path(), error)));
+        if let Err(failure) = sync(io, dir).await {
+            found.fail(dir, failure);
         }
     }
     let mut copies = Vec::new();
     for (path, parsed) in std::mem::take(&mut found.copies) {
         match Copy::read(io, path.clone(), &parsed).await {
             Ok(copy) => copies.push(copy),
-            Err(failure) => found.fail(&mut settled, &path, failure),
+            Err(failure) => found.fail(log_dir_of(&path), failure),
         }
     }
     // Of two complete copies, the newer one wins.
     copies.sort_by_key(|copy| std::cmp::Reverse(copy.age()));
     for copy in copies {
-        match found.settle(io, &copy, &mut settled).await {
-            Ok(intent) => settled.intents.extend(intent),
-            Err(failure) => found.fail(&mut settled, &copy.path, failure),
+        match found.settle(io, &copy).await {
+            Ok(intent) => found.settled.intents.extend(intent),
+            Err(failure) => found.fail(log_dir_of(&copy.path), failure),
         }
     }
-    settled
+    found.settled
 }
 
 impl Copy {
@@ -166,18 +163,13 @@ impl Found {
         Ok(())
     }
 
-    /// Takes the log directory of `path` offline, so that no partition that may be in it is created again.
-    fn fail(&mut self, settled: &mut Settled, path: &Path, failure: IoFailure) {
+    /// Takes a log directory offline, so that no partition that may be in it is created again.
+    fn fail(&mut self, dir: &Path, failure: IoFailure) {
         self.is_all = false;
-        settled.failed.push((path.parent().unwrap_or(Path::new(".")).to_path_buf(), failure));
+        self.settled.failed.push((dir.to_path_buf(), failure));
     }
 
-    async fn settle(
-        &mut self,
-        io: &Io,
-        copy: &Copy,
-        settled: &mut Settled,
-    ) -> Result<Option<Intent>, IoFailure> {
+    async fn settle(&mut self, io: &Io, copy: &Copy) -> Result<Option<Intent>, IoFailure> {
         if self.is_live(io, copy).await {
             purge(io, &copy.path).await;
             let dir = copy.path.parent().map(Path::to_path_buf);
@@ -202,9 +194,7 @@ impl Found {
                     "the directory is empty (is the disk mounted?), but may hold partition {}",
                     copy.name
                 );
-                let failure = IoFailure::new("use", &dir, io::Error::other(what));
-                settled.failed.push((dir, failure));
-                self.is_all = false;
+                self.fail(&dir, IoFailure::new("use", &dir, io::Error::other(what)));
             }
         }
         if !self.is_all {
@@ -229,7 +219,12 @@ impl Found {
             );
             replace_file(io, &copy.path.join(REFUSED_MARK), Bytes::from(reason)).await?;
         }
-        put_in_place(io, &copy.path, &live).await?;
+        tracing::info!(
+            "Completing an interrupted partition move: {} becomes the current log",
+            copy.path.display()
+        );
+        rename(io, &copy.path, &live).await?;
+        sync(io, log_dir_of(&copy.path)).await?;
         self.live.entry(copy.name.clone()).or_default().push(live);
         Ok(None)
     }
@@ -263,15 +258,12 @@ async fn keep_as_stray(io: &Io, copy: &Path) -> Result<(), IoFailure> {
         copy.display(),
         stray.display()
     );
-    io.rename(copy, &stray).await.map_err(|error| IoFailure::new("rename", copy, error))?;
-    small_file::sync(io, copy.parent().unwrap_or(Path::new("."))).await
+    rename(io, copy, &stray).await?;
+    sync(io, log_dir_of(copy)).await
 }
 
-async fn put_in_place(io: &Io, copy: &Path, live: &Path) -> Result<(), IoFailure> {
-    tracing::info!("Completing an interrupted partition move: {} becomes the current log", copy.display());
-    io.rename(copy, live).await.map_err(|error| IoFailure::new("rename", copy, error))?;
-    let parent = copy.parent().unwrap_or(Path::new("."));
-    io.sync_dir(parent).await.map_err(|error| IoFailure::new("sync", parent, error))
+fn log_dir_of(copy: &Path) -> &Path {
+    copy.parent().unwrap_or(Path::new("."))
 }
 
 pub(super) async fn read_arrival(io: &Io, path: &Path) -> Result<Arrival, IoFailure> {

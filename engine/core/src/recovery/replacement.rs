@@ -3,11 +3,12 @@
 
 use std::path::Path;
 
-use super::directory::{Directory, list};
+use super::directory::{Directory, list, live, rename};
 use crate::error::IoFailure;
 use crate::format::names::{FileStage, SegmentFile, SegmentFileKind};
 use crate::io::DirEntry;
 use crate::log::{LogSeed, SegmentScan};
+use crate::small_file::{sync, unlink};
 
 impl Directory {
     /// Completes or rolls back a partition's segment swaps, and lists its files again.
@@ -34,9 +35,9 @@ impl Directory {
             }
         }
         for (file, _) in of(FileStage::Cleaned).chain(of(FileStage::Swap)).chain(of(FileStage::Deleted)) {
-            self.unlink(&path.join(file.file_name())).await?;
+            unlink(&self.io, &path.join(file.file_name())).await?;
         }
-        self.sync_partition(path).await?;
+        sync(&self.io, path).await?;
         list(&self.io, path)
     }
 
@@ -63,23 +64,21 @@ impl Directory {
             "Completing an interrupted compaction in {}: replacing segments {base_offset} to {end}",
             path.display()
         );
-        for file in files.iter().filter_map(|file| SegmentFile::parse(&file.name)) {
-            let replaced =
-                file.stage == FileStage::Live && base_offset < file.base_offset && file.base_offset < end;
-            if replaced {
-                self.unlink(&path.join(file.file_name())).await?;
+        for file in files.iter().filter_map(live) {
+            if base_offset < file.base_offset && file.base_offset < end {
+                unlink(&self.io, &path.join(file.file_name())).await?;
             }
         }
         for kind in [SegmentFileKind::OffsetIndex, SegmentFileKind::TimeIndex] {
             let is_there = files.iter().any(|file| SegmentFile::parse(&file.name) == Some(swap(kind)));
             let live = path.join(SegmentFile::live(base_offset, kind).file_name());
             if is_there {
-                self.rename(&path.join(swap(kind).file_name()), &live).await?;
+                rename(&self.io, &path.join(swap(kind).file_name()), &live).await?;
             }
         }
-        self.sync_partition(path).await?;
+        sync(&self.io, path).await?;
         let live = path.join(SegmentFile::live(base_offset, SegmentFileKind::Log).file_name());
-        self.rename(&log, &live).await
+        rename(&self.io, &log, &live).await
     }
 
     /// The offset after the last batch of a compacted segment. None if the segment is incomplete or corrupt.
@@ -93,13 +92,5 @@ impl Directory {
         let mut scan = SegmentScan::open_at(&self.io, log, bytes).await?;
         scan.run(&mut scanned).await?;
         Ok((scan.position == bytes).then_some(scanned.end_offset))
-    }
-
-    async fn rename(&self, from: &Path, to: &Path) -> Result<(), IoFailure> {
-        self.io.rename(from, to).await.map_err(|error| IoFailure::new("rename", from, error))
-    }
-
-    pub(super) async fn sync_partition(&self, path: &Path) -> Result<(), IoFailure> {
-        self.io.sync_dir(path).await.map_err(|error| IoFailure::new("sync", path, error))
     }
 }

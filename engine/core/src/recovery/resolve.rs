@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::checkpoints::Stored;
 use super::comparison::{Claim, Comparison, Fit, Segments, Trust};
 use super::completeness::{LastUse, is_guarded};
-use super::directory::{REFUSED_MARK, list, segments_on_disk};
+use super::directory::{REFUSED_MARK, list, rename, segments_on_disk};
 use super::holding::Held;
 use super::preview;
 use crate::batch::BatchHeader;
@@ -30,8 +30,7 @@ use crate::journal::sidecar::{ACCEPT_LOSS_NAME, Rewound};
 use crate::log::{FileKind, LogPosition, SegmentScan};
 use crate::partition_mark::mark_with_id;
 use crate::reactor::Io;
-use crate::small_file::sync;
-use crate::small_file::{read_file, write_file, write_synced};
+use crate::small_file::{read_file, sync, write_file, write_synced};
 
 /// The pending and resolved conflicts in a broker's log directories.
 #[derive(Debug, Default)]
@@ -324,7 +323,7 @@ struct Changes<'a> {
 
 impl Changes<'_> {
     async fn rename(&mut self, from: &Path, to: PathBuf) -> Result<(), IoFailure> {
-        self.io.rename(from, &to).await.map_err(|error| IoFailure::new("rename", from, error))?;
+        rename(self.io, from, &to).await?;
         sync(self.io, to.parent().unwrap_or(Path::new("."))).await?;
         self.done.push(Change::Renamed { from: from.to_path_buf(), to });
         Ok(())
@@ -399,13 +398,10 @@ impl Changes<'_> {
         // Rename the last segment first, so that the remaining files are always a prefix of the log.
         names.sort_by(|one, other| other.cmp(one));
         for name in names {
-            self.rename(
-                &directory.join(&name),
-                directory.join(format!("{name}.{:08x}.aside", suffix.as_fields().0)),
-            )
-            .await?;
+            let aside = directory.join(format!("{name}.{:08x}.aside", suffix.as_fields().0));
+            self.rename(&directory.join(&name), aside).await?;
         }
-        self.io.rename(&copy, &segment).await.map_err(|error| IoFailure::new("rename", &copy, error))?;
+        rename(self.io, &copy, &segment).await?;
         self.done.push(Change::Created(segment));
         sync(self.io, directory).await
     }

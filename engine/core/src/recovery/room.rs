@@ -3,8 +3,7 @@
 use std::path::Path;
 
 use crate::bounds::DISK_RESERVE_BYTES;
-use crate::disk::is_reserve_file;
-use crate::disk::purge;
+use crate::disk::{is_reserve_file, purge};
 use crate::format::names::{DirectoryStage, PartitionDirectory};
 use crate::io::DirEntry;
 use crate::journal::JournalFileId;

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use super::directory::{Directory, REFUSED_MARK, REFUSED_SUFFIX};
+use super::directory::{Directory, REFUSED_MARK, REFUSED_SUFFIX, rename};
 use crate::checkpoint::{self, Checkpoint, Encoder};
 use crate::disk::FailedMark;
 use crate::error::{IoFailure, StartError};
@@ -16,7 +16,7 @@ use crate::journal::JournalFileId;
 use crate::log::relocation::ARRIVAL_NAME;
 use crate::log::{FileKind, Log, LogIdentity, LogPosition, LogSeed};
 use crate::remote_part;
-use crate::small_file::replace_file;
+use crate::small_file::{replace_file, sync, unlink};
 use crate::torn;
 use crate::volume::VolumeSeed;
 
@@ -102,19 +102,17 @@ impl Directory {
             let base_offset = segment.base_offset;
             let is_kept = self.distrusted()
                 || base_offset >= log.end() && !self.is_blank(&log.directory(), segment).await?;
-            for kind in [FileKind::Log, FileKind::Index, FileKind::TimeIndex] {
-                let path = kind.path(&log.directory(), base_offset);
-                if is_kept && kind == FileKind::Log {
-                    self.keep_as_torn(&path).await?;
-                } else {
-                    self.unlink(&path).await?;
-                }
-                removed = true;
+            let path = FileKind::Log.path(&log.directory(), base_offset);
+            if is_kept {
+                self.keep_as_torn(&path).await?;
+            } else {
+                unlink(&self.io, &path).await?;
             }
+            self.remove_indexes(&log.directory(), base_offset).await?;
+            removed = true;
         }
         if removed {
-            let synced = self.io.sync_dir(log.directory()).await;
-            synced.map_err(|error| IoFailure::new("sync", log.directory(), error))?;
+            sync(&self.io, &log.directory()).await?;
         }
         Ok(())
     }
@@ -161,19 +159,19 @@ impl Directory {
             self.keep_torn_journals().await?;
         }
         for name in &self.stale_names {
-            self.remove(name).await?;
+            unlink(&self.io, &self.path.join(name)).await?;
             // No checkpoint has an offline partition, so an arrival file that a power loss brings back would apply again.
             if let Some(directory) = name.strip_suffix(ARRIVAL_NAME) {
-                self.sync_partition(&self.path.join(directory.trim_end_matches('/'))).await?;
+                sync(&self.io, &self.path.join(directory.trim_end_matches('/'))).await?;
             }
         }
-        let files: Vec<_> =
-            self.journal_files.iter().copied().filter(|file| !self.torn_journals.contains(file)).collect();
-        let (kept, dropped) = reusable(&files, shards);
+        let files = self.last_use.journal_files.iter().filter(|file| !self.torn_journals.contains(file));
+        // Keep the files that one of the new shards can reuse.
+        let (kept, dropped): (Vec<JournalFileId>, _) = files.partition(|file| file.shard.0 < shards);
         for file in dropped {
-            self.remove(&file.file_name()).await?;
+            unlink(&self.io, &self.path.join(file.file_name())).await?;
         }
-        self.io.sync_dir(&self.path).await.map_err(|error| IoFailure::new("sync", &self.path, error))?;
+        sync(&self.io, &self.path).await?;
         self.guard().await?;
         let logs = self.seeds();
         let journal_files = if keep_old { Vec::new() } else { kept };
@@ -231,7 +229,7 @@ impl Directory {
     /// Renames the journals and spill files to keep them, because they may have the only copy of a corrupt
     /// partition's records.
     async fn keep_evidence(&self) -> Result<(), StartError> {
-        let journals = self.journal_files.iter().map(|file| {
+        let journals = self.last_use.journal_files.iter().map(|file| {
             let name = file.file_name();
             (name.clone(), format!("{name}.{}{REFUSED_SUFFIX}", self.generation))
         });
@@ -240,7 +238,7 @@ impl Directory {
         for (name, kept) in journals.chain(spills) {
             let (from, to) = (self.path.join(name), self.path.join(kept));
             tracing::warn!("Renaming {} to {} to keep it for inspection", from.display(), to.display());
-            self.io.rename(&from, &to).await.map_err(|error| IoFailure::new("rename", &from, error))?;
+            rename(&self.io, &from, &to).await?;
         }
         Ok(())
     }
@@ -250,7 +248,7 @@ impl Directory {
             let name = file.file_name();
             let (from, to) =
                 (self.path.join(&name), self.path.join(format!("{name}.{}.torn", self.generation)));
-            self.io.rename(&from, &to).await.map_err(|error| IoFailure::new("rename", &from, error))?;
+            rename(&self.io, &from, &to).await?;
         }
         if let Some(file) = self.torn_journals.first() {
             tracing::warn!(
@@ -265,10 +263,6 @@ impl Directory {
         Ok(())
     }
 
-    async fn remove(&self, name: &str) -> Result<(), IoFailure> {
-        self.unlink(&self.path.join(name)).await
-    }
-
     pub(super) async fn keep_as_torn(&self, path: &Path) -> Result<(), IoFailure> {
         let kept = torn::keep(&self.io, path).await?;
         tracing::warn!(
@@ -280,8 +274,9 @@ impl Directory {
         Ok(())
     }
 
-    pub(super) async fn unlink(&self, path: &Path) -> Result<(), IoFailure> {
-        crate::small_file::unlink(&self.io, path).await
+    pub(super) async fn remove_indexes(&self, directory: &Path, base_offset: i64) -> Result<(), IoFailure> {
+        unlink(&self.io, &FileKind::Index.path(directory, base_offset)).await?;
+        unlink(&self.io, &FileKind::TimeIndex.path(directory, base_offset)).await
     }
 
     fn seeds(&self) -> Vec<LogSeed> {
@@ -292,9 +287,4 @@ impl Directory {
         }
         seeds
     }
-}
-
-/// Splits the journal files into those that one of `shards` shards can reuse, and the rest.
-fn reusable(files: &[JournalFileId], shards: u16) -> (Vec<JournalFileId>, Vec<JournalFileId>) {
-    files.iter().partition(|file| file.shard.0 < shards)
 }

@@ -40,15 +40,10 @@ impl Directory {
                     Err(damage) => damage,
                 }
             } else if self.distrusted() {
-                corruption(
-                    &path,
-                    0,
-                    spill.start,
-                    format!(
-                        "offset gap: the log ends at offset {}, but this spill file starts later",
-                        log.end()
-                    ),
-                )
+                let end = log.end();
+                let what =
+                    format!("offset gap: the log ends at offset {end}, but this spill file starts later");
+                corruption(&path, 0, spill.start, what)
             } else {
                 continue;
             };

@@ -104,7 +104,7 @@ impl Batches {
 
     /// Whether any of these batches starts within the offsets of `header`.
     pub fn overlaps(&self, header: &BatchHeader) -> bool {
-        let at = self.sorted.partition_point(|(base_offset, _)| *base_offset < header.base_offset);
+        let at = self.count_below(header.base_offset);
         self.sorted.get(at).is_some_and(|(base_offset, _)| *base_offset <= header.last_offset)
     }
 
@@ -175,9 +175,9 @@ impl Directory {
         let batches: Rc<RefCell<HashMap<PartitionId, Batches>>> = Rc::default();
         let newest = Rc::new(Cell::new(0));
         let mut groups: BTreeMap<_, Vec<JournalFileId>> = BTreeMap::new();
-        self.journal_files
-            .iter()
-            .for_each(|file| groups.entry((file.lane, file.shard)).or_default().push(*file));
+        for file in &self.last_use.journal_files {
+            groups.entry((file.lane, file.shard)).or_default().push(*file);
+        }
         for ((lane, shard), files) in groups {
             let (generation, needed) = (self.generation, self.needed(shard, lane));
             let (floors, found, seen) = (Rc::clone(&survey.floors), Rc::clone(&batches), Rc::clone(&newest));

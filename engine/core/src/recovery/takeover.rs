@@ -6,6 +6,7 @@
 use std::path::Path;
 
 use super::checkpoints::Checkpoints;
+use super::directory::rename;
 use crate::checkpoint::BASE_NAME;
 use crate::error::IoFailure;
 use crate::format::clean_shutdown;
@@ -18,8 +19,7 @@ use crate::journal::JournalFileId;
 use crate::journal::sidecar::Expected;
 use crate::journal::spill::SpillFileId;
 use crate::reactor::Io;
-use crate::small_file;
-use crate::small_file::read_file;
+use crate::small_file::{read_file, sync, unlink};
 
 /// The suffix of journal and spill files that a run of Kafka has made obsolete, and that may hold records
 /// which no segment has.
@@ -27,7 +27,7 @@ pub(super) const STALE_SUFFIX: &str = ".stale";
 
 /// Kafka's offset checkpoint files, which Thalweg deletes at startup and writes at a clean shutdown. They
 /// have no topic ids, so after a crash Kafka would apply them to a topic that was recreated since.
-pub(super) const KAFKAS_CHECKPOINTS: [&str; 4] =
+pub(crate) const KAFKAS_CHECKPOINTS: [&str; 4] =
     [RECOVERY_POINT_FILE_NAME, HIGH_WATERMARK_FILE_NAME, LOG_START_FILE_NAME, CLEANER_FILE_NAME];
 
 /// Takes the directory over. Returns whether its entries may have changed.
@@ -98,21 +98,21 @@ fn report(dir: &Path, was_clean: bool) {
 /// a crash in between decides the same. Running checkpoints are ignored without it.
 async fn discard(io: &Io, dir: &Path, entries: &[DirEntry], was_clean: bool) -> Result<(), IoFailure> {
     for entry in entries.iter().filter(|entry| Expected::parse(&entry.name).is_some()) {
-        small_file::unlink(io, &dir.join(&entry.name)).await?;
+        unlink(io, &dir.join(&entry.name)).await?;
     }
-    small_file::sync(io, dir).await?;
+    sync(io, dir).await?;
     let holds_records =
         |name: &str| JournalFileId::parse(name).is_some() || SpillFileId::parse(name).is_some();
     for entry in entries.iter().filter(|entry| holds_records(&entry.name)) {
         let path = dir.join(&entry.name);
         if was_clean {
-            small_file::unlink(io, &path).await?;
+            unlink(io, &path).await?;
         } else {
             let kept = dir.join(format!("{}{STALE_SUFFIX}", entry.name));
-            io.rename(&path, kept).await.map_err(|error| IoFailure::new("rename", &path, error))?;
+            rename(io, &path, &kept).await?;
         }
     }
-    small_file::sync(io, dir).await?;
-    small_file::unlink(io, &dir.join(BASE_NAME)).await?;
-    small_file::sync(io, dir).await
+    sync(io, dir).await?;
+    unlink(io, &dir.join(BASE_NAME)).await?;
+    sync(io, dir).await
 }

@@ -22,7 +22,7 @@ use super::directory::{Directory, is_ignored_directory, list, segments_on_disk};
 use super::preview::FoundPartition;
 use crate::disk::purge;
 use crate::error::StartError;
-use crate::format::names::{DirectoryStage, FileStage, PartitionDirectory, SegmentFile, SegmentFileKind};
+use crate::format::names::{DirectoryStage, PartitionDirectory};
 use crate::format::topic_id;
 use crate::handover::{Handover, METADATA_LOG_NAME};
 use crate::id::{METADATA_TOPIC_ID, PartitionId};
@@ -218,10 +218,7 @@ impl Directory {
         files: &[DirEntry],
     ) -> Result<Option<Uuid>, StartError> {
         let TopicId { stored, id } = self.topic_ids.take(&self.io, path, &parsed.topic).await?;
-        let has_segment = files.iter().any(|entry| {
-            let file = SegmentFile::parse(&entry.name);
-            file.is_some_and(|file| file.kind == SegmentFileKind::Log && file.stage == FileStage::Live)
-        });
+        let has_segment = !segments_on_disk(files).is_empty();
         let is_known = || self.checkpoints.knows(PartitionId { topic: id, index: parsed.partition });
         if stored.is_none() && !has_segment && !is_known() {
             match is_unmarked(files) {
