@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
 
-use super::report::{Report, Severity};
-use super::source;
+use super::report::Report;
 use crate::checkpoint::{self, BASE_NAME, Checkpoint, PartitionCheckpoint};
 use crate::id::{PartitionId, ShardId, TopicPartition};
 use crate::log::{Anchor, LogIdentity};
@@ -51,13 +50,9 @@ impl Checkpoints {
             let found = read(&dir.join(names.get(name)?), report);
             is_damaged |= found.is_none();
             let (mut checkpoint, identities) = found?;
-            let anchors = identities
-                .into_iter()
-                .flatten()
-                .map(|identity| identity.anchor)
-                .chain(std::iter::repeat(None));
-            let entries: Vec<_> =
-                std::mem::take(&mut checkpoint.partitions).into_iter().zip(anchors).collect();
+            let mut anchors = identities.into_iter().flatten().map(|identity| identity.anchor);
+            let entries = std::mem::take(&mut checkpoint.partitions).into_iter();
+            let entries: Vec<_> = entries.map(|entry| (entry, anchors.next().flatten())).collect();
             Some((checkpoint, entries))
         };
         let (base, of_base) = read(BASE_NAME).unzip();
@@ -66,9 +61,8 @@ impl Checkpoints {
             names.iter().filter_map(|name| name.strip_prefix(BASE_NAME)?.strip_prefix('.')?.parse().ok())
         {
             if let Some((it, entries)) = read(&checkpoint::running_name(shard))
-                && base
-                    .as_ref()
-                    .is_some_and(|base| (base.journal, base.generation) == (it.journal, it.generation))
+                && let Some(base) = &base
+                && (base.journal, base.generation) == (it.journal, it.generation)
             {
                 running.insert(ShardId(shard), it);
                 of_running.extend(entries);
@@ -94,6 +88,10 @@ impl Checkpoints {
         Checkpoints { shutdown, base, running, is_damaged, partitions, anchors }
     }
 
+    pub fn is_crash(&self) -> bool {
+        self.shutdown == Shutdown::Crash
+    }
+
     pub fn is_clean(&self) -> bool {
         matches!(self.shutdown, Shutdown::Clean | Shutdown::Foreign { is_clean: true })
     }
@@ -101,8 +99,6 @@ impl Checkpoints {
 
 /// Reads a checkpoint file. If it is unusable, reports why and returns None.
 pub(super) fn read(path: &Path, report: &mut Report<'_>) -> Option<(Checkpoint, Option<Vec<LogIdentity>>)> {
-    let bytes = report.read(path, source::read(path))?;
-    checkpoint::decode_with_identities(&bytes)
-        .map_err(|fault| report.file(Severity::Damaged, path, fault))
-        .ok()
+    let bytes = report.read_file(path)?;
+    checkpoint::decode_with_identities(&bytes).map_err(|fault| report.damaged(path, fault)).ok()
 }

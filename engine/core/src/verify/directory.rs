@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 
-use super::checkpoints::{Checkpoints, Shutdown, Traces};
+use super::checkpoints::{Checkpoints, Traces};
 use super::journal::Journals;
 use super::offsets::Offsets;
 use super::partition::{Partition, check_batches};
@@ -63,11 +63,7 @@ impl LogDir {
     /// Verifies this log directory. `all` has all of the broker's log directories, including this one.
     pub fn verify(&self, all: &[LogDir], report: &mut Report<'_>) {
         if !self.checkpoints.is_clean() {
-            report.file(
-                Severity::Repairable,
-                &self.path,
-                "the last shutdown was not clean, so a start runs recovery",
-            );
+            report.repairable(&self.path, "the last shutdown was not clean, so a start runs recovery");
         }
         let journals = Journals::verify(self, all, report);
         for (name, directory) in &self.partitions {
@@ -82,6 +78,11 @@ impl LogDir {
         is_stopped(&self.path, report);
     }
 
+    /// The entries whose names `parse` accepts.
+    pub fn entries<T>(&self, parse: fn(&str) -> Option<T>) -> impl Iterator<Item = T> {
+        self.names.iter().filter_map(move |name| parse(name))
+    }
+
     pub fn has_partition(&self, name: &TopicPartition) -> bool {
         self.partitions.iter().any(|(own, _)| own == name)
     }
@@ -90,12 +91,8 @@ impl LogDir {
     /// sequence after that, per lane.
     pub fn removed(&self) -> HashMap<PartitionId, [u64; 2]> {
         let generation = self.checkpoints.base.as_ref().map(|base| base.generation);
-        let mut tombstones: Vec<_> = self
-            .names
-            .iter()
-            .filter_map(|name| Tombstone::parse(name))
-            .filter(|it| Some(it.generation) == generation)
-            .collect();
+        let mut tombstones: Vec<_> =
+            self.entries(Tombstone::parse).filter(|it| Some(it.generation) == generation).collect();
         tombstones.sort_by_key(|it| it.below);
         tombstones.into_iter().map(|it| (it.partition, it.below)).collect()
     }
@@ -106,9 +103,7 @@ impl LogDir {
             self.checkpoints.partitions.keys().chain(self.offsets.partitions()).collect();
         // A partition that is deleted, stray or moving has a suffix.
         let renamed: BTreeSet<_> = self
-            .names
-            .iter()
-            .filter_map(|name| PartitionDirectory::parse(name))
+            .entries(PartitionDirectory::parse)
             .filter(|it| it.stage != DirectoryStage::Live)
             .map(|it| TopicPartition { topic: it.topic, partition: it.partition })
             .collect();
@@ -125,9 +120,9 @@ impl LogDir {
                 self.offsets.log_start(name).unwrap_or(0),
                 self.offsets.recovery_point(name).unwrap_or(0),
             ));
-            if self.checkpoints.shutdown == Shutdown::Crash {
+            if self.checkpoints.is_crash() {
                 let what = "the last checkpoint has this partition. Unless it was deleted or moved since, its directory is missing";
-                report.file(Severity::Repairable, &path, what);
+                report.repairable(&path, what);
             } else {
                 let what = "the partition's directory is missing. If it was moved, verify all log directories together";
                 report.records(Severity::Damaged, &path, (start, Some(end)), what);
@@ -148,16 +143,10 @@ fn partition_in(dir: &Path, name: &str) -> Option<TopicPartition> {
 }
 
 fn traces(dir: &Path, names: &BTreeSet<String>, report: &mut Report<'_>) -> Traces {
-    let mut read = |name: &str| {
-        let path = dir.join(names.get(name)?);
-        report.read(&path, source::read(&path))
-    };
+    let mut read = |name: &str| report.read_file(&dir.join(names.get(name)?));
     let (marker, meta) = (read(clean_shutdown::FILE_NAME), read(meta_properties::FILE_NAME));
-    let decoded = meta.as_deref().map(meta_properties::decode).transpose();
-    let decoded = decoded
-        .map_err(|fault| report.file(Severity::Damaged, &dir.join(meta_properties::FILE_NAME), fault))
-        .ok()
-        .flatten();
+    let damaged = |fault| report.damaged(&dir.join(meta_properties::FILE_NAME), fault);
+    let decoded = meta.as_deref().and_then(|meta| meta_properties::decode(meta).map_err(damaged).ok());
     // Under ZooKeeper, Kafka writes a date comment into the file at each startup, and Thalweg removes it.
     let has_date_comment = decoded.is_some_and(|it| it.version == MetaVersion::ZooKeeper)
         && meta.is_some_and(|it| meta_properties::has_date_comment(&it));

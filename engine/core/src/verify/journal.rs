@@ -67,25 +67,22 @@ pub(super) struct Journals<'a> {
 type Found = (CommitHeader, usize, u64);
 
 impl<'a> Journals<'a> {
+    fn empty(dir: &'a LogDir) -> Journals<'a> {
+        Journals { dir, stored: HashMap::new(), removed: HashMap::new(), journaled: HashMap::new() }
+    }
+
     pub fn verify(dir: &'a LogDir, all: &[LogDir], report: &mut Report<'_>) -> Journals<'a> {
         let stored = dir.checkpoints.partitions.values().map(|stored| (stored.id, stored)).collect();
-        let mut journals = Journals { dir, stored, removed: dir.removed(), journaled: HashMap::new() };
+        let mut journals = Journals { stored, removed: dir.removed(), ..Journals::empty(dir) };
         let mut groups: BTreeMap<_, Vec<PathBuf>> = BTreeMap::new();
-        for file in dir.names.iter().filter_map(|name| JournalFileId::parse(name)) {
+        for file in dir.entries(JournalFileId::parse) {
             groups.entry((file.shard, file.lane)).or_default().push(dir.path.join(file.file_name()));
         }
         for ((shard, lane), files) in groups {
             journals.journal(shard, lane, &files, report);
         }
-        if let Some(base) =
-            dir.checkpoints.base.as_ref().filter(|_| dir.checkpoints.shutdown == Shutdown::Crash)
-        {
-            for spill in dir
-                .names
-                .iter()
-                .filter_map(|name| SpillFileId::parse(name))
-                .filter(|it| it.generation == base.generation)
-            {
+        if let Some(base) = dir.checkpoints.base.as_ref().filter(|_| dir.checkpoints.is_crash()) {
+            for spill in dir.entries(SpillFileId::parse).filter(|it| it.generation == base.generation) {
                 let path = dir.path.join(spill.file_name());
                 let chain = Source::open(&path).map(|source| Chain::new(source, base.journal, 0));
                 let read = chain
@@ -93,7 +90,7 @@ impl<'a> Journals<'a> {
                 report.read(&path, read);
             }
         }
-        for held in dir.names.iter().filter_map(|name| HeldId::parse(name)) {
+        for held in dir.entries(HeldId::parse) {
             let read = journals.held_file(held, |name| all.iter().any(|dir| dir.has_partition(name)), report);
             report.read(&dir.path.join(held.file_name()), read);
         }
@@ -121,7 +118,7 @@ impl<'a> Journals<'a> {
             None if checkpoints.is_damaged || checkpoints.is_clean() => newest.id.generation,
             _ => {
                 let what = format!("it has commit {}, and the {BASE_NAME} of that run is missing", newest.id);
-                return report.file(Severity::Damaged, &files[file], what);
+                return report.damaged(&files[file], what);
             }
         };
         commits.retain(|(header, ..)| header.id.generation == generation);
@@ -134,12 +131,8 @@ impl<'a> Journals<'a> {
             (Shutdown::Crash, None) => 1,
             _ => u64::MAX,
         };
-        let attested = commits
-            .iter()
-            .map(|(header, ..)| header.durable_sequence())
-            .max()
-            .filter(|_| lane == Lane::Durable)
-            .unwrap_or(0);
+        let durable = commits.iter().map(|(header, ..)| header.durable_sequence());
+        let attested = if lane == Lane::Durable { durable.max().unwrap_or(0) } else { 0 };
         if !checkpoints.is_damaged {
             check_chain(&commits, needed, attested, files, report);
         }
@@ -150,14 +143,8 @@ impl<'a> Journals<'a> {
             let read = Source::open(path).and_then(|mut source| {
                 for (header, _, position) in run {
                     if let Ok(commit) = commit_at(&mut source, *position, header.journal)? {
-                        self.payloads(
-                            &mut source,
-                            path,
-                            &commit,
-                            Some(lane),
-                            header.id.sequence <= attested,
-                            report,
-                        )?;
+                        let is_attested = header.id.sequence <= attested;
+                        self.payloads(&mut source, path, &commit, Some(lane), is_attested, report)?;
                     }
                 }
                 Ok(())
@@ -181,18 +168,11 @@ impl<'a> Journals<'a> {
             (decode_header(page), self.dir.checkpoints.base.as_ref().map(|base| base.journal));
         // A crash can interrupt a file's creation, and nothing syncs the cached lane.
         if own.is_none() && lane == Lane::Durable && !is_zero(page) {
-            report.file(Severity::Damaged, path, "the header page does not match its checksum");
+            report.damaged(path, "the header page does not match its checksum");
         }
-        let is_crash = self.dir.checkpoints.shutdown == Shutdown::Crash;
-        if own.zip(expected).is_some_and(|(own, expected)| own != expected)
-            && is_crash
-            && lane == Lane::Durable
-        {
-            report.file(
-                Severity::Repairable,
-                path,
-                format!("it belongs to another {BASE_NAME}, and a start ignores it"),
-            );
+        let is_foreign = own.zip(expected).is_some_and(|(own, expected)| own != expected);
+        if is_foreign && self.dir.checkpoints.is_crash() && lane == Lane::Durable {
+            report.repairable(path, format!("it belongs to another {BASE_NAME}, and a start ignores it"));
         }
         let Some(journal) = expected.or(own) else { return Ok(()) };
         let mut position = FIRST_COMMIT;
@@ -222,13 +202,9 @@ impl<'a> Journals<'a> {
         for placed @ (entry, range) in &commit.entries {
             let stored = self.stored.get(&entry.partition);
             // A truncation or removal makes a partition's earlier entries obsolete.
-            let floors = stored
-                .map(|it| it.truncated_below())
-                .into_iter()
-                .chain(self.removed.get(&entry.partition).copied());
-            if floors
-                .zip(lane.into_iter().cycle())
-                .any(|(below, lane)| commit.header.id.sequence < below[lane.index()])
+            let floors = [stored.map(|it| it.truncated_below()), self.removed.get(&entry.partition).copied()];
+            if let Some(lane) = lane
+                && floors.iter().flatten().any(|below| commit.header.id.sequence < below[lane.index()])
             {
                 continue;
             }
@@ -247,18 +223,14 @@ impl<'a> Journals<'a> {
             );
             let offsets = (entry.base_offset, Some(entry.last_offset().saturating_add(1)));
             if stored.is_some_and(|stored| entry.last_offset() < stored.synced.offset) {
-                report.file(Severity::Repairable, path, format!("{what}. The segments have it already"));
+                report.repairable(path, format!("{what}. The segments have it already"));
             } else if is_attested || fault.is_bit_flip {
                 report.records(Severity::Damaged, path, offsets, what);
                 // Count the batch as present, so that it is not reported again as a gap.
                 self.journaled.entry(entry.partition).or_default().add(entry, false);
             } else {
-                report.records(
-                    Severity::Repairable,
-                    path,
-                    offsets,
-                    format!("{what}. A crash interrupted its write, and a start skips it"),
-                );
+                let what = format!("{what}. A crash interrupted its write, and a start skips it");
+                report.records(Severity::Repairable, path, offsets, what);
             }
         }
         Ok(())
@@ -284,12 +256,8 @@ impl<'a> Journals<'a> {
                 Err(why) => break why,
             }
         };
-        report.records(
-            Severity::Damaged,
-            path,
-            (end, expected_end),
-            format!("byte {}: {why}", chain.position),
-        );
+        let what = format!("byte {}: {why}", chain.position);
+        report.records(Severity::Damaged, path, (end, expected_end), what);
         Ok(())
     }
 
@@ -304,26 +272,16 @@ impl<'a> Journals<'a> {
         let Some((head, chain)) = open_held(&path, report)? else { return Ok(()) };
         let Some(stored) = head.partitions.first() else { return Ok(()) };
         // Track its batches separately, because they do not continue the partition's current log.
-        let mut held = Journals {
-            dir: self.dir,
-            stored: HashMap::new(),
-            removed: HashMap::new(),
-            journaled: HashMap::new(),
-        };
-        held.chain(chain, &path, (stored.synced.offset, None), report)?;
+        Journals::empty(self.dir).chain(chain, &path, (stored.synced.offset, None), report)?;
         let name =
             if stored.name.topic.is_empty() { id.partition.to_string() } else { stored.name.to_string() };
         if id.is_aside {
-            report.file(
-                Severity::Repairable,
-                &path,
-                format!("it keeps records of {name} that are not served"),
-            );
+            report.repairable(&path, format!("it keeps records of {name} that are not served"));
         } else if stored.name.topic.is_empty() || is_present(&stored.name) {
             let what = format!(
                 "a start applies these records of {name}, or keeps the partition offline. `thalweg recover` shows which"
             );
-            report.file(Severity::Repairable, &path, what);
+            report.repairable(&path, what);
         } else {
             let what = format!(
                 "{name} is offline, because its directory is missing. Put it back, or run `thalweg recover`"
@@ -336,15 +294,10 @@ impl<'a> Journals<'a> {
     /// Reports missing journal files. A broker lists the files that it uses in the names of empty marker files.
     fn check_missing(&self, report: &mut Report<'_>) {
         let generation = self.dir.checkpoints.base.as_ref().map_or(0, |base| base.generation);
-        let expected = self
-            .dir
-            .names
-            .iter()
-            .filter_map(|name| Expected::parse(name))
-            .filter(|it| it.generation >= generation);
+        let expected = self.dir.entries(Expected::parse).filter(|it| it.generation >= generation);
         for name in expected.map(|it| it.file.file_name()).filter(|name| !self.dir.names.contains(name)) {
             let what = "the journal file is missing, and may have held acknowledged records. Put it back, or run `thalweg recover`";
-            report.file(Severity::Damaged, &self.dir.path.join(name), what);
+            report.damaged(&self.dir.path.join(name), what);
         }
     }
 }
@@ -359,14 +312,14 @@ fn check_chain(commits: &[Found], needed: u64, attested: u64, files: &[PathBuf],
                 "commits {expected} to {} before byte {position} are damaged or missing",
                 sequence - 1
             );
-            report.file(Severity::Damaged, &files[*file], what);
+            report.damaged(&files[*file], what);
         } else if sequence == expected
             && attested > 0
             && previous_crc.is_some_and(|crc| crc != header.previous_crc)
         {
             let what =
                 format!("commit {} at byte {position} does not continue the previous commit", header.id);
-            report.file(Severity::Damaged, &files[*file], what);
+            report.damaged(&files[*file], what);
         }
         (expected, previous_crc) = (sequence.saturating_add(1), Some(header.crc));
     }

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use super::report::{Report, Severity};
-use super::source;
+use super::report::Report;
 use crate::checkpoint::PartitionCheckpoint;
 use crate::format::offset_checkpoint::{
-    self, CLEANER_FILE_NAME, HIGH_WATERMARK_FILE_NAME, LOG_START_FILE_NAME, RECOVERY_POINT_FILE_NAME,
+    self, CLEANER_FILE_NAME, LOG_START_FILE_NAME, RECOVERY_POINT_FILE_NAME,
 };
 use crate::id::TopicPartition;
+use crate::recovery::KAFKAS_CHECKPOINTS;
 
 const DELETE: &str = "No record is damaged. Delete the file";
 
@@ -23,14 +23,9 @@ pub(super) struct Offsets {
 impl Offsets {
     pub fn read(dir: &Path, names: &BTreeSet<String>, are_final: bool, report: &mut Report<'_>) -> Offsets {
         let mut files = BTreeMap::new();
-        for name in
-            [RECOVERY_POINT_FILE_NAME, HIGH_WATERMARK_FILE_NAME, LOG_START_FILE_NAME, CLEANER_FILE_NAME]
-        {
+        for name in KAFKAS_CHECKPOINTS.into_iter().filter(|name| names.contains(*name)) {
             let path = dir.join(name);
-            let Some(bytes) = names.contains(name).then(|| report.read(&path, source::read(&path))).flatten()
-            else {
-                continue;
-            };
+            let Some(bytes) = report.read_file(&path) else { continue };
             match offset_checkpoint::decode(&bytes) {
                 Ok(entries) => {
                     let entries = entries
@@ -38,7 +33,7 @@ impl Offsets {
                         .map(|it| (TopicPartition { topic: it.topic, partition: it.partition }, it.offset));
                     files.insert(name, entries.collect());
                 }
-                Err(fault) => report.file(Severity::Damaged, &path, format!("{fault}. {DELETE}")),
+                Err(fault) => report.damaged(&path, format!("{fault}. {DELETE}")),
             }
         }
         Offsets { dir: dir.to_owned(), files, are_final }
@@ -90,7 +85,7 @@ impl Offsets {
                 _ if offset > end => format!("{name} has offset {offset}, but its log ends at {end}"),
                 _ => continue,
             };
-            report.file(Severity::Damaged, &self.dir.join(file), format!("{what}. {DELETE}"));
+            report.damaged(&self.dir.join(file), format!("{what}. {DELETE}"));
         }
     }
 }

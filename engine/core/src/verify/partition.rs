@@ -22,9 +22,8 @@ use crate::format::offset_checkpoint::RECOVERY_POINT_FILE_NAME;
 use crate::format::{Malformed, epoch_checkpoint, partition_metadata, snapshot, topic_id};
 use crate::id::{PartitionId, TopicPartition};
 use crate::log::relocation::ARRIVAL_NAME;
-use crate::log::{EpochHistory, EpochStart};
-
-const REFUSED_MARK: &str = "thalweg.refused";
+use crate::log::{EpochHistory, EpochStart, FileKind};
+use crate::recovery::REFUSED_MARK;
 
 /// The internal topics, which are always compacted.
 const COMPACTED_TOPICS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
@@ -50,8 +49,7 @@ impl<'a> Partition<'a> {
         let names = report.read(&path, source::list(&path))?;
         let files = names.iter().filter_map(|name| SegmentFile::parse(name)).collect();
         let mut partition = Partition { dir, path, name, names, files, topic_id: None, stored: None };
-        partition.topic_id =
-            partition.decode(partition_metadata::FILE_NAME, partition_metadata::decode, report);
+        partition.topic_id = partition.read_topic_id(report);
         partition.stored = partition.find_checkpoint(report);
         Some(partition)
     }
@@ -62,15 +60,10 @@ impl<'a> Partition<'a> {
         PartitionId { topic, index: self.name.partition }
     }
 
-    fn decode<T, E: std::fmt::Display>(
-        &self,
-        name: &str,
-        decode: fn(&[u8]) -> Result<T, E>,
-        report: &mut Report<'_>,
-    ) -> Option<T> {
-        let path = self.path.join(self.names.get(name)?);
-        let bytes = report.read(&path, source::read(&path))?;
-        decode(&bytes).map_err(|fault| report.file(Severity::Damaged, &path, fault)).ok()
+    fn read_topic_id(&self, report: &mut Report<'_>) -> Option<Uuid> {
+        let path = self.path.join(self.names.get(partition_metadata::FILE_NAME)?);
+        let bytes = report.read_file(&path)?;
+        partition_metadata::decode(&bytes).map_err(|fault| report.damaged(&path, fault)).ok()
     }
 
     fn find_checkpoint(&self, report: &mut Report<'_>) -> Option<PartitionCheckpoint> {
@@ -79,7 +72,7 @@ impl<'a> Partition<'a> {
         let stored = named.filter(|stored| match self.topic_id {
             Some(topic_id) => topic_id == stored.id.topic,
             None => {
-                self.dir.checkpoints.shutdown != Shutdown::Crash
+                !self.dir.checkpoints.is_crash()
                     || !self.files.is_empty()
                     || !self.dir.removed().contains_key(&stored.id)
             }
@@ -90,16 +83,14 @@ impl<'a> Partition<'a> {
         {
             let what =
                 format!("the topic id differs from {} in {BASE_NAME}", topic_id::format(other.id.topic));
-            report.file(Severity::Damaged, &self.path.join(partition_metadata::FILE_NAME), what);
+            report.damaged(&self.path.join(partition_metadata::FILE_NAME), what);
         }
-        let arrival = self
-            .names
-            .contains(ARRIVAL_NAME)
-            .then(|| checkpoints::read(&self.path.join(ARRIVAL_NAME), report));
-        let arrival = arrival.flatten().and_then(|(arrival, _)| arrival.partitions.into_iter().next());
+        let arrival =
+            self.names.get(ARRIVAL_NAME).and_then(|name| checkpoints::read(&self.path.join(name), report));
+        let arrival = arrival.and_then(|(arrival, _)| arrival.partitions.into_iter().next());
         // If the partition was moved away and back, the newer entry is the one with more moves.
         arrival
-            .filter(|_| self.dir.checkpoints.shutdown == Shutdown::Crash)
+            .filter(|_| self.dir.checkpoints.is_crash())
             .into_iter()
             .chain(stored.cloned())
             .max_by_key(|it| it.moves)
@@ -110,12 +101,12 @@ impl<'a> Partition<'a> {
         let damaged_before = report.summary.damaged;
         if self.names.contains(REFUSED_MARK) {
             let path = self.path.join(REFUSED_MARK);
-            let reason = report.read(&path, source::read(&path)).unwrap_or_default();
+            let reason = report.read_file(&path).unwrap_or_default();
             let what = format!(
                 "an earlier start took the partition offline: {}",
                 String::from_utf8_lossy(&reason).trim()
             );
-            report.file(Severity::Damaged, &path, what);
+            report.damaged(&path, what);
         }
         let mut expected = self.expected();
         expected.journaled = journals.of(self.id()).cloned().unwrap_or_default();
@@ -151,13 +142,9 @@ impl<'a> Partition<'a> {
         let last = segments.last().map_or(&self.path, |(_, path)| path);
         let end = self.finish(walk, last);
         self.check_snapshots(report);
-        if report.summary.damaged == damaged_before && self.dir.checkpoints.shutdown != Shutdown::Crash {
-            self.dir.offsets.check(
-                &self.name,
-                end,
-                self.stored.as_ref().filter(|stored| stored.synced.offset == end),
-                report,
-            );
+        if report.summary.damaged == damaged_before && !self.dir.checkpoints.is_crash() {
+            let stored = self.stored.as_ref().filter(|stored| stored.synced.offset == end);
+            self.dir.offsets.check(&self.name, end, stored, report);
         }
     }
 
@@ -193,32 +180,19 @@ impl<'a> Partition<'a> {
 
     fn expected(&self) -> Expected {
         let offsets = &self.dir.offsets;
-        let is_index =
-            |file: &&SegmentFile| file.kind == SegmentFileKind::OffsetIndex && file.stage == FileStage::Live;
         let is_orphan = |base: &i64| !self.has(*base, SegmentFileKind::Log) && self.is_clean();
-        let orphans =
-            self.files.iter().filter(is_index).map(|file| file.base_offset).filter(is_orphan).collect();
+        let orphans = self.live(SegmentFileKind::OffsetIndex).filter(is_orphan).collect();
         let (log_start, end) = match &self.stored {
             Some(stored) => (stored.log_start, Some((stored.synced.offset, BASE_NAME))),
-            None if self.dir.checkpoints.shutdown == Shutdown::Crash => (0, None),
+            None if self.dir.checkpoints.is_crash() => (0, None),
             None => {
                 let end = offsets.recovery_point(&self.name).map(|end| (end, RECOVERY_POINT_FILE_NAME));
-                (
-                    offsets
-                        .log_start(&self.name)
-                        .filter(|start| end.is_none_or(|(end, _)| *start <= end))
-                        .unwrap_or(0),
-                    end,
-                )
+                let is_in_log = |start: &i64| end.is_none_or(|(end, _)| *start <= end);
+                (offsets.log_start(&self.name).filter(is_in_log).unwrap_or(0), end)
             }
         };
         // Without a checkpoint, closed segments count as synced, as in recovery.
-        let last = self
-            .files
-            .iter()
-            .rfind(|file| file.kind == SegmentFileKind::Log)
-            .map_or(0, |file| file.base_offset);
-        let unknown = if self.dir.checkpoints.shutdown == Shutdown::Crash { 0 } else { last };
+        let unknown = if self.dir.checkpoints.is_crash() { 0 } else { self.last_base_offset() };
         let unsynced_from = if self.is_clean() { i64::MAX } else { end.map_or(unknown, |(end, _)| end) };
         // A partition that has just been moved here may have an outdated entry from before it was moved away.
         let stored = self.stored.as_ref().filter(|_| !self.names.contains(ARRIVAL_NAME));
@@ -232,6 +206,16 @@ impl<'a> Partition<'a> {
 
     fn has(&self, base_offset: i64, kind: SegmentFileKind) -> bool {
         self.files.contains(&SegmentFile::live(base_offset, kind))
+    }
+
+    /// The base offsets of the live files of one kind, in order.
+    fn live(&self, kind: SegmentFileKind) -> impl Iterator<Item = i64> {
+        let live = self.files.iter().filter(move |file| file.kind == kind && file.stage == FileStage::Live);
+        live.map(|file| file.base_offset)
+    }
+
+    fn last_base_offset(&self) -> i64 {
+        self.files.iter().rfind(|file| file.kind == SegmentFileKind::Log).map_or(0, |file| file.base_offset)
     }
 
     fn compaction(&self) -> Compaction {
@@ -262,11 +246,7 @@ impl<'a> Partition<'a> {
             .map_or(i64::MAX, |file| file.base_offset);
         for swap in logs(FileStage::Swap).filter(|file| file.base_offset < undecided) {
             let path = self.path.join(swap.file_name());
-            report.file(
-                Severity::Repairable,
-                &path,
-                "a compaction was interrupted, and a start completes it",
-            );
+            report.repairable(&path, "a compaction was interrupted, and a start completes it");
             let end = end_of(&path, swap.base_offset).max(swap.base_offset.saturating_add(1));
             segments.retain(|(base_offset, _)| !(swap.base_offset..end).contains(base_offset));
             segments.push((swap.base_offset, path));
@@ -307,7 +287,7 @@ impl<'a> Partition<'a> {
         for kind in
             missing.into_iter().filter(|_| is_synced && segment.metadata().is_ok_and(|file| file.len() > 0))
         {
-            report.file(Severity::Repairable, &path(kind), "the file is missing, and the broker rebuilds it");
+            report.repairable(&path(kind), "the file is missing, and the broker rebuilds it");
         }
         let open = |kind| match kind {
             SegmentFileKind::OffsetIndex => Index::of_offsets(&path(kind), base_offset),
@@ -319,33 +299,20 @@ impl<'a> Partition<'a> {
     fn transactions(&self, expected: &Expected, report: &mut Report<'_>) -> Transactions {
         let checkpointed = self.stored.as_ref().map_or(&[][..], |stored| &stored.aborted);
         let mut transactions = Transactions::new(&self.path, expected.log_start, checkpointed);
-        let is_index = |file: &&SegmentFile| {
-            file.kind == SegmentFileKind::TransactionIndex && file.stage == FileStage::Live
-        };
-        for file in self.files.iter().filter(is_index) {
+        for base_offset in self.live(SegmentFileKind::TransactionIndex) {
             // Kafka appends to the index of its active segment in place.
-            let is_active = !self
-                .files
-                .iter()
-                .any(|next| next.kind == SegmentFileKind::Log && next.base_offset > file.base_offset);
+            let is_active = base_offset >= self.last_base_offset();
             let may_be_torn =
                 is_active && self.dir.checkpoints.shutdown == Shutdown::Foreign { is_clean: false };
-            transactions.load(
-                file.base_offset,
-                if may_be_torn { Severity::Repairable } else { Severity::Damaged },
-                report,
-            );
+            let severity = if may_be_torn { Severity::Repairable } else { Severity::Damaged };
+            transactions.load(base_offset, severity, report);
         }
         transactions
     }
 
     fn epochs(&self, report: &mut Report<'_>) -> Epochs {
         let path = self.path.join(epoch_checkpoint::FILE_NAME);
-        let bytes = self
-            .names
-            .contains(epoch_checkpoint::FILE_NAME)
-            .then(|| report.read(&path, source::read(&path)))
-            .flatten();
+        let bytes = self.names.get(epoch_checkpoint::FILE_NAME).and_then(|_| report.read_file(&path));
         let listed = bytes.and_then(|bytes| {
             let decoded = epoch_checkpoint::decode(&bytes);
             decoded.map_err(|fault| report_derived(&path, &bytes, &fault, report)).ok()
@@ -364,23 +331,16 @@ impl<'a> Partition<'a> {
             && self.has(stored.synced.segment, SegmentFileKind::Log)
             && stored.synced.position > 0;
         if is_current && !listed.is_empty() && listed != stored.epochs.starts() {
-            report.file(
-                Severity::Damaged,
-                &path,
-                format!("the leader epochs differ from those in {BASE_NAME}. {REBUILD}"),
-            );
+            report.damaged(&path, format!("the leader epochs differ from those in {BASE_NAME}. {REBUILD}"));
         }
         Epochs::new(stored.epochs.clone(), BASE_NAME)
     }
 
     /// Verifies the producer snapshots, and the snapshots of Kafka's metadata log.
     fn check_snapshots(&self, report: &mut Report<'_>) {
-        let is_snapshot = |file: &&SegmentFile| {
-            file.kind == SegmentFileKind::ProducerSnapshot && file.stage == FileStage::Live
-        };
-        for file in self.files.iter().filter(is_snapshot) {
-            let path = self.path.join(file.file_name());
-            let Some(bytes) = report.read(&path, source::read(&path)) else { continue };
+        for offset in self.live(SegmentFileKind::ProducerSnapshot) {
+            let path = FileKind::Snapshot.path(&self.path, offset);
+            let Some(bytes) = report.read_file(&path) else { continue };
             if let Err(fault) = snapshot::decode(&bytes) {
                 report_derived(&path, &bytes, &fault, report);
             }
@@ -396,13 +356,9 @@ impl<'a> Partition<'a> {
 /// tear one at any time.
 fn report_derived(path: &Path, bytes: &[u8], fault: &Malformed, report: &mut Report<'_>) {
     if bytes.len().is_multiple_of(SECTOR_BYTES) || bytes.chunks(SECTOR_BYTES).any(is_zero) {
-        report.file(
-            Severity::Repairable,
-            path,
-            "a crash left the file incomplete, and the broker does not need it",
-        );
+        report.repairable(path, "a crash left the file incomplete, and the broker does not need it");
     } else {
-        report.file(Severity::Damaged, path, format!("{fault}. {REBUILD}"));
+        report.damaged(path, format!("{fault}. {REBUILD}"));
     }
 }
 
@@ -412,16 +368,12 @@ pub(super) fn check_batches(path: &Path, report: &mut Report<'_>) {
         while let Some(piece) = reader.next()? {
             match piece {
                 Piece::Batch(batch) => report.count_batch(batch.header.total_bytes),
-                Piece::Invalid(invalid) => report.file(
-                    Severity::Damaged,
-                    path,
-                    format!("byte {}: {}", invalid.bytes.start, invalid.why),
-                ),
-                Piece::Zeros(from) => report.file(
-                    Severity::Damaged,
-                    path,
-                    format!("the file has only zeros from byte {from} on"),
-                ),
+                Piece::Invalid(invalid) => {
+                    report.damaged(path, format!("byte {}: {}", invalid.bytes.start, invalid.why))
+                }
+                Piece::Zeros(from) => {
+                    report.damaged(path, format!("the file has only zeros from byte {from} on"))
+                }
             }
         }
         Ok(())

@@ -71,6 +71,14 @@ impl<'a> Report<'a> {
         self.add(Finding { severity, path: path.to_owned(), offsets: None, what: what.to_string() });
     }
 
+    pub fn damaged(&mut self, path: &Path, what: impl fmt::Display) {
+        self.file(Severity::Damaged, path, what);
+    }
+
+    pub fn repairable(&mut self, path: &Path, what: impl fmt::Display) {
+        self.file(Severity::Repairable, path, what);
+    }
+
     /// Reports a finding about the offsets from `start` up to `end`, exclusive, if that is known.
     pub fn records(
         &mut self,
@@ -92,11 +100,7 @@ impl<'a> Report<'a> {
         };
         match path.read_link() {
             Ok(target) if error.kind() == io::ErrorKind::NotFound => {
-                self.file(
-                    Severity::Damaged,
-                    path,
-                    format!("the link's target {} does not exist", target.display()),
-                );
+                self.damaged(path, format!("the link's target {} does not exist", target.display()));
             }
             _ => {
                 let is_medium = error.raw_os_error() == Some(nix::libc::EIO);
@@ -105,6 +109,11 @@ impl<'a> Report<'a> {
             }
         }
         None
+    }
+
+    /// Reads a whole file, or reports the error and returns None.
+    pub fn read_file(&mut self, path: &Path) -> Option<Vec<u8>> {
+        self.read(path, super::source::read(path))
     }
 
     pub fn count_batch(&mut self, bytes: usize) {

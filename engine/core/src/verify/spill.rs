@@ -6,7 +6,7 @@ use std::path::Path;
 use uuid::Uuid;
 
 use super::commits::{Commit, commit_at};
-use super::report::{Report, Severity};
+use super::report::Report;
 use super::source::Source;
 use crate::bounds::CHECKPOINT_BYTES_MAX;
 use crate::checkpoint::{self, Checkpoint};
@@ -51,9 +51,7 @@ pub(super) fn open_held(path: &Path, report: &mut Report<'_>) -> io::Result<Opti
     let length = source.bytes(0, LENGTH_BYTES)?.first_chunk().map_or(0, |length| u32::from_le_bytes(*length));
     let length = u64::from(length).min(CHECKPOINT_BYTES_MAX) as usize;
     let decoded = checkpoint::decode(source.bytes(LENGTH_BYTES as u64, length)?);
-    let head = decoded.map_err(|fault| {
-        report.file(Severity::Damaged, path, format!("its checkpoint is invalid at {fault}"))
-    });
+    let head = decoded.map_err(|fault| report.damaged(path, format!("its checkpoint is invalid at {fault}")));
     Ok(head.ok().map(|head| {
         let chain =
             Chain::new(source, head.journal, (LENGTH_BYTES + length).next_multiple_of(PAGE_BYTES) as u64);

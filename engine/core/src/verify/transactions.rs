@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 
 use super::report::{REBUILD, Report, Severity};
 use super::segment::Batch;
-use super::source;
-use crate::format::names::{SegmentFile, SegmentFileKind};
+use crate::format::names::FileKind;
 use crate::format::transaction_index::{self, AbortedTransaction};
 
+#[derive(Default)]
 pub(super) struct Transactions {
     directory: PathBuf,
     log_start: i64,
@@ -34,13 +34,10 @@ impl Transactions {
         Transactions {
             directory: directory.to_owned(),
             log_start,
-            entries: BTreeMap::new(),
             checkpointed: checkpointed.iter().map(|aborted| aborted.last_offset).collect(),
-            files: BTreeSet::new(),
-            reported: BTreeSet::new(),
-            open: HashMap::new(),
             complete_from: i64::MAX,
             end: -1,
+            ..Transactions::default()
         }
     }
 
@@ -48,7 +45,7 @@ impl Transactions {
     pub fn load(&mut self, base_offset: i64, severity: Severity, report: &mut Report<'_>) {
         let path = self.path(base_offset);
         self.files.insert(base_offset);
-        let decoded = report.read(&path, source::read(&path)).map(|bytes| transaction_index::decode(&bytes));
+        let decoded = report.read_file(&path).map(|bytes| transaction_index::decode(&bytes));
         match decoded {
             Some(Ok(entries)) => self
                 .entries
@@ -99,11 +96,7 @@ impl Transactions {
             let what = format!("it lacks the aborted transaction at offsets {first} to {offset}");
             self.fault(segment, Severity::Damaged, &what, report);
         } else if self.reported.insert(segment) {
-            report.file(
-                Severity::Repairable,
-                &self.path(segment),
-                "the file is missing, and the broker rebuilds it",
-            );
+            report.repairable(&self.path(segment), "the file is missing, and the broker rebuilds it");
         }
     }
 
@@ -142,12 +135,8 @@ impl Transactions {
     /// Reports entries beyond the log end. Call it after the last batch of a fully synced log.
     pub fn finish(&mut self, end: i64, report: &mut Report<'_>) {
         for (offset, (_, file)) in self.entries.split_off(&end) {
-            self.fault(
-                file,
-                Severity::Damaged,
-                &format!("it has offset {offset}, beyond the end of the log"),
-                report,
-            );
+            let what = format!("it has offset {offset}, beyond the end of the log");
+            self.fault(file, Severity::Damaged, &what, report);
         }
     }
 
@@ -158,6 +147,6 @@ impl Transactions {
     }
 
     fn path(&self, base_offset: i64) -> PathBuf {
-        self.directory.join(SegmentFile::live(base_offset, SegmentFileKind::TransactionIndex).file_name())
+        FileKind::TransactionIndex.path(&self.directory, base_offset)
     }
 }

@@ -71,14 +71,10 @@ impl Walk<'_, '_> {
             match index.finish(segment.next_offset.is_some()) {
                 Err(Fault::Io(error)) => drop(self.report.read::<()>(&path, Err(error))),
                 Err(Fault::Wrong(what)) if is_synced => {
-                    self.report.file(Severity::Damaged, &path, format!("{what}. {REBUILD}"))
+                    self.report.damaged(&path, format!("{what}. {REBUILD}"))
                 }
                 Err(Fault::Empty) if is_synced => {
-                    self.report.file(
-                        Severity::Repairable,
-                        &path,
-                        "the file is empty, and the broker rebuilds it",
-                    );
+                    self.report.repairable(&path, "the file is empty, and the broker rebuilds it");
                 }
                 // After a crash, recovery does not use the indexes of segments that were still being written.
                 _ => (),
@@ -205,11 +201,7 @@ impl Walk<'_, '_> {
             }
         }
         if end.is_some_and(|end| end > self.end && end <= self.expected.log_start) {
-            self.report.file(
-                Severity::Repairable,
-                &segment.path,
-                format!("{what}. Their records were deleted before"),
-            );
+            self.report.repairable(&segment.path, format!("{what}. Their records were deleted before"));
         } else {
             self.report.records(Severity::Damaged, &segment.path, (self.end, end), what);
         }
@@ -233,7 +225,7 @@ impl Walk<'_, '_> {
             "a crash left an incomplete write at byte {position}, offset {} ({why}). A start replaces it from the journal or truncates it",
             self.end
         );
-        self.report.file(Severity::Repairable, segment, what);
+        self.report.repairable(segment, what);
         self.is_torn = true;
     }
 
