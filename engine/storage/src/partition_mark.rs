@@ -14,7 +14,7 @@ use crate::format::{Malformed, partition_metadata, topic_id};
 use crate::io::DirEntry;
 use crate::log::FileKind;
 use crate::reactor::Io;
-use crate::small_file::{read_file, replace_file, write_synced};
+use crate::small_file::{read_file, replace_file, sync, write_synced};
 
 /// The topic id in a partition's directory, if there is one.
 ///
@@ -63,8 +63,4 @@ pub async fn unmark(io: &Io, directory: &Path) -> Result<(), IoFailure> {
 pub fn is_unmarked(entries: &[DirEntry]) -> bool {
     let unfinished = |name: &str| name.strip_suffix(".tmp") == Some(partition_metadata::FILE_NAME);
     entries.iter().all(|entry| unfinished(&entry.name))
-}
-
-async fn sync(io: &Io, directory: &Path) -> Result<(), IoFailure> {
-    io.sync_dir(directory).await.map_err(|error| IoFailure::new("sync", directory, error))
 }

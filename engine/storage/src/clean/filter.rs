@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use thalweg_protocol::batch::{
     ATTRIBUTE_CODEC_MASK, ATTRIBUTE_DELETE_HORIZON, ATTRIBUTES_AT, BASE_TIMESTAMP_AT, BatchView, COUNT_AT,
-    Codec, MAX_TIMESTAMP_AT, NO_TIMESTAMP, Record, RecordError, Records, TimestampType,
+    MAX_TIMESTAMP_AT, NO_TIMESTAMP, Record, RecordError, Records, TimestampType,
 };
 use thalweg_protocol::varint;
 
@@ -21,7 +21,8 @@ use crate::log::BatchHeaderBytes;
 pub(super) struct Rules<'a> {
     pub map: &'a OffsetMap,
     pub now_ms: i64,
-    pub delete_retention_ms: u64,
+    /// The delete horizon that this pass sets: `delete.retention.ms` after `now_ms`.
+    pub horizon_ms: i64,
 }
 
 /// Finds the records of a batch that are retained. It works in steps, so that the caller can yield to other tasks.
@@ -113,8 +114,7 @@ impl<'a> RecordFilter<'a> {
         if self.kept_count == self.count && !sets_horizon {
             return Retained::Whole;
         }
-        let retention_ms = i64::try_from(rules.delete_retention_ms).unwrap_or(i64::MAX);
-        let new_base = sets_horizon.then(|| rules.now_ms.saturating_add(retention_ms));
+        let new_base = sets_horizon.then_some(rules.horizon_ms);
         let body = match new_base {
             None => self.kept.iter().flat_map(|range| &self.body[range.clone()]).copied().collect(),
             Some(base) => self.rebased(base),
@@ -158,13 +158,6 @@ impl<'a> RecordFilter<'a> {
     }
 }
 
-impl Part {
-    /// Builds the batch from `body`, which must be compressed with the codec that the header names.
-    pub fn seal(self, body: &[u8]) -> Vec<u8> {
-        self.header.seal(body)
-    }
-}
-
 /// An empty batch to replace `view`. It preserves the batch's offsets and its producer's last sequence.
 pub(super) fn emptied(view: &BatchView<'_>) -> Vec<u8> {
     let mut header = BatchHeaderBytes::of(view);
@@ -184,11 +177,6 @@ pub(super) fn with_horizon(view: BatchView<'_>, at_ms: i64) -> Vec<u8> {
     header.put(BASE_TIMESTAMP_AT, &at_ms.to_be_bytes());
     header.put(ATTRIBUTES_AT, &(view.attributes() | ATTRIBUTE_DELETE_HORIZON).to_be_bytes());
     header.seal(&body)
-}
-
-/// The batch's codec. An unknown codec makes the batch uncleanable.
-pub(super) fn cleanable_codec(view: &BatchView<'_>) -> Result<Codec, String> {
-    view.codec().ok_or_else(|| "a batch has an unknown compression codec".into())
 }
 
 /// The delete horizon: the time from which the batch's tombstones, or its transaction marker, may be removed.
@@ -225,7 +213,7 @@ mod tests {
 
     fn filter_batch(batch: &[u8], map: &OffsetMap, now_ms: i64) -> Retained {
         let view = BatchView::parse(batch).unwrap();
-        let rules = Rules { map, now_ms, delete_retention_ms: 1_000 };
+        let rules = Rules { map, now_ms, horizon_ms: now_ms + 1_000 };
         let mut filter = RecordFilter::new(view, view.body());
         while filter.step(&rules, 1).unwrap() {}
         filter.finish(&rules)
@@ -234,7 +222,7 @@ mod tests {
     fn sealed(kept: Retained) -> Vec<u8> {
         let Retained::Part(part) = kept else { panic!("{kept:?}") };
         let body = part.body.clone();
-        part.seal(&body)
+        part.header.seal(&body)
     }
 
     fn records(batch: &[u8]) -> Vec<(i64, i64, Option<Vec<u8>>)> {

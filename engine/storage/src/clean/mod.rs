@@ -21,8 +21,7 @@ mod transactions;
 use std::time::Duration;
 
 pub use offset_map::OffsetMap;
-pub(crate) use pass::CleanError;
-pub(crate) use pass::clean;
+pub(crate) use pass::{CleanError, clean};
 pub use range::Range;
 
 /// The log cleaner's settings (`log.cleaner.*`).

@@ -1,26 +1,21 @@
 //! One compaction pass over a log: builds the offset map of the dirty records, then rewrites the segments
 //! without the superseded ones.
 
-use std::borrow::Cow;
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use thalweg_protocol::batch::{BatchView, Codec, Records};
 use thalweg_protocol::message_set::Messages;
 
 use super::CleanerOptions;
-use super::filter::{RecordFilter, Retained, Rules, cleanable_codec, emptied, horizon, with_horizon};
+use super::filter::{RecordFilter, Retained, Rules, emptied, horizon, with_horizon};
 use super::offset_map::OffsetMap;
 use super::range::Range;
 use super::segment::{CleanedWriter, SegmentReader};
 use super::transactions::CleanedTransactions;
 use crate::bounds::{BATCH_BYTES_MAX, CLEAN_DISK_SPACE_RETRY, CLEAN_DISK_SPACE_TIMEOUT, CLEAN_SLICE_BYTES};
 use crate::error::{Corruption, IoFailure, ReadError};
-use crate::log::Throttle;
-use crate::log::{
-    Log, Replacement, SegmentInfo, compress, compress_batch, decompress, first_batch, is_legacy_format,
-};
+use crate::log::{Log, Replacement, SegmentInfo, Throttle, compress, compress_batch, is_legacy_format};
 use crate::reactor::sync::Latch;
 
 /// Why a pass did not complete.
@@ -77,11 +72,9 @@ pub(crate) async fn clean(
     pass.build_offset_map(range, &mut map).await?;
     // Cap the end at the range, because the offset deltas in records come from the client and may be too large.
     let end = (map.latest() + 1).min(range.end);
-    let rules = Rules {
-        map: &map,
-        now_ms: io.wall_clock_ms(),
-        delete_retention_ms: log.options().delete_retention_ms,
-    };
+    let now_ms = io.wall_clock_ms();
+    let retention_ms = i64::try_from(log.options().delete_retention_ms).unwrap_or(i64::MAX);
+    let rules = Rules { map: &map, now_ms, horizon_ms: now_ms.saturating_add(retention_ms) };
     for group in range.groups(log, end) {
         pass.clean_group(&group, &rules).await?;
     }
@@ -123,13 +116,13 @@ impl Pass<'_> {
         for segment in range.segments.iter().filter(|segment| segment.next_offset > range.first_dirty) {
             let mut reader = SegmentReader::open(self.log, *segment).await?;
             while let Some(stored) = reader.next(&mut self.throttle).await? {
-                let batch = self.current(&reader, &stored).await?;
+                let batch = reader.current(&stored).await?;
                 let Ok(view) = BatchView::parse(&batch) else { panic!("a batch that was just checked") };
                 if view.last_offset() < range.first_dirty {
                     continue;
                 }
-                let body = self.unpacked(&reader, &view).await?;
-                if !self.add_to_offset_map(&reader, &view, body.as_deref(), range.first_dirty, map).await? {
+                let body = reader.unpacked(&view).await?;
+                if !self.add_to_offset_map(&reader, &view, &body, range.first_dirty, map).await? {
                     return Ok(());
                 }
                 map.note(view.last_offset());
@@ -144,14 +137,14 @@ impl Pass<'_> {
         &mut self,
         reader: &SegmentReader,
         view: &BatchView<'_>,
-        body: Option<&[u8]>,
+        body: &[u8],
         first_dirty: i64,
         map: &mut OffsetMap,
     ) -> Result<bool, CleanError> {
         if view.is_control() || self.transactions.is_aborted(view) {
             return Ok(true);
         }
-        let mut records = Records::new(body.unwrap_or(view.body()), view.count());
+        let mut records = Records::new(body, view.count());
         let mut turned = 0;
         while let Some(record) = records.next() {
             let record = record.map_err(|error| reader.damage(error.to_string()))?;
@@ -171,31 +164,6 @@ impl Pass<'_> {
         Ok(true)
     }
 
-    /// The stored batch in format 2, up-converted if an older Kafka wrote it.
-    async fn current<'s>(
-        &self,
-        reader: &SegmentReader,
-        stored: &'s [u8],
-    ) -> Result<Cow<'s, [u8]>, CleanError> {
-        let batch = first_batch(self.log.io(), stored).await.map_err(|what| reader.damage(what))?;
-        Ok(batch.0)
-    }
-
-    /// The decompressed records of a batch. None if it is not compressed.
-    async fn unpacked(
-        &mut self,
-        reader: &SegmentReader,
-        view: &BatchView<'_>,
-    ) -> Result<Option<Vec<u8>>, CleanError> {
-        match cleanable_codec(view).map_err(|what| reader.damage(what))? {
-            Codec::None => Ok(None),
-            codec => {
-                let unpacked = decompress(self.log.io(), codec, view.body()).await;
-                unpacked.map(Some).map_err(|what| reader.damage(what))
-            }
-        }
-    }
-
     /// Rewrites a group of segments as one. A single segment from which nothing is removed stays as it is.
     async fn clean_group(&mut self, group: &[SegmentInfo], rules: &Rules<'_>) -> Result<(), CleanError> {
         let Some(first) = group.first() else { return Ok(()) };
@@ -206,8 +174,7 @@ impl Pass<'_> {
         let Some(mut writer) = CleanedWriter::create(self.log, first.base_offset).await? else {
             return Err(CleanError::Interrupted);
         };
-        let outcome = self.rewrite(group, rules, &mut writer).await;
-        let outcome = match outcome {
+        let outcome = match self.rewrite(group, rules, &mut writer).await {
             Ok(changed) if changed || group.len() > 1 => self.put_in_place(group, writer, before).await,
             Ok(_) => {
                 self.log.discard_cleaned(first.base_offset).await;
@@ -226,13 +193,9 @@ impl Pass<'_> {
     async fn wait_for_disk_space(&self, bytes: u64) -> Result<bool, CleanError> {
         let io = self.log.io();
         let has_room = || self.log.disk_space().fits_above_reserve(bytes);
-        let until = io.now().after(if self.cleaned.bytes_before > 0 {
-            CLEAN_DISK_SPACE_TIMEOUT
-        } else {
-            Duration::ZERO
-        });
+        let until = io.now().after(CLEAN_DISK_SPACE_TIMEOUT);
         while !has_room() {
-            if io.now() >= until {
+            if io.now() >= until || self.cleaned.bytes_before == 0 {
                 return Ok(false);
             }
             io.sleep(CLEAN_DISK_SPACE_RETRY).await;
@@ -278,7 +241,7 @@ impl Pass<'_> {
         for segment in group {
             let mut reader = SegmentReader::open(self.log, *segment).await?;
             while let Some(batch) = reader.next(&mut self.throttle).await? {
-                let current = self.current(&reader, &batch).await?;
+                let current = reader.current(&batch).await?;
                 let Ok(view) = BatchView::parse(&current) else { panic!("a batch that was just checked") };
                 let keeps_sequence = last_of_producer.get(&view.producer_id()) == Some(&view.last_offset());
                 let left = self.filter_batch(&reader, &batch, &view, rules, keeps_sequence).await?;
@@ -314,8 +277,8 @@ impl Pass<'_> {
             let left = if is_empty { batch.clone() } else { emptied(view).into() };
             return Ok(keeps_sequence.then_some(left));
         }
-        let body = self.unpacked(reader, view).await?;
-        let mut filter = RecordFilter::new(*view, body.as_deref().unwrap_or(view.body()));
+        let body = reader.unpacked(view).await?;
+        let mut filter = RecordFilter::new(*view, &body);
         while filter.step(rules, CLEAN_SLICE_BYTES).map_err(|error| reader.damage(error.to_string()))? {
             self.turn(CLEAN_SLICE_BYTES).await?;
         }
@@ -328,7 +291,7 @@ impl Pass<'_> {
         };
         let codec = view.codec().unwrap_or(Codec::None);
         let body = compress(self.log.io(), codec, &part.body).await.map_err(|what| reader.damage(what))?;
-        let mut left = part.seal(&body);
+        let mut left = part.header.seal(&body);
         if let Some(codec) = codec_of_old(batch) {
             left = compress_batch(self.log.io(), &left, codec).await.map_err(|what| reader.damage(what))?;
         }
@@ -336,9 +299,7 @@ impl Pass<'_> {
         // maximum batch size.
         Ok(Some(if left.len() > BATCH_BYTES_MAX.max(batch.len()) { batch.clone() } else { left.into() }))
     }
-}
 
-impl Pass<'_> {
     /// Filters a control batch, and returns None if it is removed.
     fn filter_marker(
         &mut self,
@@ -352,10 +313,7 @@ impl Pass<'_> {
             return Some(batch.clone());
         }
         match horizon(view) {
-            None => {
-                let retention_ms = i64::try_from(rules.delete_retention_ms).unwrap_or(i64::MAX);
-                Some(with_horizon(*view, rules.now_ms.saturating_add(retention_ms)).into())
-            }
+            None => Some(with_horizon(*view, rules.horizon_ms).into()),
             Some(at_ms) if at_ms > rules.now_ms => Some(batch.clone()),
             Some(_) => {
                 self.transactions.drop_marker(view);

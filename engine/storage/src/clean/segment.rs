@@ -1,10 +1,11 @@
 //! The cleaner's segment reader and writer. They work batch by batch, and bypass the caches that consumers share.
 
+use std::borrow::Cow;
 use std::path::PathBuf;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use thalweg_protocol::batch::HEADER_BYTES;
+use thalweg_protocol::batch::{BatchView, Codec, HEADER_BYTES};
 
 use super::pass::CleanError;
 use crate::batch::BatchHeader;
@@ -13,8 +14,9 @@ use crate::disk::DiskSpace;
 use crate::error::{Corruption, IoFailure};
 use crate::format::segment_index::{BatchSpan, IndexBytes, IndexLimits, SegmentIndexer};
 use crate::io::{AlignedBuf, PAGE_BYTES};
-use crate::log::Throttle;
-use crate::log::{CleanedSegment, FileKind, Log, SegmentInfo, check_memory};
+use crate::log::{
+    CleanedSegment, FileKind, Log, SegmentInfo, Throttle, check_memory, decompress, first_batch,
+};
 use crate::reactor::File;
 
 /// Reads a closed segment's batches. It checks their CRCs, and checks the fields that no CRC covers against the log.
@@ -127,6 +129,22 @@ impl SegmentReader {
         let read = read.map_err(|error| IoFailure::new("read", &self.path, error))?;
         self.window = buf.freeze().slice(..read);
         Ok(())
+    }
+
+    /// The stored batch in format 2, up-converted if an older Kafka wrote it.
+    pub async fn current<'s>(&self, stored: &'s [u8]) -> Result<Cow<'s, [u8]>, CleanError> {
+        let batch = first_batch(self.log.io(), stored).await.map_err(|what| self.damage(what))?;
+        Ok(batch.0)
+    }
+
+    /// The decompressed records of a batch. An unknown codec makes the batch uncleanable.
+    pub async fn unpacked<'b>(&self, view: &BatchView<'b>) -> Result<Cow<'b, [u8]>, CleanError> {
+        let body = match view.codec() {
+            None => Err("a batch has an unknown compression codec".into()),
+            Some(Codec::None) => Ok(Cow::Borrowed(view.body())),
+            Some(codec) => decompress(self.log.io(), codec, view.body()).await.map(Cow::Owned),
+        };
+        body.map_err(|what| self.damage(what))
     }
 
     pub fn damage(&self, what: String) -> CleanError {

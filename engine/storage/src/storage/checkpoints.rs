@@ -238,6 +238,19 @@ impl Storage {
         done
     }
 
+    /// An unclean checkpoint of this run on `volume`, without partitions.
+    pub(super) fn checkpoint_head(&self, volume: &Volume) -> Checkpoint {
+        Checkpoint {
+            journal: volume.journal_id(),
+            generation: volume.generation(),
+            shards: self.shards,
+            leader_epoch: self.leader_epoch,
+            clean: false,
+            needed: [0, 0],
+            partitions: Vec::new(),
+        }
+    }
+
     /// Encodes a checkpoint. Also returns the first journal sequences that it needs, and each log's entry.
     /// It may yield between logs, because a batch that is appended meanwhile belongs to a commit after those
     /// that were complete at the start.
@@ -251,15 +264,7 @@ impl Storage {
         for journal in volume.journals() {
             needed[journal.lane().index()] = journal.committed_sequence() + 1;
         }
-        let head = Checkpoint {
-            journal: volume.journal_id(),
-            generation: volume.generation(),
-            shards: self.shards,
-            leader_epoch: self.leader_epoch,
-            clean,
-            needed,
-            partitions: Vec::new(),
-        };
+        let head = Checkpoint { clean, needed, ..self.checkpoint_head(volume) };
         let mut encoder = checkpoint::Encoder::new(&head);
         self.removals.borrow().declared_on(volume).iter().for_each(|empty| encoder.push(empty));
         let mut synced = Vec::with_capacity(logs.len());

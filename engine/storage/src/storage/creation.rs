@@ -14,6 +14,7 @@ use crate::io::OpenMode;
 use crate::log::{Log, LogOptions, LogSeed};
 use crate::partition_mark::{is_unmarked, mark, topic_of};
 use crate::reactor::Boxed;
+use crate::small_file::sync;
 use crate::volume::Volume;
 
 const BOOTSTRAP_SNAPSHOT: &str = "00000000000000000000-0000000000.checkpoint";
@@ -85,7 +86,7 @@ impl Storage {
             self.forget_removed(&volume, name, id).await?;
             self.make_directory(&directory).await?;
             mark(&self.io, &directory, &name.topic, id.topic).await?;
-            self.sync_names(volume.dir()).await?;
+            sync(&self.io, volume.dir()).await?;
             journal_prepared.await?;
             self.begun.borrow_mut().remove(&id);
             let seed = LogSeed { id: Some(id), name: Some(name.clone()), directory, ..LogSeed::default() };
@@ -184,9 +185,5 @@ impl Storage {
             }
             _ => Ok(()),
         }
-    }
-
-    pub(super) async fn sync_names(&self, parent: &Path) -> Result<(), IoFailure> {
-        self.io.sync_dir(parent).await.map_err(|error| IoFailure::new("sync", parent, error))
     }
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use super::Storage;
 use crate::bounds::{RELOCATION_LAG_BYTES, RELOCATION_SWITCH_TIMEOUT_MS};
-use crate::checkpoint::Checkpoint;
 use crate::disk::purge;
 use crate::error::{IoFailure, StorageError};
 use crate::format::names::DirectoryStage;
@@ -16,7 +15,10 @@ use crate::log::Log;
 use crate::log::relocation::{Copy, Relocation, RelocationError};
 use crate::partition_mark::{mark_with_id, unmark};
 use crate::reactor::Boxed;
+use crate::small_file::sync;
 use crate::volume::Volume;
+
+const SWITCH_TIMEOUT: Duration = Duration::from_millis(RELOCATION_SWITCH_TIMEOUT_MS);
 
 impl Storage {
     /// Starts to move a partition to the log directory `dir`, while it is written and read. The move resumes
@@ -88,7 +90,7 @@ impl Storage {
         self.make_directory(directory).await?;
         mark_with_id(&self.io, directory, id.topic).await?;
         self.copy_trimmed(id, target.dir()).await?;
-        self.sync_names(target.dir()).await
+        sync(&self.io, target.dir()).await
     }
 
     /// Durably cancels a move by deleting the copy's `partition.metadata`, without which recovery does not resume it.
@@ -182,8 +184,7 @@ impl Storage {
         let mut checkpointed = std::pin::pin!(relocation.target.try_checkpointed());
         loop {
             relocation.check(log)?;
-            let step = Duration::from_millis(RELOCATION_SWITCH_TIMEOUT_MS);
-            if let Ok(outcome) = self.io.timeout(step, &mut checkpointed).await {
+            if let Ok(outcome) = self.io.timeout(SWITCH_TIMEOUT, &mut checkpointed).await {
                 return Ok(outcome?);
             }
         }
@@ -191,15 +192,7 @@ impl Storage {
 
     /// Copies the log until the copy has caught up, and then cuts over.
     async fn copy(&self, log: &Rc<Log>, relocation: &Rc<Relocation>) -> Result<(), RelocationError> {
-        let head = Checkpoint {
-            journal: relocation.target.journal_id(),
-            generation: relocation.target.generation(),
-            shards: self.shards,
-            leader_epoch: self.leader_epoch,
-            clean: false,
-            needed: [0, 0],
-            partitions: Vec::new(),
-        };
+        let head = self.checkpoint_head(&relocation.target);
         self.release_old_entries(log, relocation).await?;
         let mut copy = Copy::new(log, relocation);
         let mut lag_before = u64::MAX;
@@ -210,7 +203,7 @@ impl Storage {
             let lag = log.size_bytes().saturating_sub(copy.bytes());
             if lag == lag_before {
                 // There was no progress, because the remaining data is not committed yet.
-                self.io.sleep(Duration::from_millis(RELOCATION_SWITCH_TIMEOUT_MS)).await;
+                self.io.sleep(SWITCH_TIMEOUT).await;
             }
             tracing::debug!("Moving {}: copied {} bytes, {lag} remaining", log.name(), copy.bytes());
             if lag <= RELOCATION_LAG_BYTES && self.moves_need_approval.get() && !relocation.is_approved() {
@@ -218,9 +211,7 @@ impl Storage {
                     self.placement_changed();
                 }
                 // Wait only briefly, so that the copy keeps following the log.
-                relocation
-                    .wait_for_approval(&self.io, Duration::from_millis(RELOCATION_SWITCH_TIMEOUT_MS))
-                    .await;
+                relocation.wait_for_approval(&self.io, SWITCH_TIMEOUT).await;
                 lag_before = u64::MAX;
                 continue;
             }
@@ -229,7 +220,7 @@ impl Storage {
                 if log.hand_over(&mut copy, relocation, &head).await? {
                     return Ok(());
                 }
-                self.io.sleep(Duration::from_millis(RELOCATION_SWITCH_TIMEOUT_MS)).await;
+                self.io.sleep(SWITCH_TIMEOUT).await;
             } else if lag > lag_before / 2 {
                 copy.stop_throttling();
             }

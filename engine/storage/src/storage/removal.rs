@@ -17,6 +17,7 @@ use crate::format::names::DirectoryStage;
 use crate::id::{PartitionId, TopicPartition};
 use crate::log::{Log, Traffic};
 use crate::reactor::Boxed;
+use crate::small_file::sync;
 use crate::volume::Volume;
 
 /// Tracks the removed logs that may still have traces on disk.
@@ -134,7 +135,7 @@ impl Storage {
             renamed.map_err(|error| IoFailure::new("rename", &directory, error))?;
             self.take_log(id);
             log.close_permanently().await;
-            self.sync_names(volume.dir()).await.inspect_err(|failure| volume.fence(failure.clone()))?;
+            sync(&self.io, volume.dir()).await.inspect_err(|failure| volume.fence(failure.clone()))?;
             Ok(Some(stray))
         })
     }

@@ -24,18 +24,14 @@ impl Storage {
             }
             self.stop_relocations().await;
             let _cleaned = self.cleaning.acquire(1).await;
-            let mut failed = None;
+            let mut outcome = Ok(());
             for volume in &self.volumes {
                 // Close the other log directories cleanly even if this one fails.
-                failed = self.close(volume).await.err().or(failed);
+                outcome = self.close(volume).await.and(outcome);
             }
-            match failed {
-                Some(failure) => Err(failure.into()),
-                None => {
-                    self.clean.set(true);
-                    Ok(())
-                }
-            }
+            outcome?;
+            self.clean.set(true);
+            Ok(())
         })
     }
 

@@ -13,8 +13,7 @@ use crate::format::topic_id;
 use crate::id::{PartitionId, TopicPartition};
 use crate::journal::held::free_name;
 use crate::journal::sidecar::{HeldId, Rewound, Trimmed};
-use crate::small_file::write_synced;
-use crate::small_file::{sync, unlink};
+use crate::small_file::{sync, unlink, write_synced};
 use crate::volume::Volume;
 
 /// The files that recovery has left for one shard's partitions, each with its log directory.
