@@ -31,23 +31,10 @@ impl Log {
         async fn cut(self: &Rc<Self>, end: i64) -> Result<i64, AppendError> = truncate_to;
         async fn begin_at(self: &Rc<Self>, offset: i64) -> Result<(), AppendError> = truncate_fully_and_start_at;
         async fn settle_options(self: &Rc<Self>) -> Result<(), AppendError> = apply_durability;
-    }
-
-    #[deprecated(since = "0.2.0", note = "renamed to `end_transaction_with_epoch_bump`")]
-    pub async fn end_transaction_raising_epoch(
-        self: &Rc<Self>,
-        marker: TransactionMarker,
-    ) -> Result<Appended, AppendError> {
-        self.end_transaction_with_epoch_bump(marker).await
-    }
-
-    #[deprecated(since = "0.2.0", note = "renamed to `look_up_timestamp`")]
-    pub async fn look_up_time(
-        self: &Rc<Self>,
-        timestamp_ms: Option<i64>,
-        isolation: Isolation,
-    ) -> Result<Option<TimestampedOffset>, ReadError> {
-        self.look_up_timestamp(timestamp_ms, isolation).await
+        async fn end_transaction_raising_epoch(self: &Rc<Self>, marker: TransactionMarker)
+            -> Result<Appended, AppendError> = end_transaction_with_epoch_bump;
+        async fn look_up_time(self: &Rc<Self>, timestamp_ms: Option<i64>, isolation: Isolation)
+            -> Result<Option<TimestampedOffset>, ReadError> = look_up_timestamp;
     }
 }
 
