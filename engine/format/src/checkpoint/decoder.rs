@@ -118,29 +118,29 @@ fn decode_partition(reader: &mut Reader<'_>, version: u16) -> Result<PartitionCh
         return Err(reader.fault("topic name is not valid UTF-8"));
     };
     let name = TopicPartition { topic: topic.to_string(), partition: id.index };
-    let log_start = reader.i64()?;
-    let synced = LogPosition { segment: reader.i64()?, position: reader.u64()?, offset: reader.i64()? };
-    let cleaned = if version >= 2 { reader.i64()? } else { 0 };
-    let moves = if version >= 3 { reader.u32()? } else { 0 };
+    let mut partition = PartitionCheckpoint::empty(id, name);
+    partition.log_start = reader.i64()?;
+    partition.synced = LogPosition { segment: reader.i64()?, position: reader.u64()?, offset: reader.i64()? };
+    partition.cleaned = if version >= 2 { reader.i64()? } else { 0 };
+    partition.moves = if version >= 3 { reader.u32()? } else { 0 };
     // Older versions do not distinguish Kafka's records from Thalweg's.
-    let exact_from = if version >= 4 { reader.i64()? } else { synced.offset };
-    let leads = version >= 5 && reader.array::<1>()?[0] != 0;
+    let exact_from = if version >= 4 { reader.i64()? } else { partition.synced.offset };
+    partition.leads = version >= 5 && reader.array::<1>()?[0] != 0;
     let mut starts = Vec::new();
     for _ in 0..reader.u32()? {
         starts.push(EpochStart { epoch: reader.i32()?, start_offset: reader.i64()? });
     }
-    let mut producers = Vec::new();
+    partition.epochs = EpochHistory::from_starts(starts).with_exact_from(exact_from);
     for _ in 0..reader.u32()? {
-        producers.push(decode_producer(reader)?);
+        partition.producers.push(decode_producer(reader)?);
     }
-    let (mut open, mut aborted) = (Vec::new(), Vec::new());
     if version >= 6 {
-        decode_markers(reader, &mut producers)?;
+        decode_markers(reader, &mut partition.producers)?;
         for _ in 0..reader.u32()? {
-            open.push(OpenTransaction { producer_id: reader.i64()?, first_offset: reader.i64()? });
+            partition.open.push(OpenTransaction { producer_id: reader.i64()?, first_offset: reader.i64()? });
         }
         for _ in 0..reader.u32()? {
-            aborted.push(AbortedTransaction {
+            partition.aborted.push(AbortedTransaction {
                 producer_id: reader.i64()?,
                 first_offset: reader.i64()?,
                 last_offset: reader.i64()?,
@@ -148,26 +148,11 @@ fn decode_partition(reader: &mut Reader<'_>, version: u16) -> Result<PartitionCh
             });
         }
     }
-    let (mut high_watermark, mut cut_below) = (None, [0, 0]);
     if version >= 7 {
-        high_watermark = Some(reader.i64()?).filter(|offset| *offset != NO_HIGH_WATERMARK);
-        cut_below = [reader.u64()?, reader.u64()?];
+        partition.told = Some(reader.i64()?).filter(|offset| *offset != NO_HIGH_WATERMARK);
+        partition.cut_below = [reader.u64()?, reader.u64()?];
     }
-    Ok(PartitionCheckpoint {
-        id,
-        name,
-        log_start,
-        synced,
-        cleaned,
-        moves,
-        leads,
-        epochs: EpochHistory::from_starts(starts).with_exact_from(exact_from),
-        producers,
-        open,
-        aborted,
-        told: high_watermark,
-        cut_below,
-    })
+    Ok(partition)
 }
 
 /// Markers are stored in the same order as their producers.

@@ -31,13 +31,7 @@ pub struct OffsetPosition {
     pub position: u32,
 }
 
-/// Reads the entries of an index file's bytes.
-#[derive(Debug, Clone, Copy)]
-pub struct OffsetIndexView<'a> {
-    base_offset: i64,
-    bytes: &'a [u8],
-    entries: usize,
-}
+sparse_index!(OffsetIndexView, OffsetIndexAppender, OffsetPosition);
 
 impl<'a> OffsetIndexView<'a> {
     /// Wraps the bytes without validating them, and finds the end of the entries by binary search. With
@@ -59,34 +53,12 @@ impl<'a> OffsetIndexView<'a> {
             let (relative, position) = view.raw(n).unwrap_or((-1, -1));
             if relative <= last_relative || position <= last_position {
                 let expected = format!("an entry above ({last_relative}, {last_position})");
-                return Err(Malformed::byte(
-                    FORMAT,
-                    n * ENTRY_BYTES,
-                    expected,
-                    format!("({relative}, {position})"),
-                ));
+                let found = format!("({relative}, {position})");
+                return Err(Malformed::byte(FORMAT, n * ENTRY_BYTES, expected, found));
             }
             (last_relative, last_position) = (relative, position);
         }
         check_zero_tail(FORMAT, bytes, view.entries * ENTRY_BYTES).map(|()| view)
-    }
-
-    pub fn base_offset(&self) -> i64 {
-        self.base_offset
-    }
-
-    /// The number of entries, excluding preallocated zeros.
-    pub fn len(&self) -> usize {
-        self.entries
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.entries == 0
-    }
-
-    /// The bytes of the entries, which is the file's content once it is trimmed.
-    pub fn trimmed(&self) -> &'a [u8] {
-        self.bytes.get(..self.entries * ENTRY_BYTES).unwrap_or_default()
     }
 
     pub fn entry(&self, n: usize) -> Option<OffsetPosition> {
@@ -100,35 +72,17 @@ impl<'a> OffsetIndexView<'a> {
         })
     }
 
-    pub fn last(&self) -> Option<OffsetPosition> {
-        self.entry(self.entries.checked_sub(1)?)
-    }
-
-    pub fn iter(&self) -> impl Iterator<Item = OffsetPosition> + use<'a> {
-        let view = *self;
-        (0..view.entries).filter_map(move |n| view.entry(n))
-    }
-
     /// The greatest entry at or below `target`: where to start reading for that offset. Below the first entry
     /// this is the start of the segment, `(base offset, 0)`.
     pub fn lookup(&self, target: i64) -> OffsetPosition {
-        partition_point(self.entries, |n| self.entry(n).is_some_and(|entry| entry.offset <= target))
-            .checked_sub(1)
-            .and_then(|n| self.entry(n))
-            .unwrap_or(OffsetPosition { offset: self.base_offset, position: 0 })
+        let last = self.count_while(|entry| entry.offset <= target).checked_sub(1);
+        last.and_then(|n| self.entry(n)).unwrap_or(OffsetPosition { offset: self.base_offset, position: 0 })
     }
 
     /// The first entry at or beyond byte `position`, whose offset is an upper bound for the records before
     /// that byte. `None` after the last entry.
     pub fn upper_bound(&self, position: u32) -> Option<OffsetPosition> {
-        let n =
-            partition_point(self.entries, |n| self.entry(n).is_some_and(|entry| entry.position < position));
-        self.entry(n)
-    }
-
-    /// The number of entries below `offset`, which remain if the log is truncated there.
-    pub fn entries_below(&self, offset: i64) -> usize {
-        partition_point(self.entries, |n| self.entry(n).is_some_and(|entry| entry.offset < offset))
+        self.entry(self.count_while(|entry| entry.position < position))
     }
 
     fn raw(&self, n: usize) -> Option<(i32, i32)> {
@@ -136,27 +90,7 @@ impl<'a> OffsetIndexView<'a> {
     }
 }
 
-/// Encodes entries in order. It keeps only the last entry and a count: the caller owns the output buffer and
-/// may write it to disk at any time.
-#[derive(Debug, Clone)]
-pub struct OffsetIndexAppender {
-    base_offset: i64,
-    entries: usize,
-    entries_max: usize,
-    last: Option<OffsetPosition>,
-}
-
 impl OffsetIndexAppender {
-    /// Creates an appender for as many entries as fit `index_bytes_max`, which is `segment.index.bytes`.
-    pub fn new(base_offset: i64, index_bytes_max: usize) -> Self {
-        Self { base_offset, entries: 0, entries_max: index_bytes_max / ENTRY_BYTES, last: None }
-    }
-
-    /// Creates an appender that continues after the entries of `view`.
-    pub fn resume(view: &OffsetIndexView<'_>, index_bytes_max: usize) -> Self {
-        Self { entries: view.len(), last: view.last(), ..Self::new(view.base_offset(), index_bytes_max) }
-    }
-
     /// Appends the 8 bytes of `entry` to `out`.
     pub fn append(&mut self, entry: OffsetPosition, out: &mut Vec<u8>) -> Result<(), AppendError> {
         if self.is_full() {
@@ -186,14 +120,6 @@ impl OffsetIndexAppender {
     /// Whether the index is full, so that its segment must roll before the next append.
     pub fn is_full(&self) -> bool {
         self.entries >= self.entries_max
-    }
-
-    pub fn entries(&self) -> usize {
-        self.entries
-    }
-
-    pub fn last(&self) -> Option<OffsetPosition> {
-        self.last
     }
 }
 

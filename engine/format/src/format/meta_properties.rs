@@ -86,19 +86,14 @@ pub fn decode(bytes: &[u8]) -> Result<MetaProperties, Malformed> {
             _ => return Err(expected(property, "version 0 or 1")),
         },
     };
-    let node_id = match last(version.node_key()) {
-        None => None,
-        Some(property) => {
-            let id = property.value.parse().ok().filter(|id| *id >= 0);
-            Some(id.ok_or_else(|| expected(property, "a node id, at least 0"))?)
-        }
+    let parse_node_id = |property: &Property| {
+        let id = property.value.parse().ok().filter(|id| *id >= 0);
+        id.ok_or_else(|| expected(property, "a node id, at least 0"))
     };
-    let directory_id = match last("directory.id") {
-        None => None,
-        Some(property) => {
-            Some(topic_id::parse(&property.value).map_err(|error| expected(property, error.expected))?)
-        }
-    };
+    let parse_directory_id =
+        |property: &Property| topic_id::parse(&property.value).map_err(|it| expected(property, it.expected));
+    let node_id = last(version.node_key()).map(parse_node_id).transpose()?;
+    let directory_id = last("directory.id").map(parse_directory_id).transpose()?;
     let cluster_id = last("cluster.id").map(|property| property.value.clone());
     if version == MetaVersion::KRaft {
         let missing =

@@ -9,6 +9,9 @@
 //!
 //! Record batches are in the protocol crate, and the journal has its own format.
 
+#[macro_use]
+mod sparse_index;
+
 mod checkpoint;
 pub mod clean_shutdown;
 pub mod epoch_checkpoint;

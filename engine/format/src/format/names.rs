@@ -118,13 +118,11 @@ impl SegmentFile {
             return None;
         }
         let base_offset = digits.parse().ok()?;
-        let kinds = SegmentFileKind::ALL.into_iter();
-        let mut parsed = kinds.filter_map(|kind| {
+        SegmentFileKind::ALL.into_iter().find_map(|kind| {
             let rest = suffixes.strip_prefix(kind.suffix())?;
             let stage = FileStage::ALL.into_iter().find(|stage| stage.suffix() == rest)?;
             Some(Self { base_offset, kind, stage })
-        });
-        parsed.next()
+        })
     }
 }
 

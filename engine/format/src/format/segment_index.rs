@@ -88,10 +88,7 @@ impl SegmentIndexer {
 
     /// Processes the segment's next batch, and appends any entries that are due to `out`.
     pub fn append(&mut self, batch: BatchSpan, out: &mut IndexBytes) -> Result<(), AppendError> {
-        if batch.max_timestamp > self.max_timestamp.map_or(NO_TIMESTAMP, |max| max.timestamp) {
-            self.max_timestamp =
-                Some(TimestampOffset { timestamp: batch.max_timestamp, offset: batch.last_offset });
-        }
+        self.note_max(TimestampOffset { timestamp: batch.max_timestamp, offset: batch.last_offset });
         if batch.position.saturating_sub(self.resume_position()) <= self.interval_bytes {
             return Ok(());
         }

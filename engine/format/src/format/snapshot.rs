@@ -20,9 +20,10 @@
 //! here, so after a restart it cannot detect duplicates of older ones. It writes a snapshot when a segment
 //! rolls (named by the new segment's base offset) and on a clean close (named by the log end offset).
 
+use bytes::Buf;
 use thalweg_protocol::checksum::crc32c;
 
-use super::{Malformed, be_i32, be_i64};
+use super::{Malformed, be_i32};
 
 const FORMAT: &str = "producer snapshot";
 const VERSION: i16 = 1;
@@ -79,12 +80,8 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<ProducerEntry>, Malformed> {
     }
     let (stored, computed) = (u32::from_be_bytes(crc), crc32c(&bytes[COUNT_AT..]));
     if stored != computed {
-        return Err(Malformed::byte(
-            FORMAT,
-            CRC_AT,
-            format!("crc {computed:#010x}"),
-            format!("{stored:#010x}"),
-        ));
+        let expected = format!("crc {computed:#010x}");
+        return Err(Malformed::byte(FORMAT, CRC_AT, expected, format!("{stored:#010x}")));
     }
     let body = &bytes[HEADER_BYTES..];
     let whole = body.len().is_multiple_of(ENTRY_BYTES).then_some(body.len() / ENTRY_BYTES);
@@ -92,7 +89,7 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<ProducerEntry>, Malformed> {
         let found = format!("{} bytes for a count of {count}", body.len());
         return Err(Malformed::byte(FORMAT, COUNT_AT, format!("{ENTRY_BYTES} bytes per entry"), found));
     }
-    body.chunks_exact(ENTRY_BYTES).enumerate().map(|(n, entry)| decode_entry(n, entry)).collect()
+    Ok(body.as_chunks().0.iter().map(decode_entry).collect())
 }
 
 fn encode_entry(entry: &ProducerEntry, out: &mut Vec<u8>) {
@@ -106,23 +103,18 @@ fn encode_entry(entry: &ProducerEntry, out: &mut Vec<u8>) {
     out.extend_from_slice(&entry.current_txn_first_offset.to_be_bytes());
 }
 
-fn decode_entry(n: usize, entry: &[u8]) -> Result<ProducerEntry, Malformed> {
-    let read = || {
-        Some(ProducerEntry {
-            producer_id: be_i64(entry, 0)?,
-            producer_epoch: i16::from_be_bytes(*entry.get(8..)?.first_chunk()?),
-            last_sequence: be_i32(entry, 10)?,
-            last_offset: be_i64(entry, 14)?,
-            offset_delta: be_i32(entry, 22)?,
-            timestamp: be_i64(entry, 26)?,
-            coordinator_epoch: be_i32(entry, 34)?,
-            current_txn_first_offset: be_i64(entry, 38)?,
-        })
-    };
-    read().ok_or_else(|| {
-        let at = HEADER_BYTES + n * ENTRY_BYTES;
-        Malformed::byte(FORMAT, at, format!("an entry of {ENTRY_BYTES} bytes"), "the end of the file")
-    })
+fn decode_entry(entry: &[u8; ENTRY_BYTES]) -> ProducerEntry {
+    let mut fields = entry.as_slice();
+    ProducerEntry {
+        producer_id: fields.get_i64(),
+        producer_epoch: fields.get_i16(),
+        last_sequence: fields.get_i32(),
+        last_offset: fields.get_i64(),
+        offset_delta: fields.get_i32(),
+        timestamp: fields.get_i64(),
+        coordinator_epoch: fields.get_i32(),
+        current_txn_first_offset: fields.get_i64(),
+    }
 }
 
 #[cfg(test)]

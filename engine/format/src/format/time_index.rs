@@ -37,13 +37,7 @@ pub struct TimestampOffset {
     pub offset: i64,
 }
 
-/// Reads the entries of a time index file's bytes.
-#[derive(Debug, Clone, Copy)]
-pub struct TimeIndexView<'a> {
-    base_offset: i64,
-    bytes: &'a [u8],
-    entries: usize,
-}
+sparse_index!(TimeIndexView, TimeIndexAppender, TimestampOffset);
 
 impl<'a> TimeIndexView<'a> {
     /// Wraps the bytes without validating them, and finds the end of the entries by binary search.
@@ -73,34 +67,12 @@ impl<'a> TimeIndexView<'a> {
             let (timestamp, relative) = view.raw(n).unwrap_or((NO_TIMESTAMP, -1));
             if timestamp <= last_timestamp || relative < last_relative {
                 let expected = format!("an entry above ({last_timestamp}, {last_relative})");
-                return Err(Malformed::byte(
-                    FORMAT,
-                    n * ENTRY_BYTES,
-                    expected,
-                    format!("({timestamp}, {relative})"),
-                ));
+                let found = format!("({timestamp}, {relative})");
+                return Err(Malformed::byte(FORMAT, n * ENTRY_BYTES, expected, found));
             }
             (last_timestamp, last_relative) = (timestamp, relative);
         }
         check_zero_tail(FORMAT, bytes, view.entries * ENTRY_BYTES).map(|()| view)
-    }
-
-    pub fn base_offset(&self) -> i64 {
-        self.base_offset
-    }
-
-    /// The number of entries, excluding preallocated zeros.
-    pub fn len(&self) -> usize {
-        self.entries
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.entries == 0
-    }
-
-    /// The bytes of the entries, which is the file's content once it is trimmed.
-    pub fn trimmed(&self) -> &'a [u8] {
-        self.bytes.get(..self.entries * ENTRY_BYTES).unwrap_or_default()
     }
 
     pub fn entry(&self, n: usize) -> Option<TimestampOffset> {
@@ -111,28 +83,13 @@ impl<'a> TimeIndexView<'a> {
         Some(TimestampOffset { timestamp, offset: self.base_offset.wrapping_add(relative.into()) })
     }
 
-    pub fn last(&self) -> Option<TimestampOffset> {
-        self.entry(self.entries.checked_sub(1)?)
-    }
-
-    pub fn iter(&self) -> impl Iterator<Item = TimestampOffset> + use<'a> {
-        let view = *self;
-        (0..view.entries).filter_map(move |n| view.entry(n))
-    }
-
     /// The greatest entry at or below `target` milliseconds: no record before its offset is later than its
     /// timestamp, so the search for the first record at or after `target` starts there. Below the first
     /// entry: `(NO_TIMESTAMP, base offset)`.
     pub fn lookup(&self, target: i64) -> TimestampOffset {
-        partition_point(self.entries, |n| self.entry(n).is_some_and(|entry| entry.timestamp <= target))
-            .checked_sub(1)
-            .and_then(|n| self.entry(n))
+        let last = self.count_while(|entry| entry.timestamp <= target).checked_sub(1);
+        last.and_then(|n| self.entry(n))
             .unwrap_or(TimestampOffset { timestamp: NO_TIMESTAMP, offset: self.base_offset })
-    }
-
-    /// The number of entries below `offset`, which remain if the log is truncated there.
-    pub fn entries_below(&self, offset: i64) -> usize {
-        partition_point(self.entries, |n| self.entry(n).is_some_and(|entry| entry.offset < offset))
     }
 
     fn raw(&self, n: usize) -> Option<(i64, i32)> {
@@ -140,26 +97,7 @@ impl<'a> TimeIndexView<'a> {
     }
 }
 
-/// Encodes entries in order into the caller's buffer, keeping only the last entry and a count.
-#[derive(Debug, Clone)]
-pub struct TimeIndexAppender {
-    base_offset: i64,
-    entries: usize,
-    entries_max: usize,
-    last: Option<TimestampOffset>,
-}
-
 impl TimeIndexAppender {
-    /// Creates an appender for as many entries as fit `index_bytes_max`, which is `segment.index.bytes`.
-    pub fn new(base_offset: i64, index_bytes_max: usize) -> Self {
-        Self { base_offset, entries: 0, entries_max: index_bytes_max / ENTRY_BYTES, last: None }
-    }
-
-    /// Creates an appender that continues after the entries of `view`.
-    pub fn resume(view: &TimeIndexView<'_>, index_bytes_max: usize) -> Self {
-        Self { entries: view.len(), last: view.last(), ..Self::new(view.base_offset(), index_bytes_max) }
-    }
-
     /// Appends the 12 bytes of `entry` to `out` if its timestamp is above the last entry's. Returns whether it did.
     pub fn maybe_append(&mut self, entry: TimestampOffset, out: &mut Vec<u8>) -> Result<bool, AppendError> {
         if self.is_full() {
@@ -180,14 +118,6 @@ impl TimeIndexAppender {
     /// for [`finish`](Self::finish).
     pub fn is_full(&self) -> bool {
         self.entries + 1 >= self.entries_max
-    }
-
-    pub fn entries(&self) -> usize {
-        self.entries
-    }
-
-    pub fn last(&self) -> Option<TimestampOffset> {
-        self.last
     }
 
     fn append_later(&mut self, entry: TimestampOffset, out: &mut Vec<u8>) -> Result<bool, AppendError> {

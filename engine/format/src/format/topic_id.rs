@@ -30,12 +30,8 @@ pub fn parse(text: &str) -> Result<Uuid, Malformed> {
     let digits = text.strip_suffix("==").unwrap_or(text).as_bytes();
     if digits.len() != CHARS {
         let found: String = text.chars().take(CHARS + 3).collect();
-        return Err(Malformed::byte(
-            FORMAT,
-            0,
-            format!("{CHARS} base64url characters"),
-            format!("{found:?}"),
-        ));
+        let expected = format!("{CHARS} base64url characters");
+        return Err(Malformed::byte(FORMAT, 0, expected, format!("{found:?}")));
     }
     let mut bits = 0u128;
     for (at, digit) in digits.iter().enumerate() {

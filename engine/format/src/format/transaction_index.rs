@@ -11,7 +11,9 @@
 //! | 8 | last offset: that of the marker |
 //! | 8 | last stable offset when the marker was written |
 
-use super::{Malformed, be_i64};
+use bytes::Buf;
+
+use super::Malformed;
 
 const FORMAT: &str = "transaction index";
 const VERSION: i16 = 0;
@@ -52,20 +54,16 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<AbortedTransaction>, Malformed> {
 }
 
 fn decode_entry(at: usize, entry: &[u8; ENTRY_BYTES]) -> Result<AbortedTransaction, Malformed> {
-    let version = i16::from_be_bytes([entry[0], entry[1]]);
+    let mut fields = entry.as_slice();
+    let version = fields.get_i16();
     if version != VERSION {
         return Err(Malformed::byte(FORMAT, at, format!("version {VERSION}"), version.to_string()));
     }
-    let read = || {
-        Some(AbortedTransaction {
-            producer_id: be_i64(entry, 2)?,
-            first_offset: be_i64(entry, 10)?,
-            last_offset: be_i64(entry, 18)?,
-            last_stable_offset: be_i64(entry, 26)?,
-        })
-    };
-    read().ok_or_else(|| {
-        Malformed::byte(FORMAT, at, format!("an entry of {ENTRY_BYTES} bytes"), "the end of the file")
+    Ok(AbortedTransaction {
+        producer_id: fields.get_i64(),
+        first_offset: fields.get_i64(),
+        last_offset: fields.get_i64(),
+        last_stable_offset: fields.get_i64(),
     })
 }
 

@@ -109,12 +109,8 @@ impl<'a> RecordCheck<'a> {
             && timestamp_ms != NO_TIMESTAMP
             && !limits.range(self.now_ms).contains(&timestamp_ms)
         {
-            self.refuse_timestamp(
-                index,
-                self.base_offset.wrapping_add(offset_delta.into()),
-                timestamp_ms,
-                limits,
-            );
+            let offset = self.base_offset.wrapping_add(offset_delta.into());
+            self.refuse_timestamp(index, offset, timestamp_ms, limits);
         }
     }
 
@@ -134,11 +130,8 @@ impl<'a> RecordCheck<'a> {
             return;
         }
         self.untimely.push(index);
-        self.exceeded_ms.get_or_insert(if timestamp_ms < earliest {
-            limits.before_ms
-        } else {
-            limits.after_ms
-        });
+        let exceeded_ms = if timestamp_ms < earliest { limits.before_ms } else { limits.after_ms };
+        self.exceeded_ms.get_or_insert(exceeded_ms);
         let message = format!(
             "Timestamp {timestamp_ms} of message with offset {offset} is out of range. The timestamp should be within \
              [{earliest}, {latest}]"

@@ -197,16 +197,12 @@ impl Producers {
 
     fn check_first(&self, claim: &ProducerSequence) -> Result<Verdict, Rejection> {
         let ProducerSequence { producer_id, base_sequence: got, .. } = *claim;
-        match self
-            .first_sequences
-            .get(&producer_id)
-            .map(|first| if first.bumps_epoch { 0 } else { first.lowest })
-        {
-            Some(expected) if got > expected => {
-                Err(Rejection::OutOfOrderSequence { producer_id, expected, got })
-            }
-            _ => Ok(Verdict::New),
+        let Some(first) = self.first_sequences.get(&producer_id) else { return Ok(Verdict::New) };
+        let expected = if first.bumps_epoch { 0 } else { first.lowest };
+        if got > expected {
+            return Err(Rejection::OutOfOrderSequence { producer_id, expected, got });
         }
+        Ok(Verdict::New)
     }
 
     /// Records that a batch has entered verification. A known producer needs no record: its entry has the next sequence.

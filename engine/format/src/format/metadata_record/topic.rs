@@ -49,7 +49,7 @@ impl PartitionRecord {
 /// A change of a partition (api key 5). Unchanged fields are `None`. Setting the leader bumps the leader
 /// epoch, even if it is the same leader; every change bumps the partition epoch. The versions are those of
 /// [`PartitionRecord`].
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PartitionChangeRecord {
     pub partition_id: i32,
     pub topic_id: Uuid,
@@ -68,18 +68,6 @@ pub struct PartitionChangeRecord {
 impl PartitionChangeRecord {
     /// A record that changes nothing yet.
     pub fn of(topic_id: Uuid, partition_id: i32) -> Self {
-        Self {
-            partition_id,
-            topic_id,
-            isr: None,
-            leader: None,
-            replicas: None,
-            removing_replicas: None,
-            adding_replicas: None,
-            leader_recovery_state: None,
-            directories: None,
-            eligible_leader_replicas: None,
-            last_known_elr: None,
-        }
+        Self { partition_id, topic_id, ..Self::default() }
     }
 }
