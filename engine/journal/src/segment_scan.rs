@@ -14,6 +14,7 @@ use crate::error::IoFailure;
 use crate::format::names::FileKind;
 use crate::io::{AlignedBuf, OpenMode, PAGE_BYTES};
 use crate::reactor::{File, Io};
+use crate::small_file::sync;
 use crate::state::seed::{LogSeed, SegmentSeed};
 use crate::state::{Anchor, note_stored};
 use crate::torn;
@@ -262,8 +263,7 @@ impl SegmentScan {
         torn.truncate(self.position - resume).await.map_err(failed("truncate"))?;
         self.position = resume;
         torn.sync().await.map_err(failed("sync"))?;
-        let parent = self.path.parent().unwrap_or(Path::new("."));
-        io.sync_dir(parent).await.map_err(|error| IoFailure::new("sync", parent, error))
+        sync(io, self.path.parent().unwrap_or(Path::new("."))).await
     }
 
     /// The first name for the bytes after `position` that no other bytes have. A start that is repeated thus

@@ -212,13 +212,9 @@ impl DiskSpace {
             Claim::Spare => self.check(),
             Claim::Reserve => {
                 self.update_sample();
-                let (kept, free_bytes) = (self.reserve_bytes() / 2, self.free_bytes());
-                if self.is_full() || free_bytes < kept.saturating_add(bytes) {
-                    return Err(AppendError::NoSpace {
-                        dir: self.dir.clone(),
-                        free_bytes,
-                        reserve_bytes: kept,
-                    });
+                let (reserve_bytes, free_bytes) = (self.reserve_bytes() / 2, self.free_bytes());
+                if self.is_full() || free_bytes < reserve_bytes.saturating_add(bytes) {
+                    return Err(AppendError::NoSpace { dir: self.dir.clone(), free_bytes, reserve_bytes });
                 }
                 Ok(())
             }

@@ -343,24 +343,20 @@ pub fn is_remnant(page: &[u8], journal: Uuid) -> bool {
 /// # Errors
 /// [`CommitFault::Damaged`] when header or table do not match their checksum.
 pub fn decode_table(header: &CommitHeader, bytes: &[u8]) -> Result<Vec<EntryHeader>, CommitFault> {
+    let CommitHeader { id, crc: expected, .. } = *header;
+    let damaged = |what| Err(CommitFault::Damaged(what));
     let Some(table) = bytes.get(..header.table_end()) else {
-        return Err(CommitFault::Damaged(format!("commit {} ends inside its entry table", header.id)));
+        return damaged(format!("commit {id} ends inside its entry table"));
     };
     let crc = crc32c(&table[COVERED_FROM..]);
-    if crc != header.crc {
-        return Err(CommitFault::Damaged(format!(
-            "commit {}: checksum {crc:#010x}, expected {:#010x}",
-            header.id, header.crc
-        )));
+    if crc != expected {
+        return damaged(format!("commit {id}: checksum {crc:#010x}, expected {expected:#010x}"));
     }
     let entries: Vec<EntryHeader> =
         table[HEADER_BYTES..].chunks_exact(ENTRY_BYTES).map(decode_entry).collect();
     let payload: u64 = entries.iter().map(|entry| u64::from(entry.payload_bytes)).sum();
     if header.table_end() as u64 + payload != header.used_bytes {
-        return Err(CommitFault::Damaged(format!(
-            "commit {}: the entry sizes do not add up to the commit length",
-            header.id
-        )));
+        return damaged(format!("commit {id}: the entry sizes do not add up to the commit length"));
     }
     Ok(entries)
 }
@@ -384,20 +380,16 @@ fn decode_entry(slot: &[u8]) -> EntryHeader {
 /// # Errors
 /// A description of the mismatch.
 pub fn check_payload(entry: &EntryHeader, payload: &[u8]) -> Result<(), String> {
-    let batch = match StoredBatch::first(payload) {
-        Ok(Some(batch)) if batch.bytes.len() == payload.len() => batch,
-        Ok(Some(batch)) => {
-            return Err(format!(
-                "batch has {} bytes, but its journal entry has {}",
-                batch.bytes.len(),
-                payload.len()
-            ));
-        }
-        Ok(None) => {
-            return Err(format!("invalid batch: longer than its journal entry of {} bytes", payload.len()));
-        }
-        Err(what) => return Err(format!("invalid batch: {what}")),
-    };
+    let entry_bytes = payload.len();
+    let batch = StoredBatch::first(payload)
+        .map_err(|what| format!("invalid batch: {what}"))?
+        .ok_or_else(|| format!("invalid batch: longer than its journal entry of {entry_bytes} bytes"))?;
+    if batch.bytes.len() != entry_bytes {
+        return Err(format!(
+            "batch has {} bytes, but its journal entry has {entry_bytes}",
+            batch.bytes.len()
+        ));
+    }
     let BatchHeader { base_offset, last_offset, leader_epoch, crc, .. } = batch.header;
     let stored = (base_offset, last_offset, leader_epoch, crc);
     let expected = (entry.base_offset, entry.last_offset(), entry.leader_epoch, entry.batch_crc);

@@ -103,22 +103,19 @@ impl Scan {
     ) -> Result<Scan, IoFailure> {
         let mut scan = Scan::default();
         // Each file is read sequentially, so several are scanned concurrently to keep the disk busy.
-        let (slots, spawner) = (Semaphore::new(JOURNAL_SCANS_MAX), io);
-        let scans: Vec<_> = ids
-            .iter()
-            .enumerate()
-            .map(|(index, id)| {
-                let (io, path, id, slots) = (io.clone(), dir.join(id.file_name()), *id, slots.clone());
-                let observer = Rc::clone(&observer);
-                let task = async move {
-                    let _slot = slots.acquire(1).await;
-                    let file = ScannedFile::open(&io, path, id, mode).await?;
-                    let scanned = file.commits(index, journal, &observer).await?;
-                    Ok::<_, IoFailure>((file, scanned))
-                };
-                spawner.spawn("journal scan", task)
-            })
-            .collect();
+        let slots = Semaphore::new(JOURNAL_SCANS_MAX);
+        let mut scans = Vec::with_capacity(ids.len());
+        for (index, &id) in ids.iter().enumerate() {
+            let (task_io, path, slots) = (io.clone(), dir.join(id.file_name()), slots.clone());
+            let observer = Rc::clone(&observer);
+            let task = async move {
+                let _slot = slots.acquire(1).await;
+                let file = ScannedFile::open(&task_io, path, id, mode).await?;
+                let scanned = file.commits(index, journal, &observer).await?;
+                Ok::<_, IoFailure>((file, scanned))
+            };
+            scans.push(io.spawn("journal scan", task));
+        }
         for task in scans {
             let (file, (found, remnants)) = task.await?;
             scan.remnants.extend(remnants);

@@ -139,11 +139,11 @@ fn partition_name(id: PartitionId) -> String {
     format!("{}.{}", id.topic.simple(), id.index)
 }
 
-fn partition(parts: &mut Split<'_, char>) -> Option<PartitionId> {
+pub(super) fn partition(parts: &mut Split<'_, char>) -> Option<PartitionId> {
     Some(PartitionId { topic: parts.next()?.parse().ok()?, index: number(parts)? })
 }
 
-fn number<T: std::str::FromStr>(parts: &mut Split<'_, char>) -> Option<T> {
+pub(super) fn number<T: std::str::FromStr>(parts: &mut Split<'_, char>) -> Option<T> {
     parts.next()?.parse().ok()
 }
 

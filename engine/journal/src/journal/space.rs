@@ -35,6 +35,7 @@ use crate::error::IoFailure;
 use crate::io::{AlignedBuf, FileUsers, OpenMode, PAGE_BYTES};
 use crate::reactor::sync::Notify;
 use crate::reactor::{File, Io};
+use crate::small_file::sync;
 use crate::unit::{Position, Sequence};
 
 /// The file and position for one commit.
@@ -425,11 +426,8 @@ impl Space {
 
     async fn grow(&self, bytes: u64) -> Result<(), IoFailure> {
         self.growing.set(true);
-        let id = JournalFileId {
-            shard: self.settings.shard,
-            lane: self.settings.lane,
-            number: self.next_number.get(),
-        };
+        let JournalSettings { shard, lane, .. } = *self.settings;
+        let id = JournalFileId { shard, lane, number: self.next_number.get() };
         self.next_number.set(id.number + 1);
         let grown = self.create(id, bytes).await;
         self.growing.set(false);
@@ -439,7 +437,7 @@ impl Space {
                 tracing::warn!("Failed to extend the journal in {}: {failure}", self.settings.dir.display());
             }
             // A partly created file only wastes space.
-            let _ = self.io.unlink(self.settings.dir.join(id.file_name())).await;
+            self.discard(id).await;
         }
         self.files.borrow_mut().push(grown?);
         self.growth_failed.set(false);
@@ -470,10 +468,7 @@ impl Space {
         self.prewrite(&file, bytes).await.map_err(|e| failed("pre-write", e))?;
         file.write_at(header, 0, false).await.map_err(|e| failed("write", e))?;
         file.sync().await.map_err(|e| failed("sync", e))?;
-        self.io
-            .sync_dir(&self.settings.dir)
-            .await
-            .map_err(|e| IoFailure::new("sync", &self.settings.dir, e))?;
+        sync(&self.io, &self.settings.dir).await?;
         self.expectations.add(id).await;
         Ok(JournalFile { id, file, path, bytes, last_sequence: Sequence::NONE })
     }

@@ -13,6 +13,7 @@ use uuid::Uuid;
 
 use super::commit::{self, CommitHeader, CommitId, CommitLink, Entry, EntryHeader};
 use super::scan::{OpenedCommit, describe_fault, read_padded};
+use super::sidecar::{number, partition};
 use crate::batch::StoredBatch;
 use crate::bounds::SPILL_COMMIT_BYTES_MAX;
 use crate::error::{Corruption, IoFailure, ReadError};
@@ -42,12 +43,9 @@ impl SpillFileId {
 
     /// The inverse of `file_name`; None for any other name.
     pub fn parse(name: &str) -> Option<SpillFileId> {
-        let mut parts = name.strip_prefix(Self::PREFIX)?.split('.');
-        let generation = parts.next()?.parse().ok()?;
-        let partition =
-            PartitionId { topic: parts.next()?.parse().ok()?, index: parts.next()?.parse().ok()? };
-        let (start, end) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
-        let id = SpillFileId { generation, partition, start, end };
+        let parts = &mut name.strip_prefix(Self::PREFIX)?.split('.');
+        let (generation, partition) = (number(parts)?, partition(parts)?);
+        let id = SpillFileId { generation, partition, start: number(parts)?, end: number(parts)? };
         (id.file_name() == name).then_some(id)
     }
 }
@@ -177,13 +175,11 @@ impl SpillReader {
     pub async fn next(&mut self) -> Result<Option<SpillBatches>, ReadError> {
         let page = self.read(PAGE_BYTES).await?;
         let left = self.bytes.saturating_sub(self.position);
-        let header = commit::decode_header(&page, self.journal, left)
-            .map_err(|fault| self.damage(describe_fault(fault)))?;
+        let damaged = |fault| self.damage(describe_fault(fault));
+        let header = commit::decode_header(&page, self.journal, left).map_err(damaged)?;
         self.check_place(&header).map_err(|what| self.damage(what))?;
         let bytes = self.read(usize::try_from(header.padded_bytes()).unwrap_or(usize::MAX)).await?;
-        let opened = OpenedCommit::decode(&header, &bytes)
-            .map_err(|fault| self.damage(describe_fault(fault)))?
-            .entries;
+        let opened = OpenedCommit::decode(&header, &bytes).map_err(damaged)?.entries;
         for (entry, range) in &opened {
             self.check_batch(entry, &bytes[range.clone()]).map_err(|what| self.damage(what))?;
         }
