@@ -216,11 +216,8 @@ impl Log {
     pub(super) async fn wait_until(&self, is_reached: impl Fn(&LogState) -> bool) {
         loop {
             let progress = self.progress.changed.notified();
-            {
-                let state = self.state.borrow();
-                if is_reached(&state) || !matches!(state.status, Status::Open) {
-                    return;
-                }
+            if self.with_state(&is_reached) || !self.is_open() {
+                return;
             }
             progress.await;
         }

@@ -8,6 +8,7 @@ use crate::io::Monotonic;
 use crate::reactor::Io;
 
 /// The fraction of the last milliseconds in which the shard's thread was running or runnable.
+#[derive(Default)]
 pub(super) struct CoreUse {
     /// The time of the last sample, and the thread's total runnable time at that moment.
     last_sample: Cell<(Monotonic, Duration)>,
@@ -15,10 +16,6 @@ pub(super) struct CoreUse {
 }
 
 impl CoreUse {
-    pub fn new() -> CoreUse {
-        CoreUse { last_sample: Cell::new((Monotonic(0), Duration::ZERO)), share: Cell::new(0.0) }
-    }
-
     /// Takes a sample if one is due. Call it often.
     pub fn sample(&self, io: &Io) {
         let (before, had_wanted) = self.last_sample.get();

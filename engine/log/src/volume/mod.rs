@@ -220,7 +220,7 @@ impl Volume {
             closings: Semaphore::new(SEGMENT_CLOSINGS_MAX),
             index_builds: Semaphore::new(crate::bounds::INDEX_BUILDS_BYTES_MAX),
             index_spill_wanted: Notify::new(),
-            core_use: CoreUse::new(),
+            core_use: CoreUse::default(),
             files: SegmentFiles::new(io, limits.open_segments, write_behind.open_files()),
             write_behind,
             tails: TailShare::default(),

@@ -24,11 +24,8 @@ impl Volume {
             // same file system.
             let path =
                 status.link_target.map_or_else(|| directory.to_path_buf(), |target| self.dir().join(target));
-            Rc::new(DiskSpace::with_ledger(
-                &self.io,
-                &path,
-                self.seed.has_failed.ledgers.of_device(status.device),
-            ))
+            let ledger = self.seed.has_failed.ledgers.of_device(status.device);
+            Rc::new(DiskSpace::with_ledger(&self.io, &path, ledger))
         };
         Rc::clone(self.other_disks.borrow_mut().entry(status.device).or_insert_with(open))
     }

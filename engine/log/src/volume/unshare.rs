@@ -12,6 +12,7 @@ use crate::disk::settled_users;
 use crate::error::IoFailure;
 use crate::io::{AlignedBuf, FileUsers, OpenMode, PAGE_BYTES, UNSHARED_EXTENSION};
 use crate::reactor::{Boxed, File};
+use crate::small_file::sync;
 
 impl Volume {
     /// Opens a segment in order to write from byte `kept` on.
@@ -87,11 +88,8 @@ impl Volume {
         copy.sync().await.map_err(failed("sync"))?;
         self.io.rename(temporary, path).await.map_err(failed("rename"))?;
         let directory = path.parent().unwrap_or(Path::new("."));
-        let synced = self.io.sync_dir(directory).await;
         // A failure fences the volume: later writes would go to a file whose rename a power loss may undo.
-        synced
-            .map_err(|error| IoFailure::new("sync", directory, error))
-            .inspect_err(|failure| self.fence(failure.clone()))
+        sync(&self.io, directory).await.inspect_err(|failure| self.fence(failure.clone()))
     }
 }
 

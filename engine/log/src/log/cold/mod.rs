@@ -12,7 +12,7 @@ pub(super) mod trusted;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
-use std::path::Path;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -97,22 +97,23 @@ pub struct ColdCache {
     pub(super) trusted: TrustedSpans,
 }
 
-/// The segment to read from.
-#[derive(Clone, Copy)]
-pub(crate) struct ColdSource<'a> {
-    pub volume: &'a Rc<Volume>,
-    pub path: &'a Path,
-    pub log: u64,
-    pub segment: i64,
+/// The part of a segment that can be read from its file.
+#[derive(Clone)]
+pub(crate) struct ColdSegment {
+    pub base_offset: i64,
+    pub volume: Rc<Volume>,
+    pub path: PathBuf,
     /// The number of written bytes in the segment.
     pub valid: u64,
-    /// The longest time for which a read may be throttled in favour of appends.
+    /// The log's cache key when this segment was looked up; see `Files::content`.
+    pub content: u64,
+    /// The longest time for which the read of each chunk may be throttled in favour of appends.
     pub max_delay: Duration,
 }
 
-impl ColdSource<'_> {
+impl ColdSegment {
     pub fn key(&self) -> SegmentKey {
-        (self.log, self.segment)
+        (self.content, self.base_offset)
     }
 
     /// Limits a range of chunk indexes to the chunks that the segment has.
@@ -154,15 +155,15 @@ impl ColdCache {
     }
 
     /// As [`read_permit`](Self::read_permit), but throttled if producers are active or become active during the wait.
-    async fn throttled_permit(&self, source: ColdSource<'_>, bytes: usize) -> OwnedPermit {
+    async fn throttled_permit(&self, segment: &ColdSegment, bytes: usize) -> OwnedPermit {
         if !self.pace.is_active(self.io.now()) {
-            let permit = self.read_permit(source.volume).await;
-            if source.max_delay.is_zero() || !self.pace.is_active(self.io.cached_now()) {
+            let permit = self.read_permit(&segment.volume).await;
+            if segment.max_delay.is_zero() || !self.pace.is_active(self.io.cached_now()) {
                 return permit;
             }
         }
-        self.throttle(bytes, source.max_delay).await;
-        self.read_permit(source.volume).await
+        self.throttle(bytes, segment.max_delay).await;
+        self.read_permit(&segment.volume).await
     }
 
     /// Throttles a read of `bytes` while producers are active.
@@ -179,13 +180,9 @@ impl ColdCache {
     }
 
     /// Returns the valid bytes of the chunk with this index, reading them if they are not cached.
-    pub(super) async fn chunk(
-        self: &Rc<Self>,
-        source: ColdSource<'_>,
-        index: u64,
-    ) -> Result<ColdChunk, IoFailure> {
-        let key = (source.log, source.segment, index);
-        let wanted = valid_in_chunk(source.valid, index);
+    pub(super) async fn chunk(&self, segment: &ColdSegment, index: u64) -> Result<ColdChunk, IoFailure> {
+        let key = (segment.content, segment.base_offset, index);
+        let wanted = valid_in_chunk(segment.valid, index);
         let ((hits, misses), is_hit) = (self.wanted.get(), self.has(key, wanted));
         self.wanted.set((hits + u64::from(is_hit), misses + u64::from(!is_hit)));
         loop {
@@ -193,7 +190,7 @@ impl ColdCache {
                 return Ok(chunk);
             }
             let Some(loading) = self.begin(key) else {
-                return self.load(source, key, wanted).await;
+                return self.load(segment, key, wanted).await;
             };
             loading.notified().await;
         }
@@ -252,34 +249,28 @@ impl ColdCache {
         None
     }
 
-    async fn load(
-        self: &Rc<Self>,
-        source: ColdSource<'_>,
-        key: Key,
-        wanted: usize,
-    ) -> Result<ColdChunk, IoFailure> {
+    async fn load(&self, segment: &ColdSegment, key: Key, wanted: usize) -> Result<ColdChunk, IoFailure> {
         let loading = Loading { cache: self, key };
         let offset = key.2 * COLD_CHUNK_BYTES as u64;
         let range = offset..offset + wanted as u64;
-        let is_cached = !self.trusted.is_missing(source.key(), offset)
-            && source.volume.files.is_cached(source.path, range.clone());
-        let _permit = self
-            .throttled_permit(source, if is_cached { wanted / CACHED_READ_COST_SHARE } else { wanted })
-            .await;
-        let file = source.volume.files.open_buffered(source.path).await?;
+        let is_cached = !self.trusted.is_missing(segment.key(), offset)
+            && segment.volume.files.is_cached(&segment.path, range.clone());
+        let cost_bytes = if is_cached { wanted / CACHED_READ_COST_SHARE } else { wanted };
+        let _permit = self.throttled_permit(segment, cost_bytes).await;
+        let file = segment.volume.files.open_buffered(&segment.path).await?;
         let began = self.io.cached_now();
-        let origin = self.trusted.before_read(source.key(), &file, range, source.valid, began);
+        let origin = self.trusted.before_read(segment.key(), &file, range, segment.valid, began);
         if origin.is_disk {
             self.detach_later_chunks(key);
         }
         let (read, buf) = file.read_at(AlignedBuf::recycled(wanted), wanted, offset).await;
-        let read = read.map_err(|error| IoFailure::new("read", source.path, error))?;
-        self.reads(source.volume).note_latency(self.io.cached_now().since(began));
+        let read = read.map_err(|error| IoFailure::new("read", &segment.path, error))?;
+        self.reads(&segment.volume).note_latency(self.io.cached_now().since(began));
         self.totals.borrow_mut().read_bytes += read as u64;
         if read < wanted {
             let error =
                 std::io::Error::other(format!("unexpected end of file: {} bytes are missing", wanted - read));
-            return Err(IoFailure::new("read", source.path, error));
+            return Err(IoFailure::new("read", &segment.path, error));
         }
         let memory_bytes = buf.len();
         let chunk = ColdChunk::new(buf.freeze().slice(..wanted), origin, began);
@@ -332,40 +323,38 @@ impl ColdCache {
     }
 
     /// Reads the chunks after `index` in the background, for a reader that moves forward.
-    pub(super) fn read_ahead(self: &Rc<Self>, source: ColdSource<'_>, index: u64) {
-        if !source.max_delay.is_zero() && self.pace.is_backlogged(self.io.cached_now()) {
+    pub(super) fn read_ahead(self: &Rc<Self>, segment: &ColdSegment, index: u64) {
+        if !segment.max_delay.is_zero() && self.pace.is_backlogged(self.io.cached_now()) {
             return;
         }
-        for ahead in source.existing(index + 1..index + 1 + READ_AHEAD_CHUNKS) {
-            if self.reads(source.volume).is_mostly_free() {
+        for ahead in segment.existing(index + 1..index + 1 + READ_AHEAD_CHUNKS) {
+            if self.reads(&segment.volume).is_mostly_free() {
                 // A chunk further ahead is needed later, so it may be throttled for longer.
-                let max_delay = source.max_delay.mul_f64((ahead - index) as f64);
-                self.prefetch(ColdSource { max_delay, ..source }, ahead);
+                let max_delay = segment.max_delay.mul_f64((ahead - index) as f64);
+                self.prefetch(segment, ahead, max_delay);
             }
         }
     }
 
     /// Loads a chunk in the background, unless it is cached or being loaded.
-    fn prefetch(self: &Rc<Self>, source: ColdSource<'_>, index: u64) {
-        let key = (source.log, source.segment, index);
-        let wanted = valid_in_chunk(source.valid, index);
+    fn prefetch(self: &Rc<Self>, segment: &ColdSegment, index: u64, max_delay: Duration) {
+        let key = (segment.content, segment.base_offset, index);
+        let wanted = valid_in_chunk(segment.valid, index);
         if self.has(key, wanted) || self.begin(key).is_some() {
             return;
         }
-        let (cache, volume, path) = (Rc::clone(self), Rc::clone(source.volume), source.path.to_path_buf());
-        let ColdSource { log, segment, valid, max_delay, .. } = source;
+        let (cache, segment) = (Rc::clone(self), ColdSegment { max_delay, ..segment.clone() });
         let load = async move {
-            let source = ColdSource { volume: &volume, path: &path, log, segment, valid, max_delay };
             // Ignore an error: the reader that needs the chunk will retry the read and report it.
-            let _ = cache.load(source, key, wanted).await;
+            let _ = cache.load(&segment, key, wanted).await;
         };
         self.io.spawn("read ahead", load).detach();
     }
 
     /// Evicts chunks that their reader has finished with.
-    pub(super) fn evict(&self, source: ColdSource<'_>, indexes: Range<u64>) {
+    pub(super) fn evict(&self, segment: &ColdSegment, indexes: Range<u64>) {
         let mut contents = self.contents.borrow_mut();
-        indexes.for_each(|index| contents.remove((source.log, source.segment, index)));
+        indexes.for_each(|index| contents.remove((segment.content, segment.base_offset, index)));
     }
 
     /// Evicts a log's chunks and spans, or only those of its segments below `before`.

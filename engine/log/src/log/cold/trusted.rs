@@ -112,6 +112,7 @@ pub(super) struct ReadOrigin {
 }
 
 /// The trusted spans of one shard, by segment.
+#[derive(Default)]
 pub(crate) struct TrustedSpans {
     segments: RefCell<BTreeMap<SegmentKey, Segment>>,
     bytes: Cell<usize>,
@@ -121,12 +122,7 @@ pub(crate) struct TrustedSpans {
 
 impl TrustedSpans {
     pub fn new(bytes_max: usize) -> TrustedSpans {
-        TrustedSpans {
-            segments: RefCell::default(),
-            bytes: Cell::new(0),
-            bytes_max,
-            next_expiry: Cell::default(),
-        }
+        TrustedSpans { bytes_max, ..TrustedSpans::default() }
     }
 
     /// Runs `change` on a segment's entry, after applying any revocation. None if the segment has no entry.

@@ -126,9 +126,7 @@ impl Log {
                 IoFailure::new("allocate space for", path, std::io::ErrorKind::StorageFull.into()).into()
             );
         }
-        let mut beside = path.clone().into_os_string();
-        beside.push(".tmp");
-        let beside = PathBuf::from(beside);
+        let beside = path.with_added_extension("tmp");
         if let Err(error) = self.write_spill_file(&beside, id).await {
             unlink_all(&self.volume().discarder, vec![beside]).await;
             return Err(error);
@@ -136,8 +134,7 @@ impl Log {
         if let Some(spill) = &mut self.state.borrow_mut().journal.spill {
             spill.files.push(path.clone());
         }
-        let renamed = self.io.rename(&beside, &path).await;
-        renamed.map_err(|error| IoFailure::new("rename", beside, error))?;
+        self.rename(&beside, &path).await?;
         sync(&self.io, volume.dir()).await?;
         if let Some(spill) = &mut self.state.borrow_mut().journal.spill {
             spill.kept = missing.end;
@@ -181,7 +178,7 @@ impl Log {
         if let Some(slices) = tail {
             return Ok(joined(slices.into_iter().map(|slice| slice.bytes).collect()));
         }
-        let request = ReadRequest { offset, max_bytes: COMMIT_BYTES_MAX, at_least_one: true, once: true };
+        let request = ReadRequest::scan(offset, COMMIT_BYTES_MAX);
         let slice =
             self.consistent(async || self.read_cold(&request, Isolation::Replica, i64::MAX).await).await?;
         Ok(joined(slice.bytes))

@@ -158,8 +158,7 @@ impl Log {
         self.leave_tombstone().await.inspect_err(|failure| source.fence(failure.clone()))?;
         let here = self.directory();
         let away = self.directory_in(source, DirectoryStage::Delete(self.new_id()));
-        if let Err(error) = self.io.rename(&here, &away).await {
-            let failure = IoFailure::new("rename", &here, error);
+        if let Err(failure) = self.rename(&here, &away).await {
             if failure.is_no_space() {
                 return Err(failure.into());
             }
@@ -185,8 +184,7 @@ impl Log {
         away: &Path,
     ) -> Result<PathBuf, RelocationError> {
         let target = &relocation.target;
-        if let Err(error) = self.io.rename(&relocation.directory, &live).await {
-            let failure = IoFailure::new("rename", &relocation.directory, error);
+        if let Err(failure) = self.rename(&relocation.directory, &live).await {
             target.fence(failure.clone());
             if self.free_name_in(target).await.is_err_and(|error| is_taken(&error)) {
                 // The rename took effect despite the error.
@@ -199,9 +197,9 @@ impl Log {
             }
             return Err(failure.into());
         }
-        if let Err(error) = self.io.sync_dir(target.dir()).await {
+        if let Err(failure) = sync(&self.io, target.dir()).await {
             // Keep the original. The next recovery removes it.
-            target.fence(IoFailure::new("sync", target.dir(), error));
+            target.fence(failure);
             return Ok(live);
         }
         let (discarder, away) = (source.discarder.clone(), away.to_path_buf());

@@ -61,17 +61,15 @@ pub enum RelocationError {
 
 impl Relocation {
     pub fn new(target: Rc<Volume>, directory: PathBuf, log_start: i64) -> Rc<Relocation> {
-        let (stopped, bytes, end_offset) = (Latch::new(), Cell::new(0), Cell::new(log_start));
-        let (has_requested_approval, approved, is_origin_confirmed) = Default::default();
         Rc::new(Relocation {
             target,
             directory,
-            stopped,
-            has_requested_approval,
-            approved,
-            is_origin_confirmed,
-            bytes,
-            end_offset,
+            stopped: Latch::new(),
+            has_requested_approval: Cell::new(false),
+            approved: Latch::new(),
+            is_origin_confirmed: Cell::new(false),
+            bytes: Cell::new(0),
+            end_offset: Cell::new(log_start),
         })
     }
 
@@ -263,12 +261,9 @@ impl Copy {
         if segment.is_closed {
             target.truncate(segment.bytes).await.map_err(|error| IoFailure::new("truncate", &to, error))?;
             // A missing index is rebuilt when it is needed.
-            self.copy_files(
-                log,
-                base,
-                &[FileKind::Index, FileKind::TimeIndex, FileKind::Snapshot, FileKind::TransactionIndex],
-            )
-            .await?;
+            let indexes =
+                [FileKind::Index, FileKind::TimeIndex, FileKind::Snapshot, FileKind::TransactionIndex];
+            self.copy_files(log, base, &indexes).await?;
             part.is_complete = true;
         }
         self.unsynced.push((to, target));

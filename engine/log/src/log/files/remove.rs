@@ -71,18 +71,16 @@ impl Log {
     async fn rename_away(&self, volume: &Volume) -> Result<PathBuf, IoFailure> {
         let directory = self.directory();
         let mut away = self.directory_in(volume, DirectoryStage::Delete(self.id.topic));
-        let mut renamed = self.io.rename(&directory, &away).await;
+        let mut renamed = self.rename(&directory, &away).await;
         let is_taken = |kind| matches!(kind, ErrorKind::DirectoryNotEmpty | ErrorKind::AlreadyExists);
-        if renamed.as_ref().is_err_and(|error| is_taken(error.kind())) {
+        if renamed.as_ref().is_err_and(|failure| is_taken(failure.source.kind())) {
             // An earlier replica of this partition is still being deleted.
             away = self.directory_in(volume, DirectoryStage::Delete(self.new_id()));
-            renamed = self.io.rename(&directory, &away).await;
+            renamed = self.rename(&directory, &away).await;
         }
         match renamed {
             // NotFound is no error: an earlier attempt has renamed the directory, or it was deleted externally.
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                Err(IoFailure::new("rename", &directory, error))
-            }
+            Err(failure) if failure.source.kind() != ErrorKind::NotFound => Err(failure),
             _ => Ok(away),
         }
     }

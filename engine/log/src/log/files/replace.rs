@@ -136,12 +136,11 @@ impl Log {
     }
 
     async fn write_indexes(&self, cleaned: &CleanedSegment) -> Result<(), IoFailure> {
-        let io = &self.io;
         for (kind, content) in
             INDEXES.into_iter().zip([&cleaned.index.offset_index, &cleaned.index.time_index])
         {
             let path = staged(&self.path_of(kind, cleaned.base_offset), FileStage::Cleaned);
-            write_synced(io, &path, Bytes::copy_from_slice(content)).await?;
+            write_synced(&self.io, &path, Bytes::copy_from_slice(content)).await?;
         }
         Ok(())
     }
@@ -161,13 +160,7 @@ impl Log {
         let mut deleted = Vec::new();
         for base in &group[1..] {
             for kind in FileKind::ALL {
-                let live = self.path_of(kind, *base);
-                let away = staged(&live, FileStage::Deleted);
-                match self.rename(&live, &away).await {
-                    Ok(()) => deleted.push(away),
-                    Err(failure) if failure.source.kind() == std::io::ErrorKind::NotFound => (),
-                    Err(failure) => return Err(failure),
-                }
+                deleted.extend(self.rename_to_deleted(&self.path_of(kind, *base)).await?);
             }
         }
         for kind in INDEXES {
@@ -218,7 +211,16 @@ impl Log {
         }));
     }
 
-    async fn rename(&self, from: &Path, to: &Path) -> Result<(), IoFailure> {
+    /// Adds the suffix `.deleted` to a file's name. Returns the new path, or None if the file does not exist.
+    pub(crate) async fn rename_to_deleted(&self, live: &Path) -> Result<Option<PathBuf>, IoFailure> {
+        let deleted = staged(live, FileStage::Deleted);
+        match self.rename(live, &deleted).await {
+            Err(failure) if failure.source.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            renamed => renamed.map(|()| Some(deleted)),
+        }
+    }
+
+    pub(crate) async fn rename(&self, from: &Path, to: &Path) -> Result<(), IoFailure> {
         self.io.rename(from, to).await.map_err(|error| IoFailure::new("rename", from, error))
     }
 

@@ -16,7 +16,7 @@ use crate::bounds::{DELETED_SEGMENTS_PER_LOCK, DRAINED_SEGMENT_BYTES_MIN};
 use crate::canary::Canary;
 use crate::disk::Discarder;
 use crate::error::{AppendError, ReadError};
-use crate::format::names::{FileStage, SegmentFile, SegmentFileKind, staged};
+use crate::format::names::{FileStage, SegmentFile, SegmentFileKind};
 use crate::format::time_index::TimestampOffset;
 use crate::log::{FileKind, Log, LogPosition, LogState, Phase};
 use crate::reactor::Boxed;
@@ -367,7 +367,6 @@ impl Log {
     }
 
     async fn delete_files(&self, gone: Vec<i64>, delay: Duration) {
-        let io = &self.io;
         // Wait until the log start offset is durable. Otherwise a crash after some of the deletions would
         // leave a hole in the log.
         while self.volume().try_log_starts_stored().await.is_err() {
@@ -391,10 +390,9 @@ impl Log {
             for (base, kind) in group.iter().flat_map(|base| FileKind::ALL.map(|kind| (*base, kind))) {
                 let path = self.path_of(kind, base);
                 self.volume().forget_files(&path);
-                let deleted = staged(&path, FileStage::Deleted);
-                match io.rename(&path, &deleted).await {
-                    Ok(()) => renamed.push(deleted),
-                    Err(error) => are_all_gone &= error.kind() == std::io::ErrorKind::NotFound,
+                match self.rename_to_deleted(&path).await {
+                    Ok(deleted) => renamed.extend(deleted),
+                    Err(_) => are_all_gone = false,
                 }
             }
         }
@@ -403,7 +401,7 @@ impl Log {
             self.volume().checkpoints.stale.set(true);
         }
         drop(deleting);
-        io.sleep(delay).await;
+        self.io.sleep(delay).await;
         if !self.is_removed() {
             unlink_all(&self.volume().discarder, renamed).await;
         }

@@ -29,11 +29,8 @@ impl Log {
             // The next chunk writes the last page but has no record of the batches that start in it, so add them now.
             let to = if chunk.sealed && to >= chunk.flush_end() { chunk.filled() } else { to };
             let batches = chunk.batches_starting_in(from..to);
-            self.cold.trusted.add(
-                key,
-                batches.map(|(position, header)| Span::of_batch(position, &header, now)),
-                now,
-            );
+            let spans = batches.map(|(position, header)| Span::of_batch(position, &header, now));
+            self.cold.trusted.add(key, spans, now);
         } else {
             self.cold.trusted.forget_from(key, (chunk.file_start + from).0);
         }

@@ -37,14 +37,13 @@ pub(crate) struct Flusher {
 
 impl Flusher {
     pub fn new() -> Flusher {
-        let (queued, is_deferred, failing, is_closing_segments) = Default::default();
         Flusher {
             lock: Semaphore::new(1),
             syncing: Semaphore::new(1),
-            queued,
-            is_deferred,
-            failing,
-            is_closing_segments,
+            queued: Cell::new(false),
+            is_deferred: Cell::new(false),
+            failing: Cell::new(false),
+            is_closing_segments: Cell::new(false),
         }
     }
 }

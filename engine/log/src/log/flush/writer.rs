@@ -107,9 +107,7 @@ impl Log {
             loop {
                 let next = self.next_write(goal, until);
                 let Some(write) = next else { return Ok(Written::Complete) };
-                let outcome = self.write(&write, goal).await;
-                self.note_disk(&outcome);
-                self.note_written(&write, outcome?);
+                self.write_and_record(&write, goal).await?;
                 self.trim_rolled_segments().await.inspect_err(|_| self.flusher.failing.set(true))?;
                 if goal == Goal::Sealed && self.flusher.lock.has_waiters() {
                     return Ok(Written::Yielded);
@@ -131,9 +129,7 @@ impl Log {
             && let Some(mut write) = self.next_write(Goal::Appended, end)
         {
             write.is_durable = shared_sync.is_none();
-            let outcome = self.write(&write, Goal::Appended).await;
-            self.note_disk(&outcome);
-            self.note_written(&write, outcome?);
+            self.write_and_record(&write, Goal::Appended).await?;
         }
         if let Some(shared_sync) = &mut shared_sync {
             shared_sync.wait_written().await;
@@ -153,10 +149,15 @@ impl Log {
         Ok(())
     }
 
-    fn note_disk(&self, outcome: &Result<Route, IoFailure>) {
+    /// Performs a write. Records whether the disk is failing or full, and what has been written.
+    async fn write_and_record(&self, write: &Write, goal: Goal) -> Result<(), IoFailure> {
+        let outcome = self.write(write, goal).await;
         self.flusher.failing.set(outcome.is_err());
         // Any other error clears the disk-full state too: this log may be the only one that could detect free space.
         self.disk_space().set_full(outcome.as_ref().is_err_and(IoFailure::is_no_space));
+        let route = outcome?;
+        write.parts().for_each(|part| self.note_part_written(part, route));
+        Ok(())
     }
 
     /// Plans the next write of data below offset `until`.
@@ -272,10 +273,6 @@ impl Log {
             segment.created = true;
         }
         Ok(file)
-    }
-
-    fn note_written(&self, write: &Write, route: Route) {
-        write.parts().for_each(|part| self.note_part_written(part, route));
     }
 
     fn note_part_written(&self, part: &Part, route: Route) {

@@ -14,7 +14,6 @@ use super::restart::Predecessor;
 use crate::bounds::JOURNAL_RETRY_MS;
 use crate::canary::Canary;
 use crate::error::{AppendError, IoFailure, ReadError};
-use crate::format::names::{FileStage, staged};
 use crate::io::Monotonic;
 use crate::log::files::retention::unlink_all;
 use crate::log::producers::rebuild::RebuiltProducers;
@@ -23,7 +22,7 @@ use crate::log::{FileKind, Log, LogPosition, LogState, Segment};
 use crate::reactor::Boxed;
 use crate::reactor::sync::OwnedPermit;
 use crate::small_file::sync;
-use crate::unit::Offset;
+use crate::unit::{Offset, Position};
 
 /// What a truncation leaves on disk.
 pub(super) enum Remainder {
@@ -131,11 +130,7 @@ impl Log {
                 // Usually a batch ends right before this one, which saves a scan of the segment.
                 let end = found.base_offset.min(offset);
                 if self.has_batch_at(end - 1).await? {
-                    return Ok(LogPosition {
-                        segment: segment.base_offset,
-                        position: found.position,
-                        offset: end,
-                    });
+                    return Ok(LogPosition::new(segment.base_offset, Position(found.position), Offset(end)));
                 }
             }
             let at = self.end_below(offset, offset).await?;
@@ -258,12 +253,7 @@ impl Log {
             {
                 let live = kind.path(&directory, base_offset);
                 self.volume().forget_files(&live);
-                let away = staged(&live, FileStage::Deleted);
-                match self.io.rename(&live, &away).await {
-                    Ok(()) => deleted.push(away),
-                    Err(error) if error.kind() == std::io::ErrorKind::NotFound => (),
-                    Err(error) => return Err(IoFailure::new("rename", &live, error)),
-                }
+                deleted.extend(self.rename_to_deleted(&live).await?);
             }
         }
         self.trim_transaction_indexes(at.offset).await?;

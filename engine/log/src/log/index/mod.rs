@@ -5,7 +5,7 @@
 
 pub(super) mod cache;
 mod reader;
-mod search;
+pub(super) mod search;
 pub(super) mod writer;
 
 use std::cell::Cell;

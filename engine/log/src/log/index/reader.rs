@@ -9,7 +9,7 @@ use crate::error::IoFailure;
 use crate::format::index::{self, OffsetIndexView, OffsetPosition};
 use crate::format::time_index::{self, TimeIndexView, TimestampOffset};
 use crate::io::{AlignedBuf, OpenMode};
-use crate::log::read::slice::ColdSegment;
+use crate::log::cold::ColdSegment;
 use crate::log::{FileKind, Log};
 use crate::reactor::File;
 use crate::reactor::sync::OwnedPermit;

@@ -15,8 +15,9 @@ use crate::error::{IoFailure, ReadError};
 use crate::format::index;
 use crate::format::segment_index::{BatchSpan, IndexBytes, SegmentIndexer};
 use crate::format::time_index::{self, TimeIndexView, TimestampOffset};
-use crate::log::read::slice::ColdSegment;
+use crate::log::cold::ColdSegment;
 use crate::log::read::walk::{Step, Walk};
+use crate::log::read::window::BatchLocation;
 use crate::log::segment::state::limits;
 use crate::log::{FileKind, Index, Log, LogState, Phase};
 use crate::reactor::Boxed;
@@ -145,7 +146,7 @@ impl Log {
                 }
             }
             reached = walk.position;
-            self.cold.evict(segment.source(), first.saturating_sub(1)..walk.chunk() + 2);
+            self.cold.evict(segment, first.saturating_sub(1)..walk.chunk() + 2);
         }
         // Evict the index blocks: retention runs this check once on every log, and must not fill the cache of
         // an idle broker.
@@ -191,12 +192,8 @@ impl Log {
             }
             self.complete_index(segment, Purpose::Read).await?;
             let state = self.state.borrow();
-            Ok(state
-                .indexes
-                .known
-                .get(&segment.base_offset)
-                .copied()
-                .filter(|_| state.stored_bytes(segment) > 0))
+            let stored = state.indexes.known.get(&segment.base_offset).copied();
+            Ok(stored.filter(|_| state.stored_bytes(segment) > 0))
         })
     }
 
@@ -319,13 +316,9 @@ impl Log {
                 return Ok(None);
             }
             let Some(step) = walk.next().await? else { break };
-            if let Step::Batch(found) = step {
-                let position = u32::try_from(found.position).unwrap_or(u32::MAX);
-                let span = BatchSpan {
-                    last_offset: found.last_offset,
-                    max_timestamp: found.max_timestamp,
-                    position,
-                };
+            if let Step::Batch(BatchLocation { position, last_offset, max_timestamp, .. }) = step {
+                let position = u32::try_from(position).unwrap_or(u32::MAX);
+                let span = BatchSpan { last_offset, max_timestamp, position };
                 // If the index is full, later batches are found by scanning from the last entry.
                 let _ = indexer.append(span, &mut bytes);
             }
@@ -334,7 +327,7 @@ impl Log {
                 chunk = walk.chunk();
             }
         }
-        self.cold.evict(segment.source(), chunk..to.div_ceil(COLD_CHUNK_BYTES as u64));
+        self.cold.evict(segment, chunk..to.div_ceil(COLD_CHUNK_BYTES as u64));
         let _ = indexer.finish(&mut bytes);
         Ok(Some(bytes))
     }
@@ -378,7 +371,7 @@ impl LogState {
 }
 
 /// The later of two timestamps; the first if they are equal.
-pub(super) fn later(one: Option<TimestampOffset>, two: Option<TimestampOffset>) -> Option<TimestampOffset> {
+pub(crate) fn later(one: Option<TimestampOffset>, two: Option<TimestampOffset>) -> Option<TimestampOffset> {
     match (one, two) {
         (Some(a), Some(b)) if b.timestamp > a.timestamp => Some(b),
         (a, b) => a.or(b),

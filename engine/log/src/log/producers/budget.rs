@@ -100,11 +100,8 @@ impl Log {
             "producer state takes {used_bytes} of {} bytes. Raise producer.state.bytes, or lower producer.id.expiration.ms",
             budget.bytes_max
         );
-        Err(IoFailure::new(
-            "add a producer to",
-            self.directory(),
-            io::Error::new(io::ErrorKind::OutOfMemory, what),
-        ))
+        let error = io::Error::new(io::ErrorKind::OutOfMemory, what);
+        Err(IoFailure::new("add a producer to", self.directory(), error))
     }
 }
 

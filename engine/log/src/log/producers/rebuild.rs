@@ -139,8 +139,7 @@ impl Log {
     ) -> Result<(), ReadError> {
         let mut offset = offsets.start.max(self.local_start());
         while offset < offsets.end {
-            let request =
-                ReadRequest { offset, max_bytes: 4 * COLD_CHUNK_BYTES, at_least_one: true, once: true };
+            let request = ReadRequest::scan(offset, 4 * COLD_CHUNK_BYTES);
             let slice = self.read_isolated(request, Isolation::Replica).await?;
             let bytes = slice.bytes.concat();
             let batches = StoredBatch::all(&bytes).filter_map(|batch| batch.view());

@@ -4,9 +4,9 @@
 
 use std::cell::RefCell;
 
-use super::slice::ColdSegment;
 use super::window::BatchLocation;
 use crate::bounds::READ_ENDS_MAX;
+use crate::log::cold::ColdSegment;
 
 /// The log's cache key, a segment's base offset, and the base offset of a batch in it.
 type Key = (u64, i64, i64);

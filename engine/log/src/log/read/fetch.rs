@@ -5,9 +5,9 @@
 
 use std::rc::Rc;
 
-use super::slice::ColdSegment;
 use crate::bounds::{CACHED_READ_COST_SHARE, COLD_CHUNK_BYTES, LARGE_BATCH_BYTES, SEND_FILE_BYTES_MIN};
 use crate::error::ReadError;
+use crate::log::cold::ColdSegment;
 use crate::log::cold::trusted::Trust;
 use crate::log::{FileRange, Isolation, Log, LogSlice, ReadRequest};
 use crate::reactor::Boxed;
@@ -74,7 +74,7 @@ impl Log {
             // Evict the chunks: the page cache serves other readers, and the next read reuses memory that is
             // still in the CPU cache.
             let chunk_of = |position| position / COLD_CHUNK_BYTES as u64;
-            self.cold.evict(segment.source(), chunk_of(span.position)..chunk_of(span.end()));
+            self.cold.evict(&segment, chunk_of(span.position)..chunk_of(span.end()));
             let mut left = kept_bytes;
             slice.bytes.retain_mut(|piece| {
                 piece.truncate(left);
@@ -102,8 +102,7 @@ impl Log {
     }
 
     fn candidate_within(&self, segment: ColdSegment, offset: i64, limit: Limit) -> Option<Candidate> {
-        let ((prefix_end, span), trust) =
-            self.cold.trusted.run_from(segment.source().key(), offset, limit)?;
+        let ((prefix_end, span), trust) = self.cold.trusted.run_from(segment.key(), offset, limit)?;
         (span.bytes as usize >= SEND_FILE_BYTES_MIN).then_some(Candidate { segment, prefix_end, span, trust })
     }
 

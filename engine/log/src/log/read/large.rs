@@ -11,12 +11,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 
-use super::slice::ColdSegment;
 use super::window::{BatchLocation, SegmentWindow};
 use crate::bounds::{
     LARGE_BATCH_HEADROOM_DIVISOR, LARGE_BATCH_PAUSE, LARGE_BATCH_TIMEOUT, LARGE_BATCHES_BYTES_MAX,
 };
 use crate::error::ReadError;
+use crate::log::cold::ColdSegment;
 use crate::log::{Log, LogSlice, ReadRequest};
 use crate::reactor::Io;
 

@@ -12,7 +12,7 @@ use super::slice::joined;
 use crate::batch::BatchHeader;
 use crate::bounds::LOOKUP_RECORDS_PER_TURN;
 use crate::error::{Corruption, ReadError};
-use crate::format::time_index::TimestampOffset;
+use crate::log::index::search::later;
 use crate::log::{Isolation, Log, ReadRequest};
 use crate::reactor::Boxed;
 use crate::record::decompress::decompress;
@@ -91,13 +91,9 @@ impl Log {
         self: &Rc<Self>,
         isolation: Isolation,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
-        let mut greatest: Option<TimestampOffset> = None;
+        let mut greatest = None;
         for base_offset in self.segment_bases() {
-            if let Some(max) = self.segment_max_timestamp(base_offset).await?
-                && greatest.is_none_or(|greatest| max.timestamp > greatest.timestamp)
-            {
-                greatest = Some(max);
-            }
+            greatest = later(greatest, self.segment_max_timestamp(base_offset).await?);
         }
         let Some(greatest) = greatest else { return Ok(None) };
         // The maximum is updated on append, so its record may not be visible to consumers yet.
@@ -122,12 +118,8 @@ impl Log {
         Box::pin(async move {
             let mut offset = offset;
             while offset < self.visible_end(isolation) {
-                let slice = self
-                    .read_isolated(
-                        ReadRequest { offset, max_bytes: 64 << 10, at_least_one: true, once: false },
-                        isolation,
-                    )
-                    .await?;
+                let request = ReadRequest { offset, max_bytes: 64 << 10, at_least_one: true, once: false };
+                let slice = self.read_isolated(request, isolation).await?;
                 if slice.total_bytes == 0 {
                     break;
                 }
@@ -164,12 +156,8 @@ impl Log {
         // The log start offset may lie inside a batch.
         let log_start = self.local_start();
         if view.timestamp_type() == TimestampType::LogAppendTime {
-            let found = TimestampedOffset {
-                offset: view.base_offset().max(log_start),
-                timestamp_ms: view.max_timestamp(),
-                leader_epoch,
-            };
-            return Ok(Some(found));
+            let offset = view.base_offset().max(log_start);
+            return Ok(Some(TimestampedOffset { offset, timestamp_ms: view.max_timestamp(), leader_epoch }));
         }
         let codec = view.codec().ok_or_else(|| fault("unknown compression codec"))?;
         let unpacked = match codec {

@@ -6,12 +6,13 @@
 
 use std::rc::Rc;
 
-use super::slice::{ColdSegment, OFFSETS_GO_BACK};
+use super::slice::OFFSETS_GO_BACK;
 use super::walk::{Step, Walk};
 use super::window::{BatchLocation, SegmentWindow};
 use crate::bounds::LARGE_BATCH_BYTES;
 use crate::error::ReadError;
 use crate::log::Log;
+use crate::log::cold::ColdSegment;
 use crate::reactor::Boxed;
 
 /// The result of a search for an offset.

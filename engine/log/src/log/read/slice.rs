@@ -5,7 +5,6 @@
 //! the content against its CRC.
 //! Corrupt data is reported with file, position and offset, and never served.
 
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -15,12 +14,11 @@ use super::window::{BatchLocation, SegmentWindow};
 use crate::bounds::{COLD_CHUNK_BYTES, LARGE_BATCH_BYTES};
 use crate::error::{Corruption, IoFailure, ReadError};
 use crate::io::PAGE_BYTES;
-use crate::log::cold::ColdSource;
+use crate::log::cold::ColdSegment;
 use crate::log::cold::throttle::max_delay;
 use crate::log::{FileKind, Log, LogPosition, LogState, Phase, Segment};
 use crate::reactor::Boxed;
 use crate::unit::Offset;
-use crate::volume::Volume;
 
 /// The isolation level, which determines the records that a reader sees.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,6 +45,13 @@ pub struct ReadRequest {
     pub once: bool,
 }
 
+impl ReadRequest {
+    /// A step of a one-time scan, which returns at least one batch.
+    pub(crate) fn scan(offset: i64, max_bytes: usize) -> ReadRequest {
+        ReadRequest { offset, max_bytes, at_least_one: true, once: true }
+    }
+}
+
 /// Whole batches, starting with the one that contains the requested offset; empty at the end of the log.
 #[derive(Clone, Debug, Default)]
 pub struct LogSlice {
@@ -60,33 +65,6 @@ pub struct LogSlice {
     pub log_start: i64,
     /// The offset after the last batch in this slice.
     pub next_offset: i64,
-}
-
-/// The part of a segment that can be read from its file.
-#[derive(Clone)]
-pub(crate) struct ColdSegment {
-    pub base_offset: i64,
-    pub volume: Rc<Volume>,
-    pub path: PathBuf,
-    pub valid: u64,
-    /// The log's cache key when this segment was looked up; see `Files::content`.
-    pub content: u64,
-    /// The longest time for which the read of each chunk may be throttled in favour of appends.
-    pub max_delay: Duration,
-}
-
-impl ColdSegment {
-    /// Describes the segment to the cold cache.
-    pub fn source(&self) -> ColdSource<'_> {
-        ColdSource {
-            volume: &self.volume,
-            path: &self.path,
-            log: self.content,
-            segment: self.base_offset,
-            valid: self.valid,
-            max_delay: self.max_delay,
-        }
-    }
 }
 
 pub(super) const OFFSETS_GO_BACK: &str = "the batch's offsets are lower than those of the previous batch";
@@ -338,7 +316,7 @@ impl Log {
         if request.once {
             self.evict_and_read_ahead(segment, chunks);
         } else if reads_on {
-            self.cold.read_ahead(segment.source(), chunks.end);
+            self.cold.read_ahead(segment, chunks.end);
         }
         Ok(slice)
     }
@@ -346,8 +324,8 @@ impl Log {
     /// Evicts the `chunks` that a sequential scan has finished with, and reads ahead into the freed memory.
     pub(crate) fn evict_and_read_ahead(self: &Rc<Self>, segment: &ColdSegment, chunks: std::ops::Range<u64>) {
         let next = chunks.end;
-        self.cold.evict(segment.source(), chunks);
-        self.cold.read_ahead(segment.source(), next);
+        self.cold.evict(segment, chunks);
+        self.cold.read_ahead(segment, next);
     }
 
     /// The offset after the last batch that a segment's file can hold. No CRC covers a base offset, so this

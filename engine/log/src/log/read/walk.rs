@@ -7,11 +7,12 @@
 use std::ops::Range;
 use std::rc::Rc;
 
-use super::slice::{ColdSegment, OFFSETS_GO_BACK};
+use super::slice::OFFSETS_GO_BACK;
 use super::window::{BatchLocation, SegmentWindow};
 use crate::bounds::{COLD_CHUNK_BYTES, LARGE_BATCH_BYTES};
 use crate::canary::Canary;
 use crate::error::{Corruption, ReadError};
+use crate::log::cold::ColdSegment;
 use crate::log::{Log, SegmentScan};
 
 const ZEROS: &str = "expected a record batch, found zeros";

@@ -10,10 +10,11 @@ use std::ops::Range;
 use bytes::Bytes;
 use thalweg_protocol::batch::HEADER_BYTES;
 
-use super::slice::{ColdSegment, OFFSETS_GO_BACK};
+use super::slice::OFFSETS_GO_BACK;
 use crate::batch::BatchHeader;
 use crate::bounds::{COLD_CHUNK_BYTES, SPAN_EXPIRY_INTERVAL};
 use crate::error::ReadError;
+use crate::log::cold::ColdSegment;
 use crate::log::cold::chunk::ColdChunk;
 use crate::log::{Log, ReadRequest};
 use crate::span::Span;
@@ -184,11 +185,7 @@ impl<'a> SegmentWindow<'a> {
             chunk.copied().is_some_and(|at| io.cached_now().since(at) < SPAN_EXPIRY_INTERVAL)
         };
         if !self.validated.is_empty() && self.chunks.iter().all(is_recent) {
-            cold.trusted.add(
-                self.segment.source().key(),
-                std::mem::take(&mut self.validated),
-                io.cached_now(),
-            );
+            cold.trusted.add(self.segment.key(), std::mem::take(&mut self.validated), io.cached_now());
         }
         self.pieces(range).map(|(chunk, within)| chunk.bytes.slice(within)).collect()
     }
@@ -197,7 +194,7 @@ impl<'a> SegmentWindow<'a> {
     async fn load_up_to(&mut self, end: u64) -> Result<(), ReadError> {
         debug_assert!(end <= self.segment.valid, "a walk past the end of a segment");
         for index in self.first + self.chunks.len() as u64..end.div_ceil(CHUNK_BYTES) {
-            self.chunks.push(self.log.cold.chunk(self.segment.source(), index).await?);
+            self.chunks.push(self.log.cold.chunk(self.segment, index).await?);
         }
         Ok(())
     }

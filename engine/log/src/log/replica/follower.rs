@@ -44,7 +44,7 @@ impl Log {
             if theirs.header.last_offset < from {
                 continue;
             }
-            let request = ReadRequest { offset: from, max_bytes: 1, at_least_one: true, once: true };
+            let request = ReadRequest::scan(from, 1);
             let ours = self.read_isolated(request, Isolation::Replica).await.map_err(append_error)?;
             if ours.bytes.concat() != theirs.bytes {
                 self.truncate_to(from).await?;

@@ -56,18 +56,9 @@ pub struct Segment {
 impl Segment {
     /// A new, empty segment at the end of a log.
     pub fn new(base_offset: i64, options: &LogOptions, jitter: u64) -> Segment {
-        Segment {
-            base_offset,
-            phase: Phase::Active,
-            index: Index::Memory {
-                indexer: Box::new(SegmentIndexer::new(base_offset, limits(options))),
-                bytes: IndexBytes::default(),
-                complete_from: 0,
-            },
-            created: false,
-            jitter,
-            ..Segment::recovered(base_offset, 0)
-        }
+        let mut segment = Segment { created: false, jitter, ..Segment::recovered(base_offset, 0) };
+        segment.reopen(options);
+        segment
     }
 
     /// A closed segment that was loaded from disk, whose file has no preallocated space.

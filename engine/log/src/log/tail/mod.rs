@@ -133,9 +133,13 @@ impl Chunk {
     /// The segment position and header of the last batch that is at least partly written.
     pub fn last_written_batch(&self) -> Option<(u64, BatchHeader)> {
         let after = self.marks.partition_point(|mark| (mark.start as usize) < self.written);
-        let start = self.marks.get(after.checked_sub(1)?)?.start;
-        let header = BatchHeader::decode(&self.region.filled_bytes()[start as usize..]).ok()?;
-        Some((self.file_start.0 + u64::from(start), header))
+        self.batch_at(self.marks.get(after.checked_sub(1)?)?)
+    }
+
+    /// The file position and header of the batch at `mark`.
+    fn batch_at(&self, mark: &Mark) -> Option<(u64, BatchHeader)> {
+        let header = BatchHeader::decode(&self.region.filled_bytes()[mark.start as usize..]).ok()?;
+        Some((self.file_start.0 + u64::from(mark.start), header))
     }
 
     /// The segment positions and headers of the batches that start within this range of the chunk.
@@ -144,12 +148,8 @@ impl Chunk {
         range: Range<usize>,
     ) -> impl Iterator<Item = (u64, BatchHeader)> {
         let first = self.marks.partition_point(|mark| (mark.start as usize) < range.start);
-        self.marks[first..].iter().take_while(move |mark| (mark.start as usize) < range.end).filter_map(
-            |mark| {
-                let header = BatchHeader::decode(&self.region.filled_bytes()[mark.start as usize..]).ok()?;
-                Some((self.file_start.0 + u64::from(mark.start), header))
-            },
-        )
+        let marks = self.marks[first..].iter().take_while(move |mark| (mark.start as usize) < range.end);
+        marks.filter_map(|mark| self.batch_at(mark))
     }
 
     /// The position up to which this chunk must be written. A continued chunk leaves its last partial page to

@@ -10,9 +10,9 @@ use bytes::Bytes;
 use crate::bounds::COLD_CHUNK_BYTES;
 use crate::error::{IoFailure, ReadError};
 use crate::format::transaction_index;
+use crate::log::cold::ColdSegment;
 use crate::log::cold::throttle::max_delay;
 use crate::log::files::retention::WriteTimes;
-use crate::log::read::slice::ColdSegment;
 use crate::log::{EpochStart, Goal, Isolation, Log, LogState, Phase, ReadRequest, Segment};
 use crate::reactor::Boxed;
 
@@ -97,7 +97,7 @@ impl SegmentCursor {
         self.position += batches.iter().map(|part| part.len() as u64).sum::<u64>();
         if self.position >= self.bytes {
             let last = self.bytes / COLD_CHUNK_BYTES as u64;
-            self.log.cold.evict(self.segment.source(), last..last + 1);
+            self.log.cold.evict(&self.segment, last..last + 1);
         }
         Ok(batches)
     }
@@ -109,12 +109,7 @@ impl SegmentCursor {
         let growth_rate = log.state.borrow().tail.growth_rate(log.io.cached_now());
         let segment = ColdSegment { max_delay: max_delay(growth_rate), ..self.segment.clone() };
         if let Some(first) = log.header_at(&segment, self.position).await? {
-            let request = ReadRequest {
-                offset: first.base_offset,
-                max_bytes: bytes_max,
-                at_least_one: true,
-                once: true,
-            };
+            let request = ReadRequest::scan(first.base_offset, bytes_max);
             let slice = log.collect(&segment, first, &request, Isolation::Replica, self.next_offset).await?;
             if slice.total_bytes > 0 {
                 return Ok(slice.bytes);
