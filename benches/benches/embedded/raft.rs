@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use protobuf::well_known_types::BytesValue;
 use raft_engine::{Config, Engine, LogBatch, MessageExt, ReadableSize};
 
-use crate::{Logs, RECORD_BYTES};
+use crate::{Case, Logs, RECORD_BYTES};
 
 /// An entry is a record whose first eight bytes are its index.
 struct Entries;
@@ -20,32 +20,30 @@ impl MessageExt for Entries {
     }
 }
 
-pub struct RaftEngine {
+struct RaftEngine {
     engine: Engine,
-    count: usize,
     /// The next index of each Raft group.
     next: Vec<AtomicU64>,
 }
 
-impl Logs for RaftEngine {
-    fn open(dir: &Path, count: usize) -> RaftEngine {
-        let config = Config {
-            dir: dir.to_str().unwrap().to_owned(),
-            // Nobody compresses: the records would shrink to nothing.
-            batch_compression_threshold: ReadableSize(0),
-            ..Config::default()
-        };
-        // A group takes its entries only in order, so it cannot have concurrent writers. With fewer logs than writers,
-        // each writer gets a group of its own.
-        let next = (0..count.max(crate::WINDOW)).map(|_| AtomicU64::new(1)).collect();
-        RaftEngine { engine: Engine::open(config).unwrap(), next, count }
-    }
+pub fn open(dir: &Path, case: Case) -> Box<dyn Logs> {
+    let config = Config {
+        dir: dir.to_str().unwrap().to_owned(),
+        // Nobody compresses: the records would shrink to nothing.
+        batch_compression_threshold: ReadableSize(0),
+        ..Config::default()
+    };
+    // A group takes its entries only in order, so it cannot have concurrent writers. With fewer logs than writers,
+    // each writer gets a group of its own.
+    let next = (0..case.logs.max(case.writers)).map(|_| AtomicU64::new(1)).collect();
+    Box::new(RaftEngine { engine: Engine::open(config).unwrap(), next })
+}
 
+impl Logs for RaftEngine {
     fn append(&self, numbers: Range<usize>) {
-        let groups = if numbers.len() == 1 { self.next.len() } else { self.count };
         let mut batch = LogBatch::with_capacity(numbers.len());
         for number in numbers {
-            let group = number % groups;
+            let group = number % self.next.len();
             let mut value = vec![0x5a; RECORD_BYTES];
             value[..8].copy_from_slice(&self.next[group].fetch_add(1, Ordering::Relaxed).to_le_bytes());
             batch
