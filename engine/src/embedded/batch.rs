@@ -3,6 +3,7 @@
 use std::borrow::Borrow;
 
 use super::record::encode;
+use super::staging::Staging;
 use super::write::Part;
 use super::{Engine, Error, LogHandle, Pending, Record};
 use crate::bounds::{COMMIT_ENTRIES_MAX, EMBEDDED_APPEND_OVERHEAD_BYTES};
@@ -17,6 +18,7 @@ use crate::bounds::{COMMIT_ENTRIES_MAX, EMBEDDED_APPEND_OVERHEAD_BYTES};
 pub struct Batch {
     engine: Engine,
     parts: Vec<Part>,
+    staging: Staging,
     bytes: usize,
     /// Why the first invalid append was refused.
     error: Option<Error>,
@@ -24,7 +26,7 @@ pub struct Batch {
 
 impl Batch {
     pub(super) fn new(engine: Engine) -> Batch {
-        Batch { engine, parts: Vec::new(), bytes: 0, error: None }
+        Batch { engine, parts: Vec::new(), staging: Staging::default(), bytes: 0, error: None }
     }
 
     /// Adds an append. If it is invalid, the commit fails.
@@ -116,12 +118,12 @@ impl Batch {
     ) -> Result<(), Error> {
         self.check_takes(log).map_err(Error::InvalidArgument)?;
         let max = self.engine.shared().options.batch_bytes_max;
-        let batch = encode(records, max)?;
+        let batch = encode(records, max, |batch| self.staging.stage(batch))?;
         self.bytes += batch.len();
         if self.bytes > max {
             return Err(Error::TooLarge { bytes: self.bytes, max });
         }
-        self.parts.push(Part { id: log.id, batch: batch.into(), expected });
+        self.parts.push(Part { id: log.id, batch, expected });
         Ok(())
     }
 
@@ -154,7 +156,7 @@ impl Batch {
 
     /// Queues the batch. `result` gets the first offset of each append.
     pub(super) fn submit<T: Send + 'static>(self, result: fn(Vec<u64>) -> T) -> Pending<T> {
-        let Batch { engine, parts, bytes, error } = self;
+        let Batch { engine, parts, bytes, error, .. } = self;
         let queue = match (error, parts.first()) {
             (Some(error), _) => return Pending::ready(Err(error)),
             (None, None) => return Pending::ready(Ok(result(Vec::new()))),

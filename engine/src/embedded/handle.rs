@@ -353,10 +353,9 @@ impl LogHandle {
         records: impl IntoIterator<Item = impl Borrow<Record>>,
         when: ReplyWhen,
     ) -> Pending<u64> {
-        match encode(records, self.engine.shared().options.batch_bytes_max) {
-            Ok(batch) => self.queue().append(self.id, batch, when),
-            Err(error) => Pending::ready(Err(error)),
-        }
+        let bytes_max = self.engine.shared().options.batch_bytes_max;
+        encode(records, bytes_max, |batch| self.queue().append(self.id, batch, when))
+            .unwrap_or_else(|error| Pending::ready(Err(error)))
     }
 
     fn queue(&self) -> &Queue {

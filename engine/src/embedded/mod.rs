@@ -21,6 +21,7 @@ mod read;
 mod record;
 mod shard;
 mod snapshot;
+mod staging;
 #[cfg(test)]
 mod tests;
 mod write;

@@ -2,22 +2,21 @@
 //!
 //! Any thread submits. The shard takes all waiting operations at once, so that they share a group commit.
 
+use std::borrow::Cow;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Condvar, Mutex, MutexGuard};
 use std::task::{Poll, Waker};
 
-use bytes::{Bytes, BytesMut};
 use slab::Slab;
 
 use super::pending::{Pending, Reply, pending};
 use super::shard::Shard;
+use super::staging::Staging;
 use super::write::{Append, ReplyWhen};
 use super::{Error, lock};
-use crate::bounds::{
-    EMBEDDED_APPEND_OVERHEAD_BYTES, EMBEDDED_STAGED_BATCH_BYTES_MAX, EMBEDDED_STAGING_BYTES,
-};
+use crate::bounds::EMBEDDED_APPEND_OVERHEAD_BYTES;
 use crate::id::PartitionId;
 
 /// Starts an operation on its shard.
@@ -39,8 +38,7 @@ pub(super) struct Queue {
 #[derive(Default)]
 struct State {
     operations: Vec<Operation>,
-    /// The unused rest of the block that small batches share.
-    staging: BytesMut,
+    staging: Staging,
     /// Set while the shard waits for operations.
     shard: Option<Waker>,
     /// The error for new operations, once the queue is closed.
@@ -59,21 +57,6 @@ impl Drop for RoomWaiter<'_> {
     fn drop(&mut self) {
         let waker = lock(&self.queue.state).room_waiters.remove(self.key);
         drop(waker);
-    }
-}
-
-impl State {
-    /// The batch as the shard gets it. A small one is copied, because the shard would contend for the caller's allocator
-    /// if it freed each.
-    fn stage(&mut self, batch: &mut Vec<u8>) -> Bytes {
-        if batch.len() > EMBEDDED_STAGED_BATCH_BYTES_MAX {
-            return std::mem::take(batch).into();
-        }
-        if self.staging.capacity() < batch.len() {
-            self.staging = BytesMut::with_capacity(EMBEDDED_STAGING_BYTES);
-        }
-        self.staging.extend_from_slice(batch);
-        self.staging.split().freeze()
     }
 }
 
@@ -122,14 +105,14 @@ impl Queue {
     }
 
     /// Queues an append, also if the buffer is full.
-    pub fn append(&self, id: PartitionId, mut batch: Vec<u8>, when: ReplyWhen) -> Pending<u64> {
+    pub fn append(&self, id: PartitionId, batch: Cow<'_, [u8]>, when: ReplyWhen) -> Pending<u64> {
         let (reply, pending) = pending();
         let mut state = lock(&self.state);
         if let Some(error) = &state.closed {
             return Pending::ready(Err(error.clone()));
         }
         self.reserve(batch.len() + EMBEDDED_APPEND_OVERHEAD_BYTES);
-        let batch = state.stage(&mut batch);
+        let batch = state.staging.stage(batch);
         push(state, Operation::Append(Append { id, batch, reply, when }));
         pending
     }

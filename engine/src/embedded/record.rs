@@ -1,12 +1,14 @@
 //! Records as callers see them, and their encoding as one Kafka record batch.
 
-use std::borrow::Borrow;
+use std::borrow::{Borrow, Cow};
+use std::cell::Cell;
 use std::time::SystemTime;
 
 use bytes::Bytes;
 use thalweg_protocol::batch::{self, BatchBuilder};
 
 use super::Error;
+use crate::bounds::EMBEDDED_STAGED_BATCH_BYTES_MAX;
 
 /// A record to append.
 ///
@@ -157,14 +159,38 @@ impl<'a> IntoIterator for &'a Records {
     }
 }
 
-/// Encodes the records of one append as a batch of at most `bytes_max`.
-pub(super) fn encode(
+thread_local! {
+    /// An empty builder with the memory of this thread's last small batch.
+    static SPARE_BUILDER: Cell<Option<BatchBuilder>> = const { Cell::new(None) };
+}
+
+/// Encodes the records of one append as a batch of at most `bytes_max`, and passes it to `consume`. A small batch is borrowed,
+/// which saves its allocations. A large one is owned, which saves a copy.
+pub(super) fn encode<T>(
     records: impl IntoIterator<Item = impl Borrow<Record>>,
     bytes_max: usize,
-) -> Result<Vec<u8>, Error> {
+    consume: impl FnOnce(Cow<'_, [u8]>) -> T,
+) -> Result<T, Error> {
+    // The destructor of another thread-local value may append after this one is gone.
+    let mut batch = SPARE_BUILDER.try_with(Cell::take).ok().flatten().unwrap_or_default();
+    push_records(&mut batch, records, bytes_max)?;
+    if batch.total_bytes() > EMBEDDED_STAGED_BATCH_BYTES_MAX {
+        return Ok(consume(Cow::Owned(batch.build())));
+    }
+    let consumed = consume(Cow::Borrowed(batch.build_in_place()));
+    batch.clear();
+    let _kept = SPARE_BUILDER.try_with(|spare| spare.set(Some(batch)));
+    Ok(consumed)
+}
+
+fn push_records(
+    batch: &mut BatchBuilder,
+    records: impl IntoIterator<Item = impl Borrow<Record>>,
+    bytes_max: usize,
+) -> Result<(), Error> {
     let check_size =
         |bytes| if bytes > bytes_max { Err(Error::TooLarge { bytes, max: bytes_max }) } else { Ok(()) };
-    let (mut batch, mut now_ms) = (BatchBuilder::new(), None);
+    let mut now_ms = None;
     for record in records {
         let record: &Record = record.borrow();
         let timestamp_ms = record.timestamp_ms.unwrap_or_else(|| *now_ms.get_or_insert_with(wall_clock_ms));
@@ -185,7 +211,7 @@ pub(super) fn encode(
     if batch.count() == 0 {
         return Err(Error::InvalidArgument("an append needs at least one record".to_owned()));
     }
-    Ok(batch.build())
+    Ok(())
 }
 
 fn wall_clock_ms() -> i64 {

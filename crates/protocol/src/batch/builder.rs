@@ -150,6 +150,12 @@ impl BatchBuilder {
     /// # Panics
     /// If the batch has no record (no broker accepts such a batch), or exceeds 2 GiB.
     pub fn build(mut self) -> Vec<u8> {
+        self.build_in_place();
+        self.bytes
+    }
+
+    /// Like [`build`](Self::build), but the builder keeps its memory, for another batch after [`clear`](Self::clear).
+    pub fn build_in_place(&mut self) -> &[u8] {
         assert!(self.count > 0, "a batch holds at least one record");
         let batch_length = length(self.bytes.len() - LOG_OVERHEAD_BYTES);
         let (producer_id, producer_epoch, base_sequence) = self.producer;
@@ -169,7 +175,13 @@ impl BatchBuilder {
         header.put_i32(self.count);
         let crc = crc32c(&self.bytes[ATTRIBUTES_AT..]);
         self.bytes[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_be_bytes());
-        self.bytes
+        &self.bytes
+    }
+
+    /// Removes the records, and keeps the settings.
+    pub fn clear(&mut self) {
+        self.bytes.truncate(HEADER_BYTES);
+        (self.count, self.last_offset_delta) = (0, -1);
     }
 }
 
