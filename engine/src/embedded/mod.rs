@@ -5,6 +5,8 @@
 //! shard thread: one task per operation (read, write)    -> Storage, Log -> the caller's Pending (pending)
 //! ```
 //!
+//! Appends that are neighbours in the queue form one operation, and wake their callers together (`wakeup`).
+//!
 //! Invariants: a shard starts operations in the order of its queue. Every operation gets a result, also if its shard stops.
 //! No log has retention or compaction unless the caller has set it in this run.
 
@@ -24,6 +26,7 @@ mod snapshot;
 mod staging;
 #[cfg(test)]
 mod tests;
+mod wakeup;
 mod write;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

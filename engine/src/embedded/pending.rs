@@ -3,10 +3,10 @@
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll, Wake, Waker};
-use std::thread::{self, Thread};
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
+use super::wakeup::Wakeup;
 use super::{Error, lock};
 
 /// An operation that has started. Get its result with `.await`, on any executor, or block for it with [`wait`](Self::wait).
@@ -30,6 +30,8 @@ struct Slot<T> {
     /// Waits for `is_dropped`.
     sender: Option<Waker>,
     is_dropped: bool,
+    /// What a thread blocks on, if other results share it.
+    wakeup: Option<Arc<Wakeup>>,
 }
 
 pub(super) fn pending<T>() -> (Reply<T>, Pending<T>) {
@@ -39,6 +41,7 @@ pub(super) fn pending<T>() -> (Reply<T>, Pending<T>) {
         receiver: None,
         sender: None,
         is_dropped: false,
+        wakeup: None,
     }));
     (Reply(Some(Arc::clone(&slot))), Pending(slot))
 }
@@ -55,6 +58,10 @@ impl<T> Pending<T> {
         let (reply, pending) = pending();
         reply.send(result);
         pending
+    }
+
+    pub(super) fn share_wakeup(&self, wakeup: Arc<Wakeup>) {
+        lock(&self.0).wakeup = Some(wakeup);
     }
 
     /// Blocks the calling thread until the operation has ended.
@@ -117,25 +124,18 @@ impl<T> Pending<T> {
         if let Some(result) = lock(&self.0).result.take() {
             return Some(result);
         }
-        let waker = Waker::from(Arc::new(Unpark(thread::current())));
+        let wakeup = lock(&self.0).wakeup.clone().unwrap_or_default();
+        let waker = Waker::from(Arc::clone(&wakeup));
         loop {
+            let generation = wakeup.generation();
             if let Poll::Ready(result) = Pin::new(&mut *self).poll(&mut Context::from_waker(&waker)) {
                 return Some(result);
             }
             match deadline.map(|deadline| deadline.saturating_duration_since(Instant::now())) {
-                None => thread::park(),
                 Some(Duration::ZERO) => return None,
-                Some(left) => thread::park_timeout(left),
+                left => wakeup.wait(generation, left),
             }
         }
-    }
-}
-
-struct Unpark(Thread);
-
-impl Wake for Unpark {
-    fn wake(self: Arc<Self>) {
-        self.0.unpark();
     }
 }
 

@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Condvar, Mutex, MutexGuard};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::task::{Poll, Waker};
 
 use slab::Slab;
@@ -14,7 +14,7 @@ use slab::Slab;
 use super::pending::{Pending, Reply, pending};
 use super::shard::Shard;
 use super::staging::Staging;
-use super::write::{Append, ReplyWhen};
+use super::write::{Append, AppendGroup, ReplyWhen};
 use super::{Error, lock};
 use crate::bounds::EMBEDDED_APPEND_OVERHEAD_BYTES;
 use crate::id::PartitionId;
@@ -23,7 +23,7 @@ use crate::id::PartitionId;
 type Start = Box<dyn FnOnce(&Rc<Shard>) + Send>;
 
 pub(super) enum Operation {
-    Append(Append),
+    Appends(AppendGroup),
     Other(Start),
 }
 
@@ -57,6 +57,19 @@ impl Drop for RoomWaiter<'_> {
     fn drop(&mut self) {
         let waker = lock(&self.queue.state).room_waiters.remove(self.key);
         drop(waker);
+    }
+}
+
+impl State {
+    /// Removes the last operation if it is a group with room for another append.
+    fn pop_open_group(&mut self) -> Option<AppendGroup> {
+        match self.operations.pop()? {
+            Operation::Appends(group) if !group.is_full() => Some(group),
+            other => {
+                self.operations.push(other);
+                None
+            }
+        }
     }
 }
 
@@ -113,7 +126,11 @@ impl Queue {
         }
         self.reserve(batch.len() + EMBEDDED_APPEND_OVERHEAD_BYTES);
         let batch = state.staging.stage(batch);
-        push(state, Operation::Append(Append { id, batch, reply, when }));
+        let mut group = state.pop_open_group().unwrap_or_default();
+        group.push(Append { id, batch, reply, when });
+        let wakeup = Arc::clone(&group.wakeup);
+        push(state, Operation::Appends(group));
+        pending.share_wakeup(wakeup);
         pending
     }
 

@@ -86,7 +86,7 @@ impl Shard {
         while self.queue().take(&mut operations).await {
             for operation in operations.drain(..) {
                 match operation {
-                    Operation::Append(append) => self.start_append(append),
+                    Operation::Appends(group) => self.spawn(async |shard| shard.append_group(group).await),
                     Operation::Other(start) => start(&self),
                 }
             }

@@ -1,7 +1,10 @@
 //! The operations that change a log, as its shard runs them. Each queues for the log's append lock in its first poll, so they take
 //! effect in the order of their calls.
 
+use std::future::poll_fn;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::task::Poll;
 
 use bytes::Bytes;
 
@@ -9,7 +12,10 @@ use super::Error;
 use super::pending::Reply;
 use super::read::{check_no_open_transaction, error_at, signed};
 use super::shard::Shard;
-use crate::bounds::{EMBEDDED_APPEND_OVERHEAD_BYTES, EMBEDDED_START_OFFSET_MAX};
+use super::wakeup::Wakeup;
+use crate::bounds::{
+    COMMIT_BYTES_MAX, EMBEDDED_APPEND_OVERHEAD_BYTES, EMBEDDED_GROUP_APPENDS_MAX, EMBEDDED_START_OFFSET_MAX,
+};
 use crate::error::AppendError;
 use crate::id::PartitionId;
 use crate::log::{AppendOptions, AtomicError, AtomicPart, Log, Origin, RewindError, append_atomically};
@@ -28,6 +34,25 @@ pub(super) struct Append {
     pub when: ReplyWhen,
 }
 
+/// Appends that are neighbours in the queue. They share a task and a wake-up, but each has its own outcome.
+#[derive(Default)]
+pub(super) struct AppendGroup {
+    appends: Vec<Append>,
+    bytes: usize,
+    pub wakeup: Arc<Wakeup>,
+}
+
+impl AppendGroup {
+    pub fn push(&mut self, append: Append) {
+        self.bytes += append.batch.len();
+        self.appends.push(append);
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.appends.len() == EMBEDDED_GROUP_APPENDS_MAX || self.bytes >= COMMIT_BYTES_MAX
+    }
+}
+
 /// One append of a [`Batch`](super::Batch).
 pub(super) struct Part {
     pub id: PartitionId,
@@ -36,35 +61,34 @@ pub(super) struct Part {
 }
 
 impl Shard {
-    /// Like [`spawn`](Self::spawn) for an append. Its future is large, and each layer around it would copy it.
-    pub fn start_append(self: &Rc<Self>, Append { id, batch, reply, when }: Append) {
-        let (shard, running, bytes) = (Rc::clone(self), self.running.enter(), batch.len());
-        let task = async move {
-            let mut reply = Some(reply);
-            let begun = match shard.appendable_log(id) {
-                Ok(log) => log
-                    .begin_append(Origin::Producer(None), batch, &AppendOptions::DEFAULT)
-                    .await
-                    .map_err(|failure| shard.error_of(failure.error)),
-                Err(error) => Err(error),
-            };
-            let appended = match begun {
-                Ok(begun) => {
-                    let offset = begun.base_offset().cast_unsigned();
-                    if let Some(reply) = reply.take_if(|_| when == ReplyWhen::Assigned) {
-                        reply.send(Ok(offset));
-                    }
-                    begun.committed().await.map(|_| offset).map_err(|error| shard.error_of(error))
-                }
-                Err(error) => Err(error),
-            };
-            shard.queue().release(bytes + EMBEDDED_APPEND_OVERHEAD_BYTES);
-            if let Some(reply) = reply {
-                reply.send(appended);
+    /// Runs the appends concurrently, so that one that has to wait does not delay those to other logs.
+    pub async fn append_group(&self, AppendGroup { appends, wakeup, .. }: AppendGroup) {
+        let mut running: Vec<_> = appends.into_iter().map(|append| Box::pin(self.append(append))).collect();
+        poll_fn(|context| {
+            let _deferral = wakeup.defer();
+            running.retain_mut(|append| append.as_mut().poll(context).is_pending());
+            if running.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+    }
+
+    async fn append(&self, Append { id, batch, reply, when }: Append) {
+        let (mut reply, bytes) = (Some(reply), batch.len());
+        let appended = async {
+            let log = self.appendable_log(id)?;
+            let begun = log.begin_append(Origin::Producer(None), batch, &AppendOptions::DEFAULT).await;
+            let begun = begun.map_err(|failure| self.error_of(failure.error))?;
+            let offset = begun.base_offset().cast_unsigned();
+            if let Some(reply) = reply.take_if(|_| when == ReplyWhen::Assigned) {
+                reply.send(Ok(offset));
             }
-            drop(running);
-        };
-        self.io.spawn("append", task).detach();
+            begun.committed().await.map(|_| offset).map_err(|error| self.error_of(error))
+        }
+        .await;
+        self.queue().release(bytes + EMBEDDED_APPEND_OVERHEAD_BYTES);
+        if let Some(reply) = reply {
+            reply.send(appended);
+        }
     }
 
     pub async fn append_atomically(&self, parts: Vec<Part>) -> Result<Vec<u64>, Error> {

@@ -89,6 +89,9 @@ pub const EMBEDDED_CREATIONS_MAX: usize = 16;
 /// The memory that an append in flight takes besides its batch: its task, its queue entries and its result.
 pub const EMBEDDED_APPEND_OVERHEAD_BYTES: usize = 1 << 10;
 
+/// The appends that share a task in an embedded engine. Whenever one of them makes progress, all are polled.
+pub const EMBEDDED_GROUP_APPENDS_MAX: usize = 64;
+
 /// Batches of up to this size reach an embedded engine's shard in shared blocks of [`EMBEDDED_STAGING_BYTES`].
 pub const EMBEDDED_STAGED_BATCH_BYTES_MAX: usize = 4 << 10;
 pub const EMBEDDED_STAGING_BYTES: usize = 64 << 10;

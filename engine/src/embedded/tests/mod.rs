@@ -181,6 +181,37 @@ fn appends_in_flight_share_their_writes() {
 }
 
 #[test]
+fn threads_whose_appends_share_a_group_wait_only_for_their_own() {
+    let machine = Machine::new(1);
+    let (paused, free) = (machine.log("paused"), machine.log("free"));
+    let log = machine.storage.log(paused.id).unwrap();
+    let pause = machine.runner.run(0, LIMIT, async move { log.pause_appends().await }).unwrap();
+    let [first, second, third, fourth] = [&paused, &free, &paused, &free].map(|log| {
+        let append = log.append([Record::new("a")]);
+        std::thread::spawn(move || append.wait().unwrap())
+    });
+    std::thread::sleep(Duration::from_millis(50));
+    machine.runner.run_for(Duration::from_secs(1)).unwrap();
+    assert_eq!(machine.wait(free.offsets()).unwrap(), 0..2);
+    assert_eq!([second, fourth].map(|thread| thread.join().unwrap()), [0, 1]);
+    assert!(!first.is_finished() && !third.is_finished());
+    drop(pause);
+    machine.wait(paused.sync()).unwrap();
+    assert_eq!([first, third].map(|thread| thread.join().unwrap()), [0, 1]);
+}
+
+#[test]
+fn an_append_has_no_records_of_a_refused_or_nested_one() {
+    let machine = Machine::new(1);
+    let log = machine.log("events");
+    drop(log.append([Record::new("a")]));
+    assert!(machine.wait(log.append([0, -1].map(|ms| Record::new("refused").timestamp_ms(ms)))).is_err());
+    let records = ["c", "d"].into_iter().inspect(|_| drop(log.append([Record::new("b")])));
+    machine.wait(log.append(records.map(Record::new))).unwrap();
+    assert_eq!(machine.read(&log, 0).into_iter().map(|(_, value)| value).collect::<String>(), "abbcd");
+}
+
+#[test]
 fn a_full_buffer_blocks_the_appending_thread_until_the_disk_catches_up() {
     let machine = Machine::start(&SimWorld::new(SimOptions::new(1)), Options::default().buffer_bytes(1));
     let log = machine.log("events");
