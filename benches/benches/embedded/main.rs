@@ -55,10 +55,10 @@ struct Arguments {
     #[arg(long)]
     list: bool,
     /// Seconds in which Thalweg creates its journal files and fills its cache. The others get a tenth.
-    #[arg(long, default_value_t = 3.0)]
+    #[arg(long, default_value_t = 4.0)]
     warm_up_time: f64,
     /// Seconds for each contender in each case.
-    #[arg(long, default_value_t = 3.0)]
+    #[arg(long, default_value_t = 2.5)]
     measurement_time: f64,
     /// Where the data goes. It must not be in memory.
     #[arg(long, default_value = env!("CARGO_TARGET_TMPDIR"))]
