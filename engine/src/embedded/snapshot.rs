@@ -140,7 +140,8 @@ impl Snapshot {
     /// It is written as `PATH.incomplete` and then renamed, so `path` never holds a part of a backup. After a crash, remove
     /// `PATH.incomplete`; engines and brokers refuse it if it has only some of the records.
     ///
-    /// It opens the logs' files first, up to a quarter of the open file limit, so that retention and compaction do not disturb it.
+    /// It opens the logs' files first, up to a quarter of the open file limit, so that later retention and compaction do not disturb it.
+    /// It fails if they have removed a segment since [`open`](Self::open) began, so it needs a pause of that length between removals.
     ///
     /// ```
     /// # use thalweg_engine::*;
@@ -160,6 +161,14 @@ impl Snapshot {
     /// is left of the copy: refresh the snapshot and try again.
     pub fn backup(&self, path: impl AsRef<Path>) -> Result<(), Error> {
         let (view, path) = (Arc::clone(&self.view), absolute(path.as_ref())?);
+        if let Some(parent) = path.parent()
+            && canonical(parent)?.starts_with(canonical(&self.dir)?)
+        {
+            return Err(Error::Unusable(format!(
+                "cannot write a backup to {}: name a new directory outside that of the logs",
+                path.display()
+            )));
+        }
         run(async move |io| view.backup(io, &path).await.map_err(Error::of_snapshot))
     }
 
@@ -212,6 +221,10 @@ impl std::fmt::Debug for Snapshot {
 
 fn absolute(path: &Path) -> Result<PathBuf, IoFailure> {
     std::path::absolute(path).map_err(|error| IoFailure::new("resolve", path, error))
+}
+
+fn canonical(path: &Path) -> Result<PathBuf, IoFailure> {
+    path.canonicalize().map_err(|error| IoFailure::new("resolve", path, error))
 }
 
 /// Runs `work` on a thread of its own, so that the reactor leaves the caller's thread as it is.

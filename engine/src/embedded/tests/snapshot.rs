@@ -214,6 +214,66 @@ fn unsuitable_directories_are_refused_in_the_terms_of_the_library() {
     assert!(matches!(Snapshot::open(&dir), Err(Error::Unusable(_))));
 }
 
+/// Leaves the logs `a` and `b` in `root/data`, each with three segments of one record. Those of `b` have a key.
+fn closed_directory(root: &Path) -> std::path::PathBuf {
+    let engine = Engine::open(root.join("data"), Options::default().segment_bytes(4096)).unwrap();
+    for name in ["a", "b"].repeat(3) {
+        let record = Record { key: (name == "b").then(|| "key".into()), ..Record::new([1; 3000]) };
+        engine.log(name, 0).unwrap().append([record]).wait().unwrap();
+    }
+    engine.close().unwrap();
+    root.join("data")
+}
+
+#[test]
+fn missing_files_are_damage() {
+    let root = tempfile::tempdir().unwrap();
+    let (data, backup) = (closed_directory(root.path()), root.path().join("backup"));
+    Snapshot::open(&data).unwrap().backup(&backup).unwrap();
+    for dir in [&data, &backup] {
+        std::fs::remove_file(dir.join("a-0/00000000000000000001.log")).unwrap();
+        let snapshot = Snapshot::open(dir).unwrap();
+        assert_eq!(snapshot.read("a", 0, 0, 1 << 20).unwrap().next_offset(), 1);
+        assert!(matches!(snapshot.read("a", 0, 1, 1), Err(Error::Corrupt(_))));
+        assert!(matches!(snapshot.backup(root.path().join("other")), Err(Error::Corrupt(_))));
+        std::fs::remove_dir_all(dir.join("b-0")).unwrap();
+        assert!(matches!(Snapshot::open(dir).unwrap().offsets("b", 0), Err(Error::Corrupt(_))));
+    }
+    std::fs::remove_file(data.join("thalweg-checkpoint.0")).unwrap();
+    assert!(Snapshot::open(&data).unwrap_err().to_string().contains("checkpoint is missing"));
+}
+
+#[test]
+fn a_backup_does_not_pass_a_missing_segment_off_as_compacted() {
+    let root = tempfile::tempdir().unwrap();
+    let (dir, backup) = (closed_directory(root.path()), root.path().join("backup"));
+    std::fs::remove_file(dir.join("b-0/00000000000000000001.log")).unwrap();
+    Snapshot::open(&dir).unwrap().backup(&backup).unwrap();
+    assert!(findings(&backup).iter().any(|finding| finding.contains("a segment is missing")));
+}
+
+#[test]
+fn journaled_records_without_a_directory_are_damage_unless_their_log_was_deleted() {
+    let machine = Machine::new(1);
+    for name in ["a", "b"] {
+        machine.wait(machine.log(name).append([Record::new("a")])).unwrap();
+    }
+    machine.wait(machine.engine.delete_log("b", 0)).unwrap();
+    assert_eq!(machine.snapshot().unwrap().logs().len(), 1);
+    machine.runner.world().rename("/data/a-0", "/elsewhere").unwrap();
+    assert!(matches!(machine.snapshot().and_then(|it| it.offsets("a", 0)), Err(Error::Corrupt(_))));
+}
+
+#[test]
+fn the_real_path_decides_whether_a_backup_is_inside_the_directory() {
+    let root = tempfile::tempdir().unwrap();
+    let (dir, link) = (closed_directory(root.path()), root.path().join("link"));
+    std::os::unix::fs::symlink(&dir, &link).unwrap();
+    let snapshot = Snapshot::open(&dir).unwrap();
+    assert!(matches!(snapshot.backup(link.join("backup-1")), Err(Error::Unusable(_))));
+    snapshot.backup(dir.join("../backup")).unwrap();
+}
+
 #[test]
 fn a_snapshot_has_the_logs_of_all_shards() {
     let dir = tempfile::tempdir().unwrap();

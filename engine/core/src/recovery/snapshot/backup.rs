@@ -37,19 +37,16 @@ struct Source<'a> {
     log: &'a LogSnapshot,
     /// Its first segments. An open file outlives retention and compaction.
     opened: VecDeque<SegmentReader<'a>>,
-    is_compacted: bool,
 }
 
 impl DirectorySnapshot {
-    /// Durably creates the directory `target`, an absolute path, with exactly the records of this snapshot.
+    /// Durably creates the directory `target`, an absolute path outside the snapshot's directory, with exactly the records of this snapshot.
     pub async fn backup(&self, io: &Io, target: &Path) -> Result<()> {
         let refused = |why: &str| {
             SnapshotError::Unusable(format!("cannot write a backup to {}: {why}", target.display()))
         };
-        let (Some(parent), Some(name), false) =
-            (target.parent(), target.file_name(), target.starts_with(&self.dir))
-        else {
-            return Err(refused("name a new directory outside that of the logs"));
+        let (Some(parent), Some(name)) = (target.parent(), target.file_name()) else {
+            return Err(refused("name a new directory"));
         };
         let staging = parent.join(format!("{}.incomplete", name.display()));
         for path in [target, &staging] {
@@ -82,7 +79,7 @@ impl DirectorySnapshot {
         let mut sources = Vec::new();
         for (name, log) in &self.logs {
             let log = log.as_ref().map_err(Clone::clone)?;
-            sources.push(Source { name, log, opened: VecDeque::new(), is_compacted: log.cleaned > 0 });
+            sources.push(Source { name, log, opened: VecDeque::new() });
         }
         sources.sort_by_key(|source| source.log.segments.len());
         let (mut files_left, count) = (io.driver().open_files_max() / BACKUP_OPEN_FILES_SHARE, sources.len());
@@ -126,7 +123,7 @@ impl DirectorySnapshot {
             (LOG_START_FILE_NAME, offsets(|it| Some(it.log.offsets.start))),
             (
                 CLEANER_FILE_NAME,
-                offsets(|it| it.is_compacted.then_some(it.log.cleaned.max(it.log.offsets.start))),
+                offsets(|it| (it.log.cleaned > 0).then_some(it.log.cleaned.max(it.log.offsets.start))),
             ),
             (clean_shutdown::FILE_NAME, Vec::new()),
             (ENGINE_MARK_NAME, Vec::new()),
@@ -153,7 +150,6 @@ impl DirectorySnapshot {
                 }
             };
             self.validate(io, log, &reader, outcome).await?;
-            source.is_compacted |= reader.has_gap;
             writer.finish(io).await?;
         }
         let mut writer = SegmentWriter::create(io, directory, log.segments_end).await?;

@@ -29,7 +29,7 @@ use crate::id::{PartitionId, ShardId, TopicPartition};
 use crate::io::DirEntry;
 use crate::journal::Lane;
 use crate::journal::commit::EntryHeader;
-use crate::journal::sidecar::HeldId;
+use crate::journal::sidecar::{HeldId, Tombstone};
 use crate::log::{FileKind, LogPosition};
 use crate::reactor::Io;
 use crate::recovery::checkpoints::{Checkpoints, Stored};
@@ -92,11 +92,14 @@ async fn attempt(io: &Io, dir: &Path) -> Result<DirectorySnapshot> {
             Err(error) => drop(logs.insert(name, Err(only_damage(error)?))),
         }
     }
+    let are_all_identified = logs.is_empty();
 
     let checkpoints = read_checkpoints(io, dir).await?;
     check_journals_suffice(io, dir, &checkpoints, &mut drafts).await?;
     if checkpoints.base.is_none() && !drafts.is_empty() {
-        read_offsets_of_backup(io, dir, &entries, &mut drafts).await?;
+        for name in read_offsets_of_backup(io, dir, &entries, &mut drafts).await? {
+            logs.entry(name).or_insert_with_key(|name| Err(missing_directory(dir, name)));
+        }
     }
     for draft in drafts.values_mut() {
         if let Err(error) = draft.add_segments(io, &checkpoints).await {
@@ -104,15 +107,16 @@ async fn attempt(io: &Io, dir: &Path) -> Result<DirectorySnapshot> {
         }
     }
 
-    let (mut ends, mut has_other_logs) =
-        (Vec::new(), checkpoints.partitions.keys().any(|id| !drafts.contains_key(id)));
+    // The logs without a directory, each with the sequence of its last commit, or 0.
+    let others = checkpoints.partitions.keys().filter(|id| !drafts.contains_key(id));
+    let (mut ends, mut others) = (Vec::new(), BTreeMap::from_iter(others.map(|id| (*id, 0))));
     if let Some(base) = checkpoints.base.as_ref().filter(|_| !checkpoints.clean) {
         for shard in (0..base.shards).map(ShardId) {
             let journal = JournalReader { io, dir, base, shard };
             let replay =
                 |sequence, entry: &EntryHeader, payload: &[u8]| match drafts.get_mut(&entry.partition) {
                     Some(draft) => draft.replay(sequence, entry, payload),
-                    None => has_other_logs = true,
+                    None => drop(others.insert(entry.partition, sequence)),
                 };
             ends.push((journal.read(first_needed(&checkpoints, shard)..u64::MAX, replay).await?, journal));
         }
@@ -130,12 +134,52 @@ async fn attempt(io: &Io, dir: &Path) -> Result<DirectorySnapshot> {
         logs.insert(draft.stored.checkpoint.name, draft.damage.map_or(Ok(draft.log), Err));
     }
     // A log that was created meanwhile may have a part of an atomic append.
-    for (name, path) in log_directories(dir, &list(io, dir).await?) {
-        if has_other_logs && !logs.contains_key(&name) && created_ms(&list(io, &path).await?).is_some() {
+    let entries = list(io, dir).await?;
+    for (name, path) in log_directories(dir, &entries) {
+        if !others.is_empty() && !logs.contains_key(&name) && created_ms(&list(io, &path).await?).is_some() {
             return Err(SnapshotError::Changed);
         }
     }
+    if are_all_identified && !others.is_empty() {
+        for name in lost_logs(io, dir, &entries, &checkpoints, others).await? {
+            logs.entry(name).or_insert_with_key(|name| Err(missing_directory(dir, name)));
+        }
+    }
     Ok(DirectorySnapshot { dir: dir.to_owned(), logs })
+}
+
+/// Those of the `absent` logs that have records, and that the writer has not deleted. It fails if the name of one is unknown.
+async fn lost_logs(
+    io: &Io,
+    dir: &Path,
+    entries: &[DirEntry],
+    earlier: &Checkpoints,
+    mut absent: BTreeMap<PartitionId, u64>,
+) -> Result<Vec<TopicPartition>> {
+    for tombstone in entries.iter().filter_map(|entry| Tombstone::parse(&entry.name)) {
+        absent.remove(&tombstone.partition);
+    }
+    // A tombstone stays until a checkpoint needs nothing of its log, so the checkpoints must be newer than `entries`.
+    let now = read_checkpoints(io, dir).await?;
+    let (.., shards) =
+        run_of(&now).filter(|run| Some(*run) == run_of(earlier)).ok_or(SnapshotError::Changed)?;
+    let mut lost = Vec::new();
+    for (id, sequence) in absent {
+        let is_journaled = sequence >= first_needed(&now, id.owning_shard(shards));
+        match now.partitions.get(&id).filter(|_| !now.superseded.contains(&id)) {
+            Some(stored) if is_journaled || stored.synced.offset > 0 => lost.push(stored.name.clone()),
+            None if is_journaled => {
+                let what = "the journal has records of a log whose directory is missing. Put it back";
+                return Err(damaged(dir, what).into());
+            }
+            _ => (),
+        }
+    }
+    Ok(lost)
+}
+
+fn missing_directory(dir: &Path, name: &TopicPartition) -> Corruption {
+    damaged(&dir.join(name.to_string()), "the directory is missing")
 }
 
 /// Damage affects one log, and any other error the whole attempt.
@@ -176,7 +220,13 @@ async fn check_journals_suffice(
     drafts: &mut BTreeMap<PartitionId, Draft>,
 ) -> Result<()> {
     let entries = list(io, dir).await?;
-    if let Some(name) = LastUse::of(&entries, is_guarded(&entries)).missing_journals(checkpoints).first() {
+    let last_use = LastUse::of(&entries, is_guarded(&entries));
+    // The files of a clean shutdown, without its checkpoints.
+    if checkpoints.base.is_some() && last_use.has_kafka_run(checkpoints) {
+        let what = "a checkpoint is missing or outdated. Open the directory for writing to repair it";
+        return Err(damaged(dir, what).into());
+    }
+    if let Some(name) = last_use.missing_journals(checkpoints).first() {
         return Err(damaged(
             &dir.join(name),
             "the journal file is missing, and may have held acknowledged records",
@@ -197,13 +247,14 @@ async fn check_journals_suffice(
     Ok(())
 }
 
-/// A backup has Kafka's offset checkpoints instead of Thalweg's checkpoint, and only closed segments.
+/// A backup has Kafka's offset checkpoints instead of Thalweg's checkpoint, and only closed segments. Returns the logs that they list
+/// in addition to `drafts`.
 async fn read_offsets_of_backup(
     io: &Io,
     dir: &Path,
     entries: &[DirEntry],
     drafts: &mut BTreeMap<PartitionId, Draft>,
-) -> Result<()> {
+) -> Result<Vec<TopicPartition>> {
     let read = async |name| {
         let path = dir.join(name);
         let decoded = read_file(io, &path).await?.map(|bytes| offset_checkpoint::decode(&bytes));
@@ -214,14 +265,14 @@ async fn read_offsets_of_backup(
                 .collect(),
         )
     };
-    let (cleaned, starts, ends) = (
+    let (cleaned, starts, mut ends) = (
         read(CLEANER_FILE_NAME).await?,
         read(LOG_START_FILE_NAME).await?,
         read(RECOVERY_POINT_FILE_NAME).await?,
     );
     let is_clean = has(entries, clean_shutdown::FILE_NAME);
     for stored in drafts.values_mut().map(|draft| &mut draft.stored.checkpoint) {
-        let (Some(start), Some(end), true) = (starts.get(&stored.name), ends.get(&stored.name), is_clean)
+        let (Some(start), Some(end), true) = (starts.get(&stored.name), ends.remove(&stored.name), is_clean)
         else {
             return Err(damaged(
                 dir,
@@ -229,10 +280,10 @@ async fn read_offsets_of_backup(
             )
             .into());
         };
-        (stored.log_start, stored.synced) = (*start, LogPosition::start_of(*end));
+        (stored.log_start, stored.synced) = (*start, LogPosition::start_of(end));
         stored.cleaned = cleaned.get(&stored.name).copied().unwrap_or(0);
     }
-    Ok(())
+    Ok(ends.into_keys().collect())
 }
 
 impl Draft {

@@ -116,6 +116,8 @@ pub(super) struct SegmentReader<'a> {
     pub has_gap: bool,
     /// Whether the open file is known to be the one that the snapshot has seen.
     pub is_original: bool,
+    /// Whether the last batch began with a record without a key. Compaction keeps none, so it cannot explain a gap after that.
+    is_keyless: bool,
     file: File,
     path: PathBuf,
     /// The size of the file when it was opened.
@@ -138,6 +140,7 @@ impl<'a> SegmentReader<'a> {
             segment,
             has_gap: false,
             is_original: false,
+            is_keyless: false,
             file,
             path,
             bytes,
@@ -194,6 +197,7 @@ impl<'a> SegmentReader<'a> {
 
     fn move_to(&mut self, position: u64, offset: i64) {
         (self.position, self.offset, self.buffered) = (position, offset, Bytes::new());
+        self.is_keyless = false;
     }
 
     pub async fn next(&mut self) -> Result<Option<Batch>> {
@@ -201,6 +205,9 @@ impl<'a> SegmentReader<'a> {
         if self.offset == end
             || self.segment.closed.as_ref().is_some_and(|listed| listed.len == self.position)
         {
+            if self.is_keyless && self.offset < end {
+                return Err(self.corrupt(&format!("the records from here to offset {} are missing", end - 1)));
+            }
             self.has_gap |= std::mem::replace(&mut self.offset, end) < end;
             return Ok(None);
         }
@@ -216,7 +223,10 @@ impl<'a> SegmentReader<'a> {
             return Err(self.corrupt("the batch does not match its CRC"));
         }
         let bytes = self.buffered.split_to(header.total_bytes);
-        let records = BatchView::parse(&bytes).map_or(0, |view| i64::from(view.count()));
+        let view = BatchView::parse(&bytes).ok();
+        let first = view.as_ref().and_then(|view| view.records().ok()?.next()?.ok());
+        self.is_keyless = first.is_some_and(|record| record.key.is_none());
+        let records = view.map_or(0, |view| i64::from(view.count()));
         self.has_gap |= records <= header.last_offset - self.offset;
         (self.position, self.offset) = (self.position + bytes.len() as u64, header.last_offset + 1);
         Ok(Some((header, bytes)))
