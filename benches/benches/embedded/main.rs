@@ -76,9 +76,9 @@ struct Arguments {
     #[arg(long)]
     test: bool,
     #[arg(long = "save-baseline", aliases = ["baseline", "sample-size", "profile-time", "color", "format"], hide = true)]
-    _ignored_options: Vec<String>,
+    criterion_options: Vec<String>,
     #[arg(long = "noplot", aliases = ["quick", "quiet", "verbose", "nocapture"], action = clap::ArgAction::Count, hide = true)]
-    _ignored_flags: u8,
+    criterion_flags: u8,
 }
 
 impl Arguments {
@@ -98,6 +98,11 @@ impl Arguments {
 
 fn main() {
     let arguments = Arguments::parse();
+    if !arguments.criterion_options.is_empty() || arguments.criterion_flags > 0 {
+        eprintln!(
+            "Criterion's options for baselines, samples and output apply only to the other benchmarks."
+        );
+    }
     // The embedded engine leaves the limit on open files to its host.
     let (_, most) = getrlimit(Resource::RLIMIT_NOFILE).unwrap();
     setrlimit(Resource::RLIMIT_NOFILE, most, most).unwrap();
