@@ -106,6 +106,7 @@ impl EpochHistory {
 
     /// As [`assign`](Self::assign), for a batch of this record `format`. A message of the formats 0 and 1 clears the history, as in
     /// Kafka: any leader may have written it, so the epoch before it no longer shows where two logs agree.
+    #[inline]
     pub fn note_batch(&mut self, format: i8, epoch: i32, offset: i64) {
         if format < MAGIC { self.starts.clear() } else { self.assign(epoch, offset) }
     }

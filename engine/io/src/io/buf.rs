@@ -215,6 +215,7 @@ impl SharedRegion {
     }
 
     /// Starts loading the region's address and reference count into the CPU cache.
+    #[inline]
     pub fn prefetch_header(&self) {
         prefetch_counted(Arc::as_ptr(&self.region));
     }

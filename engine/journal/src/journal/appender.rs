@@ -145,6 +145,7 @@ impl Journal {
         &self.settings.dir
     }
 
+    #[inline]
     pub fn lane(&self) -> Lane {
         self.settings.lane
     }
@@ -206,12 +207,14 @@ impl Journal {
     }
 
     /// The failure after which nothing more is acknowledged, if there was one.
+    #[inline]
     pub fn failure(&self) -> Option<IoFailure> {
         self.failure.borrow().clone()
     }
 
     /// The cause, if the next commit has waited for space for longer than its timeout. Queued commits are
     /// still written later.
+    #[inline]
     pub fn stuck(&self) -> Option<IoFailure> {
         self.stuck.borrow().clone()
     }

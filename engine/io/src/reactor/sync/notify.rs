@@ -32,6 +32,7 @@ impl Notify {
     }
 
     /// Ready at the first notification after this call.
+    #[inline]
     pub fn notified(&self) -> Notified {
         let generation = self.state.borrow().generation;
         Notified { state: Rc::clone(&self.state), generation, key: None, done: false }

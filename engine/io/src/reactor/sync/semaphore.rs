@@ -36,12 +36,14 @@ impl Semaphore {
     ///
     /// # Panics
     /// If `permits` exceeds the semaphore's capacity, because the wait would never end.
+    #[inline]
     pub fn acquire(&self, permits: usize) -> Acquire {
         assert!(permits <= self.state.borrow().capacity, "more permits are asked for than there are");
         Acquire { state: Rc::clone(&self.state), permits, key: None, done: false }
     }
 
     /// Takes `permits` if they are available and no task is waiting.
+    #[inline]
     pub fn try_acquire(&self, permits: usize) -> Option<OwnedPermit> {
         let taken = self.state.borrow_mut().take(permits);
         taken.then(|| OwnedPermit { state: Rc::clone(&self.state), permits })
