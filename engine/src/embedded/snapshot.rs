@@ -1,6 +1,7 @@
 //! Read-only access and backups. Each call runs `recovery::snapshot` on a temporary reactor.
 
 use std::ops::Range;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -135,7 +136,7 @@ impl Snapshot {
     }
 
     /// Copies exactly this snapshot to the new directory `path`, whose parent must exist. The copy is durable on return, and an
-    /// engine or a standalone broker opens it as it is.
+    /// engine or a standalone broker opens it as it is. Its mode permits others no more than that of the original directory.
     ///
     /// It is written as `PATH.incomplete` and then renamed, so `path` never holds a part of a backup. After a crash, remove
     /// `PATH.incomplete`; engines and brokers refuse it if it has only some of the records.
@@ -169,7 +170,16 @@ impl Snapshot {
                 path.display()
             )));
         }
-        run(async move |io| view.backup(io, &path).await.map_err(Error::of_snapshot))
+        let dir = self.dir.clone();
+        let protect = move |copy: &Path| {
+            let (mode, allowed) = (copy.metadata()?.mode(), dir.metadata()?.mode() | !0o077);
+            if mode & allowed == mode {
+                Ok(())
+            } else {
+                std::fs::set_permissions(copy, PermissionsExt::from_mode(mode & allowed))
+            }
+        };
+        run(async move |io| view.backup(io, &path, protect).await.map_err(Error::of_snapshot))
     }
 
     pub(super) async fn open_on(io: &Io, dir: PathBuf) -> Result<Snapshot, Error> {

@@ -30,7 +30,11 @@ impl Observer {
             let snapshot = Snapshot::open_on(&io, "/data".into()).await.unwrap();
             if let Some(found) = unless_changed(read(&io, &snapshot).await) {
                 own.seen.set((snapshot.clone(), found)).unwrap();
-                let copied = snapshot.view.backup(&io, own.path.as_ref()).await.map_err(Error::of_snapshot);
+                let copied = snapshot
+                    .view
+                    .backup(&io, own.path.as_ref(), |_| Ok(()))
+                    .await
+                    .map_err(Error::of_snapshot);
                 own.is_backed_up.set(unless_changed(copied).is_some());
             }
             own.is_done.set(true);

@@ -158,7 +158,7 @@ fn damage_is_an_error_and_leaves_no_backup() {
     let snapshot = machine.snapshot().unwrap();
     assert!(matches!(machine.read_snapshot(&snapshot, 0), Err(Error::Corrupt(_))));
     machine.with_io(async move |io| {
-        snapshot.view.backup(io, "/backup".as_ref()).await.unwrap_err();
+        snapshot.view.backup(io, "/backup".as_ref(), |_| Ok(())).await.unwrap_err();
         assert_eq!(io.list_dir("/".as_ref()).await.unwrap().len(), 1);
     });
 }
@@ -272,6 +272,16 @@ fn the_real_path_decides_whether_a_backup_is_inside_the_directory() {
     let snapshot = Snapshot::open(&dir).unwrap();
     assert!(matches!(snapshot.backup(link.join("backup-1")), Err(Error::Unusable(_))));
     snapshot.backup(dir.join("../backup")).unwrap();
+}
+
+#[test]
+fn the_backup_of_a_private_directory_is_private() {
+    use std::os::unix::fs::PermissionsExt;
+    let root = tempfile::tempdir().unwrap();
+    let (dir, backup) = (closed_directory(root.path()), root.path().join("backup"));
+    std::fs::set_permissions(&dir, PermissionsExt::from_mode(0o700)).unwrap();
+    Snapshot::open(&dir).unwrap().backup(&backup).unwrap();
+    assert_eq!(backup.metadata().unwrap().permissions().mode() & 0o777, 0o700);
 }
 
 #[test]

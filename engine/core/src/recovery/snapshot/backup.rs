@@ -41,7 +41,13 @@ struct Source<'a> {
 
 impl DirectorySnapshot {
     /// Durably creates the directory `target`, an absolute path outside the snapshot's directory, with exactly the records of this snapshot.
-    pub async fn backup(&self, io: &Io, target: &Path) -> Result<()> {
+    /// `protect` sets its permissions while it is empty.
+    pub async fn backup(
+        &self,
+        io: &Io,
+        target: &Path,
+        protect: impl FnOnce(&Path) -> std::io::Result<()>,
+    ) -> Result<()> {
         let refused = |why: &str| {
             SnapshotError::Unusable(format!("cannot write a backup to {}: {why}", target.display()))
         };
@@ -64,7 +70,11 @@ impl DirectorySnapshot {
         let sources = self.open_sources(io).await?;
         make_dir(io, &staging).await?;
         let mark = staging.join(INCOMPLETE_NAME);
-        if let Err(error) = self.fill(io, &staging, sources).await {
+        let filled = match protect(&staging) {
+            Ok(()) => self.fill(io, &staging, sources).await,
+            Err(error) => Err(IoFailure::new("set the permissions of", &staging, error).into()),
+        };
+        if let Err(error) = filled {
             discard(io, &staging).await;
             return Err(error);
         }
