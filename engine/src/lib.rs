@@ -107,7 +107,7 @@
 //! | load in bulk | [`append_unsynced`](LogHandle::append_unsynced), [`sync`](LogHandle::sync) |
 //! | limit or remove a tenant | [`size_bytes`](LogHandle::size_bytes), [`Engine::delete_log`] |
 //! | read from another process, or without write permission | [`Snapshot`] |
-//! | back up while the engine runs | [`Snapshot::backup`] |
+//! | back up while the engine runs | [`Engine::backup`]; from another process, [`Snapshot::backup`] |
 //!
 //! `examples/event_store.rs` is an event store. `examples/raft` is the log storage of `openraft`, and runs that crate's test suite.
 //!

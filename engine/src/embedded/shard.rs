@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io::ErrorKind;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
@@ -53,6 +54,8 @@ pub(super) struct Shard {
     index: usize,
     pub running: WaitGroup,
     closing: Latch,
+    /// Held by a backup, and while a drained log is truncated, which pins do not prevent.
+    pinning: Semaphore,
     /// Striped locks: they bound the concurrent creations and deletions, and serialize those of one log.
     creating: [Semaphore; EMBEDDED_CREATIONS_MAX],
     /// The number of deletions in progress, for each log that has one.
@@ -74,6 +77,7 @@ impl Shard {
             index: usize::from(context.id.0),
             running: WaitGroup::new(),
             closing: Latch::new(),
+            pinning: Semaphore::new(1),
             creating: std::array::from_fn(|_| Semaphore::new(1)),
             deletions: RefCell::default(),
         })
@@ -191,6 +195,7 @@ impl Shard {
         while self.io.timeout(interval, self.closing.wait()).await.is_err() {
             let drained = self.storage.logs().into_iter().filter(|log| log.is_drained());
             for log in drained.take_while(|_| !self.closing.is_set() && self.check_not_fenced().is_ok()) {
+                let Some(_unpinned) = self.pinning.try_acquire(1) else { break };
                 if let Err(error) = log.free_if_drained().await {
                     tracing::warn!("Failed to free the disk space of {}: {error}. Retrying", log.name());
                 }
@@ -224,9 +229,36 @@ impl Shard {
 
     /// Waits until the log ends after `offset`. It gives up when the engine closes or the caller drops its side of `reply`.
     pub async fn wait_for(&self, id: PartitionId, offset: u64, reply: &Reply<u64>) -> Result<u64, Error> {
-        let mut reached = pin!(self.wait_past(id, signed(offset)));
+        self.while_wanted(reply, self.wait_past(id, signed(offset))).await
+    }
+
+    /// Keeps all segments, from when `pinned` gets the directory until the caller drops its side of `held`.
+    pub async fn pin_segments(&self, pinned: Reply<PathBuf>, held: Reply<()>) {
+        let mut pinned = Some(pinned);
+        let hold = async {
+            let mut pins = vec![self.pinning.acquire(1).await];
+            for log in self.storage.logs() {
+                pins.push(log.pin_segments().await);
+            }
+            pinned
+                .take()
+                .into_iter()
+                .for_each(|reply| reply.send(Ok(self.storage.volumes()[0].dir().to_owned())));
+            std::future::pending().await
+        };
+        if let (Err(error), Some(reply)) = (self.while_wanted(&held, hold).await, pinned) {
+            reply.send(Err(error));
+        }
+    }
+
+    async fn while_wanted<T>(
+        &self,
+        reply: &Reply<T>,
+        work: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let mut work = pin!(work);
         let (mut closing, mut dropped) = (pin!(self.closing.wait()), pin!(reply.dropped()));
-        poll_fn(|context| match reached.as_mut().poll(context) {
+        poll_fn(|context| match work.as_mut().poll(context) {
             Poll::Pending
                 if closing.as_mut().poll(context).is_ready() || dropped.as_mut().poll(context).is_ready() =>
             {

@@ -5,8 +5,10 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::pending::pending;
+use super::queue::Queue;
 use super::read::{Reader, signed, undecodable};
-use super::{Error, Records};
+use super::{Engine, Error, Pending, Records};
 use crate::error::IoFailure;
 use crate::id::TopicPartition;
 use crate::io::DriverChoice;
@@ -14,9 +16,12 @@ use crate::reactor::Io;
 use crate::recovery::snapshot::{DirectorySnapshot, LogSnapshot};
 use crate::runtime::{panic_message, spawn_embedded, with_reactor};
 
+/// A deletion that began before the pins can disturb the first attempts.
+const BACKUP_ATTEMPTS_MAX: usize = 4;
+
 /// A read-only view of a directory's logs, as they were when it was opened or refreshed.
 ///
-/// It takes no lock and writes nothing to the directory. So it works beside an [`Engine`](super::Engine) in any process of the same
+/// It takes no lock and writes nothing to the directory. So it works beside an [`Engine`] in any process of the same
 /// machine, after a crash, on a backup, and without write permission. Its methods block. Clones are cheap, and any thread may use them.
 ///
 /// # What it promises
@@ -142,7 +147,7 @@ impl Snapshot {
     /// `PATH.incomplete`; engines and brokers refuse it if it has only some of the records.
     ///
     /// It opens the logs' files first, up to a quarter of the open file limit, so that later retention and compaction do not disturb it.
-    /// It fails if they have removed a segment since [`open`](Self::open) began, so it needs a pause of that length between removals.
+    /// It fails if they have removed a segment since [`open`](Self::open) began. [`Engine::backup`] prevents that.
     ///
     /// ```
     /// # use thalweg_engine::*;
@@ -221,6 +226,41 @@ impl Snapshot {
             log.ok_or_else(|| Error::InvalidArgument(format!("the snapshot has no log {name}-{partition}")))?;
         log.as_ref().map_err(|damage| Error::of_corruption(damage.clone()))
     }
+}
+
+impl Engine {
+    /// Copies all that is acknowledged to the new directory `path`, as [`Snapshot::backup`] does. It blocks. Appends go on meanwhile,
+    /// but no disk space is freed, so that retention, compaction and `delete_before` cannot disturb the copy.
+    ///
+    /// ```
+    /// # use thalweg_engine::*;
+    /// # let (dir, backups) = (tempfile::tempdir()?, tempfile::tempdir()?);
+    /// # let (engine, path) = (Engine::open(&dir, Options::default())?, backups.path().join("monday"));
+    /// engine.log("events", 0)?.append([Record::new("a")]).wait()?;
+    /// engine.backup(&path)?;
+    /// assert_eq!(Snapshot::open(&path)?.offsets("events", 0)?, 0..1);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Snapshot::open`] and [`Snapshot::backup`]. [`Error::Changed`] if logs keep being truncated or deleted during the copy.
+    pub fn backup(&self, path: impl AsRef<Path>) -> Result<(), Error> {
+        let (mut dir, mut pins) = (PathBuf::new(), Vec::new());
+        // One shard after the other, so that two backups cannot wait for each other.
+        for queue in &self.shared().queues {
+            let (pinned, held) = pin_segments(queue);
+            dir = pinned.wait()?;
+            pins.push(held);
+        }
+        let mut attempts = (0..BACKUP_ATTEMPTS_MAX).map(|_| Snapshot::open(&dir)?.backup(&path));
+        attempts.find(|outcome| !matches!(outcome, Err(Error::Changed))).unwrap_or(Err(Error::Changed))
+    }
+}
+
+/// The first result says that the shard's segments are pinned. Dropping the second releases them.
+pub(super) fn pin_segments(queue: &Queue) -> (Pending<PathBuf>, Pending<()>) {
+    let (reply, held) = pending();
+    (queue.submit(|shard, pinned| shard.spawn(async |shard| shard.pin_segments(pinned, reply).await)), held)
 }
 
 impl std::fmt::Debug for Snapshot {

@@ -274,6 +274,26 @@ fn the_real_path_decides_whether_a_backup_is_inside_the_directory() {
     snapshot.backup(dir.join("../backup")).unwrap();
 }
 
+/// Retention that was faster than the journal's scan made nearly every backup fail.
+#[test]
+fn the_engines_backup_keeps_deleted_segments_until_it_ends() {
+    let machine = Machine::start(&SimWorld::new(SimOptions::new(1)), Options::default().segment_bytes(4096));
+    let log = machine.log("a");
+    (0..3).for_each(|_| assert!(machine.wait(log.append([Record::new([1; 3000])])).is_ok()));
+    machine.pass_a_checkpoint();
+    let (pinned, held) = crate::embedded::snapshot::pin_segments(&machine.engine.shared().queues[0]);
+    machine.wait(pinned).unwrap();
+    let snapshot = machine.snapshot().unwrap();
+    machine.wait(log.delete_before(3)).unwrap();
+    let read_later = || {
+        machine.runner.run_for(Duration::from_secs(120)).unwrap();
+        machine.read_snapshot(&snapshot, 0)
+    };
+    assert_eq!(read_later().unwrap()[0].offset, 0);
+    drop(held);
+    assert!(matches!(read_later(), Err(Error::Changed)));
+}
+
 #[test]
 fn the_backup_of_a_private_directory_is_private() {
     use std::os::unix::fs::PermissionsExt;
@@ -336,6 +356,8 @@ fn snapshots_and_backups_beside_a_writing_thread_have_whole_batches() {
                 }
             }
         });
+        engine.backup(root.path().join("own")).unwrap();
+        assert_eq!(findings(&root.path().join("own")), [""; 0]);
         let rounds: Vec<_> =
             (1..).take_while(|_| !writer.is_finished()).map(|round| unless_changed(check(round))).collect();
         println!("{} of {} rounds were undisturbed", rounds.iter().flatten().count(), rounds.len());
