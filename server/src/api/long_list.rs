@@ -287,7 +287,7 @@ mod tests {
     #[test]
     fn the_frame_equals_that_of_the_whole_message_in_every_version() {
         const TURN: usize = STEPS_PER_TURN_MAX;
-        let api = k03_metadata::API;
+        let api = &k03_metadata::API;
         let topic = |number| MetadataResponseTopic::default().with_name(Some(TopicName(name(number))));
         let response = MetadataResponse::default().with_brokers(vec![MetadataResponseBroker::default()]);
         for version in api.versions.0..=api.versions.1 {
