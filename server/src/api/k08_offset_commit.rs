@@ -26,7 +26,7 @@ use crate::authorizer::{Access, Operation};
 use crate::bounds::{DECODED_REQUEST_BYTES_MAX, REQUEST_ELEMENTS_MAX};
 use crate::errors;
 
-pub static API: Api = Api {
+pub const API: Api = Api {
     key: 8,
     name: "OffsetCommit",
     versions: (0, 10),

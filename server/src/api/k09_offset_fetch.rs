@@ -26,7 +26,7 @@ use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation, ResourceKind};
 use crate::errors;
 
-pub static API: Api = Api {
+pub const API: Api = Api {
     key: 9,
     name: "OffsetFetch",
     versions: (0, 10),

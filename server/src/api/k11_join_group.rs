@@ -19,7 +19,7 @@ use crate::authorizer::Operation;
 use crate::bounds::{CLIENT_TEXT_BYTES_MAX, LOGGED_BYTES_MAX};
 use crate::errors;
 
-pub static API: Api = Api {
+pub const API: Api = Api {
     key: 11,
     name: "JoinGroup",
     versions: (0, 9),

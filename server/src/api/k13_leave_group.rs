@@ -14,7 +14,7 @@ use crate::authorizer::Operation;
 use crate::bounds::LOGGED_BYTES_MAX;
 use crate::errors;
 
-pub static API: Api = Api {
+pub const API: Api = Api {
     key: 13,
     name: "LeaveGroup",
     versions: (0, 5),

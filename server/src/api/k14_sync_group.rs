@@ -13,7 +13,7 @@ use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::errors;
 
-pub static API: Api = Api {
+pub const API: Api = Api {
     key: 14,
     name: "SyncGroup",
     versions: (0, 5),

@@ -19,7 +19,7 @@ use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Operation, ResourceKind};
 use crate::errors;
 
-pub static API: Api = Api {
+pub const API: Api = Api {
     key: 15,
     name: "DescribeGroups",
     versions: (0, 6),

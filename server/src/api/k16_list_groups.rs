@@ -15,7 +15,7 @@ use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{CLUSTER, Operation, ResourceKind};
 use crate::errors;
 
-pub static API: Api = Api {
+pub const API: Api = Api {
     key: 16,
     name: "ListGroups",
     versions: (0, 5),

@@ -14,7 +14,7 @@ use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::errors;
 
-pub static API: Api = Api {
+pub const API: Api = Api {
     key: 42,
     name: "DeleteGroups",
     versions: (0, 3),

@@ -17,7 +17,7 @@ use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::errors;
 
-pub static API: Api = Api {
+pub const API: Api = Api {
     key: 47,
     name: "OffsetDelete",
     versions: (0, 0),
