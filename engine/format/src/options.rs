@@ -137,7 +137,7 @@ impl Default for LogOptions {
 }
 
 /// The topic settings that concern only a producer's batch, and are passed with it to
-/// [`Log::append_with`](super::Log::append_with). Start from [`AppendOptions::DEFAULT`].
+/// `Log::append_with`. Start from [`AppendOptions::DEFAULT`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct AppendOptions {

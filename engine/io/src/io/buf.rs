@@ -24,7 +24,7 @@ pub(super) fn enable_prefault() {
     POOL.with(|pool| pool.enable_prefault());
 }
 
-/// Reverts [`enable_prefault`], which a driver calls when it is created.
+/// Reverts `enable_prefault`, which a driver calls when it is created.
 pub fn disable_prefault() {
     POOL.with(|pool| pool.disable_prefault());
 }
