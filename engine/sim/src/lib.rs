@@ -14,39 +14,27 @@
 
 #![forbid(unsafe_code)]
 
-mod client;
 mod clock;
 mod deprecated;
 mod directory;
 mod disk;
-mod driver;
 mod fault;
 mod file;
 mod image;
 mod network;
-mod operator;
 mod options;
-mod page_cache;
-mod perform;
 mod prng;
 mod runner;
 #[cfg(test)]
 mod scenario;
-mod stream;
-mod submit;
 mod trace;
 mod world;
-mod zero_copy;
 
 use thalweg_engine_io::{bounds, canary, io, reactor};
 
-pub use client::SimClient;
 pub use disk::DiskImage;
-pub use driver::SimDriver;
 pub use fault::{Fault, FaultId, OpKind};
-pub use operator::SimReader;
 pub use options::{Delay, OnViolation, SimOptions, SimViolation};
 pub use prng::Prng;
 pub use runner::{RunError, SimRunner};
-pub use world::{CrashPoint, SimWorld};
-pub use zero_copy::ZeroCopyMode;
+pub use world::{CrashPoint, SimClient, SimDriver, SimReader, SimWorld, ZeroCopyMode};

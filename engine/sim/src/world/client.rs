@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use super::world::World;
+use super::World;
 
 /// A client of the simulated server. Dropping it closes the connection.
 pub struct SimClient {
@@ -18,7 +18,7 @@ pub struct SimClient {
 }
 
 impl SimClient {
-    pub(super) fn new(world: Rc<RefCell<World>>, id: i32) -> SimClient {
+    pub(crate) fn new(world: Rc<RefCell<World>>, id: i32) -> SimClient {
         SimClient { world, id }
     }
 

@@ -5,9 +5,9 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::directory::{InodeId, Node};
-use super::disk::Disk;
-use super::world::SimWorld;
+use super::SimWorld;
+use crate::directory::{InodeId, Node};
+use crate::disk::Disk;
 
 /// A file that another program has open, until this is dropped or the world ends.
 pub struct SimReader {

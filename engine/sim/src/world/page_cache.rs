@@ -11,11 +11,11 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use nix::errno::Errno;
 
-use super::directory::InodeId;
-use super::image::Extents;
 use super::submit::Handle;
-use super::world::{SimWorld, World};
+use super::{SimWorld, World};
 use crate::bounds::FOLIO_BYTES_MAX;
+use crate::directory::InodeId;
+use crate::image::Extents;
 use crate::io::{FileId, SharedFile, SocketId};
 
 /// The bytes that a cache miss reads ahead, beyond its own range.
@@ -23,7 +23,7 @@ const READAHEAD_BYTES: u64 = 1 << 20;
 
 /// The cached pages of all files. A new world starts with an empty cache.
 #[derive(Default)]
-pub(super) struct PageCache {
+pub(crate) struct PageCache {
     pages: BTreeMap<InodeId, Extents>,
     shared: BTreeMap<i32, Shared>,
     held: Vec<Held>,
@@ -49,7 +49,7 @@ impl PageCache {
         self.pages.get(&inode).is_some_and(|pages| pages.missing(range.start, range.end - range.start) == 0)
     }
 
-    pub(super) fn evict(&mut self, inode: InodeId) {
+    pub(crate) fn evict(&mut self, inode: InodeId) {
         self.pages.remove(&inode);
     }
 }
@@ -67,11 +67,11 @@ impl World {
         self.drivers[driver].files.get(&file.0).map(|handle| handle.inode).or_else(shared)
     }
 
-    pub(super) fn is_cached(&self, driver: usize, file: FileId, range: &Range<u64>) -> bool {
+    pub(crate) fn is_cached(&self, driver: usize, file: FileId, range: &Range<u64>) -> bool {
         self.inode_of(driver, file).is_some_and(|inode| self.page_cache.has(inode, range))
     }
 
-    pub(super) fn note_buffered_read(&mut self, inode: InodeId, range: Range<u64>) {
+    pub(crate) fn note_buffered_read(&mut self, inode: InodeId, range: Range<u64>) {
         if !range.is_empty() && !self.page_cache.has(inode, &range) {
             let end = (range.end + READAHEAD_BYTES).min(self.disk.file(inode).len());
             self.page_cache.pages.entry(inode).or_default().add(range.start, end.saturating_sub(range.start));
@@ -80,7 +80,7 @@ impl World {
 
     /// Updates the cache for a write, and panics if it changes pages that a socket holds. Call it before the
     /// write takes effect.
-    pub(super) fn note_write(&mut self, handle: &Handle, offset: u64, data: &[u8]) {
+    pub(crate) fn note_write(&mut self, handle: &Handle, offset: u64, data: &[u8]) {
         if handle.is_direct() {
             if let Some(pages) = self.page_cache.pages.get_mut(&handle.inode) {
                 pages.remove(offset, data.len() as u64);
@@ -98,7 +98,7 @@ impl World {
         }
     }
 
-    pub(super) fn note_truncation(&mut self, inode: InodeId, len: u64) {
+    pub(crate) fn note_truncation(&mut self, inode: InodeId, len: u64) {
         let (seed, zeroed) =
             (self.options.seed, self.held_within(inode, len..len.next_multiple_of(FOLIO_BYTES_MAX)));
         assert!(zeroed.is_empty(), "simulation, seed {seed}: pages in a socket were zeroed by a truncation");
@@ -132,7 +132,7 @@ impl World {
         bytes
     }
 
-    pub(super) fn share_file(&mut self, driver: usize, file: FileId) -> io::Result<SharedFile> {
+    pub(crate) fn share_file(&mut self, driver: usize, file: FileId) -> io::Result<SharedFile> {
         let (inode, process) =
             (self.inode_of(driver, file).ok_or(Errno::EBADF)?, self.drivers[driver].process);
         self.descriptor_opened(process)?;
@@ -143,7 +143,7 @@ impl World {
     }
 
     /// Closes the shared files whose last clone was dropped.
-    pub(super) fn close_unused_shared_files(&mut self) {
+    pub(crate) fn close_unused_shared_files(&mut self) {
         let unused: Vec<_> =
             self.page_cache.shared.extract_if(.., |_, it| it.users.strong_count() == 0).collect();
         for (_, Shared { inode, process, .. }) in unused {
@@ -152,7 +152,7 @@ impl World {
         }
     }
 
-    pub(super) fn read_shared(&mut self, file: &SharedFile, range: Range<u64>) -> io::Result<Vec<u8>> {
+    pub(crate) fn read_shared(&mut self, file: &SharedFile, range: Range<u64>) -> io::Result<Vec<u8>> {
         let inode =
             self.page_cache.shared.get(&file.id().0).filter(|_| !self.dead).ok_or(Errno::EBADF)?.inode;
         self.note_buffered_read(inode, range.clone());
@@ -164,7 +164,7 @@ impl World {
         }
     }
 
-    pub(super) fn send_file(
+    pub(crate) fn send_file(
         &mut self,
         socket: SocketId,
         file: &SharedFile,

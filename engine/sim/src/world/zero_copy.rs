@@ -8,9 +8,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use nix::errno::Errno;
 
-use super::clock::Event;
-use super::fault::OpKind;
-use super::world::World;
+use super::World;
+use crate::clock::Event;
+use crate::fault::OpKind;
 use crate::io::{Buffer, Completion, Op, OpId, PinnedBuffers, SocketId};
 
 /// What the simulated kernel does with a zero-copy send.
@@ -34,8 +34,8 @@ struct Transmission {
 
 /// All zero-copy sends of a world that are not released, by the key of their operation.
 #[derive(Default)]
-pub(super) struct ZeroCopySends {
-    pub(super) mode: ZeroCopyMode,
+pub(crate) struct ZeroCopySends {
+    pub(crate) mode: ZeroCopyMode,
     transmissions: BTreeMap<u64, Transmission>,
     /// Per connection, oldest first: the stream position at which a completed send ends, and its key.
     unacknowledged: BTreeMap<i32, VecDeque<(u64, u64)>>,
@@ -48,7 +48,7 @@ fn digest(buffers: &PinnedBuffers) -> u64 {
 }
 
 impl World {
-    pub(super) fn submit_zero_copy(
+    pub(crate) fn submit_zero_copy(
         &mut self,
         driver: usize,
         id: OpId,
@@ -71,7 +71,7 @@ impl World {
     }
 
     /// The send `key` has put `sent_bytes` into its connection, or has failed.
-    pub(super) fn zero_copy_sent(&mut self, key: u64, socket: i32, sent_bytes: usize) {
+    pub(crate) fn zero_copy_sent(&mut self, key: u64, socket: i32, sent_bytes: usize) {
         let Some(transmission) = self.zero_copy.transmissions.get_mut(&key) else { return };
         transmission.sent_bytes = sent_bytes;
         let end = self.network.connections.get(&socket).map_or(0, |connection| connection.to_client.pushed());
@@ -80,7 +80,7 @@ impl World {
     }
 
     /// Schedules the release of the sends that the peer has taken, or will never take.
-    pub(super) fn acknowledge(&mut self, socket: i32) {
+    pub(crate) fn acknowledge(&mut self, socket: i32) {
         let Some(mut sends) = self.zero_copy.unacknowledged.remove(&socket) else { return };
         let alive = self.network.connections.get(&socket).filter(|there| !there.reset && !there.client_gone);
         let taken = alive.map_or(u64::MAX, |connection| connection.to_client.taken());
@@ -93,7 +93,7 @@ impl World {
         }
     }
 
-    pub(super) fn release(&mut self, key: u64) {
+    pub(crate) fn release(&mut self, key: u64) {
         let Some(sent) = self.zero_copy.transmissions.remove(&key) else { return };
         let seed = self.options.seed;
         assert_eq!(

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use nix::errno::Errno;
 
-use super::world::World;
+use super::World;
 use crate::io::{
     AlignedBuf, Completion, DirEntry, Doorbell, Driver, FileId, FileUsers, ListenOptions, ListenerId,
     Monotonic, Op, OpId, Park, PathStatus, PinnedBuffers, Query, SharedFile, SocketId, Symlink,
@@ -26,7 +26,7 @@ pub struct SimDriver {
 }
 
 impl SimDriver {
-    pub(super) fn new(world: Rc<RefCell<World>>, index: usize) -> SimDriver {
+    pub(crate) fn new(world: Rc<RefCell<World>>, index: usize) -> SimDriver {
         SimDriver { world, index }
     }
 

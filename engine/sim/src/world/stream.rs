@@ -8,12 +8,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use nix::errno::Errno;
 
-use super::clock::Event;
-use super::fault::OpKind;
-use super::network::{Connection, Listener};
+use super::World;
 use super::submit::InFlight;
-use super::world::World;
+use crate::clock::Event;
+use crate::fault::OpKind;
 use crate::io::{ListenOptions, ListenerId, Op, Outcome, SocketId};
+use crate::network::{Connection, Listener};
 
 /// The send buffer's size in bytes, if the listener does not set one.
 const TO_CLIENT_BYTES_MAX: usize = 256 * 1024;
@@ -21,24 +21,24 @@ const BACKLOG_MAX: usize = 128;
 
 impl World {
     /// Whether the process may open another file or socket.
-    pub(super) fn check_descriptors(&self, process: u32) -> io::Result<()> {
+    pub(crate) fn check_descriptors(&self, process: u32) -> io::Result<()> {
         let open = self.descriptors.get(&process).copied().unwrap_or_default();
         if open < self.options.open_files_max { Ok(()) } else { Err(Errno::EMFILE.into()) }
     }
 
-    pub(super) fn descriptor_opened(&mut self, process: u32) -> io::Result<()> {
+    pub(crate) fn descriptor_opened(&mut self, process: u32) -> io::Result<()> {
         self.check_descriptors(process)?;
         *self.descriptors.entry(process).or_default() += 1;
         Ok(())
     }
 
-    pub(super) fn descriptor_closed(&mut self, process: u32) {
+    pub(crate) fn descriptor_closed(&mut self, process: u32) {
         if let Some(open) = self.descriptors.get_mut(&process) {
             *open -= 1;
         }
     }
 
-    pub(super) fn listen(
+    pub(crate) fn listen(
         &mut self,
         driver: usize,
         address: SocketAddr,
@@ -62,7 +62,7 @@ impl World {
     }
 
     /// Closes a listener. Connections that nobody accepted are reset.
-    pub(super) fn close_listener(&mut self, id: i32) {
+    pub(crate) fn close_listener(&mut self, id: i32) {
         let Some(listener) = self.network.listeners.remove(&id) else { return };
         self.descriptor_closed(self.drivers[listener.driver].process);
         for connection in listener.backlog {
@@ -78,7 +78,7 @@ impl World {
     }
 
     /// A client connects; returns the connection's number.
-    pub(super) fn connect(&mut self, address: SocketAddr) -> io::Result<i32> {
+    pub(crate) fn connect(&mut self, address: SocketAddr) -> io::Result<i32> {
         let Some(listener) = self.network.listener_at(address).filter(|_| !self.dead) else {
             return Err(Errno::ECONNREFUSED.into());
         };
@@ -98,7 +98,7 @@ impl World {
     }
 
     /// A shard connects to a listener of this world.
-    pub(super) fn connect_socket(&mut self, driver: usize, address: SocketAddr) -> io::Result<Outcome> {
+    pub(crate) fn connect_socket(&mut self, driver: usize, address: SocketAddr) -> io::Result<Outcome> {
         let process = self.drivers[driver].process;
         self.descriptor_opened(process)?;
         let there = self.connect(address).inspect_err(|_| self.descriptor_closed(process))?;
@@ -149,18 +149,18 @@ impl World {
     }
 
     /// Schedules a poll of a connection or listener after one network delay. Returns the time of the poll.
-    pub(super) fn schedule_poll(&mut self, id: i32) -> crate::io::Monotonic {
+    pub(crate) fn schedule_poll(&mut self, id: i32) -> crate::io::Monotonic {
         let delay = self.delay_of(OpKind::Recv);
         self.clock.schedule(delay, Event::Socket(id), &mut self.prng);
         self.clock.now().after(delay)
     }
 
-    pub(super) fn schedule_poll_at(&mut self, id: i32, when: crate::io::Monotonic) {
+    pub(crate) fn schedule_poll_at(&mut self, id: i32, when: crate::io::Monotonic) {
         let delay = when.since(self.clock.now());
         self.clock.schedule(delay, Event::Socket(id), &mut self.prng);
     }
 
-    pub(super) fn reset_connection(&mut self, id: i32) {
+    pub(crate) fn reset_connection(&mut self, id: i32) {
         if let Some(connection) = self.network.connections.get_mut(&id) {
             connection.reset = true;
             self.schedule_poll(id);
@@ -168,7 +168,7 @@ impl World {
     }
 
     /// A client sends bytes, if it still can.
-    pub(super) fn client_sends(&mut self, id: i32, data: Bytes) -> bool {
+    pub(crate) fn client_sends(&mut self, id: i32, data: Bytes) -> bool {
         let arrival = self.clock.now().after(self.delay_of(OpKind::Send));
         let Some(connection) = self.network.connections.get_mut(&id).filter(|there| there.client_may_send())
         else {
@@ -180,7 +180,7 @@ impl World {
     }
 
     /// A client half-closes its connection. With `both`, it stops reading too.
-    pub(super) fn client_ends(&mut self, id: i32, both: bool) {
+    pub(crate) fn client_ends(&mut self, id: i32, both: bool) {
         let arrival = self.clock.now().after(self.delay_of(OpKind::Send));
         let Some(connection) = self.network.connections.get_mut(&id) else { return };
         connection.client_closed |= both;
@@ -189,7 +189,7 @@ impl World {
     }
 
     /// Closes a connection because its client was dropped.
-    pub(super) fn client_goes(&mut self, id: i32) {
+    pub(crate) fn client_goes(&mut self, id: i32) {
         if let Some(connection) = self.network.connections.get_mut(&id) {
             connection.client_gone = true;
         }
@@ -197,7 +197,7 @@ impl World {
     }
 
     /// Registers an operation that waits for a peer. Returns the event that polls its socket.
-    pub(super) fn enqueue_stream_op(&mut self, key: u64, op: &Op) -> Option<Event> {
+    pub(crate) fn enqueue_stream_op(&mut self, key: u64, op: &Op) -> Option<Event> {
         match op {
             Op::Accept { listener } => {
                 self.network.listeners.get_mut(&listener.0)?.accepts.push_back(key);
@@ -219,7 +219,7 @@ impl World {
         }
     }
 
-    pub(super) fn dequeue_stream_op(&mut self, key: u64, op: &Op) {
+    pub(crate) fn dequeue_stream_op(&mut self, key: u64, op: &Op) {
         match op {
             Op::Accept { listener } => {
                 if let Some(listener) = self.network.listeners.get_mut(&listener.0) {
@@ -247,7 +247,7 @@ impl World {
     }
 
     /// Completes the pending operations of a connection or listener that are ready.
-    pub(super) fn serve(&mut self, id: i32) {
+    pub(crate) fn serve(&mut self, id: i32) {
         if self.network.listeners.contains_key(&id) {
             self.serve_accepts(id);
         }
@@ -304,7 +304,7 @@ impl World {
         }
     }
 
-    pub(super) fn shortened_stream(&mut self, len: usize) -> usize {
+    pub(crate) fn shortened_stream(&mut self, len: usize) -> usize {
         if len > 1 && self.prng.chance(self.options.short_socket_io) {
             return self.prng.between(1, len as u64 - 1) as usize;
         }

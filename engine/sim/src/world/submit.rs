@@ -6,30 +6,30 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 
-use super::clock::Event;
-use super::directory::{DirId, InodeId};
-use super::fault::{Hit, OpKind};
-use super::options::{Delay, SimViolation};
-use super::world::{CrashPoint, World};
+use super::{CrashPoint, World};
+use crate::clock::Event;
+use crate::directory::{DirId, InodeId};
+use crate::fault::{Hit, OpKind};
 use crate::io::{FileId, ListenerId, Monotonic, Op, OpId, OpenMode, PAGE_BYTES, SocketId};
+use crate::options::{Delay, SimViolation};
 
 /// An open file of one driver.
 #[derive(Clone, Debug)]
-pub(super) struct Handle {
-    pub(super) inode: InodeId,
-    pub(super) mode: OpenMode,
-    pub(super) path: PathBuf,
+pub(crate) struct Handle {
+    pub(crate) inode: InodeId,
+    pub(crate) mode: OpenMode,
+    pub(crate) path: PathBuf,
 }
 
 impl Handle {
-    pub(super) fn is_direct(&self) -> bool {
+    pub(crate) fn is_direct(&self) -> bool {
         matches!(self.mode, OpenMode::Direct | OpenMode::DirectCreate)
     }
 }
 
 /// The file or directory of an operation, resolved at submission.
 #[derive(Clone, Debug)]
-pub(super) enum Target {
+pub(crate) enum Target {
     /// The operation's own path or socket identifies the target.
     Named,
     File(Handle),
@@ -38,21 +38,21 @@ pub(super) enum Target {
 
 /// An operation that has not completed.
 #[derive(Debug)]
-pub(super) struct InFlight {
-    pub(super) driver: usize,
-    pub(super) id: OpId,
-    pub(super) op: Op,
-    pub(super) target: Target,
+pub(crate) struct InFlight {
+    pub(crate) driver: usize,
+    pub(crate) id: OpId,
+    pub(crate) op: Op,
+    pub(crate) target: Target,
     /// For a sync, the mark before which effects become durable.
-    pub(super) mark: u64,
+    pub(crate) mark: u64,
     /// The error that the operation will fail with, if that is already decided.
-    pub(super) forced_error: Option<Errno>,
+    pub(crate) forced_error: Option<Errno>,
     /// A socket operation is not attempted before this time.
-    pub(super) not_before: Monotonic,
+    pub(crate) not_before: Monotonic,
 }
 
 impl InFlight {
-    pub(super) fn is_sync(&self) -> bool {
+    pub(crate) fn is_sync(&self) -> bool {
         matches!(self.op, Op::Sync { .. } | Op::SyncDir { .. } | Op::Write { durable: true, .. })
     }
 
@@ -93,7 +93,7 @@ fn path_of(op: &Op) -> Option<&Path> {
 }
 
 impl World {
-    pub(super) fn submit(&mut self, driver: usize, id: OpId, op: Op) {
+    pub(crate) fn submit(&mut self, driver: usize, id: OpId, op: Op) {
         if self.dead {
             return;
         }
@@ -261,7 +261,7 @@ impl World {
         }
     }
 
-    pub(super) fn delay_of(&mut self, kind: OpKind) -> Duration {
+    pub(crate) fn delay_of(&mut self, kind: OpKind) -> Duration {
         let options = &self.options;
         let range: Delay = match kind {
             OpKind::Read => options.read_delay,
@@ -275,7 +275,7 @@ impl World {
     }
 
     /// Cancels a pending socket operation. File operations complete normally.
-    pub(super) fn cancel(&mut self, driver: usize, id: OpId) {
+    pub(crate) fn cancel(&mut self, driver: usize, id: OpId) {
         let is_it = |flight: &InFlight| flight.driver == driver && flight.id == id;
         let Some((&key, flight)) = self.in_flight.iter_mut().find(|entry| is_it(entry.1)) else { return };
         let waits =
@@ -289,6 +289,6 @@ impl World {
     }
 }
 
-pub(super) fn errno_of(error: io::Error) -> Errno {
+pub(crate) fn errno_of(error: io::Error) -> Errno {
     error.raw_os_error().map_or(Errno::EIO, Errno::from_raw)
 }

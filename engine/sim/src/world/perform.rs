@@ -5,24 +5,24 @@ use std::io;
 use bytes::Bytes;
 use nix::errno::Errno;
 
-use super::directory::InodeId;
-use super::disk::Disk;
-use super::options::SimOptions;
-use super::prng::Prng;
 use super::submit::{Handle, InFlight, Target};
-use super::world::{CrashPoint, World};
+use super::{CrashPoint, World};
+use crate::directory::InodeId;
+use crate::disk::Disk;
 use crate::io::{Buffer, Completion, FileId, Op, OpenMode, Outcome, PAGE_BYTES};
+use crate::options::SimOptions;
+use crate::prng::Prng;
 
 impl World {
     /// Some sectors of a write in flight reach the file early.
-    pub(super) fn land(&mut self, key: u64) {
+    pub(crate) fn land(&mut self, key: u64) {
         let Some(flight) = self.in_flight.get(&key) else { return };
         let keep = self.prng.pick(&[0.1, 0.5, 0.9]);
         land_part(&mut self.disk, flight, keep, &mut self.prng);
     }
 
     /// Applies an operation's effect, and delivers its completion.
-    pub(super) fn complete(&mut self, key: u64) {
+    pub(crate) fn complete(&mut self, key: u64) {
         let Some(mut flight) = self.in_flight.remove(&key) else { return };
         self.dequeue_stream_op(key, &flight.op);
         let result = match flight.forced_error {
@@ -39,7 +39,7 @@ impl World {
     }
 
     /// Delivers the result to the driver, and releases the operation's reference to its file.
-    pub(super) fn finish(&mut self, flight: InFlight, result: io::Result<Outcome>) {
+    pub(crate) fn finish(&mut self, flight: InFlight, result: io::Result<Outcome>) {
         if let Target::File(handle) = &flight.target {
             self.disk.release(handle.inode);
         }
@@ -172,7 +172,7 @@ impl World {
     }
 
     /// Stores bytes in a mapped file at once. If this is the crash point, only a prefix is stored.
-    pub(super) fn store(&mut self, driver: usize, file: FileId, offset: u64, bytes: &[u8]) -> io::Result<()> {
+    pub(crate) fn store(&mut self, driver: usize, file: FileId, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let down = || io::Error::other("the simulated machine has crashed");
         if self.dead {
             return Err(down());
@@ -190,7 +190,7 @@ impl World {
     }
 
     /// Resolves the operations in flight at a crash: each takes effect fully, partly, or not at all.
-    pub(super) fn settle_in_flight(&mut self) {
+    pub(crate) fn settle_in_flight(&mut self) {
         let mut flights: Vec<InFlight> = std::mem::take(&mut self.in_flight).into_values().collect();
         self.prng.shuffle(&mut flights);
         for mut flight in flights {
@@ -240,7 +240,7 @@ struct Shown<'a>(&'a Op, &'a io::Result<Outcome>);
 
 impl std::fmt::Debug for Shown<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{:?} ended: ", super::fault::OpKind::of(self.0))?;
+        write!(f, "{:?} ended: ", crate::fault::OpKind::of(self.0))?;
         match self.1 {
             Ok(outcome) => write!(f, "{outcome:?}"),
             Err(error) => write!(f, "{:?}", error.raw_os_error().map(Errno::from_raw)),

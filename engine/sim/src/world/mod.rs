@@ -4,6 +4,15 @@
 //! faults, acts as the clients, and simulates power losses. A crash ends the world: its drivers discard
 //! submitted operations, their turns fail, and the next world starts with the disk that the crash left.
 
+mod client;
+mod driver;
+mod operator;
+mod page_cache;
+mod perform;
+mod stream;
+mod submit;
+mod zero_copy;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
@@ -14,19 +23,22 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use super::client::SimClient;
-use super::clock::{Clock, Event};
-use super::disk::{Disk, DiskImage};
-use super::driver::SimDriver;
-use super::fault::{Fault, FaultId, FaultPlan};
-use super::network::Network;
-use super::options::{OnViolation, SimOptions, SimViolation};
-use super::page_cache::PageCache;
-use super::prng::Prng;
-use super::submit::{Handle, InFlight};
-use super::trace::Trace;
-use super::zero_copy::{ZeroCopyMode, ZeroCopySends};
+pub use client::SimClient;
+pub use driver::SimDriver;
+pub use operator::SimReader;
+pub use zero_copy::ZeroCopyMode;
+
+use crate::clock::{Clock, Event};
+use crate::disk::{Disk, DiskImage};
+use crate::fault::{Fault, FaultId, FaultPlan};
 use crate::io::{Completion, Doorbell, Monotonic};
+use crate::network::Network;
+use crate::options::{OnViolation, SimOptions, SimViolation};
+use crate::prng::Prng;
+use crate::trace::Trace;
+use page_cache::PageCache;
+use submit::{Handle, InFlight};
+use zero_copy::ZeroCopySends;
 
 /// A point at which the simulated machine crashes. Counts start at 1 in each world.
 ///
@@ -41,7 +53,7 @@ pub enum CrashPoint {
     SyncDone(u64),
 }
 
-pub(super) struct Bell(AtomicBool);
+pub(crate) struct Bell(AtomicBool);
 
 impl Doorbell for Bell {
     fn ring(&self) {
@@ -50,44 +62,44 @@ impl Doorbell for Bell {
 }
 
 /// One driver's part of the world.
-pub(super) struct DriverState {
-    pub(super) process: u32,
+pub(crate) struct DriverState {
+    pub(crate) process: u32,
     bell: Arc<Bell>,
-    pub(super) ready: Vec<Completion>,
-    pub(super) files: BTreeMap<i32, Handle>,
-    pub(super) prng: Prng,
+    pub(crate) ready: Vec<Completion>,
+    pub(crate) files: BTreeMap<i32, Handle>,
+    pub(crate) prng: Prng,
 }
 
 impl DriverState {
-    pub(super) fn doorbell(&self) -> Arc<dyn Doorbell> {
+    pub(crate) fn doorbell(&self) -> Arc<dyn Doorbell> {
         Arc::<Bell>::clone(&self.bell)
     }
 
-    pub(super) fn take_ring(&self) -> bool {
+    pub(crate) fn take_ring(&self) -> bool {
         self.bell.0.swap(false, Ordering::Acquire)
     }
 }
 
-pub(super) struct World {
-    pub(super) options: SimOptions,
-    pub(super) prng: Prng,
-    pub(super) clock: Clock,
-    pub(super) disk: Disk,
-    pub(super) page_cache: PageCache,
-    pub(super) network: Network,
-    pub(super) zero_copy: ZeroCopySends,
-    pub(super) faults: FaultPlan,
-    pub(super) trace: Trace,
-    pub(super) drivers: Vec<DriverState>,
-    pub(super) in_flight: BTreeMap<u64, InFlight>,
+pub(crate) struct World {
+    pub(crate) options: SimOptions,
+    pub(crate) prng: Prng,
+    pub(crate) clock: Clock,
+    pub(crate) disk: Disk,
+    pub(crate) page_cache: PageCache,
+    pub(crate) network: Network,
+    pub(crate) zero_copy: ZeroCopySends,
+    pub(crate) faults: FaultPlan,
+    pub(crate) trace: Trace,
+    pub(crate) drivers: Vec<DriverState>,
+    pub(crate) in_flight: BTreeMap<u64, InFlight>,
     /// Descriptors that each process has open.
-    pub(super) descriptors: BTreeMap<u32, usize>,
-    pub(super) violations: Vec<SimViolation>,
-    pub(super) crash_point: Option<CrashPoint>,
-    pub(super) dead: bool,
-    pub(super) ops_issued: u64,
-    pub(super) syncs_issued: u64,
-    pub(super) syncs_done: u64,
+    pub(crate) descriptors: BTreeMap<u32, usize>,
+    pub(crate) violations: Vec<SimViolation>,
+    pub(crate) crash_point: Option<CrashPoint>,
+    pub(crate) dead: bool,
+    pub(crate) ops_issued: u64,
+    pub(crate) syncs_issued: u64,
+    pub(crate) syncs_done: u64,
     next_id: i32,
 }
 
@@ -117,16 +129,16 @@ impl World {
     }
 
     /// A new descriptor number. Numbers are never reused, so a use after close cannot reach another file or socket.
-    pub(super) fn fresh_id(&mut self) -> i32 {
+    pub(crate) fn fresh_id(&mut self) -> i32 {
         self.next_id += 1;
         self.next_id
     }
 
-    pub(super) fn note(&mut self, event: std::fmt::Arguments<'_>) {
+    pub(crate) fn note(&mut self, event: std::fmt::Arguments<'_>) {
         self.trace.record(self.clock.now(), event);
     }
 
-    pub(super) fn violate(&mut self, violation: SimViolation) {
+    pub(crate) fn violate(&mut self, violation: SimViolation) {
         self.note(format_args!("violation {violation:?}"));
         match self.options.on_violation {
             OnViolation::Panic => panic!("simulation, seed {}: {violation:?}", self.options.seed),
@@ -134,7 +146,7 @@ impl World {
         }
     }
 
-    pub(super) fn reach(&mut self, point: CrashPoint) {
+    pub(crate) fn reach(&mut self, point: CrashPoint) {
         if self.crash_point == Some(point) {
             self.note(format_args!("crash at {point:?}"));
             self.die();
@@ -149,7 +161,7 @@ impl World {
     }
 
     /// Processes all events that are due.
-    pub(super) fn run_due(&mut self) {
+    pub(crate) fn run_due(&mut self) {
         if !self.dead {
             self.close_unused_shared_files();
         }
@@ -167,7 +179,7 @@ impl World {
 
     /// Advances time to the next event or to `limit`, whichever is earlier, and processes the due events.
     /// Returns false if there is neither.
-    pub(super) fn advance(&mut self, limit: Option<Monotonic>) -> bool {
+    pub(crate) fn advance(&mut self, limit: Option<Monotonic>) -> bool {
         let target = match (self.clock.next_due(), limit) {
             (Some(due), Some(limit)) => due.min(limit),
             (Some(only), None) | (None, Some(only)) => only,
@@ -190,7 +202,7 @@ impl World {
 /// The test's handle to a simulated machine. Clones are the same machine.
 #[derive(Clone)]
 pub struct SimWorld {
-    pub(super) world: Rc<RefCell<World>>,
+    pub(crate) world: Rc<RefCell<World>>,
 }
 
 impl SimWorld {
