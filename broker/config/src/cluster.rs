@@ -1,4 +1,4 @@
-//! Cluster settings: the mode, the ZooKeeper connection and the controller. Each control plane validates
+//! Cluster settings: the mode, the connection to ZooKeeper or etcd, and the controller. Each control plane validates
 //! their combination.
 
 use std::time::Duration;
@@ -7,9 +7,10 @@ use thalweg_security::client::TlsOptions;
 use thalweg_security::java_options::JavaOptions;
 
 use crate::error::ConfigError;
+use crate::etcd::EtcdConfig;
 use crate::reader::Reader;
 
-/// The cluster mode, and the ZooKeeper and controller settings.
+/// The cluster mode, and the ZooKeeper, etcd and controller settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterConfig {
     /// `cluster.mode`: `auto`, or the name of a control plane.
@@ -26,9 +27,18 @@ pub struct ClusterConfig {
     pub zookeeper_tls: Option<TlsOptions>,
     /// `zookeeper.set.acl`.
     pub sets_acls: bool,
+    /// `etcd.*`; None without `etcd.endpoints`.
+    pub etcd: Option<EtcdConfig>,
     /// `cluster.controller.enable`.
     pub is_controller_eligible: bool,
     pub controller: ControllerConfig,
+}
+
+impl ClusterConfig {
+    /// Whether `zookeeper.connect` or `etcd.endpoints` is set.
+    pub fn names_store(&self) -> bool {
+        self.zookeeper_connect.is_some() || self.etcd.is_some()
+    }
 }
 
 /// Settings that apply while this broker is the active controller.
@@ -56,6 +66,7 @@ pub(crate) fn resolve(reader: &Reader<'_>) -> Result<ClusterConfig, ConfigError>
         in_flight_max: reader.size("zookeeper.max.in.flight.requests")?,
         zookeeper_tls: crate::zookeeper_tls::resolve(reader, &JavaOptions::of_process())?,
         sets_acls: reader.flag("zookeeper.set.acl")?,
+        etcd: crate::etcd::resolve(reader)?,
         is_controller_eligible: reader.flag("cluster.controller.enable")?,
         controller: controller(reader)?,
     })

@@ -36,7 +36,7 @@ impl ConnectString {
             return Err(wrong("the chroot path has an empty or relative component"));
         }
         let servers = servers.split(',').map(str::trim).filter(|server| !server.is_empty());
-        let servers: Option<Vec<_>> = servers.map(server).collect();
+        let servers: Option<Vec<_>> = servers.map(|text| server(text, PORT)).collect();
         match servers {
             Some(servers) if !servers.is_empty() => Ok(ConnectString { servers, chroot: chroot.to_owned() }),
             Some(_) => Err(wrong("a host name is missing")),
@@ -53,14 +53,15 @@ impl ConnectString {
     }
 }
 
-fn server(text: &str) -> Option<(String, u16)> {
+/// Parses `HOST` or `HOST:PORT`.
+pub(crate) fn server(text: &str, default_port: u16) -> Option<(String, u16)> {
     if text.parse::<Ipv6Addr>().is_ok() {
-        return Some((text.to_owned(), PORT));
+        return Some((text.to_owned(), default_port));
     }
     let (host, port) = match text.rsplit_once(':') {
-        Some((_, rest)) if rest.ends_with(']') => (text, PORT),
+        Some((_, rest)) if rest.ends_with(']') => (text, default_port),
         Some((host, port)) => (host, port.parse().ok().filter(|port| *port > 0)?),
-        None => (text, PORT),
+        None => (text, default_port),
     };
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     Some((host.to_owned(), port))

@@ -24,6 +24,7 @@ mod delegation;
 mod describe;
 mod environment;
 mod error;
+mod etcd;
 mod follower;
 mod group;
 pub mod initial_users;
@@ -60,6 +61,7 @@ pub use describe::{
 };
 pub use environment::{ClusterIdVariable, Environment, Origins, VariableError};
 pub use error::ConfigError;
+pub use etcd::EtcdConfig;
 pub use follower::FollowerConfig;
 pub use group::{
     Bounded, ConsumerAssignor, ConsumerGroupConfig, ConsumerGroupSettings, GroupConfig, GroupOverrides,

@@ -51,6 +51,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("Share groups", &["errors.deadletterqueue.", "group.share.", "share."]),
     ("Producers and transactions", &["producer.", "transaction"]),
     ("Cluster and ZooKeeper", &["auto.leader.", "cluster.", "leader.imbalance.", "zookeeper."]),
+    ("etcd", &["etcd."]),
     ("Replication", &["follower.", "leader.replication.", "min.insync.", "replica.", "unclean."]),
     ("Quotas", &["controller.quota.", "quota."]),
     ("Metrics", &["metrics."]),

@@ -71,7 +71,8 @@ fn options(reader: &Reader<'_>) -> Result<Option<TlsOptions>, ConfigError> {
     let names = reader.raw(NAMES);
     let checks_names =
         checks_names(names).map_err(|error| ConfigError::Conflict(format!("zookeeper.{error}")))?;
-    let (keystore, truststore) = (store(reader, "keystore")?, store(reader, "truststore")?);
+    let (keystore, truststore) =
+        (store(reader, "zookeeper.ssl.keystore")?, store(reader, "zookeeper.ssl.truststore")?);
     Ok(Some(TlsOptions { keystore, truststore, versions, cipher_suites, checks_names }))
 }
 
@@ -89,17 +90,17 @@ fn versions(reader: &Reader<'_>) -> Result<(bool, bool), ConfigError> {
     }
 }
 
-/// The store at `zookeeper.ssl.NAME.location`, with its related settings.
-fn store(reader: &Reader<'_>, name: &str) -> Result<Option<Store>, ConfigError> {
-    let text = |what: &str| reader.text(&format!("zookeeper.ssl.{name}.{what}"));
+/// The store at `NAME.location`, with its related settings.
+pub(crate) fn store(reader: &Reader<'_>, name: &str) -> Result<Option<Store>, ConfigError> {
+    let text = |what: &str| reader.text(&format!("{name}.{what}"));
     let Some(path) = text("location")? else { return Ok(None) };
     // Without a type, the file extension decides.
     let kind = match text("type")?.unwrap_or_default().to_uppercase().as_str() {
         "PEM" => StoreKind::Pem,
-        "" if path.ends_with(".pem") => StoreKind::Pem,
+        "" if path.ends_with(".pem") || path.ends_with(".crt") => StoreKind::Pem,
         "" | "JKS" | "JCEKS" | "PKCS12" => StoreKind::Java,
         other => {
-            let key = format!("zookeeper.ssl.{name}.type");
+            let key = format!("{name}.type");
             return Err(ConfigError::Conflict(format!(
                 "{key}={other}: the store type must be PEM, JKS or PKCS12"
             )));

@@ -32,9 +32,6 @@ pub(crate) const ZOOKEEPER_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval between two log lines about an unreachable ZooKeeper.
 pub(crate) const ZOOKEEPER_LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The backoff before a ZooKeeper request is retried.
-pub(crate) const ZOOKEEPER_RETRY_BACKOFF: Duration = Duration::from_millis(100);
-
 /// How long a shutdown waits for ZooKeeper to close the session.
 pub(crate) const ZOOKEEPER_CLOSE_MAX: Duration = Duration::from_secs(3);
 
@@ -89,12 +86,6 @@ pub(crate) const METADATA_PROPAGATION_MAX: Duration = Duration::from_secs(1);
 
 /// How long a Describe request waits to read the latest changes from ZooKeeper.
 pub(crate) const REFRESH_MAX: Duration = Duration::from_secs(1);
-
-/// How many partitions' leaders and ISRs are written in one ZooKeeper transaction.
-pub(crate) const CHANGES_WRITTEN_AT_ONCE: usize = 500;
-
-/// How many partitions' reassignments are written in one ZooKeeper transaction. ZooKeeper accepts 1 MiB.
-pub(crate) const REASSIGNMENTS_WRITTEN_AT_ONCE: usize = 1000;
 
 /// How many partitions of one batch of controller changes are logged individually.
 pub(crate) const CHANGES_LOGGED_MAX: usize = 10;

@@ -1,12 +1,14 @@
-//! Validates a configuration that may make this broker a member of a ZooKeeper cluster.
+//! Validates a configuration that may make this broker a member of a ZooKeeper or etcd cluster.
 
 use thalweg_config::{BrokerConfig, ConfigError, Protocol};
 use thalweg_lifecycle::{AUTO_MODE, FormatItem};
 
+use crate::address::StoreAddress;
 use crate::client::ConnectString;
 
-/// The value of `cluster.mode` for this control plane.
+/// The values of `cluster.mode` for this control plane.
 pub(crate) const MODE: &str = "zookeeper";
+pub(crate) const ETCD_MODE: &str = "etcd";
 
 /// Validates the ZooKeeper settings.
 ///
@@ -14,7 +16,7 @@ pub(crate) const MODE: &str = "zookeeper";
 /// If `zookeeper.connect` is missing or malformed, or the inter-broker listener is less secure than
 /// `control.plane.listener.name`.
 pub(crate) fn check(config: &BrokerConfig) -> Result<(), ConfigError> {
-    servers(config)?.map_or(Ok(()), |_| check_controller_listener(config))
+    store_address(config)?.map_or(Ok(()), |_| check_controller_listener(config))
 }
 
 /// Checks whether `kafka-storage.sh format` may write `item`.
@@ -22,11 +24,14 @@ pub(crate) fn check(config: &BrokerConfig) -> Result<(), ConfigError> {
 /// # Errors
 /// If ZooKeeper holds `item` for this broker.
 pub(crate) fn check_format(config: &BrokerConfig, item: FormatItem) -> Result<(), &'static str> {
-    if config.cluster.zookeeper_connect.is_none() || is_ruled_out(config) {
+    if !config.cluster.names_store() || is_ruled_out(config) {
         return Ok(());
     }
     let has_roles = config.properties.get("process.roles").is_some_and(|roles| !roles.trim().is_empty());
     match item {
+        _ if config.cluster.etcd.is_some() && config.cluster.mode != MODE => Err(
+            "The configuration has etcd.endpoints, and such a broker gets its cluster id and its users from etcd. Start it without formatting.",
+        ),
         // Kafka requires a node with `process.roles` to be formatted, so existing scripts do that.
         FormatItem::ClusterId if has_roles => Ok(()),
         FormatItem::ClusterId => Err(
@@ -41,21 +46,40 @@ pub(crate) fn check_format(config: &BrokerConfig, item: FormatItem) -> Result<()
 
 /// Whether `cluster.mode` names another control plane.
 pub(crate) fn is_ruled_out(config: &BrokerConfig) -> bool {
-    ![AUTO_MODE, MODE].contains(&config.cluster.mode.as_str())
+    ![AUTO_MODE, MODE, ETCD_MODE].contains(&config.cluster.mode.as_str())
 }
 
-/// Parses `zookeeper.connect`. None if it is not set or not used; an unused value is not validated.
+/// The store that the configuration names. None if there is none, or `cluster.mode` rules it out. An unused
+/// `zookeeper.connect` is not validated.
 ///
 /// # Errors
-/// If it is malformed, or missing although `cluster.mode` requires it.
-pub(crate) fn servers(config: &BrokerConfig) -> Result<Option<ConnectString>, ConfigError> {
-    match &config.cluster.zookeeper_connect {
-        None if config.cluster.mode == MODE => Err(ConfigError::Conflict(
-            "cluster.mode=zookeeper needs zookeeper.connect=HOST:PORT of the cluster's ZooKeeper".to_owned(),
-        )),
-        Some(text) if !is_ruled_out(config) => {
-            ConnectString::parse(text).map(Some).map_err(|wrong| ConfigError::Conflict(wrong.to_string()))
+/// If `zookeeper.connect` is malformed, the store that `cluster.mode` requires is missing, or the choice is ambiguous.
+pub fn store_address(config: &BrokerConfig) -> Result<Option<StoreAddress>, ConfigError> {
+    let conflict = |message: &str| Err(ConfigError::Conflict(message.to_owned()));
+    let cluster = &config.cluster;
+    match (cluster.mode.as_str(), &cluster.zookeeper_connect, &cluster.etcd) {
+        (MODE, None, _) => {
+            conflict("cluster.mode=zookeeper needs zookeeper.connect=HOST:PORT of the cluster's ZooKeeper")
         }
+        (ETCD_MODE, _, None) => {
+            conflict("cluster.mode=etcd needs etcd.endpoints=http://HOST:PORT of the cluster's etcd")
+        }
+        (AUTO_MODE, Some(_), Some(_)) => conflict(
+            "zookeeper.connect and etcd.endpoints are both set. Remove one, or choose with cluster.mode=etcd or cluster.mode=zookeeper",
+        ),
+        (AUTO_MODE | ETCD_MODE, _, Some(etcd)) if cluster.zookeeper_tls.is_some() && etcd.tls.is_none() => {
+            conflict(
+                "zookeeper.ssl.client.enable=true does not apply to etcd. Use https:// in etcd.endpoints, or remove the setting",
+            )
+        }
+        (AUTO_MODE | ETCD_MODE, _, Some(_)) if cluster.sets_acls => conflict(
+            "zookeeper.set.acl=true does not apply to etcd. Protect etcd.prefix with a role of etcd.username, and remove the setting",
+        ),
+        (AUTO_MODE | ETCD_MODE, _, Some(etcd)) => Ok(Some(StoreAddress::Etcd(Box::new(etcd.clone())))),
+        (AUTO_MODE | MODE, Some(text), _) => match ConnectString::parse(text) {
+            Ok(servers) => Ok(Some(StoreAddress::ZooKeeper(servers))),
+            Err(wrong) => conflict(&wrong.to_string()),
+        },
         _ => Ok(None),
     }
 }

@@ -1,33 +1,41 @@
 //! The errors of joining a cluster, and of reading and writing its nodes.
 
 use thalweg_lifecycle::FatalError;
+use thalweg_node_store::StoreError;
 use thalweg_security::client::SettingError;
 
-use crate::client::ZkError;
+/// A store's name, and the settings that locate it.
+#[derive(Debug, thiserror::Error)]
+#[error("the {name} of {address}")]
+pub struct StoreSettings {
+    pub(crate) name: &'static str,
+    pub(crate) address: String,
+}
 
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
     #[error(
-        "timed out waiting for a connection to ZooKeeper: no server of zookeeper.connect={servers} has responded in \
-         {waited_ms} ms (zookeeper.connection.timeout.ms). Start ZooKeeper, or correct the addresses"
+        "timed out waiting for a connection to {0}: no server of {1} has accepted a session in {waited_ms} ms \
+         ({2}.connection.timeout.ms). Start {0}, or correct the addresses. Last failure: {cause}",
+        store.name, store.address, store.name.to_lowercase()
     )]
-    Unreachable { servers: String, waited_ms: u128 },
+    Unreachable { store: StoreSettings, waited_ms: u128, cause: String },
     #[error(
-        "the broker is trying to join the wrong cluster: log.dirs belong to cluster {stored}, and the ZooKeeper of \
-         zookeeper.connect holds cluster {found}. Check zookeeper.connect and its chroot path; a new broker needs empty log.dirs"
+        "the broker is trying to join the wrong cluster: log.dirs belong to cluster {stored}, and {store} holds cluster \
+         {found}. Check these servers and the chroot or prefix; a new broker needs empty log.dirs"
     )]
-    OtherCluster { stored: String, found: String },
+    OtherCluster { store: StoreSettings, stored: String, found: String },
     #[error(
-        "log.dirs belong to cluster {stored}, and the ZooKeeper of zookeeper.connect holds no cluster (/cluster/id is missing). \
-         Check zookeeper.connect and its chroot path. If ZooKeeper has lost its data, restore that; cluster.mode=standalone serves this \
-         broker's replicas without it, and a new cluster needs empty log.dirs"
+        "log.dirs belong to cluster {stored}, and {store} holds no cluster (/cluster/id is missing). Check these servers and \
+         the chroot or prefix. If {} has lost its data, restore that; cluster.mode=standalone serves this broker's replicas \
+         without it, and a new cluster needs empty log.dirs", store.name
     )]
-    NoCluster { stored: String },
+    NoCluster { store: StoreSettings, stored: String },
     #[error(
-        "Cluster ID mismatch: {variable} is {configured}, but the ZooKeeper of zookeeper.connect holds cluster {found}. Check \
-         zookeeper.connect and its chroot path. To join that cluster, set {variable}={found} or remove {variable}"
+        "Cluster ID mismatch: {variable} is {configured}, but {store} holds cluster {found}. Check these servers and the \
+         chroot or prefix. To join that cluster, set {variable}={found} or remove {variable}"
     )]
-    UnwantedCluster { variable: &'static str, configured: String, found: String },
+    UnwantedCluster { store: StoreSettings, variable: &'static str, configured: String, found: String },
     #[error(
         "broker.id={id} is already registered by a running broker at {at}. Stop that broker, or give this one another broker.id \
          and empty log.dirs. To inspect a copy of a broker's directory, start it with cluster.mode=standalone"
@@ -38,18 +46,18 @@ pub enum ClusterError {
          advertised.listeners"
     )]
     AddressTaken { address: String, by: i32 },
-    #[error("the ZooKeeper node {path} is not in Kafka's format: {what}")]
+    #[error("the metadata node {path} is not in Kafka's format: {what}")]
     Malformed { path: String, what: String },
     #[error(
-        "the ACLs in the ZooKeeper node {} cannot be read: {why}. Repair or delete that node",
+        "the ACLs in the metadata node {} cannot be read: {why}. Repair or delete that node",
         path.escape_debug()
     )]
     UnreadableAcls { path: String, why: String },
     /// The JAAS file that KAFKA_OPTS names cannot be used.
     #[error("cannot load the ZooKeeper login: {0}")]
     Login(String),
-    #[error("ZooKeeper refuses this broker's login: {0}")]
-    Refused(String),
+    #[error("{store_name} refuses this broker's login: {why}")]
+    Refused { store_name: &'static str, why: String },
     #[error(
         "zookeeper.set.acl=true requires authentication to ZooKeeper, and this broker has neither a SASL login nor a client \
          certificate. Set KAFKA_OPTS=-Djava.security.auth.login.config=FILE with a Client section in that file, or \
@@ -58,8 +66,10 @@ pub enum ClusterError {
     Unknown,
     #[error("invalid TLS settings for ZooKeeper (zookeeper.ssl.*): {0}")]
     Tls(#[from] SettingError),
-    #[error("a ZooKeeper request failed: {0}")]
-    ZooKeeper(#[from] ZkError),
+    #[error("invalid TLS settings for etcd (etcd.ssl.*): {0}")]
+    EtcdTls(SettingError),
+    #[error("a request to the metadata store failed: {0}")]
+    Store(#[from] StoreError),
 }
 
 impl ClusterError {

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use thalweg_engine_core::format::metadata_record::DelegationTokenRecord;
 use thalweg_metadata::acl::Binding;
 use thalweg_metadata::quota::Entity;
+use thalweg_node_store::{Session, StoreError};
 use uuid::Uuid;
 
-use crate::client::{ZkError, ZooKeeper};
 use crate::cluster::{self, ConfigSession, ConfigSessionError, GROUPS, Settings, TokenNode};
 use crate::error::ClusterError;
 use crate::node::{self, ClusterIdNode, ProducerIdsNode, StateNode, TopicNode, path};
@@ -125,13 +125,13 @@ impl ConfigSession {
     }
 }
 
-async fn data(zk: &ZooKeeper, path: &str) -> Result<Option<Vec<u8>>, ZkError> {
+async fn data(zk: &Session, path: &str) -> Result<Option<Vec<u8>>, StoreError> {
     Ok(zk.with_retries(|zk| zk.get(path, false)).await?.map(|(data, _)| data))
 }
 
-async fn children(zk: &ZooKeeper, path: &str) -> Result<Vec<String>, ZkError> {
+async fn children(zk: &Session, path: &str) -> Result<Vec<String>, StoreError> {
     let mut names = match zk.with_retries(|zk| zk.children(path, false)).await {
-        Err(ZkError::NoNode) => Vec::new(),
+        Err(StoreError::NoNode) => Vec::new(),
         names => names?,
     };
     names.sort();
@@ -139,7 +139,7 @@ async fn children(zk: &ZooKeeper, path: &str) -> Result<Vec<String>, ZkError> {
 }
 
 async fn topic(
-    zk: &ZooKeeper,
+    zk: &Session,
     name: String,
     data: &[u8],
     settings: Settings,
@@ -170,7 +170,7 @@ async fn topic(
     Ok(ExportedTopic { name, id, partitions, settings, is_reassigning: moves.any(|ids| !ids.is_empty()) })
 }
 
-async fn tokens(zk: &ZooKeeper) -> Result<Vec<DelegationTokenRecord>, ClusterError> {
+async fn tokens(zk: &Session) -> Result<Vec<DelegationTokenRecord>, ClusterError> {
     let mut tokens = Vec::new();
     for id in children(zk, cluster::TOKENS).await? {
         let path = format!("{}/{id}", cluster::TOKENS);
@@ -181,7 +181,7 @@ async fn tokens(zk: &ZooKeeper) -> Result<Vec<DelegationTokenRecord>, ClusterErr
     Ok(tokens)
 }
 
-async fn next_producer_id(zk: &ZooKeeper) -> Result<i64, ClusterError> {
+async fn next_producer_id(zk: &Session) -> Result<i64, ClusterError> {
     let Some(data) = data(zk, path::PRODUCER_IDS).await?.filter(|data| !data.is_empty()) else {
         return Ok(0);
     };

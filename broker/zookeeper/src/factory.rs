@@ -3,12 +3,13 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use thalweg_config::{BrokerConfig, ConnectString, is_listener_setting};
+use thalweg_config::{BrokerConfig, is_listener_setting};
 use thalweg_engine_core::recovery::preview;
 use thalweg_lifecycle::{BrokerContext, ControlPlaneFactory, FatalError, Lifecycle, with_reactor};
 use thalweg_runtime::Shard;
 use thalweg_runtime::budget::MemoryBudget;
 
+use crate::address::StoreAddress;
 use crate::cluster::SessionStore;
 use crate::plane::{Ensemble, ZooKeeperPlane};
 
@@ -17,8 +18,8 @@ pub(crate) struct ZooKeeperFactory(Arc<Ensemble>);
 
 impl ZooKeeperFactory {
     /// `reason` explains in the log why this broker is a cluster member.
-    pub(crate) fn new(servers: ConnectString, store: SessionStore, reason: String) -> ZooKeeperFactory {
-        ZooKeeperFactory(Arc::new(Ensemble::new(servers, store, reason)))
+    pub(crate) fn new(address: StoreAddress, store: SessionStore, reason: String) -> ZooKeeperFactory {
+        ZooKeeperFactory(Arc::new(Ensemble::new(address, store, reason)))
     }
 }
 
@@ -38,7 +39,7 @@ impl ControlPlaneFactory for ZooKeeperFactory {
                 Some(Ok(stored)) => Ok(stored.keys().any(|name| is_listener_setting(name))),
                 Some(Err(error)) => {
                     tracing::warn!(
-                        "Failed to read this broker's dynamic configuration from ZooKeeper: {error}"
+                        "Failed to read this broker's dynamic configuration from the metadata store: {error}"
                     );
                     Ok(false)
                 }

@@ -1,10 +1,12 @@
-//! The control plane of a cluster of Kafka 3.2 with ZooKeeper, in which Thalweg and Kafka brokers can be mixed.
+//! The control plane of Kafka 3.2's ZooKeeper mode, in which one broker is the controller. Its store is ZooKeeper, where Thalweg and
+//! Kafka brokers can be mixed, or etcd. Comments that say ZooKeeper hold for both, except in `client`.
 //!
 //! ```text
 //! selection -> factory -> plane      what the server sees: admin requests, the controller's requests, readiness
 //!                         cluster    this broker's session, registration, and watches of settings, ACLs and tokens
 //!                         controller active on one broker at a time: elections, ISR changes, reassignments
-//!                         node, client: the znodes' formats, and the ZooKeeper protocol
+//!                         node       the nodes' formats
+//!                         address    starts a session: with `client`, the ZooKeeper protocol, or with `thalweg-etcd`
 //! ```
 //!
 //! Invariants: every znode is as Kafka 3.2.0 writes it. The session and the controller live on the controller shard. A broker
@@ -13,6 +15,8 @@
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
 
+mod access;
+mod address;
 mod bounds;
 mod client;
 mod cluster;
@@ -33,7 +37,9 @@ pub use selection::SELECTOR;
 
 /// What the command-line tools share with the control plane.
 pub mod tools {
+    pub use crate::address::StoreAddress;
     pub use crate::cluster::{ConfigSession, ConfigSessionError, Settings};
+    pub use crate::config_check::store_address;
     pub use crate::controller::placement::{BrokerRack, Origin, place};
     pub use crate::export::{Export, ExportedPartition, ExportedTopic};
     pub use crate::sanitizer::{plain, sanitized};

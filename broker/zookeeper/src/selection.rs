@@ -1,10 +1,10 @@
-//! Decides whether this broker is a member of a ZooKeeper cluster. Runs once, before the engine starts, and
+//! Decides whether this broker is a member of a ZooKeeper or etcd cluster. Runs once, before the engine starts, and
 //! writes nothing.
 //!
 //! A log directory keeps its mode: one with an embedded metadata log belongs to a standalone broker, and a
 //! member's directory needs its ZooKeeper. Only if neither applies does `zookeeper.connect` decide. Kafka's
 //! default `server.properties` names a ZooKeeper on this machine, so a local one that does not come up in
-//! time is ignored.
+//! time is ignored. `etcd.endpoints` is never ignored.
 
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::path::PathBuf;
@@ -13,20 +13,20 @@ use std::time::{Duration, Instant};
 use thalweg_config::{BrokerConfig, ConfigError};
 use thalweg_lifecycle::{FatalError, Selection, SelectionInput, Selector};
 use thalweg_metadata::METADATA_LOG;
-use thalweg_security::client::zookeeper_login;
+use thalweg_node_store::RETRY_BACKOFF;
 
-use crate::bounds::{LOCAL_ZOOKEEPER_WAIT, ZOOKEEPER_RETRY_BACKOFF};
+use crate::address::StoreAddress;
+use crate::bounds::LOCAL_ZOOKEEPER_WAIT;
 use crate::client::ConnectString;
 use crate::cluster::{SESSION_FILE, SessionStore};
-use crate::config_check::{self, MODE};
-use crate::error::ClusterError;
+use crate::config_check::{self, ETCD_MODE, MODE};
 use crate::factory::ZooKeeperFactory;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The ZooKeeper control plane, for the list of control planes.
 pub const SELECTOR: Selector = Selector {
-    modes: &[MODE],
+    modes: &[MODE, ETCD_MODE],
     keys: &[],
     claims: None,
     check: config_check::check,
@@ -34,7 +34,7 @@ pub const SELECTOR: Selector = Selector {
     check_format: config_check::check_format,
 };
 
-/// Selects this control plane if the broker is to be a member of a ZooKeeper cluster.
+/// Selects this control plane if the broker is to be a member of a ZooKeeper or etcd cluster.
 ///
 /// # Errors
 /// If the settings contradict the log directories, or the ZooKeeper login cannot be read.
@@ -43,12 +43,12 @@ fn select(input: SelectionInput<'_>) -> Result<Selection, FatalError> {
     let mode = Mode::find(input.config, dirs, || input.stop.is_requested());
     match mode.map_err(|error| FatalError::new(&error).with_event(error.event()))? {
         Mode::Standalone(reason) => Ok(Selection::Declined(reason)),
-        Mode::Member(servers, reason) => {
+        Mode::Member(address, reason) => {
             // Check the login here, so that this error is reported before that of a listener which uses the
             // same broken JAAS file.
-            zookeeper_login().map_err(ClusterError::Login)?;
+            address.sasl_login()?;
             let store = SessionStore::in_directory(&dirs[0]);
-            Ok(Selection::Selected(Box::new(ZooKeeperFactory::new(servers, store, reason))))
+            Ok(Selection::Selected(Box::new(ZooKeeperFactory::new(address, store, reason))))
         }
     }
 }
@@ -57,7 +57,7 @@ fn select(input: SelectionInput<'_>) -> Result<Selection, FatalError> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Mode {
     Standalone(String),
-    Member(ConnectString, String),
+    Member(StoreAddress, String),
 }
 
 /// The settings contradict the log directories.
@@ -66,13 +66,14 @@ enum ModeError {
     #[error(transparent)]
     Config(#[from] ConfigError),
     #[error(
-        "cluster.mode=zookeeper is set, but {} holds the metadata of a standalone broker. A new cluster member needs empty \
-         log.dirs. To keep serving this data, set cluster.mode=standalone", _0.display()
+        "{_0} is set, but {} holds the metadata of a standalone broker. `thalweg migrate` makes this broker the first member of a \
+         cluster; any other new member needs empty log.dirs. To keep serving this data, set cluster.mode=standalone", _1.display()
     )]
-    Embedded(PathBuf),
+    Embedded(&'static str, PathBuf),
     #[error(
-        "{} belongs to a member of a ZooKeeper cluster, and zookeeper.connect is not set. Set it to that cluster's ZooKeeper. To \
-         leave the cluster for good with this broker's replicas, but without topic settings and ACLs, set cluster.mode=standalone",
+        "{} belongs to a member of a ZooKeeper or etcd cluster, and zookeeper.connect is not set, nor etcd.endpoints. Set the one \
+         that names that cluster's store. To leave the cluster for good with this broker's replicas, but without topic settings and \
+         ACLs, set cluster.mode=standalone",
         _0.display()
     )]
     Member(PathBuf),
@@ -120,16 +121,23 @@ impl Mode {
         }
         let embedded = dirs.iter().find(|dir| dir.join(METADATA_LOG).is_dir());
         let of_member = dirs.iter().find(|dir| dir.join(SESSION_FILE).is_file());
-        let Some(zookeeper) = &config_check::servers(config)? else {
+        let Some(address) = config_check::store_address(config)? else {
             return match (embedded, of_member) {
                 (None, Some(dir)) => Err(ModeError::Member(dir.clone())),
                 _ => standalone("zookeeper.connect is not set"),
             };
         };
-        let member = |why: &str| Ok(Mode::Member(zookeeper.clone(), why.to_owned()));
+        let member = |why: &str| Ok(Mode::Member(address.clone(), why.to_owned()));
+        let zookeeper = match (&address, embedded) {
+            (StoreAddress::ZooKeeper(zookeeper), _) => zookeeper,
+            (StoreAddress::Etcd(_), None) => return member("etcd.endpoints is set"),
+            (StoreAddress::Etcd(_), Some(dir)) => {
+                return Err(ModeError::Embedded("etcd.endpoints", dir.clone()));
+            }
+        };
         let limit = config.cluster.connection_timeout.unwrap_or(LOCAL_ZOOKEEPER_WAIT);
         match (config.cluster.mode.as_str(), embedded) {
-            (MODE, Some(dir)) => Err(ModeError::Embedded(dir.clone())),
+            (MODE, Some(dir)) => Err(ModeError::Embedded("cluster.mode=zookeeper", dir.clone())),
             (MODE, None) => member("cluster.mode=zookeeper"),
             (_, Some(_)) => standalone(
                 "log.dirs hold the metadata of a standalone broker, so zookeeper.connect has no effect",
@@ -165,7 +173,7 @@ fn starts_listening(zookeeper: &ConnectString, limit: Duration, is_stopping: imp
          (zookeeper.connection.timeout.ms). To start standalone without this wait, remove zookeeper.connect or set cluster.mode=standalone"
     );
     while began.elapsed() < limit {
-        std::thread::sleep(ZOOKEEPER_RETRY_BACKOFF);
+        std::thread::sleep(RETRY_BACKOFF);
         if is_stopping() || listens(zookeeper) {
             return true;
         }
@@ -233,6 +241,18 @@ mod tests {
         assert!(mode(&[], &[SESSION_FILE], false).starts_with("refused: Member"));
         assert!(mode(&[STANDALONE], &[SESSION_FILE], false).starts_with("standalone: "));
         assert!(mode(&[], &[SESSION_FILE, EMBEDDED], false).starts_with("standalone: "));
+    }
+
+    #[test]
+    fn etcd_endpoints_never_falls_back_to_standalone() {
+        let etcd = ("etcd.endpoints", "localhost:2379");
+        assert!(mode(&[etcd], &[], false).starts_with("member: etcd.endpoints"));
+        assert!(mode(&[etcd], &[EMBEDDED], false).starts_with("refused: Embedded"));
+        assert!(mode(&[etcd, LOCAL], &[], true).contains("are both set"));
+        assert!(
+            mode(&[etcd, LOCAL, ("cluster.mode", "etcd")], &[], true).starts_with("member: etcd.endpoints")
+        );
+        assert!(mode(&[etcd, ("zookeeper.set.acl", "true")], &[], true).contains("does not apply to etcd"));
     }
 
     #[test]

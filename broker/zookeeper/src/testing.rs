@@ -8,7 +8,8 @@ use thalweg_config::BrokerConfig;
 use thalweg_lifecycle::{ControlPlaneFactory, Lifecycle};
 
 pub use crate::bounds::TOPIC_NODES_BYTES_MAX;
-pub use crate::client::Op;
+pub use thalweg_node_store::Op;
+
 pub use crate::client::simulated::SimulatedZooKeeper;
 pub use crate::cluster::{Cluster, SessionStore, Settings};
 pub use crate::controller::TopicError;
@@ -24,12 +25,12 @@ pub mod node {
 /// The control plane of a cluster member, whatever its log directories hold.
 ///
 /// # Panics
-/// If `zookeeper.connect` is not set or malformed.
+/// If the configuration names no store.
 pub fn factory(config: &BrokerConfig, store: SessionStore) -> Box<dyn ControlPlaneFactory> {
-    let Ok(Some(servers)) = crate::config_check::servers(config) else {
-        panic!("zookeeper.connect is not set or malformed")
+    let Ok(Some(address)) = crate::config_check::store_address(config) else {
+        panic!("neither zookeeper.connect nor etcd.endpoints is usable")
     };
-    Box::new(ZooKeeperFactory::new(servers, store, "cluster.mode=zookeeper".to_owned()))
+    Box::new(ZooKeeperFactory::new(address, store, format!("cluster.mode={}", config.cluster.mode)))
 }
 
 /// The cluster that a broker has joined, given the control plane of its controller shard.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use thalweg_config::{ClusterConfig, ConnectString};
 use thalweg_engine_core::io::DriverChoice;
 use thalweg_engine_core::reactor::Io;
-use thalweg_zookeeper::tools::{ConfigSession, ConfigSessionError, plain, sanitized};
+use thalweg_zookeeper::tools::{ConfigSession, ConfigSessionError, StoreAddress, plain, sanitized};
 
 use super::changes::Changes;
 use super::entity::{Entities, Kind};
@@ -46,7 +46,7 @@ pub fn run(options: &Parsed, entities: &Entities, out: &mut dyn Write) -> Result
     // A few small requests gain nothing from io_uring, which containers often forbid.
     let io = Io::new(DriverChoice::Epoll.open().map_err(failure)?);
     let outcome = io.block_on(async {
-        let session = ConfigSession::start(&io, &servers, &config)?;
+        let session = ConfigSession::start(&io, &StoreAddress::ZooKeeper(servers.clone()), &config)?;
         let work = perform(&session, &servers, &request, out);
         let Ok(outcome) = io.timeout(Duration::from_millis(ZOOKEEPER_MS_MAX), work).await else {
             let reason = session.last_failure().unwrap_or_else(|| "no response".to_owned());

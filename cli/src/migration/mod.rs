@@ -26,7 +26,7 @@ use std::time::Duration;
 use thalweg_config::{BrokerConfig, ConnectString, resolve_file};
 use thalweg_engine_core::io::DriverChoice;
 use thalweg_engine_core::reactor::Io;
-use thalweg_zookeeper::tools::{ConfigSession, Export};
+use thalweg_zookeeper::tools::{ConfigSession, Export, StoreAddress};
 
 use self::bootstrap::Bootstrap;
 use self::conversion::Conversion;
@@ -194,7 +194,7 @@ fn export(broker: &BrokerConfig) -> Result<Export, Failure> {
     let servers = ConnectString::parse(address).map_err(|error| failed(&error))?;
     let io = Io::new(DriverChoice::Epoll.open().map_err(|error| failed(&error))?);
     let outcome = io.block_on(async {
-        let session = ConfigSession::start(&io, &servers, &broker.cluster)?;
+        let session = ConfigSession::start(&io, &StoreAddress::ZooKeeper(servers), &broker.cluster)?;
         let late =
             |_| failed(&format!("timed out: {}", session.last_failure().as_deref().unwrap_or("no response")));
         let timeout = broker.cluster.connection_timeout.unwrap_or(Duration::from_millis(ZOOKEEPER_MS_MAX));

@@ -56,7 +56,7 @@ fn selected(selectors: &[Selector], config: &BrokerConfig) -> Box<dyn ControlPla
 fn an_unknown_mode_is_refused_with_the_known_ones() {
     for mode in ["raft", "Standalone", ""] {
         let expected = format!(
-            "Invalid value {mode} for configuration cluster.mode: String must be one of: auto, standalone, alone, zookeeper"
+            "Invalid value {mode} for configuration cluster.mode: String must be one of: auto, standalone, alone, zookeeper, etcd"
         );
         assert_eq!(refusal(&[("cluster.mode", mode)]), Some(expected));
     }

@@ -6,12 +6,11 @@ use crate::keys::kafka4_keys::KAFKA4_DEFAULTS;
 use crate::keys::value::items;
 use crate::{BrokerConfig, ClusterConfig, Key, Properties};
 
-/// Whether the broker is configured as a KRaft node. A combined node that may still join a ZooKeeper cluster
+/// Whether the broker is configured as a KRaft node. A combined node that may still join a ZooKeeper or etcd cluster
 /// is not, since it must follow that cluster's rules. A node with only the broker role never joins one.
 pub(super) fn is_configured(properties: &Properties, cluster: &ClusterConfig) -> bool {
     let roles = properties.list("process.roles");
-    !roles.is_empty()
-        && (roles == ["broker"] || cluster.zookeeper_connect.is_none() || cluster.mode == "standalone")
+    !roles.is_empty() && (roles == ["broker"] || !cluster.names_store() || cluster.mode == "standalone")
 }
 
 /// Kafka 4.4.0 drops the repeated items of a list, where Kafka 3.2.0 refuses repeated listeners and log directories.

@@ -24,8 +24,7 @@ pub const DIRECTORY_GUARD: Selector =
 fn check(config: &BrokerConfig) -> Result<(), ConfigError> {
     let roles = Roles::of(config);
     // Without `process.roles`, a Kafka broker runs in ZooKeeper mode, and configures a quorum only to migrate to it.
-    if is_explicitly_standalone(config) || roles == Roles::None && config.cluster.zookeeper_connect.is_some()
-    {
+    if is_explicitly_standalone(config) || roles == Roles::None && config.cluster.names_store() {
         return Ok(());
     }
     let setting = |key| format!("{key}={}", config.properties.list(key).join(","));

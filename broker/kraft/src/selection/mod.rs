@@ -72,6 +72,12 @@ fn check(config: &BrokerConfig) -> Result<(), ConfigError> {
              process.roles to join a ZooKeeper cluster",
         );
     }
+    if config.cluster.etcd.is_some() {
+        return conflict(
+            "process.roles=broker and etcd.endpoints are both set. Remove etcd.* to join a KRaft cluster, or process.roles to \
+             join an etcd cluster",
+        );
+    }
     if config.broker_id.is_none() {
         return conflict(
             "Missing configuration node.id, which is required when process.roles is defined. Set it to an id that no other \

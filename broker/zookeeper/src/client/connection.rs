@@ -11,13 +11,14 @@ use bytes::Bytes;
 use thalweg_engine_core::io::Monotonic;
 use thalweg_engine_core::reactor::Io;
 use thalweg_net::{Transport, connect_tls, look_up};
+use thalweg_node_store::{Change, Credentials, Event, StoreError};
 
-use super::error::ZkError;
+use super::error::error_of;
 use super::jute::Reader;
 use super::login::log_in;
 use super::reply::unrooted;
 use super::request::{kind, xid};
-use super::session::{Change, Credentials, Event, Shared};
+use super::session::Shared;
 use super::transport::{Frames, handshake, request};
 use crate::bounds::{ZOOKEEPER_BACKOFF_MAX, ZOOKEEPER_HANDSHAKE_TIMEOUT, ZOOKEEPER_LOG_REPEAT_INTERVAL};
 
@@ -40,8 +41,8 @@ impl From<io::Error> for End {
     }
 }
 
-impl From<ZkError> for End {
-    fn from(error: ZkError) -> End {
+impl From<StoreError> for End {
+    fn from(error: StoreError) -> End {
         End::Broken(io::Error::other(error))
     }
 }
@@ -78,7 +79,7 @@ pub(super) async fn run(shared: Rc<Shared>) {
                 addresses.push((address, host));
             }
             End::Broken(error) => {
-                shared.fail(ZkError::ConnectionLoss, false);
+                shared.fail(StoreError::ConnectionLoss, false);
                 shared.last_failure.replace(Some(format!("{address}: {error}")));
                 if connected.get() {
                     tracing::warn!(
@@ -120,7 +121,7 @@ pub(super) async fn run(shared: Rc<Shared>) {
             back_off(&shared.io).await;
         }
     }
-    shared.fail(ZkError::Closed, true);
+    shared.fail(StoreError::Closed, true);
 }
 
 /// The backoff is random, so that the clients of a restarted server do not all reconnect at once.
@@ -131,7 +132,7 @@ async fn back_off(io: &Io) {
 fn expire(shared: &Shared) {
     *shared.credentials.borrow_mut() = Credentials::default();
     *shared.watches.borrow_mut() = Default::default();
-    shared.fail(ZkError::SessionExpired, true);
+    shared.fail(StoreError::SessionExpired, true);
     shared.emit(Event::Expired);
 }
 
@@ -228,7 +229,8 @@ async fn run_connection(
     let is_new = session.credentials.id != credentials.id;
     let requirement = shared.requirement.borrow().clone();
     if let Some(requirement) = requirement.filter(|_| is_new) {
-        let verified = requirement.verify(&socket, &mut frames, &shared.options.servers.chroot);
+        let verified =
+            super::requirement::verify(&requirement, &socket, &mut frames, &shared.options.servers.chroot);
         let verified = io.timeout(connect_max, verified).await;
         if let Err(end) = verified.map_err(|elapsed| End::Broken(timed_out(elapsed))).flatten() {
             return end;
@@ -317,7 +319,7 @@ async fn receive(shared: &Shared, frames: &mut Frames, read_timeout: Duration) -
 }
 
 /// Delivers one frame. Returns the opcode of the request that it responds to, or 0.
-fn deliver(shared: &Shared, frame: &Bytes) -> Result<i32, ZkError> {
+fn deliver(shared: &Shared, frame: &Bytes) -> Result<i32, StoreError> {
     let from = &mut Reader::new(frame);
     let (number, zxid, code) = (from.int()?, from.long()?, from.int()?);
     if zxid > 0 {
@@ -331,15 +333,15 @@ fn deliver(shared: &Shared, frame: &Bytes) -> Result<i32, ZkError> {
         }
         _ => {}
     }
-    let (expected, call) = shared.in_flight.borrow_mut().pop_front().ok_or(ZkError::Malformed)?;
+    let (expected, call) = shared.in_flight.borrow_mut().pop_front().ok_or(StoreError::Malformed)?;
     if expected != number {
         shared.in_flight.borrow_mut().push_front((expected, call));
-        return Err(ZkError::Malformed);
+        return Err(StoreError::Malformed);
     }
     shared.work.notify_all();
-    let response = if code == 0 { Ok(frame.slice_ref(from.rest())) } else { Err(ZkError::from_code(code)) };
+    let response = if code == 0 { Ok(frame.slice_ref(from.rest())) } else { Err(error_of(code)) };
     if let Some((watched, path)) = call.watch
-        && matches!(response, Ok(_) | Err(ZkError::NoNode))
+        && matches!(response, Ok(_) | Err(StoreError::NoNode))
     {
         shared.watches.borrow_mut().add(watched, path, response.is_ok());
     }
@@ -347,7 +349,7 @@ fn deliver(shared: &Shared, frame: &Bytes) -> Result<i32, ZkError> {
     Ok(call.kind)
 }
 
-fn changed(shared: &Shared, from: &mut Reader<'_>) -> Result<(), ZkError> {
+fn changed(shared: &Shared, from: &mut Reader<'_>) -> Result<(), StoreError> {
     let change = match from.int()? {
         1 => Change::Created,
         2 => Change::Deleted,

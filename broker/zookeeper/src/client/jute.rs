@@ -1,6 +1,6 @@
 //! Jute, ZooKeeper's encoding: big-endian numbers, and length-prefixed strings and buffers with -1 for null.
 
-use super::error::ZkError;
+use thalweg_node_store::StoreError;
 
 /// Encodes values in jute format.
 #[derive(Default)]
@@ -55,43 +55,43 @@ impl<'a> Reader<'a> {
         self.0
     }
 
-    fn take(&mut self, len: usize) -> Result<&'a [u8], ZkError> {
-        let (taken, rest) = self.0.split_at_checked(len).ok_or(ZkError::Malformed)?;
+    fn take(&mut self, len: usize) -> Result<&'a [u8], StoreError> {
+        let (taken, rest) = self.0.split_at_checked(len).ok_or(StoreError::Malformed)?;
         self.0 = rest;
         Ok(taken)
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], ZkError> {
-        let (taken, rest) = self.0.split_first_chunk().ok_or(ZkError::Malformed)?;
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], StoreError> {
+        let (taken, rest) = self.0.split_first_chunk().ok_or(StoreError::Malformed)?;
         self.0 = rest;
         Ok(*taken)
     }
 
-    pub(super) fn bool(&mut self) -> Result<bool, ZkError> {
+    pub(super) fn bool(&mut self) -> Result<bool, StoreError> {
         self.array::<1>().map(|[byte]| byte != 0)
     }
 
-    pub(super) fn int(&mut self) -> Result<i32, ZkError> {
+    pub(super) fn int(&mut self) -> Result<i32, StoreError> {
         self.array().map(i32::from_be_bytes)
     }
 
-    pub(super) fn long(&mut self) -> Result<i64, ZkError> {
+    pub(super) fn long(&mut self) -> Result<i64, StoreError> {
         self.array().map(i64::from_be_bytes)
     }
 
     /// Reads a length-prefixed buffer. Null is read as empty.
-    pub(super) fn buffer(&mut self) -> Result<&'a [u8], ZkError> {
+    pub(super) fn buffer(&mut self) -> Result<&'a [u8], StoreError> {
         let len = usize::try_from(self.int()?).unwrap_or(0);
         self.take(len)
     }
 
-    pub(super) fn text(&mut self) -> Result<String, ZkError> {
+    pub(super) fn text(&mut self) -> Result<String, StoreError> {
         let bytes = self.buffer()?;
-        std::str::from_utf8(bytes).map(str::to_owned).map_err(|_not_utf8| ZkError::Malformed)
+        std::str::from_utf8(bytes).map(str::to_owned).map_err(|_not_utf8| StoreError::Malformed)
     }
 
     /// Reads a vector of strings. The count is not trusted beyond the bytes that are present.
-    pub(super) fn texts(&mut self) -> Result<Vec<String>, ZkError> {
+    pub(super) fn texts(&mut self) -> Result<Vec<String>, StoreError> {
         let count = self.int()?.max(0);
         (0..count).map(|_| self.text()).collect()
     }
@@ -118,6 +118,6 @@ mod tests {
         let mut writer = Writer::default();
         writer.content(b"").content(b"{}");
         assert_eq!(writer.into_bytes(), [&[0xff; 4][..], &[0, 0, 0, 2], b"{}"].concat());
-        assert_eq!(Reader::new(&i32::MAX.to_be_bytes()).texts(), Err(ZkError::Malformed));
+        assert_eq!(Reader::new(&i32::MAX.to_be_bytes()).texts(), Err(StoreError::Malformed));
     }
 }

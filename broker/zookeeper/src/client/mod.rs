@@ -9,7 +9,7 @@
 //! its ephemeral nodes disappear at once.
 //!
 //! Invariants: requests are sent in the order of the calls, and responses arrive in that order. A call whose connection broke after
-//! it was sent fails with [`ZkError::ConnectionLoss`]: the write may have happened. An expired session fails every pending call,
+//! it was sent fails with `ConnectionLoss`: the write may have happened. An expired session fails every pending call,
 //! and a new session is created. Where SASL is configured, nothing else is sent on a connection before it has authenticated.
 //!
 //! Deliberately absent: Kerberos authentication, persistent watches, read-only servers.
@@ -29,9 +29,6 @@ mod transport;
 pub(crate) mod tree;
 mod watches;
 
-pub(crate) use error::ZkError;
-pub(crate) use reply::{OpReply, Stat};
-pub use request::Op;
-pub(crate) use request::{Access, CreateMode};
-pub(crate) use session::{Credentials, Event, Options, ZooKeeper};
+pub(crate) use request::Access;
+pub(crate) use session::{Options, ZooKeeper};
 pub(crate) use thalweg_config::ConnectString;

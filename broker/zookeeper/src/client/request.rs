@@ -1,5 +1,7 @@
 //! Encodes ZooKeeper's requests (`zookeeper.jute`, `ZooDefs.OpCode`).
 
+use thalweg_node_store::Op;
+
 use super::jute::Writer;
 
 /// Opcodes.
@@ -30,15 +32,6 @@ pub(super) mod xid {
     pub(crate) const SET_WATCHES: i32 = -8;
 }
 
-/// How long a node lives, and whether the server adds a number to its name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CreateMode {
-    Persistent = 0,
-    /// The node is deleted when its session ends.
-    Ephemeral = 1,
-    PersistentSequential = 2,
-}
-
 /// The ACL of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
@@ -63,78 +56,31 @@ impl Access {
     }
 }
 
-/// A write operation, sent alone or as part of a multi. Paths are relative to the chroot.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Op {
-    Create {
-        path: String,
-        data: Vec<u8>,
-        mode: CreateMode,
-    },
-    /// Sets a node's data if it has `version`. -1 matches any version.
-    Set {
-        path: String,
-        data: Vec<u8>,
-        version: i32,
-    },
-    Delete {
-        path: String,
-        version: i32,
-    },
-    /// Fails the multi if the node has another version.
-    Check {
-        path: String,
-        version: i32,
-    },
+pub(super) fn kind_of(op: &Op) -> i32 {
+    match op {
+        Op::Create { .. } => kind::CREATE,
+        Op::Set { .. } => kind::SET,
+        Op::Delete { .. } => kind::DELETE,
+        Op::Check { .. } => kind::CHECK,
+    }
 }
 
-impl Op {
-    pub fn create(path: impl Into<String>, data: impl Into<Vec<u8>>) -> Op {
-        Op::Create { path: path.into(), data: data.into(), mode: CreateMode::Persistent }
-    }
-
-    pub fn ephemeral(path: impl Into<String>, data: impl Into<Vec<u8>>) -> Op {
-        Op::Create { path: path.into(), data: data.into(), mode: CreateMode::Ephemeral }
-    }
-
-    pub fn set(path: impl Into<String>, data: impl Into<Vec<u8>>, version: i32) -> Op {
-        Op::Set { path: path.into(), data: data.into(), version }
-    }
-
-    pub fn delete(path: impl Into<String>) -> Op {
-        Op::Delete { path: path.into(), version: -1 }
-    }
-
-    pub fn check(path: impl Into<String>, version: i32) -> Op {
-        Op::Check { path: path.into(), version }
-    }
-
-    pub(super) fn kind(&self) -> i32 {
-        match self {
-            Op::Create { .. } => kind::CREATE,
-            Op::Set { .. } => kind::SET,
-            Op::Delete { .. } => kind::DELETE,
-            Op::Check { .. } => kind::CHECK,
+fn encode(op: &Op, chroot: &str, access: fn(&str) -> Access, to: &mut Writer) {
+    match op {
+        Op::Create { path, data, mode } => {
+            to.text(&rooted(chroot, path)).content(data);
+            let entries = access(path).entries();
+            to.int(entries.len() as i32);
+            for (rights, scheme, name) in entries {
+                to.int(*rights).text(scheme).text(name);
+            }
+            to.int(*mode as i32);
         }
-    }
-
-    pub(super) fn encode(&self, chroot: &str, access: fn(&str) -> Access, to: &mut Writer) {
-        match self {
-            Op::Create { path, data, mode } => {
-                to.text(&rooted(chroot, path)).content(data);
-                let entries = access(path).entries();
-                to.int(entries.len() as i32);
-                for (rights, scheme, name) in entries {
-                    to.int(*rights).text(scheme).text(name);
-                }
-                to.int(*mode as i32);
-            }
-            Op::Set { path, data, version } => {
-                to.text(&rooted(chroot, path)).buffer(data).int(*version);
-            }
-            Op::Delete { path, version } | Op::Check { path, version } => {
-                to.text(&rooted(chroot, path)).int(*version);
-            }
+        Op::Set { path, data, version } => {
+            to.text(&rooted(chroot, path)).buffer(data).int(*version);
+        }
+        Op::Delete { path, version } | Op::Check { path, version } => {
+            to.text(&rooted(chroot, path)).int(*version);
         }
     }
 }
@@ -147,8 +93,8 @@ pub(super) fn rooted(chroot: &str, path: &str) -> String {
 pub(super) fn multi(ops: &[Op], chroot: &str, access: fn(&str) -> Access) -> Vec<u8> {
     let mut to = Writer::default();
     for op in ops {
-        to.int(op.kind()).bool(false).int(-1);
-        op.encode(chroot, access, &mut to);
+        to.int(kind_of(op)).bool(false).int(-1);
+        encode(op, chroot, access, &mut to);
     }
     to.int(kind::ERROR).bool(true).int(-1);
     to.into_bytes()
@@ -156,7 +102,7 @@ pub(super) fn multi(ops: &[Op], chroot: &str, access: fn(&str) -> Access) -> Vec
 
 pub(super) fn single(op: &Op, chroot: &str, access: fn(&str) -> Access) -> Vec<u8> {
     let mut to = Writer::default();
-    op.encode(chroot, access, &mut to);
+    encode(op, chroot, access, &mut to);
     to.into_bytes()
 }
 

@@ -5,43 +5,33 @@
 //! server.
 
 use thalweg_net::Transport;
+use thalweg_node_store::{Requirement, StoreError};
 
 use super::connection::End;
-use super::error::ZkError;
+use super::error::error_of;
 use super::jute::Reader;
 use super::request::{self, kind};
 use super::transport::{Frames, request};
 
-/// Validates a node's data, or its absence. The error is the reason for the mismatch.
-type Check = Box<dyn Fn(Option<&[u8]>) -> Result<(), String>>;
-
-/// A node that every new session reads first, and the check of its data.
-pub(super) struct Requirement {
-    pub path: String,
-    pub check: Check,
-}
-
-impl Requirement {
-    /// Reads the node on a connection that has nothing in flight. Closes the session if the check fails.
-    pub(super) async fn verify(
-        &self,
-        socket: &Transport,
-        frames: &mut Frames,
-        chroot: &str,
-    ) -> Result<(), End> {
-        let frame = request(1, kind::GET, &request::read(&self.path, false, chroot))?;
-        socket.send_counting(vec![frame], |_| ()).await?;
-        let response = frames.next().await?;
-        let from = &mut Reader::new(&response);
-        let (_number, _zxid, code) = (from.int()?, from.long()?, from.int()?);
-        let data = match code {
-            0 => Some(from.buffer()?),
-            code if ZkError::from_code(code) == ZkError::NoNode => None,
-            code => return Err(ZkError::from_code(code).into()),
-        };
-        let Err(reason) = (self.check)(data) else { return Ok(()) };
-        // If closing fails, the session just expires, which is harmless because it owns no nodes.
-        let _closed = socket.send_counting(vec![request(2, kind::CLOSE, &[])?], |_| ()).await;
-        Err(End::Foreign(reason))
-    }
+/// Reads the node on a connection that has nothing in flight. Closes the session if the check fails.
+pub(super) async fn verify(
+    requirement: &Requirement,
+    socket: &Transport,
+    frames: &mut Frames,
+    chroot: &str,
+) -> Result<(), End> {
+    let frame = request(1, kind::GET, &request::read(&requirement.path, false, chroot))?;
+    socket.send_counting(vec![frame], |_| ()).await?;
+    let response = frames.next().await?;
+    let from = &mut Reader::new(&response);
+    let (_number, _zxid, code) = (from.int()?, from.long()?, from.int()?);
+    let data = match code {
+        0 => Some(from.buffer()?),
+        code if error_of(code) == StoreError::NoNode => None,
+        code => return Err(error_of(code).into()),
+    };
+    let Err(reason) = (requirement.check)(data) else { return Ok(()) };
+    // If closing fails, the session just expires, which is harmless because it owns no nodes.
+    let _closed = socket.send_counting(vec![request(2, kind::CLOSE, &[])?], |_| ()).await;
+    Err(End::Foreign(reason))
 }

@@ -17,13 +17,12 @@ use thalweg_engine_core::io::{ListenOptions, Monotonic};
 use thalweg_engine_core::reactor::Io;
 use thalweg_engine_core::reactor::sync::Notify;
 use thalweg_net::Transport;
+use thalweg_node_store::{Change, CreateMode, Created, Op, OpReply, Stat, StoreError};
 use thalweg_security::digest_md5::{Exchange, Login, directives};
 
-use super::error::ZkError;
+use super::error::code_of;
 use super::jute::{Reader, Writer};
-use super::reply::{Created, OpReply, Stat};
-use super::request::{Access, CreateMode, Op, kind, xid};
-use super::session::Change;
+use super::request::{Access, kind, xid};
 use super::transport::Frames;
 use super::tree::Tree;
 
@@ -227,7 +226,7 @@ impl SimulatedZooKeeper {
         self.sessions.borrow().get(&id).is_some_and(|session| session.connection == connection)
     }
 
-    fn handle_handshake(&self, hello: &[u8], connection: u64) -> Result<(Vec<u8>, Option<i64>), ZkError> {
+    fn handle_handshake(&self, hello: &[u8], connection: u64) -> Result<(Vec<u8>, Option<i64>), StoreError> {
         let from = &mut Reader::new(hello);
         let (_, _, timeout_ms) = (from.int()?, from.long()?, from.int()?);
         let (id, password) = (from.long()?, from.buffer()?.to_vec());
@@ -258,23 +257,23 @@ impl SimulatedZooKeeper {
         Ok((to.into_bytes(), Some(id)))
     }
 
-    fn respond(&self, id: i64, frame: &[u8]) -> Result<Vec<u8>, ZkError> {
+    fn respond(&self, id: i64, frame: &[u8]) -> Result<Vec<u8>, StoreError> {
         let from = &mut Reader::new(frame);
         let (number, kind) = (from.int()?, from.int()?);
         self.tree.borrow_mut().now_ms = self.io.wall_clock_ms();
         let done = self.perform(id, kind, from);
         let mut to = Writer::default();
         to.int(number).long(self.tree.borrow().zxid);
-        to.int(done.as_ref().err().map_or(0, |error| error.code()));
+        to.int(done.as_ref().err().map_or(0, |error| code_of(*error)));
         let mut bytes = to.into_bytes();
         bytes.extend(done.unwrap_or_default());
         Ok(bytes)
     }
 
-    fn perform(&self, id: i64, kind: i32, from: &mut Reader<'_>) -> Result<Vec<u8>, ZkError> {
+    fn perform(&self, id: i64, kind: i32, from: &mut Reader<'_>) -> Result<Vec<u8>, StoreError> {
         let mut to = Writer::default();
         if kind != kind::SASL && self.login.borrow().is_some() && !self.is_session_authenticated(id) {
-            return Err(ZkError::NoAuth);
+            return Err(StoreError::NoAuth);
         }
         match kind {
             kind::PING => {}
@@ -304,7 +303,7 @@ impl SimulatedZooKeeper {
                 match self.tree.borrow_mut().multi(id, &ops) {
                     Ok(replies) => {
                         for (op, reply) in ops.iter().zip(replies) {
-                            to.int(op.kind()).bool(false).int(0);
+                            to.int(super::request::kind_of(op)).bool(false).int(0);
                             encode(&reply, &mut to);
                         }
                     }
@@ -312,8 +311,8 @@ impl SimulatedZooKeeper {
                         for at in 0..ops.len() {
                             let code = match at.cmp(&failure.at.unwrap()) {
                                 std::cmp::Ordering::Less => 0,
-                                std::cmp::Ordering::Equal => failure.error.code(),
-                                std::cmp::Ordering::Greater => ZkError::Inconsistent.code(),
+                                std::cmp::Ordering::Equal => code_of(failure.error),
+                                std::cmp::Ordering::Greater => code_of(StoreError::Inconsistent),
                             };
                             to.int(kind::ERROR).bool(false).int(code).int(code);
                         }
@@ -335,7 +334,7 @@ impl SimulatedZooKeeper {
     }
 
     /// Responds to an empty token with a challenge, and to the correct digest with a proof.
-    fn log_in(&self, id: i64, message: &[u8]) -> Result<Vec<u8>, ZkError> {
+    fn log_in(&self, id: i64, message: &[u8]) -> Result<Vec<u8>, StoreError> {
         let nonce = format!("of session {id}");
         let Some(login) = self.login.borrow().clone() else { return Ok(Vec::new()) };
         if message.is_empty() {
@@ -344,24 +343,24 @@ impl SimulatedZooKeeper {
             );
             return Ok(challenge.into_bytes());
         }
-        let mut given = directives(message).ok_or(ZkError::Malformed)?;
-        let mut take = |name: &str| given.remove(name).ok_or(ZkError::Malformed);
+        let mut given = directives(message).ok_or(StoreError::Malformed)?;
+        let mut take = |name: &str| given.remove(name).ok_or(StoreError::Malformed);
         let (user, response) = (take("username")?, take("response")?);
         let (realm, client_nonce, uri) = (take("realm")?, take("cnonce")?, take("digest-uri")?);
         let exchange = Exchange { login, realm, nonce, client_nonce, uri };
         if user != exchange.login.user || response != exchange.proof("AUTHENTICATE") {
-            return Err(ZkError::NoAuth);
+            return Err(StoreError::NoAuth);
         }
-        self.sessions.borrow_mut().get_mut(&id).ok_or(ZkError::SessionExpired)?.is_authenticated = true;
+        self.sessions.borrow_mut().get_mut(&id).ok_or(StoreError::SessionExpired)?.is_authenticated = true;
         Ok(format!("rspauth={}", exchange.proof("")).into_bytes())
     }
 
-    fn decode(&self, id: i64, kind: i32, from: &mut Reader<'_>) -> Result<Op, ZkError> {
+    fn decode(&self, id: i64, kind: i32, from: &mut Reader<'_>) -> Result<Op, StoreError> {
         let path = from.text()?;
         Ok(match kind {
             kind::CREATE => {
                 let data = from.buffer()?.to_vec();
-                let entries: Result<Vec<_>, ZkError> =
+                let entries: Result<Vec<_>, StoreError> =
                     (0..from.int()?).map(|_| Ok((from.int()?, from.text()?, from.text()?))).collect();
                 let entries = entries?;
                 let is_meant = |access: &Access| {
@@ -373,7 +372,7 @@ impl SimulatedZooKeeper {
                 let all = [Access::Everybody, Access::CreatorAndReaders, Access::Creator];
                 let access = all.into_iter().find(is_meant).unwrap();
                 if access != Access::Everybody && !self.is_session_authenticated(id) {
-                    return Err(ZkError::InvalidAcl);
+                    return Err(StoreError::InvalidAcl);
                 }
                 self.access.borrow_mut().insert(path.clone(), access);
                 let modes = [CreateMode::Persistent, CreateMode::Ephemeral, CreateMode::PersistentSequential];
@@ -382,11 +381,17 @@ impl SimulatedZooKeeper {
             kind::SET => Op::Set { path, data: from.buffer()?.to_vec(), version: from.int()? },
             kind::DELETE => Op::Delete { path, version: from.int()? },
             kind::CHECK => Op::Check { path, version: from.int()? },
-            _ => return Err(ZkError::Malformed),
+            _ => return Err(StoreError::Malformed),
         })
     }
 
-    fn read_node(&self, id: i64, kind: i32, from: &mut Reader<'_>, to: &mut Writer) -> Result<(), ZkError> {
+    fn read_node(
+        &self,
+        id: i64,
+        kind: i32,
+        from: &mut Reader<'_>,
+        to: &mut Writer,
+    ) -> Result<(), StoreError> {
         let (path, watch) = (from.text()?, from.bool()?);
         let tree = self.tree.borrow();
         let found = tree.get(&path);
@@ -397,7 +402,7 @@ impl SimulatedZooKeeper {
             let watching = if kind == kind::CHILDREN { &mut session.children } else { &mut session.data };
             watching.insert(path.clone());
         }
-        let (data, stat) = found.ok_or(ZkError::NoNode)?;
+        let (data, stat) = found.ok_or(StoreError::NoNode)?;
         match kind {
             kind::CHILDREN => {
                 let children = tree.children(&path);
@@ -415,7 +420,7 @@ impl SimulatedZooKeeper {
         Ok(())
     }
 
-    fn watch_again(&self, id: i64, from: &mut Reader<'_>) -> Result<(), ZkError> {
+    fn watch_again(&self, id: i64, from: &mut Reader<'_>) -> Result<(), StoreError> {
         let seen = from.long()?;
         let (data, missing, children) = (from.texts()?, from.texts()?, from.texts()?);
         let tree = self.tree.borrow();

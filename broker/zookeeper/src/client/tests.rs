@@ -7,12 +7,12 @@ use std::time::Duration;
 use thalweg_engine_core::io::DriverChoice;
 use thalweg_engine_core::reactor::Io;
 use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
+use thalweg_node_store::{
+    Change, CreateMode, Created, Event, MultiFailure, Op, OpReply, Session, StoreError,
+};
 use thalweg_security::Secret;
 use thalweg_security::digest_md5::Login;
 
-use super::error::MultiFailure;
-use super::reply::Created;
-use super::session::Change;
 use super::simulated::SimulatedZooKeeper;
 use super::*;
 
@@ -43,11 +43,11 @@ impl Rig {
         Rig { runner, server }
     }
 
-    fn client(&self) -> Rc<ZooKeeper> {
+    fn client(&self) -> Rc<Session> {
         self.client_with(None)
     }
 
-    fn client_with(&self, login: Option<Login>) -> Rc<ZooKeeper> {
+    fn client_with(&self, login: Option<Login>) -> Rc<Session> {
         let options = Options { login, ..options("127.0.0.1:2181", 6000) };
         Rc::new(ZooKeeper::start(self.runner.io(0), options))
     }
@@ -63,7 +63,7 @@ impl Drop for Rig {
     }
 }
 
-async fn wait_for(zk: &ZooKeeper, wanted: impl Fn(&Event) -> bool) -> Event {
+async fn wait_for(zk: &Session, wanted: impl Fn(&Event) -> bool) -> Event {
     loop {
         let event = zk.next_event().await;
         if wanted(&event) {
@@ -82,8 +82,8 @@ async fn run_all_operations(io: Io, connect: String) {
     }
     let created = zk.create(Op::create("/t", "one")).await.unwrap();
     assert_eq!(created.path, "/t");
-    assert_eq!(zk.create(Op::create("/t", "")).await, Err(ZkError::NodeExists));
-    assert_eq!(zk.create(Op::create("/t/x/y", "")).await, Err(ZkError::NoNode));
+    assert_eq!(zk.create(Op::create("/t", "")).await, Err(StoreError::NodeExists));
+    assert_eq!(zk.create(Op::create("/t/x/y", "")).await, Err(StoreError::NoNode));
     let (data, stat) = zk.get("/t", true).await.unwrap().unwrap();
     assert_eq!((&data[..], stat.version, stat.owner), (&b"one"[..], 0, 0));
     assert_eq!(zk.get("/none", true).await, Ok(None));
@@ -95,14 +95,14 @@ async fn run_all_operations(io: Io, connect: String) {
     for set in together {
         versions.push(set.await.map(|stat| stat.version));
     }
-    assert_eq!(versions, [Ok(1), Err(ZkError::BadVersion), Ok(2)]);
+    assert_eq!(versions, [Ok(1), Err(StoreError::BadVersion), Ok(2)]);
     let ops = [Op::check("/t", 2), Op::ephemeral("/t/e", ""), Op::set("/t/e", "x", 0)];
     let replies = zk.multi(&ops).await.unwrap();
     let OpReply::Set(stat) = replies[2] else { panic!("{replies:?}") };
     assert_eq!((stat.owner, stat.version), (zk.credentials().id, 1));
     assert_eq!(replies[1], OpReply::Created(Created { path: "/t/e".to_owned() }));
     let ops = [Op::check("/t", 2), Op::check("/t", 7), Op::delete("/t/e")];
-    assert_eq!(zk.multi(&ops).await, Err(MultiFailure { at: Some(1), error: ZkError::BadVersion }));
+    assert_eq!(zk.multi(&ops).await, Err(MultiFailure { at: Some(1), error: StoreError::BadVersion }));
     assert_eq!(zk.children("/t", false).await.unwrap(), ["e"]);
     let mut changes = Vec::new();
     while changes.len() < 3 {
@@ -112,7 +112,7 @@ async fn run_all_operations(io: Io, connect: String) {
     }
     let expected = [("/t", Change::Data), ("/t/e", Change::Created), ("/t", Change::Children)];
     assert_eq!(changes, expected.map(|(path, change)| (path.to_owned(), change)));
-    assert!(matches!(zk.set("/t", &[0; 2 << 20], -1).await, Err(ZkError::TooLarge(_))));
+    assert!(matches!(zk.set("/t", &[0; 2 << 20], -1).await, Err(StoreError::TooLarge(_))));
     zk.sync().await.unwrap();
     // Another client resumes the session, as a broker does after it was killed.
     let credentials = zk.credentials();
@@ -121,7 +121,7 @@ async fn run_all_operations(io: Io, connect: String) {
         ZooKeeper::start(&io, Options { resume: Some(credentials.clone()), ..options(&connect, 6000) });
     assert_eq!(heir.next_event().await, Event::Connected { credentials: credentials.clone(), is_new: false });
     heir.close().await.unwrap();
-    assert_eq!(heir.exists("/t", false).await, Err(ZkError::Closed));
+    assert_eq!(heir.exists("/t", false).await, Err(StoreError::Closed));
     let late = ZooKeeper::start(&io, Options { resume: Some(credentials), ..options(&connect, 6000) });
     assert_eq!(late.next_event().await, Event::Expired);
     assert!(late.children("/t", false).await.unwrap().is_empty(), "it went with its session");
@@ -232,7 +232,7 @@ fn acknowledged_writes_are_applied_exactly_once_despite_connection_losses() {
             for _ in 0..200 {
                 match zk.create(Op::Create { path: "/n".into(), data: vec![], mode }).await {
                     Ok(_) => sure += 1,
-                    Err(ZkError::ConnectionLoss) => unsure += 1,
+                    Err(StoreError::ConnectionLoss) => unsure += 1,
                     Err(error) => panic!("seed {seed}: {error}"),
                 }
             }
@@ -285,7 +285,7 @@ fn a_rejected_login_is_reported_and_retried() {
             let Event::Refused(why) = wait_for(&zk, expected_event).await else { unreachable!() };
             assert!(why.contains("kafka") && !why.contains("hidden"), "{why}");
         }
-        assert_eq!(nobody.create(Op::create("/n", "")).await, Err(ZkError::NoAuth));
+        assert_eq!(nobody.create(Op::create("/n", "")).await, Err(StoreError::NoAuth));
         server.login.replace(login("hidden"));
         zk.create(Op::create("/n", "")).await.unwrap();
     });

@@ -5,19 +5,18 @@ use std::rc::Rc;
 
 use bytes::{Buf, Bytes, BytesMut};
 use thalweg_net::Transport;
+use thalweg_node_store::{Credentials, StoreError};
 
-use super::error::ZkError;
 use super::jute::{Reader, Writer};
-use super::session::Credentials;
 use crate::bounds::{ZOOKEEPER_REPLY_BYTES_MAX, ZOOKEEPER_REQUEST_BYTES_MAX};
 
 const RECEIVE_BYTES: usize = 4 << 10;
 
 /// Frames `body` with its length and a request header.
-pub(super) fn request(xid: i32, kind: i32, body: &[u8]) -> Result<Bytes, ZkError> {
+pub(super) fn request(xid: i32, kind: i32, body: &[u8]) -> Result<Bytes, StoreError> {
     let len = body.len() + 8;
     if len > ZOOKEEPER_REQUEST_BYTES_MAX {
-        return Err(ZkError::TooLarge(len));
+        return Err(StoreError::TooLarge(len));
     }
     let mut to = Writer::default();
     to.int(len as i32).int(xid).int(kind);
@@ -101,7 +100,7 @@ pub(super) async fn handshake(
     decode_connect_response(&response).map_err(io::Error::other)
 }
 
-fn decode_connect_response(response: &[u8]) -> Result<ConnectResponse, ZkError> {
+fn decode_connect_response(response: &[u8]) -> Result<ConnectResponse, StoreError> {
     let from = &mut Reader::new(response);
     let (_protocol, timeout_ms) = (from.int()?, from.int()?);
     let credentials = Credentials { id: from.long()?, password: from.buffer()?.to_vec() };

@@ -3,10 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::error::{MultiFailure, ZkError};
-use super::reply::{Created, OpReply, Stat};
-use super::request::{CreateMode, Op};
-use super::session::Change;
+use thalweg_node_store::{Change, CreateMode, Created, MultiFailure, Op, OpReply, Stat, StoreError};
 
 #[derive(Clone, Debug)]
 struct Node {
@@ -69,7 +66,7 @@ impl Tree {
         Ok(replies)
     }
 
-    fn write(&mut self, session: i64, op: &Op) -> Result<OpReply, ZkError> {
+    fn write(&mut self, session: i64, op: &Op) -> Result<OpReply, StoreError> {
         match op {
             Op::Create { path, data, mode } => self.create(session, path, data, *mode),
             Op::Set { path, data, version } => {
@@ -84,7 +81,7 @@ impl Tree {
             Op::Delete { path, version } => {
                 self.versioned(path, *version)?;
                 if !self.children(path).is_empty() {
-                    return Err(ZkError::NotEmpty);
+                    return Err(StoreError::NotEmpty);
                 }
                 self.remove(path);
                 Ok(OpReply::Done)
@@ -99,10 +96,10 @@ impl Tree {
         path: &str,
         data: &[u8],
         mode: CreateMode,
-    ) -> Result<OpReply, ZkError> {
-        let above = self.nodes.get_mut(parent(path)).ok_or(ZkError::NoNode)?;
+    ) -> Result<OpReply, StoreError> {
+        let above = self.nodes.get_mut(parent(path)).ok_or(StoreError::NoNode)?;
         if above.stat.owner != 0 {
-            return Err(ZkError::Other(-108));
+            return Err(StoreError::Other(-108));
         }
         let number = above.created;
         let path = if mode == CreateMode::PersistentSequential {
@@ -111,7 +108,7 @@ impl Tree {
             path.to_owned()
         };
         if self.nodes.contains_key(&path) {
-            return Err(ZkError::NodeExists);
+            return Err(StoreError::NodeExists);
         }
         if let Some(above) = self.nodes.get_mut(parent(&path)) {
             above.created += 1;
@@ -126,9 +123,9 @@ impl Tree {
         Ok(OpReply::Created(Created { path }))
     }
 
-    fn versioned(&mut self, path: &str, version: i32) -> Result<&mut Node, ZkError> {
-        let node = self.nodes.get_mut(path).ok_or(ZkError::NoNode)?;
-        if version != -1 && version != node.stat.version { Err(ZkError::BadVersion) } else { Ok(node) }
+    fn versioned(&mut self, path: &str, version: i32) -> Result<&mut Node, StoreError> {
+        let node = self.nodes.get_mut(path).ok_or(StoreError::NoNode)?;
+        if version != -1 && version != node.stat.version { Err(StoreError::BadVersion) } else { Ok(node) }
     }
 
     fn remove(&mut self, path: &str) {
@@ -158,9 +155,9 @@ mod tests {
         let mut tree = Tree::default();
         tree.multi(7, &[Op::create("/a", "1"), Op::ephemeral("/a/e", "")]).unwrap();
         let failed = tree.multi(7, &[Op::set("/a", "2", 0), Op::check("/a", 0), Op::create("/b", "")]);
-        assert_eq!(failed, Err(MultiFailure { at: Some(1), error: ZkError::BadVersion }));
+        assert_eq!(failed, Err(MultiFailure { at: Some(1), error: StoreError::BadVersion }));
         assert_eq!((tree.get("/a").unwrap().0, tree.children("/")), (&b"1"[..], vec!["a".to_owned()]));
-        assert_eq!(tree.multi(7, &[Op::delete("/a")]).unwrap_err().error, ZkError::NotEmpty);
+        assert_eq!(tree.multi(7, &[Op::delete("/a")]).unwrap_err().error, StoreError::NotEmpty);
         tree.changes.clear();
         tree.end_session(7);
         assert_eq!(tree.changes, [("/a/e".to_owned(), Change::Deleted), ("/a".to_owned(), Change::Children)]);

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use thalweg_node_store::Change;
+
 use super::jute::Writer;
 use super::request::rooted;
-use super::session::Change;
 
 /// The most bytes of paths in one SetWatches request, because the server limits the size of requests.
 const PATHS_BYTES: usize = 128 << 10;

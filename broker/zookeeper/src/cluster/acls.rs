@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use thalweg_metadata::acl::{Binding, Entry, Operation, PatternKind, Permission, Resource, ResourceKind};
+use thalweg_node_store::{Op, RETRY_BACKOFF, Session, StoreError};
 
 use super::membership::Cluster;
 use super::notification::NotificationLog;
-use crate::bounds::{ZOOKEEPER_LOG_REPEAT_INTERVAL, ZOOKEEPER_RETRY_BACKOFF};
-use crate::client::{Op, ZkError, ZooKeeper};
+use crate::bounds::ZOOKEEPER_LOG_REPEAT_INTERVAL;
 use crate::error::ClusterError;
 use crate::node;
 use crate::stale::Stale;
@@ -160,19 +160,16 @@ fn write_notification(resource: &Resource) -> Vec<u8> {
 }
 
 /// Lists the resources that have ACLs. The parent nodes are absent in a cluster that has never had an authorizer.
-async fn resources_with_acls(
-    zk: &ZooKeeper,
-    may_be_absent: bool,
-) -> Result<BTreeSet<Resource>, ClusterError> {
+async fn resources_with_acls(zk: &Session, may_be_absent: bool) -> Result<BTreeSet<Resource>, ClusterError> {
     let mut found = BTreeSet::new();
     for (pattern, resources, _) in PATTERN_PATHS {
         let kinds = match zk.with_retries(|zk| zk.children(resources, false)).await {
-            Err(ZkError::NoNode) if may_be_absent => continue,
+            Err(StoreError::NoNode) if may_be_absent => continue,
             kinds => kinds?,
         };
         for kind in kinds {
             let Some(known) = ResourceKind::parse(&kind) else {
-                tracing::warn!("Skipping the ACLs of the unknown resource type {kind} in ZooKeeper");
+                tracing::warn!("Skipping the ACLs of the unknown resource type {kind} in the metadata store");
                 continue;
             };
             let path = format!("{resources}/{kind}");
@@ -184,7 +181,7 @@ async fn resources_with_acls(
 }
 
 /// Reads all ACLs. A node that cannot be parsed is an error.
-pub(crate) async fn all_acls(zk: &ZooKeeper) -> Result<Vec<Binding>, ClusterError> {
+pub(crate) async fn all_acls(zk: &Session) -> Result<Vec<Binding>, ClusterError> {
     let mut bindings = Vec::new();
     for resource in resources_with_acls(zk, true).await? {
         let path = path(&resource);
@@ -252,7 +249,7 @@ impl Cluster {
                 return Ok(entries);
             }
             Err(ClusterError::Malformed { what, .. }) => what,
-            Err(ClusterError::ZooKeeper(error @ ZkError::NoAuth)) => error.to_string(),
+            Err(ClusterError::Store(error @ StoreError::NoAuth)) => error.to_string(),
             Err(error) => return Err(error),
         };
         if self.acls.unreadable.borrow_mut().insert(resource.clone(), why.clone()).is_none() {
@@ -316,14 +313,14 @@ impl Cluster {
             match written {
                 Ok(()) => break,
                 // Another broker has changed the node concurrently, so retry.
-                Err(ZkError::BadVersion | ZkError::NodeExists) => {}
-                Err(ZkError::NoNode) if found.is_some() => {}
-                Err(ZkError::NoNode) if resource.kind == ResourceKind::User => {
+                Err(StoreError::BadVersion | StoreError::NodeExists) => {}
+                Err(StoreError::NoNode) if found.is_some() => {}
+                Err(StoreError::NoNode) if resource.kind == ResourceKind::User => {
                     let (kinds, _) = place(resource.pattern);
                     self.zk.ensure(&[&format!("{kinds}/{}", resource.kind.name())]).await?;
                 }
-                Err(ZkError::ConnectionLoss | ZkError::SessionExpired) => {
-                    self.io.sleep(ZOOKEEPER_RETRY_BACKOFF).await;
+                Err(StoreError::ConnectionLoss | StoreError::SessionExpired) => {
+                    self.io.sleep(RETRY_BACKOFF).await;
                 }
                 Err(error) => return Err(error.into()),
             }

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 
+use thalweg_node_store::StoreError;
 use uuid::Uuid;
 
 use super::configs::{self, Settings};
 use super::membership::Cluster;
-use crate::client::ZkError;
 use crate::error::ClusterError;
 use crate::node::{self, StateNode, TopicNode, path};
 
@@ -93,7 +93,7 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`topic_names`](Self::topic_names).
-    pub(crate) async fn is_registered(&self, broker: i32) -> Result<bool, ZkError> {
+    pub(crate) async fn is_registered(&self, broker: i32) -> Result<bool, StoreError> {
         let path = path::broker(broker);
         self.zk.with_retries(|zk| zk.sync()).await?;
         Ok(self.zk.with_retries(|zk| zk.exists(&path, false)).await?.is_some())
@@ -102,8 +102,8 @@ impl Cluster {
     /// The names of all topics that are not being deleted.
     ///
     /// # Errors
-    /// As [`ZkError`]; a connection loss is retried.
-    pub async fn topic_names(&self) -> Result<BTreeSet<String>, ZkError> {
+    /// As [`StoreError`]; a connection loss is retried.
+    pub async fn topic_names(&self) -> Result<BTreeSet<String>, StoreError> {
         self.zk.with_retries(|zk| zk.sync()).await?;
         let names = self.zk.with_retries(|zk| zk.children(path::TOPICS, false)).await?;
         let mut names: BTreeSet<String> = names.into_iter().collect();
@@ -117,7 +117,7 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`topic_names`](Self::topic_names).
-    pub async fn is_announced(&self, topic: &str, index: i32) -> Result<bool, ZkError> {
+    pub async fn is_announced(&self, topic: &str, index: i32) -> Result<bool, StoreError> {
         let exists = async |path: String| self.zk.with_retries(|zk| zk.exists(&path, false)).await;
         Ok(exists(path::state(topic, index)).await?.is_some()
             && exists(path::delete_topic(topic)).await?.is_none())

@@ -5,11 +5,11 @@
 
 use thalweg_config::ClusterConfig;
 use thalweg_engine_core::reactor::Io;
-use thalweg_security::client::zookeeper_login;
+use thalweg_node_store::{Event, Session, StoreError};
 
 use super::configs::{self, Settings};
-use super::joining::{close, has_identity, session_options};
-use crate::client::{ConnectString, Event, ZkError, ZooKeeper};
+use super::joining::close;
+use crate::address::{StoreAddress, has_identity};
 use crate::error::ClusterError;
 use crate::node::path;
 
@@ -38,15 +38,15 @@ pub enum ConfigSessionError {
 impl From<ClusterError> for ConfigSessionError {
     fn from(error: ClusterError) -> Self {
         match error {
-            ClusterError::ZooKeeper(ZkError::NoAuth) => Self::Denied,
-            ClusterError::ZooKeeper(ZkError::InvalidAcl) => Self::Unauthenticated,
+            ClusterError::Store(StoreError::NoAuth) => Self::Denied,
+            ClusterError::Store(StoreError::InvalidAcl) => Self::Unauthenticated,
             other => Self::Other(other.to_string()),
         }
     }
 }
 
-impl From<ZkError> for ConfigSessionError {
-    fn from(error: ZkError) -> Self {
+impl From<StoreError> for ConfigSessionError {
+    fn from(error: StoreError) -> Self {
         ClusterError::from(error).into()
     }
 }
@@ -55,7 +55,8 @@ impl From<ZkError> for ConfigSessionError {
 /// unreachable, so the caller must set a timeout.
 pub struct ConfigSession {
     io: Io,
-    zk: ZooKeeper,
+    uses_sasl: bool,
+    zk: Session,
 }
 
 impl ConfigSession {
@@ -66,13 +67,14 @@ impl ConfigSession {
     /// If the JAAS file or a key store cannot be read.
     pub fn start(
         io: &Io,
-        servers: &ConnectString,
+        address: &StoreAddress,
         config: &ClusterConfig,
     ) -> Result<Self, ConfigSessionError> {
-        let login = zookeeper_login().map_err(ClusterError::Login)?;
+        let login = address.sasl_login()?;
+        let uses_sasl = login.is_some();
         let config = ClusterConfig { sets_acls: has_identity(config, login.as_ref()), ..config.clone() };
-        let zk = ZooKeeper::start(io, session_options(servers, &config, login)?);
-        Ok(ConfigSession { io: io.clone(), zk })
+        let zk = address.start(io, &config, login, None)?;
+        Ok(ConfigSession { io: io.clone(), uses_sasl, zk })
     }
 
     /// Waits for the session, and for its server to catch up with the others.
@@ -83,13 +85,14 @@ impl ConfigSession {
         loop {
             match self.zk.next_event().await {
                 Event::Connected { .. } => return Ok(self.zk.with_retries(|zk| zk.sync()).await?),
-                Event::Refused(why) => return Err(ConfigSessionError::Refused(why)),
+                Event::Refused(why) if self.uses_sasl => return Err(ConfigSessionError::Refused(why)),
+                Event::Refused(why) => return Err(ConfigSessionError::Other(why)),
                 _ => {}
             }
         }
     }
 
-    pub(crate) fn client(&self) -> &ZooKeeper {
+    pub(crate) fn client(&self) -> &Session {
         &self.zk
     }
 
@@ -112,7 +115,7 @@ impl ConfigSession {
     /// If ZooKeeper refuses the request.
     pub async fn running_brokers(&self) -> Result<Vec<i32>, ConfigSessionError> {
         let names = match self.zk.with_retries(|zk| zk.children(path::BROKERS, false)).await {
-            Err(ZkError::NoNode) => Vec::new(),
+            Err(StoreError::NoNode) => Vec::new(),
             names => names?,
         };
         Ok(names.iter().filter_map(|name| name.parse().ok()).collect())

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use thalweg_engine_core::reactor::Io;
 use thalweg_engine_core::reactor::sync::{Notify, Semaphore};
+use thalweg_node_store::{Op, Session, StoreError};
 
 use super::membership::Cluster;
 use super::notification::NotificationLog;
-use crate::client::{Op, ZkError, ZooKeeper};
 use crate::error::ClusterError;
 use crate::node::{self, ConfigChangeNode, ConfigNode, path};
 use crate::stale::Stale;
@@ -35,8 +35,8 @@ pub enum SettingsError<E> {
     Cluster(ClusterError),
 }
 
-impl<E> From<ZkError> for SettingsError<E> {
-    fn from(error: ZkError) -> Self {
+impl<E> From<StoreError> for SettingsError<E> {
+    fn from(error: StoreError) -> Self {
         SettingsError::Cluster(error.into())
     }
 }
@@ -85,7 +85,7 @@ impl ConfigNotifications {
     }
 
     /// Reads the new notifications, and watches for more.
-    pub(super) async fn read(&self, zk: &ZooKeeper, io: &Io) -> Result<(), ClusterError> {
+    pub(super) async fn read(&self, zk: &Session, io: &Io) -> Result<(), ClusterError> {
         let _lock = self.lock.acquire(1).await;
         let take = |path: &str, data: &[u8]| {
             match changed_entity(path, data) {
@@ -150,7 +150,7 @@ impl Cluster {
     }
 }
 
-pub(super) async fn read(zk: &ZooKeeper, entity: &str) -> Result<Settings, ClusterError> {
+pub(super) async fn read(zk: &Session, entity: &str) -> Result<Settings, ClusterError> {
     let path = path::config(entity);
     let found = zk.with_retries(|zk| zk.get(&path, false)).await?;
     parse(&path, &found.unwrap_or_default().0)
@@ -177,7 +177,7 @@ fn changed_entity(path: &str, data: &[u8]) -> Result<String, ClusterError> {
 }
 
 async fn alter<E>(
-    zk: &ZooKeeper,
+    zk: &Session,
     entity: &str,
     mut edit: impl FnMut(Result<Settings, ClusterError>) -> Result<Option<Settings>, E>,
 ) -> Result<(), SettingsError<E>> {
@@ -201,21 +201,21 @@ async fn alter<E>(
         ops.extend(topic.iter().map(|topic| Op::check(topic, -1)));
         let Err(failure) = zk.multi(&ops).await else { return Ok(()) };
         match (failure.at, failure.error) {
-            (Some(2), ZkError::NoNode) => return Err(SettingsError::NoTopic),
+            (Some(2), StoreError::NoNode) => return Err(SettingsError::NoTopic),
             // The parent is missing: this is a client id of a user without a node, or no broker has ever run.
-            (Some(0), ZkError::NoNode) => {
+            (Some(0), StoreError::NoNode) => {
                 zk.ensure(&[path.rsplit_once('/').map_or("", |(parent, _)| parent)]).await?;
             }
-            (Some(0), ZkError::BadVersion | ZkError::NodeExists) => {}
+            (Some(0), StoreError::BadVersion | StoreError::NodeExists) => {}
             // The write may have succeeded. Retrying is safe, because edits are idempotent.
-            (_, ZkError::ConnectionLoss | ZkError::SessionExpired) => {}
+            (_, StoreError::ConnectionLoss | StoreError::SessionExpired) => {}
             (_, error) => return Err(error.into()),
         }
     }
 }
 
 pub(super) async fn edit(
-    zk: &ZooKeeper,
+    zk: &Session,
     entity: &str,
     edits: &[(String, Option<String>)],
 ) -> Result<(), ClusterError> {
@@ -231,7 +231,7 @@ pub(super) async fn edit(
     });
     altered.await.map_err(|error| match error {
         SettingsError::Refused(error) | SettingsError::Cluster(error) => error,
-        SettingsError::NoTopic => ZkError::NoNode.into(),
+        SettingsError::NoTopic => StoreError::NoNode.into(),
     })
 }
 
@@ -240,16 +240,16 @@ pub(super) fn parse(path: &str, data: &[u8]) -> Result<Settings, ClusterError> {
     if data.is_empty() { Ok(Settings::new()) } else { Ok(node::read::<ConfigNode>(path, data)?.config) }
 }
 
-pub(super) async fn entities(zk: &ZooKeeper, kind: &str) -> Result<Vec<String>, ZkError> {
+pub(super) async fn entities(zk: &Session, kind: &str) -> Result<Vec<String>, StoreError> {
     let path = path::config(kind);
     match zk.with_retries(|zk| zk.children(&path, false)).await {
-        Err(ZkError::NoNode) => Ok(Vec::new()),
+        Err(StoreError::NoNode) => Ok(Vec::new()),
         names => names,
     }
 }
 
 /// Lists all entities that have any settings.
-pub(crate) async fn all_entities(zk: &ZooKeeper) -> Result<Vec<String>, ZkError> {
+pub(crate) async fn all_entities(zk: &Session) -> Result<Vec<String>, StoreError> {
     let mut kinds = ["brokers", "topics", "users", "clients", "ips"].map(str::to_owned).to_vec();
     let mut all = vec![GROUPS.to_owned()];
     while let Some(kind) = kinds.pop() {

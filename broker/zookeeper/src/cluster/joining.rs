@@ -8,20 +8,19 @@ use std::sync::Arc;
 use thalweg_config::ClusterConfig;
 use thalweg_engine_core::reactor::Io;
 use thalweg_net::Connector;
-use thalweg_security::client::TlsOptions;
+use thalweg_node_store::{Credentials, Event, Op, Session, StoreError};
 use thalweg_security::digest_md5::Login;
 
-use super::access;
 use super::configs::{self, Settings};
 use super::session_store::SessionStore;
+use crate::address::StoreAddress;
 use crate::bounds::{REGISTRATION_BACKOFF, STALE_REGISTRATION_MARGIN, ZOOKEEPER_CLOSE_MAX};
-use crate::client::{ConnectString, Credentials, Event, Op, Options, ZkError, ZooKeeper};
 use crate::error::ClusterError;
 use crate::node::{self, BrokerNode, ClusterIdNode, path};
 
 /// The identity and credentials with which a broker joins its cluster.
 pub struct JoinOptions {
-    pub zookeeper: ConnectString,
+    pub address: StoreAddress,
     /// The configured broker id, or None to generate one.
     pub broker_id: Option<i32>,
     /// Generated broker ids are above this value (`reserved.broker.max.id`).
@@ -78,25 +77,27 @@ impl JoinOptions {
         io: &Io,
         config: &ClusterConfig,
         left_behind: Option<Credentials>,
-    ) -> Result<(ZooKeeper, Credentials), ClusterError> {
-        if config.sets_acls && !has_identity(config, self.login.as_ref()) {
-            return Err(ClusterError::Unknown);
-        }
-        let options =
-            Options { resume: left_behind, ..session_options(&self.zookeeper, config, self.login.clone())? };
-        let connected = new_session(io, &options);
-        let (zk, credentials) = match config.connection_timeout {
+    ) -> Result<(Session, Credentials), ClusterError> {
+        let start = |resume| self.address.start(io, config, self.login.clone(), resume);
+        let mut zk = start(left_behind.clone())?;
+        let connected = new_session(&mut zk, left_behind, || start(None));
+        let credentials = match self.address.connection_timeout(config) {
             None => connected.await?,
-            Some(limit) => io.timeout(limit, connected).await.map_err(|_elapsed| {
-                let servers = options.servers.servers.iter().map(|(host, port)| format!("{host}:{port}"));
-                let servers = servers.collect::<Vec<_>>().join(",");
-                ClusterError::Unreachable { servers, waited_ms: limit.as_millis() }
-            })??,
+            Some(limit) => {
+                let connected = io.timeout(limit, connected).await;
+                connected.map_err(|_elapsed| ClusterError::Unreachable {
+                    store: self.address.settings(),
+                    waited_ms: limit.as_millis(),
+                    cause: zk.last_failure().unwrap_or_else(|| "no response".to_owned()),
+                })??
+            }
         };
         if let Some(stored) = &self.cluster_id {
             zk.with_retries(|zk| zk.sync()).await?;
             let found = zk.with_retries(|zk| zk.get(path::CLUSTER_ID, false)).await?;
-            if let Err(error) = check_cluster_id(stored, found.as_ref().map(|(data, _)| &data[..])) {
+            if let Err(error) =
+                check_cluster_id(&self.address, stored, found.as_ref().map(|(data, _)| &data[..]))
+            {
                 close(io, &zk).await;
                 return Err(error);
             }
@@ -106,7 +107,7 @@ impl JoinOptions {
 
     /// Reads the cluster id, or writes it if this is the first broker. Later sessions of `zk` are used only
     /// with a ZooKeeper that has this id.
-    pub(super) async fn read_or_create_cluster_id(&self, zk: &ZooKeeper) -> Result<String, ClusterError> {
+    pub(super) async fn read_or_create_cluster_id(&self, zk: &Session) -> Result<String, ClusterError> {
         let id = match &self.cluster_id {
             Some(stored) => stored.clone(),
             None => {
@@ -117,60 +118,45 @@ impl JoinOptions {
         };
         if let Some(variable) = self.cluster_id_variable.filter(|_| id != self.proposed_cluster_id) {
             let configured = self.proposed_cluster_id.clone();
-            return Err(ClusterError::UnwantedCluster { variable, configured, found: id });
+            return Err(ClusterError::UnwantedCluster {
+                store: self.address.settings(),
+                variable,
+                configured,
+                found: id,
+            });
         }
-        let expected = id.clone();
+        let (address, expected) = (self.address.clone(), id.clone());
         zk.require(path::CLUSTER_ID, move |found| {
-            check_cluster_id(&expected, found).map_err(|why| why.to_string())
+            check_cluster_id(&address, &expected, found).map_err(|why| why.to_string())
         });
         Ok(id)
     }
 }
 
-/// Whether ZooKeeper can authenticate this client, by SASL or by certificate.
-pub(super) fn has_identity(config: &ClusterConfig, login: Option<&Login>) -> bool {
-    login.is_some() || config.zookeeper_tls.as_ref().is_some_and(|tls| tls.keystore.is_some())
-}
-
-/// The options of a new session.
-pub(super) fn session_options(
-    servers: &ConnectString,
-    config: &ClusterConfig,
-    login: Option<Login>,
-) -> Result<Options, ClusterError> {
-    Ok(Options {
-        servers: servers.clone(),
-        session_timeout: config.session_timeout,
-        tls: config.zookeeper_tls.as_ref().map(TlsOptions::config).transpose()?.map(Arc::new),
-        login,
-        access: if config.sets_acls { access::protected } else { access::open },
-        in_flight_max: config.in_flight_max,
-        resume: None,
-    })
-}
-
 /// Closes a session that owns no nodes. If that fails, the session just expires.
-pub(super) async fn close(io: &Io, zk: &ZooKeeper) {
+pub(super) async fn close(io: &Io, zk: &Session) {
     let _closed = io.timeout(ZOOKEEPER_CLOSE_MAX, zk.close()).await;
 }
 
 /// Creates a session. A session that a killed broker left behind is closed first, so that its registration is gone at once.
-async fn new_session(io: &Io, options: &Options) -> Result<(ZooKeeper, Credentials), ClusterError> {
-    let mut zk = ZooKeeper::start(io, options.clone());
+async fn new_session(
+    zk: &mut Session,
+    left_behind: Option<Credentials>,
+    start: impl Fn() -> Result<Session, ClusterError>,
+) -> Result<Credentials, ClusterError> {
+    let store_name = zk.kind().name;
     loop {
         match zk.next_event().await {
-            Event::Connected { credentials, is_new: true } => return Ok((zk, credentials)),
+            Event::Connected { credentials, is_new: true } => return Ok(credentials),
             // Fail at once: retrying does not fix rejected credentials.
-            Event::Refused(why) => return Err(ClusterError::Refused(why)),
-            Event::Connected { credentials, is_new: false }
-                if options.resume.as_ref() == Some(&credentials) =>
-            {
+            Event::Refused(why) => return Err(ClusterError::Refused { store_name, why }),
+            Event::Connected { credentials, is_new: false } if left_behind.as_ref() == Some(&credentials) => {
                 // Without a response, the client reconnects or learns that the session has expired.
                 if zk.close().await.is_err() {
                     continue;
                 }
-                tracing::info!("Closed the ZooKeeper {credentials:?} of this broker's previous run");
-                zk = ZooKeeper::start(io, Options { resume: None, ..options.clone() });
+                tracing::info!("Closed the {store_name} {credentials:?} of this broker's previous run");
+                *zk = start()?;
             }
             _ => {}
         }
@@ -178,21 +164,21 @@ async fn new_session(io: &Io, options: &Options) -> Result<(ZooKeeper, Credentia
 }
 
 /// Compares the stored cluster id with `found`, the data of `/cluster/id` if that node exists.
-fn check_cluster_id(stored: &str, found: Option<&[u8]>) -> Result<(), ClusterError> {
-    let stored = stored.to_owned();
-    let Some(found) = found else { return Err(ClusterError::NoCluster { stored }) };
+fn check_cluster_id(address: &StoreAddress, stored: &str, found: Option<&[u8]>) -> Result<(), ClusterError> {
+    let (store, stored) = (address.settings(), stored.to_owned());
+    let Some(found) = found else { return Err(ClusterError::NoCluster { store, stored }) };
     let found = node::read::<ClusterIdNode>(path::CLUSTER_ID, found)?.id;
-    if found == stored { Ok(()) } else { Err(ClusterError::OtherCluster { stored, found }) }
+    if found == stored { Ok(()) } else { Err(ClusterError::OtherCluster { store, stored, found }) }
 }
 
-async fn propose_cluster_id(zk: &ZooKeeper, proposed: &str) -> Result<String, ClusterError> {
+async fn propose_cluster_id(zk: &Session, proposed: &str) -> Result<String, ClusterError> {
     let data = node::write(&ClusterIdNode { version: "1".to_owned(), id: proposed.to_owned() });
     loop {
         if let Some((data, _)) = zk.with_retries(|zk| zk.get(path::CLUSTER_ID, false)).await? {
             return Ok(node::read::<ClusterIdNode>(path::CLUSTER_ID, &data)?.id);
         }
         match zk.with_retries(|zk| zk.create(Op::create(path::CLUSTER_ID, data.clone()))).await {
-            Ok(_) | Err(ZkError::NodeExists) => {}
+            Ok(_) | Err(StoreError::NodeExists) => {}
             Err(error) => return Err(error.into()),
         }
     }
@@ -203,7 +189,7 @@ async fn propose_cluster_id(zk: &ZooKeeper, proposed: &str) -> Result<String, Cl
 /// returns whether a session is this broker's.
 pub(super) async fn await_no_conflict(
     io: &Io,
-    zk: &ZooKeeper,
+    zk: &Session,
     id: Option<i32>,
     is_own: impl Fn(i64) -> bool,
     addresses: &[(String, u16)],
@@ -217,7 +203,7 @@ pub(super) async fn await_no_conflict(
         }
         if attempts == 0 {
             tracing::warn!(
-                "Waiting up to {limit:?} for the ZooKeeper session of a previous broker process to expire: {conflict}"
+                "Waiting up to {limit:?} for the session of a previous broker process to expire: {conflict}"
             );
         }
         attempts += 1;
@@ -227,13 +213,13 @@ pub(super) async fn await_no_conflict(
 }
 
 async fn find_conflict(
-    zk: &ZooKeeper,
+    zk: &Session,
     id: Option<i32>,
     is_own: &impl Fn(i64) -> bool,
     addresses: &[(String, u16)],
-) -> Result<Option<ClusterError>, ZkError> {
+) -> Result<Option<ClusterError>, StoreError> {
     let names = match zk.with_retries(|zk| zk.children(path::BROKERS, false)).await {
-        Err(ZkError::NoNode) => Vec::new(),
+        Err(StoreError::NoNode) => Vec::new(),
         names => names?,
     };
     for other in names.iter().filter_map(|name| name.parse::<i32>().ok()) {

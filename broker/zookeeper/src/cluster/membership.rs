@@ -12,6 +12,7 @@ use thalweg_engine_core::reactor::Io;
 use thalweg_engine_core::reactor::sync::{Notified, Notify};
 use thalweg_metadata::ControllerStatistics;
 use thalweg_net::Connector;
+use thalweg_node_store::{CreateMode, Event, Op, OpReply, Session, StoreError};
 
 use super::acls::AclNotifications;
 use super::configs::ConfigNotifications;
@@ -21,7 +22,6 @@ use super::joining::{JoinOptions, await_no_conflict};
 use super::session_store::SessionStore;
 use super::tokens::TokenNotifications;
 use crate::bounds::{REGISTRATION_BACKOFF, ZOOKEEPER_CLOSE_MAX, ZOOKEEPER_LOG_REPEAT_INTERVAL};
-use crate::client::{CreateMode, Event, Op, OpReply, ZkError, ZooKeeper};
 use crate::controller::{ActiveController, Candidate};
 use crate::error::ClusterError;
 use crate::node::{self, BrokerNode, ControllerNode, LogDirEventNode, path};
@@ -30,7 +30,7 @@ use crate::stale::Stale;
 /// This broker's membership in a ZooKeeper cluster.
 pub struct Cluster {
     pub(super) io: Io,
-    pub(super) zk: Rc<ZooKeeper>,
+    pub(super) zk: Rc<Session>,
     store: SessionStore,
     id: i32,
     cluster_id: String,
@@ -241,7 +241,7 @@ impl Cluster {
         self.registrations.notify_all();
         if self.io.timeout(ZOOKEEPER_CLOSE_MAX, self.zk.close()).await.is_err() {
             tracing::warn!(
-                "Timed out closing the ZooKeeper session. This broker stays registered until the session expires."
+                "Timed out closing the session with the metadata store. This broker stays registered until the session expires."
             );
         }
     }
@@ -256,8 +256,8 @@ impl Cluster {
     /// Notifies the controller that a log directory of this broker has failed.
     ///
     /// # Errors
-    /// As [`ZkError`]; a connection loss is retried.
-    pub async fn report_log_dir_failure(&self) -> Result<(), ZkError> {
+    /// As [`StoreError`]; a connection loss is retried.
+    pub async fn report_log_dir_failure(&self) -> Result<(), StoreError> {
         let event = node::write(&LogDirEventNode { version: 1, broker: self.id, event: 1 });
         let event = Op::Create {
             path: format!("{}/log_dir_event_", path::LOG_DIR_EVENTS),
@@ -310,7 +310,7 @@ impl Cluster {
                 }
                 // Track the session's expiry locally: a client learns of it only from a server, and may not reach one.
                 Event::Disconnected => {
-                    let expires = self.io.now().after(self.zk.session_timeout());
+                    let expires = self.zk.expiry();
                     self.update_connection_state(|connection_state| {
                         connection_state.expires = connection_state.expires.or(Some(expires))
                     });
@@ -375,15 +375,18 @@ impl Cluster {
                     if last_warning.is_none_or(|at| now.since(at) >= ZOOKEEPER_LOG_REPEAT_INTERVAL) {
                         last_warning = Some(now);
                         tracing::warn!(
-                            "Broker {} is registered by another ZooKeeper session ({owner:#x}). Waiting for that session to \
+                            "Broker {} is registered by another session ({owner:#x}). Waiting for that session to \
                              expire. If another broker has this id, give one of them another broker.id.",
                             self.id
                         );
                     }
                 }
-                Err(ZkError::Closed) => return,
+                Err(StoreError::Closed) => return,
                 Err(error) => {
-                    tracing::warn!("Failed to register broker {} in ZooKeeper: {error}. Retrying.", self.id)
+                    tracing::warn!(
+                        "Failed to register broker {} in the metadata store: {error}. Retrying.",
+                        self.id
+                    )
                 }
             }
             self.io.sleep(REGISTRATION_BACKOFF).await;
@@ -399,7 +402,7 @@ impl Cluster {
             Ok(()) => {
                 tracing::info!("Updated the registration of broker {}: {}", self.id, node.endpoints.join(","))
             }
-            Err(ZkError::Closed) => {}
+            Err(StoreError::Closed) => {}
             Err(error) => {
                 tracing::warn!("Failed to update the registration of broker {}: {error}. Retrying", self.id);
                 self.is_node_outdated.set(true);
@@ -414,8 +417,10 @@ impl Cluster {
             self.election.marked().await;
             match self.read_controller().await {
                 Ok(()) => {}
-                Err(ClusterError::ZooKeeper(ZkError::Closed)) => return,
-                Err(error) => tracing::warn!("Failed to read the active controller from ZooKeeper: {error}"),
+                Err(ClusterError::Store(StoreError::Closed)) => return,
+                Err(error) => {
+                    tracing::warn!("Failed to read the active controller from the metadata store: {error}")
+                }
             }
         }
     }
@@ -442,7 +447,7 @@ impl Cluster {
             // elected while it exists.
             if let Some(stat) = own {
                 match self.zk.with_retries(|zk| zk.delete(path::CONTROLLER, stat.version)).await {
-                    Ok(()) | Err(ZkError::NoNode | ZkError::BadVersion) => return Ok(()),
+                    Ok(()) | Err(StoreError::NoNode | StoreError::BadVersion) => return Ok(()),
                     Err(error) => return Err(error.into()),
                 }
             }
@@ -466,9 +471,11 @@ impl Cluster {
             self.notifications.stale.marked().await;
             match self.notifications.read(&self.zk, &self.io).await {
                 Ok(()) => {}
-                Err(ClusterError::ZooKeeper(ZkError::Closed)) => return,
+                Err(ClusterError::Store(StoreError::Closed)) => return,
                 Err(error) => {
-                    tracing::warn!("Failed to read config change notifications from ZooKeeper: {error}")
+                    tracing::warn!(
+                        "Failed to read config change notifications from the metadata store: {error}"
+                    )
                 }
             }
         }
@@ -483,25 +490,27 @@ enum Registration {
 }
 
 /// Updates the registration only if this session owns it: after an expiry another broker may have taken the id.
-async fn update_node(zk: &ZooKeeper, id: i32, node: &BrokerNode) -> Result<(), ZkError> {
+async fn update_node(zk: &Session, id: i32, node: &BrokerNode) -> Result<(), StoreError> {
     let path = path::broker(id);
     let own =
         zk.with_retries(|zk| zk.exists(&path, false)).await?.filter(|stat| stat.owner == zk.credentials().id);
-    zk.set(&path, &node::write(node), own.ok_or(ZkError::NoNode)?.version).await.map(drop)
+    zk.set(&path, &node::write(node), own.ok_or(StoreError::NoNode)?.version).await.map(drop)
 }
 
-async fn create_node(zk: &ZooKeeper, id: i32, node: &BrokerNode) -> Result<Registration, ZkError> {
+async fn create_node(zk: &Session, id: i32, node: &BrokerNode) -> Result<Registration, StoreError> {
     let path = path::broker(id);
     let mut ops = vec![Op::ephemeral(&path, ""), Op::set(&path, node::write(node), 0)];
     // Bumping this counter proves that the registration was not a Kafka broker's, even if the node is gone
     // before any broker reads it.
     let counter_at = ops.len();
-    ops.extend(node.reads_group_records().then(|| Op::set(path::THALWEG, "", -1)));
+    ops.extend(
+        (zk.kind().admits_kafka && node.reads_group_records()).then(|| Op::set(path::THALWEG, "", -1)),
+    );
     loop {
         match zk.multi(&ops).await {
             Ok(replies) => match replies.get(1) {
-                Some(OpReply::Set(stat)) => return Ok(Registration::Own(stat.czxid)),
-                _ => return Err(ZkError::Malformed),
+                Some(OpReply::Set(stat)) => return Ok(Registration::Own(stat.mzxid)),
+                _ => return Err(StoreError::Malformed),
             },
             // A missing or protected counter must not keep the broker out of its cluster.
             Err(failure) if failure.at == Some(counter_at) => {
@@ -514,7 +523,7 @@ async fn create_node(zk: &ZooKeeper, id: i32, node: &BrokerNode) -> Result<Regis
                 ops.truncate(counter_at);
             }
             // An earlier attempt of this session may have created the node, and its response was lost.
-            Err(failure) if failure.error == ZkError::NodeExists => {
+            Err(failure) if failure.error == StoreError::NodeExists => {
                 if let Some(stat) = zk.exists(&path, false).await? {
                     let is_own = stat.owner == zk.credentials().id;
                     return Ok(if is_own {

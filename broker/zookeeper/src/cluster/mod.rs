@@ -11,7 +11,6 @@
 //!
 //! Deliberately absent: partitions and their roles, which brokers receive in the controller's requests.
 
-mod access;
 mod acls;
 mod catalog;
 mod config_session;

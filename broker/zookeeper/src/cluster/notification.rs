@@ -5,9 +5,9 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use thalweg_engine_core::reactor::Io;
+use thalweg_node_store::{CreateMode, Op, Session, StoreError};
 
 use crate::bounds::NOTIFICATION_RETENTION;
-use crate::client::{CreateMode, Op, ZkError, ZooKeeper};
 
 /// The notifications of one type.
 #[derive(Debug, Clone, Copy)]
@@ -25,7 +25,7 @@ impl NotificationLog {
     }
 
     /// Creates a notification.
-    pub(super) async fn notify(self, zk: &ZooKeeper, data: Vec<u8>) -> Result<(), ZkError> {
+    pub(super) async fn notify(self, zk: &Session, data: Vec<u8>) -> Result<(), StoreError> {
         let notification = self.notification(data);
         zk.with_retries(|zk| zk.create(notification.clone())).await.map(drop)
     }
@@ -35,11 +35,11 @@ impl NotificationLog {
     /// it.
     pub(super) async fn read(
         self,
-        zk: &ZooKeeper,
+        zk: &Session,
         io: &Io,
         next: &Cell<u64>,
         mut take: impl FnMut(&str, &[u8]),
-    ) -> Result<bool, ZkError> {
+    ) -> Result<bool, StoreError> {
         let names = zk.with_retries(|zk| zk.children(self.folder, true)).await?;
         let path = |name: &String| {
             let number = name.strip_prefix(self.prefix)?.parse::<u64>().ok()?;
@@ -64,7 +64,7 @@ impl NotificationLog {
 
 /// Removes old notifications, oldest first. The newest stays, so that a broker can detect from its number
 /// that it has missed others.
-async fn remove_old(zk: &ZooKeeper, io: &Io, mut paths: BTreeMap<u64, String>) {
+async fn remove_old(zk: &Session, io: &Io, mut paths: BTreeMap<u64, String>) {
     paths.pop_last();
     for path in paths.values() {
         // After a failure, the next notification triggers another attempt.
@@ -73,7 +73,7 @@ async fn remove_old(zk: &ZooKeeper, io: &Io, mut paths: BTreeMap<u64, String>) {
         let Some(stat) = found else { continue };
         let age_ms = io.wall_clock_ms().saturating_sub(stat.created_ms);
         let is_old = u128::try_from(age_ms).is_ok_and(|age| age > NOTIFICATION_RETENTION.as_millis());
-        if !is_old || !matches!(zk.delete(path, -1).await, Ok(()) | Err(ZkError::NoNode)) {
+        if !is_old || !matches!(zk.delete(path, -1).await, Ok(()) | Err(StoreError::NoNode)) {
             return;
         }
     }

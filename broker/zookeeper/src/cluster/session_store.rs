@@ -14,10 +14,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use serde::{Deserialize, Serialize};
 use thalweg_engine_core::reactor::Io;
 use thalweg_lifecycle::Origin;
+use thalweg_node_store::Credentials;
 use thalweg_runtime::run_blocking;
 
 use crate::bounds::SESSION_STORE_MAX;
-use crate::client::Credentials;
 
 pub const FILE_NAME: &str = "thalweg.session";
 
@@ -89,7 +89,7 @@ impl SessionStore {
         let written = run_blocking("session file", move || replace(&path, credentials)).await.flatten();
         if let Err(error) = written {
             tracing::warn!(
-                "Failed to write {shown}: {error}. After a crash, the next start will have to wait for the ZooKeeper session \
+                "Failed to write {shown}: {error}. After a crash, the next start will have to wait for the session \
                  to expire."
             );
         }

@@ -11,13 +11,14 @@ use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
 use thalweg_metadata::AdvertisedListener;
 use thalweg_metadata::acl::{Entry, Operation, PatternKind, Permission, Resource, ResourceKind};
 use thalweg_net::Connector;
+use thalweg_node_store::{Credentials, Op};
 use thalweg_security::Secret;
 use thalweg_security::digest_md5::Login;
 
 use super::session_store::SessionStore;
 use super::*;
 use crate::client::simulated::SimulatedZooKeeper;
-use crate::client::{Access, ConnectString, Credentials, Op};
+use crate::client::{Access, ConnectString};
 use crate::error::ClusterError;
 use crate::node;
 use crate::node::{BrokerNode, ConfigNode, path};
@@ -53,7 +54,7 @@ fn config() -> ClusterConfig {
 
 fn member(broker_id: Option<i32>, cluster_id: Option<&str>, left: Option<Credentials>) -> JoinOptions {
     JoinOptions {
-        zookeeper: ConnectString::parse("127.0.0.1:2181/k").unwrap(),
+        address: crate::address::StoreAddress::ZooKeeper(ConnectString::parse("127.0.0.1:2181/k").unwrap()),
         broker_id,
         reserved_broker_id_max: 1000,
         cluster_id: cluster_id.map(str::to_owned),

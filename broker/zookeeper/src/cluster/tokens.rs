@@ -6,10 +6,10 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use thalweg_engine_core::reactor::sync::Semaphore;
+use thalweg_node_store::{Op, StoreError};
 
 use super::membership::Cluster;
 use super::notification::NotificationLog;
-use crate::client::{Op, ZkError};
 use crate::error::ClusterError;
 use crate::node;
 use crate::stale::Stale;
@@ -106,13 +106,13 @@ impl Cluster {
         loop {
             match self.zk.with_retries(|zk| zk.set(&path, &data, -1)).await {
                 Ok(_) => break,
-                Err(ZkError::NoNode) => {}
+                Err(StoreError::NoNode) => {}
                 Err(error) => return Err(error.into()),
             }
             match self.zk.with_retries(|zk| zk.create(Op::create(&path, data.clone()))).await {
                 Ok(_) => break,
                 // An earlier attempt has created the node, and its response was lost.
-                Err(ZkError::NodeExists) => {}
+                Err(StoreError::NodeExists) => {}
                 Err(error) => return Err(error.into()),
             }
         }
@@ -126,7 +126,7 @@ impl Cluster {
     pub async fn remove_token(&self, id: &str) -> Result<(), ClusterError> {
         let path = path(id);
         match self.zk.with_retries(|zk| zk.delete(&path, -1)).await {
-            Ok(()) | Err(ZkError::NoNode) => {}
+            Ok(()) | Err(StoreError::NoNode) => {}
             Err(error) => return Err(error.into()),
         }
         Ok(NOTIFICATIONS.notify(&self.zk, id.as_bytes().to_vec()).await?)

@@ -25,13 +25,13 @@ use thalweg_config::ControllerConfig;
 use thalweg_engine_core::reactor::sync::{Notify, Semaphore};
 use thalweg_engine_core::reactor::{Io, Task};
 use thalweg_net::Connector;
+use thalweg_node_store::{Op, Session, StoreError};
 
 use super::super::error::ClusterError;
 use super::super::node::path;
 use super::fence::{Fence, WriteError};
 use super::state::State;
 use crate::bounds::{CONTROLLER_BACKOFF, FIRST_REBALANCE_AFTER, OFFLINE_REPLICA_RETRY_INTERVAL};
-use crate::client::{Op, ZkError, ZooKeeper};
 
 /// This controller has resigned, because another broker is or may be the controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -68,7 +68,7 @@ impl PendingReads {
 /// The controller, while this broker holds that role.
 pub struct ActiveController {
     pub(super) io: Io,
-    pub(super) zk: Rc<ZooKeeper>,
+    pub(super) zk: Rc<Session>,
     id: i32,
     config: ControllerConfig,
     /// Opens connections to brokers.
@@ -92,7 +92,7 @@ pub struct ActiveController {
 impl ActiveController {
     pub(super) fn new(
         io: &Io,
-        zk: &Rc<ZooKeeper>,
+        zk: &Rc<Session>,
         id: i32,
         config: ControllerConfig,
         fence: Fence,
@@ -202,7 +202,7 @@ impl ActiveController {
                 Err(Failure::Resigned) => break,
                 Err(Failure::Transient(error)) => {
                     tracing::warn!(
-                        "[Controller id={}] Error while processing changes in ZooKeeper: {error}. Retrying.",
+                        "[Controller id={}] Error while processing changes in the metadata store: {error}. Retrying.",
                         self.id
                     );
                     self.io.sleep(CONTROLLER_BACKOFF).await;
@@ -271,11 +271,25 @@ impl ActiveController {
 
     /// Deletes nodes in this order, with fenced writes. A missing node is not an error.
     async fn delete_nodes(&self, paths: impl IntoIterator<Item = String>) -> Result<(), Failure> {
-        let delete = |path: String| (self.fence.write(&self.zk, vec![Op::delete(&path)]), path);
-        for (deleted, path) in paths.into_iter().map(delete).collect::<Vec<_>>() {
+        let paths: Vec<String> = paths.into_iter().collect();
+        let delete = |some: &[String]| self.fence.write(&self.zk, some.iter().map(Op::delete).collect());
+        // Nodes of one depth do not depend on each other, so they can share a multi.
+        let depth = |path: &String| path.matches('/').count();
+        let levels = paths.chunk_by(|one, next| depth(one) == depth(next));
+        let batches = levels.flat_map(|level| level.chunks(self.zk.kind().nodes_at_once));
+        let mut individually = Vec::new();
+        for (deleted, some) in batches.map(|some| (delete(some), some)).collect::<Vec<_>>() {
             match deleted.await {
-                Ok(_) | Err(WriteError::At(_, ZkError::NoNode)) => {}
-                Err(cause) => return Err(Failure::write_failed(&path, cause)),
+                Ok(_) => {}
+                Err(WriteError::At(..)) => individually.extend(some),
+                Err(cause) => return Err(Failure::write_failed(&some[0], cause)),
+            }
+        }
+        let in_flight = individually.into_iter().map(|path| (delete(std::slice::from_ref(path)), path));
+        for (deleted, path) in in_flight.collect::<Vec<_>>() {
+            match deleted.await {
+                Ok(_) | Err(WriteError::At(_, StoreError::NoNode)) => {}
+                Err(cause) => return Err(Failure::write_failed(path, cause)),
             }
         }
         Ok(())
@@ -294,16 +308,16 @@ impl Failure {
         let error = match cause {
             WriteError::Fenced => return Failure::Resigned,
             WriteError::At(_, error) => error,
-            WriteError::Unknown => ZkError::ConnectionLoss,
+            WriteError::Unknown => StoreError::ConnectionLoss,
         };
         Failure::Transient(format!("failed to change {path}: {error}"))
     }
 }
 
-impl From<ZkError> for Failure {
-    fn from(error: ZkError) -> Failure {
+impl From<StoreError> for Failure {
+    fn from(error: StoreError) -> Failure {
         match error {
-            ZkError::Closed | ZkError::SessionExpired => Failure::Resigned,
+            StoreError::Closed | StoreError::SessionExpired => Failure::Resigned,
             error => Failure::Transient(error.to_string()),
         }
     }

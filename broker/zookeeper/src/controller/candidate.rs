@@ -8,12 +8,12 @@ use thalweg_config::ControllerConfig;
 use thalweg_engine_core::reactor::Io;
 use thalweg_metadata::ControllerStatistics;
 use thalweg_net::Connector;
+use thalweg_node_store::{Session, StoreError};
 use thalweg_runtime::first_of;
 
 use super::active::{ActiveController, Resigned};
 use super::fence::Fence;
 use crate::bounds::CONTROLLER_BACKOFF;
-use crate::client::{ZkError, ZooKeeper};
 use crate::node::path;
 use crate::stale::Stale;
 
@@ -56,7 +56,7 @@ impl Candidate {
     pub(crate) async fn run(
         &self,
         io: &Io,
-        zk: &Rc<ZooKeeper>,
+        zk: &Rc<Session>,
         id: i32,
         connector: &Arc<Connector>,
         is_member: impl Fn() -> bool,
@@ -93,7 +93,7 @@ impl Candidate {
                     );
                     self.vacant.mark();
                 }
-                Err(ZkError::Closed) => return,
+                Err(StoreError::Closed) => return,
                 Err(error) => {
                     tracing::debug!("Error while electing the controller: {error}. Retrying.");
                     io.sleep(CONTROLLER_BACKOFF).await;

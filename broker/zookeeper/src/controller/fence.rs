@@ -3,8 +3,9 @@
 
 use std::rc::Rc;
 
+use thalweg_node_store::{Op, OpReply, Session, StoreError};
+
 use super::super::node::{self, ControllerNode, path};
-use crate::client::{Op, OpReply, ZkError, ZooKeeper};
 
 /// A controller's fencing token, which permits writes until another controller is elected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +20,7 @@ pub(super) enum WriteError {
     /// Another broker is controller, or this one's session has ended.
     Fenced,
     /// The operation at this index, not counting the fence, has failed.
-    At(usize, ZkError),
+    At(usize, StoreError),
     /// The write may or may not have been applied.
     Unknown,
 }
@@ -28,17 +29,17 @@ impl Fence {
     /// Tries to become the controller. Returns None if another broker is the controller.
     ///
     /// # Errors
-    /// As [`ZkError`]. The next attempt shows whether this one has succeeded.
-    pub(super) async fn elect(zk: &ZooKeeper, id: i32, now_ms: i64) -> Result<Option<Fence>, ZkError> {
+    /// As [`StoreError`]. The next attempt shows whether this one has succeeded.
+    pub(super) async fn elect(zk: &Session, id: i32, now_ms: i64) -> Result<Option<Fence>, StoreError> {
         let found = zk.get(path::CONTROLLER_EPOCH, false).await?;
         let Some((data, stat)) = found else {
             return match zk.create(Op::create(path::CONTROLLER_EPOCH, "0")).await {
-                Ok(_) | Err(ZkError::NodeExists) => Err(ZkError::ConnectionLoss),
+                Ok(_) | Err(StoreError::NodeExists) => Err(StoreError::ConnectionLoss),
                 Err(error) => Err(error),
             };
         };
         let text = std::str::from_utf8(&data).ok();
-        let epoch: i32 = text.and_then(|text| text.trim().parse().ok()).ok_or(ZkError::Malformed)?;
+        let epoch: i32 = text.and_then(|text| text.trim().parse().ok()).ok_or(StoreError::Malformed)?;
         if let Some(there) = zk.exists(path::CONTROLLER, false).await? {
             // The response to this broker's own election may have been lost.
             let is_own = there.owner == zk.credentials().id;
@@ -52,9 +53,11 @@ impl Fence {
         match zk.multi(&ops).await {
             Ok(replies) => match replies.last() {
                 Some(OpReply::Set(stat)) => Ok(Some(Fence { epoch: epoch + 1, version: stat.version })),
-                _ => Err(ZkError::Malformed),
+                _ => Err(StoreError::Malformed),
             },
-            Err(failure) if matches!(failure.error, ZkError::NodeExists | ZkError::BadVersion) => Ok(None),
+            Err(failure) if matches!(failure.error, StoreError::NodeExists | StoreError::BadVersion) => {
+                Ok(None)
+            }
             Err(failure) => Err(failure.error),
         }
     }
@@ -62,8 +65,8 @@ impl Fence {
     /// Whether this is still the latest election. Sets a watch on `/controller_epoch`.
     ///
     /// # Errors
-    /// As [`ZkError`].
-    pub(super) async fn is_current(self, zk: &ZooKeeper) -> Result<bool, ZkError> {
+    /// As [`StoreError`].
+    pub(super) async fn is_current(self, zk: &Session) -> Result<bool, StoreError> {
         let epoch = zk.with_retries(|zk| zk.exists(path::CONTROLLER_EPOCH, true)).await?;
         let controller = zk.with_retries(|zk| zk.exists(path::CONTROLLER, false)).await?;
         Ok(epoch.is_some_and(|stat| stat.version == self.version)
@@ -73,7 +76,7 @@ impl Fence {
     /// A fenced write. The request is queued at once, so several can be in flight.
     pub(super) fn write(
         self,
-        zk: &Rc<ZooKeeper>,
+        zk: &Rc<Session>,
         ops: Vec<Op>,
     ) -> impl Future<Output = Result<Vec<OpReply>, WriteError>> + use<> {
         let fenced: Vec<Op> =
@@ -83,10 +86,12 @@ impl Fence {
             match response.await {
                 Ok(replies) => Ok(replies.into_iter().skip(1).collect()),
                 Err(failure) => Err(match (failure.at, failure.error) {
-                    (Some(0), _) | (None, ZkError::SessionExpired | ZkError::Closed) => WriteError::Fenced,
+                    (Some(0), _) | (None, StoreError::SessionExpired | StoreError::Closed) => {
+                        WriteError::Fenced
+                    }
                     (Some(at), error) => WriteError::At(at - 1, error),
                     // The request was never sent, so the outcome is certain.
-                    (None, error @ ZkError::TooLarge(_)) => WriteError::At(0, error),
+                    (None, error @ StoreError::TooLarge(_)) => WriteError::At(0, error),
                     (None, _) => WriteError::Unknown,
                 }),
             }

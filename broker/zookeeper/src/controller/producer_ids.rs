@@ -1,12 +1,12 @@
 //! Allocates blocks of producer ids in ZooKeeper, for brokers.
 
 use thalweg_lifecycle::bounds::PRODUCER_ID_BLOCK;
+use thalweg_node_store::{Op, StoreError};
 
 use super::super::node::{self, ProducerIdsNode, path};
 use super::active::ActiveController;
 use super::fence::WriteError;
 use super::topics::TopicError;
-use crate::client::{Op, ZkError};
 
 impl ActiveController {
     /// Allocates an unused block. Returns its first id and its length.
@@ -17,9 +17,7 @@ impl ActiveController {
         loop {
             let found = self.zk.with_retries(|zk| zk.get(path::PRODUCER_IDS, false)).await?;
             let (data, stat) = found.ok_or_else(|| {
-                TopicError::Transient(
-                    "the ZooKeeper node /latest_producer_id_block does not exist".to_owned(),
-                )
+                TopicError::Transient("the metadata node /latest_producer_id_block does not exist".to_owned())
             })?;
             let first = if data.is_empty() {
                 0
@@ -44,7 +42,7 @@ impl ActiveController {
                 Err(WriteError::Fenced) => return Err(TopicError::NotController),
                 // Another writer has taken the block, or the outcome is unknown. Retry with the next block,
                 // which is certainly unused.
-                Err(WriteError::Unknown | WriteError::At(_, ZkError::BadVersion)) => {}
+                Err(WriteError::Unknown | WriteError::At(_, StoreError::BadVersion)) => {}
                 Err(WriteError::At(_, error)) => return Err(error.into()),
             }
         }

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use thalweg_engine_sim::Prng;
+use thalweg_node_store::{Op, OpReply};
 use thalweg_protocol::control::{AlterPartitionRequest, LeaderAndIsrRequest, PartitionAlteration};
 use uuid::Uuid;
 
@@ -17,7 +18,6 @@ use super::outbox::{Message, Name};
 use super::partition::{Leadership, Partition};
 use super::state::{Change, ReassignmentStep, State};
 use crate::client::tree::Tree;
-use crate::client::{Op, OpReply};
 
 const TOPIC: &str = "t";
 const BROKERS: i32 = 4;

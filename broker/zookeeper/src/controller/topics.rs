@@ -15,6 +15,7 @@ use thalweg_metadata::{
     MetricNames, PartitionBudget, TopicRef, TopicSpec, validate_creation, validate_deletion,
     validate_expansion,
 };
+use thalweg_node_store::{Op, StoreError};
 use uuid::Uuid;
 
 use super::super::error::ClusterError;
@@ -24,7 +25,6 @@ use super::catalog::ClusterCatalog;
 use super::fence::WriteError;
 use super::state::State;
 use crate::bounds::{CONTROLLER_REQUEST_TIMEOUT, METADATA_PROPAGATION_MAX, TOPIC_NODES_BYTES_MAX};
-use crate::client::{Op, ZkError};
 
 /// Why a change was not written to ZooKeeper.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -35,10 +35,10 @@ pub enum TopicError {
     Transient(String),
 }
 
-impl From<ZkError> for TopicError {
-    fn from(error: ZkError) -> TopicError {
+impl From<StoreError> for TopicError {
+    fn from(error: StoreError) -> TopicError {
         match error {
-            ZkError::Closed | ZkError::SessionExpired => TopicError::NotController,
+            StoreError::Closed | StoreError::SessionExpired => TopicError::NotController,
             error => TopicError::Transient(error.to_string()),
         }
     }
@@ -137,7 +137,7 @@ impl ActiveController {
         };
         match self.fence.write(&self.zk, vec![Op::create(path::topic(name), assignment), settings]).await {
             Ok(_) => {}
-            Err(WriteError::At(0, ZkError::NodeExists)) => return Ok(false),
+            Err(WriteError::At(0, StoreError::NodeExists)) => return Ok(false),
             Err(cause) => self.confirm(name, cause, |found| found.id() == Some(id)).await?,
         }
         self.reread_topics();
@@ -223,7 +223,7 @@ impl ActiveController {
     async fn mark_for_deletion(&self, name: &str) -> Result<(), TopicError> {
         loop {
             match self.fence.write(&self.zk, vec![Op::create(path::delete_topic(name), "")]).await {
-                Ok(_) | Err(WriteError::At(_, ZkError::NodeExists)) => return Ok(()),
+                Ok(_) | Err(WriteError::At(_, StoreError::NodeExists)) => return Ok(()),
                 Err(WriteError::At(_, error)) => return Err(error.into()),
                 Err(WriteError::Fenced) => return Err(TopicError::NotController),
                 Err(WriteError::Unknown) => {}
@@ -261,7 +261,7 @@ impl ActiveController {
             WriteError::At(_, error) => Err(error.into()),
             WriteError::Unknown => match self.topic_node(name).await? {
                 Some((found, _)) if is_done(&found) => Ok(()),
-                _ => Err(TopicError::Transient(ZkError::ConnectionLoss.to_string())),
+                _ => Err(TopicError::Transient(StoreError::ConnectionLoss.to_string())),
             },
         }
     }
@@ -309,7 +309,7 @@ fn check_size(topic: &str, bytes: usize) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "The replica assignment and configuration of topic '{topic}' take {bytes} bytes, and ZooKeeper accepts at most \
+        "The replica assignment and configuration of topic '{topic}' take {bytes} bytes, and the metadata store accepts at most \
          {TOPIC_NODES_BYTES_MAX}. Use fewer partitions or shorter configuration values."
     ))
 }

@@ -7,12 +7,12 @@ use thalweg_engine_core::format::metadata_record::MetadataRecord;
 use thalweg_engine_core::reactor::sync::Latch;
 use thalweg_metadata::acl::{Binding, Entry, Filter, Resource, acl_entry, acl_removal};
 use thalweg_metadata::{CONTROLLER_SHARD, ChangeError};
+use thalweg_node_store::StoreError;
 use thalweg_runtime::detached_call_on;
 use uuid::Uuid;
 
 use super::member::ClusterMember;
 use crate::bounds::{REFRESH_MAX, ZOOKEEPER_LOG_REPEAT_INTERVAL};
-use crate::client::ZkError;
 use crate::cluster::{ChangedAcls, Cluster};
 use crate::error::ClusterError;
 
@@ -34,11 +34,11 @@ pub(super) async fn follow(member: Rc<ClusterMember>) {
         cluster.some_changed_acls().await;
         match reload_changed(&member, &cluster).await {
             Ok(()) => {}
-            Err(ClusterError::ZooKeeper(ZkError::Closed)) => return,
+            Err(ClusterError::Store(StoreError::Closed)) => return,
             Err(error) => {
                 tracing::error!(
                     event = "acl_reload_failed",
-                    "Failed to read changed ACLs from ZooKeeper: {error}. The previous ACLs still apply. Retrying."
+                    "Failed to read changed ACLs from the metadata store: {error}. The previous ACLs still apply. Retrying."
                 );
                 member.io.sleep(ZOOKEEPER_LOG_REPEAT_INTERVAL).await;
             }

@@ -5,11 +5,11 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
 use thalweg_metadata::{CONTROLLER_SHARD, OFFSETS_TOPIC, SHARE_STATE_TOPIC};
+use thalweg_node_store::StoreError;
 use thalweg_runtime::call_on;
 
 use super::member::ClusterMember;
 use crate::bounds::GROUP_SUPPORT_RETRY_INTERVAL;
-use crate::client::ZkError;
 use crate::cluster::{Cluster, GroupSupport};
 use crate::error::ClusterError;
 use crate::node::path;
@@ -43,7 +43,7 @@ async fn refresh(
     last: Option<&SupportResult>,
 ) -> Option<SupportResult> {
     let finding = match cluster.group_support().await {
-        Err(ClusterError::ZooKeeper(ZkError::Closed)) => return None,
+        Err(ClusterError::Store(StoreError::Closed)) => return None,
         finding => finding.map_err(|error| error.to_string()),
     };
     member.metadata.allow_features(finding.as_ref().is_ok_and(GroupSupport::is_complete));

@@ -7,25 +7,25 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kafka_protocol::error::ResponseError;
-use thalweg_config::{BrokerConfig, ConnectString};
+use thalweg_config::BrokerConfig;
 use thalweg_engine_core::reactor::sync::Semaphore;
 use thalweg_lifecycle::{BrokerContext, Host, ProducerIdLease};
 use thalweg_metadata::Metadata;
 use thalweg_replication::ReplicaManager;
 use thalweg_runtime::Shard;
 use thalweg_runtime::budget::MemoryBudget;
-use thalweg_security::client::zookeeper_login;
 
 use super::alter_partition::ProposalQueue;
 use super::fencing::ControllerEpochs;
 use super::late::Announced;
 use super::to_controller::ProducerIds;
+use crate::address::StoreAddress;
 use crate::cluster::{Cluster, JoinOptions, SessionStore};
 use crate::error::ClusterError;
 
 /// The cluster membership state that all shards of this broker share.
 pub(crate) struct Ensemble {
-    servers: ConnectString,
+    pub(crate) address: StoreAddress,
     store: SessionStore,
     /// Why this broker is a cluster member, for the log.
     pub(super) reason: String,
@@ -37,9 +37,9 @@ pub(crate) struct Ensemble {
 }
 
 impl Ensemble {
-    pub(crate) fn new(servers: ConnectString, store: SessionStore, reason: String) -> Ensemble {
+    pub(crate) fn new(address: StoreAddress, store: SessionStore, reason: String) -> Ensemble {
         Ensemble {
-            servers,
+            address,
             store,
             reason,
             epochs: ControllerEpochs::default(),
@@ -59,13 +59,13 @@ impl Ensemble {
     pub(crate) fn join_options(&self, context: &BrokerContext) -> Result<JoinOptions, ClusterError> {
         let identity = &context.identity;
         Ok(JoinOptions {
-            zookeeper: self.servers.clone(),
+            address: self.address.clone(),
             broker_id: (!identity.is_new.broker_id).then_some(identity.broker_id),
             reserved_broker_id_max: context.config.reserved_broker_id_max,
             cluster_id: (!identity.is_new.cluster_id).then(|| identity.cluster_id.clone()),
             proposed_cluster_id: identity.cluster_id.clone(),
             cluster_id_variable: identity.cluster_id_variable,
-            login: zookeeper_login().map_err(ClusterError::Login)?,
+            login: self.address.sasl_login()?,
             connector: Arc::clone(&context.connector),
             store: self.store.clone(),
         })

@@ -52,7 +52,7 @@ pub(super) fn records(entity: &Entity, image: &MetadataImage, wanted: &Settings)
             Ok(value) => wanted_now.push((key.as_str(), value)),
             Err(error) => {
                 tracing::warn!(
-                    "Ignoring the quota {key} of {} in ZooKeeper: {text:?} is not a number ({error})",
+                    "Ignoring the quota {key} of {} in the metadata store: {text:?} is not a number ({error})",
                     path_of(entity)
                 );
             }

@@ -9,16 +9,20 @@ use thalweg_engine_core::io::Monotonic;
 use thalweg_engine_core::reactor::sync::Latch;
 use thalweg_lifecycle::{Host, NotReady};
 use thalweg_metadata::MetadataImage;
+use thalweg_node_store::StoreError;
 use thalweg_runtime::first_of;
 
 use super::member::ClusterMember;
+use crate::address::StoreAddress;
 use crate::bounds::{METADATA_IDLE_TIMEOUT, NOT_READY_WARNING_AFTER};
-use crate::client::ZkError;
 use crate::cluster::{Cluster, ConnectionState};
 
 pub const NO_SESSION: NotReady =
     NotReady("ZooKeeper has been unreachable for longer than zookeeper.session.timeout.ms");
 pub const UNREGISTERED: NotReady = NotReady("the broker is not registered in ZooKeeper");
+const NO_ETCD_SESSION: NotReady =
+    NotReady("etcd has been unusable for longer than etcd.session.timeout.ms; the log says why");
+const UNREGISTERED_IN_ETCD: NotReady = NotReady("the broker is not registered in etcd");
 pub const NO_CONTROLLER: NotReady = NotReady("the cluster has no active controller");
 pub const UNREACHED: NotReady = NotReady(
     "the active controller has not connected to this broker. Check advertised.listeners, the security settings of the \
@@ -33,7 +37,7 @@ pub const NO_ROLES: NotReady =
 pub(super) async fn start(member: &Rc<ClusterMember>, cluster: &Rc<Cluster>, host: &Rc<dyn Host>) {
     // Clear the controller id, because the initial image names this broker as the controller.
     member.metadata.set_controller(None);
-    host.set_not_ready(Some(UNREGISTERED));
+    host.set_not_ready(Some(naming_store(member, UNREGISTERED)));
     host.hold_clients().await;
     let admitted = Latch::new();
     let admit = admit_clients(Rc::clone(member), Rc::clone(cluster), Rc::clone(host), admitted.clone());
@@ -54,7 +58,7 @@ async fn admit_clients(member: Rc<ClusterMember>, cluster: Rc<Cluster>, host: Rc
     }
     match await_all_topics(&member, &cluster).await {
         Ok(()) => {}
-        Err(ZkError::Closed) => return,
+        Err(StoreError::Closed) => return,
         Err(error) => tracing::warn!("Cannot check that the controller's metadata has every topic: {error}"),
     }
     host.admit_clients().await;
@@ -63,7 +67,7 @@ async fn admit_clients(member: Rc<ClusterMember>, cluster: Rc<Cluster>, host: Rc
 
 /// Waits until the metadata has the topics that ZooKeeper has now. A controller's first UpdateMetadata may have only the live
 /// brokers, and older versions of Thalweg send the partitions in several parts, ordered by name.
-async fn await_all_topics(member: &ClusterMember, cluster: &Cluster) -> Result<(), ZkError> {
+async fn await_all_topics(member: &ClusterMember, cluster: &Cluster) -> Result<(), StoreError> {
     let mut missing = cluster.topic_names().await?;
     let (mut progress, mut deadline) = (None, member.io.now());
     loop {
@@ -87,7 +91,7 @@ async fn await_all_topics(member: &ClusterMember, cluster: &Cluster) -> Result<(
         if member.io.timeout(deadline.since(member.io.now()), changed).await.is_err() {
             tracing::warn!(
                 "The controller has sent no metadata for partition {topic}-{index} within {METADATA_IDLE_TIMEOUT:?}, although \
-                 ZooKeeper has it. Serving clients without it; check the controller's log"
+                 the metadata store has it. Serving clients without it; check the controller's log"
             );
             return Ok(());
         }
@@ -106,7 +110,8 @@ async fn report(member: Rc<ClusterMember>, cluster: Rc<Cluster>, host: Rc<dyn Ho
         let is_holding = !admitted.is_set();
         let needs_roles =
             || was_ready_in != connection_state.broker_epoch && has_replicas(&member.metadata.image());
-        let not_ready = not_ready_reason(&connection_state, now, is_holding, needs_roles);
+        let not_ready = not_ready_reason(&connection_state, now, is_holding, needs_roles)
+            .map(|why| naming_store(&member, why));
         host.set_not_ready(not_ready);
         if std::mem::replace(&mut reported, not_ready) != not_ready {
             warn_at = not_ready.map(|_| now.after(NOT_READY_WARNING_AFTER));
@@ -134,6 +139,14 @@ async fn report(member: Rc<ClusterMember>, cluster: Rc<Cluster>, host: Rc<dyn Ho
             Some(at) => first_of(woken, member.io.sleep_until(at)).await,
             None => woken.await,
         }
+    }
+}
+
+fn naming_store(member: &ClusterMember, why: NotReady) -> NotReady {
+    match (&member.ensemble.address, why) {
+        (StoreAddress::Etcd(_), NO_SESSION) => NO_ETCD_SESSION,
+        (StoreAddress::Etcd(_), UNREGISTERED) => UNREGISTERED_IN_ETCD,
+        _ => why,
     }
 }
 

@@ -17,8 +17,8 @@ use crate::node::BrokerNode;
 pub(super) async fn run(member: &Rc<ClusterMember>, host: &Rc<dyn Host>) -> Result<(), FatalError> {
     assert!(member.host.set(Rc::downgrade(host)).is_ok(), "a broker starts once");
     let context = &member.context;
-    let shown = member.config.properties.get("zookeeper.connect").unwrap_or_default();
-    tracing::info!("Starting as a member of the cluster at ZooKeeper {shown}: {}", member.ensemble.reason);
+    let (store, reason) = (member.ensemble.address.settings(), &member.ensemble.reason);
+    tracing::info!("Starting as a member of the cluster in {store}: {reason}");
     let joining = Cluster::join(&member.io, &member.config.cluster, member.ensemble.join_options(context)?);
     let Some(joined) = context.stop.unless_requested(joining).await.transpose()? else { return Ok(()) };
     let cluster = member.cluster.get_or_init(|| joined);

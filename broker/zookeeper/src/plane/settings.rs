@@ -18,13 +18,13 @@ use thalweg_metadata::{
     self as metadata, Alteration, AlterationError, CONTROLLER_SHARD, ChangeError, ConfigResource,
     GROUP_RESOURCE, MetadataDelta, MetadataImage,
 };
+use thalweg_node_store::StoreError;
 use thalweg_runtime::{Turns, detached_call_on, join_in_batches};
 use uuid::Uuid;
 
 use super::member::ClusterMember;
 use super::quotas;
 use crate::bounds::REFRESH_MAX;
-use crate::client::ZkError;
 use crate::cluster::{Cluster, GROUPS, Settings, SettingsError};
 use crate::error::ClusterError;
 use crate::sanitizer::{plain, sanitized};
@@ -306,7 +306,7 @@ pub(super) async fn load(member: &Rc<ClusterMember>) -> Result<(), ClusterError>
         }
         Err(error) => tracing::error!(
             event = "client_config_load_failed",
-            "Failed to read SCRAM credentials and client quotas from ZooKeeper: {error}. They do not apply until they are \
+            "Failed to read SCRAM credentials and client quotas from the metadata store: {error}. They do not apply until they are \
              altered or the broker restarts."
         ),
     }
@@ -366,7 +366,7 @@ async fn of_topic(member: &ClusterMember, name: &str, id: Uuid) -> Option<Settin
         Ok(Some(settings)) => return Some(settings),
         // The topic was deleted after the controller sent its request. A later request will announce that.
         Ok(None) => {}
-        Err(ClusterError::ZooKeeper(ZkError::Closed)) => return None,
+        Err(ClusterError::Store(StoreError::Closed)) => return None,
         Err(error) => tracing::error!(
             event = "config_node_invalid",
             "Cannot read the configuration of topic {name}: {error}. Retention and compaction are off for it until the node is \

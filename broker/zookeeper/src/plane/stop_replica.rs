@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
+use thalweg_node_store::StoreError;
 use thalweg_protocol::control::{StopReplicaPartitionError, StopReplicaRequest};
 use thalweg_replication::RoleChange;
 use thalweg_runtime::{CONTROLLER_SHARD, detached_call_on};
@@ -12,7 +13,6 @@ use thalweg_runtime::{CONTROLLER_SHARD, detached_call_on};
 use super::fencing;
 use super::late::DELETED;
 use super::member::ClusterMember;
-use crate::client::ZkError;
 use crate::error::ClusterError;
 
 /// Resolves when all replicas of the request are stopped.
@@ -102,7 +102,7 @@ async fn leader_epoch(
 /// and sends nothing else meanwhile.
 fn refusal(error: &ClusterError) -> ResponseError {
     match error {
-        ClusterError::ZooKeeper(ZkError::Closed) => ResponseError::BrokerNotAvailable,
+        ClusterError::Store(StoreError::Closed) => ResponseError::BrokerNotAvailable,
         _ => ResponseError::UnknownServerError,
     }
 }
@@ -115,6 +115,6 @@ mod tests {
     fn an_unreadable_znode_does_not_make_the_controller_retry_its_request() {
         let malformed = ClusterError::Malformed { path: String::new(), what: String::new() };
         assert_eq!(refusal(&malformed), ResponseError::UnknownServerError);
-        assert_eq!(refusal(&ZkError::Closed.into()), ResponseError::BrokerNotAvailable);
+        assert_eq!(refusal(&StoreError::Closed.into()), ResponseError::BrokerNotAvailable);
     }
 }

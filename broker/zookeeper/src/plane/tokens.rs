@@ -10,10 +10,10 @@ use thalweg_engine_core::format::metadata_record::{
 };
 use thalweg_metadata::delegation::TokenError;
 use thalweg_metadata::{ChangeError, TokenUpdate};
+use thalweg_node_store::StoreError;
 
 use super::member::ClusterMember;
 use crate::bounds::ZOOKEEPER_LOG_REPEAT_INTERVAL;
-use crate::client::ZkError;
 use crate::cluster::{Cluster, TokenNode};
 use crate::error::ClusterError;
 use crate::sanitizer::{plain, sanitized};
@@ -59,11 +59,11 @@ pub(super) async fn follow(member: Rc<ClusterMember>) {
         drop(lock);
         match reloaded {
             Ok(()) => {}
-            Err(ClusterError::ZooKeeper(ZkError::Closed)) => return,
+            Err(ClusterError::Store(StoreError::Closed)) => return,
             Err(error) => {
                 tracing::error!(
                     event = "token_reload_failed",
-                    "Failed to read changed delegation tokens from ZooKeeper: {error}. The previous tokens still apply. \
+                    "Failed to read changed delegation tokens from the metadata store: {error}. The previous tokens still apply. \
                      Retrying."
                 );
                 member.io.sleep(ZOOKEEPER_LOG_REPEAT_INTERVAL).await;
@@ -92,7 +92,7 @@ async fn reload_changed(member: &ClusterMember, cluster: &Cluster) -> Result<(),
                 None => {
                     tracing::warn!(
                         id,
-                        "Skipping a delegation token in ZooKeeper whose owner or renewer name cannot be decoded"
+                        "Skipping a delegation token in the metadata store whose owner or renewer name cannot be decoded"
                     );
                     continue;
                 }

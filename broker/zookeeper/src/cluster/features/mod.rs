@@ -12,9 +12,9 @@ use std::collections::BTreeSet;
 
 use ledger::{Ledger, Registration, Registrations};
 use thalweg_metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
+use thalweg_node_store::{Op, StoreError};
 
 use super::membership::Cluster;
-use crate::client::{Op, ZkError};
 use crate::error::ClusterError;
 use crate::node::{self, BrokerNode, TopicNode, path};
 use crate::stale::Stale;
@@ -81,8 +81,10 @@ impl Cluster {
             self.features.has_unreported_records.set(false);
         }
         let has_records = self.zk.with_retries(|zk| zk.exists(path::GROUP_RECORDS, true)).await?.is_some();
-        let ledger = self.update_ledger().await?;
-        let (incapable, unknown) = ledger.incapable(&self.internal_replicas().await?, self.id());
+        let (incapable, unknown) = match self.zk.kind().admits_kafka {
+            true => self.update_ledger().await?.incapable(&self.internal_replicas().await?, self.id()),
+            false => Default::default(),
+        };
         let has_records = has_records || self.features.has_unreported_records.get();
         Ok(GroupSupport { incapable, unknown, has_records })
     }
@@ -102,12 +104,12 @@ impl Cluster {
             };
             match self.zk.multi(&[write]).await.map_err(|failure| failure.error) {
                 Ok(_) => return Ok(ledger),
-                Err(ZkError::NoNode) => self.zk.ensure(&[path::THALWEG]).await?,
+                Err(StoreError::NoNode) => self.zk.ensure(&[path::THALWEG]).await?,
                 Err(
-                    ZkError::BadVersion
-                    | ZkError::NodeExists
-                    | ZkError::ConnectionLoss
-                    | ZkError::SessionExpired,
+                    StoreError::BadVersion
+                    | StoreError::NodeExists
+                    | StoreError::ConnectionLoss
+                    | StoreError::SessionExpired,
                 ) => {}
                 Err(error) => return Err(error.into()),
             }
@@ -128,10 +130,10 @@ impl Cluster {
 
     /// Reads all broker registrations. None if a broker has registered or left during the read, or the
     /// session has expired.
-    async fn read_registrations(&self) -> Result<Option<Registrations>, ZkError> {
+    async fn read_registrations(&self) -> Result<Option<Registrations>, StoreError> {
         let changes = async || {
             let stat = self.zk.with_retries(|zk| zk.exists(path::BROKERS, false)).await?;
-            Ok::<_, ZkError>(stat.ok_or(ZkError::NoNode)?.child_changes)
+            Ok::<_, StoreError>(stat.ok_or(StoreError::NoNode)?.child_changes)
         };
         let mut found = Registrations { changes: changes().await?, ..Registrations::default() };
         let counter = self.zk.with_retries(|zk| zk.exists(path::THALWEG, false)).await?;
@@ -141,7 +143,7 @@ impl Cluster {
         let paths: Vec<String> = ids.iter().map(|id| path::broker(*id)).collect();
         let nodes = match self.zk.get_all(&paths, false).await {
             // Retry instead of failing: an error would disable the new group types, which is fatal for their clients.
-            Err(ZkError::SessionExpired) => return Ok(None),
+            Err(StoreError::SessionExpired) => return Ok(None),
             nodes => nodes?,
         };
         for ((id, path), there) in ids.into_iter().zip(&paths).zip(nodes) {

@@ -2,10 +2,10 @@
 //! all of its logs are deleted.
 
 use thalweg_engine_core::canary::Canary;
+use thalweg_node_store::StoreError;
 
 use super::super::super::node::path;
 use super::{ActiveController, Failure};
-use crate::client::ZkError;
 
 impl ActiveController {
     /// Begins to delete the marked topics. A mark that is older than its topic, or has no topic, is left over
@@ -49,13 +49,13 @@ impl ActiveController {
     }
 
     /// Lists a node and all its descendants, parents first. There may be more partition nodes than the assignment has.
-    async fn subtree(&self, root: String) -> Result<Vec<String>, ZkError> {
+    async fn subtree(&self, root: String) -> Result<Vec<String>, StoreError> {
         let (mut paths, mut listed) = (vec![root], 0);
         while listed < paths.len() {
             let level: Vec<_> = paths[listed..].iter().map(|path| self.zk.children(path, false)).collect();
             for children in level {
                 let children = match children.await {
-                    Err(ZkError::NoNode) => Vec::new(),
+                    Err(StoreError::NoNode) => Vec::new(),
                     children => children?,
                 };
                 let parent = paths[listed].clone();

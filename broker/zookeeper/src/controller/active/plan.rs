@@ -7,12 +7,13 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use thalweg_node_store::Op;
+
 use super::super::super::node::{self, PlanNode, PlannedPartition, path};
 use super::super::assignment::Assignment;
 use super::super::outbox::Name;
 use super::super::state::Election;
 use super::{ActiveController, Failure};
-use crate::client::Op;
 
 type Targets = BTreeMap<Name, Vec<i32>>;
 
@@ -53,7 +54,7 @@ impl ActiveController {
             Err(error) => {
                 tracing::error!(
                     event = "admin_node_invalid",
-                    "Ignoring a reassignment or election request in ZooKeeper: {error}. Correct or delete the node."
+                    "Ignoring a reassignment or election request in the metadata store: {error}. Correct or delete the node."
                 );
                 return Ok(None);
             }

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use thalweg_engine_core::format::topic_id;
+use thalweg_node_store::{Op, Stat, StoreError};
 use thalweg_runtime::InTurns;
 use uuid::Uuid;
 
@@ -15,7 +16,6 @@ use super::super::outbox::Name;
 use super::super::partition::{Leadership, Partition};
 use super::listing::Listing;
 use super::{ActiveController, Failure};
-use crate::client::{Op, Stat, ZkError};
 
 /// Whether an out-of-sync replica may be elected when no in-sync one is available.
 const UNCLEAN: &str = "unclean.leader.election.enable";
@@ -33,7 +33,7 @@ impl ActiveController {
                 Ok(node) => drop(found.insert(id, (stat.czxid, node))),
                 Err(error) => tracing::error!(
                     event = "broker_node_invalid",
-                    "Ignoring broker {id} until its registration in ZooKeeper is corrected: {error}"
+                    "Ignoring broker {id} until its registration in the metadata store is corrected: {error}"
                 ),
             }
         }
@@ -67,26 +67,39 @@ impl ActiveController {
         let Listing { wanted, gone } = Listing::compare(&self.io, &self.state, names, changed).await;
         gone.iter().for_each_in_turns(&self.io, |name| self.state.borrow_mut().forget_topic(name)).await;
         let paths: Vec<String> = wanted.iter().map(|name| path::topic(name)).collect();
+        let mut topics = Vec::new();
         for ((name, path), there) in wanted.iter().zip(&paths).zip(self.zk.get_all(&paths, true).await?) {
             let Some((data, stat)) = there else { continue };
             match node::read::<TopicNode>(path, &data) {
-                Ok(topic) => self.read_topic(name, topic, stat.version).await?,
+                Ok(topic) => topics.push((name, topic, stat.version)),
                 Err(error) => tracing::error!(
                     event = "topic_node_invalid",
                     "Ignoring topic {name} until its node is corrected: {error}"
                 ),
             }
         }
+        // The states of all topics are requested together: a round trip for each topic would delay a failover.
+        let states =
+            topics.iter().flat_map(|(name, topic, _)| indexes(topic).map(|index| path::state(name, index)));
+        let mut states = self.zk.get_all(&states.collect::<Vec<_>>(), false).await?.into_iter();
+        for (name, topic, version) in topics {
+            self.load_topic(name, topic, version, &mut states).await?;
+            self.io.yield_now().await;
+        }
         Ok(())
     }
 
-    async fn read_topic(&self, name: &str, topic: TopicNode, version: i32) -> Result<(), Failure> {
-        let indexes: Vec<i32> = topic.partitions.keys().filter_map(|index| index.parse().ok()).collect();
-        let paths: Vec<String> = indexes.iter().map(|index| path::state(name, *index)).collect();
-        let states = self.zk.get_all(&paths, false).await?;
+    /// Takes one of `states` for each partition of the topic.
+    async fn load_topic(
+        &self,
+        name: &str,
+        topic: TopicNode,
+        version: i32,
+        states: impl Iterator<Item = Option<(Vec<u8>, Stat)>>,
+    ) -> Result<(), Failure> {
         let mut partitions = BTreeMap::new();
-        for ((index, path), found) in indexes.into_iter().zip(&paths).zip(states) {
-            let stored = self.parse_state(path, found).await?;
+        for (index, found) in indexes(&topic).zip(states) {
+            let stored = self.parse_state(&path::state(name, index), found).await?;
             partitions.insert(index, Partition { assigned: Assignment::read(&topic, index), ..stored });
         }
         let id = match topic.id() {
@@ -129,7 +142,7 @@ impl ActiveController {
         let path = path::topic(name);
         match self.fence.write(&self.zk, vec![Op::set(&path, node::write(&topic), version)]).await {
             Ok(_) => Ok(Some(id)),
-            Err(WriteError::At(_, error)) if error != ZkError::BadVersion => {
+            Err(WriteError::At(_, error)) if error != StoreError::BadVersion => {
                 tracing::error!(
                     event = "topic_id_write_failed",
                     "Ignoring topic {name}: failed to write its id to {path}: {error}"
@@ -154,7 +167,7 @@ impl ActiveController {
     }
 
     /// Builds a partition from its `state` node. A node that cannot be parsed is watched until it is repaired.
-    async fn parse_state(&self, path: &str, found: Option<(Vec<u8>, Stat)>) -> Result<Partition, ZkError> {
+    async fn parse_state(&self, path: &str, found: Option<(Vec<u8>, Stat)>) -> Result<Partition, StoreError> {
         let Some((data, stat)) = found else { return Ok(Partition::default()) };
         match node::read::<StateNode>(path, &data) {
             Ok(node) => {
@@ -164,7 +177,7 @@ impl ActiveController {
             Err(error) => {
                 tracing::error!(
                     event = "partition_state_node_invalid",
-                    "A partition is offline until its state node in ZooKeeper is corrected: {error}"
+                    "A partition is offline until its state node in the metadata store is corrected: {error}"
                 );
                 if self.zk.with_retries(|zk| zk.exists(path, true)).await? != Some(stat) {
                     self.changed(path);
@@ -211,7 +224,7 @@ impl ActiveController {
                 Err(error) => {
                     tracing::error!(
                         event = "config_node_invalid",
-                        "Unclean leader election is disabled for topic {topic} until its configuration in ZooKeeper is corrected: {error}"
+                        "Unclean leader election is disabled for topic {topic} until its configuration in the metadata store is corrected: {error}"
                     );
                     Some(false)
                 }
@@ -220,4 +233,8 @@ impl ActiveController {
         }
         Ok(())
     }
+}
+
+fn indexes(topic: &TopicNode) -> impl Iterator<Item = i32> {
+    topic.partitions.keys().filter_map(|index| index.parse().ok())
 }

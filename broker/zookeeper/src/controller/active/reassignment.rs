@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use thalweg_node_store::{Op, OpReply};
+
 use super::super::super::node::{self, TopicNode, path};
 use super::super::assignment::Assignment;
 use super::super::fence::WriteError;
 use super::super::state::ReassignmentStep;
 use super::{ActiveController, Failure};
-use crate::bounds::{CHANGES_LOGGED_MAX, REASSIGNMENTS_WRITTEN_AT_ONCE};
-use crate::client::{Op, OpReply};
+use crate::bounds::CHANGES_LOGGED_MAX;
 
 impl ActiveController {
     /// Writes reassignment steps. After a failed write the nodes are read again, and the step is recomputed.
@@ -20,7 +21,7 @@ impl ActiveController {
         }
         let mut logged = 0;
         for (topic, steps) in by_topic {
-            for steps in steps.chunks(REASSIGNMENTS_WRITTEN_AT_ONCE) {
+            for steps in steps.chunks(self.zk.kind().sets_at_once) {
                 if !self.write_steps(&topic, steps, &mut logged).await? {
                     self.read_again(&topic, steps).await?;
                 }
@@ -68,7 +69,7 @@ impl ActiveController {
                     self.work.notify_all();
                 }
                 tracing::debug!(
-                    "Failed to write reassignments of topic {topic} to ZooKeeper: {cause:?}. Reading them again."
+                    "Failed to write reassignments of topic {topic} to the metadata store: {cause:?}. Reading them again."
                 );
                 return Ok(false);
             }

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use thalweg_node_store::{Op, OpReply, StoreError};
+
 use super::super::super::node::{self, path};
 use super::super::fence::WriteError;
 use super::super::state::Change;
 use super::{ActiveController, Failure};
-use crate::bounds::{CHANGES_LOGGED_MAX, CHANGES_WRITTEN_AT_ONCE, CONTROLLER_BACKOFF};
-use crate::client::{Op, OpReply, ZkError};
+use crate::bounds::{CHANGES_LOGGED_MAX, CONTROLLER_BACKOFF};
 
 impl ActiveController {
     /// Writes leader and ISR changes until none is pending.
@@ -27,6 +28,9 @@ impl ActiveController {
     pub(super) async fn write(&self, changes: Vec<Change>) -> Result<(), Failure> {
         let topics: BTreeSet<&str> =
             changes.iter().filter(|change| change.is_first).map(|change| &*change.name.0).collect();
+        // A partition's first state takes two nodes.
+        let kind = self.zk.kind();
+        let at_once = if topics.is_empty() { kind.sets_at_once } else { kind.nodes_at_once / 2 };
         for topic in topics {
             let parent = Op::create(path::partitions(topic), "");
             match self.fence.write(&self.zk, vec![parent]).await {
@@ -38,7 +42,7 @@ impl ActiveController {
         let mut logged = 0;
         // Batch the changes into multis, because ZooKeeper fsyncs each write, and thousands of them would take seconds.
         let in_flight: Vec<_> = changes
-            .chunks(CHANGES_WRITTEN_AT_ONCE)
+            .chunks(at_once)
             .map(|some| (some, self.fence.write(&self.zk, some.iter().flat_map(operations).collect())))
             .collect();
         let mut individually = Vec::new();
@@ -61,7 +65,7 @@ impl ActiveController {
                 Err(cause) => {
                     let (topic, index) = &change.name;
                     tracing::debug!(
-                        "Failed to write the state of {topic}-{index} to ZooKeeper: {cause:?}. Reading it again."
+                        "Failed to write the state of {topic}-{index} to the metadata store: {cause:?}. Reading it again."
                     );
                     self.reread(change, cause).await?;
                 }
@@ -100,7 +104,7 @@ impl ActiveController {
     async fn reread(&self, change: &Change, cause: WriteError) -> Result<(), Failure> {
         let (topic, index) = &change.name;
         let exists = self.read_state(&change.name).await?;
-        if !exists && matches!(cause, WriteError::At(0, ZkError::NodeExists)) {
+        if !exists && matches!(cause, WriteError::At(0, StoreError::NodeExists)) {
             // The partition's node exists, but its `state` node does not.
             let state = Op::create(path::state(topic, *index), node::write(&change.new.node()));
             match self.fence.write(&self.zk, vec![state]).await {

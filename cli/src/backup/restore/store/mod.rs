@@ -116,7 +116,7 @@ fn check_standalone(config: &BrokerConfig) -> Result<()> {
     let is_claimed = CONTROL_PLANES.iter().any(|plane| plane.claims.is_some_and(|claims| claims(config)));
     let mode = config.cluster.mode.as_str();
     let is_standalone = thalweg_standalone::SELECTOR.modes.contains(&mode)
-        || mode == AUTO_MODE && config.cluster.zookeeper_connect.is_none();
+        || mode == AUTO_MODE && !config.cluster.names_store();
     if is_standalone && !is_claimed {
         return Ok(());
     }

@@ -9,7 +9,7 @@ const PRIVATE: [&str; 3] = ["/config/users", "/config/brokers", "/delegation_tok
 /// The path of legacy ZooKeeper consumers, which write there themselves.
 const OPEN: &str = "/consumers";
 
-pub(super) fn protected(path: &str) -> Access {
+pub(crate) fn protected(path: &str) -> Access {
     if path == OPEN {
         Access::Everybody
     } else if PRIVATE.iter().any(|private| path.starts_with(private)) {
@@ -19,6 +19,6 @@ pub(super) fn protected(path: &str) -> Access {
     }
 }
 
-pub(super) fn open(_path: &str) -> Access {
+pub(crate) fn open(_path: &str) -> Access {
     Access::Everybody
 }

@@ -1,0 +1,39 @@
+//! The limits and timeouts of the etcd client.
+
+use std::time::Duration;
+
+/// The most compares, and the most operations, of a transaction (the default of etcd's `--max-txn-ops`).
+pub(crate) const TXN_OPS_MAX: usize = 128;
+
+/// A set takes one compare, and a creation or deletion at most two. The rest is for the session key and the callers' checks.
+pub(crate) const SETS_AT_ONCE: usize = 120;
+pub(crate) const NODES_AT_ONCE: usize = 60;
+const _: () = assert!(SETS_AT_ONCE + 6 <= TXN_OPS_MAX && 2 * NODES_AT_ONCE + 2 <= TXN_OPS_MAX);
+
+/// The most bytes of node data in a transaction. With its keys, it stays below the default `--max-request-bytes` of 1.5 MiB.
+pub(crate) const TXN_DATA_BYTES_MAX: usize = 1200 << 10;
+
+/// A transaction with more compares asks which one has failed only after a failure, because asking adds half to its cost.
+pub(crate) const EXPLAINED_COMPARES_MAX: usize = 8;
+
+/// The most keys of one range response. The gateway of etcd 3.4 refuses a response of more than 4 MiB.
+pub(crate) const PAGE_KEYS: usize = 4000;
+
+/// The most bytes of an HTTP response's head, and of a body or a line of a stream.
+pub(crate) const HEAD_BYTES_MAX: usize = 16 << 10;
+pub(crate) const BODY_BYTES_MAX: usize = 256 << 20;
+
+/// The most characters of etcd's error message that are shown.
+pub(crate) const MESSAGE_CHARS_MAX: usize = 300;
+
+/// The timeout of a read or write. etcd gives up after 7 s.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The longest backoff after a round over the members, and between writes while the database is full.
+pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(1);
+
+/// The interval between two log lines about the same failure.
+pub(crate) const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// After this long without a watch event, a session causes one. A watch that stays silent as long again is broken.
+pub(crate) const WATCH_PROBE_AFTER: Duration = Duration::from_secs(30);

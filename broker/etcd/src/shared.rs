@@ -1,0 +1,129 @@
+//! The state that a session's callers and its connections share.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Deref;
+use std::time::Duration;
+
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::reactor::sync::{Notify, OneshotSender};
+use thalweg_node_store::{MultiFailure, Op, OpReply, SessionState, Stat, StoreError};
+
+use crate::bounds::LOG_REPEAT_INTERVAL;
+use crate::error::Failure;
+use crate::gateway::Endpoints;
+use crate::key::Keys;
+use crate::rewind::Seen;
+use crate::watches::{Aspect, Watches};
+
+pub(crate) type Written = Result<Vec<OpReply>, MultiFailure>;
+
+/// A queued call. Dropping it fails it with a connection loss.
+pub(crate) enum Call {
+    Read(Read),
+    Write(Vec<Op>, OneshotSender<Written>),
+    Close(OneshotSender<Result<(), StoreError>>),
+}
+
+pub(crate) struct Read {
+    pub path: String,
+    pub aspect: Aspect,
+    pub is_watched: bool,
+    pub response: OneshotSender<Result<Option<Found>, StoreError>>,
+}
+
+/// A node. It has its children if the read asked for them.
+pub(crate) struct Found {
+    pub data: Vec<u8>,
+    pub stat: Stat,
+    pub children: Vec<String>,
+}
+
+pub(crate) struct Shared {
+    state: SessionState,
+    pub endpoints: Endpoints,
+    pub waiting: RefCell<VecDeque<Call>>,
+    pub call_added: Notify,
+    /// When the last successful keep-alive was sent.
+    pub renewed_at: Cell<Monotonic>,
+    /// The version of the session key, which every write compares.
+    pub session_version: Cell<i64>,
+    /// A write was sent with `session_version`, and may still be applied.
+    pub is_write_in_doubt: Cell<bool>,
+    pub watches: RefCell<Watches>,
+    /// The revision up to which changes have fired their watches.
+    pub watched_revision: Cell<i64>,
+    pub watch_heard_at: Cell<Monotonic>,
+    pub seen: Seen,
+    /// When each event code was last logged.
+    logged_at: RefCell<BTreeMap<&'static str, Monotonic>>,
+}
+
+impl Deref for Shared {
+    type Target = SessionState;
+
+    fn deref(&self) -> &SessionState {
+        &self.state
+    }
+}
+
+impl Shared {
+    pub(crate) fn new(state: SessionState, endpoints: Endpoints) -> Shared {
+        let now = state.io.now();
+        Shared {
+            state,
+            endpoints,
+            waiting: RefCell::default(),
+            call_added: Notify::new(),
+            renewed_at: Cell::new(now),
+            session_version: Cell::new(0),
+            is_write_in_doubt: Cell::new(false),
+            watches: RefCell::default(),
+            watched_revision: Cell::new(0),
+            watch_heard_at: Cell::new(now),
+            seen: Seen::default(),
+            logged_at: RefCell::default(),
+        }
+    }
+
+    pub(crate) fn keys(&self) -> Keys<'_> {
+        Keys(&self.endpoints.config.prefix)
+    }
+
+    /// The session's lease, or 0.
+    pub(crate) fn lease(&self) -> i64 {
+        self.credentials.borrow().id
+    }
+
+    /// The interval and the timeout of keep-alives. A third of the TTL remains to reach another member.
+    pub(crate) fn renewal_interval(&self) -> Duration {
+        self.negotiated_timeout.get() / 3
+    }
+
+    pub(crate) fn fail_waiting(&self, error: StoreError) {
+        for call in self.waiting.take() {
+            match call {
+                Call::Read(read) => read.response.send(Err(error)),
+                Call::Write(_, response) => response.send(Err(error.into())),
+                Call::Close(response) => response.send(Err(error)),
+            }
+        }
+    }
+
+    /// Records a failure at this member or these endpoints, and logs it unless its kind was logged recently.
+    pub(crate) fn report(&self, at: &dyn std::fmt::Display, failure: &Failure) {
+        self.last_failure.replace(Some(format!("{at}: {failure}")));
+        let (event, now, mut logged_at) = (failure.event(), self.io.now(), self.logged_at.borrow_mut());
+        if logged_at.get(event).is_some_and(|at| now.since(*at) < LOG_REPEAT_INTERVAL) {
+            return;
+        }
+        logged_at.insert(event, now);
+        match failure {
+            Failure::Unavailable(_) => tracing::warn!(
+                event = event,
+                "Failed to connect to etcd at {at}: {failure}. Retrying. Check the scheme, host and port in etcd.endpoints, and that etcd has a quorum."
+            ),
+            _ => tracing::error!(event = event, "Cannot use etcd at {at}: {failure}"),
+        }
+    }
+}

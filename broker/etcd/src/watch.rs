@@ -1,0 +1,76 @@
+//! Follows all changes below the prefix, and fires the session's watches.
+
+use std::convert::Infallible;
+
+use thalweg_node_store::Change;
+
+use crate::bounds::WATCH_PROBE_AFTER;
+use crate::error::Failure;
+use crate::gateway::{Gateway, within};
+use crate::message::{self, Watch, WatchEvent};
+use crate::shared::Shared;
+
+/// The watched revision after changes were missed. A watch from it starts at the present.
+const PRESENT: i64 = 0;
+
+pub(crate) async fn run(shared: &Shared, mut gateway: Gateway<'_>) -> Result<Infallible, Failure> {
+    loop {
+        match follow(shared, &mut gateway).await {
+            Ok(()) => {}
+            // The changes since the last event do not fit into one response.
+            Err(Failure::TooLarge(_)) => shared.watched_revision.set(PRESENT),
+            Err(failure) => return Err(failure),
+        }
+        // The token may have expired while the stream was open.
+        gateway.log_in().await?;
+    }
+}
+
+/// Reads one stream, until another one is needed.
+async fn follow(shared: &Shared, gateway: &mut Gateway<'_>) -> Result<(), Failure> {
+    // Not from the revision after it: etcd has dropped deletions in the very revision that it compacted (etcd#18089).
+    let from = format!(r#","start_revision":"{}""#, shared.watched_revision.get());
+    let request = format!(r#"{{"create_request":{}}}"#, shared.keys().all().with(&from));
+    let mut stream = within(&shared.io, gateway.timeout, gateway.open("watch", &request)).await?;
+    while let Ok(line) = shared.io.timeout(2 * WATCH_PROBE_AFTER, stream.next_line()).await {
+        let response: Watch = message::decode_streamed(&line?)?;
+        if response.compact_revision > 0 {
+            tracing::info!(
+                event = "etcd_watch_compacted",
+                "etcd has compacted changes that this broker has not seen. Reading the metadata again."
+            );
+            shared.watched_revision.set(PRESENT);
+            break;
+        }
+        if response.canceled {
+            return Err(Failure::of_message(&format!("the watch was canceled: {}", response.cancel_reason)));
+        }
+        deliver(shared, &response);
+    }
+    Ok(())
+}
+
+fn deliver(shared: &Shared, response: &Watch) {
+    let (keys, delivered) = (shared.keys(), shared.watched_revision.get());
+    shared.watch_heard_at.set(shared.io.now());
+    if delivered == PRESENT {
+        shared.watched_revision.set(response.header.revision);
+        shared.watches.take().fire_all().for_each(|event| shared.emit(event));
+    }
+    // The events of one revision are in one response.
+    for WatchEvent { kv } in response.events.iter().filter(|event| event.kv.mod_revision > delivered) {
+        shared.watched_revision.set(kv.mod_revision);
+        let Some(path) = keys.path(&kv.key) else {
+            let is_counter = kv.key == keys.write_counter().as_bytes();
+            shared.seen.note(kv.mod_revision, if is_counter { kv.version } else { 0 });
+            continue;
+        };
+        shared.seen.note(kv.mod_revision, 0);
+        let change = match kv.version {
+            0 => Change::Deleted,
+            1 => Change::Created,
+            _ => Change::Data,
+        };
+        shared.watches.borrow_mut().fire(&path, change).for_each(|event| shared.emit(event));
+    }
+}
