@@ -44,10 +44,10 @@ class Keys:
             must("keytool", "-importcert", "-noprompt", "-alias", "authority", "-file", home / "ca.pem", "-storetype", kind,
                  "-keystore", home / f"trust.{kind.lower()}", "-storepass", STORE)
 
-    def sign(self, name: str, subject: str) -> None:
+    def sign(self, name: str, subject: str, attribute: str = "CN") -> None:
         request, extensions = self.home / f"{name}.csr", self.home / "extensions"
         extensions.write_text("subjectAltName=IP:127.0.0.1,DNS:localhost\n", encoding="utf-8")
-        must("openssl", "req", "-newkey", "rsa:2048", "-nodes", "-subj", f"/CN={subject}", "-keyout", self.home / f"{name}.key",
-             "-out", request)
+        must("openssl", "req", "-newkey", "rsa:2048", "-nodes", "-subj", f"/{attribute}={subject}",
+             "-keyout", self.home / f"{name}.key", "-out", request)
         must("openssl", "x509", "-req", "-days", "2", "-in", request, "-CA", self.home / "ca.pem", "-CAkey", self.home / "ca.key",
              "-CAcreateserial", "-extfile", extensions, "-out", self.home / f"{name}.pem")
