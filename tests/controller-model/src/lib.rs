@@ -1,4 +1,5 @@
-//! A model of a quorum of Kafka 4.4.0 controllers, for tests. No shipped program links it.
+//! Models of control planes, for tests. No shipped program links them. `etcd` models etcd, and `node_store` lets a test use that or the
+//! simulated ZooKeeper. The other modules are a quorum of Kafka 4.4.0 controllers:
 //!
 //! ```text
 //! server (simulated sockets, faults) -> quorum (leader, commits) -> raft (Fetch, snapshots) -> log
@@ -16,7 +17,9 @@
 mod conformance;
 mod controller;
 mod dispatch;
+mod etcd;
 mod log;
+mod node_store;
 mod quorum;
 mod raft;
 mod server;
@@ -24,6 +27,8 @@ mod settings;
 mod state;
 mod wire;
 
+pub use etcd::{EtcdFault, EtcdSnapshot, SimulatedEtcd, Space};
+pub use node_store::SimulatedNodeStore;
 pub use server::{Failover, SimulatedQuorum};
 pub use settings::{CLUSTER_ID, Settings};
 pub use state::{Partition, State, Topic};

@@ -20,34 +20,35 @@ const PASSING_SEEDS: u64 = 2;
 const FAILING_SEEDS_MAX: u64 = 20;
 
 /// A fault that the checks must find.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Canary {
     Disabled(Rule),
     /// The store acknowledges the records of a segment and drops them, as if a broker deleted segments before their upload.
     StoreLosesWrites,
+    /// etcd executes a late write without its compare of the session key, as if a broker did not fence it.
+    LateWriteUnfenced,
 }
 
 thread_local! {
-    static STORE_LOSES_WRITES: Cell<bool> = const { Cell::new(false) };
+    static ACTIVE: Cell<Option<Canary>> = const { Cell::new(None) };
 }
 
 impl Canary {
-    pub const fn disabling(rule: Option<Rule>) -> Option<Canary> {
-        match rule {
-            Some(rule) => Some(Canary::Disabled(rule)),
-            None => None,
-        }
-    }
-
     pub fn activate(self) {
-        match self {
-            Canary::Disabled(rule) => rule.activate(),
-            Canary::StoreLosesWrites => STORE_LOSES_WRITES.set(true),
+        ACTIVE.set(Some(self));
+        if let Canary::Disabled(rule) = self {
+            rule.activate();
         }
     }
 
-    pub fn store_loses_writes() -> bool {
-        STORE_LOSES_WRITES.get()
+    pub fn is_active(self) -> bool {
+        ACTIVE.get() == Some(self)
+    }
+}
+
+impl From<Rule> for Canary {
+    fn from(rule: Rule) -> Canary {
+        Canary::Disabled(rule)
     }
 }
 
@@ -55,20 +56,20 @@ impl fmt::Display for Canary {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Canary::Disabled(rule) => write!(out, "{rule:?}"),
-            Canary::StoreLosesWrites => out.write_str("StoreLosesWrites"),
+            of_model => write!(out, "{of_model:?}"),
         }
     }
 }
 
 pub fn parse(name: &str) -> Result<Canary, String> {
-    let all = || scenario::ALL.iter().filter_map(|scenario| scenario.canary);
+    let all = || scenario::all().filter_map(|scenario| scenario.canary);
     let names = || Vec::from_iter(BTreeSet::from_iter(all().map(|canary| canary.to_string()))).join(", ");
     all().find(|canary| canary.to_string() == name).ok_or_else(|| format!("the canaries are {}", names()))
 }
 
 pub fn report(control_plane: Option<ControlPlane>, jobs: usize) -> ExitCode {
     let is_wanted = |scenario: &&Scenario| control_plane.is_none_or(|plane| plane == scenario.control_plane);
-    let scenarios: Vec<_> = scenario::ALL.iter().filter(is_wanted).collect();
+    let scenarios: Vec<_> = scenario::all().filter(is_wanted).collect();
     let (next, failed) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let work = || {
         while let Some(scenario) = scenarios.get(next.fetch_add(1, Ordering::Relaxed)) {

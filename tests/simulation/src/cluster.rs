@@ -9,15 +9,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thalweg_controller_model::SimulatedQuorum;
+use thalweg_controller_model::{EtcdSnapshot, SimulatedEtcd, SimulatedQuorum};
 use thalweg_engine::io::sim::{Prng, SimOptions, SimWorld};
 use thalweg_engine::io::{Driver, Monotonic};
 use thalweg_engine::log::{Isolation, Log};
 use thalweg_engine::reactor::Io;
-use thalweg_zookeeper::testing::{SessionStore, SimulatedZooKeeper};
+use thalweg_zookeeper::testing::SessionStore;
 
 use crate::check;
-use crate::control::{Control, Observer, Znodes};
+use crate::control::{Control, Nodes, Observer};
 use crate::history::{History, Partition};
 use crate::machine::{BrokerProcess, Exit, Host, Network, Process};
 use crate::plan::{Plan, disk_options};
@@ -191,13 +191,20 @@ impl Cluster {
         &self.control
     }
 
-    pub fn zookeeper(&self) -> &Rc<SimulatedZooKeeper> {
-        let Control::ZooKeeper(zookeeper) = self.control() else { panic!("this cluster has no ZooKeeper") };
-        zookeeper
+    pub fn nodes(&self) -> Nodes {
+        self.control().nodes()
     }
 
-    pub fn znodes(&self) -> Znodes {
-        Znodes(Rc::clone(self.zookeeper()))
+    pub fn etcd(&self) -> &SimulatedEtcd {
+        let Control::Etcd(etcd) = self.control() else { panic!("this cluster has no etcd") };
+        etcd
+    }
+
+    /// Restarts etcd from a snapshot, whose partition states the checks then go by.
+    pub fn restore_etcd(&self, snapshot: EtcdSnapshot) {
+        tracing::warn!("etcd is restored from a snapshot");
+        self.etcd().restore(snapshot);
+        self.observer.restart(self);
     }
 
     pub fn quorum(&self) -> &SimulatedQuorum {

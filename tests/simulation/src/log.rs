@@ -33,6 +33,7 @@ impl FormatTime for VirtualTime {
         match host {
             Host::ZOOKEEPER => write!(line, "zookeeper"),
             host if Host::CONTROLLERS.contains(&host) => write!(line, "quorum   "),
+            host if Host::ETCD.contains(&host) => write!(line, "etcd     "),
             Host::CLIENTS => write!(line, "test     "),
             Host(id) => write!(line, "broker {id} "),
         }

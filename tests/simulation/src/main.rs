@@ -70,7 +70,7 @@ struct Arguments {
     /// With --seed: runs this scripted scenario instead of random faults
     #[arg(long, requires = "seed", value_parser = scenario::find)]
     scenario: Option<&'static scenario::Scenario>,
-    /// Runs on this control plane only [default: KRaft for odd seeds, and ZooKeeper for even ones]
+    /// Runs on this control plane only [default: KRaft for odd seeds, ZooKeeper for multiples of 4, and etcd for the rest]
     #[arg(long, conflicts_with = "scenario")]
     control_plane: Option<ControlPlane>,
     /// Runs with tiered storage, under KRaft [default: KRaft seeds that are multiples of 3]

@@ -27,17 +27,17 @@ pub fn stall_commits(cluster: &Cluster, broker: i32) {
 
 /// Fences the controller, and keeps another one from being elected.
 pub fn suspend_controller(cluster: &Cluster) {
-    let Some(epoch) = cluster.znodes().controller_epoch() else { return };
+    let Some(epoch) = cluster.nodes().controller_epoch() else { return };
     let nobody = ControllerNode { version: 1, brokerid: NOBODY, timestamp: "0".to_owned() };
-    let mut ops = Vec::from_iter(cluster.znodes().controller().map(|_| Op::delete(path::CONTROLLER)));
+    let mut ops = Vec::from_iter(cluster.nodes().controller().map(|_| Op::delete(path::CONTROLLER)));
     ops.push(Op::create(path::CONTROLLER, node::write(&nobody)));
     ops.push(Op::set(path::CONTROLLER_EPOCH, (epoch + 1).to_string(), -1));
-    cluster.zookeeper().change(&ops);
+    cluster.nodes().change(&ops);
 }
 
 pub fn resume_controller(cluster: &Cluster) {
-    if cluster.znodes().controller() == Some(NOBODY) {
-        cluster.zookeeper().change(&[Op::delete(path::CONTROLLER)]);
+    if cluster.nodes().controller() == Some(NOBODY) {
+        cluster.nodes().change(&[Op::delete(path::CONTROLLER)]);
     }
 }
 
@@ -68,7 +68,7 @@ fn crash_and_start(cluster: &Cluster, broker: i32) -> Option<i64> {
 pub async fn hide(cluster: &Cluster, broker: i32, before: Option<i64>) {
     let has_registered = || cluster.observer.registration(broker) > before;
     let is_back = cluster.within_ms(REGISTRATION_TIME_MAX_MS, has_registered).await;
-    let Some(before) = before.filter(|_| is_back && cluster.znodes().controller() == Some(NOBODY)) else {
+    let Some(before) = before.filter(|_| is_back && cluster.nodes().controller() == Some(NOBODY)) else {
         return;
     };
     for (partition, _) in cluster.observer.states().iter().filter(|(_, state)| state.leader == broker) {
@@ -80,15 +80,13 @@ pub async fn hide(cluster: &Cluster, broker: i32, before: Option<i64>) {
 /// hide an earlier restart or another replica's. `before` is the leader's previous registration.
 fn rewrite_state(cluster: &Cluster, partition: &Partition, before: i64) {
     let path = format!("/brokers/topics/{}/partitions/{}/state", partition.topic, partition.partition);
-    let (state, written): (StateNode, i64) = {
-        let tree = cluster.zookeeper().tree.borrow();
-        let (data, stat) = tree.get(&path).expect("an observed state has a node");
-        (node::read(&path, data).expect("a state node"), stat.mzxid)
-    };
+    let nodes = cluster.nodes();
+    let (data, stat) = nodes.data(&path).zip(nodes.stat(&path)).expect("an observed state has a node");
+    let state: StateNode = node::read(&path, &data).expect("a state node");
     let followers = cluster.observer.replicas(partition).into_iter().filter(|id| *id != state.leader);
     let latest = followers.filter_map(|id| cluster.observer.registration(id)).fold(before, i64::max);
-    if latest <= state.thalweg_broker_epoch.unwrap_or(written) {
+    if latest <= state.thalweg_broker_epoch.unwrap_or(stat.mzxid) {
         let by_kafka = StateNode { thalweg_broker_epoch: None, ..state };
-        cluster.zookeeper().change(&[Op::set(path, node::write(&by_kafka), -1)]);
+        cluster.nodes().change(&[Op::set(path, node::write(&by_kafka), -1)]);
     }
 }

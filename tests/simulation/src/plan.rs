@@ -18,12 +18,17 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum ControlPlane {
     Zookeeper,
+    Etcd,
     Kraft,
 }
 
 impl ControlPlane {
     pub fn of_seed(seed: u64) -> ControlPlane {
-        if seed.is_multiple_of(2) { ControlPlane::Zookeeper } else { ControlPlane::Kraft }
+        match seed % 4 {
+            0 => ControlPlane::Zookeeper,
+            2 => ControlPlane::Etcd,
+            _ => ControlPlane::Kraft,
+        }
     }
 }
 
@@ -60,8 +65,8 @@ impl Selection {
 
     pub fn first_of_each_kind(self, seeds: Range<u64>) -> Vec<u64> {
         let is_first = |seed: &u64| (seeds.start..*seed).all(|other| self.kind(other) != self.kind(*seed));
-        // The kinds repeat after six seeds.
-        seeds.clone().take(6).filter(is_first).collect()
+        // The kinds repeat after twelve seeds.
+        seeds.clone().take(12).filter(is_first).collect()
     }
 }
 
@@ -80,7 +85,8 @@ pub struct Tiering {
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub seed: u64,
-    /// The settings of the KRaft controllers; `None` for ZooKeeper.
+    pub control_plane: ControlPlane,
+    /// The settings of the KRaft controllers, if it has them.
     pub quorum: Option<QuorumSettings>,
     pub brokers: i32,
     pub shards: u16,
@@ -155,6 +161,7 @@ impl Plan {
     pub fn calm(seed: u64, control_plane: ControlPlane) -> Plan {
         Plan {
             seed,
+            control_plane,
             quorum: (control_plane == ControlPlane::Kraft).then(|| quorum(seed)),
             brokers: 3,
             shards: 1 + (seed % 2) as u16,
@@ -201,8 +208,15 @@ impl Plan {
         if loses_records {
             faults.extend([Fault::PowerLoss, Fault::PowerLossEverywhere]);
         }
+        if control_plane == ControlPlane::Etcd {
+            // From another generator, so that the rest of the plan is the same as with ZooKeeper.
+            let mut prng = Prng::new(seed).fork().fork();
+            faults.extend(Fault::OF_ETCD.into_iter().filter(|_| prng.chance(share)));
+            faults.push(prng.pick(&Fault::OF_ETCD));
+        }
         Plan {
             seed,
+            control_plane,
             brokers: prng.pick(&[3, 3, 3, 4, 5]),
             shards: prng.pick(&[1, 1, 2]),
             log_dirs: prng.pick(&[1, 1, 1, 2]),
@@ -276,12 +290,12 @@ impl Plan {
         own.iter().copied().chain(tiered.flatten()).collect()
     }
 
-    pub fn control_plane(&self) -> ControlPlane {
-        if self.quorum.is_some() { ControlPlane::Kraft } else { ControlPlane::Zookeeper }
-    }
-
     pub fn control_hosts(&self) -> &'static [Host] {
-        if self.quorum.is_some() { &Host::CONTROLLERS } else { &[Host::ZOOKEEPER] }
+        match self.control_plane {
+            ControlPlane::Zookeeper => &[Host::ZOOKEEPER],
+            ControlPlane::Etcd => &Host::ETCD,
+            ControlPlane::Kraft => &Host::CONTROLLERS,
+        }
     }
 
     pub fn has_elr(&self) -> bool {
@@ -313,19 +327,22 @@ impl Plan {
 
     fn membership(&self, id: i32) -> Vec<(&'static str, String)> {
         let session_ms = SESSION_TIMEOUT.as_millis().to_string();
+        let servers =
+            Vec::from_iter(self.control_hosts().iter().map(|host| host.address().to_string())).join(",");
         let Some(quorum) = &self.quorum else {
+            let (servers_key, session_key) = match self.control_plane {
+                ControlPlane::Etcd => ("etcd.endpoints", "etcd.session.timeout.ms"),
+                _ => ("zookeeper.connect", "zookeeper.session.timeout.ms"),
+            };
             return vec![
-                ("cluster.mode", "zookeeper".to_owned()),
+                ("cluster.mode", self.control_plane.to_string()),
                 ("broker.id", id.to_string()),
-                ("zookeeper.connect", Host::ZOOKEEPER.address().to_string()),
-                ("zookeeper.session.timeout.ms", session_ms),
+                (servers_key, servers),
+                (session_key, session_ms),
             ];
         };
         let controllers = match id % 2 {
-            0 => (
-                "controller.quorum.bootstrap.servers",
-                Host::CONTROLLERS.map(|host| host.address().to_string()).join(","),
-            ),
+            0 => ("controller.quorum.bootstrap.servers", servers),
             _ => ("controller.quorum.voters", quorum.voters_property()),
         };
         vec![

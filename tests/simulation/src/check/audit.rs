@@ -15,7 +15,7 @@ const IDLE_TIME_MS: u64 = 3_000;
 const IDLE_ATTEMPTS_MAX: usize = 5;
 
 /// The request rate limits of an idle cluster. A shard has up to three connections to each leader, each with
-/// two long polls a second. The second number is for ZooKeeper.
+/// two long polls a second. The second number is for ZooKeeper or etcd.
 const IDLE_REQUESTS_PER_SECOND_MAX: (u64, u64) = (6, 4);
 
 /// Under KRaft there are two NoOps a second, and each takes one fetch for the record and one for the high

@@ -42,7 +42,7 @@ impl Client {
             cluster.random(|prng| prng.shuffle(&mut live));
             live.pop()
         } else {
-            cluster.znodes().controller()
+            cluster.nodes().controller()
         };
         controller.ok_or(ResponseError::NotController)
     }

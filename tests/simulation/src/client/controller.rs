@@ -11,13 +11,13 @@ use thalweg_protocol::control::{
 use super::{Client, Reply, framed};
 
 impl Client {
-    /// Sends a broker the state in ZooKeeper of the topic of `log`. All of the topic's partitions must be
+    /// Sends a broker the stored state of the topic of `log`. All of the topic's partitions must be
     /// only on that broker.
     pub async fn announce_topic(&mut self, broker: i32, log: &Log) -> Reply<()> {
         let (observer, name, id) = (&self.cluster.observer, log.name().topic.clone(), log.id().topic);
-        let znodes = self.cluster.znodes();
+        let nodes = self.cluster.nodes();
         let (controller_id, controller_epoch) =
-            znodes.controller().zip(znodes.controller_epoch()).ok_or(ResponseError::NotController)?;
+            nodes.controller().zip(nodes.controller_epoch()).ok_or(ResponseError::NotController)?;
         let states = observer.states().into_iter().filter(|(partition, _)| partition.topic == name);
         let roles: Vec<_> = states
             .map(|(partition, state)| LeaderAndIsrPartition {

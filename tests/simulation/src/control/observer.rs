@@ -88,6 +88,13 @@ impl Observer {
         self.states.replace(states);
     }
 
+    /// Starts again from the stored states, whose epochs may have gone back.
+    pub fn restart(&self, cluster: &Cluster) {
+        self.seen_version.take();
+        self.states.take();
+        self.observe(cluster);
+    }
+
     fn follow(&self, cluster: &Cluster, partition: &Partition, before: Option<&State>) -> State {
         let mut state = self.read_state(partition);
         state.replicas = self.replicas(partition);

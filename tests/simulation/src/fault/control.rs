@@ -12,8 +12,9 @@ use crate::missed_restart;
 impl Schedule {
     pub(super) fn expire_session(&self, victim: i32) {
         match self.cluster.control() {
-            Control::ZooKeeper(zookeeper) => {
-                self.cluster.znodes().session(victim).into_iter().for_each(|id| zookeeper.end_session(id));
+            Control::ZooKeeper(_) | Control::Etcd(_) => {
+                let nodes = self.cluster.nodes();
+                nodes.session(victim).into_iter().for_each(|id| nodes.end_session(id));
             }
             Control::KRaft(quorum) => quorum.expire_session(victim),
         }
@@ -21,7 +22,7 @@ impl Schedule {
 
     pub(super) async fn drop_connections(&self) {
         let set_loss = |probability| match self.cluster.control() {
-            Control::ZooKeeper(zookeeper) => zookeeper.loss.set(probability),
+            Control::ZooKeeper(_) | Control::Etcd(_) => self.cluster.nodes().set_loss(probability),
             // Use a higher probability, because a broker sends far fewer requests to controllers than to ZooKeeper.
             Control::KRaft(quorum) => quorum.loss.set(4.0 * probability),
         };
@@ -37,7 +38,7 @@ impl Schedule {
             self.restart_behind(victim, &[]).await;
             return cluster.quorum().resume_commits();
         }
-        let controller = cluster.znodes().controller().filter(|id| *id != victim).map(Host::broker);
+        let controller = cluster.nodes().controller().filter(|id| *id != victim).map(Host::broker);
         self.restart_behind(victim, controller.map(|from| (from, Host::broker(victim))).as_slice()).await;
     }
 

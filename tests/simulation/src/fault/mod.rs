@@ -1,6 +1,7 @@
 //! Faults, and their schedule. Each fault repairs what it broke, as an operator would, and up to two overlap.
 
 mod control;
+mod etcd;
 mod stale_elr;
 mod store;
 
@@ -30,7 +31,7 @@ const REJOIN_TIME_MAX_MS: u64 = 120_000;
 /// Long enough for a session to expire, and for the controller to act on it.
 const FAILOVER_TIME_MS: u64 = 4_000;
 
-/// The id that represents the controllers in the set of victims.
+/// The id that represents the controllers or etcd in the set of victims.
 const QUORUM: i32 = 0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +49,7 @@ pub enum Fault {
     DiskSlow,
     SessionExpired,
     ControlPlaneUnreachable,
-    /// A broker restarts while it cannot reach ZooKeeper or the controllers.
+    /// A broker restarts while it cannot reach the control plane.
     ControlPlaneLate,
     ControlPlaneDropsConnections,
     OneWayPartition,
@@ -66,6 +67,14 @@ pub enum Fault {
     /// A broker sends heartbeats and ISR changes, but receives no metadata records.
     MetadataLogLate,
     MetadataLogCompacted,
+    /// Writes time out, and are executed later.
+    EtcdWritesLate,
+    EtcdMemberFrozen,
+    EtcdQuorumLost,
+    EtcdEventsLate,
+    EtcdCompacted,
+    EtcdLeasesExpired,
+    EtcdFull,
 }
 
 impl Fault {
@@ -99,6 +108,17 @@ impl Fault {
         Fault::ControllerResponsesLate,
         Fault::MetadataLogLate,
         Fault::MetadataLogCompacted,
+    ];
+
+    /// The additional faults of a cluster on etcd.
+    pub const OF_ETCD: [Fault; 7] = [
+        Fault::EtcdWritesLate,
+        Fault::EtcdMemberFrozen,
+        Fault::EtcdQuorumLost,
+        Fault::EtcdEventsLate,
+        Fault::EtcdCompacted,
+        Fault::EtcdLeasesExpired,
+        Fault::EtcdFull,
     ];
 
     pub fn affects_disk(self) -> bool {
@@ -166,7 +186,9 @@ impl Schedule {
                 (cluster.random(|prng| prng.pick(&cluster.plan.faults)), cluster.any_broker());
             let victims = match fault {
                 Fault::PowerLossEverywhere => cluster.brokers().collect(),
-                Fault::ControllerFailover => BTreeSet::from([QUORUM]),
+                Fault::ControllerFailover | Fault::EtcdWritesLate | Fault::EtcdFull => {
+                    BTreeSet::from([QUORUM])
+                }
                 _ => BTreeSet::from([victim]),
             };
             if !self.victims.borrow().is_disjoint(&victims)
@@ -269,6 +291,13 @@ impl Schedule {
             Fault::ControllerResponsesLate => return self.delay_responses().await,
             Fault::MetadataLogLate => return self.withhold_metadata_log(victim).await,
             Fault::MetadataLogCompacted => return self.compact_metadata_log(victim).await,
+            Fault::EtcdWritesLate => return self.delay_writes().await,
+            Fault::EtcdMemberFrozen => return self.freeze_member().await,
+            Fault::EtcdQuorumLost => return self.lose_quorum().await,
+            Fault::EtcdEventsLate => return self.withhold_events(victim).await,
+            Fault::EtcdCompacted => return self.compact_history(victim).await,
+            Fault::EtcdLeasesExpired => self.expire_all_leases().await,
+            Fault::EtcdFull => return self.fill_quota().await,
         }
         self.wait().await;
     }

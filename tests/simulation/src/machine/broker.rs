@@ -68,7 +68,7 @@ impl BrokerProcess {
         let (config, _warnings) = resolve(properties, 2).expect("the simulation's settings are valid");
         for dir in config.log_dirs.iter().filter(|dir| disk.driver().list_dir(dir).is_err()) {
             disk.make_dirs(dir).expect("a log directory can be created");
-            if plan.control_plane() == ControlPlane::Kraft {
+            if plan.control_plane == ControlPlane::Kraft {
                 format(disk, dir, id);
             }
         }
@@ -80,8 +80,10 @@ impl BrokerProcess {
         };
         let identity =
             identity::read_with(&config, &config.log_dirs, read_file).expect("a broker keeps its identity");
-        let control_plane = match plan.control_plane() {
-            ControlPlane::Zookeeper => thalweg_zookeeper::testing::factory(&config, session),
+        let control_plane = match plan.control_plane {
+            ControlPlane::Zookeeper | ControlPlane::Etcd => {
+                thalweg_zookeeper::testing::factory(&config, session)
+            }
             ControlPlane::Kraft => thalweg_kraft::testing::factory(&config, &identity),
         };
         let stop = StopRequest::default();

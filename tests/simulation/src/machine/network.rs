@@ -31,6 +31,7 @@ impl Host {
     pub const CLIENTS: Host = Host(101);
     /// The controllers' hosts, whose numbers are also their node ids.
     pub const CONTROLLERS: [Host; 3] = [Host(110), Host(111), Host(112)];
+    pub const ETCD: [Host; 3] = [Host(120), Host(121), Host(122)];
 
     pub fn broker(id: i32) -> Host {
         Host(id as u8)
@@ -38,10 +39,12 @@ impl Host {
 
     /// The address on which the host's server listens.
     pub fn address(self) -> SocketAddr {
-        SocketAddr::from((
-            Ipv4Addr::new(127, 0, 0, self.0),
-            if self == Host::ZOOKEEPER { 2181 } else { 9092 },
-        ))
+        let port = match self {
+            Host::ZOOKEEPER => 2181,
+            _ if Host::ETCD.contains(&self) => 2379,
+            _ => 9092,
+        };
+        SocketAddr::from((Ipv4Addr::new(127, 0, 0, self.0), port))
     }
 
     fn at(address: SocketAddr) -> Host {
@@ -275,7 +278,7 @@ impl Network {
         self.fingerprint = (self.fingerprint ^ self.now.0 ^ count as u64).wrapping_mul(0x0100_0000_01B3);
         if endpoint.is_client && endpoint.host.is_broker() {
             self.broker_requests += 1;
-            if peer_host != Host::ZOOKEEPER {
+            if peer_host.is_broker() || Host::CONTROLLERS.contains(&peer_host) {
                 self.recent_requests.truncate(RECENT_REQUESTS_MAX - 1);
                 self.recent_requests.push_front((peer_host, data.clone()));
             }

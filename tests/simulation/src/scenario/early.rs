@@ -155,11 +155,13 @@ async fn crash_and_go_on(stage: &mut Stage, partition: &Partition) {
 /// Broker 3 becomes the controller again.
 async fn go_on(stage: &mut Stage, partition: &Partition) {
     let cluster = Rc::clone(&stage.cluster);
-    let to_zookeeper = [1, 2].map(|id| (Host::broker(id), Host::ZOOKEEPER));
-    to_zookeeper.iter().for_each(|(from, to)| cluster.network.borrow_mut().block(*from, *to));
+    let to_store = Vec::from_iter(
+        cluster.plan.control_hosts().iter().flat_map(|to| [1, 2].map(|id| (Host::broker(id), *to))),
+    );
+    to_store.iter().for_each(|(from, to)| cluster.network.borrow_mut().block(*from, *to));
     resume_controller(&cluster);
     cluster.sleep_ms(300).await;
-    to_zookeeper.iter().for_each(|(from, to)| cluster.network.borrow_mut().unblock(*from, *to));
+    to_store.iter().for_each(|(from, to)| cluster.network.borrow_mut().unblock(*from, *to));
     overwrite(stage, partition).await;
 }
 

@@ -4,6 +4,7 @@
 
 mod disk;
 mod early;
+mod etcd;
 mod group;
 mod kraft;
 mod late;
@@ -17,6 +18,7 @@ use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
+use std::sync::LazyLock;
 
 use kafka_protocol::error::ResponseError;
 use thalweg_engine::canary::Canary;
@@ -39,26 +41,27 @@ pub struct Scenario {
     script: fn(Stage) -> Pin<Box<dyn Future<Output = ()>>>,
 }
 
+/// Each group names the control planes that its scenarios run on. Those of the module `tiered` have tiered storage.
 macro_rules! scenarios {
-    ($($plane:ident { $($module:ident::$name:ident => $canary:expr,)* })* + Tiered { $($tiered:ident => $of_tiered:expr,)* }) => {
-        pub const ALL: &[Scenario] = &[$($(Scenario {
-            name: stringify!($name),
-            control_plane: ControlPlane::$plane,
-            is_tiered: false,
-            canary: canary::Canary::disabling($canary),
-            script: |stage| Box::pin($module::$name(stage)),
-        },)*)* $(Scenario {
-            name: stringify!($tiered),
-            control_plane: ControlPlane::Kraft,
-            is_tiered: true,
-            canary: $of_tiered,
-            script: |stage| Box::pin(tiered::$tiered(stage)),
-        },)*];
+    ($($($plane:ident),+ { $($module:ident::$name:ident => $(None)? $(Some($canary:expr))?,)* })*) => {
+        static ALL: LazyLock<Vec<Scenario>> = LazyLock::new(|| {
+            let mut all = Vec::new();
+            $(for &control_plane in &[$(ControlPlane::$plane),+] {
+                all.extend([$(Scenario {
+                    name: stringify!($name),
+                    control_plane,
+                    is_tiered: stringify!($module) == "tiered",
+                    canary: [$(canary::Canary::from($canary))?].first().copied(),
+                    script: |stage| Box::pin($module::$name(stage)),
+                },)*]);
+            })*
+            all
+        });
     };
 }
 
 scenarios! {
-    Zookeeper {
+    Zookeeper, Etcd {
         replication::a_former_leader_of_an_idle_partition_follows_again => Some(Canary::EmptyEpochKept),
         replication::an_empty_replica_joins_the_isr_only_by_its_own_fetch => Some(Canary::StaleProgressJoinsIsr),
         replication::retention_waits_for_the_topics_settings => Some(Canary::RetentionWithDefaults),
@@ -109,6 +112,15 @@ scenarios! {
         group::a_late_initialization_of_a_lost_connection_undoes_no_acceptance => Some(Canary::InitializationKeepsEpoch),
         group::a_new_leader_delivers_what_its_predecessor_has_left => Some(Canary::InFlightRecordsSkipped),
     }
+    Etcd {
+        etcd::a_late_write_does_not_bring_back_a_deleted_topic => Some(canary::Canary::LateWriteUnfenced),
+        etcd::a_controller_notices_a_death_that_was_compacted => None,
+        etcd::an_election_that_crosses_the_quota_is_announced_later => None,
+        etcd::leaders_serve_while_etcd_has_no_quorum => None,
+        etcd::an_emptied_etcd_gets_no_write => None,
+        etcd::a_restored_etcd_gets_no_write => None,
+        etcd::a_restored_etcd_with_a_bumped_revision_gets_no_write => None,
+    }
     Kraft {
         kraft::the_high_watermark_stands_still_below_the_minimum_isr => Some(Canary::HighWatermarkIgnoresMinIsr),
         kraft::a_proposed_member_counts_until_the_log_tells => Some(Canary::UnclearProposalForgotten),
@@ -147,10 +159,14 @@ scenarios! {
         transaction::a_loaded_decision_is_replicated_before_its_markers => Some(Canary::MarkersBeforeReplication),
         early::a_leader_that_registers_before_it_is_fenced_gives_up_its_epoch => Some(Canary::RestartedLeaderKeepsEpoch),
     }
-    + Tiered {
-        a_replica_that_restarts_from_the_store_serves_all_and_knows_duplicates => Some(canary::Canary::StoreLosesWrites),
-        a_topic_that_is_deleted_during_an_outage_leaves_no_objects => None,
+    Kraft {
+        tiered::a_replica_that_restarts_from_the_store_serves_all_and_knows_duplicates => Some(canary::Canary::StoreLosesWrites),
+        tiered::a_topic_that_is_deleted_during_an_outage_leaves_no_objects => None,
     }
+}
+
+pub fn all() -> impl Iterator<Item = &'static Scenario> {
+    ALL.iter()
 }
 
 pub fn find(name: &str) -> Result<&'static Scenario, String> {
@@ -160,15 +176,17 @@ pub fn find(name: &str) -> Result<&'static Scenario, String> {
         .ok_or_else(|| format!("the scenarios are {}", names()))
 }
 
-/// A scenario under KRaft controllers has the prefix `kraft/`.
+/// The name has the prefix `etcd/` or `kraft/`, or none for ZooKeeper.
 impl fmt::Display for Scenario {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let prefix = if self.control_plane == ControlPlane::Kraft { "kraft/" } else { "" };
-        write!(out, "{prefix}{}", self.name)
+        match self.control_plane {
+            ControlPlane::Zookeeper => out.write_str(self.name),
+            plane => write!(out, "{plane}/{}", self.name),
+        }
     }
 }
 
-/// Three running brokers. Broker 3 has the only replica of `__transaction_state`, and with ZooKeeper it is the controller.
+/// Three running brokers. Broker 3 has the only replica of `__transaction_state`, and without KRaft it is the controller.
 pub struct Stage {
     cluster: Rc<Cluster>,
     client: Client,

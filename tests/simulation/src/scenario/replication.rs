@@ -139,7 +139,7 @@ pub async fn deleted_records_stay_deleted_after_a_failover(mut stage: Stage) {
 }
 
 pub async fn an_old_deletion_mark_spares_a_new_topic(mut stage: Stage) {
-    stage.cluster.zookeeper().change(&[Op::create("/admin/delete_topics/new", "")]);
+    stage.cluster.nodes().change(&[Op::create("/admin/delete_topics/new", "")]);
     stage.cluster.sleep_ms(500).await;
     eventually(&mut stage.client, "CreateTopics", async |client| {
         client.create_topic("new", &[vec![1]], &[]).await

@@ -102,7 +102,7 @@ impl Bucket {
                 content = manifest.to_string().into();
             }
         }
-        if !(Canary::store_loses_writes() && key.ends_with(LOG)) {
+        if !(Canary::StoreLosesWrites.is_active() && key.ends_with(LOG)) {
             self.objects.insert(key.to_owned(), content);
         }
     }

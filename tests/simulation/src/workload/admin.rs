@@ -72,11 +72,11 @@ pub async fn create_and_delete_topics(workload: Rc<Workload>) {
         let existed = cluster.history.borrow_mut().topics.remove(&name);
         if existed.is_none()
             && cluster.plan.quorum.is_none()
-            && cluster.znodes().controller().is_some()
+            && cluster.nodes().controller().is_some()
             && cluster.random(|prng| prng.chance(0.1))
         {
             // Simulates a controller that crashed between removing a topic and removing its deletion marker.
-            cluster.zookeeper().change(&[Op::create(format!("/admin/delete_topics/{name}"), "")]);
+            cluster.nodes().change(&[Op::create(format!("/admin/delete_topics/{name}"), "")]);
             cluster.sleep_ms(500).await;
         }
         let deleted = DeletedTopic::before_deletion(cluster, &name).filter(|_| existed == Some(true));

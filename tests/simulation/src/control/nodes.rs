@@ -1,25 +1,30 @@
-//! The cluster state according to ZooKeeper's nodes.
+//! The cluster state according to the nodes in ZooKeeper or etcd.
 
 use std::collections::BTreeMap;
+use std::ops::Deref;
 use std::rc::Rc;
 
 use serde_json::Value;
-use thalweg_zookeeper::testing::SimulatedZooKeeper;
+use thalweg_controller_model::SimulatedNodeStore;
 use thalweg_zookeeper::testing::node::{StateNode, path};
 
 use super::observer::{Revision, State, View};
 use crate::history::Partition;
 
-/// A view of the cluster's nodes in the simulated ZooKeeper.
-pub struct Znodes(pub Rc<SimulatedZooKeeper>);
+/// A view of the cluster's nodes.
+pub struct Nodes(pub Rc<dyn SimulatedNodeStore>);
 
-impl Znodes {
-    fn json(&self, path: &str) -> Option<Value> {
-        serde_json::from_slice(self.0.tree.borrow().get(path)?.0).ok()
+impl Deref for Nodes {
+    type Target = dyn SimulatedNodeStore;
+
+    fn deref(&self) -> &Self::Target {
+        &*self.0
     }
+}
 
-    fn children(&self, path: &str) -> Vec<String> {
-        self.0.tree.borrow().children(path)
+impl Nodes {
+    fn json(&self, path: &str) -> Option<Value> {
+        serde_json::from_slice(&self.data(path)?).ok()
     }
 
     pub fn controller(&self) -> Option<i32> {
@@ -32,21 +37,20 @@ impl Znodes {
 
     /// The session that has registered a broker.
     pub fn session(&self, broker: i32) -> Option<i64> {
-        self.0.tree.borrow().get(&format!("/brokers/ids/{broker}")).map(|(_, stat)| stat.owner)
+        self.stat(&format!("/brokers/ids/{broker}")).map(|stat| stat.owner)
     }
 
     fn revision(&self, topic: &str, index: &str) -> Option<(Partition, Revision)> {
         let partition =
             Partition { topic: topic.to_owned(), partition: index.parse().expect("a partition number") };
-        let tree = self.0.tree.borrow();
-        let (_, stat) = tree.get(&path::state(topic, partition.partition))?;
+        let stat = self.stat(&path::state(topic, partition.partition))?;
         Some((partition, Revision { created: stat.czxid as u128, written: stat.mzxid }))
     }
 }
 
-impl View for Znodes {
+impl View for Nodes {
     fn version(&self) -> i64 {
-        self.0.tree.borrow().zxid
+        self.0.revision()
     }
 
     fn revisions(&self) -> Vec<(Partition, Revision)> {
@@ -85,7 +89,7 @@ impl View for Znodes {
     }
 
     fn registration(&self, broker: i32) -> Option<i64> {
-        self.0.tree.borrow().get(&format!("/brokers/ids/{broker}")).map(|(_, stat)| stat.czxid)
+        self.stat(&format!("/brokers/ids/{broker}")).map(|stat| stat.czxid)
     }
 
     fn is_live(&self, broker: i32) -> bool {

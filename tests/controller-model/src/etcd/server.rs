@@ -1,0 +1,260 @@
+//! etcd's members on a simulated network, and the faults that a test can inflict on them.
+
+use std::cell::{Cell, Ref, RefCell};
+use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
+use std::time::Duration;
+
+use thalweg_engine::io::ListenOptions;
+use thalweg_engine::reactor::Io;
+use thalweg_engine::reactor::sync::Notify;
+use thalweg_runtime::first_of;
+
+use super::api::{Error, NO_LEADER, TIMED_OUT};
+use super::http::{Connection, Post};
+use super::keyspace::{Keyspace, Space};
+use super::request::{Request, Watch};
+
+/// The interval at which etcd looks for expired leases.
+const TICK: Duration = Duration::from_millis(500);
+
+/// A fault that lasts until it is ended. Faults may overlap, also equal ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EtcdFault {
+    /// The member with this index sends nothing. Afterwards it executes what it has received, also on closed connections.
+    Frozen(usize),
+    /// The quorum is lost, and the members have not noticed it. Requests wait, and no lease expires.
+    CommitsStalled,
+    /// The members know that the quorum is lost. They fail the new requests and the watches that require a leader.
+    NoLeader,
+    /// This host's watches get no events.
+    EventsWithheld(IpAddr),
+}
+
+/// The result of `etcdctl snapshot save`. The default is an etcd that starts on empty disks.
+#[derive(Clone, Default)]
+pub struct EtcdSnapshot(Keyspace);
+
+impl EtcdSnapshot {
+    /// The effect of `--bump-revision` with `--mark-compacted`.
+    pub fn with_bumped_revision(mut self, by: i64) -> EtcdSnapshot {
+        self.0.revision += by;
+        self.0.compact(self.0.revision);
+        self
+    }
+}
+
+/// An etcd cluster on a simulated network.
+pub struct SimulatedEtcd {
+    io: Io,
+    keyspace: RefCell<Keyspace>,
+    faults: RefCell<Vec<EtcdFault>>,
+    /// The probability that a request's connection is dropped before its execution, and again after it.
+    pub(crate) loss: Cell<f64>,
+    /// Whether the members accept connections.
+    pub(crate) is_open: Cell<bool>,
+    /// The probability that a write times out, and waits for [`apply_late_write`](Self::apply_late_write).
+    pub lateness: Cell<f64>,
+    late_writes: RefCell<Vec<Request>>,
+    /// For a canary: a late write skips its compares of the keys that contain this text.
+    pub unfenced_keys: Cell<Option<&'static str>>,
+    writes_received: Cell<u64>,
+    news: Notify,
+    pub(crate) disconnection: Notify,
+}
+
+impl SimulatedEtcd {
+    /// Starts one member for each reactor and address. The reactors must run on one thread.
+    pub fn start(members: &[(Io, SocketAddr)]) -> Rc<SimulatedEtcd> {
+        let etcd = Rc::new(SimulatedEtcd {
+            io: members[0].0.clone(),
+            keyspace: RefCell::default(),
+            faults: RefCell::default(),
+            loss: Cell::new(0.0),
+            is_open: Cell::new(true),
+            lateness: Cell::new(0.0),
+            late_writes: RefCell::default(),
+            unfenced_keys: Cell::new(None),
+            writes_received: Cell::new(0),
+            news: Notify::new(),
+            disconnection: Notify::new(),
+        });
+        for (member, (io, address)) in members.iter().enumerate() {
+            io.spawn("accept", Rc::clone(&etcd).accept(io.clone(), member, *address)).detach();
+        }
+        etcd.io.spawn("expiry", Rc::clone(&etcd).expire_leases()).detach();
+        etcd
+    }
+
+    pub fn begin(&self, fault: EtcdFault) {
+        self.faults.borrow_mut().push(fault);
+        self.news.notify_all();
+    }
+
+    pub fn end(&self, fault: EtcdFault) {
+        let at = self.faults.borrow().iter().position(|other| *other == fault).expect("the fault has begun");
+        self.faults.borrow_mut().remove(at);
+        if fault == EtcdFault::NoLeader {
+            self.keyspace.borrow_mut().restart_leases(self.io.now());
+        }
+        self.news.notify_all();
+    }
+
+    pub fn has_late_write(&self) -> bool {
+        !self.late_writes.borrow().is_empty()
+    }
+
+    /// Executes one of the writes that have timed out, if there is one.
+    pub fn apply_late_write(&self) {
+        let Some(at) = (self.io.random() as usize).checked_rem(self.late_writes.borrow().len()) else {
+            return;
+        };
+        let mut request = self.late_writes.borrow_mut().remove(at);
+        if let (Request::Txn(txn), Some(text)) = (&mut request, self.unfenced_keys.get()) {
+            txn.compare.retain(|compare| !compare.key.0.contains(text));
+        }
+        let outcome = self.execute(&request);
+        tracing::info!("A late write is executed: {:.70}", outcome.unwrap_or_else(Error::json));
+    }
+
+    pub fn leases(&self) -> Vec<i64> {
+        self.keyspace().leases.keys().copied().collect()
+    }
+
+    /// Discards all history.
+    pub fn compact(&self) {
+        self.update(|keyspace| keyspace.compact(keyspace.revision));
+    }
+
+    pub fn set_space(&self, space: Space) {
+        self.keyspace.borrow_mut().space = space;
+    }
+
+    pub fn snapshot(&self) -> EtcdSnapshot {
+        EtcdSnapshot(self.keyspace().clone())
+    }
+
+    /// Restarts all members from a snapshot. Its leases are alive again.
+    pub fn restore(&self, mut snapshot: EtcdSnapshot) {
+        self.disconnection.notify_all();
+        self.late_writes.take();
+        snapshot.0.restart_leases(self.io.now());
+        self.keyspace.replace(snapshot.0);
+    }
+
+    /// The number of requests that could have changed a key or the set of leases.
+    pub fn writes_received(&self) -> u64 {
+        self.writes_received.get()
+    }
+
+    pub(crate) fn keyspace(&self) -> Ref<'_, Keyspace> {
+        self.keyspace.borrow()
+    }
+
+    /// Changes the keyspace, and wakes the watches if that concerns them.
+    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut Keyspace) -> T) -> T {
+        let keyspace = &mut *self.keyspace.borrow_mut();
+        let (before, output) = (keyspace.revision, change(keyspace));
+        if keyspace.revision != before {
+            self.news.notify_all();
+        }
+        output
+    }
+
+    fn execute(&self, request: &Request) -> Result<String, Error> {
+        self.update(|keyspace| keyspace.execute(request, self.io.now(), (self.io.random() >> 1) as i64))
+    }
+
+    fn has(&self, fault: EtcdFault) -> bool {
+        self.faults.borrow().contains(&fault)
+    }
+
+    fn has_quorum(&self) -> bool {
+        !self.has(EtcdFault::CommitsStalled) && !self.has(EtcdFault::NoLeader)
+    }
+
+    fn chance(&self, probability: f64) -> bool {
+        ((self.io.random() % 1_000_000) as f64) < probability * 1e6
+    }
+
+    async fn until(&self, condition: impl Fn() -> bool) {
+        while !condition() {
+            self.news.notified().await;
+        }
+    }
+
+    async fn expire_leases(self: Rc<Self>) {
+        loop {
+            self.io.sleep(TICK).await;
+            if self.has_quorum() {
+                self.update(|keyspace| keyspace.expire_leases(self.io.now()));
+            }
+        }
+    }
+
+    async fn accept(self: Rc<Self>, io: Io, member: usize, address: SocketAddr) {
+        let options = ListenOptions { backlog: 64, ..ListenOptions::default() };
+        let (listener, _) = io.driver().listen(address, options).expect("a member's address is free");
+        while let Ok((socket, peer)) = io.accept(listener).await {
+            let (etcd, connection) = (Rc::clone(&self), Connection(socket));
+            let task = async move {
+                let requests = async {
+                    while etcd.is_open.get() && etcd.serve(member, &connection, peer.ip()).await.is_some() {}
+                };
+                first_of(etcd.disconnection.notified(), requests).await;
+            };
+            io.spawn("connection", task).detach();
+        }
+    }
+
+    /// Serves one request. Returns `None` when the connection ends.
+    async fn serve(&self, member: usize, connection: &Connection, peer: IpAddr) -> Option<()> {
+        let post = connection.receive().await.filter(|_| !self.chance(self.loss.get()))?;
+        self.until(|| !self.has(EtcdFault::Frozen(member))).await;
+        let outcome = if post.requires_leader && self.has(EtcdFault::NoLeader) {
+            Err(NO_LEADER)
+        } else if post.path == "/v3/watch" {
+            return self.watch(member, connection, peer, &post).await;
+        } else {
+            self.propose(Request::parse(&post.path, &post.body)).await
+        };
+        self.until(|| !self.has(EtcdFault::Frozen(member))).await;
+        match outcome {
+            _ if self.chance(self.loss.get()) => None,
+            Ok(body) => connection.respond(200, &body).await,
+            Err(error) => connection.respond(error.0, &error.json()).await,
+        }
+    }
+
+    async fn propose(&self, request: Request) -> Result<String, Error> {
+        self.writes_received.update(|count| count + u64::from(request.is_write()));
+        self.until(|| self.has_quorum()).await;
+        if request.is_write() && self.chance(self.lateness.get()) {
+            self.late_writes.borrow_mut().push(request);
+            return Err(TIMED_OUT);
+        }
+        self.execute(&request)
+    }
+
+    async fn watch(&self, member: usize, connection: &Connection, peer: IpAddr, post: &Post) -> Option<()> {
+        let mut watch = Watch::parse(&post.body);
+        let created = self.keyspace().create_watch(&mut watch);
+        connection.begin_stream(&created).await?;
+        loop {
+            self.until(|| !self.has(EtcdFault::Frozen(member))).await;
+            if post.requires_leader && self.has(EtcdFault::NoLeader) {
+                return connection.end_stream(&NO_LEADER.line()).await;
+            }
+            let line = if self.has(EtcdFault::EventsWithheld(peer)) {
+                None
+            } else {
+                self.keyspace().poll_watch(&mut watch)
+            };
+            match line {
+                Some(_) if self.chance(self.loss.get()) => return None,
+                Some(line) => connection.continue_stream(&line).await?,
+                None => self.news.notified().await,
+            }
+        }
+    }
+}

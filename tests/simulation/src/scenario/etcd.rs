@@ -1,0 +1,111 @@
+//! What etcd does and ZooKeeper does not: it applies writes late, fills up, and serves clients that have seen a later state.
+
+use std::rc::Rc;
+
+use thalweg_controller_model::{EtcdFault, EtcdSnapshot, Space};
+
+use super::Stage;
+use crate::canary::Canary;
+use crate::check;
+use crate::client::{Acks, Client, Isolation, Route};
+use crate::history::Partition;
+use crate::machine::Host;
+use crate::workload::{consumer, create_topic, eventually, producer};
+
+/// A topic's creation times out. The topic is created again and deleted, under the same controller, and then etcd executes the first write.
+pub async fn a_late_write_does_not_bring_back_a_deleted_topic(mut stage: Stage) {
+    let cluster = Rc::clone(&stage.cluster);
+    cluster.etcd().unfenced_keys.set(Canary::LateWriteUnfenced.is_active().then_some("/@sessions/"));
+    cluster.sleep_ms(1_000).await;
+    cluster.etcd().lateness.set(1.0);
+    let mut client = Client::new(&cluster);
+    let first =
+        cluster.io.spawn("creation", async move { client.create_topic("late", &[vec![1]], &[]).await });
+    assert!(cluster.within_ms(1_000, || cluster.etcd().has_late_write()).await, "nothing is written");
+    cluster.etcd().lateness.set(0.0);
+    if first.await.is_err() {
+        let create = async |client: &mut Client| client.create_topic("late", &[vec![1]], &[]).await;
+        eventually(&mut stage.client, "the second creation", create).await;
+    }
+    eventually(&mut stage.client, "the deletion", async |client| client.delete_topic("late").await).await;
+    cluster.history.borrow_mut().topics.insert("late".to_owned(), false);
+    check::settle(&cluster).await;
+    while cluster.etcd().has_late_write() {
+        cluster.etcd().apply_late_write();
+    }
+}
+
+/// The only event of a broker's death is a deletion in the very revision that is compacted.
+pub async fn a_controller_notices_a_death_that_was_compacted(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
+    let withheld = EtcdFault::EventsWithheld(Host::broker(3).address().ip());
+    cluster.etcd().begin(withheld);
+    cluster.kill(1);
+    assert!(cluster.within_ms(5_000, || !cluster.observer.is_live(1)).await, "the lease does not expire");
+    cluster.etcd().compact();
+    cluster.nodes().disconnect();
+    cluster.etcd().end(withheld);
+    stage.wait_for_leader(&partition, 2).await;
+}
+
+/// The election of broker 2 crosses the quota, so it is stored although the controller gets an error.
+pub async fn an_election_that_crosses_the_quota_is_announced_later(mut stage: Stage) {
+    let partition = stage.partition(&[1, 2, 3]).await;
+    stage.cluster.etcd().set_space(Space::AlmostFull);
+    stage.cluster.kill(1);
+    stage.wait_for_leader(&partition, 2).await;
+    stage.cluster.sleep_ms(5_000).await;
+    stage.cluster.etcd().set_space(Space::Free);
+    stage.write(&partition).await;
+}
+
+pub async fn leaders_serve_while_etcd_has_no_quorum(mut stage: Stage) {
+    let partition = stage.partition(&[1, 2, 3]).await;
+    stage.cluster.etcd().begin(EtcdFault::NoLeader);
+    serves_without_error(&mut stage, &[(partition, 1)]).await;
+    stage.cluster.etcd().end(EtcdFault::NoLeader);
+}
+
+/// The brokers need no restart when the data is back.
+pub async fn an_emptied_etcd_gets_no_write(mut stage: Stage) {
+    serve_beside(&mut stage, |_| EtcdSnapshot::default()).await;
+    create_topic(&stage.cluster, "afterwards", &[vec![1, 2, 3]], &[("retention.ms", "-1")]).await;
+}
+
+pub async fn a_restored_etcd_gets_no_write(mut stage: Stage) {
+    serve_beside(&mut stage, |older| older).await;
+    stage.cluster.brokers().for_each(|id| stage.cluster.kill(id));
+}
+
+pub async fn a_restored_etcd_with_a_bumped_revision_gets_no_write(mut stage: Stage) {
+    serve_beside(&mut stage, |older| older.with_bumped_revision(1_000_000)).await;
+    stage.cluster.brokers().for_each(|id| stage.cluster.kill(id));
+}
+
+/// Replaces etcd's data for a while. `replacement` gets a snapshot that has the brokers' leases, and lacks a topic.
+async fn serve_beside(stage: &mut Stage, replacement: fn(EtcdSnapshot) -> EtcdSnapshot) {
+    let (known, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
+    let older = cluster.etcd().snapshot();
+    let newer = create_topic(&cluster, "newer", &[vec![2, 3, 1]], &[("retention.ms", "-1")]).await.remove(0);
+    stage.write(&newer).await;
+    let (current, writes) = (cluster.etcd().snapshot(), cluster.etcd().writes_received());
+    cluster.restore_etcd(replacement(older));
+    serves_without_error(stage, &[(known, 1), (newer, 2)]).await;
+    let created = stage.client.create_topic("refused", &[vec![1]], &[]).await;
+    assert!(created.is_err(), "a topic is created without etcd");
+    assert_eq!(cluster.etcd().writes_received(), writes, "a broker writes to an etcd that has lost data");
+    cluster.restore_etcd(current);
+}
+
+/// Writes and reads each partition at its leader, for several session timeouts.
+async fn serves_without_error(stage: &mut Stage, partitions: &[(Partition, i32)]) {
+    for _ in 0..12 {
+        stage.cluster.sleep_ms(1_000).await;
+        for (partition, leader) in partitions {
+            producer::write(&mut stage.client, partition, Acks::All).await.expect("a write needs no etcd");
+            let read =
+                consumer::fetch(&mut stage.client, Route::to(*leader), partition, 0, Isolation::Committed);
+            assert!(!read.await.expect("a fetch needs no etcd").records.is_empty());
+        }
+    }
+}
