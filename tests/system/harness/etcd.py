@@ -63,8 +63,8 @@ class Member(Node):
                       f"--trusted-ca-file={self.keys.home}/ca.pem", "--client-cert-auth"]
         return flags
 
-    def get(self, path: str) -> str:
-        """The body of an HTTP response; empty if the member does not respond."""
+    def get(self, path: str, request: object = None) -> str:
+        """The body of an HTTP response; empty if the member does not respond. A `request` is posted as JSON."""
         connection = http.client.HTTPConnection(self.address, timeout=2)
         if self.keys:
             context = ssl.create_default_context(cafile=self.keys.home / "ca.pem")
@@ -73,7 +73,7 @@ class Member(Node):
             connection = http.client.HTTPSConnection(self.address, timeout=2, context=context)
         try:
             with closing(connection):
-                connection.request("GET", path)
+                connection.request("POST" if request else "GET", path, json.dumps(request) if request else None)
                 return connection.getresponse().read().decode()
         except (OSError, http.client.HTTPException):
             return ""
@@ -88,6 +88,8 @@ class Member(Node):
 
 class Etcd:
     """An etcd cluster. `places` and `ports` have one item per member. With `keys`, clients need TLS and a certificate."""
+
+    name = "etcd"
 
     def __init__(self, home: Path, members: int = 1, version: str | None = None, places: Sequence[Place] = (),
                  ports: Sequence[int] = (), keys: Keys | None = None, flags: Sequence[str] = ()) -> None:

@@ -240,16 +240,20 @@ class Broker(Node):
         # Both take them from KAFKA_OPTS, Kafka by its start script.
         self.commands = {
             "thalweg": ["env", f"KAFKA_OPTS={' '.join(java_options)}", program("thalweg-server"), config],
-            "kafka": [*(jvm or java("384m")), *java_options, "kafka.Kafka", config],
         }
+        # Only a broker that runs as Kafka needs its jars.
+        self.as_kafka = lambda: [*(jvm or java("384m")), *java_options, "kafka.Kafka", config]
         if older_server:
             self.commands["older"] = ["env", f"KAFKA_OPTS={' '.join(java_options)}", older_server, config]
-        super().__init__(f"broker {number} ({kind})", port, self.commands[kind], home / f"broker-{number}.log", place)
+        super().__init__(f"broker {number} ({kind})", port, self.command_of(kind), home / f"broker-{number}.log", place)
+
+    def command_of(self, kind: str) -> list[str]:
+        return self.as_kafka() if kind == "kafka" else self.commands[kind]
 
     def become(self, kind: str) -> None:
         """The next start is one of this kind, with the same settings and data."""
         self.kind, self.name = kind, f"broker {self.id} ({kind})"
-        self.command = [*self.place.inside, *self.commands[kind]]
+        self.command = [*self.place.inside, *self.command_of(kind)]
 
     def log_of(self, partition: str) -> Path | None:
         """Where it has a partition, if it has it."""
