@@ -96,3 +96,18 @@ pub(crate) const GROUP_SUPPORT_RETRY_INTERVAL: Duration = Duration::from_secs(1)
 /// How many deleted topics a broker remembers, so that a delayed controller request does not recreate them.
 /// The oldest are evicted first.
 pub(crate) const DELETED_TOPICS_KEPT: usize = 20_000;
+
+/// The least time between two records of a broker's progress in etcd.
+pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often a starting broker looks whether the repair of a restored etcd can go on.
+pub(crate) const RESTORE_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How many logs a broker reports in one node. With the longest topic names they take less than 1 MB.
+pub(crate) const LOGS_REPORTED_AT_ONCE: usize = 2000;
+
+/// How far a repair raises leader epochs. Clients also remember epochs that have left no record in a log.
+pub(crate) const RESTORE_EPOCH_MARGIN: i32 = 10_000;
+
+/// How far a repair raises the next producer id at least.
+pub(crate) const RESTORE_PRODUCER_ID_MARGIN: i64 = 1 << 32;

@@ -184,7 +184,9 @@ pub(super) fn take_offline(
     };
     let retry_at = replicas.io.now().after(backoff);
     let known_at = replicas.offline.borrow().get(&role.id).map(|offline| offline.successor_known_at);
-    let session_timeout = replicas.config.cluster.session_timeout.max(KAFKA_SESSION_TIMEOUT);
+    let cluster = &replicas.config.cluster;
+    let lease = cluster.etcd.as_ref().map_or(Duration::ZERO, |etcd| etcd.session_timeout);
+    let session_timeout = cluster.session_timeout.max(lease).max(KAFKA_SESSION_TIMEOUT);
     let sessions_expired_at = replicas.io.now().after(session_timeout * 3 / 2);
     let offline = Offline {
         retry_at,

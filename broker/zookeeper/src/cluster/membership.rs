@@ -121,6 +121,10 @@ impl Cluster {
         self.id
     }
 
+    pub(crate) fn session(&self) -> &Session {
+        &self.zk
+    }
+
     pub fn cluster_id(&self) -> &str {
         &self.cluster_id
     }
@@ -140,7 +144,7 @@ impl Cluster {
         ConnectionState { broker_epoch: self.broker_epoch(), ..self.connection_state.get() }
     }
 
-    /// Resolves when [`connection_state`](Self::connection_state) or the metadata may have changed since this call.
+    /// Resolves when [`connection_state`](Self::connection_state), the metadata or watched producer ids may have changed since this call.
     pub fn contact_changed(&self) -> Notified {
         self.contact_changes.notified()
     }
@@ -326,6 +330,7 @@ impl Cluster {
                 Event::Changed { path, .. } if self.acls.changed(&path) || self.tokens.changed(&path) => {}
                 Event::Changed { path, .. } => match path.as_str() {
                     path::CONFIG_CHANGES => self.notifications.stale.mark(),
+                    path::PRODUCER_IDS => self.contact_changes.notify_all(),
                     path::CONTROLLER => self.election.mark(),
                     path => {
                         self.features.changed(path);

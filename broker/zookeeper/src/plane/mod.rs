@@ -15,6 +15,7 @@ mod member;
 mod quotas;
 pub mod readiness;
 mod request;
+mod restore;
 mod run;
 mod settings;
 mod stop_replica;

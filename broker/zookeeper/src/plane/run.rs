@@ -1,7 +1,7 @@
 //! Runs a cluster member from startup to controlled shutdown, on the controller shard.
 //!
 //! ```text
-//! join -> meta.properties -> settings -> features -> services -> ACLs -> listeners -> registration -> (serving) -> controlled shutdown -> leave
+//! join -> meta.properties -> restore -> settings -> features -> services -> ACLs -> listeners -> registration -> (serving) -> controlled shutdown -> leave
 //! ```
 
 use std::rc::Rc;
@@ -9,7 +9,7 @@ use std::rc::Rc;
 use thalweg_lifecycle::{FatalError, Host, describe_logs};
 
 use super::member::ClusterMember;
-use super::{acls, alter_partition, features, readiness, settings, to_controller, tokens};
+use super::{acls, alter_partition, features, readiness, restore, settings, to_controller, tokens};
 use crate::cluster::Cluster;
 use crate::node::BrokerNode;
 
@@ -34,6 +34,7 @@ pub(super) async fn run(member: &Rc<ClusterMember>, host: &Rc<dyn Host>) -> Resu
 async fn serve(member: &Rc<ClusterMember>, cluster: &Cluster, host: &dyn Host) -> Result<(), FatalError> {
     let (io, stop) = (&member.io, &member.context.stop);
     let replicas = member.replicas().map_err(FatalError::new)?;
+    let Some(()) = stop.unless_requested(restore::start(member)).await.transpose()? else { return Ok(()) };
     // Load the settings before retention and compaction start, and before any topic inherits from the
     // broker's settings.
     let Some(()) = stop.unless_requested(settings::load(member)).await.transpose()? else { return Ok(()) };

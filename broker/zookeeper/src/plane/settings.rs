@@ -33,7 +33,7 @@ use crate::sanitizer::{plain, sanitized};
 const READ_AT_ONCE: usize = 100;
 
 /// Used if a topic's settings are unknown: no record is deleted, and every acknowledgement is durable.
-const RETAIN_ALL_SETTINGS: [(&str, &str); 4] =
+pub(super) const RETAIN_ALL_SETTINGS: [(&str, &str); 4] =
     [("cleanup.policy", "delete"), ("durability", "disk"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
 
 /// An entity whose settings the image keeps.

@@ -1,0 +1,105 @@
+//! Makes it safe to start on an etcd that was restored from a snapshot. Runs on the controller shard.
+//!
+//! A snapshot's ISRs may name replicas that have since fallen behind, and its leader epochs and producer ids have been used.
+//!
+//! ```text
+//! progress: the store is older than this broker -> a repair is pending -> every broker reports its logs -> one applies `plan`
+//! ```
+//! Invariants: no broker registers while a repair is pending. A repair waits for every broker that may have a replica, removes no
+//! replica, and can be repeated after an interruption.
+
+mod plan;
+mod progress;
+mod repair;
+
+use std::rc::Rc;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use thalweg_lifecycle::FatalError;
+use thalweg_node_store::{Session, StoreError};
+
+use self::progress::Progress;
+use super::member::ClusterMember;
+use crate::bounds::{RESTORE_POLL_INTERVAL, ZOOKEEPER_LOG_REPEAT_INTERVAL};
+use crate::cluster::Cluster;
+use crate::error::ClusterError;
+use crate::node;
+
+const RESTORE: &str = "/thalweg/restore";
+
+/// The JSON in [`RESTORE`]: the latest repair.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+struct Restore {
+    /// When the restore was detected, in ms since 1970. Unlike a count, it differs if one snapshot is restored twice.
+    generation: i64,
+    is_pending: bool,
+}
+
+/// Waits until the store agrees with the brokers' logs, and from then on records this broker's progress. Kafka's brokers would not
+/// take part, so it does nothing in a store that admits them.
+pub(super) async fn start(member: &Rc<ClusterMember>) -> Result<(), FatalError> {
+    let Some(cluster) = member.cluster.get().filter(|cluster| !cluster.session().kind().admits_kafka) else {
+        return Ok(());
+    };
+    let (io, own) = (&member.io, Progress::load(member).await?);
+    let mut warn_at = io.now();
+    let generation = loop {
+        match advance(member, cluster, &own).await {
+            Ok(Step::Done(generation)) => break generation,
+            Ok(Step::Waiting(brokers)) if io.now() >= warn_at => {
+                warn_at = io.now().after(ZOOKEEPER_LOG_REPEAT_INTERVAL);
+                tracing::warn!(
+                    event = "restore_repair_waiting",
+                    "etcd was restored from a snapshot that is older than the logs. The repair of its metadata waits for brokers \
+                     {brokers:?}: start or restart them. If one is lost, start a broker with its broker.id and empty log.dirs."
+                );
+            }
+            Ok(Step::Repairing(broker)) if io.now() >= warn_at => {
+                warn_at = io.now().after(ZOOKEEPER_LOG_REPEAT_INTERVAL);
+                tracing::info!("Waiting for broker {broker} to repair the restored metadata in etcd");
+            }
+            Ok(_)
+            | Err(ClusterError::Store(
+                StoreError::ConnectionLoss | StoreError::SessionExpired | StoreError::BadVersion,
+            )) => {}
+            Err(error) => return Err(error.into()),
+        }
+        io.sleep(RESTORE_POLL_INTERVAL).await;
+    };
+    io.spawn("progress", progress::record(Rc::clone(member), Rc::clone(cluster), generation)).detach();
+    Ok(())
+}
+
+enum Step {
+    Done(i64),
+    Waiting(Vec<i32>),
+    /// This other broker is to repair.
+    Repairing(i32),
+    Again,
+}
+
+async fn advance(
+    member: &Rc<ClusterMember>,
+    cluster: &Cluster,
+    own: &Progress,
+) -> Result<Step, ClusterError> {
+    let store = cluster.session();
+    let (restore, version) = read::<Restore>(store, RESTORE).await?.unwrap_or_default();
+    if own.is_ahead_of(cluster, restore.generation).await? {
+        let generation = member.io.wall_clock_ms().max(own.generation + 1);
+        store.ensure(&[RESTORE]).await?;
+        store.set(RESTORE, &node::write(&Restore { generation, is_pending: true }), version).await?;
+        return Ok(Step::Again);
+    }
+    match restore.is_pending {
+        true => repair::take_part(member, cluster, own, restore.generation, version).await,
+        false => Ok(Step::Done(restore.generation)),
+    }
+}
+
+/// A node's JSON and version. None if it is missing or empty.
+async fn read<T: DeserializeOwned>(store: &Session, path: &str) -> Result<Option<(T, i32)>, ClusterError> {
+    let found = store.get(path, false).await?.filter(|(data, _)| !data.is_empty());
+    found.map(|(data, stat)| Ok((node::read(path, &data)?, stat.version))).transpose()
+}

@@ -1,0 +1,233 @@
+//! Collects the brokers' reports in the store, and rewrites its topics and producer ids.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use serde::{Deserialize, Serialize};
+use thalweg_engine_core::format::topic_id;
+use thalweg_metadata::InternalTopic;
+use thalweg_node_store::{Op, Session};
+use thalweg_runtime::on_all_shards;
+
+use super::super::member::ClusterMember;
+use super::super::settings::RETAIN_ALL_SETTINGS;
+use super::plan::{self, LogReport};
+use super::{Progress, RESTORE, Restore, Step, read};
+use crate::bounds::{LOGS_REPORTED_AT_ONCE, RESTORE_PRODUCER_ID_MARGIN};
+use crate::cluster::{Cluster, Settings};
+use crate::error::ClusterError;
+use crate::node::{self, ConfigNode, ProducerIdsNode, StateNode, TopicNode, path};
+
+/// The JSON in a broker's child of [`RESTORE`]. It is written after its own children, which list the logs.
+#[derive(Serialize, Deserialize)]
+struct Report {
+    generation: i64,
+    parts: usize,
+    brokers: BTreeSet<i32>,
+}
+
+/// Reports this broker's logs. Once all have, the broker with the lowest id repairs. `version` is that of [`RESTORE`].
+pub(super) async fn take_part(
+    member: &Rc<ClusterMember>,
+    cluster: &Cluster,
+    own: &Progress,
+    generation: i64,
+    version: i32,
+) -> Result<Step, ClusterError> {
+    let (store, mut reports) = (cluster.session(), BTreeMap::new());
+    for id in ids(store, RESTORE).await? {
+        let report = read::<Report>(store, &format!("{RESTORE}/{id}")).await?;
+        reports.extend(
+            report.filter(|(report, _)| report.generation == generation).map(|(report, _)| (id, report)),
+        );
+    }
+    if !reports.contains_key(&cluster.id()) {
+        report(member, cluster, own, generation).await?;
+        return Ok(Step::Again);
+    }
+    let topics = topics(store).await?;
+    let replicas = topics.values().flat_map(|topic| topic.partitions.values().flatten());
+    let known = replicas.chain(reports.values().flat_map(|report| &report.brokers));
+    let mut awaited: BTreeSet<i32> = known.copied().filter(|id| !reports.contains_key(id)).collect();
+    awaited.extend(ids(store, path::BROKERS).await?);
+    if !awaited.is_empty() {
+        return Ok(Step::Waiting(awaited.into_iter().collect()));
+    }
+    match reports.keys().next() {
+        Some(&first) if first != cluster.id() => Ok(Step::Repairing(first)),
+        _ => {
+            let claim = node::write(&Restore { generation, is_pending: true });
+            let version = store.set(RESTORE, &claim, version).await?.version;
+            Repair { member, store, version }.run(&topics, &reports, generation).await?;
+            Ok(Step::Again)
+        }
+    }
+}
+
+async fn ids(store: &Session, folder: &str) -> Result<Vec<i32>, ClusterError> {
+    Ok(store.children(folder, false).await?.iter().filter_map(|name| name.parse().ok()).collect())
+}
+
+async fn topics(store: &Session) -> Result<BTreeMap<String, TopicNode>, ClusterError> {
+    let names = store.children(path::TOPICS, false).await?;
+    let found = store.get_all(&names.iter().map(|name| path::topic(name)).collect::<Vec<_>>(), false).await?;
+    let found = names.into_iter().zip(found).filter_map(|(name, found)| Some((name, found?.0)));
+    found.map(|(name, data)| node::read(&path::topic(&name), &data).map(|topic| (name, topic))).collect()
+}
+
+async fn report(
+    member: &Rc<ClusterMember>,
+    cluster: &Cluster,
+    own: &Progress,
+    generation: i64,
+) -> Result<(), ClusterError> {
+    if member.storage.volumes().len() < member.config.log_dirs.len() {
+        return Err(ClusterError::RestoredWithOfflineDirectory);
+    }
+    let (store, broker) = (cluster.session(), cluster.id());
+    let logs = on_all_shards(member, move |there: Rc<ClusterMember>| async move {
+        let logs = there.storage.logs().into_iter().map(|log| LogReport {
+            broker,
+            topic: log.name().topic.clone(),
+            id: topic_id::format(log.id().topic),
+            index: log.id().index,
+            epoch: log.last_epoch(),
+            end: log.end(),
+            is_tiered: log.local_start() > log.log_start(),
+        });
+        logs.collect::<Vec<_>>()
+    });
+    let (logs, folder) = (logs.await.concat(), format!("{RESTORE}/{broker}"));
+    let parts = logs.chunks(LOGS_REPORTED_AT_ONCE);
+    let report = Report { generation, parts: parts.len(), brokers: own.brokers.clone() };
+    let parts = parts.enumerate().map(|(part, logs)| (format!("{folder}/{part}"), node::write(&logs)));
+    for (path, data) in parts.chain([(folder.clone(), node::write(&report))]) {
+        store.ensure(&[&path]).await?;
+        store.set(&path, &data, -1).await?;
+    }
+    Ok(())
+}
+
+/// A repair. Its writes fail once another broker has claimed [`RESTORE`] by raising its version.
+struct Repair<'a> {
+    member: &'a ClusterMember,
+    store: &'a Session,
+    version: i32,
+}
+
+impl Repair<'_> {
+    async fn run(
+        &self,
+        topics: &BTreeMap<String, TopicNode>,
+        reports: &BTreeMap<i32, Report>,
+        generation: i64,
+    ) -> Result<(), ClusterError> {
+        let mut logs: BTreeMap<String, Vec<LogReport>> = BTreeMap::new();
+        for (id, part) in
+            reports.iter().flat_map(|(id, report)| (0..report.parts).map(move |part| (id, part)))
+        {
+            let path = format!("{RESTORE}/{id}/{part}");
+            let data = self.store.get(&path, false).await?.unwrap_or_default().0;
+            for log in node::read::<Vec<LogReport>>(&path, &data)? {
+                logs.entry(log.topic.clone()).or_default().push(log);
+            }
+        }
+        for (name, logs) in logs {
+            self.topic(&name, topics.get(&name), logs).await?;
+        }
+        self.remove(path::REASSIGN_PARTITIONS).await?;
+        // By the clock too, because this snapshot may have been repaired and used before.
+        let block = read::<ProducerIdsNode>(self.store, path::PRODUCER_IDS).await?;
+        let last = block.and_then(|(block, _)| block.block_end.parse::<i64>().ok()).unwrap_or(0);
+        let last =
+            last.saturating_add(RESTORE_PRODUCER_ID_MARGIN).max(generation.saturating_mul(1000)).to_string();
+        let block = ProducerIdsNode { version: 1, broker: -1, block_start: last.clone(), block_end: last };
+        let done = Restore { generation, is_pending: false };
+        self.put(&[
+            (path::PRODUCER_IDS.to_owned(), node::write(&block)),
+            (RESTORE.to_owned(), node::write(&done)),
+        ])
+        .await?;
+        tracing::warn!(
+            event = "restore_repaired",
+            "Repaired the restored metadata in etcd from the brokers' logs. Settings, ACLs, users and quotas are those of the snapshot."
+        );
+        Ok(())
+    }
+
+    async fn topic(
+        &self,
+        name: &str,
+        stored: Option<&TopicNode>,
+        mut logs: Vec<LogReport>,
+    ) -> Result<(), ClusterError> {
+        let topic = plan::assignment(stored, &mut logs);
+        let is_new = stored.is_none_or(|stored| stored.topic_id != topic.topic_id);
+        let mut config = match is_new {
+            true => self.adopt(name).await?,
+            false => read::<ConfigNode>(self.store, &path::topic_config(name))
+                .await?
+                .map(|(node, _)| node.config)
+                .unwrap_or_default(),
+        };
+        if logs.iter().any(|log| log.is_tiered) {
+            config.insert("remote.storage.enable".to_owned(), "true".to_owned());
+        }
+        let mut nodes = vec![
+            (path::topic_config(name), node::write(&ConfigNode { version: 1, config })),
+            (path::topic(name), node::write(&topic)),
+            (path::partitions(name), Vec::new()),
+        ];
+        logs.sort_by_key(|log| log.index);
+        let partitions = || logs.chunk_by(|one, next| one.index == next.index);
+        let paths: Vec<_> = partitions().map(|logs| path::state(name, logs[0].index)).collect();
+        for ((logs, path), found) in partitions().zip(&paths).zip(self.store.get_all(&paths, false).await?) {
+            let stored = found.map(|(data, _)| node::read::<StateNode>(path, &data)).transpose()?;
+            nodes.extend(stored.is_none().then(|| (path::partition(name, logs[0].index), Vec::new())));
+            nodes.push((path.clone(), node::write(&plan::state(stored.as_ref(), logs))));
+        }
+        self.put(&nodes).await
+    }
+
+    /// Prepares for a topic that is newer than the snapshot, and returns its settings.
+    async fn adopt(&self, name: &str) -> Result<Settings, ClusterError> {
+        self.remove(&path::delete_topic(name)).await?;
+        if let Some(internal) = InternalTopic::named(name) {
+            return Ok(internal
+                .settings(&self.member.config)
+                .into_iter()
+                .map(|(key, value)| (key.to_owned(), value))
+                .collect());
+        }
+        tracing::warn!(
+            event = "restore_topic_adopted",
+            "Topic {name} is newer than etcd's snapshot. Its configuration is unknown, so retention and compaction are off for it."
+        );
+        Ok(RETAIN_ALL_SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())).into())
+    }
+
+    /// Creates or overwrites nodes, parents first.
+    async fn put(&self, nodes: &[(String, Vec<u8>)]) -> Result<(), ClusterError> {
+        for some in nodes.chunks(self.store.kind().nodes_at_once) {
+            let found = self
+                .store
+                .get_all(&some.iter().map(|(path, _)| path.clone()).collect::<Vec<_>>(), false)
+                .await?;
+            let ops = some.iter().cloned().zip(found).map(|((path, data), found)| match found {
+                Some((_, stat)) => Op::set(path, data, stat.version),
+                None => Op::create(path, data),
+            });
+            self.write(ops.collect()).await?;
+        }
+        Ok(())
+    }
+
+    async fn remove(&self, path: &str) -> Result<(), ClusterError> {
+        self.write(self.store.exists(path, false).await?.iter().map(|_| Op::delete(path)).collect()).await
+    }
+
+    async fn write(&self, mut ops: Vec<Op>) -> Result<(), ClusterError> {
+        ops.insert(0, Op::check(RESTORE, self.version));
+        self.store.multi(&ops).await.map(drop).map_err(|failure| failure.error.into())
+    }
+}
