@@ -7,7 +7,7 @@ use crate::error::Failure;
 use crate::gateway::Gateway;
 use crate::shared::{Call, Read, Shared};
 use crate::watches::Aspect;
-use crate::{lease, read, write};
+use crate::{gauge, lease, read, write};
 
 /// Runs until the session is closed.
 pub(crate) async fn run(shared: &Shared, mut gateway: Gateway<'_>) -> Result<(), Failure> {
@@ -37,6 +37,7 @@ async fn send_next(shared: &Shared, gateway: &mut Gateway<'_>) -> Result<(), Fai
     let (call_added, call) = (shared.call_added.notified(), shared.waiting.borrow_mut().pop_front());
     match call {
         Some(Call::Read(first)) => read::nodes(shared, gateway, with_following_reads(shared, first)).await?,
+        Some(Call::Gauge(response)) => response.send(Ok(gauge::measure(shared, gateway).await?)),
         Some(Call::Write(ops, response)) => response.send(write::multi(shared, gateway, &ops).await?),
         Some(Call::Close(response)) => {
             lease::revoke(shared, gateway).await?;

@@ -26,6 +26,7 @@ mod connection;
 mod dispatch;
 mod error;
 mod gateway;
+mod gauge;
 mod http;
 mod key;
 mod lease;

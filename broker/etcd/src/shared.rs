@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
-use std::ops::Deref;
+use std::ops::{Deref, RangeInclusive};
 use std::time::Duration;
 
 use thalweg_engine_core::io::Monotonic;
@@ -22,6 +22,7 @@ pub(crate) type Written = Result<Vec<OpReply>, MultiFailure>;
 pub(crate) enum Call {
     Read(Read),
     Write(Vec<Op>, OneshotSender<Written>),
+    Gauge(OneshotSender<Result<Option<RangeInclusive<i64>>, StoreError>>),
     Close(OneshotSender<Result<(), StoreError>>),
 }
 
@@ -105,6 +106,7 @@ impl Shared {
             match call {
                 Call::Read(read) => read.response.send(Err(error)),
                 Call::Write(_, response) => response.send(Err(error.into())),
+                Call::Gauge(response) => response.send(Err(error)),
                 Call::Close(response) => response.send(Err(error)),
             }
         }

@@ -1,5 +1,6 @@
 //! The callers' side of a session: it queues their calls.
 
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 
 use thalweg_config::EtcdConfig;
@@ -104,6 +105,10 @@ impl NodeStore for Etcd {
     /// Reads are linearizable.
     fn sync(&self) -> Reply<()> {
         Box::pin(std::future::ready(Ok(())))
+    }
+
+    fn restore_gauge(&self) -> Reply<Option<RangeInclusive<i64>>> {
+        self.call(Call::Gauge)
     }
 
     /// A prefix needs no key.

@@ -1,5 +1,6 @@
 //! The operations that a store implements.
 
+use std::ops::RangeInclusive;
 use std::pin::Pin;
 
 use thalweg_engine_core::io::Monotonic;
@@ -51,6 +52,11 @@ pub trait NodeStore {
 
     /// Makes later reads see all writes that were committed before this call.
     fn sync(&self) -> Reply<()>;
+
+    /// Bounds of a number that rises only when the store is restored from a snapshot. None if the store does not tell.
+    fn restore_gauge(&self) -> Reply<Option<RangeInclusive<i64>>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
 
     /// Creates the node `/`, if the store keeps it among other applications' nodes.
     fn create_root(&self) -> Reply<()>;

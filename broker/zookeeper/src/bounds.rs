@@ -97,8 +97,9 @@ pub(crate) const GROUP_SUPPORT_RETRY_INTERVAL: Duration = Duration::from_secs(1)
 /// The oldest are evicted first.
 pub(crate) const DELETED_TOPICS_KEPT: usize = 20_000;
 
-/// The least time between two records of a broker's progress in etcd.
-pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// The least and the most time between two records of a broker's progress in etcd.
+pub(crate) const PROGRESS_INTERVAL_MIN: Duration = Duration::from_secs(1);
+pub(crate) const PROGRESS_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 /// How often a starting broker looks whether the repair of a restored etcd can go on.
 pub(crate) const RESTORE_POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -3,8 +3,11 @@
 //! A snapshot's ISRs may name replicas that have since fallen behind, and its leader epochs and producer ids have been used.
 //!
 //! ```text
-//! progress: the store is older than this broker -> a repair is pending -> every broker reports its logs -> one applies `plan`
+//! a starting broker notices -> a repair is pending -> every broker reports its logs -> one applies `plan`
 //! ```
+//! It notices by the store's [gauge](thalweg_node_store::NodeStore::restore_gauge), or by its own `progress`, which also shows an
+//! older copy of etcd's disks.
+//!
 //! Invariants: no broker registers while a repair is pending. A repair waits for every broker that may have a replica, removes no
 //! replica, and can be repeated after an interruption.
 
@@ -34,6 +37,8 @@ struct Restore {
     /// When the restore was detected, in ms since 1970. Unlike a count, it differs if one snapshot is restored twice.
     generation: i64,
     is_pending: bool,
+    /// An upper bound of the store's gauge.
+    gauge: Option<i64>,
 }
 
 /// Waits until the store agrees with the brokers' logs, and from then on records this broker's progress. Kafka's brokers would not
@@ -46,6 +51,7 @@ pub(super) async fn start(member: &Rc<ClusterMember>) -> Result<(), FatalError> 
     let mut warn_at = io.now();
     let generation = loop {
         match advance(member, cluster, &own).await {
+            Ok(Step::Again) | Err(ClusterError::Store(StoreError::BadVersion)) => continue,
             Ok(Step::Done(generation)) => break generation,
             Ok(Step::Waiting(brokers)) if io.now() >= warn_at => {
                 warn_at = io.now().after(ZOOKEEPER_LOG_REPEAT_INTERVAL);
@@ -59,10 +65,7 @@ pub(super) async fn start(member: &Rc<ClusterMember>) -> Result<(), FatalError> 
                 warn_at = io.now().after(ZOOKEEPER_LOG_REPEAT_INTERVAL);
                 tracing::info!("Waiting for broker {broker} to repair the restored metadata in etcd");
             }
-            Ok(_)
-            | Err(ClusterError::Store(
-                StoreError::ConnectionLoss | StoreError::SessionExpired | StoreError::BadVersion,
-            )) => {}
+            Ok(_) | Err(ClusterError::Store(StoreError::ConnectionLoss | StoreError::SessionExpired)) => {}
             Err(error) => return Err(error.into()),
         }
         io.sleep(RESTORE_POLL_INTERVAL).await;
@@ -86,16 +89,31 @@ async fn advance(
 ) -> Result<Step, ClusterError> {
     let store = cluster.session();
     let (restore, version) = read::<Restore>(store, RESTORE).await?.unwrap_or_default();
-    if own.is_ahead_of(cluster, restore.generation).await? {
-        let generation = member.io.wall_clock_ms().max(own.generation + 1);
+    let gauge = store.restore_gauge().await?;
+    let has_risen = gauge.as_ref().zip(restore.gauge).is_some_and(|(now, before)| *now.start() > before);
+    if has_risen || own.is_ahead_of(cluster, restore.generation).await? {
+        let generation = member.io.wall_clock_ms().max(own.generation.max(restore.generation) + 1);
+        let pending = Restore { generation, is_pending: true, gauge: gauge.map(|now| *now.end()) };
         store.ensure(&[RESTORE]).await?;
-        store.set(RESTORE, &node::write(&Restore { generation, is_pending: true }), version).await?;
+        store.set(RESTORE, &node::write(&pending), version).await?;
         return Ok(Step::Again);
     }
     match restore.is_pending {
-        true => repair::take_part(member, cluster, own, restore.generation, version).await,
-        false => Ok(Step::Done(restore.generation)),
+        true => repair::take_part(member, cluster, own, restore, version).await,
+        false => record_gauge(store).await.map(|()| Step::Done(restore.generation)),
     }
+}
+
+/// Stores the gauge for the first time, or after a restore that has lost nothing: otherwise a session does not go on.
+async fn record_gauge(store: &Session) -> Result<(), ClusterError> {
+    let (restore, version) = read::<Restore>(store, RESTORE).await?.unwrap_or_default();
+    let Some(now) = store.restore_gauge().await? else { return Ok(()) };
+    if restore.is_pending || restore.gauge >= Some(*now.start()) {
+        return Ok(());
+    }
+    store.ensure(&[RESTORE]).await?;
+    store.set(RESTORE, &node::write(&Restore { gauge: Some(*now.end()), ..restore }), version).await?;
+    Ok(())
 }
 
 /// A node's JSON and version. None if it is missing or empty.

@@ -1,6 +1,6 @@
 //! Lets a starting broker see that the store is older than its logs.
 //!
-//! After each change of leaders, ISRs or producer ids, a broker raises the version of a node that only it writes, and then stores
+//! After each change of leaders, ISRs or producer ids, and at intervals, a broker raises the version of a node that only it writes, and then stores
 //! that version in its log directories. Other brokers' writes cannot hide that the node has gone back.
 
 use std::collections::BTreeSet;
@@ -13,7 +13,7 @@ use thalweg_lifecycle::FatalError;
 use thalweg_node_store::StoreError;
 
 use super::super::member::ClusterMember;
-use crate::bounds::PROGRESS_INTERVAL;
+use crate::bounds::{PROGRESS_INTERVAL_MAX, PROGRESS_INTERVAL_MIN};
 use crate::cluster::Cluster;
 use crate::node::{self, path};
 
@@ -60,7 +60,7 @@ impl Progress {
 pub(super) async fn record(member: Rc<ClusterMember>, cluster: Rc<Cluster>, generation: i64) {
     let mut changed = cluster.contact_changed();
     loop {
-        changed.await;
+        let _is_due = member.io.timeout(PROGRESS_INTERVAL_MAX, changed).await;
         changed = cluster.contact_changed();
         if cluster.connection_state().metadata.is_none() {
             continue;
@@ -77,7 +77,8 @@ pub(super) async fn record(member: Rc<ClusterMember>, cluster: Rc<Cluster>, gene
                 tracing::debug!("Failed to record this broker's progress: {error}");
             }
         }
-        member.io.sleep(PROGRESS_INTERVAL).await;
+        let _retried_next_time = super::record_gauge(cluster.session()).await;
+        member.io.sleep(PROGRESS_INTERVAL_MIN).await;
     }
 }
 

@@ -31,10 +31,10 @@ pub(super) async fn take_part(
     member: &Rc<ClusterMember>,
     cluster: &Cluster,
     own: &Progress,
-    generation: i64,
+    restore: Restore,
     version: i32,
 ) -> Result<Step, ClusterError> {
-    let (store, mut reports) = (cluster.session(), BTreeMap::new());
+    let (store, generation, mut reports) = (cluster.session(), restore.generation, BTreeMap::new());
     for id in ids(store, RESTORE).await? {
         let report = read::<Report>(store, &format!("{RESTORE}/{id}")).await?;
         reports.extend(
@@ -56,9 +56,8 @@ pub(super) async fn take_part(
     match reports.keys().next() {
         Some(&first) if first != cluster.id() => Ok(Step::Repairing(first)),
         _ => {
-            let claim = node::write(&Restore { generation, is_pending: true });
-            let version = store.set(RESTORE, &claim, version).await?.version;
-            Repair { member, store, version }.run(&topics, &reports, generation).await?;
+            let version = store.set(RESTORE, &node::write(&restore), version).await?.version;
+            Repair { member, store, version }.run(&topics, &reports, restore).await?;
             Ok(Step::Again)
         }
     }
@@ -120,7 +119,7 @@ impl Repair<'_> {
         &self,
         topics: &BTreeMap<String, TopicNode>,
         reports: &BTreeMap<i32, Report>,
-        generation: i64,
+        restore: Restore,
     ) -> Result<(), ClusterError> {
         let mut logs: BTreeMap<String, Vec<LogReport>> = BTreeMap::new();
         for (id, part) in
@@ -139,10 +138,12 @@ impl Repair<'_> {
         // By the clock too, because this snapshot may have been repaired and used before.
         let block = read::<ProducerIdsNode>(self.store, path::PRODUCER_IDS).await?;
         let last = block.and_then(|(block, _)| block.block_end.parse::<i64>().ok()).unwrap_or(0);
-        let last =
-            last.saturating_add(RESTORE_PRODUCER_ID_MARGIN).max(generation.saturating_mul(1000)).to_string();
+        let last = last
+            .saturating_add(RESTORE_PRODUCER_ID_MARGIN)
+            .max(restore.generation.saturating_mul(1000))
+            .to_string();
         let block = ProducerIdsNode { version: 1, broker: -1, block_start: last.clone(), block_end: last };
-        let done = Restore { generation, is_pending: false };
+        let done = Restore { is_pending: false, ..restore };
         self.put(&[
             (path::PRODUCER_IDS.to_owned(), node::write(&block)),
             (RESTORE.to_owned(), node::write(&done)),

@@ -1,0 +1,135 @@
+"""Restores a real etcd from an old snapshot under three brokers, and checks that no acknowledged record is lost.
+
+    tests/run etcd-restore
+
+After the snapshot, broker 1 falls behind, leader epochs rise, producer ids are used, and topics are created. The snapshot is
+restored twice: under running brokers, and with --bump-revision while they are stopped.
+"""
+
+import subprocess
+import tempfile
+from collections import defaultdict
+from contextlib import ExitStack
+from pathlib import Path
+
+from system.harness import wire
+from system.harness.broker import events, free_port, program
+from system.harness.etcd import WITHOUT_VARIABLES, Etcd
+from system.harness.expectation import await_true, expect
+from system.harness.node import Broker
+from system.harness.view import look
+
+PARTITIONS = 3
+
+
+def run(*command: object, text: str = "") -> str:
+    done = subprocess.run([str(word) for word in command], input=text, capture_output=True, text=True, check=False, timeout=120)
+    expect(done.returncode == 0, f"{command}: {done.stdout}{done.stderr}")
+    return done.stdout
+
+
+class Cluster:
+    def __init__(self, home: Path, etcd: Etcd) -> None:
+        self.etcd, self.snapshot = etcd, home / "snapshot.db"
+        settings = etcd.settings() | {"num.shards": 1, "transaction.state.log.num.partitions": 2,
+                                      "transaction.state.log.replication.factor": 2}
+        self.brokers = [Broker(home, number, "thalweg", free_port(), settings, jvm=["java"]) for number in (1, 2, 3)]
+        self.address = self.brokers[2].address
+        self.acknowledged: dict[tuple[str, int], list[str]] = defaultdict(list)
+        self.producer_ids: list[int] = []
+
+    def topics(self, *words: object) -> str:
+        return run(program("thalweg"), "topics", "--bootstrap-server", self.address, *words)
+
+    def create(self, topic: str, replicas: int) -> None:
+        self.topics("--create", "--topic", topic, "--partitions", PARTITIONS, "--replication-factor", replicas)
+
+    def write(self, topic: str, *options: str) -> None:
+        for partition in range(PARTITIONS):
+            values = self.acknowledged[topic, partition]
+            run("kcat", "-P", "-b", self.address, "-t", topic, "-p", partition, "-X", "acks=all", *options, text=f"{len(values)}\n")
+            values.append(str(len(values)))
+
+    def write_transactions(self, topic: str) -> None:
+        self.write(topic, "-X", "transactional.id=writer")
+        with wire.Connection(self.address) as connection:
+            error, producer_id, _ = wire.init_producer(connection)
+        expect(error == 0 and producer_id > max(self.producer_ids, default=-1), f"producer id {producer_id} after {self.producer_ids}")
+        self.producer_ids.append(producer_id)
+
+    def await_in_sync(self) -> None:
+        def is_in_sync() -> bool:
+            view = look(self.brokers[2], None)
+            return bool(view and len(view.brokers) == 3 and all(one.leader > 0 and one.in_sync == one.replicas for one in view.partitions))
+        await_true("all replicas are in sync", is_in_sync, lambda: look(self.brokers[2], None))
+
+    def restore(self, *flags: str) -> None:
+        (member,) = self.etcd.members
+        self.etcd.wipe()
+        run(*WITHOUT_VARIABLES, self.etcd.programs / "etcdutl", "snapshot", "restore", self.snapshot, f"--data-dir={member.data}",
+            f"--name={member.label}", f"--initial-cluster={member.label}={member.peer_url}",
+            f"--initial-advertise-peer-urls={member.peer_url}", *flags)
+        self.etcd.serve()
+
+    def restart_stale_broker_first(self) -> None:
+        stale, *others = self.brokers
+        stale.start()
+        await_event(stale, "event=restore_repair_waiting")
+        expect(not stale.serves(), "broker 1 serves before the repair")
+        for broker in others:
+            broker.kill()
+            broker.start()
+        self.await_in_sync()
+        for topic in ("old", "new", "recreated"):
+            self.write_transactions(topic)
+        for (topic, partition), values in self.acknowledged.items():
+            found = run("kcat", "-C", "-b", self.address, "-t", topic, "-p", partition, "-e", "-q").split()
+            expect(found == values, f"{topic}-{partition} has {found} instead of {values}")
+        expect("retention.ms=-1" in self.topics("--describe", "--topic", "new"), "an adopted topic has the default retention")
+
+
+def await_event(broker: Broker, code: str) -> None:
+    await_true(f"{broker.name} logs {code}", lambda: events(broker.logged(), code), lambda: broker.logged()[-2000:])
+
+
+def a_restore_with_epochs_below_the_logs_loses_nothing(cluster: Cluster) -> None:
+    cluster.await_in_sync()
+    cluster.create("old", 3)
+    cluster.create("recreated", 3)
+    cluster.write("old")
+    cluster.etcd.ctl("snapshot", "save", cluster.snapshot)
+    cluster.topics("--delete", "--topic", "recreated")
+    await_true("the topic is deleted", lambda: "recreated" not in cluster.etcd.ctl("get", "--prefix", "/", "--keys-only"))
+    cluster.create("recreated", 3)
+    cluster.brokers[0].stop()
+    cluster.create("new", 2)
+    for topic in ("old", "new", "recreated"):
+        cluster.write_transactions(topic)
+    cluster.restore()
+    for broker in cluster.brokers[1:]:
+        await_event(broker, "event=etcd_restored")
+    cluster.write("old")
+    cluster.restart_stale_broker_first()
+
+
+def a_second_restore_of_one_snapshot_under_stopped_brokers_loses_nothing(cluster: Cluster) -> None:
+    cluster.brokers[0].stop()
+    cluster.write("old")
+    for broker in cluster.brokers[1:]:
+        broker.kill()
+    cluster.restore("--bump-revision=1000000000", "--mark-compacted")
+    cluster.restart_stale_broker_first()
+
+
+def main() -> None:
+    with tempfile.TemporaryDirectory() as directory, ExitStack() as running:
+        cluster = Cluster(Path(directory), running.enter_context(Etcd(Path(directory), version="current").running()))
+        for broker in cluster.brokers:
+            running.enter_context(broker.running())
+        for test in (a_restore_with_epochs_below_the_logs_loses_nothing, a_second_restore_of_one_snapshot_under_stopped_brokers_loses_nothing):
+            test(cluster)
+            print(f"ok {test.__name__}", flush=True)
+
+
+if __name__ == "__main__":
+    main()
