@@ -38,9 +38,9 @@ pub trait ControlPlaneFactory: Send + Sync {
         RoleSource::Requests
     }
 
-    /// Why a broker with this control plane cannot have tiered storage, if it cannot.
-    fn why_no_tiered_storage(&self) -> Option<&'static str> {
-        None
+    /// Whether a broker whose object store cannot be set up starts without tiered storage, instead of failing.
+    fn starts_without_object_store(&self) -> bool {
+        false
     }
 
     /// The kind of Kafka broker with which the log directories may be exchanged.

@@ -28,6 +28,7 @@ pub trait Host {
     /// [`admit_clients`](Self::admit_clients). Call it before the listeners open.
     fn hold_clients(&self) -> Pending<'_, ()>;
 
+    /// Called once. If the image arrives in parts, tiered storage starts only now.
     fn admit_clients(&self) -> Pending<'_, ()>;
 
     /// Sets what `/readyz` reports while the broker is serving.

@@ -25,7 +25,7 @@ mod marks;
 mod origin;
 mod preflight;
 mod producer_id;
-mod remote_parts;
+pub mod remote_parts;
 mod selection;
 mod stop;
 

@@ -11,13 +11,12 @@ use thalweg_engine_core::remote_part;
 
 use crate::error::FatalError;
 
-/// Checks the log directories. `obstacle` is why the selected control plane cannot have tiered storage, if it cannot.
-pub(crate) fn check(
-    config: &BrokerConfig,
-    dirs: &[PathBuf],
-    obstacle: Option<&str>,
-) -> Result<(), FatalError> {
-    let Some(reason) = obstacle.or(config.tiered.why_not()) else { return Ok(()) };
+/// Checks the log directories.
+///
+/// # Errors
+/// If a log has a remote part, and `config` no tiered storage.
+pub fn check(config: &BrokerConfig, dirs: &[PathBuf]) -> Result<(), FatalError> {
+    let Some(reason) = config.tiered.why_not() else { return Ok(()) };
     let was_tiered = config.tiered != TieredStorage::Off;
     let Some(log) = dirs.iter().find_map(|dir| remote_part::find(dir, was_tiered)) else { return Ok(()) };
     let message = format!(

@@ -130,7 +130,7 @@ pub fn select(
     for selector in candidates(selectors, config) {
         match (selector.select)(SelectionInput { config, identity, stop, declined: &declined })? {
             Selection::Selected(factory) => {
-                remote_parts::check(config, &identity.dirs, factory.why_no_tiered_storage())?;
+                remote_parts::check(config, &identity.dirs)?;
                 return Ok(factory);
             }
             Selection::Declined(reason) => declined = reason,

@@ -28,6 +28,11 @@ pub enum TieringError {
         "Tiered Storage functionality is disabled in the broker, so {key} would have no effect: {reason}."
     )]
     Disabled { key: String, reason: String },
+    #[error(
+        "Tiered Storage functionality is disabled in brokers {0:?}. Restart them with this version of Thalweg, \
+         remote.log.storage.system.enable=true and the same store."
+    )]
+    NotOnAllBrokers(Vec<i32>),
     #[error("{0} would have no effect: {EXEMPT}.")]
     Exempt(String),
     #[error(

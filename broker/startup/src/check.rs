@@ -7,7 +7,7 @@ use thalweg_config::{BrokerConfig, StoredListeners};
 use thalweg_engine_core::io::SelectedDriver;
 use thalweg_lifecycle::backup::check_startable;
 use thalweg_lifecycle::{
-    BrokerContext, ControlPlaneFactory, Identity, Selector, StopRequest, identity, select,
+    BrokerContext, ControlPlaneFactory, Identity, Selector, StopRequest, identity, remote_parts, select,
 };
 use thalweg_metadata::{BrokerInfo, Metadata, MetadataImage};
 use thalweg_net::Connector;
@@ -60,9 +60,20 @@ pub fn check(
     let driver = select_driver(&config)?;
     let control_plane = select(start.control_planes, &config, &identity, start.stop)?;
     start.dirs.iter().try_for_each(|dir| check_startable(dir, control_plane.replicates()))?;
+    let tiered = match config.tiered.config().map(SharedTier::open).transpose() {
+        Err(reason) if control_plane.starts_without_object_store() => {
+            config = config.without_tiered_storage(&reason);
+            remote_parts::check(&config, &identity.dirs)?;
+            tracing::warn!(
+                event = "config_warning",
+                "{}",
+                thalweg_config::tiered::unavailable_warning(&reason)
+            );
+            None
+        }
+        opened => opened.map_err(StartupError::TieredStorage)?,
+    };
     let mut context = context(config, identity, &*control_plane, start.stop.clone());
-    let tiered = context.config.tiered.config().map(SharedTier::open).transpose();
-    let tiered = tiered.map_err(StartupError::TieredStorage)?;
     on_selected(&context, &driver);
     let may_be_overridden = || {
         let applies = context.config.applies_stored_listeners;
@@ -88,17 +99,7 @@ pub fn context(
     control_plane: &dyn ControlPlaneFactory,
     stop: StopRequest,
 ) -> BrokerContext {
-    let config = Arc::new(match control_plane.why_no_tiered_storage() {
-        Some(reason) if config.tiered.config().is_some() => {
-            tracing::warn!(
-                event = "config_warning",
-                "{}",
-                thalweg_config::tiered::unavailable_warning(reason)
-            );
-            config.without_tiered_storage(reason)
-        }
-        _ => config,
-    });
+    let config = Arc::new(config);
     let inter_broker = &config.listeners[config.inter_broker_listener].name;
     let connector = match control_plane.replicates() {
         true => Connector::pending(inter_broker),

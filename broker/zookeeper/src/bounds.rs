@@ -112,3 +112,6 @@ pub(crate) const RESTORE_EPOCH_MARGIN: i32 = 10_000;
 
 /// How far a repair raises the next producer id at least.
 pub(crate) const RESTORE_PRODUCER_ID_MARGIN: i64 = 1 << 32;
+
+/// How often a broker with an object store checks whether its ZooKeeper cluster may begin to upload.
+pub(crate) const TIERING_CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -28,8 +28,9 @@ impl ControlPlaneFactory for ZooKeeperFactory {
         true
     }
 
-    fn why_no_tiered_storage(&self) -> Option<&'static str> {
-        Some(thalweg_config::tiered::WITH_ZOOKEEPER)
+    /// Earlier releases ignored the object store in a ZooKeeper cluster, so their files must still start.
+    fn starts_without_object_store(&self) -> bool {
+        !matches!(self.0.address, StoreAddress::Etcd(_))
     }
 
     fn may_have_listener_settings(&self, context: &BrokerContext) -> Result<bool, FatalError> {

@@ -140,6 +140,9 @@ pub struct BrokerNode {
     /// All of the broker's log directories are cordoned. Kafka ignores this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub thalweg_cordoned: bool,
+    /// The broker has tiered storage. Kafka ignores this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub thalweg_tiered: bool,
 }
 
 fn unknown_port() -> i32 {
@@ -175,6 +178,7 @@ impl BrokerNode {
             listener_security_protocol_map: endpoints.iter().map(protocol).collect(),
             features: Features::ALL.levels().map(supported).into(),
             thalweg_cordoned: false,
+            thalweg_tiered: false,
         }
     }
 

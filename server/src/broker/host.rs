@@ -68,7 +68,10 @@ impl Host for ServerHost {
                 there.storage.set_cleaner_options(there.metadata.snapshot().config.cleaner.clone());
                 there.storage.set_cordoned_dirs(&there.metadata.image().config.cordoned_log_dirs);
                 // Before retention starts, so that the logs of tiered topics have their local limits.
-                there.tiered.iter().for_each(RemoteLogs::start);
+                // Until then, a log with a remote part deletes nothing.
+                if !there.control_plane.image_may_be_partial() {
+                    there.tiered.iter().for_each(RemoteLogs::start);
+                }
                 there.storage.start_maintenance();
                 there.share_state.start();
                 there.groups.start();
@@ -134,7 +137,13 @@ impl Host for ServerHost {
 
     fn admit_clients(&self) -> Pending<'_, ()> {
         Box::pin(async {
-            on_all_shards(&self.services, |there| async move { there.connections.admit_clients() }).await;
+            on_all_shards(&self.services, |there| async move {
+                if there.control_plane.image_may_be_partial() {
+                    there.tiered.iter().for_each(RemoteLogs::start);
+                }
+                there.connections.admit_clients();
+            })
+            .await;
         })
     }
 

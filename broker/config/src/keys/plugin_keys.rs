@@ -44,7 +44,7 @@ pub(crate) static PLUGIN_KEYS: &[Key] = &[
     Key::new("rlmm.config.remote.log.metadata.producer.*", Kind::Password, None, INTER_BROKER),
     Key::new("rlmm.config.remote.log.metadata.topic.min.isr", Kind::Short, Some("2"), "The min.insync.replicas with which __remote_log_metadata is created; at most its replication factor.").check(Check::Min(1)),
     Key::new("rlmm.config.remote.log.metadata.topic.num.partitions", Kind::Int, Some("50"), "The number of partitions with which __remote_log_metadata is created. It cannot change later.").check(Check::Min(1)),
-    Key::new("rlmm.config.remote.log.metadata.topic.replication.factor", Kind::Short, Some("3"), "The replication factor with which __remote_log_metadata is created. A standalone broker always uses 1.").check(Check::Min(1)),
+    Key::new("rlmm.config.remote.log.metadata.topic.replication.factor", Kind::Short, Some("3"), "The replication factor with which __remote_log_metadata is created. If unset with etcd or ZooKeeper, at most the number of brokers. A standalone broker always uses 1.").check(Check::Min(1)),
     Key::new("rlmm.config.remote.log.metadata.topic.retention.ms", Kind::Long, Some("-1"), "The retention.ms with which __remote_log_metadata is created. Only Kafka brokers apply it, and they lose a remote segment whose records there have expired.").check(Check::Min(-1)),
     Key::new("rsm.config.chunk.size", Kind::Int, Some("4194304"), "The unit in which new segments are compressed, encrypted, downloaded and cached.").check(Check::Range(1, 1_073_741_823)).lowered_to(CHUNK_BYTES_MAX),
     Key::new("rsm.config.compression.enabled", Kind::Boolean, Some("false"), "Whether the chunks of new segments are compressed with zstd."),

@@ -40,7 +40,7 @@ pub(crate) static TIERED_KEYS: &[Key] = &[
     Key::new("remote.log.reader.threads", Kind::Int, Some("10"), "How many reads from the store the broker runs at a time.").check(Check::Min(1)),
     Key::new("remote.log.storage.manager.class.name", Kind::String, None, "Optional: io.aiven.kafka.tieredstorage.RemoteStorageManager, whose object layout is built in. With another class, tiered storage is unavailable."),
     Key::new("remote.log.storage.manager.impl.prefix", Kind::String, Some("rsm.config."), "The prefix of the settings of the store."),
-    Key::new("remote.log.storage.system.enable", Kind::Boolean, Some("false"), "Whether topics may use tiered storage. It needs a store, and does not work with ZooKeeper. KRaft controllers need this setting too."),
+    Key::new("remote.log.storage.system.enable", Kind::Boolean, Some("false"), "Whether topics may use tiered storage. It needs a store, which all brokers of a cluster share. KRaft controllers need this setting too."),
 ];
 
 const BUILT_IN: &str = "No effect: tiered storage is built in, and loads no Java classes.";

@@ -82,6 +82,22 @@ pub trait ControlPlane: Admin + InterBroker {
         remote_log_metadata_spec(config, true)
     }
 
+    /// Whether the image arrives in parts, after the services have started. It may then lack a topic or its last partitions, and
+    /// only [`has_announced_deletion`](Self::has_announced_deletion) allows a topic's remote segments to be deleted.
+    fn image_may_be_partial(&self) -> bool {
+        false
+    }
+
+    /// Whether a controller has sent this process the deletion of the topic with this id.
+    fn has_announced_deletion(&self, _topic: uuid::Uuid) -> bool {
+        false
+    }
+
+    /// Whether segments may be uploaded to remote storage, or why not. None until that is known.
+    fn upload_permit(&self) -> Option<Result<(), String>> {
+        Some(Ok(()))
+    }
+
     /// Creates an internal topic that the image does not have. Returns whether it exists now; a failure is logged.
     fn create_internal_topic(&self, topic: InternalTopic) -> Pending<'_, bool> {
         Box::pin(async move {

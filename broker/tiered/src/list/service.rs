@@ -111,11 +111,23 @@ impl SegmentList {
     /// The first error. The other partitions of the list's topic are refreshed all the same.
     pub async fn refresh_all(self: &Rc<Self>) -> Result<(), ListError> {
         let topic = self.topic()?;
+        self.check_complete(&topic).await?;
         let loads = topic.partition_ids().map(|source| self.load(source)).collect();
         let outcomes = join_independent(loads).await;
         let contents = self.catalog.contents(topic.id);
         self.catalog.routing.decide(shape(&topic), self.config.partitions, &contents);
         outcomes.into_iter().collect()
+    }
+
+    /// Fails while the image may lack partitions of the list's topic, because their count decides where each record goes.
+    async fn check_complete(&self, topic: &Topic) -> Result<(), ListError> {
+        if !self.control_plane.image_may_be_partial() || self.catalog.routing.count(shape(topic)).is_ok() {
+            return Ok(());
+        }
+        match self.control_plane.existing_partitions(topic.name.clone()).await {
+            Ok(existing) if existing.len() == topic.partitions.len() => Ok(()),
+            _ => Err(ListError::Loading),
+        }
     }
 
     /// The segments of `id` as of the last refresh on any shard. None until its partition of the list's topic has been read to the

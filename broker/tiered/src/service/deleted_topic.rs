@@ -1,8 +1,8 @@
 //! Removes the objects of deleted topics.
 //!
 //! The deletion of a topic only appends a mark to the list, so it never waits for the store. Any broker that reads the mark
-//! deletes the objects, also after a restart. A start adds the marks for deletions that it finds in the controllers' log. A topic that
-//! is merely absent from the metadata is only reported, because the controllers may have lost their data.
+//! deletes the objects, also after a restart. A start adds the marks for deletions that it finds in the controllers' log or requests.
+//! A topic that is merely absent from the metadata is only reported, because the controllers may have lost their data.
 
 use std::rc::Rc;
 
@@ -32,6 +32,9 @@ impl RemoteLogs {
 
     /// Starts to mark this shard's partitions of a topic that has just left the image.
     pub(super) fn mark_deleted(self: &Rc<Self>, image: &MetadataImage, topic: &Topic) {
+        if self.control_plane.image_may_be_partial() && !self.control_plane.has_announced_deletion(topic.id) {
+            return;
+        }
         // A broker that is down misses the deletion, so the others step in if no replica is alive.
         let is_responsible = |replicas: &[i32]| {
             replicas.contains(&image.broker.id) || replicas.iter().all(|id| image.live_broker(*id).is_none())
@@ -94,7 +97,10 @@ impl RemoteLogs {
         let (orphans, mut unknown) = (self.list.orphans(), Vec::new());
         for segments in orphans.chunk_by(|one, next| one.id.partition.topic == next.id.partition.topic) {
             let first = &segments[0];
-            if self.metadata.snapshot().has_seen_deletion(first.id.partition.topic) {
+            let topic = first.id.partition.topic;
+            if self.metadata.snapshot().has_seen_deletion(topic)
+                || self.control_plane.has_announced_deletion(topic)
+            {
                 self.mark(&first.id.topic, segments.iter().map(|one| one.id.partition).collect()).await;
                 self.marked.notify_one();
             } else {

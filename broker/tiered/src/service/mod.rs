@@ -109,6 +109,7 @@ pub struct RemoteLogs {
     shared: Arc<SharedTier>,
     metadata: Arc<Metadata>,
     replicas: Rc<ReplicaManager>,
+    control_plane: Rc<dyn ControlPlane>,
     list: Rc<SegmentList>,
     reader: Rc<RemoteReader>,
     /// None before the start and after the stop.
@@ -142,7 +143,7 @@ impl RemoteLogs {
         let (io, pool) = (shard.io.clone(), PeerPool::default());
         let leaders = Leaders { io, metadata: metadata.clone(), connector, replicas: replicas.clone(), pool };
         let SharedTier { config, objects, catalog, fetch_quota, .. } = &*shared;
-        let list = SegmentList::new(shard, config.list_topic, catalog, control_plane, leaders);
+        let list = SegmentList::new(shard, config.list_topic, catalog, Rc::clone(&control_plane), leaders);
         let (objects, quota) = (Arc::clone(objects), Arc::clone(fetch_quota));
         let reader = RemoteReader::new(&shard.io, shard.shards.into(), config, objects, list.clone(), quota);
         let logs = shard.register(RemoteLogs {
@@ -152,6 +153,7 @@ impl RemoteLogs {
             shared,
             metadata,
             replicas,
+            control_plane,
             list,
             reader,
             known: RefCell::default(),

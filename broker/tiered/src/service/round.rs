@@ -104,6 +104,11 @@ impl RoleWorker {
 impl Rounds {
     async fn run(&mut self) -> Result<Next, String> {
         self.settle().await?;
+        let control_plane = &self.worker.logs.control_plane;
+        // A role may overtake the settings that have turned tiering on again.
+        if control_plane.image_may_be_partial() && !self.worker.topic()?.tiering.is_requested {
+            control_plane.refresh_settings().await;
+        }
         let tiering = self.worker.topic()?.tiering;
         if !tiering.enabled || tiering.copy_disabled {
             self.uploads = None;
@@ -161,7 +166,8 @@ impl Rounds {
         });
         let (retention, has_backlog) = planned.await?;
         status.borrow_mut().remote = (retention.remote_bytes, retention.remote_segments);
-        if has_backlog && is_idle(self.uploads.as_ref()) {
+        let permit = logs.control_plane.upload_permit().filter(|_| has_backlog);
+        if permit == Some(Ok(())) && is_idle(self.uploads.as_ref()) {
             self.uploads = Some(logs.io.spawn("segment uploads", Rc::clone(&worker).upload_backlog()));
         }
         // A new leader's high watermark may be below records that its predecessor has uploaded.
@@ -177,7 +183,7 @@ impl Rounds {
             );
         }
         self.delete(retention.delete);
-        Ok(())
+        permit.unwrap_or(Ok(()))
     }
 
     /// Tiering was turned off with `remote.log.delete.on.disable=true`, perhaps before this process started.
@@ -247,7 +253,8 @@ impl Rounds {
                     && segment.start_offset < local_start
             })
         };
-        if is_listed || worker.topic()?.tiering.is_requested {
+        let may_be_listed = !worker.logs.has_list_topic() && worker.logs.control_plane.image_may_be_partial();
+        if is_listed || may_be_listed || worker.topic()?.tiering.is_requested {
             return Err(format!(
                 "its records below offset {local_start} are only in the store, but its topic is not tiered. Set \
                  remote.storage.enable=true and cleanup.policy=delete to keep them, or remote.storage.enable=false and \

@@ -1,8 +1,9 @@
 //! The controller's view of brokers and topics, used to validate admin requests and to assign the replicas of
 //! new partitions.
 
-use thalweg_config::BrokerConfig;
-use thalweg_metadata::{Catalog, ReplicaLayout, TopicSummary};
+use thalweg_config::{BrokerConfig, TopicConfig};
+use thalweg_metadata::tiering::TieringError;
+use thalweg_metadata::{Catalog, CreationError, CreationFault, MetadataImage, ReplicaLayout, TopicSummary};
 use uuid::Uuid;
 
 use super::placement::{BrokerRack, Origin, place};
@@ -11,12 +12,17 @@ use super::state::State;
 /// The brokers and topics against which the controller validates admin requests.
 pub(super) struct ClusterCatalog<'a> {
     pub state: &'a State,
-    pub config: &'a BrokerConfig,
+    /// This broker's image, which has the settings.
+    pub image: &'a MetadataImage,
 }
 
 impl Catalog for ClusterCatalog<'_> {
     fn config(&self) -> &BrokerConfig {
-        self.config
+        &self.image.config
+    }
+
+    fn tiered_topic(&self) -> Option<String> {
+        self.image.tiered_topic()
     }
 
     fn live_brokers(&self) -> Vec<i32> {
@@ -49,6 +55,16 @@ impl Catalog for ClusterCatalog<'_> {
 }
 
 impl ClusterCatalog<'_> {
+    /// Refuses a new tiered topic while a live broker lacks tiered storage.
+    pub(super) fn check_tiering(&self, topic: &TopicConfig) -> Result<(), CreationError> {
+        let lacking = self.state.brokers().iter().filter(|(_, broker)| !broker.node.thalweg_tiered);
+        let lacking: Vec<i32> = lacking.map(|(id, _)| *id).collect();
+        if !topic.tiering.is_requested || lacking.is_empty() {
+            return Ok(());
+        }
+        Err(CreationError::new(CreationFault::Config, TieringError::NotOnAllBrokers(lacking).to_string()))
+    }
+
     /// The replicas of new partitions of `topic`, for a layout that was validated against this catalog.
     pub(super) fn assign(
         &self,
@@ -83,7 +99,7 @@ impl ClusterCatalog<'_> {
 #[cfg(test)]
 mod tests {
     use kafka_protocol::error::ResponseError;
-    use thalweg_metadata::{MetadataImage, MetricNames, TopicSpec, validate_creation};
+    use thalweg_metadata::{MetricNames, TopicSpec, validate_creation};
 
     use super::*;
     use crate::node::BrokerNode;
@@ -94,7 +110,7 @@ mod tests {
         let broker =
             |id| (id, (1, BrokerNode { thalweg_cordoned: id == 2, ..BrokerNode::new(&[], None, 0) }));
         state.set_brokers((1..=3).map(broker).collect());
-        let catalog = ClusterCatalog { state: &state, config: &MetadataImage::sample(1, &[]).config };
+        let catalog = ClusterCatalog { state: &state, image: &MetadataImage::sample(1, &[]) };
         let create = |partitions, replication_factor, assignments| {
             let spec = TopicSpec {
                 name: "t".into(),

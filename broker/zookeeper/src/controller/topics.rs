@@ -6,13 +6,12 @@
 
 use std::time::Duration;
 
-use thalweg_config::BrokerConfig;
 use thalweg_engine_core::format::topic_id;
 use thalweg_engine_core::io::Monotonic;
 use thalweg_metadata::bounds::PARTITIONS_PER_CREATION_MAX;
 use thalweg_metadata::{
     ChangeError, Creation, CreationError, CreationFault, DeletionError, Expansion, ExpansionError,
-    MetricNames, PartitionBudget, TopicRef, TopicSpec, validate_creation, validate_deletion,
+    MetadataImage, MetricNames, PartitionBudget, TopicRef, TopicSpec, validate_creation, validate_deletion,
     validate_expansion,
 };
 use thalweg_node_store::{Op, StoreError};
@@ -71,7 +70,7 @@ impl ActiveController {
     pub async fn create_topics(
         &self,
         specs: &[TopicSpec],
-        config: &BrokerConfig,
+        image: &MetadataImage,
         validate_only: bool,
     ) -> Vec<Result<(Creation, i16), CreationError>> {
         let _lock = self.admin_lock.acquire(1).await;
@@ -80,8 +79,8 @@ impl ActiveController {
         let mut responses = Vec::with_capacity(specs.len());
         let mut created = Vec::new();
         for spec in specs {
-            let response = match budget.spend(spec, config) {
-                Ok(()) => self.create_topic(spec, config, &names, validate_only).await,
+            let response = match budget.spend(spec, &image.config) {
+                Ok(()) => self.create_topic(spec, image, &names, validate_only).await,
                 Err(error) => Err(error),
             };
             if response.is_ok() {
@@ -97,13 +96,14 @@ impl ActiveController {
     async fn create_topic(
         &self,
         spec: &TopicSpec,
-        config: &BrokerConfig,
+        image: &MetadataImage,
         names: &MetricNames,
         validate_only: bool,
     ) -> Result<(Creation, i16), CreationError> {
         let (replicas, overrides, config) = {
-            let catalog = ClusterCatalog { state: &self.state.borrow(), config };
+            let catalog = ClusterCatalog { state: &self.state.borrow(), image };
             let topic = validate_creation(spec, &catalog, names)?;
+            catalog.check_tiering(&topic.config)?;
             (catalog.assign(&spec.name, topic.layout, || self.random()), topic.overrides, topic.config)
         };
         let id = if validate_only { Uuid::nil() } else { self.new_topic_id() };
@@ -148,13 +148,13 @@ impl ActiveController {
     pub async fn create_partitions(
         &self,
         expansions: &[Expansion],
-        config: &BrokerConfig,
+        image: &MetadataImage,
         validate_only: bool,
     ) -> Vec<Result<(), ExpansionError>> {
         let _lock = self.admin_lock.acquire(1).await;
         let (mut responses, mut room) = (Vec::with_capacity(expansions.len()), PARTITIONS_PER_CREATION_MAX);
         for expansion in expansions {
-            let added = self.add_partitions(expansion, config, room, validate_only).await;
+            let added = self.add_partitions(expansion, image, room, validate_only).await;
             responses.push(added.map(|count| room -= count));
         }
         responses
@@ -164,13 +164,13 @@ impl ActiveController {
     async fn add_partitions(
         &self,
         expansion: &Expansion,
-        config: &BrokerConfig,
+        image: &MetadataImage,
         room: usize,
         validate_only: bool,
     ) -> Result<usize, ExpansionError> {
         let name = &expansion.topic;
         let replicas = {
-            let catalog = ClusterCatalog { state: &self.state.borrow(), config };
+            let catalog = ClusterCatalog { state: &self.state.borrow(), image };
             catalog.assign(name, validate_expansion(expansion, &catalog, room)?, || self.random())
         };
         let found = self.topic_node(name).await.map_err(ChangeError::from)?;
@@ -202,11 +202,10 @@ impl ActiveController {
     pub async fn delete_topics(
         &self,
         topics: &[TopicRef],
-        config: &BrokerConfig,
+        image: &MetadataImage,
     ) -> Vec<Result<(String, Uuid), DeletionError>> {
         let _lock = self.admin_lock.acquire(1).await;
-        let mut responses =
-            validate_deletion(topics, &ClusterCatalog { state: &self.state.borrow(), config });
+        let mut responses = validate_deletion(topics, &ClusterCatalog { state: &self.state.borrow(), image });
         for response in &mut responses {
             if let Ok((name, _)) = response
                 && let Err(error) = self.mark_for_deletion(name).await

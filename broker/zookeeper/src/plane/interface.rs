@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
+use thalweg_config::tiered::ListTopicConfig;
 use thalweg_engine_core::id::TopicPartition;
 use thalweg_lifecycle::{BrokerContext, FatalError, Host, Lifecycle};
 use thalweg_metadata::acl::{Binding, Filter};
@@ -28,12 +29,11 @@ use uuid::Uuid;
 
 use super::member::{ClusterMember, Ensemble};
 use super::{
-    acls, alter_partition, features, leader_and_isr, quotas, request, run, settings, stop_replica,
+    acls, alter_partition, features, leader_and_isr, quotas, request, run, settings, stop_replica, tiering,
     to_controller, tokens, update_metadata,
 };
 use crate::bounds::DELETION_CHECK_MAX;
 use crate::cluster::Cluster;
-use crate::node::BrokerNode;
 
 /// The ZooKeeper control plane on one shard.
 pub(crate) struct ZooKeeperPlane(Rc<ClusterMember>);
@@ -141,6 +141,25 @@ impl ControlPlane for ZooKeeperPlane {
         topic.replicated_spec(&member.config, member.metadata.image().brokers().len())
     }
 
+    fn remote_log_metadata_spec(&self, config: &ListTopicConfig) -> TopicSpec {
+        thalweg_metadata::remote_log_metadata_spec(
+            &tiering::list_config(&self.0.metadata.image(), *config),
+            true,
+        )
+    }
+
+    fn image_may_be_partial(&self) -> bool {
+        true
+    }
+
+    fn has_announced_deletion(&self, topic: Uuid) -> bool {
+        self.0.ensemble.tiering().deleted.contains(&topic)
+    }
+
+    fn upload_permit(&self) -> Option<Result<(), String>> {
+        self.0.ensemble.tiering().upload_permit.clone()
+    }
+
     fn note_new_group_records(&self) {
         features::note_records(&self.0);
     }
@@ -150,11 +169,7 @@ impl ControlPlane for ZooKeeperPlane {
             let member = &self.0;
             member.metadata.advertise(&listeners);
             if let Some(cluster) = member.cluster.get() {
-                cluster.update_registration(BrokerNode::new(
-                    &listeners,
-                    member.config.rack.clone(),
-                    member.io.wall_clock_ms(),
-                ));
+                cluster.update_registration(member.registration(&listeners));
             }
         })
     }

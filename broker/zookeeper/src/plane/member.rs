@@ -10,7 +10,7 @@ use kafka_protocol::error::ResponseError;
 use thalweg_config::BrokerConfig;
 use thalweg_engine_core::reactor::sync::Semaphore;
 use thalweg_lifecycle::{BrokerContext, Host, ProducerIdLease};
-use thalweg_metadata::Metadata;
+use thalweg_metadata::{AdvertisedListener, Metadata};
 use thalweg_replication::ReplicaManager;
 use thalweg_runtime::Shard;
 use thalweg_runtime::budget::MemoryBudget;
@@ -18,10 +18,12 @@ use thalweg_runtime::budget::MemoryBudget;
 use super::alter_partition::ProposalQueue;
 use super::fencing::ControllerEpochs;
 use super::late::Announced;
+use super::tiering::Tiering;
 use super::to_controller::ProducerIds;
 use crate::address::StoreAddress;
 use crate::cluster::{Cluster, JoinOptions, SessionStore};
 use crate::error::ClusterError;
+use crate::node::BrokerNode;
 
 /// The cluster membership state that all shards of this broker share.
 pub(crate) struct Ensemble {
@@ -31,6 +33,7 @@ pub(crate) struct Ensemble {
     pub(super) reason: String,
     pub(super) epochs: ControllerEpochs,
     announced: Mutex<Announced>,
+    tiering: Mutex<Tiering>,
     /// ZooKeeper records, or is about to record, that `__consumer_offsets` has records of consumer groups
     /// (KIP-848) or share groups.
     pub(super) has_group_records: AtomicBool,
@@ -44,12 +47,17 @@ impl Ensemble {
             reason,
             epochs: ControllerEpochs::default(),
             announced: Mutex::default(),
+            tiering: Mutex::default(),
             has_group_records: AtomicBool::new(false),
         }
     }
 
     pub(super) fn announced(&self) -> MutexGuard<'_, Announced> {
         self.announced.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn tiering(&self) -> MutexGuard<'_, Tiering> {
+        self.tiering.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The options with which this broker joins its cluster.
@@ -129,6 +137,12 @@ impl ClusterMember {
             metadata_lock: Semaphore::new(1),
             acls_lock: Semaphore::new(1),
         })
+    }
+
+    /// This broker's registration with these listeners.
+    pub(super) fn registration(&self, listeners: &[AdvertisedListener]) -> BrokerNode {
+        let node = BrokerNode::new(listeners, self.config.rack.clone(), self.io.wall_clock_ms());
+        BrokerNode { thalweg_tiered: self.config.tiered.config().is_some(), ..node }
     }
 
     /// This shard's replica manager.

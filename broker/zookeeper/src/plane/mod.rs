@@ -19,6 +19,7 @@ mod restore;
 mod run;
 mod settings;
 mod stop_replica;
+mod tiering;
 mod to_controller;
 mod tokens;
 mod update_metadata;

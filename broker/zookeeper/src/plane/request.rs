@@ -118,7 +118,7 @@ pub(super) async fn create_topics(
         let Some(active) = active_controller(&cluster).await else {
             return vec![Err(ChangeError::Closing.into()); specs.len()];
         };
-        let results = active.create_topics(&specs, &there.metadata.snapshot().config, validate_only).await;
+        let results = active.create_topics(&specs, &there.metadata.snapshot(), validate_only).await;
         for (spec, result) in specs.iter().zip(&results) {
             if let (Ok((created, _)), false) = (result, validate_only) {
                 active.wait_until_usable(&spec.name, created.partitions, deadline).await;
@@ -181,7 +181,7 @@ pub(super) async fn delete_topics(
         let Some(active) = active_controller(&cluster).await else {
             return vec![Err(ChangeError::Closing.into()); topics.len()];
         };
-        let results = active.delete_topics(&topics, &there.metadata.snapshot().config).await;
+        let results = active.delete_topics(&topics, &there.metadata.snapshot()).await;
         let deadline = there.io.now().after(limit);
         for (name, _) in results.iter().flatten() {
             active.is_gone(name, deadline.since(there.io.now())).await;
@@ -203,8 +203,7 @@ pub(super) async fn create_partitions(
         let Some(active) = active_controller(&cluster).await else {
             return vec![Err(ChangeError::Closing.into()); expansions.len()];
         };
-        let config = &there.metadata.snapshot().config;
-        let results = active.create_partitions(&expansions, config, validate_only).await;
+        let results = active.create_partitions(&expansions, &there.metadata.snapshot(), validate_only).await;
         for (Expansion { topic, count, .. }, result) in expansions.iter().zip(&results) {
             if result.is_ok() && !validate_only {
                 active.wait_until_usable(topic, usize::try_from(*count).unwrap_or(0), deadline).await;

@@ -9,9 +9,8 @@ use std::rc::Rc;
 use thalweg_lifecycle::{FatalError, Host, describe_logs};
 
 use super::member::ClusterMember;
-use super::{acls, alter_partition, features, readiness, restore, settings, to_controller, tokens};
+use super::{acls, alter_partition, features, readiness, restore, settings, tiering, to_controller, tokens};
 use crate::cluster::Cluster;
-use crate::node::BrokerNode;
 
 /// Serves until the stop request, or until no log directory is left.
 pub(super) async fn run(member: &Rc<ClusterMember>, host: &Rc<dyn Host>) -> Result<(), FatalError> {
@@ -45,11 +44,12 @@ async fn serve(member: &Rc<ClusterMember>, cluster: &Cluster, host: &dyn Host) -
     io.spawn("in-sync replicas", alter_partition::run(Rc::clone(member))).detach();
     io.spawn("configurations", settings::follow(Rc::clone(member))).detach();
     io.spawn("delegation tokens", tokens::follow(Rc::clone(member))).detach();
+    io.spawn("upload permit", tiering::permit_uploads(Rc::clone(member))).detach();
     if member.config.authorizer.is_some() {
         let Some(()) = stop.unless_requested(acls::load(member)).await.transpose()? else { return Ok(()) };
         io.spawn("ACLs", acls::follow(Rc::clone(member))).detach();
     }
-    let node = BrokerNode::new(&host.open_listeners().await?, member.config.rack.clone(), io.wall_clock_ms());
+    let node = member.registration(&host.open_listeners().await?);
     // Check the addresses again: recovery may have taken a long time, and only now is every port known.
     let Some(()) = stop.unless_requested(cluster.check_addresses(&node)).await.transpose()? else {
         return Ok(());

@@ -237,6 +237,7 @@ async fn alter_one(
         // Do not look up an unknown topic in ZooKeeper: its name may not even be a valid path.
         return metadata::settings_after(alteration, &member.metadata.snapshot(), &[]).map(drop);
     }
+    super::tiering::check_alteration(cluster, &member.metadata.snapshot(), alteration).await?;
     // Apply the edits to the settings in ZooKeeper, because the image may lack a recent change made through
     // another broker.
     let altered = cluster.alter_settings(&entity, |stored| {

@@ -49,6 +49,7 @@ async fn update(member: &Rc<ClusterMember>, mut request: UpdateMetadataRequest) 
         there.metadata.set_controller(Some(request.controller_id));
         let mut records = records(&there.metadata.image(), &request);
         records.extend(settings);
+        super::tiering::note_deletions(&there, &request);
         let change = there.metadata.apply(&records).map_err(|error| {
             tracing::error!(
                 event = "update_metadata_rejected",

@@ -28,10 +28,6 @@ pub use self::s3::{S3Config, S3Credentials, S3Keys, S3Origins};
 pub use self::warnings::unavailable as unavailable_warning;
 use crate::Windows;
 
-/// Why tiered storage is unavailable on a member of a ZooKeeper cluster.
-pub const WITH_ZOOKEEPER: &str =
-    "tiered storage does not work in a ZooKeeper cluster. Use a standalone broker or KRaft controllers";
-
 /// Whether this broker has tiered storage.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub enum TieredStorage {

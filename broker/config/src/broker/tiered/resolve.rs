@@ -9,7 +9,7 @@ use super::aws::{Aws, Variables};
 use super::plugin::Plugin;
 use super::{
     Backend, CustomMetadataFields, EncryptionConfig, KeyPairFiles, ListTopicConfig, RemoteQuota,
-    TieredConfig, TieredStorage, WITH_ZOOKEEPER, backend,
+    TieredConfig, TieredStorage, backend,
 };
 use crate::bounds::INDEX_CACHE_BYTES_MAX;
 use crate::reader::Reader;
@@ -54,14 +54,11 @@ pub(super) fn resolve(broker: &BrokerConfig, variable: Variables<'_>) -> Result<
         return Ok(TieredStorage::Off);
     }
     let cluster = &broker.cluster;
-    if cluster.mode == "zookeeper" {
-        return unavailable(WITH_ZOOKEEPER);
-    }
-    let may_join_zookeeper =
-        cluster.zookeeper_connect.is_some() && cluster.mode == "auto" && !broker.is_kraft_node;
+    let may_join_zookeeper = cluster.mode == "zookeeper"
+        || cluster.zookeeper_connect.is_some() && cluster.mode == "auto" && !broker.is_kraft_node;
     match enabled(broker, variable) {
         Ok(TieredStorage::Unavailable(reason)) => unavailable(&reason),
-        // The log directories decide later whether this is a ZooKeeper broker, which must start without a store.
+        // Earlier releases ignored these settings in a ZooKeeper cluster, so their files must still start.
         Err(error) if may_join_zookeeper => unavailable(&error.to_string()),
         resolved => resolved,
     }

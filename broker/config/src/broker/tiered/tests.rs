@@ -157,12 +157,11 @@ fn a_wrong_value_prevents_startup_and_the_error_names_its_key() {
 fn a_broker_with_a_store_that_is_not_supported_starts_with_one_warning() {
     let others =
         [("rsm.config.storage.gcs.bucket.name", "b"), ("remote.log.storage.manager.class.path", "/p")];
-    let cases: [(Pairs<'_>, _, _); 6] = [
+    let cases: [(Pairs<'_>, _, _); 5] = [
         (DIRECTORY, ("remote.log.storage.manager.class.name", "com.example.Manager"), "com.example.Manager"),
         (DIRECTORY, ("remote.log.metadata.manager.class.name", "com.example.List"), "com.example.List"),
         (DIRECTORY, ("rsm.config.storage.backend.class", "com.example.Gcs"), "com.example.Gcs"),
         (DIRECTORY, ("rsm.config.segment.format", "iceberg"), "iceberg"),
-        (BUCKET, ("cluster.mode", "zookeeper"), "ZooKeeper"),
         (&[], ENABLE, "rsm.config.storage.s3.bucket.name"),
     ];
     for (store, setting, named) in cases {
@@ -177,14 +176,17 @@ fn a_broker_with_a_store_that_is_not_supported_starts_with_one_warning() {
 fn a_broker_that_may_join_zookeeper_starts_whatever_the_settings_of_the_store_are() {
     let wrong = [("zookeeper.connect", "zookeeper:2181"), ("rsm.config.segment.format", "parquet")];
     assert!(file(&[DIRECTORY, &wrong]).tiered.why_not().unwrap().contains(wrong[1].0));
+    let member: Pairs<'_> = &[wrong[0], ("cluster.mode", "zookeeper")];
+    assert!(file(&[DIRECTORY, member, &wrong[1..]]).tiered.why_not().unwrap().contains(wrong[1].0));
+    assert!(file(&[DIRECTORY, member]).tiered.config().is_some());
     assert!(try_file(&[DIRECTORY, &wrong, &[("cluster.mode", "standalone")]]).is_err());
 }
 
 #[test]
-fn tiered_storage_that_a_control_plane_has_ruled_out_stays_unavailable() {
-    let member = file(&[DIRECTORY]).without_tiered_storage(WITH_ZOOKEEPER);
+fn tiered_storage_that_could_not_be_set_up_stays_unavailable() {
+    let member = file(&[DIRECTORY]).without_tiered_storage("no key");
     for config in [member.with_dynamic(DynamicConfig::default()).unwrap(), member] {
-        assert_eq!(config.tiered.why_not(), Some(WITH_ZOOKEEPER));
+        assert_eq!(config.tiered.why_not(), Some("no key"));
         let topic = config.topic_defaults.with_overrides([("remote.storage.enable", "true")]).unwrap();
         assert!(topic.tiering.is_requested && !topic.tiering.enabled);
     }

@@ -6,6 +6,7 @@
 //! it has a replica.
 
 mod ledger;
+mod tiering;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
