@@ -63,6 +63,7 @@ pub const TOOLS: &[Tool] = &[
     migration::zookeeper_settings::TOOL,
     balance::REBALANCE,
     balance::DECOMMISSION,
+    balance::REPLICATE,
     #[cfg(feature = "librdkafka")]
     console_consumer::TOOL,
     #[cfg(feature = "librdkafka")]

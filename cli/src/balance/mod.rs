@@ -1,4 +1,4 @@
-//! `thalweg rebalance` and `thalweg decommission`: plan replica moves, show them, and execute them under a throttle.
+//! `thalweg rebalance`, `decommission` and `replicate`: plan replica moves, show them, and execute them under a throttle.
 //!
 //! A [`snapshot`] of the cluster becomes a [`proposal`], whose moves come from the [`planner`] and go to an
 //! [`execution`].
@@ -15,6 +15,7 @@ mod planner;
 mod progress;
 mod proposal;
 mod report;
+mod safety;
 mod snapshot;
 mod task;
 mod throttle;
@@ -52,11 +53,19 @@ pub const DECOMMISSION: Tool = Tool {
     run: |parsed, out| run(parsed, &Options::of_decommission(parsed)?, out),
 };
 
+pub const REPLICATE: Tool = Tool {
+    name: "replicate",
+    summary: "Raises all topics, the internal ones too, to three replicas.",
+    on_nothing: None,
+    spec: &options::REPLICATE_SPEC,
+    run: |parsed, out| run(parsed, &Options::of_replicate(parsed)?, out),
+};
+
 fn run(parsed: &Parsed, options: &Options, out: &mut dyn Write) -> Result<(), Failure> {
     let mut client = session::connect(parsed)?;
     let snapshot = Snapshot::take(&mut client)?;
     let throttle = Throttle::find(&mut client, &snapshot, options.throttle)?;
-    let mut run = Run { client, options, throttle, out };
+    let mut run = Run { client, parsed, options, throttle, out };
     match options.action {
         Action::Show => run.show(&snapshot),
         Action::Execute => run.execute(snapshot),
@@ -66,6 +75,7 @@ fn run(parsed: &Parsed, options: &Options, out: &mut dyn Write) -> Result<(), Fa
 
 struct Run<'a> {
     client: Client,
+    parsed: &'a Parsed,
     options: &'a Options,
     throttle: Throttle,
     out: &'a mut dyn Write,
@@ -119,7 +129,7 @@ impl Run<'_> {
     }
 
     /// Executes the proposal, and plans again if topics have changed meanwhile. A leaving broker may also
-    /// have received new replicas.
+    /// have received new replicas, and a new topic may have too few.
     fn move_replicas(&mut self, mut proposal: Proposal) -> Result<(), Failure> {
         for round in 0..BALANCE_ROUNDS_MAX {
             if !proposal.has_work() {
@@ -135,7 +145,7 @@ impl Run<'_> {
             )?;
             let execution = Execution::new(proposal, self.options.concurrent_moves);
             let is_outdated = execution.run(&mut self.client, &mut self.throttle, self.out)?;
-            if !is_outdated && self.options.leaving.is_empty() {
+            if !is_outdated && self.options.leaving.is_empty() && self.options.factor.is_none() {
                 return Ok(());
             }
             proposal = Proposal::new(&Snapshot::take(&mut self.client)?, self.options, &[])?;
@@ -147,6 +157,9 @@ impl Run<'_> {
 
     /// Prints the final line. A leaving broker is safe to stop only if no broker's metadata still assigns it a replica.
     fn conclude(&mut self, snapshot: &Snapshot) -> Result<(), Failure> {
+        if let Some(factor) = self.options.factor {
+            return self.conclude_replication(&snapshot.view, factor);
+        }
         if self.options.leaving.is_empty() {
             writeln!(self.out, "{}", rebalance_conclusion(&snapshot.view))?;
         }
@@ -160,6 +173,33 @@ impl Run<'_> {
             } else {
                 writeln!(self.out, "Broker {id} is not running and holds no replicas.")?;
             }
+        }
+        Ok(())
+    }
+
+    fn conclude_replication(&mut self, view: &View, factor: usize) -> Result<(), Failure> {
+        proposal::check_replicated(view, factor)?;
+        writeln!(self.out, "Every partition has at least {}.", report::count(factor, "replica"))?;
+        let mut connection = Vec::new();
+        for name in ["bootstrap-server", "command-config"] {
+            connection
+                .extend(self.parsed.value(name)?.map(|value| format!("--{name} {}", safety::quoted(value))));
+        }
+        let settings = view::retry(&mut self.client, |client| {
+            let view = View::fetch(client, None)?;
+            safety::Settings::fetch(client, &view)
+        })?;
+        let mut risks = settings.risks(factor, &connection.join(" "));
+        let lagging = view.partitions.iter().filter(|(_, one)| one.isr.len() < factor);
+        let lagging: Vec<_> = lagging.map(|(name, _)| name).collect();
+        if !lagging.is_empty() {
+            risks.push(format!(
+                "Replicas of {} are out of sync. Check their brokers' logs.",
+                report::list(lagging)
+            ));
+        }
+        if !risks.is_empty() {
+            writeln!(self.out, "\nWhat still puts records at risk:\n- {}", risks.join("\n- "))?;
         }
         Ok(())
     }
@@ -186,6 +226,20 @@ fn rebalance_conclusion(view: &View) -> String {
 mod tests {
     use super::view::tests::{moving, view};
     use super::*;
+
+    #[test]
+    fn replicate_needs_enough_brokers_and_is_not_complete_while_a_copy_is_in_progress() {
+        let options = Options { factor: Some(3), ..options::tests::options("") };
+        let propose = |view| Proposal::new(&Snapshot { view, ..Snapshot::default() }, &options, &[]);
+        assert!(propose(view(&[1], &[&[1]])).unwrap_err().text().contains("thalweg migrate"));
+        assert!(propose(view(&[1, 2], &[])).unwrap_err().text().contains("--replication-factor 2"));
+        assert!(!propose(view(&[1, 2, 3], &[])).unwrap().has_work());
+        let wide = || view(&[1, 2, 3, 4], &[&[1, 2, 3], &[1, 2, 3, 4]]);
+        assert!(!propose(wide()).unwrap().has_work());
+        assert!(proposal::check_replicated(&wide(), 3).is_ok());
+        assert!(!propose(moving(wide(), 1, 3)).unwrap().has_work());
+        assert!(proposal::check_replicated(&moving(wide(), 1, 3), 3).unwrap_err().text().contains(": t-0."));
+    }
 
     #[test]
     fn a_rebalance_is_not_complete_while_any_reassignment_is_in_progress() {

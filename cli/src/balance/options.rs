@@ -1,4 +1,4 @@
-//! The command line that `rebalance` and `decommission` share.
+//! The command line that `rebalance`, `decommission` and `replicate` share.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -7,8 +7,9 @@ use crate::bounds::{BALANCE_MOVES_MAX, BALANCE_THROTTLE_MIN};
 use crate::failure::Failure;
 use crate::options::{HELP, Parsed, Spec, VERSION, flag, integer, text};
 
-pub const SPEC: Spec = Spec {
+pub const REPLICATE_SPEC: Spec = Spec {
     options: &[
+        integer("replication-factor", "replicas", "The least number of replicas of each partition.").or("3"),
         text("bootstrap-server", "host:port,...", "REQUIRED: The brokers to connect to."),
         text("command-config", "file", "A properties file with the client's TLS and SASL settings."),
         flag(
@@ -32,6 +33,9 @@ pub const SPEC: Spec = Spec {
     abbreviations: false,
 };
 
+/// The same without `--replication-factor`.
+pub const SPEC: Spec = Spec { options: REPLICATE_SPEC.options.split_at(1).1, abbreviations: false };
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Action {
     Show,
@@ -44,6 +48,8 @@ pub struct Options {
     pub action: Action,
     /// The brokers to decommission; none for a rebalance.
     pub leaving: BTreeSet<i32>,
+    /// The replication factor to raise all partitions to; only for `replicate`.
+    pub factor: Option<usize>,
     /// The replication throttle, in bytes per second.
     pub throttle: u64,
     pub concurrent_moves: usize,
@@ -60,6 +66,16 @@ impl Options {
             }
             None => Options::of(parsed, BTreeSet::new()),
         }
+    }
+
+    pub fn of_replicate(parsed: &Parsed) -> Result<Options, Failure> {
+        if let Some(word) = parsed.rest.first() {
+            return Err(Failure::usage(format!(
+                "Unexpected argument '{word}': replicate takes only options, such as --replication-factor 3."
+            )));
+        }
+        let factor = within(parsed, "replication-factor", 1..=i16::MAX as u32)? as usize;
+        Ok(Options { factor: Some(factor), ..Options::of(parsed, BTreeSet::new())? })
     }
 
     pub fn of_decommission(parsed: &Parsed) -> Result<Options, Failure> {
@@ -90,6 +106,7 @@ impl Options {
         Ok(Options {
             action,
             leaving,
+            factor: None,
             throttle: rate(parsed.value("throttle")?.unwrap_or_default())?,
             concurrent_moves: within(parsed, "max-concurrent-moves", 1..=BALANCE_MOVES_MAX as u32)? as usize,
             tolerance_percent: within(parsed, "tolerance", 0..=1000)?,

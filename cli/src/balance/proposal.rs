@@ -34,7 +34,11 @@ impl Proposal {
         if options.rack_aware {
             check_racks(&cluster)?;
         }
-        let moves = planner::plan(&cluster, options.tolerance_percent);
+        let moves = match options.factor {
+            Some(factor) if factor > view.brokers.len() => return Err(too_few_brokers(view, factor)),
+            Some(factor) => planner::raise(&cluster, factor, options.tolerance_percent),
+            None => planner::plan(&cluster, options.tolerance_percent),
+        };
         check_redirections(view, &moves)?;
         let (mut resumed, mut awaited): (Vec<_>, Vec<_>) =
             in_progress(snapshot).partition(|one| own.contains(&one.topic_partition));
@@ -146,6 +150,33 @@ pub fn check_empty(snapshot: &Snapshot, leaving: &BTreeSet<i32>) -> Result<(), F
     )))
 }
 
+fn too_few_brokers(view: &View, factor: usize) -> Failure {
+    let fix = match view.brokers.len() {
+        1 => "Start more brokers. A standalone broker first has to become a cluster member, with thalweg migrate".to_owned(),
+        running => format!("Start more brokers, or add --replication-factor {running}"),
+    };
+    Failure::message(format!(
+        "{factor} replicas need {factor} brokers, and the only running ones are: {}. {fix}.",
+        list(view.brokers.keys())
+    ))
+}
+
+/// Fails unless every partition has at least `factor` replicas, not counting those that a reassignment adds or removes.
+pub fn check_replicated(view: &View, factor: usize) -> Result<(), Failure> {
+    let short = view.partitions.iter().filter(|(name, partition)| match view.reassignments.get(name) {
+        Some(running) => running.original().len().min(running.target().len()) < factor,
+        None => partition.replicas.len() < factor,
+    });
+    match Vec::from_iter(short.map(|(name, _)| name)) {
+        short if short.is_empty() => Ok(()),
+        short => Err(Failure::message(format!(
+            "These partitions have fewer than {factor} replicas, because they are new or another tool is reassigning them: {}. \
+             Run the command again once that has ended.",
+            list(short)
+        ))),
+    }
+}
+
 /// Rejects an unhealthy cluster: a reassignment completes only when all its replicas are in sync, and a plan
 /// without a broker's load would be wrong.
 fn check_healthy(snapshot: &Snapshot, cluster: &Cluster, leaving: &BTreeSet<i32>) -> Result<(), Failure> {
@@ -166,7 +197,7 @@ fn check_healthy(snapshot: &Snapshot, cluster: &Cluster, leaving: &BTreeSet<i32>
     if leaving.is_empty() && offline.peek().is_some() {
         let topic_partitions = list(offline.map(|(topic_partition, _)| topic_partition));
         return Err(Failure::message(format!(
-            "These partitions are offline: {topic_partitions}. Rebalance once they have leaders."
+            "These partitions are offline: {topic_partitions}. Run the command again once they have leaders."
         )));
     }
     Ok(())

@@ -100,10 +100,14 @@ fn summary(out: &mut dyn Write, moves: &[&Move], throttle: u64) -> io::Result<()
         "The plan copies {copies} ({bytes}), and changes only the preferred leader of {reordered}."
     )?;
     let mut received: BTreeMap<i32, u64> = BTreeMap::new();
+    let mut sent: BTreeMap<i32, u64> = BTreeMap::new();
     for one in moves {
+        if let [only] = one.from[..] {
+            *sent.entry(only).or_default() += one.bytes_to_copy();
+        }
         one.added().for_each(|broker| *received.entry(broker).or_default() += one.bytes);
     }
-    let seconds = received.into_values().max().unwrap_or(0) / throttle;
+    let seconds = received.into_values().chain(sent.into_values()).max().unwrap_or(0) / throttle;
     if seconds > 0 {
         writeln!(out, "At {}/s per broker, that takes at least {}.", size(throttle), duration(seconds))?;
     }

@@ -98,6 +98,21 @@ pub fn plan(cluster: &Cluster, tolerance_percent: u32) -> Vec<Move> {
     moves.filter(|planned| planned.from != planned.to).collect()
 }
 
+/// Plans the moves that give each partition which is not pinned at least `factor` replicas. Existing replicas stay.
+///
+/// The missing replicas start on imaginary brokers, which are then decommissioned.
+pub fn raise(cluster: &Cluster, factor: usize, tolerance_percent: u32) -> Vec<Move> {
+    let (mut padded, imaginary) = (cluster.clone(), i32::MIN..0);
+    padded.brokers.extend(imaginary.clone().take(factor).map(|id| Broker { id, rack: None, leaving: true }));
+    for partition in padded.partitions.iter_mut().filter(|partition| !partition.pinned) {
+        let missing = factor.saturating_sub(partition.replicas.len());
+        partition.replicas.extend(imaginary.clone().take(missing));
+    }
+    let mut moves = plan(&padded, tolerance_percent);
+    moves.iter_mut().for_each(|planned| planned.from.retain(|id| !imaginary.contains(id)));
+    moves
+}
+
 /// The cluster with brokers, racks and topics as indexes.
 struct Model {
     /// The rack of each broker.

@@ -281,3 +281,34 @@ fn a_hundred_thousand_partitions_get_the_fewest_copies() {
     let after = executed(&cluster, &moves);
     assert_eq!((copies(&moves), gap(&replica_counts(&after)), gap(&leader_counts(&after))), (30_000, 0, 1));
 }
+
+#[test]
+fn raising_keeps_every_replica_and_adds_only_the_missing_ones_in_unused_racks() {
+    for seed in 0..300 {
+        let mut random = Random(seed);
+        let cluster = random_cluster(&mut random, 7, 40, true);
+        let factor = random.within(1..cluster.brokers.len() + 1);
+        let racks = |ids: &[i32]| {
+            let rack = |id: &i32| cluster.brokers[*id as usize].rack.clone().unwrap_or(id.to_string());
+            ids.iter().map(rack).collect::<BTreeSet<_>>().len()
+        };
+        let all = racks(&Vec::from_iter(cluster.brokers.iter().map(|broker| broker.id)));
+        let short = cluster.partitions.iter().filter(|one| !one.pinned && one.replicas.len() < factor);
+        let moves = raise(&cluster, factor, TOLERANCE);
+        assert!(moves.iter().map(|one| &one.from).eq(short.map(|one| &one.replicas)), "seed {seed}");
+        for one in moves {
+            assert_eq!((one.to.len(), BTreeSet::from_iter(&one.to).len()), (factor, factor), "seed {seed}");
+            assert!(one.from.iter().all(|id| one.to.contains(id)), "seed {seed}: {one:?}");
+            assert_eq!(racks(&one.to), all.min(racks(&one.from) + one.copies()), "seed {seed}: {one:?}");
+        }
+    }
+}
+
+#[test]
+fn raising_the_partitions_of_one_broker_spreads_the_copies_and_the_leaders() {
+    let moves = raise(&round_robin("-----", 1, 200, 50, 1), 3, TOLERANCE);
+    for id in 1..5 {
+        assert_eq!(moves.iter().filter(|one| one.to.contains(&id)).count(), 5000);
+        assert_eq!(moves.iter().filter(|one| one.to[0] == id).count(), 2000);
+    }
+}
