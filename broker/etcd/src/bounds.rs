@@ -13,6 +13,9 @@ const _: () = assert!(SETS_AT_ONCE + 6 <= TXN_OPS_MAX && 2 * NODES_AT_ONCE + 2 <
 /// The most bytes of node data in a transaction. With its keys, it stays below the default `--max-request-bytes` of 1.5 MiB.
 pub(crate) const TXN_DATA_BYTES_MAX: usize = 1200 << 10;
 
+/// The longest path. It is above any that a name of 32 KiB gives, and a request with it stays below `--max-request-bytes`.
+pub(crate) const PATH_BYTES_MAX: usize = 256 << 10;
+
 /// A transaction with more compares asks which one has failed only after a failure, because asking adds half to its cost.
 pub(crate) const EXPLAINED_COMPARES_MAX: usize = 8;
 
@@ -28,6 +31,9 @@ pub(crate) const MESSAGE_CHARS_MAX: usize = 300;
 
 /// The timeout of a read or write. etcd gives up after 7 s.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a member has to respond in the first round over the members, unless the TTL allows less.
+pub(crate) const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The longest backoff after a round over the members, and between writes while the database is full.
 pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(1);

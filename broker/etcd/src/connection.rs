@@ -3,11 +3,12 @@
 //! All three connections go to one member and end together, because only the keep-alives notice a frozen member.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use thalweg_node_store::{Event, RETRY_BACKOFF, StoreError};
 use thalweg_runtime::first_of;
 
-use crate::bounds::{BACKOFF_MAX, LOG_REPEAT_INTERVAL, REQUEST_TIMEOUT};
+use crate::bounds::{BACKOFF_MAX, FIRST_CONTACT_TIMEOUT, LOG_REPEAT_INTERVAL, REQUEST_TIMEOUT};
 use crate::error::Failure;
 use crate::gateway::{Gateway, Member};
 use crate::key::decode_node;
@@ -17,13 +18,10 @@ use crate::{dispatch, lease, read, watch};
 
 /// Runs until the session is closed.
 pub(crate) async fn run(shared: Rc<Shared>) {
-    let mut last = None;
+    let (mut last, mut backoff) = (None, Duration::ZERO);
     loop {
-        let Some(member) = find_member(&shared, last.as_ref()).await else {
-            // At random, so that the clients of a restarted etcd do not all reconnect at once.
-            shared.io.sleep(BACKOFF_MAX.mul_f64((shared.io.random() % 1000) as f64 / 1000.0)).await;
-            continue;
-        };
+        let member = await_member(&shared, last.as_ref()).await;
+        let connected_at = shared.io.now();
         let Err(failure) = serve(&shared, &member).await else {
             return shared.fail_waiting(StoreError::Closed);
         };
@@ -33,23 +31,41 @@ pub(crate) async fn run(shared: Rc<Shared>) {
             member.address
         );
         shared.last_failure.replace(Some(format!("{}: {failure}", member.address)));
+        // A user who may still read gets a connection again, so nothing else would report this.
+        if matches!(failure, Failure::Refused(_)) {
+            shared.report(&member.address, &failure);
+        }
         shared.emit(Event::Disconnected);
         last = Some(member);
-        shared
-            .io
-            .sleep(if matches!(failure, Failure::Unavailable(_)) { RETRY_BACKOFF } else { BACKOFF_MAX })
-            .await;
+        let has_lasted = shared.io.now().since(connected_at) >= shared.renewal_interval().min(BACKOFF_MAX);
+        backoff = if has_lasted { RETRY_BACKOFF } else { (2 * backoff).clamp(RETRY_BACKOFF, BACKOFF_MAX) };
+        shared.io.sleep(backoff).await;
+    }
+}
+
+/// Makes rounds over the members. A short timeout gets past a silent one within the TTL, and a long one admits a slow etcd.
+async fn await_member(shared: &Shared, failed: Option<&Member>) -> Member {
+    loop {
+        for timeout in [shared.renewal_interval().min(FIRST_CONTACT_TIMEOUT), 2 * shared.renewal_interval()] {
+            if let Some(member) = find_member(shared, failed, timeout.min(REQUEST_TIMEOUT)).await {
+                return member;
+            }
+            // At random, so that the clients of a restarted etcd do not all reconnect at once.
+            shared.io.sleep(BACKOFF_MAX.mul_f64((shared.io.random() % 1000) as f64 / 1000.0)).await;
+        }
     }
 }
 
 /// Tries each member once, and the one that has failed last.
-async fn find_member(shared: &Shared, failed: Option<&Member>) -> Option<Member> {
+async fn find_member(shared: &Shared, failed: Option<&Member>, timeout: Duration) -> Option<Member> {
     let members = shared.endpoints.members().await;
     let mut members = members.inspect_err(|failure| shared.report(&shared.endpoints.config, failure)).ok()?;
     members.sort_by_cached_key(|member| (Some(member) == failed, shared.io.random()));
     let mut refused = None;
     for member in members {
-        let Err(failure) = establish(shared, &member, failed.is_some()).await else { return Some(member) };
+        let Err(failure) = establish(shared, &member, timeout, failed.is_some()).await else {
+            return Some(member);
+        };
         shared.report(&member.address, &failure);
         match failure {
             Failure::Refused(why) => refused = Some(why),
@@ -66,8 +82,15 @@ async fn find_member(shared: &Shared, failed: Option<&Member>) -> Option<Member>
 }
 
 /// Continues the session at this member, or begins a new one.
-async fn establish(shared: &Shared, member: &Member, has_connected: bool) -> Result<(), Failure> {
-    let gateway = &mut Gateway::new(&shared.endpoints, member, shared.renewal_interval());
+async fn establish(
+    shared: &Shared,
+    member: &Member,
+    timeout: Duration,
+    has_connected: bool,
+) -> Result<(), Failure> {
+    let gateway = &mut Gateway::new(&shared.endpoints, member, timeout);
+    // A token names a Raft index, and an emptied or restored etcd waits for that index instead of refusing the token.
+    gateway.log_in().await?;
     let session_version = match verify(shared, gateway).await {
         // A member that was paused may serve one stale read (etcd#20418).
         Err(Failure::Rewound(_)) => {
@@ -83,8 +106,11 @@ async fn establish(shared: &Shared, member: &Member, has_connected: bool) -> Res
             lease::revoke(shared, gateway).await?;
         }
         expire(shared, has_connected);
+        // Without a lease there is no hurry, and these writes wait for etcd's disks.
+        gateway.timeout = REQUEST_TIMEOUT;
         lease::grant(shared, gateway).await?;
-    } else if !shared.is_write_in_doubt.get() {
+    } else if !shared.is_write_in_doubt.get() || session_version < shared.session_version.get() {
+        // It is lower after a restore that has lost nothing but a fence.
         shared.session_version.set(session_version);
     }
     let (address, lease, ttl) = (member.address, shared.lease(), shared.negotiated_timeout.get());

@@ -5,7 +5,7 @@
 use crate::bounds::{BACKOFF_MAX, TXN_OPS_MAX, WATCH_PROBE_AFTER};
 use crate::error::Failure;
 use crate::gateway::Gateway;
-use crate::shared::{Call, Read, Shared};
+use crate::shared::{Call, Closing, Read, Shared};
 use crate::watches::Aspect;
 use crate::{gauge, lease, read, write};
 
@@ -15,6 +15,9 @@ pub(crate) async fn run(shared: &Shared, mut gateway: Gateway<'_>) -> Result<(),
         match send_next(shared, &mut gateway).await {
             Err(Failure::NoSpace) => {
                 shared.report(&shared.endpoints.config, &Failure::NoSpace);
+                if let Some(response) = take_close(shared) {
+                    return close(shared, &mut gateway, response).await;
+                }
                 shared.io.sleep(BACKOFF_MAX).await;
             }
             outcome => outcome?,
@@ -39,11 +42,7 @@ async fn send_next(shared: &Shared, gateway: &mut Gateway<'_>) -> Result<(), Fai
         Some(Call::Read(first)) => read::nodes(shared, gateway, with_following_reads(shared, first)).await?,
         Some(Call::Gauge(response)) => response.send(Ok(gauge::measure(shared, gateway).await?)),
         Some(Call::Write(ops, response)) => response.send(write::multi(shared, gateway, &ops).await?),
-        Some(Call::Close(response)) => {
-            lease::revoke(shared, gateway).await?;
-            shared.closed.set(true);
-            response.send(Ok(()));
-        }
+        Some(Call::Close(response)) => close(shared, gateway, response).await?,
         // An idle connection reads the session key, so that no proxy or firewall drops it.
         None => {
             if shared.io.timeout(WATCH_PROBE_AFTER / 3, call_added).await.is_err() {
@@ -52,6 +51,21 @@ async fn send_next(shared: &Shared, gateway: &mut Gateway<'_>) -> Result<(), Fai
         }
     }
     Ok(())
+}
+
+async fn close(shared: &Shared, gateway: &mut Gateway<'_>, response: Closing) -> Result<(), Failure> {
+    lease::revoke(shared, gateway).await?;
+    shared.closed.set(true);
+    response.send(Ok(()));
+    Ok(())
+}
+
+/// Takes a close from anywhere in the queue. It needs no space, and fences late writes too.
+fn take_close(shared: &Shared) -> Option<Closing> {
+    let mut waiting = shared.waiting.borrow_mut();
+    let at = waiting.iter().position(|call| matches!(call, Call::Close(_)))?;
+    let Call::Close(response) = waiting.remove(at)? else { return None };
+    Some(response)
 }
 
 /// Takes as many reads from the queue's front as fit into a transaction, beside the session key.

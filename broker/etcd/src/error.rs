@@ -2,6 +2,8 @@
 
 use std::io;
 
+use thalweg_security::client::AuthenticationFailure;
+
 use crate::bounds::MESSAGE_CHARS_MAX;
 
 #[derive(Debug, thiserror::Error)]
@@ -23,9 +25,12 @@ pub(crate) enum Failure {
     /// The request was not executed, and needs a new login.
     #[error("etcd does not accept the token of etcd.username: {0}")]
     Token(String),
-    /// The request or its response exceeds a limit.
+    /// The request exceeds a limit, and was not executed.
     #[error("{0}")]
     TooLarge(String),
+    /// The request was executed.
+    #[error("{0}")]
+    ResponseTooLarge(String),
     /// The write that crosses the quota gets this error although it is applied.
     #[error(
         "etcdserver: mvcc: database space exceeded (NOSPACE). No leader can be elected and no broker can start. Run etcdctl \
@@ -36,7 +41,10 @@ pub(crate) enum Failure {
 
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Failure {
-        Failure::Unavailable(error.to_string())
+        // In TLS 1.3, the refusal of a client certificate arrives after the handshake. The advice is worded for brokers.
+        let why = AuthenticationFailure::explained(error).to_string();
+        let why = why.replace("the broker", "etcd").replace(" ssl.", " etcd.ssl.");
+        Failure::Unavailable(why.replace("security.protocol", "http:// in etcd.endpoints"))
     }
 }
 
@@ -77,6 +85,8 @@ impl Failure {
                 Failure::Token(message)
             }
             None if has(&["database space exceeded"]) => Failure::NoSpace,
+            // Only the limit, that of the gateway's gRPC client, tells this error from that of a request.
+            None if has(&["vs. 4194304)"]) => Failure::ResponseTooLarge(message),
             None if has(&["request is too large", "too many operations", "larger than max"]) => {
                 Failure::TooLarge(message)
             }
@@ -87,7 +97,9 @@ impl Failure {
     /// The event code of the log line that reports this failure.
     pub(crate) fn event(&self) -> &'static str {
         match self {
-            Failure::Unavailable(_) | Failure::TooLarge(_) => "etcd_unreachable",
+            Failure::Unavailable(_) | Failure::TooLarge(_) | Failure::ResponseTooLarge(_) => {
+                "etcd_unreachable"
+            }
             Failure::Refused(_) | Failure::Token(_) => "etcd_login_refused",
             Failure::Foreign(_) => "etcd_server_refused",
             Failure::Rewound(_) => "etcd_restored",

@@ -1,6 +1,7 @@
 //! Calls to one member's JSON gateway: the connection, TLS and the login.
 
 use std::cell::RefCell;
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -109,12 +110,19 @@ impl<'a> Gateway<'a> {
 
     /// Sends a request, and waits without a timeout until its response begins with success.
     pub(crate) async fn open(&mut self, method: &str, json: &str) -> Result<Stream, Failure> {
+        let may_need_tls = self.idle.is_none() && self.endpoints.tls.is_none();
         let socket = match self.idle.take() {
             Some(socket) => socket,
             None => self.connect().await?,
         };
         socket.send_counting(vec![self.request(method, json)], |_| ()).await?;
         let mut stream = Stream { socket, received: BytesMut::new(), response: Response::default() };
+        stream.receive().await.map_err(|failure| match may_need_tls {
+            true => {
+                Failure::Unavailable(format!("{failure}. If etcd uses TLS, etcd.endpoints needs https://"))
+            }
+            false => failure,
+        })?;
         while stream.response.status != 200 && !stream.response.is_complete() {
             stream.receive().await?;
         }
@@ -123,6 +131,7 @@ impl<'a> Gateway<'a> {
             404 if !stream.response.body.starts_with(b"{") => Err(Failure::Unavailable(
                 "HTTP 404: no JSON gateway is there. Name etcd's client port; with --config-file, etcd 3.4 needs enable-grpc-gateway: true".to_owned(),
             )),
+            413 => Err(Failure::TooLarge("HTTP 413: the request is too large for a proxy".to_owned())),
             status if stream.response.body.is_empty() => Err(Failure::Unavailable(format!("HTTP {status}"))),
             _ => Err(message::decode_error(&stream.response.body)),
         }
@@ -150,9 +159,12 @@ impl<'a> Gateway<'a> {
     async fn connect(&self) -> Result<Transport, Failure> {
         let socket = self.endpoints.io.connect(self.member.address).await?;
         let Some(tls) = &self.endpoints.tls else { return Ok(Transport::Plain(socket)) };
-        // TLS errors mention brokers and their `ssl.*` settings.
-        connect_tls(socket, Arc::clone(tls), &self.member.host).await.map_err(|error| {
-            Failure::Unavailable(error.to_string().replace("the broker", "etcd").replace("ssl.", "etcd.ssl."))
+        connect_tls(socket, Arc::clone(tls), &self.member.host).await.map_err(|error| match error.kind() {
+            // A failure of TLS itself, which names its fix.
+            ErrorKind::PermissionDenied => error.into(),
+            _ => Failure::Unavailable(format!(
+                "{error}. If etcd does not use TLS, etcd.endpoints needs http://"
+            )),
         })
     }
 }

@@ -52,7 +52,9 @@ impl Response {
             return Err(Failure::malformed("its headers do not end"));
         }
         if self.body.len() > BODY_BYTES_MAX {
-            return Err(Failure::TooLarge(format!("the response has more than {BODY_BYTES_MAX} bytes")));
+            return Err(Failure::ResponseTooLarge(format!(
+                "the response has more than {BODY_BYTES_MAX} bytes"
+            )));
         }
         Ok(())
     }
@@ -114,5 +116,66 @@ impl Response {
             _ => return Err(Failure::malformed(format!("HTTP status {} without a length", self.status))),
         };
         Ok(Some((used, body)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const CHUNKED: &str = "HTTP/1.1 200 OK\r\ntransfer-encoding: Chunked\r\n\r\n";
+
+    fn decoded(text: &str) -> Result<Response, Failure> {
+        let mut response = Response::default();
+        response.decode(&mut text.into()).map(|()| response)
+    }
+
+    #[test]
+    fn an_empty_response_is_complete_with_its_head() {
+        let response = decoded("HTTP/1.1 503 No\r\nConnection: Close\r\nContent-Length: 0\r\n\r\n").unwrap();
+        assert!(response.is_complete() && response.closes && response.status == 503);
+    }
+
+    #[test]
+    fn a_response_without_valid_framing_is_refused() {
+        for text in [
+            "SSH-2.0\r\n",
+            "HTTP/1.0 200 OK\r\n\r\n{}",
+            "HTTP/1.1 200 OK\r\nContent-Length: -1\r\n\r\n",
+            "HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip\r\nContent-Length: 0\r\n\r\n",
+            &format!("HTTP/1.1 200 OK\r\nEndless: {}", "x".repeat(HEAD_BYTES_MAX)),
+            &format!("{CHUNKED}1\r\nabc"),
+            &format!("{CHUNKED}{}\r\n", "f".repeat(17)),
+        ] {
+            assert!(decoded(text).is_err(), "{text}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn the_lines_are_the_same_however_the_bytes_arrive(
+            chunks in prop::collection::vec("[a0\r\n]{1,20}", 0..6),
+            trailer in "(Grpc-Trailer: x\r\n)?",
+            is_chunked: bool,
+            step in 1..200_usize,
+        ) {
+            let body = chunks.concat();
+            let framed: String = chunks.iter().map(|one| format!("{:x}\r\n{one}\r\n", one.len())).collect();
+            let text = match is_chunked {
+                true => format!("{CHUNKED}{framed}0\r\n{trailer}\r\n"),
+                false => format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len()),
+            };
+            let (mut response, mut received, mut lines) = (Response::default(), BytesMut::new(), Vec::new());
+            for part in text.as_bytes().chunks(step) {
+                prop_assert!(!response.is_complete());
+                received.extend_from_slice(part);
+                response.decode(&mut received).unwrap();
+                lines.extend(std::iter::from_fn(|| response.take_line()));
+            }
+            prop_assert!(response.is_complete() && received.is_empty());
+            prop_assert_eq!(lines, body.split_inclusive('\n').collect::<Vec<_>>());
+        }
     }
 }

@@ -49,7 +49,7 @@ impl Keys<'_> {
     }
 }
 
-/// Whether ZooKeeper too would accept this name of a node, so that the metadata can move there.
+/// Whether a node can have this name. ZooKeeper refuses these too.
 pub(crate) fn is_name(name: &str) -> bool {
     !matches!(name, "" | "." | "..") && !name.contains(|c: char| c == '/' || c.is_control())
 }
@@ -84,4 +84,47 @@ pub(crate) fn decode_node(mut stored: KeyValue) -> (Vec<u8>, Stat) {
         owner: stored.lease,
     };
     (stored.value, stat)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const KEYS: Keys<'_> = Keys("/p");
+    /// With the characters on both sides of the slash.
+    const PATH: &str = "(/(a|a0|a[.]|0|@writes)){1,3}";
+
+    fn contains(span: Span, key: &str) -> bool {
+        (span.key..span.end.unwrap()).contains(&key.as_bytes().to_vec())
+    }
+
+    #[test]
+    fn the_stored_format_stays() {
+        assert_eq!([KEYS.node("/a"), KEYS.node("/a/b/c")], ["/p//a", "/p/a/b//c"]);
+        assert_eq!([encode_value(b"{}", 0), encode_value(b"{}", 7)], [&b"{}"[..], b"@7\n{}"]);
+        let own = [KEYS.session(255), KEYS.sequence("/a"), KEYS.write_counter()];
+        assert_eq!(own, ["/p/@sessions/ff", "/p/@sequences/a", "/p/@writes"]);
+        assert_eq!(own.map(|key| KEYS.path(key.as_bytes())), [None, None, None]);
+    }
+
+    proptest! {
+        #[test]
+        fn a_key_is_among_the_children_of_its_parent_only(path in PATH, other in PATH) {
+            let key = KEYS.node(&path);
+            for folder in [ROOT, &path, parent(&path), parent(parent(&path)), &other] {
+                prop_assert_eq!(contains(KEYS.children(folder), &key), folder == parent(&path));
+            }
+            prop_assert!(contains(KEYS.all(), &key) && !contains(KEYS.all(), &Keys("/p0").node(&path)));
+            prop_assert_eq!(KEYS.path(key.as_bytes()), Some(path));
+        }
+
+        #[test]
+        fn data_is_never_taken_for_a_creation_time(data in "@?1?\n?[@1\nx]{0,4}", created_ms in -1..2_i64) {
+            let value = encode_value(data.as_bytes(), created_ms);
+            let (found, stat) = decode_node(KeyValue { value, ..KeyValue::default() });
+            prop_assert_eq!((found, stat.created_ms), (data.into_bytes(), created_ms));
+        }
+    }
 }

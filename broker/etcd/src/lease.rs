@@ -46,6 +46,10 @@ pub(crate) async fn renew(shared: &Shared, gateway: &mut Gateway<'_>) -> Result<
 /// Renews the lease on a connection of its own, so that no slow request delays that.
 pub(crate) async fn keep_alive(shared: &Shared, mut gateway: Gateway<'_>) -> Result<Infallible, Failure> {
     loop {
+        // Leaving a member that is merely slow would fail the call in flight each time.
+        let last_round_trip = shared.io.now().since(shared.renewed_at.get());
+        gateway.timeout =
+            (2 * last_round_trip).clamp(shared.renewal_interval(), 2 * shared.renewal_interval());
         shared.io.sleep_until(shared.renewed_at.get().after(shared.renewal_interval())).await;
         if !renew(shared, &mut gateway).await? {
             return Err(Failure::session_lost());
@@ -71,7 +75,10 @@ pub(crate) async fn fence_late_writes(shared: &Shared, gateway: &mut Gateway<'_>
 
 /// Ends the session, which deletes its keys.
 pub(crate) async fn revoke(shared: &Shared, gateway: &mut Gateway<'_>) -> Result<(), Failure> {
-    gateway.call("lease/revoke", &request(shared)).await.map(drop)
+    match gateway.call("lease/revoke", &request(shared)).await {
+        Err(Failure::Unavailable(why)) if why.contains("lease not found") => Ok(()),
+        outcome => outcome.map(drop),
+    }
 }
 
 fn request(shared: &Shared) -> String {

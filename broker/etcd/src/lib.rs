@@ -25,6 +25,7 @@ mod bounds;
 mod connection;
 mod dispatch;
 mod error;
+mod fuzz;
 mod gateway;
 mod gauge;
 mod http;
@@ -40,4 +41,6 @@ mod watch;
 mod watches;
 mod write;
 
+#[doc(hidden)]
+pub use fuzz::check_response;
 pub use store::Etcd;

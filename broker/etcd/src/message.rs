@@ -200,3 +200,49 @@ fn number<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
 fn bytes<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
     BASE64_STANDARD.decode(String::deserialize(from)?).map_err(D::Error::custom)
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn an_absent_field_is_zero_or_false() {
+        assert!(!decode::<Txn>(br#"{"header":{}}"#).unwrap().succeeded);
+        assert_eq!(decode::<Range>(br#"{"header":{}}"#).unwrap().version(), 0);
+        assert_eq!(decode_streamed::<Lease>(br#"{"result":{"ID":"5"}}"#).unwrap().ttl, 0);
+    }
+
+    #[test]
+    fn foreign_json_is_not_an_empty_result() {
+        for json in ["{}", "[]", "null", r#"{"result":{}}"#, "<html>"].map(str::as_bytes) {
+            assert!(decode::<Range>(json).is_err() && decode::<Txn>(json).is_err());
+            assert!(decode_streamed::<Lease>(json).is_err());
+        }
+        assert!(decode::<Txn>(br#"{"header":{}}"#).unwrap().into_ranges(1).is_err());
+    }
+
+    #[test]
+    fn errors_with_one_code_are_told_apart_in_every_envelope() {
+        for envelope in [r#"{"code":8,"message":"?"}"#, r#"{"error":{"grpc_code":8,"message":"?"}}"#] {
+            let of = |text| decode_streamed::<Watch>(envelope.replace('?', text).as_bytes()).unwrap_err();
+            assert!(matches!(of("mvcc: database space exceeded"), Failure::NoSpace));
+            assert!(matches!(of("larger than max (3000000 vs. 2097152)"), Failure::TooLarge(_)));
+            assert!(matches!(of("larger than max (5000000 vs. 4194304)"), Failure::ResponseTooLarge(_)));
+            assert!(
+                matches!(of("too many\\nrequests"), Failure::Unavailable(why) if why == "too many requests")
+            );
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_put_carries_any_key_value_and_lease(key: String, value: Vec<u8>, lease: i64) {
+            let request = put(&key, &value, &with_lease(lease));
+            let request: std::collections::BTreeMap<String, KeyValue> = decode(request.as_bytes()).unwrap();
+            let found = &request["request_put"];
+            prop_assert_eq!((&found.key[..], &found.value, found.lease), (key.as_bytes(), &value, lease));
+        }
+    }
+}

@@ -19,7 +19,7 @@ pub(crate) async fn ranges(gateway: &mut Gateway<'_>, requests: &[String]) -> Re
     let operations: Vec<_> = requests.iter().map(|request| message::range(request)).collect();
     match gateway.call("kv/txn", &message::txn(&[], &operations, &[])).await {
         // With a full database, etcd 3.4 refuses even a transaction that only reads.
-        Err(Failure::TooLarge(_) | Failure::NoSpace) => {}
+        Err(Failure::TooLarge(_) | Failure::ResponseTooLarge(_) | Failure::NoSpace) => {}
         body => return message::decode::<Txn>(&body?)?.into_ranges(requests.len()),
     }
     let mut responses = Vec::new();

@@ -17,13 +17,14 @@ use crate::rewind::Seen;
 use crate::watches::{Aspect, Watches};
 
 pub(crate) type Written = Result<Vec<OpReply>, MultiFailure>;
+pub(crate) type Closing = OneshotSender<Result<(), StoreError>>;
 
 /// A queued call. Dropping it fails it with a connection loss.
 pub(crate) enum Call {
     Read(Read),
     Write(Vec<Op>, OneshotSender<Written>),
     Gauge(OneshotSender<Result<Option<RangeInclusive<i64>>, StoreError>>),
-    Close(OneshotSender<Result<(), StoreError>>),
+    Close(Closing),
 }
 
 pub(crate) struct Read {
@@ -96,9 +97,9 @@ impl Shared {
         self.credentials.borrow().id
     }
 
-    /// The interval and the timeout of keep-alives. A third of the TTL remains to reach another member.
+    /// The interval and the timeout of keep-alives. After a timeout, half of the TTL remains to try two more members.
     pub(crate) fn renewal_interval(&self) -> Duration {
-        self.negotiated_timeout.get() / 3
+        self.negotiated_timeout.get() / 4
     }
 
     pub(crate) fn fail_waiting(&self, error: StoreError) {

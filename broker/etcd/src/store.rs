@@ -13,7 +13,7 @@ use thalweg_node_store::{
 };
 use thalweg_security::client::SettingError;
 
-use crate::bounds::{NODES_AT_ONCE, SETS_AT_ONCE};
+use crate::bounds::{NODES_AT_ONCE, PATH_BYTES_MAX, SETS_AT_ONCE};
 use crate::connection;
 use crate::gateway::Endpoints;
 use crate::shared::{Call, Found, Read, Shared};
@@ -59,6 +59,9 @@ impl Etcd {
     }
 
     fn read(&self, path: &str, aspect: Aspect, is_watched: bool) -> Reply<Option<Found>> {
+        if path.len() > PATH_BYTES_MAX {
+            return Box::pin(std::future::ready(Err(StoreError::TooLarge(path.len()))));
+        }
         self.call(|response| Call::Read(Read { path: path.to_owned(), aspect, is_watched, response }))
     }
 }

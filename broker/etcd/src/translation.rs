@@ -3,9 +3,11 @@
 //! etcd creates a missing key on a put, and deletes one without an error, so each of ZooKeeper's errors needs a compare. Compares
 //! see the state before the transaction, which may write a key only once.
 
+use std::collections::BTreeSet;
+
 use thalweg_node_store::{CreateMode, Created, MultiFailure, Op, OpReply, Stat, StoreError};
 
-use crate::bounds::{TXN_DATA_BYTES_MAX, TXN_OPS_MAX};
+use crate::bounds::{PATH_BYTES_MAX, TXN_DATA_BYTES_MAX, TXN_OPS_MAX};
 use crate::key::{Keys, ROOT, encode_value, is_name, parent};
 use crate::message::{self, KEEP_LEASE, Span, Txn, WITH_PREVIOUS, with_lease};
 
@@ -64,6 +66,7 @@ pub(crate) struct Transaction {
     pub counted_at: Option<usize>,
     pub data_bytes: usize,
     expected: Vec<Expected>,
+    written: BTreeSet<String>,
     /// The nodes that it creates: path, index of the put, and lease.
     created: Vec<(String, usize, i64)>,
 }
@@ -108,9 +111,10 @@ impl Transaction {
         let keys = context.keys;
         match op {
             Op::Create { path, data, mode } => return self.create(at, path, data, *mode, context),
-            Op::Set { path, data, version } => return Ok(self.set(at, path, data, *version, keys)),
+            Op::Set { path, data, version } => return self.set(at, path, data, *version, keys),
             Op::Check { path, version } => self.require_node(at, &keys.node(path), *version),
             Op::Delete { path, version } => {
+                self.claim(keys.node(path))?;
                 self.require_node(at, &keys.node(path), *version);
                 self.require(keys.children(path), Some(0), Conflict::At(at, StoreError::NotEmpty));
                 self.operations.push(message::delete(&keys.node(path)));
@@ -127,7 +131,9 @@ impl Transaction {
         mode: CreateMode,
         context: &Context<'_>,
     ) -> Result<Expected, StoreError> {
-        if !path.strip_prefix('/').is_some_and(|names| names.split('/').all(is_name)) {
+        if path.len() > PATH_BYTES_MAX
+            || !path.strip_prefix('/').is_some_and(|names| names.split('/').all(is_name))
+        {
             return Err(StoreError::InvalidPath);
         }
         let (keys, folder) = (context.keys, parent(path));
@@ -138,6 +144,7 @@ impl Transaction {
             CreateMode::Persistent => (path.to_owned(), 0, 0),
             CreateMode::Ephemeral => (path.to_owned(), context.lease, 0),
             CreateMode::PersistentSequential => {
+                self.claim(keys.sequence(folder))?;
                 self.require(Span::one(&keys.sequence(folder)), Some(context.sequence), Conflict::Sequence);
                 self.put(&keys.sequence(folder), b"", "");
                 (format!("{path}{:010}", context.sequence), 0, context.now_ms)
@@ -146,25 +153,42 @@ impl Transaction {
         if self.creation(&path).is_some() {
             return Err(StoreError::NodeExists);
         }
+        self.claim(keys.node(&path))?;
         self.require(Span::one(&keys.node(&path)), Some(0), Conflict::At(at, StoreError::NodeExists));
         let put = self.put(&keys.node(&path), &encode_value(data, created_ms), &with_lease(lease));
         self.created.push((path.clone(), put, lease));
         Ok(Expected::Known(OpReply::Created(Created { path })))
     }
 
-    fn set(&mut self, at: usize, path: &str, data: &[u8], version: i32, keys: Keys<'_>) -> Expected {
+    fn set(
+        &mut self,
+        at: usize,
+        path: &str,
+        data: &[u8],
+        version: i32,
+        keys: Keys<'_>,
+    ) -> Result<Expected, StoreError> {
         let (key, value) = (keys.node(path), encode_value(data, 0));
         if let Some((put, lease)) = self.creation(path) {
+            if !matches!(version, -1 | 0) {
+                return Err(StoreError::BadVersion);
+            }
             self.data_bytes += value.len();
             self.operations[put] = message::put(&key, &value, &with_lease(lease));
-            return Expected::Version(0);
+            return Ok(Expected::Version(0));
         }
+        self.claim(key.clone())?;
         self.require_node(at, &key, version);
         if version == -1 {
-            return Expected::VersionOfPut(self.put(&key, &value, &[KEEP_LEASE, WITH_PREVIOUS].concat()));
+            return Ok(Expected::VersionOfPut(self.put(&key, &value, &[KEEP_LEASE, WITH_PREVIOUS].concat())));
         }
         self.put(&key, &value, KEEP_LEASE);
-        Expected::Version(version.wrapping_add(1))
+        Ok(Expected::Version(version.wrapping_add(1)))
+    }
+
+    /// Refuses the second write of a key, for which etcd would refuse the whole request.
+    fn claim(&mut self, key: String) -> Result<(), StoreError> {
+        if self.written.insert(key) { Ok(()) } else { Err(StoreError::Inconsistent) }
     }
 
     fn creation(&self, path: &str) -> Option<(usize, i64)> {
@@ -189,6 +213,75 @@ impl Transaction {
             || !self.conditions.iter().any(|known| known.version.is_none() && known.span == span)
         {
             self.conditions.push(Condition { span, version, conflict });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use serde_json::Value;
+
+    use super::*;
+
+    fn translate(ops: &[Op]) -> Result<Transaction, MultiFailure> {
+        Transaction::of(
+            ops,
+            &Context { keys: Keys("/p"), lease: 5, session_version: 3, sequence: 0, now_ms: 1 },
+        )
+    }
+
+    fn op((kind, path): (u8, String)) -> Op {
+        match kind {
+            0 => Op::create(path, ""),
+            1 => Op::set(path, "", -1),
+            2 => Op::delete(path),
+            3 => Op::check(path, 0),
+            _ => Op::Create { path, data: Vec::new(), mode: CreateMode::PersistentSequential },
+        }
+    }
+
+    #[test]
+    fn an_operation_that_cannot_succeed_fails_before_it_is_sent() {
+        let long = "/n".repeat(PATH_BYTES_MAX);
+        let invalid = ["", "a", "/", "/a/", "/a//b", "/..", "/a\n", &long]
+            .map(|path| (Op::create(path, ""), StoreError::InvalidPath));
+        let conflicting = [
+            (Op::create("/a", ""), StoreError::NodeExists),
+            (Op::set("/a", "", 1), StoreError::BadVersion),
+            (Op::delete("/a"), StoreError::Inconsistent),
+        ];
+        for (op, error) in invalid.into_iter().chain(conflicting) {
+            assert_eq!(
+                translate(&[Op::create("/a", ""), op]).err(),
+                Some(MultiFailure { at: Some(1), error })
+            );
+        }
+    }
+
+    #[test]
+    fn a_deletion_needs_no_space() {
+        let txn = translate(&[Op::check("/a", 0), Op::delete("/b")]).unwrap();
+        assert_eq!(txn.operations, [message::delete("/p//b")]);
+    }
+
+    proptest! {
+        #[test]
+        fn every_transaction_is_fenced_and_within_etcds_rules(
+            mixed in prop::collection::vec((0..5_u8, "(/[ab]){1,2}").prop_map(op), 0..5),
+            kind in 0..4_u8,
+            count in prop_oneof![0..2, 58..66, 120..130],
+        ) {
+            let batch = (0..count).map(|number| op((kind, format!("/f/{number}"))));
+            let Ok(txn) = translate(&batch.chain(mixed).collect::<Vec<_>>()) else { return Ok(()) };
+            prop_assert!(txn.conditions.len().max(txn.operations.len()) <= TXN_OPS_MAX);
+            let fenced = [0, 3, 4].map(|version| txn.conditions[0].conflict(version));
+            prop_assert_eq!(fenced, [Some(Conflict::Session), None, Some(Conflict::Session)]);
+            let mut keys = BTreeSet::new();
+            for operation in &txn.operations {
+                let operation: serde_json::Map<String, Value> = serde_json::from_str(operation).unwrap();
+                prop_assert!(operation.values().all(|request| keys.insert(request["key"].to_string())));
+            }
         }
     }
 }

@@ -2,11 +2,12 @@
 
 use std::convert::Infallible;
 
+use bytes::BytesMut;
 use thalweg_node_store::Change;
 
-use crate::bounds::WATCH_PROBE_AFTER;
+use crate::bounds::{BACKOFF_MAX, WATCH_PROBE_AFTER};
 use crate::error::Failure;
-use crate::gateway::{Gateway, within};
+use crate::gateway::{Gateway, Stream};
 use crate::message::{self, Watch, WatchEvent};
 use crate::shared::Shared;
 
@@ -15,12 +16,14 @@ const PRESENT: i64 = 0;
 
 pub(crate) async fn run(shared: &Shared, mut gateway: Gateway<'_>) -> Result<Infallible, Failure> {
     loop {
+        let opened_at = shared.io.now();
         match follow(shared, &mut gateway).await {
             Ok(()) => {}
             // The changes since the last event do not fit into one response.
-            Err(Failure::TooLarge(_)) => shared.watched_revision.set(PRESENT),
+            Err(Failure::ResponseTooLarge(_)) => shared.watched_revision.set(PRESENT),
             Err(failure) => return Err(failure),
         }
+        shared.io.sleep_until(opened_at.after(BACKOFF_MAX / 2)).await;
         // The token may have expired while the stream was open.
         gateway.log_in().await?;
     }
@@ -31,9 +34,9 @@ async fn follow(shared: &Shared, gateway: &mut Gateway<'_>) -> Result<(), Failur
     // Not from the revision after it: etcd has dropped deletions in the very revision that it compacted (etcd#18089).
     let from = format!(r#","start_revision":"{}""#, shared.watched_revision.get());
     let request = format!(r#"{{"create_request":{}}}"#, shared.keys().all().with(&from));
-    let mut stream = within(&shared.io, gateway.timeout, gateway.open("watch", &request)).await?;
-    while let Ok(line) = shared.io.timeout(2 * WATCH_PROBE_AFTER, stream.next_line()).await {
-        let response: Watch = message::decode_streamed(&line?)?;
+    let (mut line, mut stream) = open(shared, gateway, &request).await?;
+    loop {
+        let response: Watch = message::decode_streamed(&line)?;
         if response.compact_revision > 0 {
             tracing::info!(
                 event = "etcd_watch_compacted",
@@ -46,8 +49,28 @@ async fn follow(shared: &Shared, gateway: &mut Gateway<'_>) -> Result<(), Failur
             return Err(Failure::of_message(&format!("the watch was canceled: {}", response.cancel_reason)));
         }
         deliver(shared, &response);
+        let Ok(next) = shared.io.timeout(2 * WATCH_PROBE_AFTER, stream.next_line()).await else { break };
+        line = next?;
     }
     Ok(())
+}
+
+/// Returns the stream after its first line, with which etcd confirms a watch at once.
+async fn open(
+    shared: &Shared,
+    gateway: &mut Gateway<'_>,
+    request: &str,
+) -> Result<(BytesMut, Stream), Failure> {
+    let timeout = gateway.timeout;
+    let opening = async {
+        let mut stream = gateway.open("watch", request).await?;
+        Ok((stream.next_line().await?, stream))
+    };
+    shared.io.timeout(timeout, opening).await.map_err(|_elapsed| {
+        Failure::Unavailable(format!(
+            "no response to a watch in {timeout:?}. A proxy must not buffer etcd's responses"
+        ))
+    })?
 }
 
 fn deliver(shared: &Shared, response: &Watch) {

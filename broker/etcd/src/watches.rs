@@ -61,3 +61,47 @@ impl Watches {
 fn changed(path: String, change: Change) -> Event {
     Event::Changed { path, change }
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::sample::select;
+
+    use super::*;
+
+    const PATH: &str = "(/[ab]){1,2}";
+
+    #[test]
+    fn a_withdrawal_keeps_the_watch_of_an_earlier_read() {
+        let mut watches = Watches::default();
+        watches.add("/kept", Aspect::Existence);
+        for path in ["/kept", "/missing"] {
+            watches.add(path, Aspect::Data);
+            watches.withdraw(path, Aspect::Data);
+        }
+        assert!(watches.fire_all().eq([changed("/kept".to_owned(), Change::Data)]));
+    }
+
+    proptest! {
+        #[test]
+        fn a_change_fires_the_watches_of_the_reads_that_it_outdates_once(
+            reads in prop::collection::vec((PATH, select(&[Aspect::Data, Aspect::Existence, Aspect::Children])), 0..8),
+            path in PATH,
+            change in select(&[Change::Created, Change::Data, Change::Deleted]),
+        ) {
+            let mut watches = Watches::default();
+            reads.iter().for_each(|(path, aspect)| watches.add(path, *aspect));
+            let event_of = |(read, aspect): &(String, Aspect)| match (aspect, change) {
+                (Aspect::Children, Change::Data) => None,
+                (Aspect::Children, _) if read == parent(&path) => Some(changed(read.clone(), Change::Children)),
+                (Aspect::Children, Change::Created) => None,
+                _ => (*read == path).then(|| changed(path.clone(), change)),
+            };
+            let expected: Vec<_> = reads.iter().filter_map(event_of).collect();
+            let fired: Vec<_> = watches.fire(&path, change).collect();
+            prop_assert!(fired.iter().all(|one| expected.contains(one)) && expected.iter().all(|one| fired.contains(one)));
+            prop_assert_eq!(watches.fire(&path, change).count(), 0);
+            prop_assert_eq!(watches.is_empty(), expected.len() == reads.len());
+        }
+    }
+}

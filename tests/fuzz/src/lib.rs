@@ -25,6 +25,7 @@ targets! {
     compressed_stream,
     control_message,
     dump_log,
+    etcd_response,
     fetch_request,
     frame,
     generated_message,
