@@ -1,8 +1,8 @@
 """Runs the maintenance procedures of docs/cluster.md under load, and verifies that no acknowledged record is lost.
 
-    maintenance [--kind thalweg|kafka] [--keep]
+    maintenance [--kind thalweg|kafka] [--store zookeeper|etcd] [--keep]
 
-Starts ZooKeeper and three brokers on loopback. While `thalweg-loadgen run --idempotent --verify` produces, it
+Starts ZooKeeper or etcd, and three brokers on loopback. While `thalweg-loadgen run --idempotent --verify` produces, it
     adds a fourth broker: `rebalance --execute` is killed and cancelled, then killed and resumed;
     restarts every broker, and replaces a disk;
     retires a running broker while the controller restarts and topics come and go, and later retires a dead one.
@@ -25,8 +25,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 from system.harness.broker import ROOT, HarnessError, Load, free_port, last_line, program
+from system.harness.etcd import Etcd
 from system.harness.node import Broker, Client, ZooKeeper
 from system.harness.shell import expect
+from system.harness.store import Store, connection, members, parse_with_store
 from system.harness.view import View, look
 
 PAGE = ROOT / "docs/cluster.md"
@@ -46,12 +48,10 @@ def documented(heading: str) -> list[str]:
 
 
 class Cluster:
-    def __init__(self, home: Path, kind: str) -> None:
-        self.home, self.began = home, time.monotonic()
-        self.zookeeper = ZooKeeper(home, free_port())
-        settings: dict[str, object] = {
-            "zookeeper.connect": self.zookeeper.address, "zookeeper.connection.timeout.ms": 60_000, "num.shards": 1,
-            "zookeeper.session.timeout.ms": 6000 if kind == "thalweg" else 10_000, "auto.leader.rebalance.enable": "false",
+    def __init__(self, home: Path, kind: str, store: Store) -> None:
+        self.home, self.store, self.began = home, store, time.monotonic()
+        settings = connection(store, 6000 if kind == "thalweg" else 10_000) | {
+            "num.shards": 1, "auto.leader.rebalance.enable": "false",
             "controlled.shutdown.retry.backoff.ms": 200, "min.insync.replicas": 2, "replica.fetch.max.bytes": 256 << 10}
         self.brokers = {number: Broker(home, number, kind, free_port(), settings) for number in (1, 2, 3, 4)}
         self.clients: list[Client] = []
@@ -76,7 +76,7 @@ class Cluster:
             views = [look(broker, topic) for broker in self.running]
             if views[0] and all(view and met(view) for view in views):
                 return views[0]
-            for node in (*self.clients, *self.brokers.values(), self.zookeeper):
+            for node in (*self.clients, *self.brokers.values(), *members(self.store)):
                 node.check()
             if time.monotonic() > deadline:
                 raise HarnessError(f"timed out waiting until {what}: {views[0]}")
@@ -128,7 +128,7 @@ class Cluster:
         self.await_view(what, lambda _view: met(self.throttles()))
 
     def discard(self) -> None:
-        for node in (*self.clients, *self.brokers.values(), self.zookeeper):
+        for node in (*self.clients, *self.brokers.values(), *members(self.store)):
             node.discard()
 
 
@@ -149,7 +149,7 @@ def is_settled(brokers: set[int]) -> Callable[[View], bool]:
 
 
 def prepare(cluster: Cluster) -> None:
-    cluster.zookeeper.serve()
+    cluster.store.serve()
     for number in (1, 2, 3):
         cluster.start(number)
     for topic in (ARCHIVE, "live"):
@@ -281,11 +281,14 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--kind", choices=["thalweg", "kafka"], default="thalweg", help="of the brokers; kafka is 3.2.0")
     parser.add_argument("--keep", action="store_true", help="keep data and logs")
-    options = parser.parse_args()
+    options = parse_with_store(parser)
+    if (options.kind, options.store) == ("kafka", "etcd"):
+        parser.error("Kafka does not run on etcd")
     signal.signal(signal.SIGTERM, lambda _signal, _frame: sys.exit(143))
     home, keep, cluster = Path(tempfile.mkdtemp(prefix="thalweg-maintenance.")), options.keep, None
     try:
-        cluster = Cluster(home, options.kind)
+        store = Etcd(home, version=options.etcd_version) if options.store == "etcd" else ZooKeeper(home, free_port())
+        cluster = Cluster(home, options.kind, store)
         run(cluster)
         return 0
     except (HarnessError, subprocess.TimeoutExpired, OSError) as error:

@@ -3,6 +3,7 @@
     cluster [--brokers thalweg,thalweg,kafka] [--rounds N] [--keep]
     cluster --groups --transactions --victim coordinator [...]
     cluster --faults kill,pause,empty-disk,restart --victim each [...]
+    cluster --store etcd --faults store-leader,store-quorum,store-down [--pause | --cut all] [...]
     cluster --upgrade-from OLD_SERVER [...]
     cluster --replace [...]
     cluster --move --unclean [...]
@@ -22,18 +23,23 @@ With --faults each round injects these faults, in the given order (cluster/opera
     restart     a clean restart, then a preferred leader election
     empty-disk  the victim is killed and restarts empty; a leader shuts down as soon as an idle partition's ISR is full
     stop        a clean shutdown, after which the victim must be in no ISR; failures are counted and reported at the end
+    store-leader  etcd's leader and the victim fail together; --pause and --cut apply to all three of these (cluster/outages.py)
+    store-quorum  the victim fails while the store has no quorum
+    store-down    the whole store fails for three session timeouts, and the brokers must go on serving
+With --store etcd three etcd members replace ZooKeeper, and Thalweg's tools replace Kafka's. Only --delegation then needs Java.
 With --upgrade-from the Thalweg brokers start as that program and get a rolling upgrade under load before the rounds.
 With --move Kafka's tool first reassigns each partition to all brokers but one, and back while the victim is killed.
 With --replace no broker is killed: each in turn is replaced by one of the other kind, and then changed back.
 With --unclean a topic first loses records twice: its last in-sync replica is killed, followed by an unclean leader election.
 With --secured the inter-broker listener uses TLS or SASL, which a recording proxy verifies (cluster/secure.py).
-The brokers also authenticate to ZooKeeper, and an anonymous client tries to alter their nodes (cluster/stranger.py).
+The brokers also authenticate to the store, which must refuse an anonymous client (cluster/stranger.py).
 With --delegation clients first authenticate to every broker with delegation tokens from each (cluster/delegated.py).
 With --aged a partition with segments in old record formats first moves from broker to broker (cluster/aged.py).
 With --groups a consumer group runs throughout, and with --transactions a transactional producer (cluster/coordinated.py).
+With --newer-groups a group with the consumer protocol and a share group run throughout (cluster/sharing.py).
 
 Data and logs are kept after a failure, and with --keep. Requires the clients from scripts/install-clients.
-Environment: THALWEG_SERVER (default: the release build), TMPDIR.
+Environment: THALWEG_SERVER and THALWEG (default: the release build), TMPDIR.
 """
 
 import argparse
@@ -47,93 +53,26 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from system.cluster import aged, delegated, forgotten, idle, lag, misdirected, moving, secure, segments, stranger, unclean
+from system.cluster import aged, delegated, forgotten, idle, lag, misdirected, moving, secure, segments, unclean
 from system.cluster.operations import Operator
+from system.cluster.options import arguments
+from system.cluster.outages import Outages
+from system.cluster.sharing import Sharer
 from system.harness.broker import HarnessError, free_port
-from system.harness.network import LOOPBACK, Network
+from system.harness.etcd import Etcd
+from system.harness.network import LOOPBACK, Network, Place
 from system.harness.node import START_DEADLINE_S, Broker, Client, ZooKeeper, installed
+from system.harness.store import Store, connection, members
 from system.harness.view import View, create_topic, high_watermarks, look
 from system.secured import delegation
 
 HERE = Path(__file__).resolve().parent
-KINDS = ("kafka", "thalweg")
-FAULTS = ("kill", "pause", "restart", "empty-disk", "stop")
 TOPIC = "replicated"
 TRANSACTIONAL = "transactional"
 RECORD_BYTES = 500
 LEADER_DEADLINE_S = 60
 IN_SYNC_DEADLINE_S = 120
 VERIFY_DEADLINE_S = 300
-
-
-def arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    option = parser.add_argument
-    option("--brokers", default="thalweg,thalweg,thalweg", metavar="KIND,...", help="kafka or thalweg; ids from 1 (%(default)s)")
-    option("--partitions", type=int, default=3, metavar="N", help="partitions of the topic, replicated on every broker (3)")
-    option("--idle-partitions", type=int, metavar="N", help="of the idle topic (as --partitions; at least one per broker)")
-    option("--rounds", type=int, default=1, metavar="N", help="number of rounds of kills or other faults (1)")
-    option("--faults", default="kill", metavar="FAULT,...", help=f"faults per round: {', '.join(FAULTS)} (%(default)s)")
-    option("--upgrade-from", metavar="OLD_SERVER", help="first, a rolling upgrade from this thalweg-server")
-    option("--victim", default="leader", metavar="WHO",
-           help="broker to kill: leader (of partition 0), controller, coordinator, each (another broker each round), or a number")
-    option("--pause", action="store_true", help="pause the victim (SIGSTOP) until the failover instead of killing it")
-    option("--cut", choices=["all", "sending", "zookeeper", "brokers"],
-           help="partition the victim's network (from all, outgoing only, or from some) instead of killing it; requires root")
-    option("--move", action="store_true", help="reassign partitions in each round")
-    option("--unclean", action="store_true", help="first, run unclean leader elections")
-    option("--aged", action="store_true", help="first, replicate segments from before Kafka 0.11; broker 1 must be kafka")
-    option("--replace", action="store_true", help="replace each broker by one of the other kind, and back")
-    option("--disks", type=int, default=1, metavar="N", help="log directories per broker (1)")
-    option("--fail-disk", action="store_true", help="fail the victim's log directory that holds partition 0; it keeps running")
-    option("--groups", action="store_true", help="also run a consumer group")
-    option("--transactions", action="store_true", help="also run a transactional producer")
-    option("--secured", nargs="?", const="SASL_SSL", choices=list(secure.WAYS), metavar="WAY",
-           help="secure the inter-broker listener: SASL_SSL (without a value), SSL, SASL_PLAINTEXT or OAUTHBEARER")
-    option("--delegation", action="store_true", help="first, each broker issues a delegation token; requires --secured")
-    option("--seconds", type=float, default=3, metavar="S", help="seconds of load before and after each kill and start (3)")
-    option("--rate", type=int, default=1000, metavar="N", help="records per second (1000)")
-    option("--once", action="store_true", help="use a producer without idempotence and retries")
-    option("--session-ms", type=int, default=4000, metavar="MS", help="ZooKeeper session timeout, 1000 to 10000 (4000)")
-    option("--first-port", type=int, metavar="PORT", help="ZooKeeper's port; the brokers use the next ones (any free ports)")
-    option("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting for all brokers")
-    option("--serve", action="store_true", help="run without load and faults")
-    option("--keep", action="store_true", help="keep data and logs")
-    option("command", nargs="*", metavar="-- COMMAND", help="a command to run instead of the load and the faults")
-    options = parser.parse_args()
-    options.brokers = options.brokers.split(",")
-    if unknown := set(options.brokers) - set(KINDS):
-        parser.error(f"a broker is {' or '.join(KINDS)}, not {', '.join(sorted(unknown))}")
-    options.faults = options.faults.split(",")
-    if unknown := set(options.faults) - set(FAULTS):
-        parser.error(f"a fault is one of {', '.join(FAULTS)}, not {', '.join(sorted(unknown))}")
-    if "kill" not in options.faults and (options.pause or options.cut or options.fail_disk or options.replace):
-        parser.error("--pause, --cut, --fail-disk and --replace change the fault kill; add it to --faults")
-    if options.move and not {"kill", "pause"} & set(options.faults):
-        parser.error("--move needs kill or pause among --faults")
-    if "pause" in options.faults and options.cut:
-        parser.error("the fault pause cannot be combined with --cut")
-    if options.idle_partitions is None:
-        options.idle_partitions = max(options.partitions, len(options.brokers))
-    if options.idle_partitions < 1:
-        parser.error("--idle-partitions must be at least 1")
-    if options.upgrade_from and not (Path(options.upgrade_from).is_file() and os.access(options.upgrade_from, os.X_OK)):
-        parser.error(f"--upgrade-from: {options.upgrade_from} is not an executable file")
-    if options.upgrade_from and ("thalweg" not in options.brokers or options.serve or options.command):
-        parser.error("--upgrade-from needs a Thalweg broker, and cannot be combined with --serve or a command")
-    if wrong := [setting for setting in options.set if "=" not in setting]:
-        parser.error(f"{wrong[0]} is not KEY=VALUE")
-    if options.fail_disk and options.disks < 2:
-        parser.error("--fail-disk needs --disks 2 or more")
-    if options.secured and options.cut:
-        parser.error("--secured requires brokers on loopback, and cannot be combined with --cut")
-    if options.delegation and options.secured != "SASL_SSL":
-        parser.error("--delegation requires --secured, which enables SCRAM")
-    if options.aged and options.brokers[0] != "kafka":
-        parser.error("--aged needs kafka as the first broker")
-    if len(options.brokers) < 2 and not (options.serve or options.command):
-        parser.error("a failover requires at least two brokers")
-    return options
 
 
 class Cluster:
@@ -143,41 +82,51 @@ class Cluster:
         self.options, self.home, self.began = options, home, time.monotonic()
         count = len(options.brokers)
         first = options.first_port
-        ports = [first + i for i in range(count + 1)] if first else [free_port() for _ in range(count + 1)]
-        self.network = Network(count + 1)
-        places = [self.network.place(machine) if options.cut else LOOPBACK for machine in range(count + 1)]
-        self.secured = secure.Secured(options.secured, home, TOPIC) if options.secured else None
-        java_options = self.secured.java_options if self.secured else []
-        self.zookeeper = ZooKeeper(home, ports[0], places[0], more=self.secured.of_zookeeper() if self.secured else None,
-                                   java_options=java_options)
+        # The store's first member, the brokers by their ids, and its other members.
+        machines = range(count + (3 if options.store == "etcd" else 1))
+        self.store_machines = [0, *machines[count + 1:]]
+        ports = [first + machine if first else free_port() for machine in machines]
+        self.network = Network(len(machines))
+        places = [self.network.place(machine) if options.cut else LOOPBACK for machine in machines]
+        self.has_java = options.store == "zookeeper"
+        has_keytool = self.has_java or options.delegation
+        self.secured = secure.Secured(options.secured, home, TOPIC, has_keytool) if options.secured else None
+        java_options = self.secured.java_options if self.secured and self.has_java else []
+        self.store = self.new_store([ports[at] for at in self.store_machines], [places[at] for at in self.store_machines])
         own = self.secured.settings if self.secured else lambda _port: {}
         settings = self.settings(count) | dict(setting.split("=", 1) for setting in options.set)
         older = str(Path(options.upgrade_from).resolve()) if options.upgrade_from else None
         kinds = ["older" if older and kind == "thalweg" else kind for kind in options.brokers]
         self.brokers = [Broker(home, number, kind, port, own(port) | settings, disks=options.disks, place=places[number],
                                java_options=java_options, older_server=older)
-                        for number, (kind, port) in enumerate(zip(kinds, ports[1:], strict=True), 1)]
+                        for number, (kind, port) in enumerate(zip(kinds, ports[1:count + 1], strict=True), 1)]
         self.ledger, self.seen = home / "ledger", home / "seen"
         self.clients: list[Client] = []
-        self.mover = moving.Mover(self.brokers, TOPIC, home)
+        self.mover = moving.Mover(self.brokers, TOPIC, home, self.has_java)
         self.idle = idle.IdleTopic(self.brokers, options.idle_partitions, self.await_view)
         self.operator = Operator(self.brokers, (TOPIC, idle.TOPIC), self.await_view, self.say, options.seconds)
+        member, *others = members(self.store)
+        self.outages = Outages(options, self.store, self.network, [member, *self.brokers, *others], self.operator)
         self.rounds_done = 0
         # For each fault `stop`, the ISRs that kept the broker, if any did.
         self.stops: list[str | None] = []
 
+    def new_store(self, ports: list[int], places: list[Place]) -> Store:
+        secured = self.secured
+        if self.options.store == "etcd":
+            return Etcd(self.home, len(ports), self.options.etcd_version, places, ports, secured.keys if secured else None)
+        return ZooKeeper(self.home, ports[0], places[0], more=secured.of_zookeeper() if secured else None,
+                         java_options=secured.java_options if secured else ())
+
     def settings(self, brokers: int) -> dict[str, object]:
-        common: dict[str, object] = {
-            "zookeeper.connect": self.zookeeper.address,
-            "zookeeper.session.timeout.ms": self.options.session_ms,
-            "zookeeper.connection.timeout.ms": 60_000,
+        common: dict[str, object] = connection(self.store, self.options.session_ms) | {
             "offsets.topic.replication.factor": brokers,
             "transaction.state.log.replication.factor": brokers,
             # Thalweg's; with one thread Kafka's controller would wait for itself.
             "num.shards": 1,
             # Leaders move only when a round says so: the audit reads from those that it has looked up.
             "auto.leader.rebalance.enable": "false",
-        } | (self.secured.toward_zookeeper() if self.secured else {}) | (delegation.SETTINGS if self.options.delegation else {})
+        } | (self.secured.toward(self.store) if self.secured else {}) | (delegation.SETTINGS if self.options.delegation else {})
         if self.options.command:
             # Several coordinators, on all brokers.
             return common | {"offsets.topic.num.partitions": 4, "transaction.state.log.num.partitions": 4,
@@ -186,6 +135,7 @@ class Cluster:
             # One coordinator, so that it is known whom to kill.
             "offsets.topic.num.partitions": 1,
             "transaction.state.log.num.partitions": 1,
+            "share.coordinator.state.topic.num.partitions": 1,
             "group.initial.rebalance.delay.ms": 500,
             "auto.create.topics.enable": "false",
             # So that there are several in a run.
@@ -210,7 +160,7 @@ class Cluster:
             found = self.look(asked, topic)
             if found and met(found):
                 return found
-            for node in (*self.clients, *self.brokers, self.zookeeper):
+            for node in (*self.clients, *self.brokers, *members(self.store)):
                 node.check()
             if time.monotonic() > deadline:
                 raise HarnessError(f"timed out after {deadline_s:.0f} s waiting until {what}: {found or 'no broker responds'}")
@@ -219,16 +169,18 @@ class Cluster:
     def start(self) -> None:
         if self.options.cut:
             self.network.build()
-        self.zookeeper.serve()
-        self.say(f"ZooKeeper is listening on {self.zookeeper.address}")
+        self.store.serve()
+        self.say(f"{self.store.name} is listening on {', '.join(member.address for member in members(self.store))}")
         if self.secured:
-            self.secured.prepare(self.zookeeper.address)
+            self.secured.prepare(self.store, self.home / "broker-1.properties")
         # One after the other: a JVM that starves among others that start loses its session.
         for count, broker in enumerate(self.brokers, 1):
             broker.start()
             for known in self.brokers[:count]:
                 self.await_brokers(known, count)
             self.say(f"{broker.name} is listening on {broker.address}")
+        if self.secured and not self.has_java:
+            self.secured.restrict_clients(self.brokers[0])
         self.create_topic()
 
     def await_brokers(self, asked: Broker, count: int) -> None:
@@ -283,8 +235,8 @@ class Cluster:
         """What was not replicated may be given up, and only then."""
         loss = unclean.Loss(self.brokers, lambda what, met: self.await_view(what, LEADER_DEADLINE_S, met, topic=unclean.TOPIC))
         loss.create(self.await_view("there is a controller", LEADER_DEADLINE_S, lambda found: found.controller >= 0).controller)
-        loss.lose(loss.ask)
-        self.say("an unclean leader election requested by Kafka's tool succeeded")
+        loss.lose(lambda: loss.ask(self.has_java))
+        self.say("an unclean leader election requested by the tool succeeded")
         loss.lose(loss.allow)
         self.say("an unclean leader election allowed by the topic's configuration succeeded")
 
@@ -325,6 +277,10 @@ class Cluster:
         clients = []
         if self.options.groups:
             clients.append(Client("the group", self.tool("work", script="coordinated.py"), self.home / "group.log"))
+        if self.options.newer_groups:
+            words = self.tool("work", "consumer", script="coordinated.py")
+            clients.append(Client("the group with the consumer protocol", words, self.home / "consumer-group.log"))
+            clients.append(Sharer(",".join(broker.address for broker in self.brokers), TOPIC, self.ledger))
         if self.options.transactions:
             for name, command in (("the transactions", "transact"), ("their reader", "read")):
                 words = self.tool(command, self.home / "transactions", script="coordinated.py", topic=TRANSACTIONAL)
@@ -418,8 +374,8 @@ class Cluster:
 
     def harm(self, victim: Broker, pause: bool) -> str:
         """What happens to the victim, in a word."""
-        machines = [0, *(broker.id for broker in self.brokers)]
-        others = [machine for machine in machines if machine != victim.id]
+        peers = [broker.id for broker in self.brokers if broker is not victim]
+        others = [*self.store_machines, *peers]
         match self.options.cut:
             case None if pause:
                 victim.pause()
@@ -429,15 +385,15 @@ class Cluster:
                 return "killed"
             case "all":
                 self.network.cut([victim.id], others)
-                return "cut off from ZooKeeper and all brokers"
+                return f"cut off from {self.store.name} and all brokers"
             case "sending":
                 self.network.cut([victim.id], others, one_way=True)
-                return "unable to send to ZooKeeper and all brokers, but still receiving"
-            case "zookeeper":
-                self.network.cut([victim.id], [0])
-                return "cut off from ZooKeeper"
+                return f"unable to send to {self.store.name} and all brokers, but still receiving"
+            case "store" | "zookeeper":
+                self.network.cut([victim.id], self.store_machines)
+                return f"cut off from {self.store.name}"
             case _:
-                self.network.cut([victim.id], others[1:])
+                self.network.cut([victim.id], peers)
                 return "cut off from the other brokers"
 
     def restore(self, victim: Broker) -> None:
@@ -473,7 +429,7 @@ class Cluster:
             return all(partition.in_sync == here for partition in found.partitions if partition.leader in here)
 
         if self.options.cut == "brokers":
-            # ZooKeeper hears of all of them, so each keeps what it leads. Leaders that do not reach the controller can take
+            # The store hears of all of them, so each keeps what it leads. Leaders that do not reach the controller can take
             # nobody out of their ISR, and acknowledge nothing to all.
             names = " and ".join(broker.name for broker in side)
             self.await_view(f"{names}, with the controller, are in sync without the rest", LEADER_DEADLINE_S, apart, witness)
@@ -501,6 +457,13 @@ class Cluster:
                 self.operator.replace_disks(victim())
             case "stop":
                 self.stops.append(self.operator.leave_isrs(victim()))
+            case "store-leader":
+                self.outages.lose_leader(victim())
+            case "store-quorum":
+                self.outages.lose_quorum(victim())
+            case "store-down":
+                transactions = self.home / "transactions" if self.options.transactions else None
+                self.outages.lose_all(self.idle, (self.ledger, self.seen), transactions)
             case "kill" if self.options.fail_disk:
                 self.fail_disk()
             case "kill" if self.options.replace:
@@ -528,7 +491,7 @@ class Cluster:
         if self.secured:
             replicated = RECORD_BYTES * len(self.ledger.read_text(encoding="ascii").splitlines()) * (len(self.brokers) - 1)
             self.say(self.secured.check(replicated))
-            self.say(stranger.check(self.zookeeper.place.host, self.zookeeper.port))
+            self.say(secure.check_store(self.store))
         found = self.await_view("all replicas are in sync", IN_SYNC_DEADLINE_S, self.all_in_sync)
         ends = high_watermarks(self.brokers, TOPIC, found)
         self.stop()
@@ -558,14 +521,14 @@ class Cluster:
         found = self.await_view("there is a controller", LEADER_DEADLINE_S, lambda found: found.controller >= 0)
         asked = next((broker for broker in self.brokers if broker.id != found.controller), self.brokers[0])
         done = subprocess.run(command, env={**os.environ, "BOOTSTRAP": asked.address}, check=False)
-        for node in (*self.brokers, self.zookeeper):
+        for node in (*self.brokers, *members(self.store)):
             node.check()
         self.stop()
         if done.returncode:
             raise HarnessError(f"{command[0]} exited with code {done.returncode}")
 
     def discard(self) -> None:
-        for node in (*self.clients, *self.brokers, self.zookeeper):
+        for node in (*self.clients, *self.brokers, *members(self.store)):
             node.discard()
         if self.options.cut:
             self.network.remove()
@@ -605,7 +568,7 @@ def run(cluster: Cluster, options: argparse.Namespace) -> None:
 
 
 def main() -> int:
-    options = arguments()
+    options = arguments(__doc__)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     # Ignored where a shell runs this in the background.
     signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -1,6 +1,6 @@
 """Clients that use a coordinator and verify the cluster's guarantees. Requires confluent-kafka.
 
-    coordinated.py work BOOTSTRAP TOPIC PARTITIONS
+    coordinated.py work BOOTSTRAP TOPIC PARTITIONS [classic|consumer]
     coordinated.py transact BOOTSTRAP TOPIC PARTITIONS LEDGER [PAUSE_S]
     coordinated.py read BOOTSTRAP TOPIC PARTITIONS LEDGER
 
@@ -56,8 +56,8 @@ class Ends:
 class Group:
     """What the members of a group have read and committed, by partition."""
 
-    def __init__(self, bootstrap: str, topic: str, partitions: int) -> None:
-        self.bootstrap, self.topic = bootstrap, topic
+    def __init__(self, bootstrap: str, topic: str, partitions: int, protocol: str) -> None:
+        self.bootstrap, self.topic, self.is_classic = bootstrap, topic, protocol == "classic"
         self.read, self.committed = [0] * partitions, [0] * partitions
         self.lock, self.done = threading.Lock(), threading.Event()
         self.faults: list[str] = []
@@ -65,8 +65,10 @@ class Group:
         self.ends = Ends(bootstrap, topic, partitions)
 
     def member(self) -> None:
-        consumer = Consumer({**CLIENT, "bootstrap.servers": self.bootstrap, "group.id": "workers", "enable.auto.commit": False,
-                             "auto.offset.reset": "earliest", "enable.partition.eof": True, "session.timeout.ms": 10_000})
+        group: dict[str, object] = ({"group.id": "workers", "session.timeout.ms": 10_000} if self.is_classic
+                                    else {"group.id": "newer-workers", "group.protocol": "consumer"})
+        consumer = Consumer({**CLIENT, **group, "bootstrap.servers": self.bootstrap, "enable.auto.commit": False,
+                             "auto.offset.reset": "earliest", "enable.partition.eof": True})
         consumer.subscribe([self.topic], on_assign=self.assigned)
         while not self.faults and not self.done.is_set():
             if messages := consumer.consume(500, timeout=0.2):
@@ -88,7 +90,7 @@ class Group:
             if max(partition.offset, 0) < expected[partition.partition]:
                 self.faults.append(f"partition {partition.partition}: the group is at {partition.offset}, but had committed "
                                    f"{expected[partition.partition]}")
-        consumer.assign(found)
+        (consumer.assign if self.is_classic else consumer.incremental_assign)(found)
 
     def take(self, messages: list[Message]) -> None:
         with self.lock:
@@ -116,8 +118,8 @@ class Group:
                     self.committed[partition.partition] = max(self.committed[partition.partition], partition.offset)
 
 
-def work(bootstrap: str, topic: str, partitions: int) -> str:
-    ended, group = end_by_signal(), Group(bootstrap, topic, partitions)
+def work(bootstrap: str, topic: str, partitions: int, protocol: str = "classic") -> str:
+    ended, group = end_by_signal(), Group(bootstrap, topic, partitions, protocol)
     members = [threading.Thread(target=group.member, daemon=True) for _ in range(MEMBERS)]
     for member in members:
         member.start()
@@ -128,7 +130,7 @@ def work(bootstrap: str, topic: str, partitions: int) -> str:
         member.join()
     if group.faults:
         sys.exit(group.faults[0])
-    return f"a group consumed {sum(group.read)} records without gaps; none of its {group.commits} commits was lost"
+    return f"a {protocol} group consumed {sum(group.read)} records without gaps; none of its {group.commits} commits was lost"
 
 
 class Transactor:
@@ -241,8 +243,8 @@ def judge(seen: list[list[int]], ledger: Path) -> str:
 
 def main() -> None:
     match sys.argv[1:]:
-        case ["work", bootstrap, topic, partitions]:
-            print(work(bootstrap, topic, int(partitions)))
+        case ["work", bootstrap, topic, partitions, *protocol]:
+            print(work(bootstrap, topic, int(partitions), *protocol))
         case ["transact", bootstrap, topic, partitions, ledger, *pause]:
             print(transact(bootstrap, topic, int(partitions), Path(ledger), *map(float, pause)))
         case ["read", bootstrap, topic, partitions, ledger]:

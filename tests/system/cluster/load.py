@@ -120,7 +120,7 @@ def follow(bootstrap: str, topic: str, partitions: int, seen: Path) -> str:
     """Reads records as they come and notes them. No offset may be left out, come twice, or be taken back."""
     ended, consumer, following = end_by_signal(), consumer_of(bootstrap, "rack-2"), [0] * partitions
     consumer.assign([TopicPartition(topic, partition, 0) for partition in range(partitions)])
-    with seen.open("w", encoding="ascii") as out:
+    with seen.open("w", buffering=1, encoding="ascii") as out:
         while not ended.is_set():
             for message in consumer.consume(1000, timeout=0.1):
                 if (error := message.error()) is not None:

@@ -1,11 +1,11 @@
-"""Moves the replicas of a topic between brokers, with Kafka's own kafka-reassign-partitions.sh."""
+"""Moves the replicas of a topic between brokers, with Kafka's own kafka-reassign-partitions.sh, or Thalweg's."""
 
 import json
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
-from system.harness.broker import HarnessError
+from system.harness.broker import HarnessError, program
 from system.harness.node import Broker, java
 
 TOOL_DEADLINE_S = 60
@@ -20,9 +20,10 @@ def rotated(partitions: int, brokers: list[int], replicas: int) -> Plan:
 
 
 class Mover:
-    """One plan after the other, which Kafka's tool carries out and checks."""
+    """One plan after the other, which the tool carries out and checks."""
 
-    def __init__(self, brokers: list[Broker], topic: str, home: Path) -> None:
+    def __init__(self, brokers: list[Broker], topic: str, home: Path, has_java: bool = True) -> None:
+        self.has_java = has_java
         self.brokers, self.topic, self.file = brokers, topic, home / "moves.json"
 
     def begin(self, plan: Plan, throttle: int | None = None) -> None:
@@ -40,8 +41,9 @@ class Mover:
 
     def run(self, *words: str) -> str:
         bootstrap = ",".join(broker.address for broker in self.brokers if broker.runs)
-        command = [*java("128m"), "kafka.admin.ReassignPartitionsCommand", "--bootstrap-server", bootstrap,
-                   "--reassignment-json-file", str(self.file), *words]
+        tool = ([*java("128m"), "kafka.admin.ReassignPartitionsCommand"] if self.has_java
+                else [program("thalweg"), "reassign-partitions"])
+        command = [*tool, "--bootstrap-server", bootstrap, "--reassignment-json-file", str(self.file), *words]
         done = subprocess.run(command, capture_output=True, text=True, timeout=TOOL_DEADLINE_S, check=False)
         return done.stdout + done.stderr
 

@@ -2,14 +2,19 @@
 
 Clients use a plaintext listener. ACLs make it useless to brokers: an anonymous principal may not send inter-broker requests.
 Brokers that use SASL with each other also use it with ZooKeeper; the others use a client certificate. ACLs protect their nodes.
+Towards etcd they use TLS, a client certificate and a login.
 """
 
+import base64
 from pathlib import Path
 
+from system.cluster import stranger
 from system.cluster.wiretap import Wiretap
-from system.harness.broker import HarnessError, free_port
-from system.harness.keys import STORE, Keys, run
+from system.harness import etcd
+from system.harness.broker import HarnessError, free_port, program
+from system.harness.keys import STORE, Keys, must, run
 from system.harness.node import Broker, java, write_properties
+from system.harness.store import Store
 from system.secured.issuer import Issuer
 
 LISTENER, USER, PASSWORD = "BETWEEN", "admin", "pa$$w0rd-of-brokers"
@@ -23,12 +28,25 @@ MODULES = {"SCRAM-SHA-512": "scram.ScramLoginModule", "PLAIN": "plain.PlainLogin
 TOKEN_LIFETIME_S, SESSION_MS = 12, 5000
 # What clients of a cluster may do with it, and not ClusterAction.
 OF_CLIENTS = ("Create", "Describe", "Alter", "DescribeConfigs", "AlterConfigs", "IdempotentWrite")
+ALLOW_CLIENTS = ("--add", "--allow-principal", "User:ANONYMOUS", "--cluster",
+                 *(word for operation in OF_CLIENTS for word in ("--operation", operation)))
+
+
+def check_store(store: Store) -> str:
+    """The store refuses a client that has not logged in, so the brokers have."""
+    if not isinstance(store, etcd.Etcd):
+        return stranger.check(store.place.host, store.port)
+    response = store.leader().get("/v3/kv/range", {"key": base64.b64encode(f"{etcd.PREFIX}/cluster//id".encode()).decode()})
+    if "user name is empty" not in response:
+        raise HarnessError(f"etcd's response to a read without a login is {response!r}")
+    return "etcd is reached over TLS, and refuses a client without a login"
 
 
 class Secured:
-    def __init__(self, way: str, home: Path, text: str) -> None:
+    def __init__(self, way: str, home: Path, text: str, has_keytool: bool) -> None:
         """`text` is what brokers tell each other, and nobody else is to hear."""
-        self.text, self.keys = text, Keys(home / "keys")
+        self.text, self.keys = text, Keys(home / "keys", stores=has_keytool)
+        self.has_keytool = has_keytool
         self.protocol, self.mechanism, self.user = WAYS[way]
         self.issuer = Issuer(home / "issuer") if self.mechanism == "OAUTHBEARER" else None
         self.tokens = self.of_tokens(self.issuer) if self.issuer else {}
@@ -59,6 +77,19 @@ class Secured:
             "ssl.trustStore.password": STORE,
         }
 
+    def toward(self, store: Store) -> dict[str, object]:
+        if isinstance(store, etcd.Etcd):
+            return {"etcd.username": etcd.USER, "etcd.password": etcd.PASSWORD}
+        return self.toward_zookeeper()
+
+    def key_stores(self) -> dict[str, object]:
+        home = self.keys.home
+        if self.has_keytool:
+            return {"ssl.keystore.location": home / "server.jks", "ssl.keystore.password": STORE,
+                    "ssl.truststore.location": home / "trust.jks", "ssl.truststore.password": STORE}
+        return {"ssl.keystore.location": home / "server-both.pem", "ssl.keystore.type": "PEM",
+                "ssl.truststore.location": home / "ca.pem", "ssl.truststore.type": "PEM"}
+
     def toward_zookeeper(self) -> dict[str, object]:
         """What brokers need for that port."""
         return {
@@ -87,10 +118,7 @@ class Secured:
             "authorizer.class.name": "kafka.security.authorizer.AclAuthorizer",
             "super.users": f"User:{self.user}",
             "allow.everyone.if.no.acl.found": "true",
-            "ssl.keystore.location": self.keys.home / "server.jks",
-            "ssl.keystore.password": STORE,
-            "ssl.truststore.location": self.keys.home / "trust.jks",
-            "ssl.truststore.password": STORE,
+            **self.key_stores(),
             f"{own}.ssl.client.auth": "required" if self.protocol == "SSL" else "none",
         }
         if self.mechanism:
@@ -124,12 +152,19 @@ class Secured:
         """The listener of brokers, which also lets clients in that log in."""
         return f"127.0.0.1:{self.ports[broker.port]}"
 
-    def prepare(self, zookeeper: str) -> None:
-        """What has to be in ZooKeeper before the first broker, as Kafka's documentation has it put there."""
-        if self.mechanism == "SCRAM-SHA-512":
-            self.tool("kafka.admin.ConfigCommand", "--zookeeper", zookeeper, "--alter", "--entity-type", "users",
-                      "--entity-name", USER, "--add-config", f"{self.mechanism}=[password={PASSWORD}]")
-        operations = [word for operation in OF_CLIENTS for word in ("--operation", operation)]
+    def prepare(self, store: Store, broker_settings: Path) -> None:
+        """What has to be in the store before the first broker, as the documentation has it put there."""
+        has_user = self.mechanism == "SCRAM-SHA-512"
+        user = ("--alter", "--entity-type", "users", "--entity-name", USER,
+                "--add-config", f"{self.mechanism}=[password={PASSWORD}]")
+        if isinstance(store, etcd.Etcd):
+            store.enable_users()
+            if has_user:
+                must(program("thalweg"), "configs", "--etcd-config", broker_settings, *user)
+            return
+        zookeeper = store.address
+        if has_user:
+            self.tool("kafka.admin.ConfigCommand", "--zookeeper", zookeeper, *user)
         certificate: list[object] = []
         if not self.mechanism:
             # Slow, and of no use to who has logged in.
@@ -137,7 +172,12 @@ class Secured:
             settings = write_properties(self.keys.home / "zookeeper.properties", self.toward_zookeeper())
             certificate = ["--zk-tls-config-file", settings, "--authorizer-properties", "zookeeper.set.acl=true"]
         self.tool("kafka.admin.AclCommand", *certificate, "--authorizer-properties", f"zookeeper.connect={zookeeper}",
-                  "--add", "--allow-principal", "User:ANONYMOUS", "--cluster", *operations)
+                  *ALLOW_CLIENTS)
+
+    @staticmethod
+    def restrict_clients(broker: Broker) -> None:
+        """With etcd, the first ACL goes through a broker."""
+        must(program("thalweg"), "acls", "--bootstrap-server", broker.address, *ALLOW_CLIENTS)
 
     def tool(self, name: str, *words: object) -> None:
         code, said = run(*java("128m"), *self.java_options, name, *words)

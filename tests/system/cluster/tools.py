@@ -1,8 +1,8 @@
 """Sets up and operates a secured cluster of three brokers with Thalweg's tools alone.
 
-    cluster-tools [--keep]
+    cluster-tools [--store zookeeper|etcd] [--keep]
 
-ZooKeeper has SASL and ACLs, the cluster a chroot, and the brokers only SCRAM. The test covers the first user, a throttled
+The store needs a login, the cluster has its own path, and the brokers only SCRAM. It covers the first user, ACLs, a throttled
 reassignment, its cancellation, moves between log directories, a preferred election, a token login and a stopped broker.
 Needs `scripts/install-clients kafka 3.2.0` for ZooKeeper. Environment: THALWEG_SERVER, THALWEG, TMPDIR.
 """
@@ -23,7 +23,9 @@ from pathlib import Path
 
 from system.cluster.stranger import GET, NO_AUTH, SET, Stranger
 from system.harness.broker import ROOT, HarnessError, answers, free_port, program
+from system.harness.etcd import PASSWORD, USER, Etcd
 from system.harness.node import Broker, ZooKeeper, write_properties
+from system.harness.store import Store, members, parse_with_store
 
 DEADLINE_S = 60
 SCRAM = "SCRAM-SHA-512"
@@ -50,15 +52,23 @@ def eventually(output: Callable[[], str], part: str) -> str:
 
 
 class Cluster:
-    def __init__(self, home: Path) -> None:
+    def __init__(self, home: Path, options: argparse.Namespace) -> None:
         self.home = home
         module = "org.apache.zookeeper.server.auth.DigestLoginModule required"
         (home / "jaas.conf").write_text(f'Server {{ {module} user_kafka="z"; }};\n'
                                         f'Client {{ {module} username="kafka" password="z"; }};\n', encoding="utf-8")
         self.jaas = f"-Djava.security.auth.login.config={home / 'jaas.conf'}"
         provider: dict[str, object] = {"authProvider.sasl": "org.apache.zookeeper.server.auth.SASLAuthenticationProvider"}
-        self.zookeeper = ZooKeeper(home, free_port(), more=provider, java_options=[self.jaas])
-        self.connect = f"{self.zookeeper.address}/kafka"
+        self.store: Store
+        # `connect` has the brokers' settings for the store, and `direct` the options of kafka-configs.sh.
+        if options.store == "etcd":
+            self.store = Etcd(home, version=options.etcd_version)
+            self.connect = self.store.settings() | {"etcd.prefix": "/kafka", "etcd.username": USER, "etcd.password": PASSWORD}
+            self.direct = ("--etcd-config", str(home / "broker-1.properties"))
+        else:
+            self.store = ZooKeeper(home, free_port(), more=provider, java_options=[self.jaas])
+            self.connect = {"zookeeper.connect": f"{self.store.address}/kafka", "zookeeper.set.acl": "true"}
+            self.direct = ("--zookeeper", f"{self.store.address}/kafka")
         self.brokers = [self.broker(number, free_port()) for number in (1, 2, 3)]
         self.admin = self.properties("admin", login("admin", "first"))
 
@@ -67,7 +77,8 @@ class Cluster:
             "listeners": f"SASL_PLAINTEXT://127.0.0.1:{port}", "security.inter.broker.protocol": "SASL_PLAINTEXT",
             "sasl.enabled.mechanisms": SCRAM, "sasl.mechanism.inter.broker.protocol": SCRAM,
             f"listener.name.sasl_plaintext.{SCRAM.lower()}.sasl.jaas.config": login("admin", "first"),
-            "zookeeper.connect": self.connect, "zookeeper.set.acl": "true", "delegation.token.secret.key": "key",
+            "authorizer.class.name": "kafka.security.authorizer.AclAuthorizer", "super.users": "User:admin",
+            **self.connect, "delegation.token.secret.key": "key",
             "auto.leader.rebalance.enable": "false", "replica.fetch.max.bytes": FETCH_BYTES,
             "replication.quota.window.num": 2}
         return Broker(self.home, number, "thalweg", port, settings, disks=2, java_options=[self.jaas])
@@ -91,7 +102,7 @@ class Cluster:
         return self.run(tool, *words, *connection, code=code)
 
     def stored(self, *words: str, code: int = 0) -> str:
-        return self.run("configs", "--zookeeper", self.connect, *words, code=code, java=self.jaas)
+        return self.run("configs", *self.direct, *words, code=code, java=self.jaas)
 
     def reassign(self, replicas: list[int], *words: object, code: int = 0, log_dirs: list[str] | None = None) -> str:
         entry = {"topic": "t", "partition": 0, "replicas": replicas, "log_dirs": log_dirs or ["any"] * len(replicas)}
@@ -102,17 +113,28 @@ class Cluster:
         return self.tool("topics", "--describe", "--topic", "t", code=None)
 
 
-def first_user(cluster: Cluster) -> None:
-    """A user that is stored before the first broker starts lets the brokers log in, and is protected by ACLs."""
-    cluster.zookeeper.serve()
-    expect(cluster.stored("--alter", "--user", "admin", "--add-config", f"{SCRAM}=[password=first]"), "Created the chroot /kafka")
-    with Stranger("127.0.0.1", cluster.zookeeper.port) as stranger:
+def check_zookeeper_acls(cluster: Cluster, zookeeper: ZooKeeper) -> None:
+    with Stranger("127.0.0.1", zookeeper.port) as stranger:
         codes = [stranger.ask(GET, "/kafka/config/users/admin", b"\0")[0]]
         codes += [stranger.ask(SET, path, bytes(4), b"\xff" * 4)[0]
                   for path in ("/kafka", "/kafka/config", "/kafka/config/changes")]
     if set(codes) != {NO_AUTH}:
         raise HarnessError(f"an anonymous ZooKeeper client got the error codes {codes}")
-    expect(cluster.run("configs", "--zookeeper", cluster.connect, "--describe", "--user", "admin", code=1), "NoAuth")
+    expect(cluster.run("configs", *cluster.direct, "--describe", "--user", "admin", code=1), "NoAuth")
+
+
+def first_user(cluster: Cluster) -> None:
+    """A user that is stored before the first broker starts lets the brokers log in, and is protected by the store."""
+    cluster.store.serve()
+    add = ("--alter", "--user", "admin", "--add-config", f"{SCRAM}=[password=first]")
+    if isinstance(cluster.store, Etcd):
+        anonymous = write_properties(cluster.home / "anonymous.properties", cluster.store.settings() | {"etcd.prefix": "/kafka"})
+        cluster.store.enable_users("/kafka")
+        cluster.stored(*add)
+        expect(cluster.run("configs", cluster.direct[0], anonymous, "--describe", "--user", "admin", code=1), "etcd.username")
+    else:
+        expect(cluster.stored(*add), "Created the chroot /kafka")
+        check_zookeeper_acls(cluster, cluster.store)
     cluster.stored("--alter", "--broker", "1", "--add-config", "log.retention.ms=86400001")
     for broker in cluster.brokers:
         broker.start()
@@ -132,6 +154,28 @@ def later_user(cluster: Cluster) -> None:
     eventually(lambda: cluster.tool("cluster", "cluster-id", user=bob, code=None), "Authentication failed")
     expect(cluster.stored("--alter", "--broker", "1", "--add-config", "log.retention.ms=1", code=1), "broker 1 is running")
     expect(cluster.stored("--describe", "--broker-defaults", code=1), "3 brokers are running")
+
+
+def acls(cluster: Cluster) -> None:
+    """Every broker applies a new ACL and its removal, and a restarted one loads it."""
+    carol = cluster.properties("carol", login("carol", "third"))
+
+    def everywhere(part: str) -> None:
+        for broker in cluster.brokers:
+            eventually(partial(cluster.run, "topics", "--describe", "--topic", "guarded", "--bootstrap-server", broker.address,
+                               "--command-config", carol, code=None), part)
+
+    cluster.tool("configs", "--alter", "--user", "carol", "--add-config", f"{SCRAM}=[password=third]")
+    cluster.tool("topics", "--create", "--topic", "guarded", "--replica-assignment", "1")
+    acl = ("--allow-principal", "User:carol", "--operation", "All", "--topic", "guarded")
+    everywhere("does not exist")
+    cluster.tool("acls", "--add", *acl)
+    everywhere("Leader: 1")
+    cluster.brokers[2].stop()
+    cluster.brokers[2].serve()
+    everywhere("Leader: 1")
+    cluster.tool("acls", "--remove", "--force", *acl)
+    everywhere("does not exist")
 
 
 def token(cluster: Cluster) -> None:
@@ -211,12 +255,12 @@ def stopped_broker(cluster: Cluster) -> None:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--keep", action="store_true", help="keep data and logs")
-    options = parser.parse_args()
+    options = parse_with_store(parser)
     signal.signal(signal.SIGTERM, lambda _signal, _frame: sys.exit(143))
     home = Path(tempfile.mkdtemp(prefix="thalweg-cluster-tools."))
-    cluster = Cluster(home)
+    cluster = Cluster(home, options)
     try:
-        for check in (first_user, later_user, token, cancelled_move, election, completed_move, stopped_broker):
+        for check in (first_user, later_user, acls, token, cancelled_move, election, completed_move, stopped_broker):
             began = time.monotonic()
             check(cluster)
             print(f"ok  {time.monotonic() - began:4.1f} s  {check.__doc__}", flush=True)
@@ -224,7 +268,7 @@ def main() -> int:
         print(f"cluster-tools: {error}\ndata and logs are in {home}", file=sys.stderr)
         return 1
     finally:
-        for node in (*cluster.brokers, cluster.zookeeper):
+        for node in (*cluster.brokers, *members(cluster.store)):
             node.discard()
     if options.keep:
         print(f"data and logs are in {home}")

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 
 from system.harness import wire
-from system.harness.broker import HarnessError
+from system.harness.broker import HarnessError, program
 from system.harness.node import Broker, java
 from system.harness.view import View, create_topic
 
@@ -79,11 +79,11 @@ class Loss:
             raise HarnessError(f"{leader.name} returned no end offset for {TOPIC}: error {error}")
         return int(offset)
 
-    def ask(self) -> None:
-        """With Kafka's tool."""
+    def ask(self, has_java: bool) -> None:
+        """With Kafka's tool, or Thalweg's."""
         bootstrap = ",".join(broker.address for broker in self.brokers if broker.runs)
-        command = [*java("128m"), "kafka.admin.LeaderElectionCommand", "--bootstrap-server", bootstrap,
-                   "--election-type", "unclean", "--topic", TOPIC, "--partition", "0"]
+        tool = [*java("128m"), "kafka.admin.LeaderElectionCommand"] if has_java else [program("thalweg"), "leader-election"]
+        command = [*tool, "--bootstrap-server", bootstrap, "--election-type", "unclean", "--topic", TOPIC, "--partition", "0"]
         done = subprocess.run(command, capture_output=True, text=True, timeout=TOOL_DEADLINE_S, check=False)
         if "Successfully completed leader election (UNCLEAN)" not in done.stdout:
             raise HarnessError(f"kafka-leader-election.sh printed: {done.stdout + done.stderr}")

@@ -68,18 +68,21 @@ class Network:
             for device in ("lo", "eth0"):
                 ip("-n", name, "link", "set", device, "up")
 
-    def cut(self, ones: Sequence[int], others: Sequence[int], one_way: bool = False) -> None:
-        """Nothing that `ones` send reaches `others`, nor the other way round."""
+    def cut(self, ones: Sequence[int], others: Sequence[int], one_way: bool = False) -> list[tuple[int, int]]:
+        """Nothing that `ones` send reaches `others`, nor the other way round. Returns the broken links."""
         pairs = [(one, other) for one in ones for other in others]
-        self.lost = pairs if one_way else pairs + [(other, one) for one, other in pairs]
-        for sender, receiver in self.lost:
+        links = pairs if one_way else pairs + [(other, one) for one, other in pairs]
+        self.lost += links
+        for sender, receiver in links:
             wrong = (self.host(receiver), "lladdr", NOWHERE, "dev", "eth0", "nud", "permanent")
             ip("-n", self.name(sender), "neighbour", "replace", *wrong)
+        return links
 
-    def heal(self) -> None:
-        for sender, receiver in self.lost:
+    def heal(self, links: Sequence[tuple[int, int]] = ()) -> None:
+        """Repairs these links, or all."""
+        for sender, receiver in list(links or self.lost):
             ip("-n", self.name(sender), "neighbour", "delete", self.host(receiver), "dev", "eth0")
-        self.lost = []
+            self.lost.remove((sender, receiver))
 
     def remove(self) -> None:
         """Whatever there is of it."""
