@@ -5,7 +5,7 @@
 # Clients on this machine connect to localhost:9092,localhost:9093,localhost:9094, and containers in this network to
 # broker-1:19092,broker-2:19092,broker-3:19092. There is no authentication, so the ports are published on loopback only.
 #
-# For a new cluster, use compose-kraft.yaml.
+# For a new cluster, use compose-etcd.yaml.
 name: thalweg
 
 x-broker: &broker

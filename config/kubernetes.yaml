@@ -4,7 +4,7 @@
 #
 # Clients in the same namespace connect to thalweg:9092. There is no authentication: see docs/security.md.
 #
-# For a new cluster, use kubernetes-kraft.yaml, which needs no ZooKeeper.
+# For a new cluster, use kubernetes-etcd.yaml, which needs no ZooKeeper.
 apiVersion: v1
 kind: Service
 metadata:

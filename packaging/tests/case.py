@@ -43,7 +43,7 @@ def compose_services(path: Path) -> dict[str, Options]:
             },
         )
         for name, service in services.items()
-        if name != "zookeeper"
+        if not name.startswith(("zookeeper", "etcd-"))
     }
 
 

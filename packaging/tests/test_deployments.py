@@ -1,4 +1,4 @@
-"""The Compose and Kubernetes samples in config/: their schemas, and the brokers of the ZooKeeper samples in a cluster."""
+"""The Compose and Kubernetes samples in config/: their schemas, and the clusters of the etcd and ZooKeeper samples."""
 
 import os
 import re
@@ -6,6 +6,7 @@ import subprocess
 import sys
 import unittest
 from pathlib import Path
+from types import SimpleNamespace
 
 import bridge
 import yaml
@@ -16,6 +17,12 @@ COMPOSE = REPOSITORY / "config/compose.yaml"
 KUBERNETES = REPOSITORY / "config/kubernetes.yaml"
 COMPOSE_KRAFT = REPOSITORY / "config/compose-kraft.yaml"
 KUBERNETES_KRAFT = REPOSITORY / "config/kubernetes-kraft.yaml"
+COMPOSE_ETCD = REPOSITORY / "config/compose-etcd.yaml"
+KUBERNETES_ETCD = REPOSITORY / "config/kubernetes-etcd.yaml"
+
+
+def expanded(text, environment):
+    return re.sub(r"\$\((\w+)\)", lambda match: environment[match[1]], text)
 
 
 class Schemas(unittest.TestCase):
@@ -31,21 +38,27 @@ class Schemas(unittest.TestCase):
         self.assertIn(f"{key}s", done.stdout + done.stderr)
 
     def test_compose(self):
-        for path in (COMPOSE_KRAFT, COMPOSE):
+        for path in (COMPOSE_ETCD, COMPOSE_KRAFT, COMPOSE):
             self.check(path, ["check-jsonschema", "--builtin-schema", "vendor.compose-spec"], "stop_grace_period")
 
     def test_kubernetes(self):
-        for path in (KUBERNETES_KRAFT, KUBERNETES):
+        for path in (KUBERNETES_ETCD, KUBERNETES_KRAFT, KUBERNETES):
             self.check(path, ["kubernetes-validate", "--strict"], "startupProbe")
 
     def test_all_name_this_version_of_the_image(self):
         version = re.fullmatch("thalweg-(.*)-image-.*", Path(os.environ["PACKAGE_TEST_IMAGE"]).name)[1]
-        for path in (COMPOSE_KRAFT, COMPOSE, KUBERNETES_KRAFT, KUBERNETES):
+        for path in (COMPOSE_ETCD, COMPOSE_KRAFT, COMPOSE, KUBERNETES_ETCD, KUBERNETES_KRAFT, KUBERNETES):
             self.assertEqual(re.findall("image: thalweg:(.*)", path.read_text()), [version])
+
+    def test_etcd_has_the_tested_version_and_compacts(self):
+        (version,) = re.findall(r"etcd/server/v3 (\S+)", (REPOSITORY / "scripts/lib/etcd/go.mod").read_text())
+        for path in (COMPOSE_ETCD, KUBERNETES_ETCD):
+            self.assertEqual(re.findall("image: .*/etcd:(.*)", path.read_text()), [version])
+            self.assertIn("- --auto-compaction-retention=1h", path.read_text())
 
 
 class Cluster(ImageCase):
-    def start_zookeeper(self):
+    def start_store(self):
         """Started after the brokers, which must wait for it."""
         directory = new_directory()
         (directory / "zookeeper.properties").write_text(f"dataDir={directory}\nclientPort=2181\nadmin.enableServer=false\n")
@@ -55,13 +68,29 @@ class Cluster(ImageCase):
         self.addCleanup(process.wait)
         self.addCleanup(process.kill)
 
+    def start_etcd(self, host, command, environment, volume):
+        """A member's command, with this machine's etcd in the network of `host`. Its data must be on the volume."""
+        directory = new_directory()
+        programs = subprocess.check_output([REPOSITORY / "scripts/install-etcd"], text=True).strip()
+        flags = [flag.replace(f"--data-dir={volume}/", f"--data-dir={directory}/") for flag in command[1:]]
+        self.assertNotEqual(flags, command[1:])
+        inside = ["nsenter", f"--net=/run/netns/{host}", "unshare", "--mount", "sh", "-ec",
+                  'mount --bind "$0" /etc/hosts; exec "$@"', bridge.HOSTS]
+        with (directory / "log").open("w") as log:
+            process = subprocess.Popen([*inside, f"{programs}/{command[0]}", *flags], stdout=log, stderr=log,
+                                       env={"PATH": os.environ["PATH"], **environment})
+        self.addCleanup(process.wait)
+        self.addCleanup(process.kill)
+
 
 class Compose(Cluster):
+    sample = COMPOSE
+
     def test_three_brokers_replicate_and_survive_the_loss_of_one(self):
-        health_check = yaml.safe_load(COMPOSE.read_text())["x-broker"]["healthcheck"]["test"][1:]
-        brokers = [self.start(options) for options in compose_services(COMPOSE).values()]
+        health_check = yaml.safe_load(self.sample.read_text())["x-broker"]["healthcheck"]["test"][1:]
+        brokers = [self.start(options) for options in compose_services(self.sample).values()]
         self.assertNotEqual(brokers[0].run(*health_check).returncode, 0)
-        self.start_zookeeper()
+        self.start_store()
         for broker in brokers:
             broker.wait_until("it is healthy", lambda broker=broker: broker.run(*health_check).returncode == 0)
         self.assert_round_trip(9092)
@@ -70,21 +99,45 @@ class Compose(Cluster):
         self.assert_round_trip(9094)
 
 
-class Kubernetes(Cluster):
-    def setUp(self):
-        (self.set,) = (item["spec"] for item in yaml.safe_load_all(KUBERNETES.read_text()) if item["kind"] == "StatefulSet")
-        (self.container,) = self.set["template"]["spec"]["containers"]
+class ComposeWithEtcd(Compose):
+    sample = COMPOSE_ETCD
 
-    def pod(self, index):
-        """The options that the kubelet derives from the template."""
-        name = f"thalweg-{index}"
-        bridge.add_name(f"{name}.{self.set['serviceName']}.default.svc", bridge.address_of(name))
+    def start_store(self):
+        services = yaml.safe_load(self.sample.read_text())["services"]
+        members = {name: services[name] for name in services["broker-1"]["depends_on"]}
+        for name in members:
+            bridge.address_of(name)
+        for name, member in members.items():
+            self.start_etcd(name, member["command"], member["environment"], member["volumes"][0].split(":")[1])
+
+
+class Kubernetes(Cluster):
+    sample = KUBERNETES
+
+    def setUp(self):
+        self.set, self.container = self.stateful_set("thalweg")
+
+    def stateful_set(self, name):
+        items = yaml.safe_load_all(self.sample.read_text())
+        (found,) = (item["spec"] for item in items if (item["kind"], item["metadata"]["name"]) == ("StatefulSet", name))
+        return found, *found["template"]["spec"]["containers"]
+
+    def schedule(self, set_name, index):
+        """Gives a pod its DNS names, and returns its name and environment."""
+        (stateful_set, container), name = self.stateful_set(set_name), f"{set_name}-{index}"
+        for domain in (".default.svc", ""):
+            bridge.add_name(f"{name}.{stateful_set['serviceName']}{domain}", bridge.address_of(name))
         fields = {"metadata.name": name, "metadata.namespace": "default"}
         fields["metadata.labels['apps.kubernetes.io/pod-index']"] = index
         environment = {}
-        for variable in self.container["env"]:
+        for variable in container["env"]:
             value = variable.get("value") or str(fields[variable["valueFrom"]["fieldRef"]["fieldPath"]])
-            environment[variable["name"]] = re.sub(r"\$\((\w+)\)", lambda match: environment[match[1]], value)
+            environment[variable["name"]] = expanded(value, environment)
+        return name, environment
+
+    def pod(self, index):
+        """The options that the kubelet derives from the template."""
+        name, environment = self.schedule("thalweg", index)
         # A new ext4 volume with fsGroup applied.
         volume = new_directory()
         (volume / "lost+found").mkdir()
@@ -101,7 +154,7 @@ class Kubernetes(Cluster):
 
     def test_a_rolling_restart_keeps_every_record_and_replica(self):
         pods = [self.start(self.pod(index)) for index in range(self.set["replicas"])]
-        self.start_zookeeper()
+        self.start_store()
         for pod in pods:
             self.wait_for_probes(pod)
         topic = ["--bootstrap-server", "localhost:9092", "--topic", "events"]
@@ -118,3 +171,28 @@ class Kubernetes(Cluster):
         consumed = pods[0].output("kafka-console-consumer.sh", "--from-beginning", "--max-messages", "3", *topic)
         self.assertEqual(sorted(consumed.split()), ["0", "1", "2"])
         self.assertRegex(pods[0].output("kafka-topics.sh", "--describe", *topic), r"Replicas: [012],[012],[012]\t")
+
+
+class KubernetesWithEtcd(Kubernetes):
+    sample = KUBERNETES_ETCD
+
+    def pod(self, index):
+        """With the variables of a service named kafka-etcd, which must not be taken for etcd.* settings."""
+        options = super().pod(index)
+        options.environment |= {"KAFKA_ETCD_SERVICE_HOST": bridge.GATEWAY, "KAFKA_ETCD_SERVICE_PORT_CLIENT": "2379",
+                                "KAFKA_ETCD_PORT": f"tcp://{bridge.GATEWAY}:2379", "KAFKA_ETCD_PORT_2379_TCP_PROTO": "tcp"}
+        return options
+
+    def start_store(self):
+        stateful_set, self.etcd = self.stateful_set("thalweg-etcd")
+        self.members = dict(self.schedule("thalweg-etcd", index) for index in range(stateful_set["replicas"]))
+        for name, environment in self.members.items():
+            command = [expanded(word, environment) for word in self.etcd["command"]]
+            self.start_etcd(name, command, environment, self.etcd["volumeMounts"][0]["mountPath"])
+
+    def wait_for_probes(self, pod):
+        super().wait_for_probes(pod)
+        probe = self.etcd["readinessProbe"]["httpGet"]
+        (port,) = (port["containerPort"] for port in self.etcd["ports"] if port["name"] == probe["port"])
+        members = [SimpleNamespace(address=bridge.address_of(name)) for name in self.members]
+        pod.wait_until("etcd is ready", lambda: all(answers(member, probe["path"], port) for member in members))

@@ -2,7 +2,7 @@
 
     kraft-tools [--keep] [PART...]
 
-    page     the commands of "Start three brokers" in docs/cluster.md, with other ports and directories
+    page     the commands of "Start three brokers with KRaft" in docs/cluster.md, with other ports and directories
     tools    kafka-features.sh, kafka-metadata-quorum.sh, kafka-cluster.sh and kafka-topics.sh against the tools of Kafka 4.4.0
     doctor   `thalweg doctor --bootstrap-server` against Kafka 4.4.0 with KRaft, and against Kafka 3.2.0 with ZooKeeper
 
@@ -200,7 +200,7 @@ def page(home: Path) -> None:
     (home / "config").mkdir()
     for file in (ROOT / "config").glob("*.properties"):
         (home / "config" / file.name).write_text(localized(file.read_text(encoding="utf-8")), encoding="utf-8")
-    start, use = map(localized, documented(ROOT / "docs/cluster.md", "## Start three brokers"))
+    start, use = map(localized, documented(ROOT / "docs/cluster.md", "### Start three brokers with KRaft"))
     try:
         run(home, start)
         eventually("the brokers start",
