@@ -49,20 +49,25 @@ impl Keyspace {
             }
             other => matches!(other, Request::Grant(_)),
         };
-        if !needs_space || self.space == Space::Free {
-            return self.apply(request, now, fresh_id);
+        if needs_space && matches!(self.space, Space::Alarm | Space::Exceeded) {
+            return Err(NO_SPACE);
         }
-        if self.space == Space::AlmostFull {
-            self.apply(request, now, fresh_id)?;
+        let (before, response) = (self.revision, self.apply(request, now, fresh_id));
+        self.raft_index_lead += i64::from(request.is_write() && self.revision == before);
+        if needs_space && response.is_ok() && self.space == Space::AlmostFull {
             self.space = Space::Alarm;
+            return Err(NO_SPACE);
         }
-        Err(NO_SPACE)
+        response
     }
 
     fn apply(&mut self, request: &Request, now: Monotonic, fresh_id: i64) -> Result<String, Error> {
         match request {
             Request::Range(range) => self.check_revision(range.revision.0).map(|()| self.range(range)),
             Request::Txn(txn) => self.txn(txn),
+            Request::Status => {
+                Ok(self.response(&[number("raftIndex", self.revision + self.raft_index_lead)]))
+            }
             Request::Compact(compaction) => {
                 self.check_revision(compaction.revision.0)?;
                 self.compact(compaction.revision.0);

@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use thalweg_engine::io::Monotonic;
 
+/// A new Raft log begins with entries about the members.
+pub const FIRST_RAFT_INDEX: i64 = 4;
+
 /// One revision of a key. A deletion has only `key` and `mod_revision`.
 #[derive(Default)]
 pub struct KeyValue {
@@ -49,6 +52,8 @@ pub struct Keyspace {
     pub keys: Keys,
     pub leases: BTreeMap<i64, Lease>,
     pub revision: i64,
+    /// The Raft index minus the revision. Each entry that changes no key raises it.
+    pub raft_index_lead: i64,
     /// The oldest revision that can be read or watched.
     pub compacted: i64,
     pub history: Vec<Event>,
@@ -58,7 +63,15 @@ pub struct Keyspace {
 impl Default for Keyspace {
     fn default() -> Keyspace {
         let (keys, leases, history) = Default::default();
-        Keyspace { keys, leases, revision: 1, compacted: 0, history, space: Space::Free }
+        Keyspace {
+            keys,
+            leases,
+            revision: 1,
+            raft_index_lead: FIRST_RAFT_INDEX - 1,
+            compacted: 0,
+            history,
+            space: Space::Free,
+        }
     }
 }
 

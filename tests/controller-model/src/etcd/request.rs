@@ -166,6 +166,7 @@ pub enum Request {
     Grant(Lease),
     KeepAlive(Lease),
     Revoke(Lease),
+    Status,
 }
 
 impl Request {
@@ -177,6 +178,7 @@ impl Request {
             "/v3/lease/grant" => Request::Grant(decode(json)),
             "/v3/lease/keepalive" => Request::KeepAlive(decode(json)),
             "/v3/lease/revoke" => Request::Revoke(decode(json)),
+            "/v3/maintenance/status" => Request::Status,
             _ => panic!("the model of etcd has no {path}"),
         }
     }
@@ -184,7 +186,7 @@ impl Request {
     /// Whether it goes through the Raft log.
     pub fn is_write(&self) -> bool {
         match self {
-            Request::Range(_) | Request::KeepAlive(_) => false,
+            Request::Range(_) | Request::KeepAlive(_) | Request::Status => false,
             Request::Txn(txn) => txn.operations().any(|operation| !matches!(operation, Operation::Range(_))),
             Request::Compact(_) | Request::Grant(_) | Request::Revoke(_) => true,
         }

@@ -12,7 +12,7 @@ use thalweg_runtime::first_of;
 
 use super::api::{Error, NO_LEADER, TIMED_OUT};
 use super::http::{Connection, Post};
-use super::keyspace::{Keyspace, Space};
+use super::keyspace::{FIRST_RAFT_INDEX, Keyspace, Space};
 use super::request::{Request, Watch};
 
 /// The interval at which etcd looks for expired leases.
@@ -31,7 +31,7 @@ pub enum EtcdFault {
     EventsWithheld(IpAddr),
 }
 
-/// The result of `etcdctl snapshot save`. The default is an etcd that starts on empty disks.
+/// Data that the members can start from. The default is empty disks.
 #[derive(Clone, Default)]
 pub struct EtcdSnapshot(Keyspace);
 
@@ -39,6 +39,7 @@ impl EtcdSnapshot {
     /// The effect of `--bump-revision` with `--mark-compacted`.
     pub fn with_bumped_revision(mut self, by: i64) -> EtcdSnapshot {
         self.0.revision += by;
+        self.0.raft_index_lead -= by;
         self.0.compact(self.0.revision);
         self
     }
@@ -130,7 +131,14 @@ impl SimulatedEtcd {
         self.keyspace.borrow_mut().space = space;
     }
 
+    /// As by `snapshot save` and `snapshot restore`, which begins a new Raft log.
     pub fn snapshot(&self) -> EtcdSnapshot {
+        let keyspace = self.keyspace().clone();
+        EtcdSnapshot(Keyspace { raft_index_lead: FIRST_RAFT_INDEX - keyspace.revision, ..keyspace })
+    }
+
+    /// A snapshot with the Raft log.
+    pub fn copy_of_disks(&self) -> EtcdSnapshot {
         EtcdSnapshot(self.keyspace().clone())
     }
 

@@ -16,7 +16,8 @@ use crate::workload::{consumer, create_topic, eventually, producer};
 pub async fn a_late_write_does_not_bring_back_a_deleted_topic(mut stage: Stage) {
     let cluster = Rc::clone(&stage.cluster);
     cluster.etcd().unfenced_keys.set(Canary::LateWriteUnfenced.is_active().then_some("/@sessions/"));
-    cluster.sleep_ms(1_000).await;
+    // Until the brokers have nothing else to write.
+    cluster.sleep_ms(3_000).await;
     cluster.etcd().lateness.set(1.0);
     let mut client = Client::new(&cluster);
     let first =
@@ -51,6 +52,7 @@ pub async fn a_controller_notices_a_death_that_was_compacted(mut stage: Stage) {
 /// The election of broker 2 crosses the quota, so it is stored although the controller gets an error.
 pub async fn an_election_that_crosses_the_quota_is_announced_later(mut stage: Stage) {
     let partition = stage.partition(&[1, 2, 3]).await;
+    stage.cluster.sleep_ms(3_000).await;
     stage.cluster.etcd().set_space(Space::AlmostFull);
     stage.cluster.kill(1);
     stage.wait_for_leader(&partition, 2).await;
@@ -88,7 +90,7 @@ async fn serve_beside(stage: &mut Stage, replacement: fn(EtcdSnapshot) -> EtcdSn
     let older = cluster.etcd().snapshot();
     let newer = create_topic(&cluster, "newer", &[vec![2, 3, 1]], &[("retention.ms", "-1")]).await.remove(0);
     stage.write(&newer).await;
-    let (current, writes) = (cluster.etcd().snapshot(), cluster.etcd().writes_received());
+    let (current, writes) = (cluster.etcd().copy_of_disks(), cluster.etcd().writes_received());
     cluster.restore_etcd(replacement(older));
     serves_without_error(stage, &[(known, 1), (newer, 2)]).await;
     let created = stage.client.create_topic("refused", &[vec![1]], &[]).await;
