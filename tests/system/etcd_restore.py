@@ -2,8 +2,8 @@
 
     tests/run etcd-restore
 
-After the snapshot, broker 1 falls behind, leader epochs rise, producer ids are used, and topics are created. The snapshot is
-restored twice: under running brokers, and with --bump-revision while they are stopped.
+After the snapshot, broker 1 falls behind, leader epochs rise, producer ids are used, topics are created and retention
+grows. The snapshot is restored twice: under running brokers, and with --bump-revision while they are stopped.
 """
 
 import subprocess
@@ -20,6 +20,7 @@ from system.harness.node import Broker
 from system.harness.view import look
 
 PARTITIONS = 3
+RETENTION_MS = 99_000_000_000
 
 
 def run(*command: object, text: str = "") -> str:
@@ -41,8 +42,12 @@ class Cluster:
     def topics(self, *words: object) -> str:
         return run(program("thalweg"), "topics", "--bootstrap-server", self.address, *words)
 
+    def configs(self, *words: object) -> str:
+        return run(program("thalweg"), "configs", "--bootstrap-server", self.address, *words)
+
     def create(self, topic: str, replicas: int) -> None:
-        self.topics("--create", "--topic", topic, "--partitions", PARTITIONS, "--replication-factor", replicas)
+        self.topics("--create", "--topic", topic, "--partitions", PARTITIONS, "--replication-factor", replicas,
+                    "--config", f"retention.ms={3_600_000 if topic == 'old' else RETENTION_MS}")
 
     def write(self, topic: str, *options: str) -> None:
         for partition in range(PARTITIONS):
@@ -85,7 +90,9 @@ class Cluster:
         for (topic, partition), values in self.acknowledged.items():
             found = run("kcat", "-C", "-b", self.address, "-t", topic, "-p", partition, "-e", "-q").split()
             expect(found == values, f"{topic}-{partition} has {found} instead of {values}")
-        expect("retention.ms=-1" in self.topics("--describe", "--topic", "new"), "an adopted topic has the default retention")
+        described = self.topics("--describe")
+        expect(described.count(f"retention.ms={RETENTION_MS}") == 3, described)
+        expect("log.retention.ms=-1" in self.configs("--describe", "--broker-defaults"), "the default retention has gone back")
 
 
 def await_event(broker: Broker, code: str) -> None:
@@ -105,6 +112,10 @@ def a_restore_with_epochs_below_the_logs_loses_nothing(cluster: Cluster) -> None
     cluster.create("new", 2)
     for topic in ("old", "new", "recreated"):
         cluster.write_transactions(topic)
+    cluster.configs("--alter", "--topic", "old", "--add-config", f"retention.ms={RETENTION_MS}")
+    cluster.configs("--alter", "--broker-defaults", "--add-config", "log.retention.ms=-1")
+    files = [broker.disks[0] / "thalweg.progress" for broker in cluster.brokers[1:]]
+    await_true("the brokers have recorded the settings", lambda: all("log.retention.ms" in file.read_text() for file in files))
     cluster.restore()
     for broker in cluster.brokers[1:]:
         await_event(broker, "event=etcd_restored")

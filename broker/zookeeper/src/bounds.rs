@@ -101,6 +101,12 @@ pub(crate) const DELETED_TOPICS_KEPT: usize = 20_000;
 pub(crate) const PROGRESS_INTERVAL_MIN: Duration = Duration::from_secs(1);
 pub(crate) const PROGRESS_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
+/// A larger record of progress waits for several of the least intervals.
+pub(crate) const PROGRESS_BYTES_PER_INTERVAL: usize = 128 << 10;
+
+/// The largest record of progress that is read: enough for a million topics.
+pub(crate) const PROGRESS_FILE_BYTES_MAX: u64 = 1 << 30;
+
 /// How often a starting broker looks whether the repair of a restored etcd can go on.
 pub(crate) const RESTORE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 

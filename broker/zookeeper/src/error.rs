@@ -53,11 +53,8 @@ pub enum ClusterError {
         path.escape_debug()
     )]
     UnreadableAcls { path: String, why: String },
-    #[error(
-        "etcd was restored from a snapshot, and its repair needs all logs of this broker, but a log directory is offline. \
-         Restore that directory, or remove it from log.dirs"
-    )]
-    RestoredWithOfflineDirectory,
+    #[error("etcd was restored from a snapshot, and its repair needs all logs of this broker, but {0}")]
+    RestoredWithoutAllLogs(String),
     /// The JAAS file that KAFKA_OPTS names cannot be used.
     #[error("cannot load the ZooKeeper login: {0}")]
     Login(String),

@@ -254,6 +254,7 @@ impl Cluster {
     /// `allows_unclean` is the default of `unclean.leader.election.enable`.
     pub fn settings_changed(&self, topic: Option<&str>, allows_unclean: bool) {
         self.candidate.allows_unclean.set(allows_unclean);
+        self.contact_changes.notify_all();
         self.active().inspect(|active| active.settings_changed(topic));
     }
 

@@ -47,9 +47,15 @@ impl NotificationLog {
         };
         let paths: BTreeMap<u64, String> = names.iter().filter_map(path).collect();
         let (first, mut has_missed) = (next.get(), false);
-        for (number, path) in paths.range(first..) {
+        let requested: Vec<_> =
+            paths.range(first..).map(|(number, path)| (number, path, zk.get(path, false))).collect();
+        for (number, path, response) in requested {
             has_missed |= *number != next.get();
-            match zk.with_retries(|zk| zk.get(path, false)).await? {
+            let found = match response.await {
+                Ok(found) => found,
+                Err(_) => zk.with_retries(|zk| zk.get(path, false)).await?,
+            };
+            match found {
                 Some((data, _)) => take(path, &data),
                 None => has_missed = true,
             }

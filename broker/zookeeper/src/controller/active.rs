@@ -240,6 +240,10 @@ impl ActiveController {
         let deleted = self.state.borrow().deleted();
         for name in deleted {
             self.remove_topic(&name).await?;
+            // Elections and requests do not wait for thousands of topics. Both have triggered the next round.
+            if self.unread.brokers.get() || !self.commands.borrow().is_empty() {
+                break;
+            }
         }
         Ok(())
     }

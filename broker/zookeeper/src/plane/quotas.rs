@@ -7,9 +7,10 @@ use std::rc::Rc;
 use thalweg_engine_core::format::metadata_record::MetadataRecord;
 use thalweg_metadata::quota::{Entity, Name, is_quota, text_of};
 use thalweg_metadata::{ChangeError, MetadataImage, QuotaChange, quota_record};
+use thalweg_runtime::join_in_batches;
 
 use super::member::ClusterMember;
-use super::settings::reload;
+use super::settings::{READ_AT_ONCE, reload};
 use crate::cluster::{Cluster, Settings};
 use crate::error::ClusterError;
 use crate::sanitizer::{plain, sanitized};
@@ -94,10 +95,11 @@ pub(super) async fn paths(cluster: &Cluster) -> Result<Vec<String>, ClusterError
     for kind in ["users", "clients", "ips"] {
         paths.extend(cluster.entities(kind).await?.into_iter().map(|name| format!("{kind}/{name}")));
     }
-    let users: Vec<String> = paths.iter().filter(|path| path.starts_with("users/")).cloned().collect();
-    for user in users {
-        let clients = format!("{user}/clients");
-        paths.extend(cluster.entities(&clients).await?.into_iter().map(|id| format!("{clients}/{id}")));
+    let users = paths.iter().filter(|path| path.starts_with("users/"));
+    let folders: Vec<String> = users.map(|user| format!("{user}/clients")).collect();
+    let found = join_in_batches(folders.iter().map(|folder| cluster.entities(folder)), READ_AT_ONCE).await;
+    for (folder, ids) in folders.iter().zip(found) {
+        paths.extend(ids?.into_iter().map(|id| format!("{folder}/{id}")));
     }
     Ok(paths)
 }

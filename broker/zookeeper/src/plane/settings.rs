@@ -29,8 +29,8 @@ use crate::cluster::{Cluster, GROUPS, Settings, SettingsError};
 use crate::error::ClusterError;
 use crate::sanitizer::{plain, sanitized};
 
-/// How many topics' settings are read concurrently.
-const READ_AT_ONCE: usize = 100;
+/// How many entities' settings are read concurrently.
+pub(super) const READ_AT_ONCE: usize = 100;
 
 /// Used if a topic's settings are unknown: no record is deleted, and every acknowledgement is durable.
 pub(super) const RETAIN_ALL_SETTINGS: [(&str, &str); 4] =
@@ -301,9 +301,7 @@ pub(super) async fn load(member: &Rc<ClusterMember>) -> Result<(), ClusterError>
     reload_groups(member).await?;
     match quotas::paths(&cluster).await {
         Ok(paths) => {
-            for path in paths {
-                reload(member, &path).await;
-            }
+            join_in_batches(paths.iter().map(|path| reload(member, path)), READ_AT_ONCE).await;
         }
         Err(error) => tracing::error!(
             event = "client_config_load_failed",

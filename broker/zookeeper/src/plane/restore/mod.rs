@@ -70,6 +70,13 @@ pub(super) async fn start(member: &Rc<ClusterMember>) -> Result<(), FatalError> 
         }
         io.sleep(RESTORE_POLL_INTERVAL).await;
     };
+    if cluster.session().restore_gauge().await == Ok(None) {
+        tracing::warn!(
+            event = "restore_detection_limited",
+            "This version of etcd refuses its status to etcd.username, so a broker that stopped within a minute of a snapshot cannot \
+             tell that it was restored. Upgrade to etcd 3.7, or after a restore start the broker first that stopped last."
+        );
+    }
     io.spawn("progress", progress::record(Rc::clone(member), Rc::clone(cluster), generation)).detach();
     Ok(())
 }

@@ -1,22 +1,27 @@
-//! Lets a starting broker see that the store is older than its logs.
+//! Lets a starting broker see that the store is older than its logs, and keeps what the logs do not tell.
 //!
-//! After each change of leaders, ISRs or producer ids, and at intervals, a broker raises the version of a node that only it writes, and then stores
+//! After each change of leaders, ISRs, settings or producer ids, and at intervals, a broker raises the version of a node that only it writes, and then stores
 //! that version in its log directories. Other brokers' writes cannot hide that the node has gone back.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use thalweg_engine_core::small_file::{read_file, replace_file};
+use thalweg_engine_core::format::topic_id;
+use thalweg_engine_core::small_file::{read_file_within, replace_file};
 use thalweg_lifecycle::FatalError;
-use thalweg_node_store::StoreError;
+use thalweg_node_store::{Stat, StoreError};
+use thalweg_runtime::InTurns;
 
 use super::super::member::ClusterMember;
-use crate::bounds::{PROGRESS_INTERVAL_MAX, PROGRESS_INTERVAL_MIN};
-use crate::cluster::Cluster;
+use crate::bounds::{
+    PROGRESS_BYTES_PER_INTERVAL, PROGRESS_FILE_BYTES_MAX, PROGRESS_INTERVAL_MAX, PROGRESS_INTERVAL_MIN,
+};
+use crate::cluster::{Cluster, Settings};
 use crate::node::{self, path};
 
+pub(super) const LOG_DEFAULTS: &str = "log.";
 const FILE_NAME: &str = "thalweg.progress";
 
 /// The JSON in [`FILE_NAME`]. A greater value is a later one.
@@ -25,8 +30,14 @@ pub(super) struct Progress {
     /// That of the latest repair, or 0.
     pub generation: i64,
     node_version: i32,
+    /// The store's revision, by which brokers compare their progress.
+    pub revision: i64,
     /// The brokers that have replicas. A snapshot may not know all of them.
     pub brokers: BTreeSet<i32>,
+    /// The id and settings of each topic. An older retention would delete records.
+    pub topics: BTreeMap<String, (String, Settings)>,
+    /// The cluster-wide defaults that begin with [`LOG_DEFAULTS`].
+    pub defaults: Settings,
 }
 
 fn node_of(cluster: &Cluster) -> String {
@@ -38,7 +49,9 @@ impl Progress {
     pub(super) async fn load(member: &ClusterMember) -> Result<Progress, FatalError> {
         let mut latest = Progress::default();
         for path in member.context.identity.dirs.iter().map(|dir| dir.join(FILE_NAME)) {
-            let Ok(Some(json)) = read_file(&member.io, &path).await else { continue };
+            let Ok(Some(json)) = read_file_within(&member.io, &path, PROGRESS_FILE_BYTES_MAX).await else {
+                continue;
+            };
             latest = latest.max(serde_json::from_slice(&json).map_err(|error| {
                 FatalError::new(format!(
                     "{} is damaged: {error}. Delete it. If etcd was restored from a snapshot, start another broker first",
@@ -65,12 +78,8 @@ pub(super) async fn record(member: Rc<ClusterMember>, cluster: Rc<Cluster>, gene
         if cluster.connection_state().metadata.is_none() {
             continue;
         }
-        let Ok(node_version) = raise_version(&cluster).await else { continue };
-        let image = member.metadata.snapshot();
-        let partitions = image.topics().flat_map(|topic| &topic.partitions);
-        let mut brokers = BTreeSet::new();
-        partitions.for_each(|partition| brokers.extend(&partition.placement.replicas));
-        let json = Bytes::from(node::write(&Progress { generation, node_version, brokers }));
+        let Ok(stat) = raise_version(&cluster).await else { continue };
+        let json = Bytes::from(node::write(&current(&member, generation, stat).await));
         for dir in &member.context.identity.dirs {
             // The disk watch reports a full or failed directory.
             if let Err(error) = replace_file(&member.io, &dir.join(FILE_NAME), json.clone()).await {
@@ -78,17 +87,34 @@ pub(super) async fn record(member: Rc<ClusterMember>, cluster: Rc<Cluster>, gene
             }
         }
         let _retried_next_time = super::record_gauge(cluster.session()).await;
-        member.io.sleep(PROGRESS_INTERVAL_MIN).await;
+        member
+            .io
+            .sleep(PROGRESS_INTERVAL_MIN * json.len().div_ceil(PROGRESS_BYTES_PER_INTERVAL) as u32)
+            .await;
     }
 }
 
-async fn raise_version(cluster: &Cluster) -> Result<i32, StoreError> {
+async fn current(member: &ClusterMember, generation: i64, stat: Stat) -> Progress {
+    let image = member.metadata.snapshot();
+    let (mut brokers, mut topics, mut defaults) =
+        (BTreeSet::new(), BTreeMap::new(), image.stored_settings(""));
+    defaults.retain(|name, _| name.starts_with(LOG_DEFAULTS));
+    let noted = image.topics().for_each_in_turns(&member.io, |topic| {
+        topic.partitions.iter().for_each(|partition| brokers.extend(&partition.placement.replicas));
+        let settings = topic.config.stored().map(|(name, value)| (name.to_owned(), value.to_owned()));
+        topics.insert(topic.name.clone(), (topic_id::format(topic.id), settings.collect()));
+    });
+    noted.await;
+    Progress { generation, node_version: stat.version, revision: stat.mzxid, brokers, topics, defaults }
+}
+
+async fn raise_version(cluster: &Cluster) -> Result<Stat, StoreError> {
     let (store, own) = (cluster.session(), node_of(cluster));
     store.with_retries(|store| store.exists(path::PRODUCER_IDS, true)).await?;
     loop {
         match store.with_retries(|store| store.set(&own, b"", -1)).await {
             Err(StoreError::NoNode) => store.ensure(&[&own]).await?,
-            raised => return Ok(raised?.version),
+            raised => return raised,
         }
     }
 }

@@ -12,6 +12,7 @@ use thalweg_runtime::on_all_shards;
 use super::super::member::ClusterMember;
 use super::super::settings::RETAIN_ALL_SETTINGS;
 use super::plan::{self, LogReport};
+use super::progress::LOG_DEFAULTS;
 use super::{Progress, RESTORE, Restore, Step, read};
 use crate::bounds::{LOGS_REPORTED_AT_ONCE, RESTORE_PRODUCER_ID_MARGIN};
 use crate::cluster::{Cluster, Settings};
@@ -22,11 +23,15 @@ use crate::node::{self, ConfigNode, ProducerIdsNode, StateNode, TopicNode, path}
 #[derive(Serialize, Deserialize)]
 struct Report {
     generation: i64,
+    /// The session of the process that has reported. The next one may have other disks.
+    session: i64,
+    /// The generation and revision of its [`Progress`].
+    progress: (i64, i64),
     parts: usize,
     brokers: BTreeSet<i32>,
 }
 
-/// Reports this broker's logs. Once all have, the broker with the lowest id repairs. `version` is that of [`RESTORE`].
+/// Reports this broker's logs. Once all have, the broker with the latest progress repairs. `version` is that of [`RESTORE`].
 pub(super) async fn take_part(
     member: &Rc<ClusterMember>,
     cluster: &Cluster,
@@ -41,7 +46,12 @@ pub(super) async fn take_part(
             report.filter(|(report, _)| report.generation == generation).map(|(report, _)| (id, report)),
         );
     }
-    if !reports.contains_key(&cluster.id()) {
+    if reports.get(&cluster.id()).is_none_or(|report| report.session != store.credentials().id) {
+        // This ends a repair that goes by an earlier report.
+        let own_node = format!("{RESTORE}/{}", cluster.id());
+        store.ensure(&[&own_node]).await?;
+        let withdrawal = [Op::set(own_node, "", -1), Op::set(RESTORE, node::write(&restore), version)];
+        store.multi(&withdrawal).await.map_err(|failure| failure.error)?;
         report(member, cluster, own, generation).await?;
         return Ok(Step::Again);
     }
@@ -53,11 +63,11 @@ pub(super) async fn take_part(
     if !awaited.is_empty() {
         return Ok(Step::Waiting(awaited.into_iter().collect()));
     }
-    match reports.keys().next() {
-        Some(&first) if first != cluster.id() => Ok(Step::Repairing(first)),
+    match reports.iter().max_by_key(|(_, report)| report.progress) {
+        Some((&latest, _)) if latest != cluster.id() => Ok(Step::Repairing(latest)),
         _ => {
             let version = store.set(RESTORE, &node::write(&restore), version).await?.version;
-            Repair { member, store, version }.run(&topics, &reports, restore).await?;
+            Repair { member, store, own, version }.run(&topics, &reports, restore).await?;
             Ok(Step::Again)
         }
     }
@@ -74,14 +84,27 @@ async fn topics(store: &Session) -> Result<BTreeMap<String, TopicNode>, ClusterE
     found.map(|(name, data)| node::read(&path::topic(&name), &data).map(|topic| (name, topic))).collect()
 }
 
+/// Why this shard cannot report all its logs, with the remedy.
+fn obstacle(member: &ClusterMember) -> Option<String> {
+    if member.storage.volumes().len() < member.config.log_dirs.len() || member.storage.has_broken_links() {
+        return Some(
+            "a log directory is offline, or a partition's symbolic link is broken. Restore it, or remove it"
+                .to_owned(),
+        );
+    }
+    let damaged = member.storage.logs().into_iter().find(|log| log.corruption().is_some())?;
+    Some(format!("{} is damaged. Move it out of log.dirs", damaged.directory().display()))
+}
+
 async fn report(
     member: &Rc<ClusterMember>,
     cluster: &Cluster,
     own: &Progress,
     generation: i64,
 ) -> Result<(), ClusterError> {
-    if member.storage.volumes().len() < member.config.log_dirs.len() {
-        return Err(ClusterError::RestoredWithOfflineDirectory);
+    let obstacles = on_all_shards(member, |there: Rc<ClusterMember>| async move { obstacle(&there) }).await;
+    if let Some(obstacle) = obstacles.into_iter().flatten().next() {
+        return Err(ClusterError::RestoredWithoutAllLogs(obstacle));
     }
     let (store, broker) = (cluster.session(), cluster.id());
     let logs = on_all_shards(member, move |there: Rc<ClusterMember>| async move {
@@ -98,7 +121,13 @@ async fn report(
     });
     let (logs, folder) = (logs.await.concat(), format!("{RESTORE}/{broker}"));
     let parts = logs.chunks(LOGS_REPORTED_AT_ONCE);
-    let report = Report { generation, parts: parts.len(), brokers: own.brokers.clone() };
+    let report = Report {
+        generation,
+        session: store.credentials().id,
+        progress: (own.generation, own.revision),
+        parts: parts.len(),
+        brokers: own.brokers.clone(),
+    };
     let parts = parts.enumerate().map(|(part, logs)| (format!("{folder}/{part}"), node::write(&logs)));
     for (path, data) in parts.chain([(folder.clone(), node::write(&report))]) {
         store.ensure(&[&path]).await?;
@@ -111,6 +140,7 @@ async fn report(
 struct Repair<'a> {
     member: &'a ClusterMember,
     store: &'a Session,
+    own: &'a Progress,
     version: i32,
 }
 
@@ -134,6 +164,7 @@ impl Repair<'_> {
         for (name, logs) in logs {
             self.topic(&name, topics.get(&name), logs).await?;
         }
+        self.defaults().await?;
         self.remove(path::REASSIGN_PARTITIONS).await?;
         // By the clock too, because this snapshot may have been repaired and used before.
         let block = read::<ProducerIdsNode>(self.store, path::PRODUCER_IDS).await?;
@@ -151,7 +182,7 @@ impl Repair<'_> {
         .await?;
         tracing::warn!(
             event = "restore_repaired",
-            "Repaired the restored metadata in etcd from the brokers' logs. Settings, ACLs, users and quotas are those of the snapshot."
+            "Repaired the restored metadata in etcd from the brokers' logs. ACLs, users, quotas and the settings of brokers and groups are those of the snapshot."
         );
         Ok(())
     }
@@ -162,14 +193,21 @@ impl Repair<'_> {
         stored: Option<&TopicNode>,
         mut logs: Vec<LogReport>,
     ) -> Result<(), ClusterError> {
+        // A broker that was down during a reassignment may have a log of an earlier topic with this name.
+        let seen = self.own.topics.get(name).filter(|(id, _)| logs.iter().any(|log| log.id == *id));
+        let (stored_config, is_later) = self.config(&path::topic_config(name)).await?;
+        let seen = seen
+            .filter(|(id, _)| !is_later || stored.is_none_or(|stored| stored.topic_id.as_ref() != Some(id)));
+        logs.retain(|log| seen.is_none_or(|(id, _)| log.id == *id));
         let topic = plan::assignment(stored, &mut logs);
         let is_new = stored.is_none_or(|stored| stored.topic_id != topic.topic_id);
-        let mut config = match is_new {
-            true => self.adopt(name).await?,
-            false => read::<ConfigNode>(self.store, &path::topic_config(name))
-                .await?
-                .map(|(node, _)| node.config)
-                .unwrap_or_default(),
+        if is_new {
+            self.remove(&path::delete_topic(name)).await?;
+        }
+        let mut config = match seen {
+            Some((_, settings)) => settings.clone(),
+            None if is_new => self.adoption_settings(name),
+            None => stored_config,
         };
         if logs.iter().any(|log| log.is_tiered) {
             config.insert("remote.storage.enable".to_owned(), "true".to_owned());
@@ -190,21 +228,36 @@ impl Repair<'_> {
         self.put(&nodes).await
     }
 
-    /// Prepares for a topic that is newer than the snapshot, and returns its settings.
-    async fn adopt(&self, name: &str) -> Result<Settings, ClusterError> {
-        self.remove(&path::delete_topic(name)).await?;
+    /// The stored settings, and whether they are later than this broker's progress.
+    async fn config(&self, path: &str) -> Result<(Settings, bool), ClusterError> {
+        let (data, stat) = self.store.get(path, false).await?.unwrap_or_default();
+        let config =
+            if data.is_empty() { Settings::new() } else { node::read::<ConfigNode>(path, &data)?.config };
+        Ok((config, stat.mzxid > self.own.revision))
+    }
+
+    async fn defaults(&self) -> Result<(), ClusterError> {
+        let path = path::config("brokers/<default>");
+        let (mut config, false) = self.config(&path).await? else { return Ok(()) };
+        config.retain(|name, _| !name.starts_with(LOG_DEFAULTS));
+        config.extend(self.own.defaults.clone());
+        self.put(&[(path, node::write(&ConfigNode { version: 1, config }))]).await
+    }
+
+    /// The settings of a topic that only its logs tell of.
+    fn adoption_settings(&self, name: &str) -> Settings {
         if let Some(internal) = InternalTopic::named(name) {
-            return Ok(internal
+            return internal
                 .settings(&self.member.config)
                 .into_iter()
                 .map(|(key, value)| (key.to_owned(), value))
-                .collect());
+                .collect();
         }
         tracing::warn!(
             event = "restore_topic_adopted",
-            "Topic {name} is newer than etcd's snapshot. Its configuration is unknown, so retention and compaction are off for it."
+            "Topic {name} has logs, but is not in etcd's snapshot. Its configuration is unknown, so retention and compaction are off for it."
         );
-        Ok(RETAIN_ALL_SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())).into())
+        RETAIN_ALL_SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
     }
 
     /// Creates or overwrites nodes, parents first.
