@@ -39,6 +39,11 @@ impl ClusterConfig {
     pub fn names_store(&self) -> bool {
         self.zookeeper_connect.is_some() || self.etcd.is_some()
     }
+
+    /// The etcd that this broker joins. None also if `cluster.mode` rules it out.
+    pub fn etcd_in_use(&self) -> Option<&EtcdConfig> {
+        self.etcd.as_ref().filter(|_| matches!(self.mode.as_str(), "auto" | "etcd"))
+    }
 }
 
 /// Settings that apply while this broker is the active controller.

@@ -29,8 +29,9 @@ pub(crate) fn check_format(config: &BrokerConfig, item: FormatItem) -> Result<()
     }
     let has_roles = config.properties.get("process.roles").is_some_and(|roles| !roles.trim().is_empty());
     match item {
-        _ if config.cluster.etcd.is_some() && config.cluster.mode != MODE => Err(
-            "The configuration has etcd.endpoints, and such a broker gets its cluster id and its users from etcd. Start it without formatting.",
+        _ if config.cluster.etcd_in_use().is_some() => Err(
+            "The configuration has etcd.endpoints, and such a broker gets its cluster id and its users from etcd. Start it without \
+             formatting, and add the first users with kafka-configs.sh --etcd-config FILE.",
         ),
         // Kafka requires a node with `process.roles` to be formatted, so existing scripts do that.
         FormatItem::ClusterId if has_roles => Ok(()),

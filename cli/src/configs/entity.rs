@@ -117,6 +117,7 @@ fn check_supported(options: &Parsed, kinds: &[Kind], unknown: Option<&String>) -
     let (supported, connection): (&[Kind], _) =
         match options.has("bootstrap-server") || options.has("bootstrap-controller") {
             true => (&KINDS, "--bootstrap-server"),
+            false if options.has("etcd-config") => (&[Kind::User, Kind::Broker], "--etcd-config"),
             false => (&[Kind::User, Kind::Broker], "--zookeeper"),
         };
     let unsupported = kinds.iter().find(|kind| !supported.contains(kind)).map(|kind| kind.plural());

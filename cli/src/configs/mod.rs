@@ -34,7 +34,7 @@ pub const TOOL: Tool = Tool {
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     let entities = Entities::of(options)?;
     options::check(options, &entities)?;
-    if options.has("zookeeper") {
+    if options.has("zookeeper") || options.has("etcd-config") {
         return zookeeper::run(options, &entities, out);
     }
     // Like Kafka's tool, print the command line together with a broker's error.

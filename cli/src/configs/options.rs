@@ -20,6 +20,11 @@ pub const SPEC: Spec = Spec {
             "A properties file with the zookeeper.ssl.* settings for --zookeeper. Other keys are ignored.",
         ),
         text(
+            "etcd-config",
+            "server.properties",
+            "A properties file with a broker's etcd.* settings, instead of --bootstrap-server. It does for etcd what --zookeeper does. Other keys are ignored.",
+        ),
+        text(
             "bootstrap-server",
             "server to connect to",
             "The brokers to connect to, as a comma-separated list of HOST:PORT.",
@@ -114,7 +119,11 @@ pub fn check_action(options: &Parsed) -> Result<(), Failure> {
 
 fn check_connection(options: &Parsed) -> Result<(), Failure> {
     let has_cluster = options.has("bootstrap-server") || options.has("bootstrap-controller");
-    let refusal = match (has_cluster, options.has("zookeeper")) {
+    options.exclude(
+        "etcd-config",
+        &["bootstrap-server", "bootstrap-controller", "command-config", "zookeeper", "zk-tls-config-file"],
+    )?;
+    let refusal = match (has_cluster, options.has("zookeeper") || options.has("etcd-config")) {
         (false, false) => "One of the required --bootstrap-server or --zookeeper arguments must be specified",
         (true, true) => "Only one of --bootstrap-server or --zookeeper must be specified",
         (false, true) if options.has("all") => "--bootstrap-server must be specified for --all",

@@ -15,12 +15,12 @@ pub type Edits = Vec<(String, Option<String>)>;
 ///
 /// # Errors
 /// For a key that is not a SCRAM mechanism, or an invalid credential. The error never contains a password.
-pub fn of_user(changes: &Changes) -> Result<Edits, Failure> {
+pub fn of_user(changes: &Changes, store_name: &str) -> Result<Edits, Failure> {
     let mechanism = |key: &str| {
         scram::mechanism(key).ok_or_else(|| {
             Failure::message(format!(
                 "--bootstrap-server option must be specified to update {key}. User configuration updates using \
-                 ZooKeeper are only supported for SCRAM credential updates."
+                 {store_name} are only supported for SCRAM credential updates."
             ))
         })
     };
@@ -39,7 +39,7 @@ pub fn of_user(changes: &Changes) -> Result<Edits, Failure> {
 ///
 /// # Errors
 /// For a key that is not dynamic, an invalid value, or a password without `password.encoder.secret`.
-pub fn of_broker(changes: &Changes, is_default: bool) -> Result<Edits, Failure> {
+pub fn of_broker(changes: &Changes, is_default: bool, store_name: &str) -> Result<Edits, Failure> {
     let (encoder, settings): (BTreeMap<_, _>, BTreeMap<_, _>) =
         changes.set.iter().partition(|(key, _)| key.starts_with("password.encoder."));
     let has_secret = changes.set.contains_key("password.encoder.secret");
@@ -51,7 +51,7 @@ pub fn of_broker(changes: &Changes, is_default: bool) -> Result<Edits, Failure> 
             true if !has_secret => {
                 return Err(Failure::message(format!(
                     "password.encoder.secret must be specified to update {key}. Add the broker's secret to --add-config; it \
-                     is not stored in ZooKeeper."
+                     is not stored in {store_name}."
                 )));
             }
             true => {
@@ -104,30 +104,32 @@ mod tests {
     #[test]
     fn a_users_password_is_stored_only_as_a_credential() {
         let credential = ("SCRAM-SHA-512", "iterations=5000,password=hidden");
-        let edits = of_user(&changes(&[credential])).unwrap();
+        let edits = of_user(&changes(&[credential]), "etcd").unwrap();
         let stored = Credential::parse(edits[0].1.as_ref().unwrap()).unwrap();
         assert_eq!((stored.iterations, stored.stored_key.len()), (5000, 64));
-        let refusal = of_user(&changes(&[credential, ("producer_byte_rate", "1")])).unwrap_err().text();
+        let refusal =
+            of_user(&changes(&[credential, ("producer_byte_rate", "1")]), "etcd").unwrap_err().text();
         assert!(refusal.contains("producer_byte_rate") && !refusal.contains("hidden"), "{refusal}");
     }
 
     #[test]
     fn a_brokers_password_is_encrypted_and_the_secret_is_not_stored() {
-        let edits = of_broker(&changes(&[PASSWORD, SECRET]), false).unwrap();
+        let edits = of_broker(&changes(&[PASSWORD, SECRET]), false, "etcd").unwrap();
         let [(key, Some(stored))] = &edits[..] else { panic!("{edits:?}") };
         assert!(key == PASSWORD.0 && !stored.contains("hidden"), "{edits:?}");
         let broker = broker_config([SECRET].into_iter()).unwrap();
         assert_eq!(broker.password_encoder.decode(stored).unwrap().0, "hidden");
-        let refusal = of_broker(&changes(&[PASSWORD]), false).unwrap_err().text();
+        let refusal = of_broker(&changes(&[PASSWORD]), false, "etcd").unwrap_err().text();
         assert!(refusal.starts_with("password.encoder.secret must be specified"), "{refusal}");
     }
 
     #[test]
     fn broker_settings_are_checked_by_name_and_type_only() {
-        let refusal = |set: &[_], is_default| of_broker(&changes(set), is_default).unwrap_err().text();
+        let refusal =
+            |set: &[_], is_default| of_broker(&changes(set), is_default, "etcd").unwrap_err().text();
         assert!(refusal(&[("log.dirs", "/x")], false).starts_with("Cannot update these configs dynamically"));
         assert!(refusal(&[("log.retention.ms", "soon")], false).contains("log.retention.ms"));
         assert!(refusal(&[PASSWORD, SECRET], true).contains("broker id must be specified"));
-        assert!(of_broker(&changes(&[("num.io.threads", "64")]), false).is_ok());
+        assert!(of_broker(&changes(&[("num.io.threads", "64")]), false, "etcd").is_ok());
     }
 }

@@ -1,12 +1,12 @@
-//! `--zookeeper`: SCRAM credentials, and the settings of brokers that are not running, directly in ZooKeeper.
+//! `--zookeeper` and `--etcd-config`: SCRAM credentials, and the settings of brokers that are not running, directly in the store.
 //!
-//! It runs the broker's ZooKeeper client on a reactor of its own, so nodes, notifications and ACLs are the broker's.
+//! It runs the broker's client on a reactor of its own, so nodes, notifications and ACLs are the broker's.
 
 use std::fmt;
 use std::io::Write;
 use std::time::Duration;
 
-use thalweg_config::{ClusterConfig, ConnectString};
+use thalweg_config::{ClusterConfig, ConnectString, Properties};
 use thalweg_engine_core::io::DriverChoice;
 use thalweg_engine_core::reactor::Io;
 use thalweg_zookeeper::tools::{ConfigSession, ConfigSessionError, StoreAddress, plain, sanitized};
@@ -36,21 +36,22 @@ enum Request {
 /// # Errors
 /// If a check, a request or the output fails.
 pub fn run(options: &Parsed, entities: &Entities, out: &mut dyn Write) -> Result<(), Failure> {
-    writeln!(out, "Warning: --zookeeper is deprecated and will be removed in a future version of Kafka.")?;
-    writeln!(out, "Use --bootstrap-server instead to specify a broker to connect to.")?;
-    let request = request(options, entities, out)?;
-    let address = options.value("zookeeper")?.unwrap_or_default();
-    let servers = ConnectString::parse(address).map_err(failure)?;
-    let config = tls_settings(options)?;
+    let (address, config) = match options.value("etcd-config")? {
+        Some(path) => etcd(path)?,
+        None => zookeeper(options, out)?,
+    };
+    let store_name = address.kind().name;
+    let request = request(options, entities, store_name, out)?;
     out.flush()?;
     // A few small requests gain nothing from io_uring, which containers often forbid.
     let io = Io::new(DriverChoice::Epoll.open().map_err(failure)?);
     let outcome = io.block_on(async {
-        let session = ConfigSession::start(&io, &StoreAddress::ZooKeeper(servers.clone()), &config)?;
-        let work = perform(&session, &servers, &request, out);
+        let session = ConfigSession::start(&io, &address, &config)?;
+        let work = perform(&session, &address, &request, out);
         let Ok(outcome) = io.timeout(Duration::from_millis(ZOOKEEPER_MS_MAX), work).await else {
             let reason = session.last_failure().unwrap_or_else(|| "no response".to_owned());
-            return Err(failure(format!("Timed out waiting for ZooKeeper at {address}: {reason}")));
+            let at = options.value("zookeeper")?.map_or_else(|| address.to_string(), str::to_owned);
+            return Err(failure(format!("Timed out waiting for {store_name} at {at}: {reason}")));
         };
         session.close().await;
         outcome
@@ -59,7 +60,12 @@ pub fn run(options: &Parsed, entities: &Entities, out: &mut dyn Write) -> Result
     outcome.map_err(failure)?
 }
 
-fn request(options: &Parsed, entities: &Entities, out: &mut dyn Write) -> Result<Request, Failure> {
+fn request(
+    options: &Parsed,
+    entities: &Entities,
+    store_name: &str,
+    out: &mut dyn Write,
+) -> Result<Request, Failure> {
     let kind = entities.first();
     let entity = match &entities.names[..] {
         [] => return Ok(Request::DescribeAll(kind)),
@@ -76,46 +82,68 @@ fn request(options: &Parsed, entities: &Entities, out: &mut dyn Write) -> Result
                 "The default user has no SCRAM credentials, and its quotas need --bootstrap-server.",
             ));
         }
-        (Kind::User, _) => stored::of_user(&changes)?,
-        (_, is_default) => stored::of_broker(&changes, is_default)?,
+        (Kind::User, _) => stored::of_user(&changes, store_name)?,
+        (_, is_default) => stored::of_broker(&changes, is_default, store_name)?,
     };
     Ok(Request::Alter(entity, edits))
 }
 
-/// Reads the ZooKeeper TLS settings. As in Kafka, the file may be a broker's `server.properties`, whose other
-/// settings are ignored.
-fn tls_settings(options: &Parsed) -> Result<ClusterConfig, Failure> {
+fn zookeeper(options: &Parsed, out: &mut dyn Write) -> Result<(StoreAddress, ClusterConfig), Failure> {
+    writeln!(out, "Warning: --zookeeper is deprecated and will be removed in a future version of Kafka.")?;
+    writeln!(out, "Use --bootstrap-server instead to specify a broker to connect to.")?;
+    let servers = ConnectString::parse(options.value("zookeeper")?.unwrap_or_default()).map_err(failure)?;
     let read = |path: &str| java::properties(path).map_err(|error| failure(format!("{path}: {error}")));
     let file = options.value("zk-tls-config-file")?.map(read).transpose()?.unwrap_or_default();
-    let counts = |key: &str| {
-        key.starts_with("zookeeper.ssl.")
-            || key == "zookeeper.clientCnxnSocket"
-            || key.starts_with("config.providers")
-    };
     let settings = file.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+    let config = cluster_config(settings, &["zookeeper.ssl.", "zookeeper.clientCnxnSocket"])?;
+    Ok((StoreAddress::ZooKeeper(servers), config))
+}
+
+fn etcd(path: &str) -> Result<(StoreAddress, ClusterConfig), Failure> {
+    let config = cluster_config(Properties::load(path.as_ref()).map_err(failure)?.iter(), &["etcd."])?;
+    let etcd = config.etcd.clone().ok_or_else(|| {
+        failure(format!("{path} has no etcd.endpoints. Name a file with the brokers' etcd.* settings."))
+    })?;
+    Ok((StoreAddress::Etcd(Box::new(etcd)), config))
+}
+
+/// Resolves the settings that begin with one of `prefixes`. As in Kafka, their file may be a broker's `server.properties`, whose
+/// other settings are ignored.
+fn cluster_config<'a>(
+    settings: impl Iterator<Item = (&'a str, &'a str)>,
+    prefixes: &[&str],
+) -> Result<ClusterConfig, Failure> {
+    let counts =
+        |key: &str| prefixes.iter().chain(&["config.providers"]).any(|prefix| key.starts_with(prefix));
     Ok(stored::broker_config(settings.filter(|(key, _)| counts(key)))?.cluster)
 }
 
 async fn perform(
     session: &ConfigSession,
-    servers: &ConnectString,
+    address: &StoreAddress,
     request: &Request,
     out: &mut dyn Write,
 ) -> Result<(), Failure> {
     session.connected().await?;
-    let has_root = session.has_root().await?;
+    let mut new_chroot = None;
+    if let StoreAddress::ZooKeeper(ConnectString { chroot, .. }) = address
+        && !session.has_root().await?
+    {
+        if !matches!(request, Request::Alter(..)) {
+            return Err(failure(format!("The chroot {chroot} does not exist in ZooKeeper.")));
+        }
+        new_chroot = Some(chroot);
+    }
     match request {
         Request::Alter(entity, edits) => {
             alter(session, entity, edits).await?;
-            if !has_root {
+            if let Some(chroot) = new_chroot {
                 tell!(
-                    "WARN Created the chroot {}. The brokers' zookeeper.connect must end in that path.",
-                    servers.chroot
+                    "WARN Created the chroot {chroot}. The brokers' zookeeper.connect must end in that path."
                 );
             }
             Ok(writeln!(out, "Completed updating config for entity: {entity}.")?)
         }
-        _ if !has_root => Err(failure(format!("The chroot {} does not exist in ZooKeeper.", servers.chroot))),
         Request::Describe(entity) => {
             check_stopped(session, entity, "describe").await?;
             describe(session, entity, true, out).await
@@ -171,7 +199,8 @@ async fn check_stopped(session: &ConfigSession, entity: &Entity, action: &str) -
     };
     Err(failure(format!(
         "--bootstrap-server option must be specified to {action} brokers - {state}. Broker configuration operations using \
-         ZooKeeper are only supported if the affected broker(s) are not running."
+         {} are only supported if the affected broker(s) are not running.",
+        session.store_name()
     )))
 }
 

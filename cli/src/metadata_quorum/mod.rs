@@ -105,7 +105,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     };
     outcome.map_err(|failure| match failure {
         Failure::Client(error @ ClientError::Unsupported { .. }) => Failure::message(format!(
-            "{error} A standalone broker and a ZooKeeper cluster have no metadata quorum."
+            "{error} A standalone broker and a ZooKeeper or etcd cluster have no metadata quorum."
         )),
         Failure::Client(error) => Failure::message(error.described()),
         other => other,

@@ -9,7 +9,7 @@ const ROLES: &str = "process.roles";
 /// The kind of node. There is no controller-only variant, because such a configuration is rejected when it is loaded.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Node {
-    /// Standalone, or a member of a ZooKeeper cluster.
+    /// Standalone, or a member of a ZooKeeper or etcd cluster.
     WithoutRoles,
     /// A KRaft node that runs standalone.
     Combined,

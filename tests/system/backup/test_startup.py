@@ -41,6 +41,7 @@ class Startup(Case):
         self.tool(*command, self.config(dirs, "broker.id=2"), refusal="Set broker.id=1")
         member = self.config(dirs, "cluster.mode=zookeeper", "zookeeper.connect=localhost:1")
         self.tool(*command, member, refusal="cluster member")
+        self.tool(*command, self.config(dirs, "etcd.endpoints=localhost:1"), refusal="cluster member")
         self.assertIn("retention.ms of 604800000", self.tool(*command, self.config(dirs, "broker.id=1")))
         self.started("other", settings=self.broker.settings)
 

@@ -254,7 +254,8 @@ def the_image_keeps_the_broker_id_of_its_volume(home: Path) -> None:
     zookeeper = kafka(ZOOKEEPER_CONNECT="127.0.0.1:2181", CLUSTER_MODE="standalone")
     fixed = kafka(BROKER_ID_GENERATION_ENABLE="false")
     starts: list[tuple[str, dict[str, str], int]] = [
-        ("used", {}, 1001), ("new", {}, 0), ("new", {}, 0), ("new", fixed, 0), ("generated", zookeeper, 1001)]
+        ("used", {}, 1001), ("new", {}, 0), ("new", {}, 0), ("new", fixed, 0), ("generated", zookeeper, 1001),
+        ("on-etcd", kafka(ETCD_ENDPOINTS="127.0.0.1:2379", CLUSTER_MODE="standalone"), 1001)]
     for directory, more, expected in starts:
         with serving(home, kafka(LOG_DIRS=home / directory) | more, start=start) as log:
             expect(f"[KafkaServer id={expected}] started" in log, log)

@@ -88,7 +88,9 @@ pub(super) fn check_jaas_option(environment: &Environment) -> Result<(), Variabl
 
 /// Bitnami's image requires client certificates by default, and Kafka does not. So its users must say which they want.
 pub(super) fn check_client_auth(settings: &Settings, all: &Properties) -> Result<(), VariableError> {
-    let is_of_listeners = |key: &str| key.contains("ssl.keystore.") && !key.starts_with("zookeeper.");
+    let is_of_listeners = |key: &str| {
+        key.contains("ssl.keystore.") && !key.starts_with("zookeeper.") && !key.starts_with("etcd.")
+    };
     let store =
         settings.iter().find(|(key, one)| is_of_listeners(key) && one.variable.starts_with(BITNAMI_PREFIX));
     match store {

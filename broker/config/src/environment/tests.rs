@@ -97,6 +97,8 @@ fn variables_for_the_jvm_and_of_kubernetes_services_are_skipped() {
         ("KAFKA_PORT_9092_TCP_ADDR", "10.0.0.1"),
         ("KAFKA_TLS_SERVICE_HOST", "10.0.0.3"),
         ("KAFKA_ZOOKEEPER_PORT_2181_TCP_PORT", "2181"),
+        ("KAFKA_ETCD_PORT", "tcp://10.0.0.4:2379"),
+        ("KAFKA_ETCD_SERVICE_PORT_CLIENT", "2379"),
     ];
     assert_eq!(applied(&skipped), [""; 0]);
     assert_eq!(applied(&[("KAFKA_PORT", "9092")]), ["port=9092"]);
@@ -241,6 +243,7 @@ fn bitnamis_default_of_client_certificates_is_not_lost_silently() {
     let store = ("KAFKA_CFG_SSL_KEYSTORE_LOCATION", "/a.jks");
     assert!(refusal(&[store]).contains("KAFKA_CFG_SSL_CLIENT_AUTH"));
     assert_eq!(applied(&[store, ("KAFKA_CFG_SSL_CLIENT_AUTH", "none")]).len(), 2);
+    assert_eq!(applied(&[("KAFKA_CFG_ETCD_SSL_KEYSTORE_LOCATION", "/a.jks")]).len(), 1);
 }
 
 #[test]

@@ -96,6 +96,11 @@ impl ConfigSession {
         &self.zk
     }
 
+    /// The store's product name, for messages.
+    pub fn store_name(&self) -> &'static str {
+        self.zk.kind().name
+    }
+
     /// Why the last connection failed, if one has.
     pub fn last_failure(&self) -> Option<String> {
         self.zk.last_failure()

@@ -40,7 +40,9 @@ pub(super) fn check(request: &Request<'_>, config: Option<&BrokerConfig>) -> Res
 fn obstacle_in_config(request: &Request<'_>, config: &BrokerConfig) -> Option<String> {
     let mode = config.cluster.mode.as_str();
     let is_claimed = CONTROL_PLANES.iter().any(|plane| plane.claims.is_some_and(|claims| claims(config)));
-    if is_claimed || mode != AUTO_MODE && !thalweg_standalone::SELECTOR.modes.contains(&mode) {
+    // Unlike `zookeeper.connect`, `etcd.endpoints` is not ignored on the directories of a standalone broker.
+    let is_member = is_claimed || config.cluster.etcd_in_use().is_some();
+    if is_member || mode != AUTO_MODE && !thalweg_standalone::SELECTOR.modes.contains(&mode) {
         return Some("it is configured as a cluster member. Set cluster.mode=standalone.".to_owned());
     }
     let source = Some(request.source).filter(|_| request.is_whole)?;

@@ -121,7 +121,7 @@ fn check_standalone(config: &BrokerConfig) -> Result<()> {
         return Ok(());
     }
     Err(Failure::message(
-        "Only a standalone broker can be restored from the store, since a cluster's topics are in its controllers or ZooKeeper. If the \
+        "Only a standalone broker can be restored from the store, since a cluster's topics are in its controllers, ZooKeeper or etcd. If the \
          whole cluster is lost, set cluster.mode=standalone.",
     ))
 }
