@@ -18,7 +18,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.instance }} is running but not ready to serve clients"
-          description: "The broker is recovering its logs, waiting for ZooKeeper or the controller, or stuck in shutdown. Check its log."
+          description: "The broker is recovering its logs, waiting for etcd, ZooKeeper or the controller, or stuck in shutdown. Check its log."
 
       - alert: ThalwegOfflinePartitions
         expr: max by (job) (thalweg_offline_partitions) > 0
@@ -62,6 +62,52 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.directory }} on {{ $labels.instance }} is almost full, or will be within a day"
           description: "A broker rejects writes when its disk is full. Shorten the retention of the largest topics, or add a disk."
+
+      - alert: ThalwegEtcdUnreachable
+        expr: max by (job, instance) (thalweg_etcd_up) == 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} cannot use any member of etcd"
+          description: "Without etcd, no partition fails over. The broker's status page has the cause."
+
+      - alert: ThalwegEtcdMemberDown
+        expr: min by (job, member) (thalweg_etcd_up) == 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "A broker cannot use the etcd member {{ $labels.member }}"
+
+      - alert: ThalwegEtcdRefused
+        expr: thalweg_etcd_refused == 1
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} refuses an etcd that was restored, or lacks its cluster"
+          description: "The broker's log and status page name the fix."
+
+      - alert: ThalwegEtcdAlarm
+        expr: max by (job, alarm) (thalweg_etcd_alarm) == 1
+        labels: {severity: page}
+        annotations:
+          summary: "etcd has the alarm {{ $labels.alarm }}, and refuses writes"
+          description: "No leader can be elected and no broker can start. The status page names the fix."
+
+      - alert: ThalwegEtcdFillsUp
+        expr: max by (job, member) (thalweg_etcd_database_bytes / thalweg_etcd_quota_bytes) >= 0.8
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The database of etcd at {{ $labels.member }} has reached {{ $value | humanizePercentage }} of its quota"
+          description: "Compact and defragment it as in docs/etcd.md, or raise --quota-backend-bytes."
+
+      # Even idle brokers write to etcd, so every compaction raises this revision.
+      - alert: ThalwegEtcdNotCompacted
+        expr: max by (job) (thalweg_etcd_compacted_revision) == max by (job) (thalweg_etcd_compacted_revision offset 26h)
+        labels: {severity: ticket}
+        annotations:
+          summary: "etcd has not been compacted for more than a day"
+          description: "Its database grows until it is full. Start etcd with --auto-compaction-retention=1h."
 
       - alert: ThalwegUploadsFallBehind
         expr: thalweg_remote_copy_lag_seconds > 900

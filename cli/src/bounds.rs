@@ -12,7 +12,7 @@ pub const CONNECT_MS_MAX: u64 = 10_000;
 /// The pause between two lookups of bootstrap hosts that cannot be resolved yet.
 pub const RESOLVE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The time limit of `kafka-configs.sh --zookeeper`. It equals the connection timeout of Kafka's tool.
+/// The time limit of `kafka-configs.sh` without a broker. It equals the connection timeout of Kafka's tool.
 pub const ZOOKEEPER_MS_MAX: u64 = 30_000;
 
 /// How long `migrate-to-kraft` may take to read all of ZooKeeper.
@@ -91,8 +91,11 @@ pub const BACKUP_HEADROOM_BYTES: std::ops::RangeInclusive<u64> = 16 << 20..=2 <<
 pub const BACKUP_PARTITION_OVERHEAD_BYTES: u64 = 32 << 10;
 pub const BACKUP_INDEX_SHARE: u64 = 200;
 
-/// How long `thalweg doctor --config` waits for ZooKeeper or the controllers. It outlasts a broker's wait for a local ZooKeeper.
+/// How long `thalweg doctor --config` waits for the cluster. It outlasts a broker's wait for a local ZooKeeper.
 pub const DOCTOR_CLUSTER_WAIT: Duration = Duration::from_secs(25);
+
+/// The most bytes of a running broker's metrics that `thalweg doctor` reads.
+pub const DOCTOR_METRICS_BYTES_MAX: u64 = 64 << 20;
 
 /// The interval between the progress lines of a backup or a restore, unless they go to a terminal.
 pub const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);

@@ -35,6 +35,16 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a member has to respond in the first round over the members, unless the TTL allows less.
 pub(crate) const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The timeout of each request of a health check.
+pub(crate) const INSPECTION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A database that has reached this share of its quota is reported.
+pub(crate) const QUOTA_WARNING_PERCENT: u64 = 80;
+
+/// Compaction is reported as missing if there was none in the first revisions, or has been none for a time.
+pub(crate) const UNCOMPACTED_REVISIONS_MAX: i64 = 100_000;
+pub(crate) const UNCOMPACTED_TIME_MAX: Duration = Duration::from_secs(26 * 3600);
+
 /// The longest backoff after a round over the members, and between writes while the database is full.
 pub(crate) const BACKOFF_MAX: Duration = Duration::from_secs(1);
 

@@ -5,7 +5,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_node_store::{Event, RETRY_BACKOFF, StoreError};
+use thalweg_node_store::{Credentials, Event, RETRY_BACKOFF, StoreError};
 use thalweg_runtime::first_of;
 
 use crate::bounds::{BACKOFF_MAX, FIRST_CONTACT_TIMEOUT, LOG_REPEAT_INTERVAL, REQUEST_TIMEOUT};
@@ -99,6 +99,11 @@ async fn establish(
         }
         verified => verified?,
     };
+    shared.refusal.take();
+    if shared.is_read_only {
+        shared.emit(Event::Connected { credentials: Credentials::default(), is_new: true });
+        return Ok(());
+    }
     let is_new = session_version == 0 || !lease::renew(shared, gateway).await?;
     if is_new {
         // Until etcd has revoked an expired lease, its session's writes can still be applied.
@@ -159,6 +164,9 @@ fn expire(shared: &Shared, has_connected: bool) {
 /// Runs the three connections until one fails, or the session is closed.
 async fn serve(shared: &Shared, member: &Member) -> Result<(), Failure> {
     let gateway = |timeout| Gateway::new(&shared.endpoints, member, timeout);
+    if shared.is_read_only {
+        return Box::pin(dispatch::run(shared, gateway(REQUEST_TIMEOUT))).await;
+    }
     let (mut calls, mut renewals, mut changes) = (None, None, None);
     let dispatch = async { calls = dispatch::run(shared, gateway(REQUEST_TIMEOUT)).await.err() };
     let keep_alive =

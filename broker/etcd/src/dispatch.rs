@@ -54,7 +54,9 @@ async fn send_next(shared: &Shared, gateway: &mut Gateway<'_>) -> Result<(), Fai
 }
 
 async fn close(shared: &Shared, gateway: &mut Gateway<'_>, response: Closing) -> Result<(), Failure> {
-    lease::revoke(shared, gateway).await?;
+    if !shared.is_read_only {
+        lease::revoke(shared, gateway).await?;
+    }
     shared.closed.set(true);
     response.send(Ok(()));
     Ok(())

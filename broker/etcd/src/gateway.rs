@@ -41,6 +41,11 @@ impl Endpoints {
         Ok(Endpoints { io: io.clone(), config: config.clone(), tls, token: RefCell::default() })
     }
 
+    /// Makes the next call log in.
+    pub(crate) fn forget_token(&self) {
+        self.token.take();
+    }
+
     /// All addresses of the endpoints that can be resolved. They are resolved each time, because a replaced member has a new one.
     pub(crate) async fn members(&self) -> Result<Vec<Member>, Failure> {
         let (mut members, mut unresolved) = (Vec::new(), String::new());
@@ -80,6 +85,11 @@ impl<'a> Gateway<'a> {
         }
         self.log_in().await?;
         self.exchange(method, json).await
+    }
+
+    /// Gets a page that etcd serves beside the gateway, such as `/metrics`.
+    pub(crate) async fn get(&mut self, path: &str) -> Result<BytesMut, Failure> {
+        self.exchange(path, "").await
     }
 
     /// Gets a new token, if there is a login.
@@ -146,9 +156,10 @@ impl<'a> Gateway<'a> {
         let Member { host, address } = self.member;
         let host =
             if host.contains(':') { address.to_string() } else { format!("{host}:{}", address.port()) };
+        let start = if method.starts_with('/') { "GET " } else { "POST /v3/" };
         // With `Hasleader`, a member without a quorum fails requests and ends watches, instead of staying silent.
         let request = format!(
-            "POST /v3/{method} HTTP/1.1\r\nHost: {host}\r\nGrpc-Metadata-Hasleader: true\r\n{}Content-Type: application/json\r\n\
+            "{start}{method} HTTP/1.1\r\nHost: {host}\r\nGrpc-Metadata-Hasleader: true\r\n{}Content-Type: application/json\r\n\
              Content-Length: {}\r\n\r\n{json}",
             token.unwrap_or_default(),
             json.len()

@@ -28,7 +28,9 @@ mod error;
 mod fuzz;
 mod gateway;
 mod gauge;
+mod health;
 mod http;
+mod inspection;
 mod key;
 mod lease;
 mod message;
@@ -43,4 +45,6 @@ mod write;
 
 #[doc(hidden)]
 pub use fuzz::check_response;
+pub use health::{Health, MemberHealth, Status};
+pub use inspection::Inspector;
 pub use store::Etcd;

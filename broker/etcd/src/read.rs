@@ -47,8 +47,10 @@ pub(crate) async fn nodes(
     }
     requests.push(Span::one(&keys.session(shared.lease())).with(""));
     let mut responses = ranges(gateway, &requests).await?.into_iter();
-    let session =
-        responses.next_back().filter(|session| session.version() > 0).ok_or_else(Failure::session_lost)?;
+    let session = responses
+        .next_back()
+        .filter(|session| session.version() > 0 || shared.is_read_only)
+        .ok_or_else(Failure::session_lost)?;
     shared.seen.note(session.header.revision, 0);
     for Read { path, aspect, is_watched, response } in reads {
         let node = responses.next().and_then(|mut found| found.kvs.pop()).map(decode_node);

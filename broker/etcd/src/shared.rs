@@ -44,6 +44,8 @@ pub(crate) struct Found {
 pub(crate) struct Shared {
     state: SessionState,
     pub endpoints: Endpoints,
+    /// There is no lease, session key or watch.
+    pub is_read_only: bool,
     pub waiting: RefCell<VecDeque<Call>>,
     pub call_added: Notify,
     /// When the last successful keep-alive was sent.
@@ -75,6 +77,7 @@ impl Shared {
         Shared {
             state,
             endpoints,
+            is_read_only: false,
             waiting: RefCell::default(),
             call_added: Notify::new(),
             renewed_at: Cell::new(now),
@@ -116,6 +119,9 @@ impl Shared {
     /// Records a failure at this member or these endpoints, and logs it unless its kind was logged recently.
     pub(crate) fn report(&self, at: &dyn std::fmt::Display, failure: &Failure) {
         self.last_failure.replace(Some(format!("{at}: {failure}")));
+        if matches!(failure, Failure::Foreign(_) | Failure::Rewound(_)) {
+            self.refusal.replace(Some(failure.to_string()));
+        }
         let (event, now, mut logged_at) = (failure.event(), self.io.now(), self.logged_at.borrow_mut());
         if logged_at.get(event).is_some_and(|at| now.since(*at) < LOG_REPEAT_INTERVAL) {
             return;

@@ -39,9 +39,25 @@ impl Etcd {
     /// If a key store cannot be read.
     pub fn start(io: &Io, config: &EtcdConfig, resume: Option<Credentials>) -> Result<Session, SettingError> {
         let state = SessionState::new(io, config.session_timeout, resume);
-        let shared = Rc::new(Shared::new(state, Endpoints::new(io, config)?));
-        let connection = io.spawn("etcd", connection::run(Rc::clone(&shared)));
-        Ok(Session::new(Etcd { shared, _connection: connection }))
+        Ok(Self::run(Shared::new(state, Endpoints::new(io, config)?)))
+    }
+
+    /// Begins to connect without a lease, so nothing is written, and a full database is no obstacle. The caller must neither write
+    /// nor watch, and is not protected from an etcd that is emptied between two reads.
+    ///
+    /// # Errors
+    /// If a key store cannot be read.
+    pub fn start_read_only(io: &Io, config: &EtcdConfig) -> Result<Session, SettingError> {
+        let state = SessionState::new(io, config.session_timeout, None);
+        let mut shared = Shared::new(state, Endpoints::new(io, config)?);
+        shared.is_read_only = true;
+        Ok(Self::run(shared))
+    }
+
+    fn run(shared: Shared) -> Session {
+        let shared = Rc::new(shared);
+        let connection = shared.io.spawn("etcd", connection::run(Rc::clone(&shared)));
+        Session::new(Etcd { shared, _connection: connection })
     }
 
     fn call<T: 'static, E: From<StoreError> + 'static>(

@@ -16,6 +16,7 @@ pub(crate) async fn multi(
     gateway: &mut Gateway<'_>,
     ops: &[Op],
 ) -> Result<Written, Failure> {
+    assert!(!shared.is_read_only, "a write needs a session key to compare");
     let mut has_failed = false;
     loop {
         let context = Context {

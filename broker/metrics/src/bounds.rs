@@ -51,3 +51,6 @@ pub(crate) const HTTP_STACK_BYTES: usize = 512 << 10;
 
 /// The backoff after a failed accept (too many open files).
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// The pause between two inspections of etcd.
+pub(crate) const ETCD_INSPECTION_INTERVAL: Duration = Duration::from_secs(10);

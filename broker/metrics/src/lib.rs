@@ -16,6 +16,7 @@
 pub mod bounds;
 mod cluster;
 mod demand;
+mod etcd;
 mod exposition;
 mod families;
 mod findings;

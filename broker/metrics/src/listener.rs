@@ -15,8 +15,8 @@ use thalweg_engine_core::reactor::explain_thread_failure;
 
 use crate::bounds::{ACCEPT_PAUSE, HTTP_CONNECTIONS_MAX, HTTP_STACK_BYTES};
 use crate::host::Hosts;
-use crate::http;
 use crate::view::Source;
+use crate::{etcd, http};
 
 /// A connection that is being served.
 struct HttpConnection {
@@ -67,6 +67,7 @@ pub fn listen(listener: Option<&(String, u16)>, source: Source) -> Option<Metric
     let started = bind(host, *port).and_then(|socket| {
         let (address, socket) = (socket.local_addr()?, Arc::new(socket));
         let (hosts, own) = (Hosts::of(host, address), Arc::clone(&socket));
+        etcd::monitor(&source).map_err(explain_thread_failure)?;
         let thread = thread("metrics").spawn(move || accept(&own, &Arc::new(source), &hosts));
         Ok(MetricsListener { socket, address, thread: Some(thread.map_err(explain_thread_failure)?) })
     });

@@ -50,6 +50,8 @@ pub(crate) struct Sample {
     pub store_error: Option<String>,
     /// The broker runs on a copy, and deletes no object.
     pub is_store_unclaimed: bool,
+    /// Why the broker refuses the data in its etcd.
+    pub etcd_refusal: Option<String>,
     /// Each with the time since it last happened.
     pub refused_writes: Vec<(Duration, Refused)>,
     /// The values for Kafka's metric names. Present only with `metrics.kafka.names.enable`.

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use thalweg_etcd::Health;
 use thalweg_lifecycle::NotReady;
 use thalweg_statistics::Counters;
 
@@ -20,6 +21,8 @@ pub struct ShardMetrics {
     is_serving: AtomicBool,
     is_stopping: AtomicBool,
     not_ready: Mutex<Option<NotReady>>,
+    /// The last inspection of etcd. Only shard 0 has it.
+    etcd: Mutex<Option<Arc<Health>>>,
 }
 
 impl ShardMetrics {
@@ -42,6 +45,14 @@ impl ShardMetrics {
     /// The last value passed to [`set_not_ready`](Self::set_not_ready).
     pub fn not_ready(&self) -> Option<NotReady> {
         *self.not_ready.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set_etcd(&self, health: Health) {
+        *self.etcd.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(health));
+    }
+
+    pub(crate) fn etcd(&self) -> Option<Arc<Health>> {
+        self.etcd.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub fn is_serving(&self) -> bool {

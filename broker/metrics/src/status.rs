@@ -12,7 +12,7 @@ use crate::cluster::Cluster;
 use crate::findings::Reassignments;
 use crate::refusals::Refusals;
 use crate::view::View;
-use crate::{health, lag, process, tiered, topics};
+use crate::{etcd, health, lag, process, tiered, topics};
 
 /// The response to `/status.json`.
 pub(crate) fn write(view: &View<'_>) -> String {
@@ -29,10 +29,12 @@ pub(crate) fn write(view: &View<'_>) -> String {
     let faults = [
         ("unhealthy", problems(view)),
         ("refusing writes", Vec::from_iter(refusals.problem())),
+        ("etcd failing", etcd::faults(view)),
         ("tiered storage failing", Vec::from_iter(tiered::problem(view))),
     ];
     let warnings = [
         ("cluster degraded", cluster.as_ref().map(Cluster::problems).unwrap_or_default()),
+        ("etcd degraded", etcd::warnings(view)),
         ("object store not claimed", Vec::from_iter(tiered::unclaimed(view))),
     ];
     let states = || faults.iter().chain(&warnings).filter(|(_, problems)| !problems.is_empty());
@@ -60,6 +62,7 @@ pub(crate) fn write(view: &View<'_>) -> String {
         "shards": shards(view),
         "known": view.image.topics().count(),
         "topics": topics(view),
+        "etcd": etcd::json(view),
         "tiered": tiered::json(view),
         "groups": groups(view, &lags.lags),
         "groups_without_offsets": groups_without_offsets(view),

@@ -70,6 +70,8 @@ pub struct SessionState {
     pub closed: Cell<bool>,
     /// Why the last connection broke or could not be established.
     pub last_failure: RefCell<Option<String>>,
+    /// Why an etcd client has refused the data of a member, until it accepts one.
+    pub refusal: RefCell<Option<String>>,
     events: RefCell<VecDeque<Event>>,
     event_added: Notify,
 }
@@ -84,6 +86,7 @@ impl SessionState {
             requirement: RefCell::default(),
             closed: Cell::new(false),
             last_failure: RefCell::default(),
+            refusal: RefCell::default(),
             events: RefCell::default(),
             event_added: Notify::new(),
         }

@@ -63,6 +63,19 @@ impl StoreAddress {
         }
     }
 
+    /// Begins to connect, for a caller that neither writes nor watches. In etcd, a session would itself be a write.
+    pub(crate) fn start_read_only(
+        &self,
+        io: &Io,
+        config: &ClusterConfig,
+        login: Option<Login>,
+    ) -> Result<Session, ClusterError> {
+        match self {
+            Self::ZooKeeper(_) => self.start(io, config, login, None),
+            Self::Etcd(etcd) => Etcd::start_read_only(io, etcd).map_err(ClusterError::EtcdTls),
+        }
+    }
+
     /// Begins to connect. `resume` is an existing session.
     pub(crate) fn start(
         &self,

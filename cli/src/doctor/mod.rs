@@ -6,6 +6,7 @@
 
 mod cluster;
 mod disk;
+mod etcd;
 mod feature_levels;
 mod host;
 mod links;
@@ -88,7 +89,8 @@ fn check_broker(sources: &Sources) -> Vec<Finding> {
         Err(error) => return [vec![start::refusal(error)], check_machine(DriverChoice::Auto, &[])].concat(),
     };
     let config = &configuration.config;
-    let mut findings = start::check(&configuration);
+    let (mut findings, is_unusable) = config.cluster.etcd_in_use().map(etcd::check).unwrap_or_default();
+    findings.extend(start::check(&configuration, !is_unusable));
     findings.extend(check_machine(config.io_driver, &config.log_dirs));
     if config.kernel_tls {
         findings.push(host::check_tls());

@@ -10,6 +10,7 @@ use thalweg_lifecycle::StopRequest;
 use thalweg_startup::{Configuration, DryRun, dry_run};
 
 use super::Finding::{self, Advice, Fault, Good, Unknown};
+use super::etcd;
 use crate::bounds::DOCTOR_CLUSTER_WAIT;
 use crate::finding::listed;
 
@@ -17,8 +18,12 @@ pub(super) fn refusal(error: impl std::fmt::Display) -> Finding {
     Fault(format!("the broker would not start: {error}"))
 }
 
-pub(super) fn check(configuration: &Configuration) -> Vec<Finding> {
+/// Without `asks_cluster`, the checks that wait for the cluster are left out.
+pub(super) fn check(configuration: &Configuration, asks_cluster: bool) -> Vec<Finding> {
     let stop = StopRequest::default();
+    if !asks_cluster {
+        stop.request("an unusable metadata store");
+    }
     let (done, is_done) = mpsc::channel::<()>();
     let deadline = stop.clone();
     let timer = thread::Builder::new().spawn(move || {
@@ -33,6 +38,9 @@ pub(super) fn check(configuration: &Configuration) -> Vec<Finding> {
     }
     let outcome = dry_run(configuration, CONTROL_PLANES, &stop);
     drop(done);
+    let config = &configuration.config;
+    let runs_on_etcd =
+        config.cluster.etcd_in_use().is_some() && outcome.as_ref().is_ok_and(|start| start.is_running);
     let mut findings = match outcome {
         Ok(start) => accepted(&start),
         Err(error) => vec![match configuration.origins.mentioned_in(&error.to_string()) {
@@ -40,12 +48,15 @@ pub(super) fn check(configuration: &Configuration) -> Vec<Finding> {
             None => refusal(error),
         }],
     };
-    if stop.is_requested() {
+    if asks_cluster && stop.is_requested() {
         findings.push(Advice(format!(
             "the cluster has not confirmed within {DOCTOR_CLUSTER_WAIT:?} that this broker may join, and the broker would wait \
-             for that. Check that ZooKeeper or the controllers run, and that no other broker has this id"
+             for that. Check that etcd, ZooKeeper or the controllers run, and that no other broker has this id"
         )));
     }
+    findings.extend(
+        config.metrics.listener.as_ref().filter(|_| runs_on_etcd).and_then(etcd::check_running_broker),
+    );
     findings.extend(configuration.warnings.iter().cloned().map(Advice));
     if !configuration.ignored_variables.is_empty() {
         findings.push(Advice(format!(

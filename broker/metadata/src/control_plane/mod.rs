@@ -51,6 +51,11 @@ pub trait ControlPlane: Admin + InterBroker {
         None
     }
 
+    /// Why this broker refuses its etcd, which was restored or lacks this cluster. Only the controller shard knows.
+    fn store_refusal(&self) -> Option<String> {
+        None
+    }
+
     /// Whether the image always has every topic and partition that exists. If not, it may lag behind the controller, and only
     /// [`existing_partitions`](Self::existing_partitions) proves a deletion.
     fn image_is_authoritative(&self) -> bool;

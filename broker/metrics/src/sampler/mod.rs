@@ -100,6 +100,7 @@ pub(crate) async fn take_sample(sampler: &Sampler, traffic: &mut TrafficSums) ->
             .map(|logs| [logs.statistics(), vec![logs.retired_statistics()]].concat()),
         store_error: sampler.tiered.as_ref().and_then(|logs| logs.store_error()),
         is_store_unclaimed: sampler.tiered.as_ref().is_some_and(|logs| logs.is_unclaimed()),
+        etcd_refusal: sampler.surveyor.control_plane.store_refusal(),
         refused_writes: sampler.refused_writes.recent(sampler.shard.io.now()),
         kafka: sampler.kafka.as_ref().map(|kafka| kafka.sample(sampler, replicas)),
     }

@@ -33,12 +33,13 @@ pub async fn scrape(sampler: &Sampler, path: &str) -> String {
     http::respond_with(&source, view, path).body
 }
 
-/// Delivers a sample, so that [`respond`] does not wait for the shard. It has the families of tiered storage too.
+/// Delivers a sample, so that [`respond`] does not wait for the shard. It has the families of tiered storage and etcd too.
 pub async fn deliver_sample(sampler: &Sampler) {
     let mut sample = take_sample(sampler, &mut TrafficSums::default()).await;
     // The simulated disk uses a different path, so replace it by the configured one.
     sample.directories[0].path.clone_from(&sampler.surveyor.config.log_dirs[0]);
     sample.tiered = Some(Vec::new());
+    sampler.metrics.set_etcd(thalweg_etcd::Health::default());
     sampler.metrics.sample_request.respond(sample);
 }
 

@@ -50,7 +50,7 @@ impl JoinOptions {
         addresses: &[(String, u16)],
     ) -> Result<(), ClusterError> {
         let left_behind = self.store.load().await.map(|credentials| credentials.id);
-        let (zk, _) = self.connect(io, config, None).await?;
+        let zk = self.connect_read_only(io, config).await?;
         let checked =
             await_no_conflict(io, &zk, self.broker_id, |owner| Some(owner) == left_behind, addresses).await;
         close(io, &zk).await;
@@ -63,7 +63,7 @@ impl JoinOptions {
     /// As [`check`](Self::check).
     pub async fn stored_settings(&self, io: &Io, config: &ClusterConfig) -> Result<Settings, ClusterError> {
         let Some(id) = self.broker_id else { return Ok(Settings::new()) };
-        let (zk, _) = self.connect(io, config, None).await?;
+        let zk = self.connect_read_only(io, config).await?;
         let path = path::config(&format!("brokers/{id}"));
         let found = zk.with_retries(|zk| zk.get(&path, false)).await;
         close(io, &zk).await;
@@ -79,6 +79,21 @@ impl JoinOptions {
         left_behind: Option<Credentials>,
     ) -> Result<(Session, Credentials), ClusterError> {
         let start = |resume| self.address.start(io, config, self.login.clone(), resume);
+        self.connect_with(io, config, left_behind, &start).await
+    }
+
+    async fn connect_read_only(&self, io: &Io, config: &ClusterConfig) -> Result<Session, ClusterError> {
+        let start = |_| self.address.start_read_only(io, config, self.login.clone());
+        Ok(self.connect_with(io, config, None, &start).await?.0)
+    }
+
+    async fn connect_with(
+        &self,
+        io: &Io,
+        config: &ClusterConfig,
+        left_behind: Option<Credentials>,
+        start: &dyn Fn(Option<Credentials>) -> Result<Session, ClusterError>,
+    ) -> Result<(Session, Credentials), ClusterError> {
         let mut zk = start(left_behind.clone())?;
         let connected = new_session(&mut zk, left_behind, || start(None));
         let credentials = match self.address.connection_timeout(config) {

@@ -183,6 +183,10 @@ impl Cluster {
         self.candidate.active()
     }
 
+    pub(crate) fn store_refusal(&self) -> Option<String> {
+        self.zk.state().refusal.borrow().clone()
+    }
+
     pub(crate) fn controller_statistics(&self) -> ControllerStatistics {
         self.candidate.statistics()
     }

@@ -95,6 +95,10 @@ impl ControlPlane for ZooKeeperPlane {
         Some(self.cluster().map(|cluster| cluster.controller_statistics()).unwrap_or_default())
     }
 
+    fn store_refusal(&self) -> Option<String> {
+        self.cluster()?.store_refusal()
+    }
+
     /// The image is not authoritative: a controller sends the metadata in parts, and to one broker before another.
     fn image_is_authoritative(&self) -> bool {
         false
