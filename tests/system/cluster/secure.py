@@ -37,7 +37,8 @@ def check_store(store: Store) -> str:
     if not isinstance(store, etcd.Etcd):
         return stranger.check(store.place.host, store.port)
     response = store.leader().get("/v3/kv/range", {"key": base64.b64encode(f"{etcd.PREFIX}/cluster//id".encode()).decode()})
-    if "user name is empty" not in response:
+    # The refusals of etcd 3.4 and of the current one.
+    if "user name is empty" not in response and "permission denied" not in response:
         raise HarnessError(f"etcd's response to a read without a login is {response!r}")
     return "etcd is reached over TLS, and refuses a client without a login"
 
