@@ -39,7 +39,7 @@ impl Campaign {
                 if seed >= self.seeds.end {
                     return;
                 }
-                if let Err(message) = run_child(seed, self.option(), self.canary) {
+                if let Err(message) = run_child(seed, self.options(), self.canary) {
                     println!("FAIL seed {seed}: {message}\n  replay: {}", self.replay_command(seed));
                     has_failed.store(true, Ordering::Relaxed);
                     failures.lock().expect("no worker panics").push((seed, message));
@@ -51,16 +51,14 @@ impl Campaign {
         Results { ran, failures: failures.into_inner().expect("no worker panics") }
     }
 
-    fn option(&self) -> Option<String> {
-        match self.selection {
-            Selection::BySeed => None,
-            Selection::Only(plane) => Some(format!("--control-plane={plane}")),
-            Selection::Tiered => Some("--tiered".to_owned()),
-        }
+    fn options(&self) -> Vec<String> {
+        let plane = self.selection.control_plane.map(|plane| format!("--control-plane={plane}"));
+        plane.into_iter().chain(self.selection.is_always_tiered.then(|| "--tiered".to_owned())).collect()
     }
 
     fn replay_command(&self, seed: u64) -> String {
-        let options = self.option().into_iter().chain(self.canary.map(|canary| format!("--canary={canary}")));
+        let options =
+            self.options().into_iter().chain(self.canary.map(|canary| format!("--canary={canary}")));
         let options: String = options.map(|option| format!(" {option}")).collect();
         format!("cargo run --profile checked -p thalweg-simulation -- --seed {seed}{options}")
     }
@@ -68,7 +66,7 @@ impl Campaign {
     /// Runs the seeds. The first seed of each kind of cluster runs twice, to check that it is deterministic.
     pub fn report(&self) -> ExitCode {
         for seed in self.selection.first_of_each_kind(self.seeds.clone()) {
-            let run = || run_child(seed, self.option(), None);
+            let run = || run_child(seed, self.options(), None);
             let runs = std::thread::scope(|scope| {
                 [scope.spawn(run), scope.spawn(run)].map(|run| run.join().expect("no worker panics"))
             });
@@ -90,11 +88,11 @@ impl Campaign {
 }
 
 /// The seed's summary, or why it failed.
-pub fn run_child(seed: u64, option: Option<String>, canary: Option<Canary>) -> Result<String, String> {
+pub fn run_child(seed: u64, options: Vec<String>, canary: Option<Canary>) -> Result<String, String> {
     let mut command = Command::new(std::env::current_exe().expect("this program has a path"));
     command.args(["--quiet", "--seed", &seed.to_string()]).env("RUST_BACKTRACE", "0");
     command.args(canary.map(|canary| format!("--canary={canary}")));
-    command.args(option);
+    command.args(options);
     let output = command.output().expect("this program can be started");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     if output.status.success() {

@@ -89,7 +89,7 @@ pub fn report(control_plane: Option<ControlPlane>, jobs: usize) -> ExitCode {
 }
 
 fn verify(scenario: &Scenario) -> Result<String, String> {
-    let run = |seed, canary| run_child(seed, Some(format!("--scenario={scenario}")), canary);
+    let run = |seed, canary| run_child(seed, vec![format!("--scenario={scenario}")], canary);
     let passes =
         |seed| run(seed, None).map_err(|why| format!("{why}\n  replay: --scenario {scenario} --seed {seed}"));
     (0..PASSING_SEEDS).try_for_each(|seed| passes(seed).map(drop))?;

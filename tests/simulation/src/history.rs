@@ -72,7 +72,7 @@ impl DeletedTopic {
     pub fn before_deletion(cluster: &Cluster, name: &str) -> Option<DeletedTopic> {
         let partition = Partition { topic: name.to_owned(), partition: 0 };
         cluster.plan.tiering.as_ref()?;
-        let id = cluster.quorum().state().topics.get(name)?.id;
+        let id = cluster.observer.topic_id(name)?;
         let is_tiering = |broker: &i32| {
             let log = cluster.log(*broker, &partition);
             log.is_some_and(|log| log.id().topic == id && log.tiering().is_some())

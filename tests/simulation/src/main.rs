@@ -73,8 +73,8 @@ struct Arguments {
     /// Runs on this control plane only [default: KRaft for odd seeds, ZooKeeper for multiples of 4, and etcd for the rest]
     #[arg(long, conflicts_with = "scenario")]
     control_plane: Option<ControlPlane>,
-    /// Runs with tiered storage, under KRaft [default: KRaft seeds that are multiples of 3]
-    #[arg(long, conflicts_with_all = ["scenario", "control_plane", "canaries"])]
+    /// Runs with tiered storage [default: multiples of 3]
+    #[arg(long, conflicts_with_all = ["scenario", "canaries"])]
     tiered: bool,
     /// Disables this safety rule
     #[arg(long, conflicts_with = "canaries", value_parser = canary::parse)]
@@ -86,11 +86,7 @@ struct Arguments {
 
 impl Arguments {
     fn selection(&self) -> Selection {
-        match self.control_plane {
-            _ if self.tiered => Selection::Tiered,
-            Some(plane) => Selection::Only(plane),
-            None => Selection::BySeed,
-        }
+        Selection { control_plane: self.control_plane, is_always_tiered: self.tiered }
     }
 }
 

@@ -40,10 +40,10 @@ impl fmt::Display for ControlPlane {
 
 /// The kind of cluster that the command line asks for.
 #[derive(Clone, Copy)]
-pub enum Selection {
-    BySeed,
-    Only(ControlPlane),
-    Tiered,
+pub struct Selection {
+    /// `None`: the seed decides.
+    pub control_plane: Option<ControlPlane>,
+    pub is_always_tiered: bool,
 }
 
 impl Selection {
@@ -55,18 +55,21 @@ impl Selection {
 
     /// The control plane, and whether the cluster has tiered storage.
     fn kind(self, seed: u64) -> (ControlPlane, bool) {
-        let plane = match self {
-            Selection::BySeed => ControlPlane::of_seed(seed),
-            Selection::Only(plane) => plane,
-            Selection::Tiered => return (ControlPlane::Kraft, true),
-        };
-        (plane, plane == ControlPlane::Kraft && seed.is_multiple_of(3))
+        (
+            self.control_plane.unwrap_or(ControlPlane::of_seed(seed)),
+            self.is_always_tiered || seed.is_multiple_of(3),
+        )
     }
 
+    /// The first seed of each control plane, and the first with tiered storage.
     pub fn first_of_each_kind(self, seeds: Range<u64>) -> Vec<u64> {
-        let is_first = |seed: &u64| (seeds.start..*seed).all(|other| self.kind(other) != self.kind(*seed));
-        // The kinds repeat after twelve seeds.
-        seeds.clone().take(12).filter(is_first).collect()
+        let is_first = |seed: &u64| {
+            let ((plane, is_tiered), earlier) =
+                (self.kind(*seed), || (seeds.start..*seed).map(|other| self.kind(other)));
+            earlier().all(|other| other.0 != plane) || is_tiered && earlier().all(|other| !other.1)
+        };
+        // Any four seeds in a row have them all.
+        seeds.clone().take(4).filter(is_first).collect()
     }
 }
 
@@ -246,7 +249,7 @@ impl Plan {
         }
     }
 
-    /// Adds tiered storage to a plan with KRaft controllers.
+    /// Adds tiered storage.
     pub fn tiered(mut self) -> Plan {
         let mut prng = Prng::new(self.seed).fork();
         let mut faults: Vec<StoreFault> = StoreFault::ALL.into_iter().filter(|_| prng.chance(0.5)).collect();
@@ -279,7 +282,7 @@ impl Plan {
             ("log.segment.bytes", prng.pick(&["1000", "2000"])),
         ];
         self.settings.extend(settings.map(|(key, value)| (key, value.to_owned())));
-        self.quorum.as_mut().expect("tiered storage needs KRaft").has_tiered_storage = true;
+        self.quorum.iter_mut().for_each(|quorum| quorum.has_tiered_storage = true);
         Plan { tiering: Some(tiering), ..self }
     }
 

@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use thalweg_controller_model::SimulatedQuorum;
 use thalweg_engine::format::metadata_record::PartitionRecord;
+use uuid::Uuid;
 
 use super::observer::{Revision, State, View};
 use crate::history::Partition;
@@ -42,6 +43,10 @@ impl View for Rc<SimulatedQuorum> {
 
     fn topics(&self) -> Vec<String> {
         self.state().topics.keys().cloned().collect()
+    }
+
+    fn topic_id(&self, topic: &str) -> Option<Uuid> {
+        Some(self.state().topics.get(topic)?.id)
     }
 
     fn deletions(&self) -> Vec<String> {

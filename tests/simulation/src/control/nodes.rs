@@ -6,7 +6,8 @@ use std::rc::Rc;
 
 use serde_json::Value;
 use thalweg_controller_model::SimulatedNodeStore;
-use thalweg_zookeeper::testing::node::{StateNode, path};
+use thalweg_zookeeper::testing::node::{StateNode, TopicNode, path};
+use uuid::Uuid;
 
 use super::observer::{Revision, State, View};
 use crate::history::Partition;
@@ -71,6 +72,10 @@ impl View for Nodes {
 
     fn topics(&self) -> Vec<String> {
         self.children("/brokers/topics")
+    }
+
+    fn topic_id(&self, topic: &str) -> Option<Uuid> {
+        serde_json::from_slice::<TopicNode>(&self.data(&path::topic(topic))?).ok()?.id()
     }
 
     fn deletions(&self) -> Vec<String> {

@@ -4,6 +4,8 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Deref;
 
+use uuid::Uuid;
+
 use crate::check;
 use crate::cluster::Cluster;
 use crate::history::Partition;
@@ -37,6 +39,7 @@ pub trait View {
     fn revisions(&self) -> Vec<(Partition, Revision)>;
     fn read_state(&self, partition: &Partition) -> State;
     fn topics(&self) -> Vec<String>;
+    fn topic_id(&self, topic: &str) -> Option<Uuid>;
     /// Topics that still exist although their deletion has begun.
     fn deletions(&self) -> Vec<String>;
     fn topic_setting(&self, topic: &str, key: &str) -> Option<String>;

@@ -159,7 +159,7 @@ scenarios! {
         transaction::a_loaded_decision_is_replicated_before_its_markers => Some(Canary::MarkersBeforeReplication),
         early::a_leader_that_registers_before_it_is_fenced_gives_up_its_epoch => Some(Canary::RestartedLeaderKeepsEpoch),
     }
-    Kraft {
+    Zookeeper, Etcd, Kraft {
         tiered::a_replica_that_restarts_from_the_store_serves_all_and_knows_duplicates => Some(canary::Canary::StoreLosesWrites),
         tiered::a_topic_that_is_deleted_during_an_outage_leaves_no_objects => None,
     }
