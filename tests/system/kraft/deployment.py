@@ -62,66 +62,21 @@ class KraftBroker(Broker):
         expect(is_clean, f"{self.name} recovered its logs after a clean shutdown, see {self.log}")
 
 
-class Deployment:
-    def __init__(self, home: Path, layout: Layout) -> None:
-        self.home, self.layout, self.began = home, layout, time.monotonic()
-        count = len(layout.kinds)
-        self.network = Network(count + layout.controllers)
-        places = [self.network.place(machine) if layout.has_namespaces else LOOPBACK for machine in self.network.machines]
-        self.quorum = Quorum(home, java(layout.controller_heap, version=layout.version), places[count:], layout.is_dynamic,
-                             self.session() | layout.controller_settings)
-        settings = self.broker_settings(count) | layout.broker_settings
-        jvm = java(layout.broker_heap, layout.broker_jvm, layout.version)
-        self.brokers = [KraftBroker(home, number, kind, free_port(), settings, jvm, layout.disks, places[number - 1])
-                        for number, kind in enumerate(layout.kinds, 1)]
+class Cluster:
+    """Brokers under any control plane, whose processes are `others`."""
+
+    def __init__(self, home: Path, brokers: list[KraftBroker], others: Sequence[Node]) -> None:
+        self.home, self.brokers, self.began = home, brokers, time.monotonic()
         # In the order of the network's machines.
-        self.servers: list[Node] = [*self.brokers, *self.quorum.controllers]
+        self.servers: list[Node] = [*self.brokers, *others]
         self.addresses = [broker.address for broker in self.brokers]
         # Brokers that run, but are starting or cut off, so that their view does not count.
         self.absent: set[Broker] = set()
-        self.features: dict[str, int] = {}
         # Each raises an error if its clients have failed.
         self.watchers: list[Callable[[], None]] = []
 
-    def session(self) -> Settings:
-        return {"broker.session.timeout.ms": self.layout.session_ms, "broker.heartbeat.interval.ms": self.layout.session_ms // 8}
-
-    def broker_settings(self, count: int) -> Settings:
-        replicas, minimum = min(count, 3), min(count - 1, 2) or 1
-        return self.quorum.settings() | self.session() | {
-            "process.roles": "broker", "num.shards": 1, "initial.broker.registration.timeout.ms": 1000 * DEADLINE_S,
-            "group.initial.rebalance.delay.ms": 0, "log.cleaner.dedupe.buffer.size": 4 << 20,
-            "offsets.topic.num.partitions": 4, "offsets.topic.replication.factor": replicas,
-            "transaction.state.log.num.partitions": 4, "transaction.state.log.replication.factor": replicas,
-            "transaction.state.log.min.isr": minimum, "share.coordinator.state.topic.num.partitions": 4,
-            "share.coordinator.state.topic.replication.factor": replicas, "share.coordinator.state.topic.min.isr": minimum}
-
     def say(self, text: str) -> None:
         print(f"{time.monotonic() - self.began:6.1f} s  {text}", flush=True)
-
-    def start(self) -> None:
-        if self.layout.has_namespaces:
-            self.network.build()
-        self.quorum.format(self.layout.format_options)
-        for controller in self.quorum.controllers:
-            controller.start()
-        for broker in self.brokers:
-            for disk in broker.disks:
-                self.format(broker, disk)
-            broker.start()
-        self.features = self.quorum.features()
-        levels = ", ".join(f"{name}={level}" for name, level in sorted(self.features.items()))
-        self.say(f"Kafka {self.layout.version} controllers are listening on {self.quorum.addresses}: {levels}")
-        for broker in self.brokers:
-            self.await_view(f"{broker.name} knows all brokers", DEADLINE_S,
-                            lambda found: len(found.brokers) == len(self.brokers), broker)
-            self.say(f"{broker.name} is listening on {broker.address}")
-
-    def format(self, broker: Broker, disk: Path) -> None:
-        """Kafka 3.9 also gives a broker the file with the first features."""
-        write_identity(disk, self.quorum.cluster_id, broker.id, new_id())
-        for checkpoint in self.quorum.controllers[0].data.glob("bootstrap.checkpoint"):
-            shutil.copy(checkpoint, disk)
 
     def present(self) -> list[KraftBroker]:
         return [broker for broker in self.brokers if broker.runs and broker not in self.absent]
@@ -166,6 +121,70 @@ class Deployment:
         self.absent.remove(broker)
         self.await_in_sync()
 
+    def stop_brokers(self) -> None:
+        for broker in self.brokers:
+            broker.ask_to_stop()
+        for broker in self.brokers:
+            broker.await_clean_stop()
+        self.say("all brokers stopped")
+
+    def discard(self) -> None:
+        for server in self.servers:
+            server.discard()
+
+
+class Deployment(Cluster):
+    def __init__(self, home: Path, layout: Layout) -> None:
+        self.layout = layout
+        count = len(layout.kinds)
+        self.network = Network(count + layout.controllers)
+        places = [self.network.place(machine) if layout.has_namespaces else LOOPBACK for machine in self.network.machines]
+        self.quorum = Quorum(home, java(layout.controller_heap, version=layout.version), places[count:], layout.is_dynamic,
+                             self.session() | layout.controller_settings)
+        settings = self.broker_settings(count) | layout.broker_settings
+        jvm = java(layout.broker_heap, layout.broker_jvm, layout.version)
+        brokers = [KraftBroker(home, number, kind, free_port(), settings, jvm, layout.disks, places[number - 1])
+                   for number, kind in enumerate(layout.kinds, 1)]
+        super().__init__(home, brokers, self.quorum.controllers)
+        self.features: dict[str, int] = {}
+
+    def session(self) -> Settings:
+        return {"broker.session.timeout.ms": self.layout.session_ms, "broker.heartbeat.interval.ms": self.layout.session_ms // 8}
+
+    def broker_settings(self, count: int) -> Settings:
+        replicas, minimum = min(count, 3), min(count - 1, 2) or 1
+        return self.quorum.settings() | self.session() | {
+            "process.roles": "broker", "num.shards": 1, "initial.broker.registration.timeout.ms": 1000 * DEADLINE_S,
+            "group.initial.rebalance.delay.ms": 0, "log.cleaner.dedupe.buffer.size": 4 << 20,
+            "offsets.topic.num.partitions": 4, "offsets.topic.replication.factor": replicas,
+            "transaction.state.log.num.partitions": 4, "transaction.state.log.replication.factor": replicas,
+            "transaction.state.log.min.isr": minimum, "share.coordinator.state.topic.num.partitions": 4,
+            "share.coordinator.state.topic.replication.factor": replicas, "share.coordinator.state.topic.min.isr": minimum}
+
+    def start(self) -> None:
+        if self.layout.has_namespaces:
+            self.network.build()
+        self.quorum.format(self.layout.format_options)
+        for controller in self.quorum.controllers:
+            controller.start()
+        for broker in self.brokers:
+            for disk in broker.disks:
+                self.format(broker, disk)
+            broker.start()
+        self.features = self.quorum.features()
+        levels = ", ".join(f"{name}={level}" for name, level in sorted(self.features.items()))
+        self.say(f"Kafka {self.layout.version} controllers are listening on {self.quorum.addresses}: {levels}")
+        for broker in self.brokers:
+            self.await_view(f"{broker.name} knows all brokers", DEADLINE_S,
+                            lambda found: len(found.brokers) == len(self.brokers), broker)
+            self.say(f"{broker.name} is listening on {broker.address}")
+
+    def format(self, broker: Broker, disk: Path) -> None:
+        """Kafka 3.9 also gives a broker the file with the first features."""
+        write_identity(disk, self.quorum.cluster_id, broker.id, new_id())
+        for checkpoint in self.quorum.controllers[0].data.glob("bootstrap.checkpoint"):
+            shutil.copy(checkpoint, disk)
+
     def create_topic(self, name: str, partitions: int, settings: dict[str, str] | None = None) -> None:
         replicas = len(self.brokers)
         create_topic(self.brokers[-1], name, partitions, replicas,
@@ -181,15 +200,7 @@ class Deployment:
                 router.insist(ANY, "ApiVersions", 4, lambda found: feature_levels(found).get(name) == level, **SOFTWARE)
         self.features[name] = level
 
-    def stop_brokers(self) -> None:
-        for broker in self.brokers:
-            broker.ask_to_stop()
-        for broker in self.brokers:
-            broker.await_clean_stop()
-        self.say("all brokers stopped")
-
     def discard(self) -> None:
-        for server in self.servers:
-            server.discard()
+        super().discard()
         if self.layout.has_namespaces:
             self.network.remove()

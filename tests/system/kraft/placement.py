@@ -3,8 +3,8 @@
 from system.harness.expectation import await_true
 from system.harness.node import Broker
 from system.harness.view import look
-from system.kafka4.router import ANY
-from system.kraft.deployment import Deployment
+from system.kafka4.router import ANY, CONTROLLER, Target
+from system.kraft.deployment import Cluster, Deployment
 
 OFFSETS, SHARE_STATE, TRANSACTIONS = "__consumer_offsets", "__share_group_state", "__transaction_state"
 TIMEOUT_MS = 30_000
@@ -15,16 +15,21 @@ def internal_topics(cluster: Deployment) -> list[str]:
     return [OFFSETS, TRANSACTIONS] + [SHARE_STATE] * ("share.version" in cluster.features)
 
 
-def reassign(cluster: Deployment, replicas: dict[str, list[list[int]]]) -> None:
+def admin(cluster: Cluster) -> Target:
+    """Under KRaft, any broker forwards admin requests."""
+    return ANY if isinstance(cluster, Deployment) else CONTROLLER
+
+
+def reassign(cluster: Cluster, replicas: dict[str, list[list[int]]]) -> None:
     """Requests these replicas for each topic's partitions, and does not wait."""
     with cluster.router() as router:
-        router.insist(ANY, "AlterPartitionReassignments", 0, TimeoutMs=TIMEOUT_MS, Topics=[
+        router.insist(admin(cluster), "AlterPartitionReassignments", 0, TimeoutMs=TIMEOUT_MS, Topics=[
             {"Name": topic, "Partitions": [{"PartitionIndex": index, "Replicas": order} for index, order in enumerate(each)]}
             for topic, each in replicas.items()])
 
 
-def lead(cluster: Deployment, leaders: dict[str, list[Broker]]) -> None:
-    """Makes these brokers the preferred replicas of each topic's partitions, and elects them. The requests go to any broker."""
+def lead(cluster: Cluster, leaders: dict[str, list[Broker]]) -> None:
+    """Makes these brokers the preferred replicas of each topic's partitions, and elects them."""
     everybody = [broker.id for broker in cluster.brokers]
     orders = {topic: [everybody[broker.id - 1:] + everybody[:broker.id - 1] for broker in brokers]
               for topic, brokers in leaders.items()}
@@ -37,7 +42,7 @@ def lead(cluster: Deployment, leaders: dict[str, list[Broker]]) -> None:
     def elect() -> bool:
         cluster.check()
         with cluster.router() as router:
-            router.call(ANY, "ElectLeaders", 2, TimeoutMs=TIMEOUT_MS, TopicPartitions=[
+            router.call(admin(cluster), "ElectLeaders", 2, TimeoutMs=TIMEOUT_MS, TopicPartitions=[
                 {"Topic": topic, "Partitions": list(range(len(brokers)))} for topic, brokers in leaders.items()])
         return not misplaced()
 
@@ -50,7 +55,7 @@ def coordinate(cluster: Deployment, broker: Broker) -> None:
     lead(cluster, {topic: [broker] for topic in internal_topics(cluster)})
 
 
-def spread(cluster: Deployment, partitions: dict[str, int]) -> None:
+def spread(cluster: Cluster, partitions: dict[str, int]) -> None:
     """Has every broker lead its part of each topic."""
     brokers = cluster.brokers
     lead(cluster, {topic: [brokers[index % len(brokers)] for index in range(count)] for topic, count in partitions.items()})

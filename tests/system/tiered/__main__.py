@@ -17,6 +17,11 @@ A standalone broker on S3:
     claim        a claim does not hide that the broker began on an older backup
 Three brokers on S3, under a Kafka controller:
     cluster      kill -9, an empty disk and outages of the store, under load
+On etcd or ZooKeeper:
+    cluster-etcd the same; --full adds cluster-zookeeper
+    growth       `thalweg replicate` takes one broker's topics to three, and its disk is lost; a broker without a store joins
+    absence      a topic is deleted while its broker is down; one that etcd has lost keeps its objects
+    mixed        Kafka 3.2.0 delays the first upload, and is locked out after it
 With Kafka, on the plugin's file back end:
     replace      a tiered Kafka broker is replaced in place, and put back
     replace-transformed   the same with compressed and encrypted objects; --full adds replace-compressed and replace-encrypted
@@ -49,9 +54,9 @@ from system.tiered.stores import SeaweedFs, Unavailable
 # Each scenario is a function of this module.
 SCENARIOS = {name: module for module, names in {
     "recipes": "recipe variables", "standalone": "reads retention crash unused restore", "faults": "outage deletion mistakes",
-    "backups": "backup claim", "cluster": "cluster",
+    "backups": "backup claim", "cluster": "cluster cluster-etcd cluster-zookeeper", "membership": "growth absence mixed",
     "with_kafka": "replace replace-transformed replace-compressed replace-encrypted followers"}.items() for name in names.split()}
-ONLY_FULL = ("replace-compressed", "replace-encrypted")
+ONLY_FULL = ("cluster-zookeeper", "replace-compressed", "replace-encrypted")
 
 
 def arguments() -> argparse.Namespace:
@@ -73,7 +78,7 @@ def enter_clients_environment() -> None:
     (python,) = installed('"$python"')
     if Path(sys.prefix) == Path(python).parents[1]:
         return
-    for what in (["python"], ["kafka", KAFKA_VERSION]):
+    for what in (["python"], ["kafka", KAFKA_VERSION], ["kafka", "3.2.0"]):
         if subprocess.run([ROOT / "scripts/install-clients", *what], check=False).returncode:
             sys.exit(1)
     os.execv(python, [python, str(ROOT / "tests/run"), "tiered", *sys.argv[1:]])

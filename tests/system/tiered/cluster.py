@@ -1,25 +1,35 @@
-"""Three brokers under a Kafka controller, with a load that runs through kills, lost disks and outages of the store."""
+"""Three brokers under each control plane, with a load that runs through kills, lost disks and outages of the store."""
 
 import shutil
 
 from system.harness.expectation import await_true, expect
 from system.kraft import placement
-from system.kraft.deployment import KraftBroker
+from system.kraft.deployment import Cluster, Deployment, KraftBroker
 from system.tiered.faults import SHORT_DEADLINE
 from system.tiered.load import ROLLING, Load
 from system.tiered.partition import EARLIEST_LOCAL, Sequenced, create
 from system.tiered.proxy import DOWN, STALLED, Fault
 from system.tiered.stage import Stage, oldest_on_disk
+from system.tiered.stores import Store, list_settings
 
 TOPIC = "events"
 REPLICAS = [[1, 2, 3], [2, 3, 1], [3, 1, 2]]
 
 
+def deploy(stage: Stage, metadata: str, store: Store) -> Cluster:
+    if metadata == "kraft":
+        return stage.cluster(store, ["thalweg"] * 3, SHORT_DEADLINE)
+    deployment = stage.on_store(metadata, store, 3, SHORT_DEADLINE | list_settings(3, 3, 2))
+    deployment.join(*deployment.brokers)
+    return deployment
+
+
 class Campaign:
-    def __init__(self, stage: Stage) -> None:
+    def __init__(self, stage: Stage, metadata: str) -> None:
         self.bucket, self.say = stage.bucket(), stage.say
         self.bucket.proxy.delay_s = 0.03
-        self.cluster = stage.cluster(self.bucket, ["thalweg"] * 3, SHORT_DEADLINE)
+        self.cluster = deploy(stage, metadata, self.bucket)
+        self.bucket.server.await_warm()
         self.partitions = create(self.cluster.addresses, TOPIC, ROLLING | {"min.insync.replicas": 2}, REPLICAS)
         # Their only batches are soon in the store alone.
         self.early = [Sequenced(partition) for partition in self.partitions]
@@ -61,7 +71,8 @@ class Campaign:
         self.partitions[0].configure({"local.retention.bytes": -1})
         self.fail_over(victim)
         shutil.rmtree(victim.disks[0])
-        self.cluster.format(victim, victim.disks[0])
+        if isinstance(self.cluster, Deployment):
+            self.cluster.format(victim, victim.disks[0])
         local_starts = {partition: partition.offset(EARLIEST_LOCAL) for partition in self.partitions}
         self.rejoin(victim)
         placement.lead(self.cluster, {TOPIC: [victim] * len(self.partitions)})
@@ -76,8 +87,8 @@ class Campaign:
         self.say(f"{victim.name} got an empty disk and copied only the local part; it serves offset 0 and knows old producers")
 
 
-def cluster(stage: Stage) -> None:
-    campaign = Campaign(stage)
+def cluster(stage: Stage, metadata: str = "kraft") -> None:
+    campaign = Campaign(stage, metadata)
     brokers = campaign.cluster.brokers
     with campaign.load.running():
         campaign.load.await_uploads()
@@ -93,3 +104,11 @@ def cluster(stage: Stage) -> None:
     campaign.partitions[0].delete_topic()
     await_true("the topic's objects are deleted", lambda: not campaign.bucket.objects(TOPIC), campaign.bucket.names)
     campaign.cluster.stop_brokers()
+
+
+def cluster_etcd(stage: Stage) -> None:
+    cluster(stage, "etcd")
+
+
+def cluster_zookeeper(stage: Stage) -> None:
+    cluster(stage, "zookeeper")

@@ -11,6 +11,7 @@ from system.harness.expectation import DEADLINE_S, expect
 from system.harness.node import write_properties
 from system.kafka4.single_broker import Settings, Single
 from system.kraft.deployment import Deployment, Layout
+from system.tiered.deployment import StoreDeployment
 from system.tiered.partition import TIERED, Partition, create
 from system.tiered.stores import Bucket, Directory, SeaweedFs, Store, Unavailable, list_settings
 
@@ -106,4 +107,15 @@ class Stage(ExitStack):
         self.callback(cluster.check)
         cluster.began = self.began
         cluster.start()
+        return cluster
+
+    def on_store(self, metadata: str, store: Store, count: int, more: Settings | None = None) -> StoreDeployment:
+        """A running etcd or ZooKeeper, and brokers with ids from 1 that have not started."""
+        if self.kind == "kafka":
+            raise Unavailable("Kafka 4 runs only under KRaft controllers")
+        cluster = StoreDeployment(self.home, metadata, count, store.settings() | QUICK | (more or {}))
+        self.callback(cluster.discard)
+        self.callback(cluster.check)
+        cluster.began = self.began
+        cluster.store.serve()
         return cluster

@@ -61,8 +61,17 @@ class SeaweedFs(Node):
                    *(f"-{name}.port={number}" for name, number in ports.items()),
                    *(f"-{name}.port.grpc={number + 1}" for name, number in ports.items())]
         super().__init__("SeaweedFS", port, command, home / "weed.log")
+        self.warm_at = 0.0
         self.sockets = [Path(f"/tmp/seaweedfs-{name}-{ending}.sock") for name, number in ports.items()
                         for ending in (number, f"grpc-{number + 1}")]
+
+    def serve(self) -> None:
+        super().serve()
+        self.warm_at = time.monotonic() + 16
+
+    def await_warm(self) -> None:
+        """For 15 s after its start it holds most writes. An upload that timed out meanwhile would arrive after its deletion."""
+        time.sleep(max(self.warm_at - time.monotonic(), 0))
 
     def discard(self) -> None:
         """It leaves Unix sockets behind, and has no option for the place of most."""
