@@ -6,12 +6,15 @@ Runs the scenarios whose name contains NAME. Requires openssl. Environment: THAL
 """
 
 import argparse
+import http.client
 import json
 import shutil
 import sys
 import tempfile
+import threading
 import urllib.request
-from contextlib import suppress
+from contextlib import closing, suppress
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 from system.harness.broker import ROOT, HarnessError, free_port
@@ -31,8 +34,9 @@ class Observed(Standalone):
 
     def __init__(self, home: Path, etcd: Etcd, settings: dict[str, object], protocol: str = "PLAINTEXT") -> None:
         port, self.home, self.metrics = free_port(), home, f"127.0.0.1:{free_port()}"
-        super().__init__(home, port, {"broker.id": 1, "log.dirs": home / "data", "num.shards": 1, "metrics.listener": self.metrics,
-                                      "listeners": f"{protocol}://127.0.0.1:{port}", **settings})
+        listener = f"{protocol}://127.0.0.1:{port}"
+        super().__init__(home, port, {"broker.id": 1, "log.dirs": home / "data", "num.shards": 1,
+                                      "metrics.listener": self.metrics, "listeners": listener, **settings})
         self.environment = {name: value for name, value in shell_environment().items() if not name.startswith("ETCDCTL_")}
         self.environment["PATH"] = f"{etcd.programs}:{self.environment['PATH']}"
 
@@ -41,12 +45,15 @@ class Observed(Standalone):
 
     def doctor(self, label: str, words: str, *overrides: str) -> None:
         options = "".join(f" --override {one}" for one in overrides)
-        said = self.shell(f"thalweg doctor --config server.properties{options}", int(label == "FAULT"))
-        expect(f"the doctor says {label}: {words}", any(one.startswith(label) and words in one for one in said.splitlines()), said)
+        said = self.shell(f"thalweg doctor --config server.properties{options}", {"FAULT": 1, "unknown": 2}.get(label, 0))
+        is_said = any(line.startswith(label) and words in line for line in said.splitlines())
+        expect(f"the doctor says {label}: {words}", is_said, said)
+        expect("the doctor does not wait for the running broker's address", "has not confirmed" not in said, said)
         expect("the doctor shows no password", "-secret" not in said, said)
 
     def get(self, path: str) -> str:
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{self.metrics}{path}", timeout=30) as response:
+        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with direct.open(f"http://{self.metrics}{path}", timeout=30) as response:
             return str(response.read().decode())
 
     def await_metric(self, series: str, value: int) -> None:
@@ -89,7 +96,8 @@ def mistakes_are_named(broker: Observed, etcd: Etcd) -> None:
     for command, words in (
         ("kafka-storage.sh format -t a4Ge7KMDR5CQgJP3Lxs6Rw -c server.properties", "--etcd-config"),
         ("kafka-configs.sh --describe --user a --etcd-config client.properties", "no etcd.endpoints"),
-        ("sed s/broker-secret/x/ server.properties >wrong; kafka-configs.sh --describe --user a --etcd-config wrong", "etcd.password"),
+        ("sed s/broker-secret/x/ server.properties >wrong; kafka-configs.sh --describe --user a --etcd-config wrong",
+         "etcd.password"),
         (f"kafka-configs.sh --describe --user a --etcd-config server.properties --bootstrap-server {absent}", "can't be used"),
     ):
         said = broker.shell(command, 1)
@@ -101,10 +109,12 @@ def manual(home: Path, version: str) -> None:
     """TLS, a user that is limited to the prefix, SCRAM between brokers, and the recovery from a full database."""
     keys = Keys(home / "keys", stores=False)
     shutil.copy(keys.home / "ca.pem", home)
-    etcd = Etcd(home, version=version, keys=keys, flags=[f"--quota-backend-bytes={QUOTA}", "--client-cert-auth=false", "--trusted-ca-file="])
+    etcd = Etcd(home, version=version, keys=keys,
+                flags=[f"--quota-backend-bytes={QUOTA}", "--client-cert-auth=false", "--trusted-ca-file="])
     broker = Observed(home, etcd, {
         "security.inter.broker.protocol": "SASL_PLAINTEXT", "sasl.enabled.mechanisms": "SCRAM-SHA-512",
-        "sasl.mechanism.inter.broker.protocol": "SCRAM-SHA-512", "listener.name.sasl_plaintext.scram-sha-512.sasl.jaas.config": LOGIN,
+        "sasl.mechanism.inter.broker.protocol": "SCRAM-SHA-512",
+        "listener.name.sasl_plaintext.scram-sha-512.sasl.jaas.config": LOGIN,
     }, "SASL_PLAINTEXT")
     write_properties(home / "client.properties",
                      {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "SCRAM-SHA-512", "sasl.jaas.config": LOGIN})
@@ -130,7 +140,8 @@ def manual(home: Path, version: str) -> None:
             said = broker.shell("".join(exports + documented(PAGE, "## Quota and compaction")))
             broker.await_metric("compacted_revision", int(said.partition("compacted revision")[2].split()[0]))
             broker.await_metric(NOSPACE, 0)
-            broker.shell(f"kafka-topics.sh --bootstrap-server {broker.address} --command-config client.properties --create --topic t")
+            broker.shell(f"kafka-topics.sh --bootstrap-server {broker.address} --command-config client.properties "
+                         "--create --topic t")
             broker.await_state("healthy")
             broker.doctor("ok", "last compacted")
 
@@ -173,12 +184,46 @@ def refusals(home: Path, version: str) -> None:
         etcd.discard()
 
 
+def withheld(home: Path, version: str) -> None:
+    """A proxy denies the status, as etcd 3.6.9 does to all but root, and the pages that replace it."""
+    etcd = Etcd(home, version=version, flags=[f"--quota-backend-bytes={QUOTA}"])
+    denied = {"/metrics"}
+
+    class Proxy(BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+
+        def do_POST(self) -> None:
+            with closing(http.client.HTTPConnection(etcd.members[0].address, timeout=30)) as connection:
+                connection.request(self.command, self.path, self.rfile.read(int(self.headers["Content-Length"])))
+                response = connection.getresponse()
+                code, body = (403, b"permission denied") if self.path in denied else (response.status, response.read())
+            self.wfile.write(b"HTTP/1.1 %d -\r\nContent-Length: %d\r\n\r\n%s" % (code, len(body), body))
+
+        def do_GET(self) -> None:
+            self.do_POST()
+
+    with etcd.running(), ThreadingHTTPServer(("127.0.0.1", 0), Proxy) as proxy:
+        threading.Thread(target=proxy.serve_forever, daemon=True).start()
+        broker = Observed(home, etcd, {"etcd.endpoints": f"127.0.0.1:{proxy.server_port}"})
+        try:
+            broker.doctor(*(("advice", "reports no quota") if version == "3.4" else ("ok", "quota of 4.0 MiB")))
+            denied.add("/v3/maintenance/status")
+            broker.doctor("unknown", "its size")
+            denied.remove("/metrics")
+            broker.doctor("ok", "quota of 4.0 MiB")
+            fill(etcd, 2 * QUOTA)
+            # The /health of 3.4 gives no reason.
+            broker.doctor(*(("unknown", "its alarms") if version == "3.4" else ("FAULT", "NOSPACE")))
+        finally:
+            proxy.shutdown()
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--etcd", choices=VERSIONS, help="only this version")
     parser.add_argument("name", nargs="?", default="", metavar="NAME")
     options = parser.parse_args()
-    chosen = [(one, version) for one in (manual, refusals) for version in VERSIONS
+    chosen = [(one, version) for one in (manual, refusals, withheld) for version in VERSIONS
               if options.name in one.__name__ and options.etcd in (None, version)]
     if not chosen:
         parser.error(f"no scenario is called {options.name}")

@@ -242,10 +242,11 @@ async fn find_conflict(
         let Some((data, stat)) = zk.with_retries(|zk| zk.get(&path, false)).await? else { continue };
         let endpoints =
             node::read::<BrokerNode>(&path, &data).map(|node| node.endpoints()).unwrap_or_default();
+        // A dry run beside the running broker has no id, and knows that broker's registration by its session.
+        if id.is_none_or(|id| id == other) && is_own(stat.owner) {
+            continue;
+        }
         if Some(other) == id {
-            if is_own(stat.owner) {
-                continue;
-            }
             let at: Vec<_> = endpoints.iter().map(|at| format!("{}:{}", at.host, at.port)).collect();
             return Ok(Some(ClusterError::IdTaken { id: other, at: at.join(",") }));
         }
