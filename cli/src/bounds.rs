@@ -15,8 +15,11 @@ pub const RESOLVE_INTERVAL: Duration = Duration::from_millis(100);
 /// The time limit of `kafka-configs.sh` without a broker. It equals the connection timeout of Kafka's tool.
 pub const ZOOKEEPER_MS_MAX: u64 = 30_000;
 
-/// How long `migrate-to-kraft` may take to read all of ZooKeeper.
+/// How long a migration may take to read or write all of ZooKeeper or etcd.
 pub const EXPORT_MS_MAX: u64 = 600_000;
+
+/// The generated broker ids that a migration reserves. Each takes a write.
+pub const GENERATED_BROKER_IDS_MAX: i32 = 10_000;
 
 /// The size at which a batch of bootstrap records is closed. Kafka reads batches of up to 8 MiB.
 pub const BOOTSTRAP_BATCH_BYTES: usize = 512 << 10;

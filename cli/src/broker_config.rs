@@ -43,7 +43,12 @@ pub(crate) fn load(options: &Parsed) -> Result<Configuration, Failure> {
 
 /// Names the variables that `--from-env` would read, before a tool acts on `--config` without them.
 pub(crate) fn report_ignored_variables(options: &Parsed) {
-    let Some(file) = options.values("config").first().filter(|_| !options.has("from-env")) else { return };
+    report_variables_beside(options, "config");
+}
+
+/// Like [`report_ignored_variables`], for the file of another option.
+pub(crate) fn report_variables_beside(options: &Parsed, option: &'static str) {
+    let Some(file) = options.values(option).first().filter(|_| !options.has("from-env")) else { return };
     // Whoever reads the file reports its faults.
     let properties = Properties::load(file.as_ref()).unwrap_or_default();
     let variables = Environment::new(std::env::vars_os()).unread(&properties).join(", ");

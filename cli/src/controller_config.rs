@@ -40,6 +40,11 @@ impl ControllerConfig {
         Ok(ControllerConfig { id, directory: directory.trim().into(), properties })
     }
 
+    /// Whether the node is a broker too.
+    pub fn is_combined(&self) -> bool {
+        self.get("process.roles") != Some("controller")
+    }
+
     /// The value of a setting, unless it is empty.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.properties.get(key).map(|value| value.trim()).filter(|value| !value.is_empty())

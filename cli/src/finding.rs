@@ -1,4 +1,4 @@
-//! The results of checks, as `thalweg doctor` and `thalweg migrate-to-kraft` print them.
+//! The results of checks, as `thalweg doctor` and `thalweg migrate` print them.
 
 use std::io::Write;
 

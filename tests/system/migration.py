@@ -1,4 +1,4 @@
-"""Moves a secured ZooKeeper cluster of three Thalweg brokers to KRaft with the commands of docs/migrate.md.
+"""Moves a secured ZooKeeper cluster of three Thalweg brokers to KRaft with `thalweg migrate-to-kraft`.
 
     migration [--kind thalweg|kafka] [--controller VERSION] [--keep]
 
@@ -264,7 +264,11 @@ def copy_again(cluster: Cluster, steps: list[str]) -> None:
 
 
 def migrate(cluster: Cluster) -> None:
-    *steps, enable_elr = documented(ROOT / "docs/migrate.md", "## Move a ZooKeeper cluster to KRaft")
+    enable_elr = documented(ROOT / "docs/migrate.md", "## Move to KRaft")[-1]
+    tool = "thalweg migrate-to-kraft --config server.properties"
+    check = f"{tool} --controller-config controller.properties"
+    steps = [check, "kafka-controller-start.sh -format controller.properties\n", f"{check} --execute\n",
+             f"{tool} --verify --bootstrap-controller $CONTROLLERS"]
     cluster.zookeeper.serve()
     cluster.start_brokers(cluster.old_settings)
     cluster.tools(SETUP + (GROUP_SETUP if cluster.has_new_groups else ""))

@@ -29,6 +29,7 @@ mod lifecycle;
 mod loader;
 mod member;
 mod observer;
+pub mod offline;
 mod plane;
 mod producer_id;
 mod publisher;

@@ -13,6 +13,9 @@ pub(crate) const METADATA_BATCH_BYTES_MAX: u32 = 16 << 20;
 /// [`METADATA_BATCH_BYTES_MAX`].
 pub(crate) const METADATA_SNAPSHOT_BATCH_BYTES: usize = 1 << 20;
 
+/// The records in one batch of an imported metadata log. With strings of 32 KiB, they stay below [`METADATA_BATCH_BYTES_MAX`].
+pub(crate) const IMPORTED_BATCH_RECORDS: usize = 128;
+
 /// The size of one read of the metadata log at startup, in bytes.
 pub(crate) const METADATA_READ_BYTES: usize = 4 << 20;
 

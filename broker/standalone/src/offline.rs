@@ -1,19 +1,21 @@
-//! The metadata log of a stopped broker or a backup, for `thalweg restore`. No I/O: the tool reads and appends the batches.
+//! The metadata log of a stopped broker or a backup, for `thalweg restore` and `thalweg migrate`. No I/O: the tools read and
+//! append the batches.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use thalweg_config::{Key, describe_topic, topic_key};
-use thalweg_engine_core::format::metadata_record::RemoveTopicRecord;
+use thalweg_engine_core::format::metadata_record::{MetadataRecord, RemoveTopicRecord};
 use thalweg_lifecycle::backup::{RETENTION_KEYS, TopicDefaults};
 use thalweg_metadata::creation::{CreationFault, TopicSpec};
 use thalweg_metadata::{BrokerInfo, MetadataImage, creation, pending_deletion};
-use thalweg_protocol::batch::BatchView;
+use thalweg_protocol::batch::{BatchView, stamp};
 use uuid::Uuid;
 
 use crate::adoption::adopt;
 use crate::batch::{self, Reader};
+use crate::bounds::IMPORTED_BATCH_RECORDS;
 
 /// Replays a metadata log.
 pub struct MetadataReader(Reader);
@@ -42,6 +44,21 @@ impl MetadataReader {
     pub fn finish(self) -> MetadataImage {
         self.0.finish().builder.finish().0
     }
+}
+
+/// The first segment of a new metadata log with these records.
+///
+/// # Errors
+/// If a record cannot be encoded.
+pub fn first_segment(records: &[MetadataRecord], leader_epoch: i32, now_ms: i64) -> Result<Vec<u8>, String> {
+    let mut segment = Vec::new();
+    for (offset, records) in (0..).step_by(IMPORTED_BATCH_RECORDS).zip(records.chunks(IMPORTED_BATCH_RECORDS))
+    {
+        let start = segment.len();
+        segment.extend(batch::encode(records, now_ms).map_err(|error| error.to_string())?);
+        stamp(&mut segment[start..], offset, leader_epoch);
+    }
+    Ok(segment)
 }
 
 /// The settings that a broker gives to topics that have none of their own.

@@ -16,6 +16,7 @@ use thalweg_tiered::service::SharedTier;
 use crate::configuration::Configuration;
 use crate::error::StartupError;
 use crate::listeners::{LoadError, Setup, name_listeners};
+use crate::migration;
 
 /// The start that is to be checked.
 #[derive(Clone, Copy)]
@@ -58,7 +59,11 @@ pub fn check(
     }
     name_listeners(&mut config.listeners);
     let driver = select_driver(&config)?;
+    migration::check_finished(start.dirs)?;
     let control_plane = select(start.control_planes, &config, &identity, start.stop)?;
+    if !control_plane.replicates() {
+        migration::check_standalone(start.dirs)?;
+    }
     start.dirs.iter().try_for_each(|dir| check_startable(dir, control_plane.replicates()))?;
     let tiered = match config.tiered.config().map(SharedTier::open).transpose() {
         Err(reason) if control_plane.starts_without_object_store() => {

@@ -37,6 +37,13 @@ pub enum StartupError {
     ControlPlane(#[from] FatalError),
     #[error(transparent)]
     Backup(#[from] BackupError),
+    #[error("`thalweg migrate --execute` was interrupted, and has left {}. Run it again with the same files", _0.display())]
+    MigrationUnfinished(PathBuf),
+    #[error(
+        "log.dirs have no metadata log, and {} says where `thalweg migrate` has moved the metadata. Start with the file that it \
+         got as --to. To serve the records standalone instead, without topic settings and ACLs, remove that mark", _0.display()
+    )]
+    Migrated(PathBuf),
     #[error("cannot set up tiered storage: {0}")]
     TieredStorage(String),
     #[error(transparent)]
@@ -52,6 +59,8 @@ impl StartupError {
             Self::ControlPlane(error) => error.event(),
             Self::Backup(BackupError::Incomplete(_)) => Some("log_dir_incomplete"),
             Self::Backup(BackupError::Member(_)) => Some("member_backup_refused"),
+            Self::MigrationUnfinished(_) => Some("migration_unfinished"),
+            Self::Migrated(_) => Some("metadata_migrated"),
             _ => None,
         }
     }

@@ -19,6 +19,7 @@ mod host_name;
 mod listeners;
 mod log_dirs;
 mod memory;
+pub mod migration;
 
 pub use check::{Checked, Start, check, context};
 pub use configuration::{Configuration, Sources};

@@ -18,6 +18,9 @@ pub(crate) const CONTROLLER_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// longer one closes its connection.
 pub(crate) const ZOOKEEPER_REQUEST_BYTES_MAX: usize = 0xf_ffff;
 
+/// The reads that an export or an import has in flight.
+pub(crate) const TOOL_READS_AT_ONCE: usize = 256;
+
 /// The largest ZooKeeper response, in bytes: enough for the names of a million topics.
 pub(crate) const ZOOKEEPER_REPLY_BYTES_MAX: usize = 64 << 20;
 

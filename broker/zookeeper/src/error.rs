@@ -46,6 +46,15 @@ pub enum ClusterError {
          advertised.listeners"
     )]
     AddressTaken { address: String, by: i32 },
+    #[error(
+        "`thalweg migrate --execute` has not finished writing to the metadata store. Run it again with the same files"
+    )]
+    Staged,
+    #[error(
+        "the metadata store is retired: `thalweg migrate` has moved the cluster to {}. Use the settings of the file that it got \
+         as --to", to.escape_debug()
+    )]
+    Retired { to: String },
     #[error("the metadata node {path} is not in Kafka's format: {what}")]
     Malformed { path: String, what: String },
     #[error(
@@ -80,6 +89,8 @@ impl ClusterError {
         match self {
             Self::OtherCluster { .. } | Self::UnwantedCluster { .. } => Some("cluster_id_mismatch"),
             Self::NoCluster { .. } => Some("cluster_id_missing"),
+            Self::Staged => Some("migration_unfinished"),
+            Self::Retired { .. } => Some("metadata_migrated"),
             _ => None,
         }
     }

@@ -1,4 +1,4 @@
-//! Reads all of a cluster's metadata, for its migration to KRaft.
+//! Reads all of a cluster's metadata, for a migration.
 //!
 //! Invariants: nothing is written. A node that cannot be parsed is an error, and is never skipped. The result
 //! is consistent only while no broker runs.
@@ -9,15 +9,18 @@ use thalweg_engine_core::format::metadata_record::DelegationTokenRecord;
 use thalweg_metadata::acl::Binding;
 use thalweg_metadata::quota::Entity;
 use thalweg_node_store::{Session, StoreError};
+use thalweg_runtime::join_in_batches;
 use uuid::Uuid;
 
+use crate::bounds::TOOL_READS_AT_ONCE;
 use crate::cluster::{self, ConfigSession, ConfigSessionError, GROUPS, Settings, TokenNode};
+use crate::custody::Custody;
 use crate::error::ClusterError;
-use crate::node::{self, ClusterIdNode, ProducerIdsNode, StateNode, TopicNode, path};
-use crate::plane::{quota_entity, token_record};
+use crate::node::{self, ProducerIdsNode, StateNode, TopicNode, path};
+use crate::plane::{needs_repair, quota_entity, token_record};
 use crate::sanitizer::plain;
 
-/// The cluster's metadata, as read from ZooKeeper.
+/// A cluster's metadata, in the form that `thalweg migrate` reads from and writes to every place.
 #[derive(Default)]
 pub struct Export {
     pub cluster_id: String,
@@ -25,7 +28,7 @@ pub struct Export {
     pub topics: Vec<ExportedTopic>,
     /// Topics whose deletion has not finished. They are not in `topics`.
     pub deleted_topics: Vec<String>,
-    /// Dynamic broker settings by broker id; the empty name has the cluster's defaults. Passwords are encoded.
+    /// Dynamic broker settings by broker id; the empty name has the cluster's defaults. Passwords may be encoded.
     pub brokers: BTreeMap<String, Settings>,
     pub groups: BTreeMap<String, Settings>,
     /// Client quotas. A user's entry also holds its SCRAM credentials.
@@ -34,6 +37,8 @@ pub struct Export {
     pub tokens: Vec<DelegationTokenRecord>,
     /// The first producer id that no broker has been given.
     pub next_producer_id: i64,
+    /// How many broker ids have been generated.
+    pub broker_sequence: i32,
     /// Whether there have been groups with the consumer protocol, or share groups.
     pub has_group_records: bool,
 }
@@ -61,39 +66,52 @@ fn malformed(path: &str, what: &str) -> ClusterError {
 }
 
 impl ConfigSession {
-    /// Reads all the metadata that a KRaft controller needs. None if ZooKeeper holds no cluster.
+    /// Reads all the metadata of the cluster. None if the store holds no cluster.
     ///
     /// # Errors
-    /// If ZooKeeper refuses a request, or a node is not in Kafka's format.
+    /// If the store refuses a request or is not in use, or a node is not in Kafka's format.
     pub async fn export(&self) -> Result<Option<Export>, ConfigSessionError> {
+        let Some(id) = data(self.client(), path::CLUSTER_ID).await? else { return Ok(None) };
+        let cluster_id = Custody::decode(&id)?.usable_id()?;
+        if needs_repair(self.client()).await? {
+            let fix = "Start all brokers, which repair it from their logs, and stop them again";
+            return Err(ConfigSessionError::Other(format!("it was restored from a snapshot. {fix}")));
+        }
+        Ok(Some(Export { cluster_id, ..self.contents().await? }))
+    }
+
+    /// Like [`export`](Self::export), whatever `/cluster/id` says, and without the cluster id.
+    pub async fn contents(&self) -> Result<Export, ConfigSessionError> {
         let zk = self.client();
-        let Some(id) = data(zk, path::CLUSTER_ID).await? else { return Ok(None) };
-        let cluster_id = node::read::<ClusterIdNode>(path::CLUSTER_ID, &id)?.id;
-        let mut export =
-            Export { cluster_id, running_brokers: self.running_brokers().await?, ..Export::default() };
+        let mut export = Export { running_brokers: self.running_brokers().await?, ..Export::default() };
         self.read_topics(&mut export).await?;
         self.read_settings(&mut export).await?;
         export.acls = cluster::all_acls(zk).await?;
         export.tokens = tokens(zk).await?;
         export.next_producer_id = next_producer_id(zk).await?;
         export.has_group_records = data(zk, path::GROUP_RECORDS).await?.is_some();
+        let sequence = zk.with_retries(|zk| zk.exists(path::BROKER_SEQUENCE, false)).await?;
+        export.broker_sequence = sequence.map_or(0, |stat| stat.version);
         // Check for brokers again: one that has started during the export may have changed the metadata.
         export.running_brokers.extend(self.running_brokers().await?);
         export.running_brokers.sort_unstable();
         export.running_brokers.dedup();
-        Ok(Some(export))
+        Ok(export)
     }
 
     async fn read_topics(&self, export: &mut Export) -> Result<(), ConfigSessionError> {
         let zk = self.client();
         let deleted = children(zk, path::DELETE_TOPICS).await?;
-        for name in children(zk, path::TOPICS).await? {
-            if deleted.contains(&name) {
-                export.deleted_topics.push(name);
-            } else if let Some(data) = data(zk, &path::topic(&name)).await? {
-                let settings = self.settings(&format!("topics/{name}")).await?;
-                export.topics.push(topic(zk, name, &data, settings).await?);
-            }
+        let names: Vec<String>;
+        (export.deleted_topics, names) =
+            children(zk, path::TOPICS).await?.into_iter().partition(|name| deleted.contains(name));
+        let read = async |name: String| -> Result<_, ConfigSessionError> {
+            let Some(data) = data(zk, &path::topic(&name)).await? else { return Ok(None) };
+            let settings = self.settings(&format!("topics/{name}")).await?;
+            Ok(Some(topic(zk, name, &data, settings).await?))
+        };
+        for topic in join_in_batches(names.into_iter().map(&read), TOOL_READS_AT_ONCE).await {
+            export.topics.extend(topic?);
         }
         Ok(())
     }
@@ -129,7 +147,7 @@ async fn data(zk: &Session, path: &str) -> Result<Option<Vec<u8>>, StoreError> {
     Ok(zk.with_retries(|zk| zk.get(path, false)).await?.map(|(data, _)| data))
 }
 
-async fn children(zk: &Session, path: &str) -> Result<Vec<String>, StoreError> {
+pub(crate) async fn children(zk: &Session, path: &str) -> Result<Vec<String>, StoreError> {
     let mut names = match zk.with_retries(|zk| zk.children(path, false)).await {
         Err(StoreError::NoNode) => Vec::new(),
         names => names?,

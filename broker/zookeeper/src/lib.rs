@@ -22,9 +22,11 @@ mod client;
 mod cluster;
 mod config_check;
 mod controller;
+mod custody;
 mod error;
 mod export;
 mod factory;
+mod import;
 mod node;
 mod plane;
 mod sanitizer;
@@ -41,6 +43,8 @@ pub mod tools {
     pub use crate::cluster::{ConfigSession, ConfigSessionError, Settings};
     pub use crate::config_check::store_address;
     pub use crate::controller::placement::{BrokerRack, Origin, place};
+    pub use crate::custody::{Custody, Transfer};
     pub use crate::export::{Export, ExportedPartition, ExportedTopic};
+    pub use crate::import::Import;
     pub use crate::sanitizer::{plain, sanitized};
 }

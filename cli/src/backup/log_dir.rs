@@ -119,6 +119,15 @@ impl LogDirs {
         Ok(LogDirs { dirs, identity, is_running, offline, _locks: locks.into_iter().flatten().collect() })
     }
 
+    /// Exchanges the shared locks for the broker's, which keep other tools out too.
+    pub fn exclusive(mut self) -> Result<LogDirs> {
+        self._locks.clear();
+        for dir in &self.dirs {
+            self._locks.push(Lock::exclusive(dir, Access::at(dir)?.for_files())?);
+        }
+        Ok(self)
+    }
+
     /// The directory of a backup, without a lock.
     pub fn of_backup(dir: &Path) -> Result<LogDirs> {
         let path = dir.join(meta_properties::FILE_NAME);

@@ -24,6 +24,7 @@ mod contents;
 mod copier;
 mod destination;
 mod files;
+pub(crate) mod handover;
 mod last_batch;
 mod library;
 mod lineage;

@@ -16,6 +16,7 @@ use thalweg_engine_core::log::{FileKind, Transactions};
 use thalweg_lifecycle::backup::{MEMBER_MARK_NAME, PartitionCut};
 use thalweg_metadata::METADATA_TOPIC;
 use thalweg_protocol::batch::HEADER_BYTES;
+use thalweg_startup::migration;
 
 use super::files::{self, failed};
 use super::library;
@@ -100,6 +101,7 @@ fn is_member(dirs: &LogDirs) -> Result<bool> {
         Ok(false)
     } else if log_dir::is_member(&dirs.dirs)
         || first.join(MEMBER_MARK_NAME).exists()
+        || !migration::marks(&dirs.dirs, migration::FINISHED).is_empty()
         || log_dir::is_kafkas(first)?
     {
         Ok(true)

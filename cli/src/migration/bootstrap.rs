@@ -108,10 +108,13 @@ impl Bootstrap {
         self.records.iter().rev().find_map(|(record, _)| level_in(record, name)).unwrap_or(0)
     }
 
-    /// Replaces the file atomically and durably. It keeps its owner and permissions.
+    /// Replaces the file atomically and durably, and reads it back. It keeps its owner and permissions.
     pub(super) fn write(&self, migrated: &[Record]) -> Result<(), String> {
         let bytes = self.encode(migrated)?;
+        let is_stored =
+            |read: Vec<u8>| (read == bytes).then_some(()).ok_or(io::ErrorKind::InvalidData.into());
         replace(&self.path, &bytes)
+            .and_then(|()| is_stored(fs::read(&self.path)?))
             .map_err(|error| format!("Failed to write {}: {error}", self.path.display()))
     }
 

@@ -1,4 +1,4 @@
-//! Converts ZooKeeper's metadata to KRaft records. Does no I/O, and is deterministic except for the random ids of ACLs.
+//! Converts an export to KRaft records. Does no I/O, and is deterministic except for the random ids of ACLs.
 
 use std::collections::BTreeMap;
 
@@ -39,8 +39,6 @@ const TIMESTAMP_LIMITS: [&str; 2] = ["message.timestamp.before.max.ms", "message
 pub(super) struct Conversion {
     pub records: Vec<Record>,
     pub findings: Vec<Finding>,
-    /// Whether the metadata is a standalone broker's.
-    pub is_standalone: bool,
     /// For each dropped key, the topics that had it.
     dropped: BTreeMap<String, Vec<String>>,
 }
@@ -62,13 +60,8 @@ impl Conversion {
                 .records
                 .push(ProducerIdsRecord { broker_id: NO_BROKER, broker_epoch: -1, next_producer_id }.into());
         }
-        conversion.report_omissions(export);
+        conversion.report_omissions();
         conversion
-    }
-
-    /// Where the metadata comes from, for messages.
-    pub(super) fn source(&self) -> &'static str {
-        if self.is_standalone { "Thalweg" } else { "ZooKeeper" }
     }
 
     /// How many records there are of each kind.
@@ -79,17 +72,11 @@ impl Conversion {
         java::join(kinds.map(|kind| format!("{kind}: {}", count(kind))), ", ")
     }
 
-    fn report_omissions(&mut self, export: &Export) {
+    fn report_omissions(&mut self) {
         for (key, topics) in &self.dropped {
             let topics = listed(topics);
             self.findings.push(Finding::Advice(format!(
                 "{key} is not copied, because Kafka 4 has no such topic setting: {topics}"
-            )));
-        }
-        if !export.deleted_topics.is_empty() {
-            self.findings.push(Finding::Advice(format!(
-                "topics that are being deleted are not copied, and brokers rename their remaining directories to *-stray: {}",
-                listed(&export.deleted_topics)
             )));
         }
     }
@@ -100,9 +87,6 @@ impl Conversion {
 
     fn topic(&mut self, topic: &ExportedTopic) {
         let name = &topic.name;
-        if topic.is_reassigning {
-            self.fault(format!("topic {name} is being reassigned. Let that finish, or cancel it with kafka-reassign-partitions.sh"));
-        }
         self.records.push(TopicRecord { name: str_bytes(name), topic_id: topic.id }.into());
         for (partition_id, partition) in (0..).zip(&topic.partitions) {
             if partition.isr.is_empty() || partition.isr.iter().any(|id| !partition.replicas.contains(id)) {
@@ -133,12 +117,6 @@ impl Conversion {
         }
         match key {
             "durability" => self.setting(BROKER, "", &durability_key::of(topic.id), value),
-            // This setting has no effect in ZooKeeper mode, so a topic may have it unnoticed. Under KRaft it would take effect.
-            "remote.storage.enable" if value.trim().eq_ignore_ascii_case("true") => self.fault(format!(
-                "topic {} has {key}=true, which has no effect with ZooKeeper, but needs a store under KRaft. Delete that setting \
-                 with kafka-configs.sh, and set it again after the migration",
-                topic.name
-            )),
             TIMESTAMP_DIFFERENCE => {
                 for limit in TIMESTAMP_LIMITS.into_iter().filter(|limit| !topic.settings.contains_key(*limit))
                 {

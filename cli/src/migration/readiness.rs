@@ -4,15 +4,18 @@
 use std::collections::BTreeSet;
 
 use thalweg_config::{BrokerConfig, broker_key};
-use thalweg_metadata::{acl, feature};
+use thalweg_metadata::{TRANSACTIONS_TOPIC, acl, feature};
 use thalweg_zookeeper::tools::Export;
 
 use super::bootstrap::Bootstrap;
+use super::continuity::is_tiered;
 use crate::controller_config::ControllerConfig;
 use crate::finding::{Finding, listed};
 use crate::metadata_version::shown;
 
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
+const TIERED: &str = "remote.log.storage.system.enable";
 
 const ANONYMOUS: &str = "User:ANONYMOUS";
 
@@ -31,12 +34,11 @@ const CONTROLLERS_SETTINGS: [&str; 8] = [
     "delegation.token.expiry.time.ms",
 ];
 
-/// The message about brokers that are still registered in ZooKeeper, if there are any.
+/// The message about brokers that are still registered in the store, if there are any.
 pub(super) fn running_brokers(export: &Export) -> Option<String> {
     let running = &export.running_brokers;
-    (!running.is_empty()).then(|| {
-        format!("brokers are running with ZooKeeper: {}. Stop all of them before --execute", listed(running))
-    })
+    (!running.is_empty())
+        .then(|| format!("brokers are running: {}. Stop all of them before --execute", listed(running)))
 }
 
 pub(super) fn of_settings(
@@ -103,9 +105,10 @@ fn faults(export: &Export, broker: &BrokerConfig, controller: &ControllerConfig)
         .get("allow.everyone.if.no.acl.found")
         .is_some_and(|value| value.eq_ignore_ascii_case("true"));
     let faults = [
-        (controller.get("process.roles") != Some("controller"))
-            .then(|| "the controller is also a broker. Set process.roles=controller".to_owned()),
-        is_taken.then(|| format!("the controller's node.id {id} is a broker's id. Choose another")),
+        (broker.tiered.config().is_some() && !controller.get(TIERED).is_some_and(|value| value.eq_ignore_ascii_case("true")))
+            .then(|| format!("the broker has tiered storage. Set {TIERED}=true on the controller too"))
+            .filter(|_| export.topics.iter().any(is_tiered)),
+        (is_taken && !controller.is_combined()).then(|| format!("the controller's node.id {id} is a broker's id. Choose another")),
         // The controller authorizes what brokers forward, such as DeleteTopics.
         (broker.authorizer.is_some() && controller.get("authorizer.class.name").is_none()).then(|| {
             format!("the broker has an authorizer, but the controller would allow every admin request. Set authorizer.class.name={AUTHORIZER} there")
@@ -148,5 +151,12 @@ pub(super) fn of_features(export: &Export, bootstrap: &Bootstrap) -> Vec<Finding
             "the controller is formatted for this cluster, with metadata.version {version}, and has not run yet"
         ))
     };
-    vec![finding]
+    let has_transactions = export.topics.iter().any(|topic| topic.name == TRANSACTIONS_TOPIC);
+    let downgrade = (has_transactions && bootstrap.level(feature::TRANSACTION) < 2).then(|| {
+        Finding::Advice(
+            "the controller has a transaction.version below 2, so restart transactional producers of Kafka 4"
+                .to_owned(),
+        )
+    });
+    [finding].into_iter().chain(downgrade).collect()
 }

@@ -1,14 +1,23 @@
-//! Converts a standalone broker's metadata to the form that a ZooKeeper cluster's export has. Does no I/O.
+//! The reader and the writer of a standalone broker's metadata log. Does no I/O.
 //!
 //! Invariant: with the exported settings, Kafka's retention and compaction remove no record that this broker keeps.
 
 use std::collections::BTreeMap;
 
-use thalweg_config::{BrokerConfig, TopicConfig, topic_key};
+use thalweg_config::{BrokerConfig, TopicConfig};
+use thalweg_engine_core::format::metadata_record::{
+    ConfigRecord, MetadataRecord, ProducerIdsRecord, TopicRecord,
+};
 use thalweg_engine_core::log::LogOptions;
-use thalweg_metadata::quota::{Entity, Name, text_of};
-use thalweg_metadata::{MetadataImage, Topic, internal_topic, resolve_topic_config};
+use thalweg_metadata::quota::{Entity, Name, is_quota, text_of};
+use thalweg_metadata::{
+    GROUP_RESOURCE, MetadataImage, Topic, acl, creation, internal_topic, quota_record, resolve_topic_config,
+    user_record,
+};
+use thalweg_protocol::batch::BatchHeaderWalker;
+use thalweg_standalone::offline::{MetadataReader, first_segment};
 use thalweg_zookeeper::tools::{Export, ExportedPartition, ExportedTopic, Settings};
+use uuid::Uuid;
 
 use crate::backup::standalone::StoredBroker;
 use crate::finding::Finding::{self, Advice};
@@ -18,63 +27,45 @@ const POLICY: &str = "cleanup.policy";
 const RETENTION_MS: &str = "retention.ms";
 const UNLIMITED: &str = "-1";
 
-/// The topic keys with which a greater or negative value keeps more records. Kafka's `retention.bytes` is unlimited by default.
-const DURATIONS: [&str; 3] = [RETENTION_MS, "delete.retention.ms", "min.compaction.lag.ms"];
-
-/// The export, and what the operator should know about it. `file` is the configuration with which the broker has run.
+/// The metadata as the broker applies it, and what the operator should know. `file` is the configuration with which it has run.
 pub(super) fn export(stored: &StoredBroker, file: &BrokerConfig) -> (Export, Vec<Finding>) {
-    let (image, id) = (&stored.image, stored.image.broker.id);
-    let mut findings = Vec::new();
+    let (image, mut findings, mut unusable) = (&stored.image, Vec::new(), Vec::new());
     let config = file.with_stored_dynamic(image.config.stored(), |name, _| {
         findings.push(Advice(format!("the dynamic broker setting {name} is invalid, and is not copied")));
     });
-    let mut defaults = config.dynamic.cluster.clone();
-    for (key, value) in retaining_defaults(&file.topic_defaults) {
-        if !defaults.contains_key(key) {
-            findings.push(Advice(format!(
-                "{key}={value} becomes a cluster-wide default, which overrides Kafka's file"
-            )));
-            defaults.insert(key.to_owned(), value);
-        }
-    }
-    let (mut topics, mut unusable) = (Vec::new(), Vec::new());
-    for topic in image.topics() {
+    let dynamic = config.dynamic.clone();
+    let mut export = Export {
+        cluster_id: stored.cluster_id.clone(),
+        brokers: [(String::new(), dynamic.cluster), (image.broker.id.to_string(), dynamic.broker)].into(),
+        has_group_records: stored.has_group_records,
+        ..as_stored(image, stored.leader_epoch)
+    };
+    for (topic, exported) in image.topics().zip(&mut export.topics) {
         let resolved = resolve_topic_config(&config, &topic.name, topic.config.stored());
         unusable.extend(resolved.unusable.keys().map(|key| format!("{key} of {}", topic.name)));
-        let settings = topic_settings(&config, &topic.name, &resolved);
-        topics.push(ExportedTopic { settings, ..without_settings(topic, stored) });
+        exported.settings = topic_settings(&config, &topic.name, &resolved);
     }
     if !unusable.is_empty() {
         findings.push(Advice(format!("invalid topic settings are not copied: {}", listed(&unusable))));
     }
+    (export, findings)
+}
+
+/// The metadata of a single broker, with leader epochs of at least `leader_epoch`.
+fn as_stored(image: &MetadataImage, leader_epoch: i32) -> Export {
     let groups =
         image.configured_groups().map(|group| (group.to_owned(), image.stored_group_settings(group)));
-    let export = Export {
-        cluster_id: stored.cluster_id.clone(),
-        topics,
-        brokers: [(String::new(), defaults), (id.to_string(), config.dynamic.broker.clone())].into(),
+    let scope = |id: String| (id.clone(), image.stored_settings(&id));
+    Export {
+        topics: image.topics().map(|it| topic(it, image.broker.id, leader_epoch)).collect(),
+        brokers: [String::new(), image.broker.id.to_string()].map(scope).into(),
         groups: groups.collect(),
         clients: clients(image),
         acls: image.acls().iter().map(|(_, binding)| binding.clone()).collect(),
         tokens: image.tokens().iter().map(|token| token.record.clone()).collect(),
         next_producer_id: image.next_producer_id,
-        has_group_records: stored.has_group_records,
         ..Export::default()
-    };
-    (export, findings)
-}
-
-/// The defaults of the file that keep more than Kafka's own, by broker key. The others are left to Kafka's file, which they
-/// would override.
-fn retaining_defaults(file: &TopicConfig) -> Vec<(&'static str, String)> {
-    let retaining = |name: &str| {
-        let key = topic_key(name)?;
-        let (value, default) = (file.value(key)?, key.default?);
-        let duration = |text: &str| text.parse::<u64>().unwrap_or(u64::MAX);
-        let keeps_more = if name == POLICY { value != default } else { duration(&value) > duration(default) };
-        keeps_more.then_some((key.synonym?, value))
-    };
-    DURATIONS.into_iter().chain([POLICY]).filter_map(retaining).collect()
+    }
 }
 
 /// The topic's overrides. Where the broker deletes less than they say, as for its internal topics or beside an invalid
@@ -95,16 +86,20 @@ fn topic_settings(config: &BrokerConfig, name: &str, topic: &TopicConfig) -> Set
     settings
 }
 
-fn without_settings(topic: &Topic, stored: &StoredBroker) -> ExportedTopic {
-    let id = stored.image.broker.id;
-    let partition = |index| ExportedPartition {
-        replicas: vec![id],
-        isr: vec![id],
-        leader_epoch: stored.leader_epochs.get(&(topic.name.clone(), index)).copied().unwrap_or(0),
+fn topic(topic: &Topic, broker: i32, leader_epoch: i32) -> ExportedTopic {
+    let partitions = topic.partitions.iter().map(|partition| ExportedPartition {
+        replicas: vec![broker],
+        isr: vec![broker],
+        leader_epoch: partition.leader_epoch.max(leader_epoch),
         partition_epoch: 0,
-    };
-    let partitions = topic.partition_ids().map(|id| partition(id.index)).collect();
-    ExportedTopic { name: topic.name.clone(), id: topic.id, partitions, ..ExportedTopic::default() }
+    });
+    ExportedTopic {
+        name: topic.name.clone(),
+        id: topic.id,
+        partitions: partitions.collect(),
+        settings: topic.config.stored().map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
+        is_reassigning: false,
+    }
 }
 
 /// The quotas and SCRAM credentials.
@@ -120,56 +115,65 @@ fn clients(image: &MetadataImage) -> Vec<(Entity, Settings)> {
     clients.into_iter().collect()
 }
 
-/// The topic keys whose lower bound Kafka 4 has raised. Its brokers cannot open a log with a smaller value.
-const KAFKA_4_MINIMUMS: [(&str, i64); 3] =
-    [("segment.bytes", 1 << 20), ("segment.index.bytes", 4), ("flush.messages", 1)];
+/// The segment of a metadata log for `broker`. A standalone broker has one leader epoch, which exceeds that of all its logs. So this
+/// segment gets the highest one of the export, and so does each partition there: clients ignore a leader with a lower epoch.
+pub(super) fn encode(export: &mut Export, broker: i32) -> Result<Vec<u8>, String> {
+    let partitions = Vec::from_iter(export.topics.iter_mut().flat_map(|topic| &mut topic.partitions));
+    let epoch =
+        partitions.iter().map(|partition| partition.leader_epoch).max().unwrap_or(0).saturating_add(1);
+    partitions.into_iter().for_each(|partition| partition.leader_epoch = epoch);
+    export.brokers.retain(|id, _| id.is_empty() || *id == broker.to_string());
+    first_segment(&records(export, broker)?, epoch, jiff::Timestamp::now().as_millisecond())
+}
 
-/// Adapts an export to the brokers of Kafka 4, and refuses what they would not serve.
-pub(super) fn adapt_to_kraft(
-    export: &mut Export,
-    stored: &StoredBroker,
-    file: &BrokerConfig,
-) -> Vec<Finding> {
-    let fault =
-        |what: &String| Finding::Fault(format!("cannot hand over {what}. Repair it, or delete its topic"));
-    let mut findings = Vec::from_iter(stored.offline.iter().map(fault));
-    let mut raised = Vec::new();
-    let mut raise = |owner: &str, settings: &mut Settings| {
-        for (name, min) in KAFKA_4_MINIMUMS {
-            for key in [Some(name), topic_key(name).and_then(|key| key.synonym)].into_iter().flatten() {
-                if let Some(value) =
-                    settings.get_mut(key).filter(|value| value.trim().parse().is_ok_and(|set: i64| set < min))
-                {
-                    *value = min.to_string();
-                    raised.push(format!("{key} of {owner}"));
-                }
-            }
-        }
+fn records(export: &Export, broker_id: i32) -> Result<Vec<MetadataRecord>, String> {
+    let settings = |resource_type, resource: &String, settings: &Settings| -> Vec<MetadataRecord> {
+        let record = |(name, value)| ConfigRecord {
+            resource_type,
+            resource_name: resource.clone(),
+            name,
+            value: Some(value),
+        };
+        settings.clone().into_iter().map(record).map(Into::into).collect()
     };
-    export.brokers.values_mut().for_each(|settings| raise("the broker", settings));
-    for topic in &mut export.topics {
-        raise(&topic.name, &mut topic.settings);
-        let is_requested =
-            topic.settings.remove("remote.storage.enable").is_some_and(|value| value == "true");
-        if (is_requested && file.tiered.config().is_some()) || stored.remote_topics.contains(&topic.name) {
-            findings.push(Finding::Fault(format!(
-                "topic {} is tiered, and its remote records cannot be handed over. Copy it with MirrorMaker 2, as docs/migrate.md \
-                 describes",
-                topic.name
-            )));
+    let next_producer_id = export.next_producer_id;
+    let mut records = vec![ProducerIdsRecord { broker_id, broker_epoch: 0, next_producer_id }.into()];
+    records.extend(export.brokers.iter().flat_map(|(id, own)| settings(ConfigRecord::BROKER, id, own)));
+    records.extend(export.groups.iter().flat_map(|(id, own)| settings(GROUP_RESOURCE, id, own)));
+    records.extend(export.acls.iter().map(|binding| acl::acl_entry(Uuid::new_v4(), binding.clone())));
+    records.extend(export.tokens.iter().cloned().map(Into::into));
+    for (entity, own) in &export.clients {
+        for (key, value) in own {
+            records.push(match (entity, is_quota(key), value.trim().parse()) {
+                (_, true, Ok(quota)) => quota_record(entity, key, Some(quota)),
+                (Entity::User(Name::Is(user)), false, _) => user_record(user, key, Some(value.clone())),
+                _ => return Err(format!("{key} of {entity:?}, which is no valid quota")),
+            });
         }
     }
-    if !raised.is_empty() {
-        findings.push(Advice(format!("these are raised to Kafka 4's minimum: {}", listed(&raised))));
+    for topic in &export.topics {
+        records.push(TopicRecord { name: topic.name.clone(), topic_id: topic.id }.into());
+        records.extend(settings(ConfigRecord::TOPIC, &topic.name, &topic.settings));
+        let indexes = (0..).take(topic.partitions.len());
+        records.extend(indexes.map(|index| creation::partition_record(index, topic.id, broker_id).into()));
     }
-    findings
+    Ok(records)
+}
+
+/// Replays a segment as the broker will.
+pub(super) fn decode(segment: &[u8], broker: i32) -> Result<Export, String> {
+    let (mut reader, mut walker, mut epoch) =
+        (MetadataReader::new(broker)?, BatchHeaderWalker::checked(segment), 0);
+    while let Some((_, batch)) = walker.next_view().transpose().map_err(|stop| stop.to_string())? {
+        reader.apply(&batch)?;
+        epoch = batch.leader_epoch();
+    }
+    Ok(as_stored(&reader.finish(), epoch))
 }
 
 #[cfg(test)]
 pub(super) mod tests {
-    use thalweg_engine_core::format::metadata_record::ConfigRecord;
-    use thalweg_metadata::{ImageBuilder, creation};
-    use uuid::Uuid;
+    use thalweg_metadata::ImageBuilder;
 
     use super::*;
 
@@ -196,14 +200,15 @@ pub(super) mod tests {
         StoredBroker {
             cluster_id: "c".to_owned(),
             image: builder.finish().0,
-            leader_epochs: BTreeMap::new(),
+            logs: BTreeMap::new(),
+            leader_epoch: 0,
             has_group_records: false,
             remote_topics: [].into(),
             offline: Vec::new(),
         }
     }
 
-    fn text(settings: &Settings) -> String {
+    pub(in crate::migration) fn text(settings: &Settings) -> String {
         crate::java::join(settings.iter().map(|(key, value)| format!("{key}={value}")), " ")
     }
 
@@ -220,35 +225,6 @@ pub(super) mod tests {
         ] {
             let (export, _) = export(&broker(&[(name, settings)], defaults), &file(""));
             assert_eq!(text(&export.topics[0].settings), expected, "{name}: {settings}; {defaults}");
-        }
-    }
-
-    #[test]
-    fn only_defaults_of_the_file_that_keep_more_override_kafkas_file() {
-        for (settings, defaults, expected) in [
-            ("log.retention.hours=168", "", ""),
-            ("log.retention.hours=1 log.retention.bytes=5", "", ""),
-            ("log.retention.hours=-1", "", "log.retention.ms=-1"),
-            ("log.retention.hours=1000", "", "log.retention.ms=3600000000"),
-            ("log.retention.hours=-1", "log.retention.ms=5", "log.retention.ms=5"),
-            ("log.cleanup.policy=compact", "", "log.cleanup.policy=compact"),
-        ] {
-            let (export, _) = export(&broker(&[], defaults), &file(settings));
-            assert_eq!(text(&export.brokers[""]), expected, "{settings}; {defaults}");
-        }
-    }
-
-    #[test]
-    fn kafka_4_gets_no_segment_size_that_it_refuses_and_no_tiered_topic() {
-        let stored =
-            broker(&[("t", "segment.bytes=4096 remote.storage.enable=true")], "log.segment.bytes=99");
-        let tiered = file("remote.log.storage.system.enable=true rsm.config.storage.root=/store");
-        for (file, faults) in [(file(""), 0), (tiered, 1)] {
-            let (mut export, _) = export(&stored, &file);
-            let findings = adapt_to_kraft(&mut export, &stored, &file);
-            assert_eq!(findings.iter().filter(|one| matches!(one, Finding::Fault(_))).count(), faults);
-            assert_eq!(text(&export.topics[0].settings), "segment.bytes=1048576");
-            assert_eq!(text(&export.brokers[""]), "log.segment.bytes=1048576");
         }
     }
 }

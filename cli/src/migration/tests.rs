@@ -1,18 +1,25 @@
-//! The conversion and the bootstrap file. `tests/migration` runs them with a real controller.
+//! The conversion and the bootstrap file. `tests/run migration` runs them with a real controller.
+
+mod plan;
 
 use std::path::Path;
 
 use proptest::prelude::*;
+use thalweg_config::{BrokerConfig, resolve_file};
 use thalweg_messages::metadata::{FeatureLevelRecord, Record};
 use thalweg_metadata::acl::{Binding, Entry, Operation, PatternKind, Permission, Resource, ResourceKind};
 use thalweg_metadata::quota::{Entity, Name};
 use thalweg_metadata::{durability_key, feature};
 use thalweg_protocol::batch::{BatchBuilder, BatchHeaderWalker};
-use thalweg_zookeeper::tools::{ExportedPartition, ExportedTopic, Settings};
+use thalweg_zookeeper::tools::{Export, ExportedPartition, ExportedTopic, Settings};
 use uuid::Uuid;
 
-use super::*;
+use super::bootstrap::Bootstrap;
+use super::conversion::Conversion;
+use super::{readiness, verification};
 use crate::admin::str_bytes;
+use crate::controller_config::ControllerConfig;
+use crate::finding::Finding;
 
 const TOPIC_ID: Uuid = Uuid::from_u128(0xabc0_0000);
 
@@ -131,8 +138,8 @@ fn metadata_that_cannot_be_migrated_is_a_fault_that_shows_no_credential() {
     export
         .clients
         .push((Entity::User(Name::Is("u".into())), settings("SCRAM-SHA-256=hunter2 producer_byte_rate=NaN")));
-    let conversion = convert(&export);
-    let faults = faults(&conversion.findings);
+    let findings = [convert(&export).findings, plan::of_cluster(export).findings].concat();
+    let faults = faults(&findings);
     assert!(faults.len() == 6 && !faults.concat().contains("hunter2"), "{faults:?}");
 }
 
@@ -146,7 +153,7 @@ fn a_controller_without_the_brokers_authorizer_or_with_a_brokers_id_is_a_fault()
 
 #[test]
 fn a_topic_that_would_be_offline_under_kraft_is_a_fault() {
-    let count = |setting| faults(&convert(&cluster(1, setting)).findings).len();
+    let count = |setting| faults(&plan::of_cluster(cluster(1, setting)).findings).len();
     assert_eq!(["remote.storage.enable=TRUE", "remote.storage.enable=false"].map(count), [1, 0]);
 }
 
@@ -247,10 +254,18 @@ fn only_a_fresh_directory_of_the_same_cluster_is_accepted() {
 #[test]
 fn verification_notices_an_empty_controller_and_an_election_since_the_copy() {
     let (mut export, copied) = (cluster(2, ""), convert(&cluster(2, "")).records);
-    assert!(matches!(verification::differences(&convert(&export), &copied)[..], [Finding::Good(_)]));
-    assert_eq!(faults(&verification::differences(&convert(&export), &[])).len(), 1);
+    assert!(matches!(
+        verification::differences(&convert(&export), &copied, Finding::Fault)[..],
+        [Finding::Good(_)]
+    ));
+    assert_eq!(faults(&verification::differences(&convert(&export), &[], Finding::Fault)).len(), 1);
+    let after_deletion = verification::differences(&convert(&Export::default()), &copied, Finding::Fault);
+    assert_eq!(faults(&after_deletion).len(), 1);
     export.topics[0].partitions[1].leader_epoch += 1;
-    assert!(faults(&verification::differences(&convert(&export), &copied))[0].contains("(partitions: 1)"));
+    assert!(
+        faults(&verification::differences(&convert(&export), &copied, Finding::Fault))[0]
+            .contains("(partitions: 1)")
+    );
 }
 
 proptest! {

@@ -1,9 +1,13 @@
-//! Compares what the quorum has committed with what ZooKeeper holds.
+//! Compares what a target holds with the source's metadata.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 
+use thalweg_config::{broker_key, is_password, topic_key};
 use thalweg_messages::metadata::{AccessControlEntryRecord, Record};
+use thalweg_metadata::quota::{is_quota, text_of};
 use thalweg_protocol::batch::BatchHeaderWalker;
+use thalweg_zookeeper::tools::{Export, Settings};
 use uuid::Uuid;
 
 use super::bootstrap::values;
@@ -17,10 +21,55 @@ use crate::java;
 const REPEAT: &str = "Unless brokers have run under KRaft, stop the controllers, empty and format their directories, and run \
                       --execute for each";
 
+/// Fails if the two exports differ.
+pub(super) fn check_equal(expected: &Facts, found: &Export, otherwise: &str) -> Result<(), Failure> {
+    let differing = counts(expected.symmetric_difference(&facts(found)));
+    differing.map_or(Ok(()), |counts| Err(Failure::message(format!("{otherwise} ({counts})."))))
+}
+
+/// The kind and the content of each item of metadata.
+pub(super) type Facts = BTreeSet<(&'static str, String)>;
+
+/// All that every place stores, with values in one spelling.
+pub(super) fn facts(export: &Export) -> Facts {
+    let mut facts = Facts::from([("next producer id", export.next_producer_id.to_string())]);
+    let mut add = |kind, owner: &dyn Debug, settings: &Settings| {
+        for (key, text) in settings {
+            let known = topic_key(key).or_else(|| broker_key(key)).filter(|_| !is_password(key));
+            let value = match is_quota(key) {
+                true => text.trim().parse().ok().map(|quota| text_of(key, quota)),
+                false => known.and_then(|key| key.parse(text).ok()).map(|value| value.to_string()),
+            };
+            let kind = if is_quota(key) { "quotas" } else { kind };
+            facts.insert((kind, format!("{owner:?} {key:?} {}", value.as_ref().unwrap_or(text))));
+        }
+    };
+    export.topics.iter().for_each(|topic| add("topic settings", &topic.name, &topic.settings));
+    export.brokers.iter().for_each(|(id, settings)| add("broker settings", id, settings));
+    export.groups.iter().for_each(|(id, settings)| add("group settings", id, settings));
+    export.clients.iter().for_each(|(entity, settings)| add("SCRAM credentials", entity, settings));
+    facts.extend(export.acls.iter().map(|binding| ("ACLs", format!("{binding:?}"))));
+    facts.extend(export.tokens.iter().map(|token| ("delegation tokens", format!("{token:?}"))));
+    for topic in &export.topics {
+        facts.insert(("topics", format!("{} {}", topic.name, topic.id)));
+        facts.extend(topic.partitions.iter().enumerate().map(|(index, it)| {
+            ("partitions", format!("{} {index} {:?} {:?} {}", topic.id, it.replicas, it.isr, it.leader_epoch))
+        }));
+    }
+    facts
+}
+
+/// How many items there are of each kind. None if there are none.
+pub(super) fn summary(export: &Export) -> Option<String> {
+    counts(facts(export).iter().filter(|(kind, _)| *kind != "next producer id"))
+}
+
+/// Compares what the quorum has committed. `outdated` reports metadata that the source has deleted since the copy.
 pub(super) fn compare(
     client: &mut Client,
     cluster_id: &str,
     expected: &Conversion,
+    outdated: fn(String) -> Finding,
 ) -> Result<Vec<Finding>, Failure> {
     let found = client.describe_cluster(false)?.cluster_id;
     if *found != *cluster_id {
@@ -31,7 +80,7 @@ pub(super) fn compare(
     let batches = metadata_log::committed(client)?;
     let records = decode(&batches)
         .map_err(|why| Failure::message(format!("The metadata log cannot be read: {why}")))?;
-    Ok(differences(expected, &records))
+    Ok(differences(expected, &records, outdated))
 }
 
 pub(super) fn decode(batches: &[u8]) -> Result<Vec<Record>, String> {
@@ -44,15 +93,15 @@ pub(super) fn decode(batches: &[u8]) -> Result<Vec<Record>, String> {
     Ok(records)
 }
 
-pub(super) fn differences(expected: &Conversion, found: &[Record]) -> Vec<Finding> {
+pub(super) fn differences(
+    expected: &Conversion,
+    found: &[Record],
+    outdated: fn(String) -> Finding,
+) -> Vec<Finding> {
     let has_brokers = found.iter().any(|record| matches!(record, Record::RegisterBroker(_)));
     let (wanted, present) = (comparable(&expected.records), comparable(found));
     let mut findings = vec![match counts(wanted.difference(&present)) {
-        None => Finding::Good(format!(
-            "the controllers have all of {}'s metadata ({})",
-            expected.source(),
-            expected.summary()
-        )),
+        None => Finding::Good(format!("the controllers have all of the metadata ({})", expected.summary())),
         // A snapshot has replaced the migrated records by their current state.
         Some(missing) if has_brokers => Finding::Unknown(format!(
             "brokers have run under KRaft, so the metadata may have changed since ({missing})"
@@ -61,16 +110,19 @@ pub(super) fn differences(expected: &Conversion, found: &[Record]) -> Vec<Findin
             "the controllers lack metadata or have an older state of it ({missing}). Do not start a broker. {REPEAT}"
         )),
     }];
+    let mut surplus = present.difference(&wanted);
+    let is_outdated = !has_brokers && surplus.any(|(kind, _)| *kind != "SCRAM credentials");
     if let Some(surplus) = counts(present.difference(&wanted)) {
-        findings.push(Finding::Advice(format!(
-            "the controllers also have metadata that {} lacks ({surplus}), from --add-scram or from changes since --execute", expected.source()
+        findings.push(if is_outdated { outdated } else { Finding::Advice }(format!(
+            "the controllers also have metadata that the source lacks ({surplus}), from --add-scram or from changes since --execute. To \
+             drop it: {REPEAT}"
         )));
     }
     findings
 }
 
 /// The kind and the content of each record that a migration writes.
-fn comparable(records: &[Record]) -> BTreeSet<(&'static str, String)> {
+fn comparable(records: &[Record]) -> Facts {
     let content = |record: &Record| match record {
         Record::AccessControlEntry(acl) => {
             Record::from(AccessControlEntryRecord { id: Uuid::nil(), ..acl.clone() }).to_json(0)

@@ -1,13 +1,11 @@
 //! `thalweg zookeeper-settings`: prints the `zookeeper-shell.sh` commands that give Kafka 3.2.0 the topic and broker settings of
 //! a stopped standalone broker. `scripts/zookeeper_topics.py` runs it, after it has created the nodes.
 
-use std::collections::BTreeSet;
 use std::io::Write;
 
-use thalweg_config::{is_listener_setting, split_prefix, topic_key};
 use thalweg_zookeeper::tools::{Export, Settings};
 
-use super::standalone;
+use super::{continuity, kafka_versions, standalone};
 use crate::failure::Failure;
 use crate::finding::Finding::{self, Advice};
 use crate::finding::{listed, report};
@@ -42,47 +40,6 @@ const SPEC: Spec = Spec {
 /// The exit code if no settings would keep the records.
 const WOULD_LOSE_RECORDS: u8 = 3;
 
-/// The topic keys that work in Kafka 3.2.0. It refuses to alter a topic that has any other.
-const TOPIC_KEYS: [&str; 26] = [
-    "cleanup.policy",
-    "compression.type",
-    "delete.retention.ms",
-    "file.delete.delay.ms",
-    "flush.messages",
-    "flush.ms",
-    "follower.replication.throttled.replicas",
-    "index.interval.bytes",
-    "leader.replication.throttled.replicas",
-    "max.compaction.lag.ms",
-    "max.message.bytes",
-    "message.downconversion.enable",
-    "message.format.version",
-    "message.timestamp.difference.max.ms",
-    "message.timestamp.type",
-    "min.cleanable.dirty.ratio",
-    "min.compaction.lag.ms",
-    "min.insync.replicas",
-    "preallocate",
-    "retention.bytes",
-    "retention.ms",
-    "segment.bytes",
-    "segment.index.bytes",
-    "segment.jitter.ms",
-    "segment.ms",
-    "unclean.leader.election.enable",
-];
-
-/// Its dynamic broker keys besides the listeners' and the defaults of [`TOPIC_KEYS`], by prefix. Thread counts and metric
-/// reporters are left out: they have no effect here, and one that Kafka rejects makes it ignore all dynamic settings.
-const BROKER_PREFIXES: [&str; 6] = [
-    "log.cleaner.backoff.ms",
-    "log.cleaner.io.max.bytes.per.second",
-    "max.connection",
-    "follower.replication.throttled.rate",
-    "leader.replication.throttled.rate",
-    "replica.alter.log.dirs.io.max.bytes.per.second",
-];
-
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     options.require(&["log-dirs"])?;
     broker_config::report_ignored_variables(options);
@@ -106,42 +63,39 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
         );
         return Err(Failure::Reported(WOULD_LOSE_RECORDS));
     }
-    let (export, advice) = standalone::export(&stored, &file);
+    let (mut export, advice) = standalone::export(&stored, &file);
     findings.extend(advice);
+    findings.extend(continuity::keep_retention(
+        &mut export,
+        &file,
+        &file,
+        Some(stored.image.broker.id),
+        true,
+    ));
     findings.extend(stored.offline.iter().map(|what| Advice(format!("Kafka may not serve {what}"))));
-    let (commands, advice) = commands(&export);
+    let (commands, advice) = commands(export);
     findings.extend(advice);
     commands.iter().try_for_each(|command| writeln!(out, "{command}"))?;
     report(&findings, &mut std::io::stderr())
 }
 
 /// A command for each topic, the cluster's defaults and the broker, and what they leave out.
-fn commands(export: &Export) -> (Vec<String>, Vec<Finding>) {
-    let mut dropped = BTreeSet::new();
-    let mut command = |entity: String, settings: &Settings, is_known: fn(&str) -> bool| {
-        let (known, unknown): (Settings, Settings) =
-            settings.clone().into_iter().partition(|(key, _)| is_known(key));
-        dropped.extend(unknown.into_keys());
-        format!(
-            "set /config/{entity} {}",
-            shell_word(&serde_json::json!({"version": 1, "config": known}).to_string())
-        )
+fn commands(mut export: Export) -> (Vec<String>, Vec<Finding>) {
+    let dropped = kafka_versions::restrict_to_kafka_3(&mut export);
+    let command = |entity: String, settings: &Settings| {
+        let json = serde_json::json!({"version": 1, "config": settings});
+        format!("set /config/{entity} {}", shell_word(&json.to_string()))
     };
     let mut commands = Vec::new();
     for (id, settings) in &export.brokers {
-        let id = if id.is_empty() { "<default>" } else { id };
-        commands.push(command(format!("brokers/{id}"), settings, is_broker_key));
+        commands.push(command(format!("brokers/{}", if id.is_empty() { "<default>" } else { id }), settings));
     }
-    for topic in &export.topics {
-        commands.push(command(format!("topics/{}", topic.name), &topic.settings, |key| {
-            TOPIC_KEYS.contains(&key)
-        }));
-    }
+    commands
+        .extend(export.topics.iter().map(|topic| command(format!("topics/{}", topic.name), &topic.settings)));
     let has_security = !(export.acls.is_empty() && export.clients.is_empty() && export.tokens.is_empty());
     let advice = [
-        (!dropped.is_empty())
-            .then(|| format!("these settings are not copied to Kafka 3.2: {}", listed(&Vec::from_iter(dropped)))),
-        has_security.then(|| "ACLs, SCRAM users, quotas and tokens are not copied. Set them again".to_owned()),
+        dropped,
+        has_security.then(|| "ACLs, SCRAM users, quotas and tokens are not copied. Set them again, or use `thalweg migrate`".to_owned()),
         export.has_group_records.then(|| {
             "Kafka 3.2 WILL LOSE committed offsets, because __consumer_offsets has records of the consumer protocol or share \
              groups. First follow \"Remove the records of newer groups\" in docs/migrate.md"
@@ -149,14 +103,6 @@ fn commands(export: &Export) -> (Vec<String>, Vec<Finding>) {
         }),
     ];
     (commands, advice.into_iter().flatten().map(Advice).collect())
-}
-
-fn is_broker_key(name: &str) -> bool {
-    let is_default = |key: &&str| topic_key(key).is_some_and(|key| key.synonym == Some(name));
-    TOPIC_KEYS.iter().any(is_default)
-        || BROKER_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-        || is_listener_setting(name)
-        || split_prefix(name).is_some()
 }
 
 /// Escapes all but visible ASCII in compact JSON. ZooKeeper's shell splits a line at spaces, and reads it in the JVM's charset.
@@ -177,7 +123,7 @@ mod tests {
     fn kafka_3_2_gets_the_settings_that_it_knows() {
         let own = "retention.ms=-1 durability=os compression.zstd.level=5 local.retention.ms=1";
         let stored = broker(&[("a", own), ("b", "")], "log.retention.ms=9 durability=os max.connections=7");
-        let (commands, advice) = commands(&standalone::export(&stored, &file("")).0);
+        let (commands, advice) = commands(standalone::export(&stored, &file("")).0);
         let parsed = |command: &String| {
             let [_, path, json] = command.split(' ').collect::<Vec<_>>()[..] else { panic!("{command}") };
             format!("{path} {}", serde_json::from_str::<serde_json::Value>(json).unwrap()["config"])

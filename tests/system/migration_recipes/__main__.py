@@ -3,8 +3,9 @@
     migration-recipes [--full] [--keep] [SCENARIO...]
 
 The commands are the page's `sh` blocks. Without a scenario, it runs those of a single broker, and with --full all of them.
-`tests/run migration` covers the move of a ZooKeeper cluster to KRaft. Files and logs are kept after a failure, and with --keep.
-Requires Java and Kafka 3.2.0 and 4.4.0 from scripts/install-kafka, and for `mirror-maker` Maven.
+`tests/run migration` covers `thalweg migrate-to-kraft`. Files and logs are kept after a failure, and with --keep.
+`script`, `grow`, `mistakes` and `large` need at most etcd. The others require Java and Kafka 3.2.0 and 4.4.0 from
+scripts/install-kafka, and `mirror-maker` Maven.
 Environment: THALWEG_SERVER, THALWEG, TMPDIR.
 """
 
@@ -18,15 +19,17 @@ import tempfile
 from pathlib import Path
 
 from system.harness.broker import HarnessError
-from system.migration_recipes import cluster, script, single
+from system.migration_recipes import cluster, growth, mistakes, script, single, stores
 from system.migration_recipes.machine import PAGE, Machine, recipe
 
-SINGLE = {"script": script.without_the_page, "single-zookeeper": single.with_zookeeper, "single-kraft": single.with_kraft}
+SINGLE = {"script": script.without_the_page, "grow": growth.to_three_brokers, "mistakes": mistakes.on_etcd,
+          "single-zookeeper": single.with_zookeeper, "single-kraft": single.with_kraft}
 SCENARIOS = SINGLE | {
+    "stores": stores.zookeeper_etcd_kraft, "controller": stores.standalone_and_controller, "large": stores.many_partitions,
     "zookeeper-cluster": cluster.with_zookeeper, "kraft-cluster": cluster.with_kraft, "mirror-maker": cluster.with_mirror_maker}
 # The sections whose blocks the scenarios run.
-SECTIONS = ("## Before you start", "## Replace the brokers of a KRaft cluster", "### Split a combined node",
-            "## Move a ZooKeeper cluster to KRaft", "## Replace a single broker", "## Go back to Kafka",
+SECTIONS = ("## Move the metadata", "## Grow from one broker to three", "## Move to KRaft", "## Before you replace Kafka",
+            "## Replace the brokers of a KRaft cluster", "### Split a combined node",
             "## Remove the records of newer groups", "## Copy with MirrorMaker 2")
 
 

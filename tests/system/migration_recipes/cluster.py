@@ -45,7 +45,7 @@ def with_kraft(machine: Machine) -> None:
     controller = machine.keep(Node("the controller", port, command, machine.home / "controller.log"))
     controller.serve()
     machine.edit({"process.roles": "broker", "listeners": f"PLAINTEXT://{machine.address}"})
-    machine.run(recipe("## Before you start")[0].splitlines()[0])
+    machine.run(recipe("## Before you replace Kafka")[0].splitlines()[0])
     serve_as_member(machine)
     controller.stop()
     (machine.home / "metadata/__cluster_metadata-0").rename(machine.data / "__cluster_metadata-0")

@@ -14,6 +14,7 @@ from typing import TypeVar
 from system.harness import wire
 from system.harness.batches import read_batches
 from system.harness.broker import ROOT, free_port, program
+from system.harness.etcd import Etcd
 from system.harness.node import Node, java, write_properties
 from system.harness.shell import documented, eventually, expect, shell, shell_environment
 
@@ -74,7 +75,7 @@ class Machine:
         (home / "bin").mkdir()
         (home / "scripts").symlink_to(ROOT / "scripts")
         self.environment = shell_environment() | {
-            "BOOTSTRAP": self.address, "BROKER_ID": "1", "DATA": str(self.data), "TOPIC": "ledger"}
+            "BOOTSTRAP": self.address, "DATA": str(self.data), "TOPIC": "ledger"}
         self.environment["PATH"] = f"{home / 'bin'}:{self.environment['PATH']}"
 
     def provide(self, script: str, command: list[str]) -> None:
@@ -110,6 +111,40 @@ class Machine:
     def stop(self) -> None:
         assert self.broker is not None
         self.broker.stop()
+
+    def start_etcd(self) -> Etcd:
+        etcd = Etcd(self.home)
+        self.nodes += etcd.members
+        etcd.serve()
+        return etcd
+
+    def write_new_file(self, target: dict[str, object]) -> Path:
+        """Step 1 of "Move the metadata"."""
+        text = self.file.read_text(encoding="utf-8")
+        old = re.findall(r"^(cluster\.mode|process\.roles|(?:zookeeper|etcd|controller)\.[^=]*)=", text, re.MULTILINE)
+        listeners = re.findall(r"^listeners=(.*?)(?:,CONTROLLER:.*)?$", text, re.MULTILINE)[0]
+        return self.edit(dict.fromkeys(old) | {"listeners": listeners} | target, to="new.properties")
+
+    def migrate(self, target: dict[str, object], options: str = "") -> str:
+        """Follows "Move the metadata" for a stopped broker, and executes twice. Returns the plan."""
+        self.write_new_file(target)
+        plan, execute = (f"{block.strip()} {options}\n" for block in recipe("## Move the metadata"))
+        said = self.run(plan)
+        self.run(execute + execute)
+        self.use_new_file()
+        return said
+
+    def use_new_file(self) -> None:
+        self.file.rename(self.home / "old.properties")
+        (self.home / "new.properties").rename(self.file)
+
+    def expect_refusal(self, file: str, event: str) -> None:
+        said = self.run(f'exec "$THALWEG_SERVER" {file}', 1)
+        expect(f"the start with {file} is refused with {event}", bool(re.search(f'event="?{event}', said)), said)
+
+    def expect_kafkas_refusal(self, version: str, file: str, cause: str) -> None:
+        said = self.run("exec " + shlex.join([*java("256m", version=version), "kafka.Kafka", file]), 1)
+        expect(f"Kafka refuses {file}", cause in said, said[-3000:])
 
     def wait(self, what: str, is_met: Callable[[wire.Connection], bool]) -> None:
         def attempt() -> bool:
@@ -153,8 +188,12 @@ class Machine:
                 settings = self.settings(topic)
                 expires = "delete" in settings["cleanup.policy"] and 0 <= int(settings["retention.ms"]) <= AGE_MS + DAY_MS
                 expect(f"{topic} keeps month-old records {when}", not expires, settings)
-        self.wait(f"the committed offset is there {when}",
-                  lambda to: wire.committed_offset(to, GROUP, "ledger") == (0, RECORDS))
+
+        def has_offset(to: wire.Connection) -> bool:
+            error, address = wire.group_coordinator(to, GROUP)
+            with wire.Connection(self.address if error else address, 60) as coordinator:
+                return bool(wire.committed_offset(coordinator, GROUP, "ledger") == (0, RECORDS))
+        self.wait(f"the committed offset is there {when}", has_offset)
         print(f"ok  all records and offsets are there {when}", flush=True)
 
     def switch_to_kafka(self, version: str) -> None:

@@ -1,4 +1,4 @@
-"""What scripts/zookeeper_topics.py prints when it is not called as the page says. No Kafka runs."""
+"""What scripts/zookeeper_topics.py prints with and without the settings. No Kafka runs."""
 
 import json
 import shutil

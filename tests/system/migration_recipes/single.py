@@ -1,11 +1,19 @@
 """A single broker goes from Kafka to Thalweg, back to Kafka, and to Thalweg again. Each changes topics and settings."""
 
-from system.harness.broker import ROOT, free_port
-from system.harness.node import KAFKA_VERSION, Node, ZooKeeper, format_storage, java, write_properties
+import re
+
+from system.harness.broker import free_port
+from system.harness.node import KAFKA_VERSION, ZooKeeper, format_storage, java
 from system.harness.shell import eventually, expect
 from system.migration_recipes.machine import CANARY, DAY_MS, DEFAULT_RETENTION, Machine, recipe
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qg"
+STANDALONE: dict[str, object] = {"cluster.mode": "standalone"}
+
+
+def add_user(machine: Machine) -> None:
+    machine.tool("configs --alter --user alice --add-config producer_byte_rate=900000")
+    machine.tool("configs --alter --user alice --add-config 'SCRAM-SHA-256=[iterations=5000,password=secret]'")
 
 
 def start_with_zookeeper(machine: Machine) -> ZooKeeper:
@@ -17,13 +25,17 @@ def start_with_zookeeper(machine: Machine) -> ZooKeeper:
     return zookeeper
 
 
+def combined_node(machine: Machine, port: int) -> dict[str, object]:
+    return {
+        "broker.id": None, "node.id": 1, "process.roles": "broker,controller", "controller.listener.names": "CONTROLLER",
+        "controller.quorum.voters": f"1@127.0.0.1:{port}",
+        "listeners": f"PLAINTEXT://{machine.address},CONTROLLER://127.0.0.1:{port}"}
+
+
 def start_combined_node(machine: Machine) -> int:
     """Returns the controller's port."""
     port: int = free_port()
-    machine.edit({
-        "broker.id": None, "node.id": 1, "process.roles": "broker,controller", "controller.listener.names": "CONTROLLER",
-        "controller.quorum.voters": f"1@127.0.0.1:{port}",
-        "listeners": f"PLAINTEXT://{machine.address},CONTROLLER://127.0.0.1:{port}"})
+    machine.edit(combined_node(machine, port))
     format_storage(java("128m", version=KAFKA_VERSION), machine.file, CLUSTER_ID)
     machine.start(KAFKA_VERSION)
     machine.fill()
@@ -31,25 +43,17 @@ def start_combined_node(machine: Machine) -> int:
 
 
 def replace(machine: Machine) -> None:
-    save, move, _ = recipe("## Replace a single broker")
-    machine.run(save)
-    saved = (machine.home / "topics.txt").read_text(encoding="utf-8")
-    expect("the topic settings are saved", "cleanup.policy=compact" in saved, saved)
     machine.stop()
-    if (machine.data / "__cluster_metadata-0").exists():
-        machine.run(f"rm -rf kafka-metadata\n{move}")
-    machine.edit({"cluster.mode": "standalone"})
-    machine.run(recipe("## Before you start")[0].splitlines()[0])
+    machine.migrate(STANDALONE)
+    machine.run(recipe("## Before you replace Kafka")[0].splitlines()[0])
     machine.start()
-    machine.verify("once Thalweg has adopted the topics")
+    machine.verify("on a standalone Thalweg")
 
 
 def use_thalweg(machine: Machine) -> None:
-    """Restores the settings, and then makes changes that Kafka's old metadata lacks."""
-    machine.run(recipe("## Replace a single broker")[2])
-    machine.tool(f"configs --alter --topic {CANARY} --add-config retention.ms={DAY_MS}")
+    """Makes changes that Kafka's old metadata lacks."""
     expect("orders has Kafka's default", f"={machine.settings('orders')['retention.ms']}" in DEFAULT_RETENTION, "another")
-    machine.verify("with the restored settings")
+    expect("the canary has its setting", (found := machine.settings(CANARY)["retention.ms"]) == str(DAY_MS), found)
     machine.create("newer", "retention.ms=-1 durability=os compression.zstd.level=5 segment.bytes=4096")
     machine.tool("topics --alter --topic orders --partitions 2")
     machine.write("orders", 1)
@@ -65,6 +69,8 @@ def expect_carried_settings(machine: Machine) -> None:
     found = [settings[key] for key in ("cleanup.policy", "segment.bytes", "segment.ms")]
     expect("Kafka has the topic's, the cluster's and the broker's settings", found == ["compact", "2000000", "987654321"], found)
     expect("the offsets are compacted", (policy := machine.settings("__consumer_offsets")["cleanup.policy"]) == "compact", policy)
+    said = machine.tool("configs --describe --user alice")
+    expect("Kafka has the quota and the user", "900000" in said and "iterations=5000" in said, said)
     machine.tool("configs --alter --topic newer --add-config retention.bytes=1000000")
 
 
@@ -83,6 +89,8 @@ def remove_newer_groups(machine: Machine) -> None:
     machine.stop()
     said = machine.run("python3 scripts/zookeeper_topics.py $DATA 2>&1 >/dev/null")
     expect("the script warns of these records", "Remove the records of newer groups" in said, said)
+    said = machine.run("thalweg migrate --from server.properties --to old.properties --execute", 1)
+    expect("the tool refuses these records", "Remove the records of newer groups" in said, said)
     machine.edit({"group.coordinator.rebalance.protocols": "classic", "group.share.enable": "false"})
     machine.start()
     machine.verify("without the consumer protocol")
@@ -95,44 +103,50 @@ def remove_newer_groups(machine: Machine) -> None:
 
 def with_zookeeper(machine: Machine) -> None:
     zookeeper = start_with_zookeeper(machine)
-    machine.run("".join(recipe("## Before you start")))
+    add_user(machine)
+    machine.run("".join(recipe("## Before you replace Kafka")))
     replace(machine)
     use_thalweg(machine)
     remove_newer_groups(machine)
     machine.write(CANARY)
     machine.stop()
-    machine.environment["ZOOKEEPER"] = zookeeper.address
-    machine.provide("zookeeper-shell.sh", [*java("64m"), "org.apache.zookeeper.ZooKeeperMain", "-server"])
-    register, move = recipe("## Go back to Kafka")
-    said = machine.run(f"exec 2>&1\n{register}{move}")
-    expect("the script names what it leaves out", "compression.zstd.level" in said and "newer groups" not in said, said)
+    machine.expect_kafkas_refusal("3.2.0", "old.properties", "ClusterIdZNode")
+    said = machine.migrate({"zookeeper.connect": zookeeper.address})
+    expect("the plan names what it leaves out", "compression.zstd.level" in said, said)
     machine.switch_to_kafka("3.2.0")
     expect_carried_settings(machine)
     return_to_thalweg(machine)
 
 
 def with_kraft(machine: Machine) -> None:
-    start_combined_node(machine)
-    replace(machine)
+    port = start_combined_node(machine)
+    add_user(machine)
+    machine.stop()
+    plan, execute = recipe("## Move the metadata")
+    # The tool first reads this file when Kafka's metadata log is already gone.
+    checkpoint = machine.data / "recovery-point-offset-checkpoint"
+    intact = checkpoint.read_bytes()
+    checkpoint.write_text("damaged", encoding="utf-8")
+    machine.write_new_file(STANDALONE)
+    machine.run(execute, 1)
+    machine.expect_refusal("new.properties", "migration_unfinished")
+    checkpoint.write_bytes(intact)
+    machine.migrate(STANDALONE)
+    machine.start()
     use_thalweg(machine)
-    machine.tool("configs --alter --user alice --add-config producer_byte_rate=900000")
+    machine.stop()
+    machine.expect_kafkas_refusal(KAFKA_VERSION, "old.properties", "run.thalweg.migrate")
+    machine.start()
+    machine.verify("on Thalweg, after Kafka was started by mistake")
     machine.write(CANARY)
     machine.stop()
-    check, format_controller, execute, verify, _ = recipe("## Move a ZooKeeper cluster to KRaft")
-    port = free_port()
-    address = machine.environment["CONTROLLERS"] = f"127.0.0.1:{port}"
-    file = write_properties(machine.home / "controller.properties", {
-        "process.roles": "controller", "node.id": 1000, "listeners": f"CONTROLLER://{address}", "log.dirs": machine.home / "new",
-        "controller.listener.names": "CONTROLLER", "controller.quorum.bootstrap.servers": address})
-    expect("the check names the cluster id", f"CLUSTER_ID={CLUSTER_ID}" in (said := machine.run(check)), said)
-    machine.environment["CLUSTER_ID"] = CLUSTER_ID
-    machine.run(format_controller + execute)
-    start = [str(ROOT / "scripts/kafka-controller-start.sh"), str(file)]
-    machine.keep(Node("the controller", port, start, machine.home / "controller.log")).serve()
-    machine.run(verify + recipe("## Go back to Kafka")[1])
-    machine.edit({"cluster.mode": None, "process.roles": "broker", "controller.quorum.voters": None,
-                  "controller.quorum.bootstrap.servers": address, "listeners": f"PLAINTEXT://{machine.address}"})
+    # The way back to Thalweg then reads a snapshot.
+    combined = combined_node(machine, port) | {
+        "metadata.log.dir": machine.home / "metadata", "metadata.log.max.record.bytes.between.snapshots": 1000}
+    machine.write_new_file(combined)
+    machine.provide("kafka-storage.sh", [*java("128m", version=KAFKA_VERSION), "kafka.tools.StorageTool"])
+    machine.run(re.findall(r"kafka-storage\.sh format .*", machine.run(plan))[0])
+    machine.migrate(combined)
     machine.switch_to_kafka(KAFKA_VERSION)
     expect_carried_settings(machine)
-    expect("Kafka has the quota", "900000" in (said := machine.tool("configs --describe --user alice")), said)
     return_to_thalweg(machine)

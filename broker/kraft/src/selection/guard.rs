@@ -87,7 +87,7 @@ fn kafkas_directory(config: &BrokerConfig, dirs: &[PathBuf]) -> Option<String> {
     };
     Some(format!(
         "{} is the metadata log of a Kafka node in KRaft mode. {in_cluster} To serve the records as a standalone broker instead, \
-         without topic settings and ACLs, move that directory out of log.dirs, keep it, and set cluster.mode=standalone",
+         run `thalweg migrate`. Or, without topic settings and ACLs, move that directory out of log.dirs, keep it, and set cluster.mode=standalone",
         log.display()
     ))
 }

@@ -39,8 +39,8 @@ pub(super) enum DirectoryError {
     )]
     DuplicateId { id: String, one: PathBuf, other: PathBuf },
     #[error(
-        "{} holds the metadata of a standalone broker, whose topics the controllers do not know. A new broker of a KRaft cluster \
-         needs empty, formatted log.dirs. To keep serving this data, set cluster.mode=standalone", _0.display()
+        "{} holds the metadata of a standalone broker, whose topics the controllers do not know. `thalweg migrate` hands them \
+         over; any other new broker of a KRaft cluster needs empty, formatted log.dirs. To keep serving this data, set cluster.mode=standalone", _0.display()
     )]
     Standalone(PathBuf),
 }

@@ -192,6 +192,15 @@ pub(crate) async fn all_acls(zk: &Session) -> Result<Vec<Binding>, ClusterError>
     Ok(bindings)
 }
 
+/// The path and the data of the nodes that hold these ACLs.
+pub(crate) fn acl_nodes(bindings: &[Binding]) -> impl Iterator<Item = (String, Vec<u8>)> {
+    let mut nodes = BTreeMap::<String, BTreeSet<Entry>>::new();
+    for Binding { resource, entry } in bindings {
+        nodes.entry(path(resource)).or_default().insert(entry.clone());
+    }
+    nodes.into_iter().map(|(path, entries)| (path, write_entries(&entries)))
+}
+
 /// The resources whose ACLs may have changed.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ChangedAcls {

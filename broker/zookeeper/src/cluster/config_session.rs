@@ -77,6 +77,23 @@ impl ConfigSession {
         Ok(ConfigSession { io: io.clone(), uses_sasl, zk })
     }
 
+    /// Like [`start`](Self::start), but new nodes get the ACLs that a broker with `config` would give them.
+    ///
+    /// # Errors
+    /// Also if `zookeeper.set.acl` is set and there is no login.
+    pub fn start_as_broker(
+        io: &Io,
+        address: &StoreAddress,
+        config: &ClusterConfig,
+    ) -> Result<Self, ConfigSessionError> {
+        let login = address.sasl_login()?;
+        Ok(ConfigSession {
+            io: io.clone(),
+            uses_sasl: login.is_some(),
+            zk: address.start(io, config, login, None)?,
+        })
+    }
+
     /// Waits for the session, and for its server to catch up with the others.
     ///
     /// # Errors

@@ -15,6 +15,7 @@ use super::configs::{self, Settings};
 use super::session_store::SessionStore;
 use crate::address::StoreAddress;
 use crate::bounds::{REGISTRATION_BACKOFF, STALE_REGISTRATION_MARGIN, ZOOKEEPER_CLOSE_MAX};
+use crate::custody::Custody;
 use crate::error::ClusterError;
 use crate::node::{self, BrokerNode, ClusterIdNode, path};
 
@@ -182,7 +183,7 @@ async fn new_session(
 fn check_cluster_id(address: &StoreAddress, stored: &str, found: Option<&[u8]>) -> Result<(), ClusterError> {
     let (store, stored) = (address.settings(), stored.to_owned());
     let Some(found) = found else { return Err(ClusterError::NoCluster { store, stored }) };
-    let found = node::read::<ClusterIdNode>(path::CLUSTER_ID, found)?.id;
+    let found = Custody::decode(found)?.usable_id()?;
     if found == stored { Ok(()) } else { Err(ClusterError::OtherCluster { store, stored, found }) }
 }
 
@@ -190,7 +191,7 @@ async fn propose_cluster_id(zk: &Session, proposed: &str) -> Result<String, Clus
     let data = node::write(&ClusterIdNode { version: "1".to_owned(), id: proposed.to_owned() });
     loop {
         if let Some((data, _)) = zk.with_retries(|zk| zk.get(path::CLUSTER_ID, false)).await? {
-            return Ok(node::read::<ClusterIdNode>(path::CLUSTER_ID, &data)?.id);
+            return Custody::decode(&data)?.usable_id();
         }
         match zk.with_retries(|zk| zk.create(Op::create(path::CLUSTER_ID, data.clone()))).await {
             Ok(_) | Err(StoreError::NodeExists) => {}

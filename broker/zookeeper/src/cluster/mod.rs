@@ -25,12 +25,12 @@ mod session_store;
 mod tests;
 mod tokens;
 
-pub(crate) use acls::{ChangedAcls, all_acls};
+pub(crate) use acls::{ChangedAcls, acl_nodes, all_acls};
 pub use config_session::{ConfigSession, ConfigSessionError};
 pub use configs::Settings;
 pub(crate) use configs::{GROUPS, SettingsError, all_entities};
 pub(crate) use connection_state::{ConnectionState, Epochs};
-pub(crate) use features::GroupSupport;
+pub(crate) use features::{GroupSupport, with_tiering};
 pub(crate) use joining::JoinOptions;
 pub use membership::Cluster;
 pub use session_store::FILE_NAME as SESSION_FILE;

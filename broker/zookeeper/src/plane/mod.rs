@@ -26,5 +26,6 @@ mod update_metadata;
 
 pub(crate) use interface::ZooKeeperPlane;
 pub(crate) use member::Ensemble;
-pub(crate) use quotas::entity_of as quota_entity;
-pub(crate) use tokens::record as token_record;
+pub(crate) use quotas::{entity_of as quota_entity, path_of as quota_path};
+pub(crate) use restore::{RESTORE, needs_repair, new_generation};
+pub(crate) use tokens::{node as token_node, record as token_record};

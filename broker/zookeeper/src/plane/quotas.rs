@@ -33,7 +33,7 @@ pub(crate) fn entity_of(path: &str) -> Option<Entity> {
     }
 }
 
-fn path_of(entity: &Entity) -> String {
+pub(crate) fn path_of(entity: &Entity) -> String {
     let name = |name: &Name| name.text().map_or_else(|| DEFAULT.to_owned(), sanitized);
     match entity {
         Entity::User(user) => format!("users/{}", name(user)),

@@ -18,7 +18,7 @@ use crate::cluster::{Cluster, TokenNode};
 use crate::error::ClusterError;
 use crate::sanitizer::{plain, sanitized};
 
-fn node(record: &DelegationTokenRecord) -> TokenNode {
+pub(crate) fn node(record: &DelegationTokenRecord) -> TokenNode {
     TokenNode {
         version: 1,
         owner: sanitized(&record.owner),

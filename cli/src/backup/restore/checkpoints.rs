@@ -10,7 +10,7 @@ use crate::backup::Result;
 use crate::backup::files::{self, Access};
 
 /// Rewrites the base and running checkpoints in `dir` that list any of `topics`. The caller syncs `dir`.
-pub(super) fn forget(dir: &Path, topics: &BTreeSet<String>) -> Result<()> {
+pub(in crate::backup) fn forget(dir: &Path, topics: &BTreeSet<String>) -> Result<()> {
     let is_checkpoint = |name: &&String| {
         let shard = name.rsplit_once('.').and_then(|(_, shard)| shard.parse().ok());
         **name == shard.map_or_else(|| BASE_NAME.to_owned(), checkpoint::running_name)

@@ -5,7 +5,7 @@
 //! is moved aside, and the copies are renamed into place. No broker starts while a staging directory exists.
 //! Running the same command again completes an interrupted restore, and [`--cancel`](staging) gives it up.
 
-mod checkpoints;
+pub(super) mod checkpoints;
 mod offsets;
 mod staging;
 mod startup;

@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use ledger::{Ledger, Registration, Registrations};
 use thalweg_metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use thalweg_node_store::{Op, StoreError};
+pub(crate) use tiering::with_tiering;
 
 use super::membership::Cluster;
 use crate::error::ClusterError;

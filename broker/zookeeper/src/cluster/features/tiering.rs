@@ -60,7 +60,7 @@ impl Cluster {
     ) -> Result<BTreeSet<i32>, ClusterError> {
         loop {
             let stored = self.zk.with_retries(|zk| zk.get(path::FEATURE, false)).await?;
-            let mut features = match &stored {
+            let features = match &stored {
                 Some((data, _)) => finalized(data)?,
                 None => BTreeMap::new(),
             };
@@ -73,8 +73,7 @@ impl Cluster {
             if !incapable.is_empty() {
                 return Ok(incapable);
             }
-            features.insert(FEATURE.to_owned(), json!({"min_version_level": 1, "max_version_level": 1}));
-            let data = node::write(&FeatureNode { version: VERSION, status: ENABLED, features });
+            let data = with_tiering(features);
             let write = match stored {
                 Some((_, stat)) => Op::set(path::FEATURE, data, stat.version),
                 None => Op::create(path::FEATURE, data),
@@ -91,6 +90,12 @@ impl Cluster {
             }
         }
     }
+}
+
+/// The data of `/feature` with these features, and the one that keeps Kafka out.
+pub(crate) fn with_tiering(mut features: BTreeMap<String, Value>) -> Vec<u8> {
+    features.insert(FEATURE.to_owned(), json!({"min_version_level": 1, "max_version_level": 1}));
+    node::write(&FeatureNode { version: VERSION, status: ENABLED, features })
 }
 
 /// The features that a Kafka broker must support.

@@ -29,7 +29,7 @@ use crate::cluster::Cluster;
 use crate::error::ClusterError;
 use crate::node;
 
-const RESTORE: &str = "/thalweg/restore";
+pub(crate) const RESTORE: &str = "/thalweg/restore";
 
 /// The JSON in [`RESTORE`]: the latest repair.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
@@ -121,6 +121,18 @@ async fn record_gauge(store: &Session) -> Result<(), ClusterError> {
     store.ensure(&[RESTORE]).await?;
     store.set(RESTORE, &node::write(&Restore { gauge: Some(*now.end()), ..restore }), version).await?;
     Ok(())
+}
+
+/// The data of [`RESTORE`] in a store that a migration fills, which outranks the progress that brokers have made in another one.
+pub(crate) fn new_generation(now_ms: i64) -> Vec<u8> {
+    node::write(&Restore { generation: now_ms, ..Restore::default() })
+}
+
+/// Whether the store was restored from a snapshot, and the brokers have not repaired it yet.
+pub(crate) async fn needs_repair(store: &Session) -> Result<bool, ClusterError> {
+    let Some((restore, _)) = read::<Restore>(store, RESTORE).await? else { return Ok(false) };
+    let gauges = store.restore_gauge().await?.zip(restore.gauge);
+    Ok(restore.is_pending || gauges.is_some_and(|(now, before)| *now.start() > before))
 }
 
 /// A node's JSON and version. None if it is missing or empty.

@@ -1,0 +1,141 @@
+//! Compares a broker's old and new file. Does no I/O.
+//!
+//! Invariant: no difference between them deletes data, opens access, or stops producers.
+
+use thalweg_config::{BrokerConfig, DynamicConfig, describe_topic, topic_key};
+use thalweg_zookeeper::tools::{Export, ExportedTopic};
+
+use crate::finding::Finding::{self, Advice, Fault};
+use crate::finding::listed;
+
+pub(super) const TIERED_KEY: &str = "remote.storage.enable";
+const POLICY: &str = "cleanup.policy";
+const MIN_ISR: &str = "min.insync.replicas";
+
+/// The topic keys with which a greater or negative value keeps more records.
+const LIMITS: [&str; 4] = ["retention.ms", "retention.bytes", "delete.retention.ms", "min.compaction.lag.ms"];
+/// The same for the coordinators' state. Only a file can set them.
+const EXPIRIES: [&str; 2] = ["offsets.retention.minutes", "transactional.id.expiration.ms"];
+/// The settings that locate remote segments.
+const OBJECT_STORE: [&str; 4] = [
+    "rsm.config.storage.root",
+    "rsm.config.storage.s3.bucket.name",
+    "rsm.config.storage.s3.endpoint.url",
+    "rsm.config.key.prefix",
+];
+
+pub(super) fn is_tiered(topic: &ExportedTopic) -> bool {
+    topic.settings.get(TIERED_KEY).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+}
+
+/// Whether the file enables tiered storage, also with a plugin that only Kafka has.
+pub(super) fn has_tiering(file: &BrokerConfig) -> bool {
+    value(file, "remote.log.storage.system.enable").eq_ignore_ascii_case("true")
+}
+
+fn value<'a>(file: &'a BrokerConfig, key: &str) -> &'a str {
+    file.properties.get(key).or_else(|| file.key(key)?.default).unwrap_or_default().trim()
+}
+
+fn limit(text: &str) -> u64 {
+    text.parse().unwrap_or(u64::MAX)
+}
+
+/// The file with the cluster's dynamic settings, and those of `broker`.
+fn effective(export: &Export, file: &BrokerConfig, broker: Option<i32>) -> BrokerConfig {
+    let scope = |id: &str| export.brokers.get(id).cloned().unwrap_or_default();
+    let broker = broker.map(|id| scope(&id.to_string())).unwrap_or_default();
+    file.with_stored_dynamic(DynamicConfig { broker, cluster: scope("") }, |_, _| {})
+}
+
+/// Makes each old default that keeps more records than a new one a cluster-wide default. If a single broker's cluster `may_grow`,
+/// that includes the defaults of brokers whose files are not written yet, because each replica applies its own.
+pub(super) fn keep_retention(
+    export: &mut Export,
+    from: &BrokerConfig,
+    to: &BrokerConfig,
+    broker: Option<i32>,
+    may_grow: bool,
+) -> Vec<Finding> {
+    let (old, new) = (effective(export, from, broker), effective(export, to, broker.filter(|_| !may_grow)));
+    let defaults = export.brokers.entry(String::new()).or_default();
+    let keep = |name: &str| {
+        let key = topic_key(name)?;
+        let (kept, synonym) = (old.topic_defaults.value(key)?, key.synonym?);
+        let unconfigured = key.default.filter(|_| may_grow && !defaults.contains_key(synonym));
+        let loses = |other: &str| if name == POLICY { other != kept } else { limit(other) < limit(&kept) };
+        (loses(&new.topic_defaults.value(key)?) || unconfigured.is_some_and(loses)).then(|| {
+            defaults.insert(synonym.to_owned(), kept.clone());
+            Advice(format!(
+                "{synonym}={kept} becomes a cluster-wide default, which overrides the brokers' files"
+            ))
+        })
+    };
+    LIMITS.into_iter().chain([POLICY]).filter_map(keep).collect()
+}
+
+pub(super) fn compare(
+    export: &Export,
+    from: &BrokerConfig,
+    to: &BrokerConfig,
+    broker: Option<i32>,
+    has_tiered_topics: bool,
+) -> Vec<Finding> {
+    let (old, new) = (effective(export, from, broker), effective(export, to, broker));
+    let is_open = |file: &BrokerConfig| file.authorizer.as_ref().map(|it| it.allows_without_acl);
+    let secret = |file: &BrokerConfig| file.delegation.as_ref().map(|tokens| tokens.secret.0.clone());
+    let is_moved =
+        to.tiered.config().is_none() || OBJECT_STORE.iter().any(|key| value(from, key) != value(to, key));
+    let mut needed = vec![
+        (
+            broker.zip(to.broker_id).is_some_and(|(old, new)| old != new),
+            "the broker id",
+            "it would not start",
+        ),
+        (from.authorizer.is_some() && to.authorizer.is_none(), "authorizer.class.name", "no ACL would apply"),
+        (
+            [from, to].map(is_open) == [Some(false), Some(true)],
+            "allow.everyone.if.no.acl.found",
+            "more would be allowed",
+        ),
+        (
+            !export.tokens.is_empty() && secret(from) != secret(to),
+            "delegation.token.secret.key",
+            "no token would work",
+        ),
+        (
+            has_tiered_topics && is_moved,
+            "tiered storage and its rsm.config.*",
+            "remote records would be lost",
+        ),
+    ];
+    needed.extend(
+        EXPIRIES
+            .map(|key| (limit(value(to, key)) < limit(value(from, key)), key, "stored state would expire")),
+    );
+    let fault = |(_, what, why)| Fault(format!("the new file must keep {what}, or {why}"));
+    let mut findings = Vec::from_iter(needed.into_iter().filter(|(is_lost, ..)| *is_lost).map(fault));
+    let stalled = export.topics.iter().filter(|topic| is_writable(topic, &old) && !is_writable(topic, &new));
+    let stalled = Vec::from_iter(stalled.map(|topic| &topic.name));
+    if !stalled.is_empty() {
+        findings.push(Fault(format!(
+            "these would refuse acks=all. Set {MIN_ISR}=1 until `thalweg replicate` has added replicas: {}",
+            listed(&stalled)
+        )));
+    }
+    for key in describe_topic(&old, &old.topic_defaults, |_| true).iter().filter_map(|it| topic_key(&it.name))
+    {
+        let [old, new] = [&old, &new].map(|config| config.topic_defaults.value(key).unwrap_or_default());
+        findings.extend(
+            (old != new).then(|| Advice(format!("the default of {} changes from {old} to {new}", key.name))),
+        );
+    }
+    findings
+}
+
+/// Whether the topic has enough replicas for `acks=all`. A KRaft node asks for no more than there are.
+fn is_writable(topic: &ExportedTopic, config: &BrokerConfig) -> bool {
+    let own = topic.settings.get(MIN_ISR).and_then(|text| text.trim().parse().ok());
+    let needed = usize::try_from(own.unwrap_or(config.topic_defaults.min_insync_replicas)).unwrap_or(1);
+    config.is_kraft_node || topic.partitions.iter().all(|partition| partition.replicas.len() >= needed)
+}

@@ -1,0 +1,198 @@
+//! What a migration will write: the source's metadata, checked against the broker's logs and adapted to the target.
+
+use std::collections::BTreeSet;
+
+use thalweg_config::{BrokerConfig, is_password};
+use thalweg_engine_core::format::topic_id;
+use thalweg_metadata::InternalTopic;
+use thalweg_zookeeper::tools::Export;
+
+use super::continuity::{self, TIERED_KEY, is_tiered};
+use super::place::Place;
+use super::{kafka_versions, kraft, standalone, verification};
+use crate::backup::standalone::StoredBroker;
+use crate::bounds::GENERATED_BROKER_IDS_MAX;
+use crate::failure::Failure;
+use crate::finding::Finding::{self, Advice, Fault};
+use crate::finding::listed;
+
+#[derive(Default)]
+pub(super) struct Plan {
+    pub export: Export,
+    pub findings: Vec<Finding>,
+    /// The id of the only broker, if its directories take part.
+    pub broker: Option<i32>,
+    /// The topics that may have records in tiered storage.
+    pub tiered: Vec<String>,
+}
+
+impl Plan {
+    /// Reads the source. `stored` may be missing only if that is a store.
+    pub(super) fn read(
+        source: &Place,
+        from: &BrokerConfig,
+        mut stored: Option<StoredBroker>,
+    ) -> Result<Plan, Failure> {
+        let mut plan = Plan { broker: stored.as_ref().map(|it| it.image.broker.id), ..Plan::default() };
+        let mut replicas = BTreeSet::new();
+        if let (Place::Kraft(controller), Some(stored)) = (source, &mut stored) {
+            stored.image = kraft::read(controller.as_ref(), stored)?;
+            let partitions = stored.image.topics().flat_map(|topic| &topic.partitions);
+            replicas.extend(partitions.flat_map(|partition| &partition.placement.replicas));
+        }
+        (plan.export, plan.findings) = match (source, &stored) {
+            (Place::Store(store), _) => (store.export()?, Vec::new()),
+            (_, Some(stored)) => standalone::export(stored, from),
+            (_, None) => unreachable!("only a store is read without the log directories"),
+        };
+        let summary = verification::summary(&plan.export).unwrap_or_else(|| "no topics".to_owned());
+        plan.findings.insert(0, Finding::Good(format!("cluster {} has {summary}", plan.export.cluster_id)));
+        let mut tiered = BTreeSet::new();
+        if let Some(stored) = stored {
+            replicas.extend(plan.replicas());
+            replicas.remove(&stored.image.broker.id);
+            plan.list(
+                Fault,
+                "other brokers have replicas. Move them here with `thalweg decommission`",
+                replicas,
+            );
+            plan.list(
+                Advice,
+                "subscriptions to client metrics are not copied",
+                stored.image.client_metrics().keys(),
+            );
+            plan.check_logs(&stored);
+            tiered = stored.remote_topics;
+        }
+        let requested =
+            plan.export.topics.iter().filter(|topic| is_tiered(topic) && continuity::has_tiering(from));
+        tiered.extend(requested.map(|topic| topic.name.clone()));
+        plan.tiered = Vec::from_iter(tiered);
+        Ok(plan)
+    }
+
+    fn replicas(&self) -> impl Iterator<Item = i32> {
+        self.export.topics.iter().flat_map(|topic| &topic.partitions).flat_map(|it| &it.replicas).copied()
+    }
+
+    /// Adds a finding about the items, if there are any.
+    fn list(
+        &mut self,
+        kind: fn(String) -> Finding,
+        what: &str,
+        items: impl IntoIterator<Item: std::fmt::Display>,
+    ) {
+        let items = Vec::from_iter(items);
+        self.findings.extend((!items.is_empty()).then(|| kind(format!("{what}: {}", listed(&items)))));
+    }
+
+    /// The metadata must describe exactly these logs. A cluster would not serve any other, and would create a missing one empty.
+    fn check_logs(&mut self, stored: &StoredBroker) {
+        let (mut unknown, mut missing) = (stored.logs.clone(), Vec::new());
+        for topic in &self.export.topics {
+            for index in (0..).take(topic.partitions.len()) {
+                if unknown.remove(&(topic.name.clone(), index)) != Some(topic_id::format(topic.id)) {
+                    missing.push(format!("{}-{index}", topic.name));
+                }
+            }
+        }
+        self.list(Fault, "these cannot be handed over. Repair them, or delete their topics", &stored.offline);
+        self.list(
+            Fault,
+            "these have no usable log with their topic's id. Start the broker, and shut it down cleanly",
+            missing,
+        );
+        let unknown = unknown.keys().map(|(topic, index)| format!("{topic}-{index}"));
+        self.list(
+            Fault,
+            "the metadata lacks these logs. Start and stop the broker, or move them out of log.dirs",
+            unknown,
+        );
+    }
+
+    /// Changes what the target needs in another form, and refuses what it would lose.
+    pub(super) fn adapt(&mut self, from: &BrokerConfig, to: &BrokerConfig, target: &Place) {
+        let moving =
+            self.export.topics.iter().filter(|topic| topic.is_reassigning).map(|topic| topic.name.clone());
+        self.list(
+            Fault,
+            "these are being reassigned. Let that finish, or cancel it with kafka-reassign-partitions.sh",
+            Vec::from_iter(moving),
+        );
+        let deleted = self.export.deleted_topics.clone();
+        self.list(
+            Advice,
+            "topics that are being deleted are not copied. Remove their remaining directories",
+            deleted,
+        );
+        // Without a store the setting has had no effect, but KRaft brokers would take the topic offline.
+        let idle =
+            self.export.topics.iter_mut().filter(|it| is_tiered(it) && !self.tiered.contains(&it.name));
+        let idle =
+            Vec::from_iter(idle.filter_map(|it| it.settings.remove(TIERED_KEY).map(|_| it.name.clone())));
+        match self.broker {
+            Some(_) => self.list(Advice, "remote.storage.enable has had no effect, and is not copied", idle),
+            // Other brokers may have a store.
+            None => self.list(Fault, "this broker has no tiered storage. Delete remote.storage.enable of these with kafka-configs.sh", idle),
+        }
+        let (export, id) = (&mut self.export, self.broker.or(from.broker_id));
+        let may_grow = self.broker.is_some() && !matches!(target, Place::Standalone);
+        self.findings.extend(continuity::keep_retention(export, from, to, id, may_grow));
+        self.findings.extend(continuity::compare(export, from, to, id, !self.tiered.is_empty()));
+        match target {
+            Place::Kraft(_) => self.findings.extend(kafka_versions::adapt_to_kafka_4(export)),
+            Place::Standalone => self.encode_passwords(from, to),
+            Place::Store(store) => {
+                self.encode_passwords(from, to);
+                self.adapt_to_store(to);
+                if store.address.kind().admits_kafka && to.cluster.mode != "zookeeper" {
+                    self.findings.extend(kafka_versions::adapt_to_kafka_3(&mut self.export, &self.tiered));
+                }
+            }
+        }
+    }
+
+    fn adapt_to_store(&mut self, to: &BrokerConfig) {
+        // Their logs are durable without this key, which Kafka's controller does not know.
+        let internal =
+            self.export.topics.iter_mut().filter(|topic| InternalTopic::named(&topic.name).is_some());
+        internal.for_each(|topic| drop(topic.settings.remove("durability")));
+        let mut reassigned = Vec::new();
+        for token in self.export.tokens.iter_mut().filter(|token| token.requester != token.owner) {
+            token.requester.clone_from(&token.owner);
+            reassigned.push(token.token_id.clone());
+        }
+        self.list(Advice, "the owner becomes the requester of these delegation tokens", reassigned);
+        // A new broker must not be given the id of an existing one.
+        let highest =
+            self.replicas().chain(self.broker).max().filter(|_| to.broker_id_generation).unwrap_or(0);
+        let generated = highest.saturating_sub(to.reserved_broker_id_max);
+        self.export.broker_sequence = self.export.broker_sequence.max(generated);
+        if generated > GENERATED_BROKER_IDS_MAX {
+            self.findings.push(Fault(format!(
+                "broker id {highest} could be generated again. Raise reserved.broker.max.id to it"
+            )));
+        }
+    }
+
+    /// Gives the dynamic passwords the form in which the new broker would store them.
+    fn encode_passwords(&mut self, from: &BrokerConfig, to: &BrokerConfig) {
+        const SECRET: &str = "password.encoder.secret";
+        // Each broker of a cluster may have a secret of its own.
+        if self.broker.is_none() && from.properties.get(SECRET) == to.properties.get(SECRET) {
+            return;
+        }
+        let is_plain = to.is_kraft_node && !to.password_encoder.has_secret();
+        for (key, value) in self.export.brokers.values_mut().flatten().filter(|(key, _)| is_password(key)) {
+            let plain = from.password_encoder.decode(value).map(|secret| secret.0);
+            match plain
+                .and_then(|plain| if is_plain { Ok(plain) } else { to.password_encoder.encode(&plain) })
+            {
+                Ok(stored) => *value = stored,
+                Err(error) => self
+                    .findings
+                    .push(Fault(format!("{key} cannot be copied: {error}. Check {SECRET} in both files"))),
+            }
+        }
+    }
+}

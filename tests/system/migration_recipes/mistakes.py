@@ -1,0 +1,149 @@
+"""Interrupts `thalweg migrate` before and after its commit point, and gives it the wrong files. No Kafka runs."""
+
+import base64
+import contextlib
+import re
+import select
+import socket
+import subprocess
+
+from system.harness import wire
+from system.harness.broker import free_port, program
+from system.harness.etcd import Etcd
+from system.harness.node import Node
+from system.harness.shell import expect
+from system.migration_recipes.machine import Machine, recipe
+from system.migration_recipes.single import STANDALONE, add_user
+
+
+def interrupt(machine: Machine, etcd: Etcd, value: bytes, is_applied: bool = False) -> None:
+    """Executes through a proxy to etcd, and kills the tool when it sends a write with this value."""
+    def has_value(sent: bytes) -> bool:
+        return any(value in base64.b64decode(text) for text in re.findall(rb'"value":"([^"]*)"', sent))
+
+    with contextlib.ExitStack() as stack:
+        proxy = stack.enter_context(socket.create_server(("127.0.0.1", 0)))
+        (home := machine.home / "proxied").mkdir(exist_ok=True)
+        for name in ("server.properties", "new.properties"):
+            text = (machine.home / name).read_text(encoding="utf-8")
+            (home / name).write_text(text.replace(etcd.endpoints, f"http://127.0.0.1:{proxy.getsockname()[1]}"), encoding="utf-8")
+        command = recipe("## Move the metadata")[1].split()
+        tool = stack.enter_context(subprocess.Popen(command, cwd=home, env=machine.environment, stdout=subprocess.DEVNULL))
+        stack.callback(tool.kill)
+        peers: dict[socket.socket, socket.socket] = {}
+        sent: dict[socket.socket, bytes] = {}
+        while tool.poll() is None:
+            for ready in select.select([proxy, *peers], [], [], 0.2)[0]:
+                if ready is proxy:
+                    client = stack.enter_context(proxy.accept()[0])
+                    server = stack.enter_context(socket.create_connection(("127.0.0.1", etcd.members[0].port)))
+                    peers |= {client: server, server: client}
+                    sent[client] = b""
+                    continue
+                with contextlib.suppress(ConnectionError):
+                    data = ready.recv(1 << 20)
+                    if ready in sent:
+                        sent[ready] += data
+                    # An applied write is interrupted at its response.
+                    if has_value(sent.get(peers[ready] if is_applied else ready, b"")):
+                        return
+                    peers[ready].sendall(data)
+                    if not data:
+                        del peers[ready]
+    expect(f"the tool writes {value!r}", False, f"exit code {tool.returncode}")
+
+
+def refuse(machine: Machine, target: dict[str, object], cause: str) -> None:
+    machine.write_new_file(target)
+    expect(f"the tool names {cause}", cause in (said := machine.run(recipe("## Move the metadata")[1], 1)), said)
+
+
+def change(machine: Machine, old: str, new: str) -> None:
+    """Runs the source, which makes a staged copy outdated."""
+    machine.start()
+    machine.tool(f"topics --delete --topic {old}")
+    del machine.written[old, 0]
+    machine.create(new, "retention.ms=-1")
+    machine.wait(f"{old} is gone", lambda _: not any(machine.home.glob(f"*/{old}-0")))
+    machine.stop()
+
+
+def empty_broker(machine: Machine, name: str, settings: dict[str, object]) -> Node:
+    port = free_port()
+    own: dict[str, object] = {"log.dirs": machine.home / name, "listeners": f"PLAINTEXT://127.0.0.1:{port}"}
+    file = machine.edit(own | {"cluster.mode": None} | settings, to=f"{name}.properties")
+    return machine.keep(Node(name, port, [program("thalweg-server"), str(file)], machine.home / f"{name}.log"))
+
+
+def with_wrong_files(machine: Machine, etcd: Etcd) -> None:
+    refuse(machine, etcd.settings(), "running")
+    assert machine.broker is not None
+    machine.broker.kill()
+    refuse(machine, etcd.settings(), "not shut down cleanly")
+    machine.start()
+    machine.stop()
+    with empty_broker(machine, "other", etcd.settings() | {"etcd.prefix": "/other"}).running():
+        refuse(machine, etcd.settings() | {"etcd.prefix": "/other"}, "in use")
+    refuse(machine, {}, "etcd.endpoints")
+    for key, value in {"log.dirs": machine.data, "min.insync.replicas": 2, "offsets.retention.minutes": 1}.items():
+        refuse(machine, etcd.settings() | {key: value}, key)
+    machine.write_new_file(etcd.settings())
+    machine.run(recipe("## Move the metadata")[0])
+    expect("nothing is written", not (keys := etcd.ctl("get", "--prefix", "--keys-only", "/thalweg//").strip()), keys)
+    print("ok  wrong files and a target in use are refused")
+
+
+def on_etcd(machine: Machine) -> None:
+    """The broker has a generated id and two directories."""
+    machine.edit(STANDALONE | {"broker.id": None, "log.dirs": f"{machine.data},{machine.home / 'second'}"})
+    etcd = machine.start_etcd()
+    machine.start()
+    machine.fill()
+    add_user(machine)
+    with_wrong_files(machine, etcd)
+    joiner = empty_broker(machine, "joiner", etcd.settings())
+    interrupt(machine, etcd, b"salt=")
+    machine.expect_refusal("joiner.properties", "migration_unfinished")
+    change(machine, "accounts", "later")
+    interrupt(machine, etcd, b'"arrived"')
+    for file in ("server", "new", "joiner"):
+        machine.expect_refusal(f"{file}.properties", "migration_unfinished")
+    refuse(machine, etcd.settings() | {"etcd.prefix": "/third"}, "lacks that copy")
+    machine.migrate(etcd.settings())
+    machine.expect_refusal("old.properties", "metadata_migrated")
+    joiner.serve()
+    machine.start()
+    machine.verify("on etcd, after two interruptions")
+    expect("a deleted topic stays deleted", "accounts" not in (said := machine.tool("topics --list")), said)
+    machine.wait("a new broker gets the next id", lambda to: sorted(wire.members(to)[0]) == [1001, 1002])
+    machine.stop()
+    refuse(machine, STANDALONE, "brokers are running")
+    joiner.stop()
+    for settings in (etcd.settings() | {"etcd.prefix": "/third"}, etcd.settings()):
+        machine.migrate(settings)
+        machine.start()
+        machine.verify("under another prefix")
+        machine.stop()
+        keys = etcd.ctl("get", "--prefix", "--keys-only", "/")
+        expect("no broker takes the move for a restore of etcd", "/restore//" not in keys, "a report of its logs")
+    machine.write_new_file(STANDALONE)
+
+    interrupt(machine, etcd, b'"retired"')
+    machine.expect_refusal("new.properties", "migration_unfinished")
+    change(machine, "later", "latest")
+    interrupt(machine, etcd, b'"retired"', is_applied=True)
+    machine.expect_refusal("server.properties", "metadata_migrated")
+    machine.migrate(STANDALONE)
+    # No broker runs between these.
+    machine.migrate(etcd.settings())
+    machine.migrate(STANDALONE)
+    machine.run("thalweg verify $DATA second")
+    machine.start()
+    machine.verify("standalone again, after two interruptions")
+    machine.create("last", "retention.ms=-1")
+    assert machine.broker is not None
+    said = machine.broker.logged()
+    expect("the start is uneventful", not re.search("ERROR|offsets_reused|partition_missing", said), said)
+    machine.broker.kill()
+    machine.start()
+    machine.verify("after a crash")
