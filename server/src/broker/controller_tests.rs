@@ -1,11 +1,11 @@
-//! Whole brokers on a simulated network and disk, standalone, with a simulated ZooKeeper, or with a model of a KRaft controller.
+//! Whole brokers on a simulated network and disk, standalone, with a simulated ZooKeeper or etcd, or with a model of a KRaft controller.
 
 mod admin;
 mod failover;
 mod kafka_metrics;
 mod kraft;
 mod nodes;
-mod zookeeper;
+mod store;
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -16,7 +16,7 @@ use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
 use kafka_protocol::protocol::{Request, StrBytes};
 use thalweg_config::resolve;
-use thalweg_controller_model::{CLUSTER_ID, Settings, SimulatedQuorum};
+use thalweg_controller_model::{CLUSTER_ID, Settings, SimulatedEtcd, SimulatedNodeStore, SimulatedQuorum};
 use thalweg_engine_core::format::meta_properties::{self, MetaProperties, MetaVersion};
 use thalweg_engine_core::id::ShardId;
 use thalweg_engine_core::reactor::MeshEnd;
@@ -38,7 +38,7 @@ use thalweg_net::Connector;
 
 /// The timeout of a test, in virtual time.
 const LIMIT: Duration = Duration::from_secs(120);
-const ZOOKEEPER: &str = "127.0.0.1:2181";
+const STORE: &str = "127.0.0.1:2181";
 const CONTROLLER: &str = "127.0.0.1:9090";
 const BROKERS_MAX: usize = 2;
 
@@ -46,14 +46,22 @@ const BROKERS_MAX: usize = 2;
 enum Mode {
     Standalone,
     ZooKeeper,
+    Etcd,
     KRaft,
 }
 
-/// The control plane and the client run on the runner's shard 0, and broker N on its shard N. With ZooKeeper only broker 1 can be
+fn on_each_store(test: impl Fn(Mode)) {
+    for mode in [Mode::ZooKeeper, Mode::Etcd] {
+        println!("On {mode:?}");
+        test(mode);
+    }
+}
+
+/// The control plane and the client run on the runner's shard 0, and broker N on its shard N. Without KRaft only broker 1 can be
 /// the controller.
 struct Rig {
     runner: SimRunner,
-    zookeeper: Rc<SimulatedZooKeeper>,
+    store: Rc<dyn SimulatedNodeStore>,
     quorum: Option<Rc<SimulatedQuorum>>,
     brokers: Vec<Rc<ShardServices>>,
     /// Settings for every broker, in addition to the rig's defaults.
@@ -73,12 +81,15 @@ impl Rig {
 
     fn with(mode: Mode, settings: &[(&'static str, &'static str)]) -> Rig {
         let runner = SimRunner::new(&SimWorld::new(SimOptions::new(1)), 1 + BROKERS_MAX);
-        let zookeeper = SimulatedZooKeeper::start(runner.io(0), ZOOKEEPER.parse().unwrap());
+        let store: Rc<dyn SimulatedNodeStore> = match mode {
+            Mode::Etcd => SimulatedEtcd::start(&[(runner.io(0).clone(), STORE.parse().unwrap())]),
+            _ => SimulatedZooKeeper::start(runner.io(0), STORE.parse().unwrap()),
+        };
         let quorum = (mode == Mode::KRaft).then(|| {
             let settings = Settings::new(vec![(3000, CONTROLLER.parse().unwrap())]);
             SimulatedQuorum::start(Settings { default_partitions: 3, ..settings }, &[runner.io(0).clone()])
         });
-        let mut rig = Rig { runner, zookeeper, quorum, brokers: Vec::new(), settings: settings.to_vec() };
+        let mut rig = Rig { runner, store, quorum, brokers: Vec::new(), settings: settings.to_vec() };
         rig.add_broker(mode);
         rig
     }
@@ -118,9 +129,9 @@ impl Rig {
                 ("controller.quorum.voters", &voters),
                 ("controller.listener.names", "CONTROLLER"),
             ],
-            Mode::Standalone | Mode::ZooKeeper => [
+            Mode::Standalone | Mode::ZooKeeper | Mode::Etcd => [
                 ("broker.id", &*number),
-                ("zookeeper.connect", ZOOKEEPER),
+                (if mode == Mode::Etcd { "etcd.endpoints" } else { "zookeeper.connect" }, STORE),
                 ("cluster.controller.enable", if id == 1 { "true" } else { "false" }),
                 ("num.partitions", "3"),
             ],
@@ -133,7 +144,7 @@ impl Rig {
             identity::read_with(&config, &[PathBuf::from(&dir)], |_| Ok(formatted.clone())).unwrap();
         let control_plane = match mode {
             Mode::Standalone => Box::new(StandaloneFactory::default()),
-            Mode::ZooKeeper => {
+            Mode::ZooKeeper | Mode::Etcd => {
                 thalweg_zookeeper::testing::factory(&config, SessionStore::Memory(Arc::default()))
             }
             Mode::KRaft => thalweg_kraft::testing::factory(&config, &identity),

@@ -44,7 +44,7 @@ fn check(case: &str, found: Vec<(i16, Option<StrBytes>)>, expected: &[Expected])
 
 /// Runs a test in each mode, on a broker that has the topics `t` with 2 partitions and `a.b` with 1.
 fn in_each_mode(test: impl Fn(&Rig, Mode)) {
-    for mode in [Mode::Standalone, Mode::ZooKeeper, Mode::KRaft] {
+    for mode in [Mode::Standalone, Mode::ZooKeeper, Mode::Etcd, Mode::KRaft] {
         let rig = Rig::new(mode);
         rig.create("t", 2);
         rig.create("a.b", 1);

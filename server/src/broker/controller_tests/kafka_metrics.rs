@@ -8,7 +8,7 @@ use thalweg_metrics::testing::{KAFKA_NAMES, Scraped};
 use thalweg_zookeeper::testing::Op;
 use thalweg_zookeeper::testing::node::path;
 
-use super::zookeeper::{led_by, old_topic};
+use super::store::{led_by, old_topic};
 use super::*;
 
 const CONTROLLER_GAUGES: [&str; 4] =
@@ -104,7 +104,7 @@ fn a_broker_that_starts_or_stops_reports_only_its_state_and_its_process() {
 
 #[test]
 fn each_partition_and_each_replica_is_counted_once_in_a_cluster() {
-    for mode in [Mode::ZooKeeper, Mode::KRaft] {
+    for mode in [Mode::ZooKeeper, Mode::Etcd, Mode::KRaft] {
         let rig = Rig::with_kafka_names(mode);
         rig.call(7, CreateTopicsRequest::default().with_topics(vec![topic("t", 4, 2)]));
         rig.settle();
@@ -143,7 +143,7 @@ fn a_replaced_controller_is_not_active() {
 fn unclean_elections_are_counted_once_and_outlast_a_controller_epoch() {
     let rig = Rig::with_kafka_names(Mode::ZooKeeper);
     let config = r#"{"version":1,"config":{"unclean.leader.election.enable":"true"}}"#;
-    rig.zookeeper.change(&[Op::create(path::topic_config("t"), config)]);
+    rig.store.change(&[Op::create(path::topic_config("t"), config)]);
     rig.write(&old_topic("t", &[3, 1], Some(&led_by(3))));
     assert_eq!(rig.scrape(1).get("uncleanleaderelections_total"), Some(1));
     rig.fail_over();

@@ -1,4 +1,4 @@
-//! Test helpers that read and change ZooKeeper.
+//! Test helpers that read and change the nodes in ZooKeeper or etcd.
 
 use thalweg_protocol::control::{AlterPartitionRequest, PartitionAlteration, TopicAlteration};
 use thalweg_zookeeper::testing::node::{self, StateNode, TopicNode, path};
@@ -8,17 +8,17 @@ use super::*;
 
 impl Rig {
     pub(super) fn write(&self, ops: &[Op]) {
-        self.zookeeper.change(ops);
+        self.store.change(ops);
         self.settle();
     }
 
     pub(super) fn data(&self, path: &str) -> Option<Vec<u8>> {
-        self.zookeeper.tree.borrow().get(path).map(|(data, _)| data.to_vec())
+        self.store.data(path)
     }
 
     /// A node and all its descendants.
     pub(super) fn dump(&self, path: &str) -> Vec<(String, Vec<u8>)> {
-        let children = self.zookeeper.tree.borrow().children(path);
+        let children = self.store.children(path);
         let below = children.iter().flat_map(|child| self.dump(&format!("{path}/{child}")));
         below.chain([(path.to_owned(), self.data(path).unwrap())]).collect()
     }
@@ -36,11 +36,9 @@ impl Rig {
         Some(self.brokers[0].metadata.image().topic(topic)?.state(0)?.leader)
     }
 
-    /// Changes ZooKeeper without triggering watches.
+    /// Changes nodes without triggering watches.
     pub(super) fn write_unnoticed(&self, ops: &[Op]) {
-        let mut tree = self.zookeeper.tree.borrow_mut();
-        tree.multi(i64::MAX, ops).unwrap();
-        tree.changes.clear();
+        self.store.change_unnoticed(ops);
     }
 
     pub(super) fn state(&self, topic: &str) -> StateNode {
