@@ -97,6 +97,12 @@ impl Keyspace {
         if txn.compare.len().max(txn.success.len()).max(txn.failure.len()) > TXN_OPS_MAX {
             return Err(TOO_MANY_OPERATIONS);
         }
+        if txn
+            .operations()
+            .any(|one| matches!(one, Operation::Put(put) if put.ignore_lease && put.lease.0 != 0))
+        {
+            return Err(LEASE_PROVIDED);
+        }
         check_branch(&txn.success).and(check_branch(&txn.failure))?;
         let succeeded = txn.compare.iter().all(|compare| self.holds(compare));
         let (branch, revision) = (if succeeded { &txn.success } else { &txn.failure }, self.revision + 1);
@@ -215,15 +221,11 @@ impl Keyspace {
     }
 }
 
-/// The rules that hold also for the branch that is not taken. Only deletions may overlap each other.
+/// A key is written once, also in the branch that is not taken. Only deletions may overlap each other.
 fn check_branch(branch: &[Operation]) -> Result<(), Error> {
     let mut written = BTreeSet::new();
-    for operation in branch {
-        match operation {
-            Operation::Put(put) if put.ignore_lease && put.lease.0 != 0 => return Err(LEASE_PROVIDED),
-            Operation::Put(put) if !written.insert(put.key.0.as_str()) => return Err(DUPLICATE_KEY),
-            _ => {}
-        }
+    if branch.iter().any(|one| matches!(one, Operation::Put(put) if !written.insert(put.key.0.as_str()))) {
+        return Err(DUPLICATE_KEY);
     }
     let overlaps = |operation: &Operation| match operation {
         Operation::Delete(delete) => {
@@ -234,6 +236,7 @@ fn check_branch(branch: &[Operation]) -> Result<(), Error> {
     if branch.iter().any(overlaps) { Err(DUPLICATE_KEY) } else { Ok(()) }
 }
 
+/// With `keys_only`, current releases omit the lease too.
 fn key_value(stored: &KeyValue, has_value: bool) -> String {
     let value = (has_value && !stored.value.is_empty()).then(|| format!(r#","value":"{}""#, stored.value));
     format!(
@@ -243,7 +246,7 @@ fn key_value(stored: &KeyValue, has_value: bool) -> String {
         number("mod_revision", stored.mod_revision),
         number("version", stored.version),
         value.unwrap_or_default(),
-        number("lease", stored.lease),
+        number("lease", if has_value { stored.lease } else { 0 }),
     )
 }
 

@@ -61,10 +61,14 @@ impl Drop for Etcd {
     }
 }
 
-/// Without the member's identity, and the copy of the message that etcd 3.4 adds to an error.
+/// Without the member's identity, and what only etcd 3.4 adds: a copy of an error's message, and a lease despite `keys_only`.
 fn comparable(line: String) -> Value {
     fn strip(value: &mut Value) {
+        value.as_array_mut().into_iter().flatten().for_each(strip);
         if let Value::Object(fields) = value {
+            if !fields.contains_key("value") {
+                fields.remove("lease");
+            }
             fields.retain(|name, _| {
                 !["cluster_id", "member_id", "raft_term", "error"].contains(&name.as_str())
             });
