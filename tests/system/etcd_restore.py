@@ -24,7 +24,8 @@ RETENTION_MS = 99_000_000_000
 
 
 def run(*command: object, text: str = "") -> str:
-    done = subprocess.run([str(word) for word in command], input=text, capture_output=True, text=True, check=False, timeout=120)
+    done = subprocess.run([str(word) for word in command], input=text, capture_output=True, text=True, check=False,
+                          timeout=120)
     expect(done.returncode == 0, f"{command}: {done.stdout}{done.stderr}")
     return done.stdout
 
@@ -52,20 +53,22 @@ class Cluster:
     def write(self, topic: str, *options: str) -> None:
         for partition in range(PARTITIONS):
             values = self.acknowledged[topic, partition]
-            run("kcat", "-P", "-b", self.address, "-t", topic, "-p", partition, "-X", "acks=all", *options, text=f"{len(values)}\n")
+            run("kcat", "-P", "-b", self.address, "-t", topic, "-p", partition, "-X", "acks=all", *options,
+                text=f"{len(values)}\n")
             values.append(str(len(values)))
 
     def write_transactions(self, topic: str) -> None:
         self.write(topic, "-X", "transactional.id=writer")
         with wire.Connection(self.address) as connection:
             error, producer_id, _ = wire.init_producer(connection)
-        expect(error == 0 and producer_id > max(self.producer_ids, default=-1), f"producer id {producer_id} after {self.producer_ids}")
+        expect(error == 0 and producer_id > max(self.producer_ids, default=-1), f"producer id {producer_id} repeats")
         self.producer_ids.append(producer_id)
 
     def await_in_sync(self) -> None:
         def is_in_sync() -> bool:
             view = look(self.brokers[2], None)
-            return bool(view and len(view.brokers) == 3 and all(one.leader > 0 and one.in_sync == one.replicas for one in view.partitions))
+            return bool(view and len(view.brokers) == 3
+                        and all(one.leader > 0 and one.in_sync == one.replicas for one in view.partitions))
         await_true("all replicas are in sync", is_in_sync, lambda: look(self.brokers[2], None))
 
     def restore(self, *flags: str) -> None:
@@ -137,7 +140,8 @@ def main() -> None:
         cluster = Cluster(Path(directory), running.enter_context(Etcd(Path(directory), version="current").running()))
         for broker in cluster.brokers:
             running.enter_context(broker.running())
-        for test in (a_restore_with_epochs_below_the_logs_loses_nothing, a_second_restore_of_one_snapshot_under_stopped_brokers_loses_nothing):
+        for test in (a_restore_with_epochs_below_the_logs_loses_nothing,
+                     a_second_restore_of_one_snapshot_under_stopped_brokers_loses_nothing):
             test(cluster)
             print(f"ok {test.__name__}", flush=True)
 

@@ -101,6 +101,11 @@ pub(super) async fn next_producer_ids(member: &Rc<ClusterMember>, count: i64) ->
 pub(super) async fn controlled_shutdown(member: &Rc<ClusterMember>) {
     let mut controller = ControllerChannel::default();
     for _ in 0..CONTROLLED_SHUTDOWN_ATTEMPTS {
+        // Either the controller cannot write, or this broker's session has expired and its partitions have moved.
+        let expires = member.cluster.get().and_then(|cluster| cluster.connection_state().expires);
+        if expires.is_some_and(|at| at <= member.io.now()) {
+            break;
+        }
         let request = ControlledShutdownRequest {
             broker_id: member.metadata.image().broker.id,
             broker_epoch: broker_epoch_on(member),
