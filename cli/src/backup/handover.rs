@@ -27,6 +27,11 @@ use crate::failure::Failure;
 /// characters as an offset, and exits with a message that quotes them.
 const KAFKA_BARRIER: &str = "run.thalweg.migrate.before.starting.kafka.checkpoint";
 
+/// The content of a file in the metadata log's place. Without it, a combined KRaft node that is started by mistake would found an
+/// empty cluster, and treat every log as a stray.
+const PLACEHOLDER: &str = "This file keeps Kafka's KRaft mode out, because the metadata has moved to etcd or ZooKeeper.\n\
+    Delete it once the cluster has moved to KRaft.\n";
+
 /// The prefix of the files of a retired metadata log. Kafka would not start beside a directory with them.
 const RETIRED: &str = "thalweg.retired.";
 
@@ -106,11 +111,17 @@ impl Handover {
         if let Some((dir, _)) = &self.controller {
             self.bar_kafka(&dir.join(METADATA_LOG))?;
         }
+        remove_placeholders(&self.dirs.dirs)?;
         for dir in &self.dirs.dirs {
             self.retire_log(dir)?;
             [SESSION_FILE, KRAFT_MARK_NAME].iter().try_for_each(|name| files::remove(&dir.join(name)))?;
             if is_for_store {
                 downgrade_identity(dir)?;
+                if log_dir::is_kafkas(dir)?
+                    && log_dir::identity(dir)?.is_some_and(|it| it.directory_id.is_some())
+                {
+                    self.private.write(&dir.join(METADATA_LOG), PLACEHOLDER.as_bytes())?;
+                }
             }
             checkpoints::forget(dir, &[METADATA_TOPIC.to_owned()].into())?;
             let access = Access::at(&dir.join(meta_properties::FILE_NAME))?;
@@ -169,6 +180,14 @@ impl Handover {
         self.private.write(&log.join(KAFKA_BARRIER), &[])?;
         files::sync_dir(log)
     }
+}
+
+/// Lets a metadata log be created again, in those of the directories that are on this machine.
+pub(crate) fn remove_placeholders(dirs: &[PathBuf]) -> Result<()> {
+    dirs.iter()
+        .map(|dir| dir.join(METADATA_LOG))
+        .filter(|log| log.is_file())
+        .try_for_each(|log| files::remove(&log))
 }
 
 /// Whether a migration has retired this metadata log of a KRaft controller.

@@ -16,7 +16,7 @@ use super::place::Place;
 use super::plan::Plan;
 use super::verification::{check_equal, facts};
 use super::{about, kraft, readiness, standalone};
-use crate::backup::handover::Handover;
+use crate::backup::handover::{self, Handover};
 use crate::backup::standalone::is_in as has_metadata_log;
 use crate::failure::Failure;
 use crate::finding::{self, Finding};
@@ -254,6 +254,9 @@ impl<'a> Migration<'a> {
             store.set_custody(&Custody::Arrived(transfer), version)?;
         }
         let is_for_store = matches!(self.target, Place::Store(_));
+        if !is_for_store {
+            handover::remove_placeholders(&self.to.log_dirs)?;
+        }
         self.dirs.iter().try_for_each(|dirs| dirs.finish(token, &self.target.to_string(), is_for_store))
     }
 }

@@ -26,6 +26,7 @@ SINGLE = {"script": script.without_the_page, "grow": growth.to_three_brokers, "m
           "single-zookeeper": single.with_zookeeper, "single-kraft": single.with_kraft}
 SCENARIOS = SINGLE | {
     "stores": stores.zookeeper_etcd_kraft, "controller": stores.standalone_and_controller, "large": stores.many_partitions,
+    "kafka-to-etcd": stores.kafka_to_etcd,
     "zookeeper-cluster": cluster.with_zookeeper, "kraft-cluster": cluster.with_kraft, "mirror-maker": cluster.with_mirror_maker}
 # The sections whose blocks the scenarios run.
 SECTIONS = ("## Move the metadata", "## Grow from one broker to three", "## Move to KRaft", "## Before you replace Kafka",

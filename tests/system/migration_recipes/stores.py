@@ -5,12 +5,12 @@ import shutil
 import time
 
 from system.harness.broker import ROOT, free_port
-from system.harness.node import Node, ZooKeeper, write_properties
+from system.harness.node import KAFKA_VERSION, Node, ZooKeeper, write_properties
 from system.harness.shell import expect
 from system.migration_recipes.growth import SHARED, Workload
 from system.migration_recipes.machine import Machine, recipe
 from system.migration_recipes.mistakes import interrupt, refuse
-from system.migration_recipes.single import STANDALONE
+from system.migration_recipes.single import STANDALONE, start_combined_node
 
 
 def start_controller(machine: Machine) -> Node:
@@ -102,6 +102,22 @@ def standalone_and_controller(machine: Machine) -> None:
     machine.start()
     workload.verify("standalone again")
     workload.commit()
+
+
+def kafka_to_etcd(machine: Machine) -> None:
+    start_combined_node(machine)
+    machine.stop()
+    machine.migrate(machine.start_etcd().settings())
+    identity = (machine.data / "meta.properties").read_text(encoding="utf-8")
+    expect("Kafka could use the directory with ZooKeeper", "version=0" in identity and "broker.id=1" in identity, identity)
+    machine.expect_kafkas_refusal(KAFKA_VERSION, "old.properties", "__cluster_metadata-0")
+    machine.start()
+    machine.verify("on etcd, after Kafka was started by mistake")
+    machine.stop()
+    machine.run("thalweg verify $DATA")
+    machine.migrate(STANDALONE)
+    machine.start()
+    machine.verify("standalone")
 
 
 def many_partitions(machine: Machine) -> None:
