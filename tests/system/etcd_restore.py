@@ -94,7 +94,7 @@ class Cluster:
             found = run("kcat", "-C", "-b", self.address, "-t", topic, "-p", partition, "-e", "-q").split()
             expect(found == values, f"{topic}-{partition} has {found} instead of {values}")
         described = self.topics("--describe")
-        expect(described.count(f"retention.ms={RETENTION_MS}") == 3, described)
+        expect(described.count(f"retention.ms={RETENTION_MS}") == 4, described)
         expect("log.retention.ms=-1" in self.configs("--describe", "--broker-defaults"), "the default retention has gone back")
 
 
@@ -106,9 +106,11 @@ def a_restore_with_epochs_below_the_logs_loses_nothing(cluster: Cluster) -> None
     cluster.await_in_sync()
     cluster.create("old", 3)
     cluster.create("recreated", 3)
+    cluster.create("deleted", 3)
+    deleted_id = cluster.topics("--describe", "--topic", "deleted").split()[3]
     cluster.write("old")
     cluster.etcd.ctl("snapshot", "save", cluster.snapshot)
-    cluster.topics("--delete", "--topic", "recreated")
+    cluster.topics("--delete", "--topic", "deleted,recreated")
     await_true("the topic is deleted", lambda: "recreated" not in cluster.etcd.ctl("get", "--prefix", "/", "--keys-only"))
     cluster.create("recreated", 3)
     cluster.brokers[0].stop()
@@ -116,6 +118,7 @@ def a_restore_with_epochs_below_the_logs_loses_nothing(cluster: Cluster) -> None
     for topic in ("old", "new", "recreated"):
         cluster.write_transactions(topic)
     cluster.configs("--alter", "--topic", "old", "--add-config", f"retention.ms={RETENTION_MS}")
+    cluster.configs("--alter", "--broker", 2, "--add-config", "log.retention.bytes=9000000")
     cluster.configs("--alter", "--broker-defaults", "--add-config", "log.retention.ms=-1")
     files = [broker.disks[0] / "thalweg.progress" for broker in cluster.brokers[1:]]
     await_true("the brokers have recorded the settings", lambda: all("log.retention.ms" in file.read_text() for file in files))
@@ -124,6 +127,8 @@ def a_restore_with_epochs_below_the_logs_loses_nothing(cluster: Cluster) -> None
         await_event(broker, "event=etcd_restored")
     cluster.write("old")
     cluster.restart_stale_broker_first()
+    expect(deleted_id not in cluster.topics("--describe"), "a deleted topic has returned with its id")
+    expect("log.retention.bytes=9000000" in cluster.configs("--describe", "--broker", 2), "a broker's retention has gone back")
 
 
 def a_second_restore_of_one_snapshot_under_stopped_brokers_loses_nothing(cluster: Cluster) -> None:

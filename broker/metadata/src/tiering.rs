@@ -148,7 +148,10 @@ pub(crate) fn check_broker(image: &MetadataImage, after: &BrokerConfig) -> Resul
                 return Err(TieringError::Disabled { key: key.clone(), reason: reason.to_owned() });
             }
         }
-        return Ok(());
+        // Other brokers of the cluster may have a store.
+        let is_affected =
+            image.topic(REMOTE_LOG_METADATA_TOPIC).is_some() && !before.topic_defaults.log.compact;
+        return check_no_compaction(image, after, |topic| is_affected && topic.config.tiering.is_requested);
     }
     let known = before.topic_defaults.tiering_default_faults();
     if let Some(fault) =
@@ -156,10 +159,18 @@ pub(crate) fn check_broker(image: &MetadataImage, after: &BrokerConfig) -> Resul
     {
         return Err(fault.into());
     }
+    check_no_compaction(image, after, |topic| topic.config.tiering.enabled)
+}
+
+fn check_no_compaction(
+    image: &MetadataImage,
+    after: &BrokerConfig,
+    is_tiered: impl Fn(&Topic) -> bool,
+) -> Result<(), TieringError> {
     let would_compact = |topic: &&Arc<Topic>| {
         let config = &topic.config;
         after.topic_defaults.log.compact
-            && config.tiering.enabled
+            && is_tiered(topic)
             && !config.overrides.contains_key("cleanup.policy")
     };
     image

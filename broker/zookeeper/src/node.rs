@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thalweg_config::Protocol;
 use thalweg_engine_core::format::topic_id;
+use thalweg_engine_core::reactor::Io;
 use thalweg_metadata::{AdvertisedListener, FeatureLevel, Features};
 use uuid::Uuid;
 
@@ -243,6 +244,15 @@ impl TopicNode {
 
     pub fn id(&self) -> Option<Uuid> {
         self.topic_id.as_deref().and_then(|text| topic_id::parse(text).ok())
+    }
+}
+
+pub(crate) fn new_topic_id(io: &Io) -> Uuid {
+    loop {
+        let random = u128::from(io.random()) << 64 | u128::from(io.random());
+        if let Some(id) = topic_id::from_random(random.to_be_bytes()) {
+            return id;
+        }
     }
 }
 

@@ -243,6 +243,14 @@ fn a_dynamic_default_reaches_tiered_topics_and_is_validated_like_their_settings(
 }
 
 #[test]
+fn a_broker_without_a_store_refuses_to_compact_what_others_have_tiered() {
+    let compact =
+        |image| change(&image, ConfigResource::Cluster, &[("log.cleanup.policy", "compact")], false).err();
+    assert!(compact(stored(&[], &[("t", &[TIERED]), (LIST, &[])])).is_some());
+    assert_eq!(compact(stored(&[], &[("t", &[TIERED])])), None);
+}
+
+#[test]
 fn without_a_store_a_new_dynamic_setting_is_refused_and_a_stored_one_stays() {
     let name = "log.local.retention.ms".to_owned();
     let record = ConfigRecord {

@@ -6,7 +6,6 @@
 
 use std::time::Duration;
 
-use thalweg_engine_core::format::topic_id;
 use thalweg_engine_core::io::Monotonic;
 use thalweg_metadata::bounds::PARTITIONS_PER_CREATION_MAX;
 use thalweg_metadata::{
@@ -106,7 +105,7 @@ impl ActiveController {
             catalog.check_tiering(&topic.config)?;
             (catalog.assign(&spec.name, topic.layout, || self.random()), topic.overrides, topic.config)
         };
-        let id = if validate_only { Uuid::nil() } else { self.new_topic_id() };
+        let id = if validate_only { Uuid::nil() } else { node::new_topic_id(&self.io) };
         let assignment = node::write(&TopicNode::new(id, &replicas));
         let settings = node::write(&ConfigNode { version: 1, config: overrides });
         check_size(&spec.name, assignment.len() + settings.len())
@@ -237,15 +236,6 @@ impl ActiveController {
 
     async fn has_node(&self, path: &str) -> Result<bool, TopicError> {
         Ok(self.zk.with_retries(|zk| zk.exists(path, false)).await?.is_some())
-    }
-
-    pub(super) fn new_topic_id(&self) -> Uuid {
-        loop {
-            let random = u128::from(self.random()) << 64 | u128::from(self.random());
-            if let Some(id) = topic_id::from_random(random.to_be_bytes()) {
-                return id;
-            }
-        }
     }
 
     /// Finds out whether a failed write of a topic's node was applied after all.

@@ -136,7 +136,7 @@ impl ActiveController {
         let known = self.state.borrow().topic(name).map(|known| known.id);
         let id = match has_logs {
             true => known.unwrap_or_else(|| topic_id::from_name(name)),
-            false => self.new_topic_id(),
+            false => node::new_topic_id(&self.io),
         };
         let topic = TopicNode { version: 3, topic_id: Some(topic_id::format(id)), ..topic };
         let path = path::topic(name);

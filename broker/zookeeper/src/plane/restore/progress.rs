@@ -38,6 +38,8 @@ pub(super) struct Progress {
     pub topics: BTreeMap<String, (String, Settings)>,
     /// The cluster-wide defaults that begin with [`LOG_DEFAULTS`].
     pub defaults: Settings,
+    /// The same of this broker.
+    pub own_defaults: Settings,
 }
 
 fn node_of(cluster: &Cluster) -> String {
@@ -96,16 +98,25 @@ pub(super) async fn record(member: Rc<ClusterMember>, cluster: Rc<Cluster>, gene
 
 async fn current(member: &ClusterMember, generation: i64, stat: Stat) -> Progress {
     let image = member.metadata.snapshot();
-    let (mut brokers, mut topics, mut defaults) =
-        (BTreeSet::new(), BTreeMap::new(), image.stored_settings(""));
-    defaults.retain(|name, _| name.starts_with(LOG_DEFAULTS));
+    let (mut brokers, mut topics) = (BTreeSet::new(), BTreeMap::new());
+    let [defaults, own_defaults] = ["", &image.broker.id.to_string()].map(|id| {
+        image.stored_settings(id).into_iter().filter(|(name, _)| name.starts_with(LOG_DEFAULTS)).collect()
+    });
     let noted = image.topics().for_each_in_turns(&member.io, |topic| {
         topic.partitions.iter().for_each(|partition| brokers.extend(&partition.placement.replicas));
         let settings = topic.config.stored().map(|(name, value)| (name.to_owned(), value.to_owned()));
         topics.insert(topic.name.clone(), (topic_id::format(topic.id), settings.collect()));
     });
     noted.await;
-    Progress { generation, node_version: stat.version, revision: stat.mzxid, brokers, topics, defaults }
+    Progress {
+        generation,
+        node_version: stat.version,
+        revision: stat.mzxid,
+        brokers,
+        topics,
+        defaults,
+        own_defaults,
+    }
 }
 
 async fn raise_version(cluster: &Cluster) -> Result<Stat, StoreError> {

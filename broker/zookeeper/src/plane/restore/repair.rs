@@ -29,6 +29,7 @@ struct Report {
     progress: (i64, i64),
     parts: usize,
     brokers: BTreeSet<i32>,
+    own_defaults: Settings,
 }
 
 /// Reports this broker's logs. Once all have, the broker with the latest progress repairs. `version` is that of [`RESTORE`].
@@ -127,6 +128,7 @@ async fn report(
         progress: (own.generation, own.revision),
         parts: parts.len(),
         brokers: own.brokers.clone(),
+        own_defaults: own.own_defaults.clone(),
     };
     let parts = parts.enumerate().map(|(part, logs)| (format!("{folder}/{part}"), node::write(&logs)));
     for (path, data) in parts.chain([(folder.clone(), node::write(&report))]) {
@@ -161,10 +163,16 @@ impl Repair<'_> {
                 logs.entry(log.topic.clone()).or_default().push(log);
             }
         }
+        for (name, topic) in topics.iter().filter(|(name, _)| !logs.contains_key(*name)) {
+            self.renew_if_deleted(name, topic).await?;
+        }
         for (name, logs) in logs {
             self.topic(&name, topics.get(&name), logs).await?;
         }
-        self.defaults().await?;
+        self.defaults("<default>", &self.own.defaults, self.own.revision).await?;
+        for (id, report) in reports {
+            self.defaults(&id.to_string(), &report.own_defaults, report.progress.1).await?;
+        }
         self.remove(path::REASSIGN_PARTITIONS).await?;
         // By the clock too, because this snapshot may have been repaired and used before.
         let block = read::<ProducerIdsNode>(self.store, path::PRODUCER_IDS).await?;
@@ -182,7 +190,7 @@ impl Repair<'_> {
         .await?;
         tracing::warn!(
             event = "restore_repaired",
-            "Repaired the restored metadata in etcd from the brokers' logs. ACLs, users, quotas and the settings of brokers and groups are those of the snapshot."
+            "Repaired the restored metadata in etcd from the brokers' logs. ACLs, users, quotas and settings other than those of logs are those of the snapshot."
         );
         Ok(())
     }
@@ -195,7 +203,7 @@ impl Repair<'_> {
     ) -> Result<(), ClusterError> {
         // A broker that was down during a reassignment may have a log of an earlier topic with this name.
         let seen = self.own.topics.get(name).filter(|(id, _)| logs.iter().any(|log| log.id == *id));
-        let (stored_config, is_later) = self.config(&path::topic_config(name)).await?;
+        let (stored_config, is_later) = self.config(&path::topic_config(name), self.own.revision).await?;
         let seen = seen
             .filter(|(id, _)| !is_later || stored.is_none_or(|stored| stored.topic_id.as_ref() != Some(id)));
         logs.retain(|log| seen.is_none_or(|(id, _)| log.id == *id));
@@ -207,7 +215,7 @@ impl Repair<'_> {
         let mut config = match seen {
             Some((_, settings)) => settings.clone(),
             None if is_new => self.adoption_settings(name),
-            None => stored_config,
+            None => stored_config.unwrap_or_else(|| self.adoption_settings(name)),
         };
         if logs.iter().any(|log| log.is_tiered) {
             config.insert("remote.storage.enable".to_owned(), "true".to_owned());
@@ -228,19 +236,32 @@ impl Repair<'_> {
         self.put(&nodes).await
     }
 
-    /// The stored settings, and whether they are later than this broker's progress.
-    async fn config(&self, path: &str) -> Result<(Settings, bool), ClusterError> {
-        let (data, stat) = self.store.get(path, false).await?.unwrap_or_default();
-        let config =
-            if data.is_empty() { Settings::new() } else { node::read::<ConfigNode>(path, &data)?.config };
-        Ok((config, stat.mzxid > self.own.revision))
+    /// Gives a new id to a topic that was deleted after the snapshot. Tiered storage deletes the objects of the old id.
+    async fn renew_if_deleted(&self, name: &str, topic: &TopicNode) -> Result<(), ClusterError> {
+        let path = path::topic(name);
+        let is_later =
+            self.store.exists(&path, false).await?.is_none_or(|stat| stat.czxid > self.own.revision);
+        let is_deleting = self.store.exists(&path::delete_topic(name), false).await?.is_some();
+        if is_later || is_deleting || self.own.topics.contains_key(name) {
+            return Ok(());
+        }
+        let topic_id = Some(topic_id::format(node::new_topic_id(&self.member.io)));
+        self.put(&[(path, node::write(&TopicNode { topic_id, ..topic.clone() }))]).await
     }
 
-    async fn defaults(&self) -> Result<(), ClusterError> {
-        let path = path::config("brokers/<default>");
-        let (mut config, false) = self.config(&path).await? else { return Ok(()) };
+    /// The stored settings if they can be parsed, and whether they were written after `revision`.
+    async fn config(&self, path: &str, revision: i64) -> Result<(Option<Settings>, bool), ClusterError> {
+        let (data, stat) = self.store.get(path, false).await?.unwrap_or_default();
+        let config = node::read::<ConfigNode>(path, &data).ok().map(|node| node.config);
+        Ok((config.or(data.is_empty().then(Settings::new)), stat.mzxid > revision))
+    }
+
+    /// Stores the topic defaults of a broker or the cluster, as they were `seen` at `revision`.
+    async fn defaults(&self, broker: &str, seen: &Settings, revision: i64) -> Result<(), ClusterError> {
+        let path = path::config(&format!("brokers/{broker}"));
+        let (Some(mut config), false) = self.config(&path, revision).await? else { return Ok(()) };
         config.retain(|name, _| !name.starts_with(LOG_DEFAULTS));
-        config.extend(self.own.defaults.clone());
+        config.extend(seen.clone());
         self.put(&[(path, node::write(&ConfigNode { version: 1, config }))]).await
     }
 
@@ -255,7 +276,7 @@ impl Repair<'_> {
         }
         tracing::warn!(
             event = "restore_topic_adopted",
-            "Topic {name} has logs, but is not in etcd's snapshot. Its configuration is unknown, so retention and compaction are off for it."
+            "Topic {name} has logs, but etcd's snapshot lacks its configuration, so retention and compaction are off for it."
         );
         RETAIN_ALL_SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
     }
