@@ -16,6 +16,7 @@ use uuid::Uuid;
 use crate::adoption::adopt;
 use crate::batch::{self, Reader};
 use crate::bounds::IMPORTED_BATCH_RECORDS;
+pub use crate::producer_id::first_block_start;
 
 /// Replays a metadata log.
 pub struct MetadataReader(Reader);

@@ -14,7 +14,7 @@ use crate::bounds::{PRODUCER_ID_SKIPS, PRODUCER_ID_STARTS};
 
 /// The first id of a run's first block, given that every id below `next` may be in use. A broker that has counted from 0 jumps to a
 /// random start; its producers keep their ids.
-pub(crate) fn first_block_start(next: i64, random: [u8; 16]) -> i64 {
+pub fn first_block_start(next: i64, random: [u8; 16]) -> i64 {
     let within = |range: Range<i64>| {
         let place = u128::from_le_bytes(random) % u128::from(range.end.abs_diff(range.start));
         range.start + i64::try_from(place).unwrap_or(0)

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use thalweg_engine_core::format::metadata_record::DelegationTokenRecord;
+use thalweg_lifecycle::identity::Identity;
 use thalweg_metadata::acl::Binding;
 use thalweg_metadata::quota::Entity;
 use thalweg_node_store::{Session, StoreError};
@@ -66,16 +67,19 @@ fn malformed(path: &str, what: &str) -> ClusterError {
 }
 
 impl ConfigSession {
-    /// Reads all the metadata of the cluster. None if the store holds no cluster.
+    /// Reads all the metadata of the cluster. None if the store holds no cluster. `local` is a broker on this machine, whose
+    /// progress the store must have.
     ///
     /// # Errors
     /// If the store refuses a request or is not in use, or a node is not in Kafka's format.
-    pub async fn export(&self) -> Result<Option<Export>, ConfigSessionError> {
+    pub async fn export(&self, local: Option<&Identity>) -> Result<Option<Export>, ConfigSessionError> {
         let Some(id) = data(self.client(), path::CLUSTER_ID).await? else { return Ok(None) };
         let cluster_id = Custody::decode(&id)?.usable_id()?;
-        if needs_repair(self.client()).await? {
+        if needs_repair(self.client(), local.filter(|it| it.cluster_id == cluster_id)).await? {
             let fix = "Start all brokers, which repair it from their logs, and stop them again";
-            return Err(ConfigSessionError::Other(format!("it was restored from a snapshot. {fix}")));
+            return Err(ConfigSessionError::Other(format!(
+                "it was restored from a snapshot or an older disk. {fix}"
+            )));
         }
         Ok(Some(Export { cluster_id, ..self.contents().await? }))
     }

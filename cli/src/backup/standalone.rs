@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use thalweg_engine_core::checkpoint::{self, BASE_NAME};
 use thalweg_engine_core::format::epoch_checkpoint;
 use thalweg_metadata::internal_topic::OFFSETS_TOPIC;
-use thalweg_metadata::{METADATA_TOPIC, MetadataImage};
+use thalweg_metadata::{METADATA_TOPIC, MetadataImage, TRANSACTIONS_TOPIC};
 
 use super::log_dir::{self, LogDirs};
 use super::source::Partition;
@@ -15,6 +15,9 @@ use crate::failure::Failure;
 
 /// The last record type of `__consumer_offsets` that Kafka 3.2.0 knows.
 const CLASSIC_RECORD_TYPE_MAX: i16 = 2;
+/// The last versions of their values, and of those in `__transaction_state`, that it can read.
+const CLASSIC_VALUE_VERSION_MAX: i16 = 3;
+const TRANSACTION_VALUE_VERSION_MAX: i16 = 0;
 
 /// What a broker has stored.
 pub(crate) struct StoredBroker {
@@ -27,6 +30,8 @@ pub(crate) struct StoredBroker {
     pub leader_epoch: i32,
     /// Whether `__consumer_offsets` has records of the consumer protocol or of share groups.
     pub has_group_records: bool,
+    /// Whether an offset, a classic group or a transaction is stored in a version that Kafka 3.2.0 cannot read.
+    pub has_newer_values: bool,
     /// The topics whose oldest records are only in tiered storage.
     pub remote_topics: BTreeSet<String>,
     /// The partitions and log directories that cannot be read, each with the reason.
@@ -56,10 +61,7 @@ pub(super) fn read_opened(dirs: &LogDirs, is_standalone: bool) -> Result<StoredB
         return Err(Failure::message(format!("No metadata log of a standalone broker can be read. {why}")));
     }
     let image = batches::metadata(log, &source.identity)?;
-    let mut has_group_records = false;
-    for partition in of(OFFSETS_TOPIC) {
-        has_group_records = has_group_records || has_newer_groups(partition)?;
-    }
+    let (groups, transactions) = (formats(of(OFFSETS_TOPIC))?, formats(of(TRANSACTIONS_TOPIC))?);
     let epoch =
         |Partition { cut, .. }: &Partition| Some(epoch_checkpoint::decode(&cut.epochs).ok()?.last()?.epoch);
     let mut leader_epoch = source.partitions.iter().filter_map(epoch).max().unwrap_or(0);
@@ -76,23 +78,48 @@ pub(super) fn read_opened(dirs: &LogDirs, is_standalone: bool) -> Result<StoredB
         image,
         logs: logs.map(|cut| ((cut.topic.clone(), cut.partition), cut.topic_id.clone())).collect(),
         leader_epoch,
-        has_group_records,
+        has_group_records: groups.keys().any(|kind| *kind > CLASSIC_RECORD_TYPE_MAX),
+        has_newer_values: has_newer_values(&groups, &transactions),
         remote_topics: remote.map(|partition| partition.cut.topic.clone()).collect(),
         offline: source.offline.clone(),
     })
 }
 
-fn has_newer_groups(partition: &Partition) -> Result<bool> {
-    let mut is_found = false;
-    batches::for_each(partition, |batch| {
-        if batch.is_control() {
-            return Ok(());
-        }
-        batches::for_each_record(batch, |record| {
-            let kind = record.key.and_then(<[u8]>::first_chunk).copied().map(i16::from_be_bytes);
-            is_found |= kind.is_some_and(|kind| kind > CLASSIC_RECORD_TYPE_MAX);
-            Ok(())
-        })
-    })?;
-    Ok(is_found)
+/// The record types in a coordinator's topic, each with the highest version of its values.
+type Formats = BTreeMap<i16, i16>;
+
+fn formats<'a>(partitions: impl Iterator<Item = &'a Partition>) -> Result<Formats> {
+    let prefix = |bytes: Option<&[u8]>| bytes?.first_chunk().copied().map(i16::from_be_bytes);
+    let mut formats = Formats::new();
+    for partition in partitions {
+        batches::for_each(partition, |batch| {
+            if batch.is_control() {
+                return Ok(());
+            }
+            batches::for_each_record(batch, |record| {
+                let highest = formats.entry(prefix(record.key).unwrap_or(0)).or_default();
+                *highest = prefix(record.value).unwrap_or(0).max(*highest);
+                Ok(())
+            })
+        })?;
+    }
+    Ok(formats)
+}
+
+fn has_newer_values(groups: &Formats, transactions: &Formats) -> bool {
+    groups.range(..=CLASSIC_RECORD_TYPE_MAX).any(|(_, version)| *version > CLASSIC_VALUE_VERSION_MAX)
+        || transactions.values().any(|version| *version > TRANSACTION_VALUE_VERSION_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_migration_notices_the_flexible_versions_of_values() {
+        let is_newer = |(offset, group, transaction)| {
+            has_newer_values(&[(1, offset), (2, group)].into(), &[(0, transaction)].into())
+        };
+        assert_eq!([(3, 3, 0), (4, 3, 0), (3, 4, 0), (3, 3, 1)].map(is_newer), [false, true, true, true]);
+    }
 }

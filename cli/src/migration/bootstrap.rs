@@ -3,9 +3,9 @@
 //! The file is a snapshot (KIP-630): control batches with the header and the voters, batches of records, and a control batch with
 //! the footer. A NoOpRecord separates Kafka's records from the migrated ones, so that a second run replaces those of the first.
 
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, fchown};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use thalweg_engine_core::format::meta_properties;
@@ -108,7 +108,8 @@ impl Bootstrap {
         self.records.iter().rev().find_map(|(record, _)| level_in(record, name)).unwrap_or(0)
     }
 
-    /// Replaces the file atomically and durably, and reads it back. It keeps its owner and permissions.
+    /// Replaces the file atomically and durably, and reads it back. It now has credentials, so only its owner and group keep
+    /// their access.
     pub(super) fn write(&self, migrated: &[Record]) -> Result<(), String> {
         let bytes = self.encode(migrated)?;
         let is_stored =
@@ -174,9 +175,9 @@ fn has_run(log: &Path) -> io::Result<bool> {
 fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     // Use the suffix of an unfinished snapshot, which Kafka deletes if it is left behind.
     let (temporary, before) = (path.with_extension("checkpoint.part"), fs::metadata(path)?);
-    let mut file = File::create(&temporary)?;
-    file.set_permissions(before.permissions())?;
+    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
     fchown(&file, Some(before.uid()), Some(before.gid()))?;
+    file.set_permissions(Permissions::from_mode((before.mode() & 0o770) | 0o400))?;
     file.write_all(bytes)?;
     file.sync_all()?;
     fs::rename(&temporary, path)?;

@@ -74,11 +74,19 @@ fn is_broker_key(name: &str) -> bool {
 }
 
 /// Restricts the settings to Kafka 3.2.0's, and refuses what it would lose or not enforce.
-pub(super) fn adapt_to_kafka_3(export: &mut Export, tiered: &[String]) -> Vec<Finding> {
+pub(super) fn adapt_to_kafka_3(
+    export: &mut Export,
+    tiered: &[String],
+    has_newer_values: bool,
+) -> Vec<Finding> {
     let is_newer =
         |it: &acl::Binding| acl::is_range(&it.entry.host) || it.resource.kind == ResourceKind::User;
     let faults = [
         (!tiered.is_empty(), "has no tiered storage. Copy the tiered topics with MirrorMaker 2"),
+        (
+            has_newer_values,
+            "cannot read the offsets or transactions, which have Kafka 4's format. Use MirrorMaker 2",
+        ),
         (export.acls.iter().any(is_newer), "ignores ACLs for users and for ranges of hosts. Replace them"),
         (
             export.has_group_records,

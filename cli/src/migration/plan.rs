@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use thalweg_config::{BrokerConfig, is_password};
 use thalweg_engine_core::format::topic_id;
+use thalweg_lifecycle::backup::COPY_MARKS;
 use thalweg_metadata::InternalTopic;
 use thalweg_zookeeper::tools::Export;
 
@@ -24,6 +25,8 @@ pub(super) struct Plan {
     pub broker: Option<i32>,
     /// The topics that may have records in tiered storage.
     pub tiered: Vec<String>,
+    /// See [`StoredBroker::has_newer_values`].
+    pub has_newer_values: bool,
 }
 
 impl Plan {
@@ -41,7 +44,7 @@ impl Plan {
             replicas.extend(partitions.flat_map(|partition| &partition.placement.replicas));
         }
         (plan.export, plan.findings) = match (source, &stored) {
-            (Place::Store(store), _) => (store.export()?, Vec::new()),
+            (Place::Store(store), _) => (store.export(from)?, Vec::new()),
             (_, Some(stored)) => standalone::export(stored, from),
             (_, None) => unreachable!("only a store is read without the log directories"),
         };
@@ -62,6 +65,7 @@ impl Plan {
                 stored.image.client_metrics().keys(),
             );
             plan.check_logs(&stored);
+            plan.has_newer_values = stored.has_newer_values;
             tiered = stored.remote_topics;
         }
         let requested =
@@ -135,6 +139,16 @@ impl Plan {
             // Other brokers may have a store.
             None => self.list(Fault, "this broker has no tiered storage. Delete remote.storage.enable of these with kafka-configs.sh", idle),
         }
+        // A broker that joins has no such mark.
+        let mut marks = from.log_dirs.iter().flat_map(|dir| COPY_MARKS.map(|name| dir.join(name)));
+        if !matches!(target, Place::Standalone) && marks.any(|mark| mark.exists()) {
+            self.list(
+                Fault,
+                "log.dirs are a copy, and other brokers would delete the original's remote objects. Once the original is gone for \
+                 good, run `thalweg claim-store`. The tiered topics",
+                self.tiered.clone(),
+            );
+        }
         let (export, id) = (&mut self.export, self.broker.or(from.broker_id));
         let may_grow = self.broker.is_some() && !matches!(target, Place::Standalone);
         self.findings.extend(continuity::keep_retention(export, from, to, id, may_grow));
@@ -146,7 +160,11 @@ impl Plan {
                 self.encode_passwords(from, to);
                 self.adapt_to_store(to);
                 if store.address.kind().admits_kafka && to.cluster.mode != "zookeeper" {
-                    self.findings.extend(kafka_versions::adapt_to_kafka_3(&mut self.export, &self.tiered));
+                    self.findings.extend(kafka_versions::adapt_to_kafka_3(
+                        &mut self.export,
+                        &self.tiered,
+                        self.has_newer_values,
+                    ));
                 }
             }
         }

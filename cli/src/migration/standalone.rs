@@ -15,7 +15,7 @@ use thalweg_metadata::{
     user_record,
 };
 use thalweg_protocol::batch::BatchHeaderWalker;
-use thalweg_standalone::offline::{MetadataReader, first_segment};
+use thalweg_standalone::offline::{MetadataReader, first_block_start, first_segment};
 use thalweg_zookeeper::tools::{Export, ExportedPartition, ExportedTopic, Settings};
 use uuid::Uuid;
 
@@ -38,6 +38,7 @@ pub(super) fn export(stored: &StoredBroker, file: &BrokerConfig) -> (Export, Vec
         cluster_id: stored.cluster_id.clone(),
         brokers: [(String::new(), dynamic.cluster), (image.broker.id.to_string(), dynamic.broker)].into(),
         has_group_records: stored.has_group_records,
+        next_producer_id: unused_producer_id(stored),
         ..as_stored(image, stored.leader_epoch)
     };
     for (topic, exported) in image.topics().zip(&mut export.topics) {
@@ -49,6 +50,15 @@ pub(super) fn export(stored: &StoredBroker, file: &BrokerConfig) -> (Export, Vec
         findings.push(Advice(format!("invalid topic settings are not copied: {}", listed(&unusable))));
     }
     (export, findings)
+}
+
+/// Skips ids as the broker's next start would, because adopted or restored logs may have ids beyond the counter. A hash replaces
+/// the random number, since separate runs write and verify KRaft controllers.
+fn unused_producer_id(stored: &StoredBroker) -> i64 {
+    let next = stored.image.next_producer_id;
+    let hash = |part| crc32fast::hash(format!("{part} {} {next}", stored.cluster_id).as_bytes());
+    let seed = (0..4).fold(0, |seed, part| (seed << 32) | u128::from(hash(part)));
+    first_block_start(next, seed.to_le_bytes())
 }
 
 /// The metadata of a single broker, with leader epochs of at least `leader_epoch`.
@@ -203,6 +213,7 @@ pub(super) mod tests {
             logs: BTreeMap::new(),
             leader_epoch: 0,
             has_group_records: false,
+            has_newer_values: false,
             remote_topics: [].into(),
             offline: Vec::new(),
         }

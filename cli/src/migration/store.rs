@@ -3,9 +3,10 @@
 use std::fmt;
 use std::time::Duration;
 
-use thalweg_config::ClusterConfig;
+use thalweg_config::{BrokerConfig, ClusterConfig};
 use thalweg_engine_core::io::DriverChoice;
 use thalweg_engine_core::reactor::Io;
+use thalweg_lifecycle::identity;
 use thalweg_zookeeper::tools::{
     ConfigSession, ConfigSessionError, Custody, Export, Import, StoreAddress, Transfer,
 };
@@ -27,11 +28,19 @@ impl fmt::Display for Store {
 }
 
 impl Store {
-    pub(super) fn export(&self) -> Result<Export, Failure> {
-        let export = self.call(ConfigSession::export)?;
+    /// Refuses a store that is older than the log directories of `broker`, if those are on this machine.
+    pub(super) fn export(&self, broker: &BrokerConfig) -> Result<Export, Failure> {
+        let own = identity::read(broker, &broker.log_dirs).ok();
+        let export = self.call(async |session| session.export(own.as_ref()).await)?;
         export.ok_or_else(|| {
             about(self, "it holds no cluster (/cluster/id is missing). Check the chroot path or prefix")
         })
+    }
+
+    /// Whether no other broker has a replica. Also works on a retired store.
+    pub(super) fn has_only(&self, broker: i32) -> Result<bool, Failure> {
+        let topics = self.call(ConfigSession::contents)?.topics;
+        Ok(topics.iter().flat_map(|topic| &topic.partitions).all(|partition| partition.replicas == [broker]))
     }
 
     /// The content and the version of `/cluster/id`.

@@ -2,6 +2,7 @@
 
 mod plan;
 
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use proptest::prelude::*;
@@ -266,6 +267,16 @@ fn verification_notices_an_empty_controller_and_an_election_since_the_copy() {
         faults(&verification::differences(&convert(&export), &copied, Finding::Fault))[0]
             .contains("(partitions: 1)")
     );
+}
+
+#[test]
+fn others_cannot_read_the_written_bootstrap_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("bootstrap.checkpoint");
+    std::fs::write(&path, formatted()).unwrap();
+    std::fs::set_permissions(&path, PermissionsExt::from_mode(0o644)).unwrap();
+    Bootstrap::parse(&path, &formatted()).unwrap().write(&[]).unwrap();
+    assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o640);
 }
 
 proptest! {

@@ -55,7 +55,9 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
         if options.has("verify") { "bootstrap-controller" } else { "controller-config" },
     ])?;
     broker_config::report_ignored_variables(options);
-    let broker = place::settings(&broker_config::required_sources(options)?)?;
+    let mut broker = place::settings(&broker_config::required_sources(options)?)?;
+    // No node is created, so the setting must not demand a login.
+    broker.cluster.sets_acls = false;
     let is_standalone = standalone::is_in(&broker.log_dirs) && broker.cluster.mode != "zookeeper";
     let stored = is_standalone.then(|| standalone::read(&broker.log_dirs)).transpose()?;
     let source = if is_standalone { Some(Place::Standalone) } else { Place::store(&broker)? };
@@ -82,7 +84,8 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
                 "Move __cluster_metadata-0 out of the broker's log.dirs, and start it with process.roles=broker."
             }
             false => {
-                "Start all brokers with process.roles=broker. From then on, they cannot return to ZooKeeper."
+                "Start all brokers with process.roles=broker. From then on, they cannot return to ZooKeeper.\n\
+                 If __cluster_metadata-0 is a regular file in a broker's log.dirs, delete it first."
             }
         }
     };

@@ -67,7 +67,12 @@ impl<'a> Migration<'a> {
                     self.target
                 )?);
             }
-            None => self.check_source_is_current().and_then(|()| self.retirement())?,
+            None => {
+                self.check_source_is_current()?;
+                let token = self.retirement()?;
+                self.lock_only_broker()?;
+                token
+            }
             committed => committed,
         };
         let token = match token {
@@ -83,7 +88,8 @@ impl<'a> Migration<'a> {
         let Some(token) = token else { return Ok(()) };
         self.activate(&token)?;
         let file = self.options.value("to")?.unwrap_or_default();
-        let others = if self.dirs.is_some() { "" } else { ", and all others with the same changes" };
+        let is_alone = self.target.is_single() || !matches!(self.source, Place::Store(_));
+        let others = if is_alone { "" } else { ", and any others with the same changes" };
         Ok(writeln!(out, "The metadata has moved to {}. Start the broker with {file}{others}.", self.target)?)
     }
 
@@ -120,6 +126,30 @@ impl<'a> Migration<'a> {
         let Place::Store(store) = &self.source else { return Ok(None) };
         self.custody = store.custody()?;
         Ok(if let Some((Custody::Retired(it), _)) = &self.custody { Some(it.token.clone()) } else { None })
+    }
+
+    /// Between two stores, lets the directories take part if their broker has all replicas: its cluster may grow, and its old file
+    /// may allow a standalone start.
+    fn lock_only_broker(&mut self) -> Result<(), Failure> {
+        let (Place::Store(source), Place::Store(target), Some((custody, _)), None) =
+            (&self.source, &self.target, &self.custody, &self.dirs)
+        else {
+            return Ok(());
+        };
+        let own = identity::read(self.from, &self.from.log_dirs).ok();
+        let own = own.filter(|own| !own.stored.is_empty() && own.cluster_id == custody.cluster_id());
+        let Some(own) = own else { return Ok(()) };
+        let is_retired = matches!(custody, Custody::Retired(_));
+        let is_over = is_retired && !matches!(target.custody()?, Some((Custody::Staged(_), _)));
+        if is_over || !source.has_only(own.broker_id)? {
+            return Ok(());
+        }
+        let dirs = self.dirs.insert(Handover::lock(&self.to.log_dirs, None)?);
+        if is_retired {
+            // A run on another machine has not checked that the shutdown was clean.
+            dirs.read(false)?;
+        }
+        self.check_source_is_current()
     }
 
     /// Does all up to the commit point. Returns the token if the source is retired.
@@ -162,7 +192,7 @@ impl<'a> Migration<'a> {
         if let Place::Store(store) = &self.source {
             check_equal(
                 &original,
-                &store.export()?,
+                &store.export(self.from)?,
                 "The source has changed meanwhile. Stop all brokers, and try again",
             )?;
             let (_, version) =
@@ -244,7 +274,8 @@ impl<'a> Migration<'a> {
             let place =
                 if let Some((Custody::Retired(it), _)) = &self.custody { &it.to } else { "another target" };
             return Err(Failure::message(format!(
-                "The metadata has left the source for {}, and {} lacks that copy. Name the files of that migration.",
+                "The metadata has left the source for {}, and {} lacks that copy. Name the files of that migration. If its \
+                 target is lost, see \"Move the metadata\" in docs/migrate.md.",
                 place.escape_debug(),
                 self.target
             )));

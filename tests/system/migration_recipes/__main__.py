@@ -4,7 +4,7 @@
 
 The commands are the page's `sh` blocks. Without a scenario, it runs those of a single broker, and with --full all of them.
 `tests/run migration` covers `thalweg migrate-to-kraft`. Files and logs are kept after a failure, and with --keep.
-`script`, `grow`, `mistakes` and `large` need at most etcd. The others require Java and Kafka 3.2.0 and 4.4.0 from
+`script`, `grow`, `mistakes`, `older-disk` and `large` need at most etcd. The others require Java and Kafka 3.2.0 and 4.4.0 from
 scripts/install-kafka, and `mirror-maker` Maven.
 Environment: THALWEG_SERVER, THALWEG, TMPDIR.
 """
@@ -23,10 +23,10 @@ from system.migration_recipes import cluster, growth, mistakes, script, single, 
 from system.migration_recipes.machine import PAGE, Machine, recipe
 
 SINGLE = {"script": script.without_the_page, "grow": growth.to_three_brokers, "mistakes": mistakes.on_etcd,
-          "single-zookeeper": single.with_zookeeper, "single-kraft": single.with_kraft}
+          "older-disk": mistakes.with_older_disk, "single-zookeeper": single.with_zookeeper, "single-kraft": single.with_kraft}
 SCENARIOS = SINGLE | {
     "stores": stores.zookeeper_etcd_kraft, "controller": stores.standalone_and_controller, "large": stores.many_partitions,
-    "kafka-to-etcd": stores.kafka_to_etcd,
+    "kafka-to-etcd": stores.kafka_to_etcd, "kafka-3-to-etcd": stores.kafka_3_to_etcd,
     "zookeeper-cluster": cluster.with_zookeeper, "kraft-cluster": cluster.with_kraft, "mirror-maker": cluster.with_mirror_maker}
 # The sections whose blocks the scenarios run.
 SECTIONS = ("## Move the metadata", "## Grow from one broker to three", "## Move to KRaft", "## Before you replace Kafka",

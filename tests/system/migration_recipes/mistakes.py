@@ -4,6 +4,7 @@ import base64
 import contextlib
 import re
 import select
+import shutil
 import socket
 import subprocess
 
@@ -109,6 +110,12 @@ def on_etcd(machine: Machine) -> None:
     for file in ("server", "new", "joiner"):
         machine.expect_refusal(f"{file}.properties", "migration_unfinished")
     refuse(machine, etcd.settings() | {"etcd.prefix": "/third"}, "lacks that copy")
+    # The page's steps for a lost target.
+    etcd.wipe()
+    etcd.serve()
+    machine.run("rmdir $DATA/thalweg.migration.committed.*")
+    machine.write_new_file(etcd.settings())
+    interrupt(machine, etcd, b'"arrived"')
     machine.migrate(etcd.settings())
     machine.expect_refusal("old.properties", "metadata_migrated")
     joiner.serve()
@@ -147,3 +154,35 @@ def on_etcd(machine: Machine) -> None:
     machine.broker.kill()
     machine.start()
     machine.verify("after a crash")
+
+
+def with_older_disk(machine: Machine) -> None:
+    """The only broker of a cluster leaves an etcd whose disk has gone back."""
+    etcd = machine.start_etcd()
+    machine.edit(etcd.settings() | {"log.retention.hours": -1})
+    machine.start()
+    machine.create("ledger", "")
+    machine.stop()
+    etcd.kill()
+    older = shutil.copytree(data := etcd.members[0].data, machine.home / "older")
+    etcd.serve()
+    before = (progress := machine.data / "thalweg.progress").read_bytes()
+    machine.start()
+    machine.write("ledger")
+    machine.wait("the progress is recorded", lambda _: progress.read_bytes() != before)
+    machine.stop()
+    etcd.wipe()
+    older.rename(data)
+    etcd.serve()
+    refuse(machine, target := etcd.settings() | {"etcd.prefix": "/new"}, "restored")
+    machine.start()
+    machine.stop()
+    interrupt(machine, etcd, b'"retired"', is_applied=True)
+    machine.migrate(target)
+    machine.write_new_file({})
+    machine.expect_refusal("new.properties", "metadata_migrated")
+    machine.start()
+    said = machine.tool("configs --describe --broker-defaults")
+    expect("later brokers get the file's retention", "log.retention.ms=-1" in said, said)
+    expect("the records are there", (keys := machine.keys("ledger")) == machine.written["ledger", 0], keys)
+    print("ok  an older etcd is refused, and moves after its repair")

@@ -10,7 +10,7 @@ from system.harness.shell import expect
 from system.migration_recipes.growth import SHARED, Workload
 from system.migration_recipes.machine import Machine, recipe
 from system.migration_recipes.mistakes import interrupt, refuse
-from system.migration_recipes.single import STANDALONE, start_combined_node
+from system.migration_recipes.single import STANDALONE, start_combined_node, start_with_zookeeper
 
 
 def start_controller(machine: Machine) -> Node:
@@ -118,6 +118,20 @@ def kafka_to_etcd(machine: Machine) -> None:
     machine.migrate(STANDALONE)
     machine.start()
     machine.verify("standalone")
+
+
+def kafka_3_to_etcd(machine: Machine) -> None:
+    zookeeper = start_with_zookeeper(machine)
+    machine.stop()
+    write_properties(machine.home / "controller.properties", {"process.roles": "controller", "node.id": 1000, "log.dirs": "new"})
+    # Reading needs no login.
+    machine.run("thalweg migrate-to-kraft --config server.properties --override zookeeper.set.acl=true "
+                "--controller-config controller.properties")
+    machine.migrate(machine.start_etcd().settings())
+    zookeeper.stop()
+    machine.expect_refusal("old.properties", "metadata_migrated")
+    machine.start()
+    machine.verify("on etcd, after the old file was started without ZooKeeper")
 
 
 def many_partitions(machine: Machine) -> None:

@@ -131,3 +131,35 @@ fn a_standalone_log_replays_to_the_same_metadata_in_a_later_epoch() {
     read.groups.clear();
     assert!(verification::check_equal(&verification::facts(&export), &read, "").is_err());
 }
+
+#[test]
+fn every_run_skips_the_same_producer_ids() {
+    for (counter, min) in [(0, 1 << 40), (1 << 50, (1 << 50) + (1 << 24))] {
+        let [first, again, other] = ["c", "c", "d"].map(|id| {
+            let mut stored = StoredBroker { cluster_id: id.into(), ..stored("", "") };
+            stored.image.next_producer_id = counter;
+            plan(stored, "", "").export.next_producer_id
+        });
+        assert!(first >= min && first == again && first != other, "{first}, {again}, {other}");
+    }
+}
+
+#[test]
+fn tiered_topics_in_an_unclaimed_store_are_a_fault() {
+    for mark in thalweg_lifecycle::backup::COPY_MARKS {
+        let dir = tempfile::tempdir().unwrap();
+        let file = format!("{TIERED} log.dirs={}", dir.path().display());
+        let said = |topic| faults(&plan(stored(topic, ""), &file, &file).findings).concat();
+        assert_eq!(said("remote.storage.enable=true"), "");
+        std::fs::write(dir.path().join(mark), "").unwrap();
+        assert!(said("remote.storage.enable=true").contains("claim-store") && said("").is_empty());
+    }
+}
+
+#[test]
+fn newer_values_are_a_fault_only_for_kafka_3() {
+    let newer = || StoredBroker { has_newer_values: true, ..stored("", "") };
+    let targets =
+        ["zookeeper.connect=localhost:1", "zookeeper.connect=localhost:1 cluster.mode=zookeeper", ETCD];
+    assert_eq!(targets.map(|to| faults(&plan(newer(), "", to).findings).len()), [1, 0, 0]);
+}

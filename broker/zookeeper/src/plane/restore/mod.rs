@@ -19,13 +19,15 @@ use std::rc::Rc;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use thalweg_engine_core::small_file::read_file_within;
 use thalweg_lifecycle::FatalError;
+use thalweg_lifecycle::identity::Identity;
 use thalweg_node_store::{Session, StoreError};
 
 use self::progress::Progress;
 use super::member::ClusterMember;
-use crate::bounds::{RESTORE_POLL_INTERVAL, ZOOKEEPER_LOG_REPEAT_INTERVAL};
-use crate::cluster::Cluster;
+use crate::bounds::{PROGRESS_FILE_BYTES_MAX, RESTORE_POLL_INTERVAL, ZOOKEEPER_LOG_REPEAT_INTERVAL};
+use crate::cluster::{Cluster, ConfigSessionError};
 use crate::error::ClusterError;
 use crate::node;
 
@@ -129,10 +131,45 @@ pub(crate) fn new_generation(now_ms: i64) -> Vec<u8> {
 }
 
 /// Whether the store was restored from a snapshot, and the brokers have not repaired it yet.
-pub(crate) async fn needs_repair(store: &Session) -> Result<bool, ClusterError> {
-    let Some((restore, _)) = read::<Restore>(store, RESTORE).await? else { return Ok(false) };
+pub(crate) async fn needs_repair(
+    store: &Session,
+    local: Option<&Identity>,
+) -> Result<bool, ConfigSessionError> {
+    if store.kind().admits_kafka {
+        return Ok(false);
+    }
+    let (restore, _) = read::<Restore>(store, RESTORE).await?.unwrap_or_default();
+    if let Some(broker) = local
+        && is_behind(store, restore.generation, broker).await?
+    {
+        return Ok(true);
+    }
     let gauges = store.restore_gauge().await?.zip(restore.gauge);
     Ok(restore.is_pending || gauges.is_some_and(|(now, before)| *now.start() > before))
+}
+
+/// Like [`Progress::is_ahead_of`], for a stopped broker.
+async fn is_behind(store: &Session, generation: i64, broker: &Identity) -> Result<bool, ConfigSessionError> {
+    #[derive(Deserialize)]
+    struct Position {
+        generation: i64,
+        node_version: i32,
+    }
+    let stat = store.exists(&format!("{}/progress/{}", node::path::THALWEG, broker.broker_id), false).await?;
+    let (io, stored) = (store.state().io.clone(), (generation, stat.map_or(0, |stat| stat.version)));
+    for file in broker.dirs.iter().map(|dir| dir.join("thalweg.progress")) {
+        let unreadable = |why: String| {
+            ConfigSessionError::Other(format!("cannot compare it with {}: {why}", file.display()))
+        };
+        let json = read_file_within(&io, &file, PROGRESS_FILE_BYTES_MAX).await;
+        let json = json.map_err(|error| unreadable(error.to_string()))?;
+        let own = json.map(|json| serde_json::from_slice::<Position>(&json)).transpose();
+        let own = own.map_err(|error| unreadable(format!("{error}. Delete the file")))?;
+        if own.is_some_and(|own| (own.generation, own.node_version) > stored) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// A node's JSON and version. None if it is missing or empty.
