@@ -19,14 +19,13 @@ use std::rc::Rc;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use thalweg_engine_core::small_file::read_file_within;
 use thalweg_lifecycle::FatalError;
 use thalweg_lifecycle::identity::Identity;
 use thalweg_node_store::{Session, StoreError};
 
 use self::progress::Progress;
 use super::member::ClusterMember;
-use crate::bounds::{PROGRESS_FILE_BYTES_MAX, RESTORE_POLL_INTERVAL, ZOOKEEPER_LOG_REPEAT_INTERVAL};
+use crate::bounds::{RESTORE_POLL_INTERVAL, ZOOKEEPER_LOG_REPEAT_INTERVAL};
 use crate::cluster::{Cluster, ConfigSessionError};
 use crate::error::ClusterError;
 use crate::node;
@@ -49,7 +48,10 @@ pub(super) async fn start(member: &Rc<ClusterMember>) -> Result<(), FatalError> 
     let Some(cluster) = member.cluster.get().filter(|cluster| !cluster.session().kind().admits_kafka) else {
         return Ok(());
     };
-    let (io, own) = (&member.io, Progress::load(member).await?);
+    let (io, own) = (
+        &member.io,
+        Progress::load(&member.io, &member.context.identity.dirs).await.map_err(FatalError::new)?,
+    );
     let mut warn_at = io.now();
     let generation = loop {
         match advance(member, cluster, &own).await {
@@ -100,7 +102,7 @@ async fn advance(
     let (restore, version) = read::<Restore>(store, RESTORE).await?.unwrap_or_default();
     let gauge = store.restore_gauge().await?;
     let has_risen = gauge.as_ref().zip(restore.gauge).is_some_and(|(now, before)| *now.start() > before);
-    if has_risen || own.is_ahead_of(cluster, restore.generation).await? {
+    if has_risen || own.is_ahead_of(store, cluster.id(), restore.generation).await? {
         let generation = member.io.wall_clock_ms().max(own.generation.max(restore.generation) + 1);
         let pending = Restore { generation, is_pending: true, gauge: gauge.map(|now| *now.end()) };
         store.ensure(&[RESTORE]).await?;
@@ -139,37 +141,14 @@ pub(crate) async fn needs_repair(
         return Ok(false);
     }
     let (restore, _) = read::<Restore>(store, RESTORE).await?.unwrap_or_default();
-    if let Some(broker) = local
-        && is_behind(store, restore.generation, broker).await?
-    {
-        return Ok(true);
-    }
-    let gauges = store.restore_gauge().await?.zip(restore.gauge);
-    Ok(restore.is_pending || gauges.is_some_and(|(now, before)| *now.start() > before))
-}
-
-/// Like [`Progress::is_ahead_of`], for a stopped broker.
-async fn is_behind(store: &Session, generation: i64, broker: &Identity) -> Result<bool, ConfigSessionError> {
-    #[derive(Deserialize)]
-    struct Position {
-        generation: i64,
-        node_version: i32,
-    }
-    let stat = store.exists(&format!("{}/progress/{}", node::path::THALWEG, broker.broker_id), false).await?;
-    let (io, stored) = (store.state().io.clone(), (generation, stat.map_or(0, |stat| stat.version)));
-    for file in broker.dirs.iter().map(|dir| dir.join("thalweg.progress")) {
-        let unreadable = |why: String| {
-            ConfigSessionError::Other(format!("cannot compare it with {}: {why}", file.display()))
-        };
-        let json = read_file_within(&io, &file, PROGRESS_FILE_BYTES_MAX).await;
-        let json = json.map_err(|error| unreadable(error.to_string()))?;
-        let own = json.map(|json| serde_json::from_slice::<Position>(&json)).transpose();
-        let own = own.map_err(|error| unreadable(format!("{error}. Delete the file")))?;
-        if own.is_some_and(|own| (own.generation, own.node_version) > stored) {
+    if let Some(broker) = local {
+        let own = Progress::load(&store.state().io, &broker.dirs).await.map_err(ConfigSessionError::Other)?;
+        if own.is_ahead_of(store, broker.broker_id, restore.generation).await? {
             return Ok(true);
         }
     }
-    Ok(false)
+    let gauges = store.restore_gauge().await?.zip(restore.gauge);
+    Ok(restore.is_pending || gauges.is_some_and(|(now, before)| *now.start() > before))
 }
 
 /// A node's JSON and version. None if it is missing or empty.

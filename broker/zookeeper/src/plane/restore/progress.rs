@@ -4,14 +4,15 @@
 //! that version in its log directories. Other brokers' writes cannot hide that the node has gone back.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::rc::Rc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use thalweg_engine_core::format::topic_id;
+use thalweg_engine_core::reactor::Io;
 use thalweg_engine_core::small_file::{read_file_within, replace_file};
-use thalweg_lifecycle::FatalError;
-use thalweg_node_store::{Stat, StoreError};
+use thalweg_node_store::{Session, Stat, StoreError};
 use thalweg_runtime::InTurns;
 
 use super::super::member::ClusterMember;
@@ -42,31 +43,34 @@ pub(super) struct Progress {
     pub own_defaults: Settings,
 }
 
-fn node_of(cluster: &Cluster) -> String {
-    format!("{}/progress/{}", path::THALWEG, cluster.id())
+fn node_of(broker: i32) -> String {
+    format!("{}/progress/{broker}", path::THALWEG)
 }
 
 impl Progress {
     /// The latest of the log directories. One that cannot be read is left to the disk watch.
-    pub(super) async fn load(member: &ClusterMember) -> Result<Progress, FatalError> {
+    pub(super) async fn load(io: &Io, dirs: &[PathBuf]) -> Result<Progress, String> {
         let mut latest = Progress::default();
-        for path in member.context.identity.dirs.iter().map(|dir| dir.join(FILE_NAME)) {
-            let Ok(Some(json)) = read_file_within(&member.io, &path, PROGRESS_FILE_BYTES_MAX).await else {
-                continue;
-            };
+        for path in dirs.iter().map(|dir| dir.join(FILE_NAME)) {
+            let Ok(Some(json)) = read_file_within(io, &path, PROGRESS_FILE_BYTES_MAX).await else { continue };
             latest = latest.max(serde_json::from_slice(&json).map_err(|error| {
-                FatalError::new(format!(
+                format!(
                     "{} is damaged: {error}. Delete it. If etcd was restored from a snapshot, start another broker first",
                     path.display()
-                ))
+                )
             })?);
         }
         Ok(latest)
     }
 
-    /// Whether this broker has seen a later state than the store has, whose latest repair has this generation.
-    pub(super) async fn is_ahead_of(&self, cluster: &Cluster, generation: i64) -> Result<bool, StoreError> {
-        let stored = cluster.session().exists(&node_of(cluster), false).await?;
+    /// Whether the broker has seen a later state than the store has, whose latest repair has this generation.
+    pub(super) async fn is_ahead_of(
+        &self,
+        store: &Session,
+        broker: i32,
+        generation: i64,
+    ) -> Result<bool, StoreError> {
+        let stored = store.exists(&node_of(broker), false).await?;
         Ok((self.generation, self.node_version) > (generation, stored.map_or(0, |stat| stat.version)))
     }
 }
@@ -120,7 +124,7 @@ async fn current(member: &ClusterMember, generation: i64, stat: Stat) -> Progres
 }
 
 async fn raise_version(cluster: &Cluster) -> Result<Stat, StoreError> {
-    let (store, own) = (cluster.session(), node_of(cluster));
+    let (store, own) = (cluster.session(), node_of(cluster.id()));
     store.with_retries(|store| store.exists(path::PRODUCER_IDS, true)).await?;
     loop {
         match store.with_retries(|store| store.set(&own, b"", -1)).await {
