@@ -87,6 +87,9 @@ pub(crate) const OFFLINE_REPLICA_RETRY_INTERVAL: Duration = Duration::from_secs(
 /// How long a CreateTopics response waits for the topic's metadata to reach all brokers.
 pub(crate) const METADATA_PROPAGATION_MAX: Duration = Duration::from_secs(1);
 
+/// How long a controller that shuts down waits for its last changes to reach all brokers.
+pub(crate) const HANDOVER_PROPAGATION_MAX: Duration = Duration::from_secs(2);
+
 /// How long a Describe request waits to read the latest changes from ZooKeeper.
 pub(crate) const REFRESH_MAX: Duration = Duration::from_secs(1);
 

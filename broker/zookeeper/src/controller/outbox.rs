@@ -108,6 +108,10 @@ impl Outbox {
         !is_waiting && !self.in_flight_topics.contains(topic)
     }
 
+    pub(super) fn is_all_propagated(&self) -> bool {
+        self.roles.is_empty() && self.metadata.is_empty() && self.in_flight_topics.is_empty()
+    }
+
     /// Queues the partitions of a failed request again.
     pub(super) fn requeue(&mut self, subject: Subject) {
         self.in_flight_topics.clear();

@@ -13,7 +13,7 @@ use super::super::state::{
     Change, Election, ReassignmentError, ReassignmentStep, alteration_response, refused_alteration,
 };
 use super::{ActiveController, Failure};
-use crate::bounds::CONTROLLER_REQUEST_TIMEOUT;
+use crate::bounds::{CONTROLLER_REQUEST_TIMEOUT, HANDOVER_PROPAGATION_MAX};
 
 /// The outcome of one partition's leader election.
 pub(super) type Elected = (Name, Result<(), ResponseError>);
@@ -44,7 +44,12 @@ impl ActiveController {
     pub async fn stop_broker(&self, id: i32, epoch: i64) -> Result<Vec<Name>, ResponseError> {
         let (sender, response) = oneshot();
         self.submit(Command::Stop(id, epoch, sender));
-        response.await.unwrap_or(Err(ResponseError::NotController))
+        let remaining = response.await.unwrap_or(Err(ResponseError::NotController))?;
+        // Otherwise the brokers would hear of the new leaders only once the next controller has read all partitions.
+        if id == self.id {
+            self.wait_until(|| self.state.borrow().is_all_propagated(), HANDOVER_PROPAGATION_MAX).await;
+        }
+        Ok(remaining)
     }
 
     /// Runs leader elections for the given partitions, or for all that need one.

@@ -65,6 +65,11 @@ impl State {
         self.outboxes.values().all(|outbox| outbox.is_propagated(&topic))
     }
 
+    /// Whether every live broker has the latest roles and metadata of all partitions.
+    pub(crate) fn is_all_propagated(&self) -> bool {
+        self.outboxes.values().all(|outbox| outbox.is_all_propagated())
+    }
+
     /// Records that the broker has deleted the log of a replica.
     pub(crate) fn removed(&mut self, id: i32, name: &Name) {
         if let Some(replicas) = self.topics.get_mut(&name.0).and_then(|topic| topic.deletion.as_mut()) {
