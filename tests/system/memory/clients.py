@@ -42,11 +42,11 @@ def many_consumers_wait_for_many_partitions(trial: Trial, waiting: Row) -> float
     connections = [trial.connect() for _ in range(consumers)]
     for connection in connections:
         connection.socket.sendall(request)
+    await_true("the log mentions the limit", lambda: "without a fetch session" in trial.server.log.read_text(encoding="utf-8"))
     # The shard serves its connections in turn, so all consumers wait after two round trips.
     for _ in range(2):
         trial.client.ask(wire.API_VERSIONS, 0, b"")
     expect(trial.growth() > waiting.size() / 3, "the consumers are not waiting")
-    await_true("the log mentions the limit", lambda: "without a fetch session" in trial.server.log.read_text(encoding="utf-8"))
     # Those beyond the limit get the record too.
     trial.produce(batch(100))
     for connection in connections:
