@@ -14,7 +14,7 @@ use crate::gateway::{Gateway, Member};
 use crate::key::decode_node;
 use crate::message::Span;
 use crate::shared::Shared;
-use crate::{dispatch, lease, read, watch};
+use crate::{dispatch, gauge, lease, read, watch};
 
 /// Runs until the session is closed.
 pub(crate) async fn run(shared: Rc<Shared>) {
@@ -140,6 +140,7 @@ async fn verify(shared: &Shared, gateway: &mut Gateway<'_>) -> Result<i64, Failu
     if let Some(what) = shared.seen.rewound(revision, writes) {
         return Err(Failure::Rewound(what));
     }
+    gauge::verify(shared, gateway, revision).await?;
     shared.seen.note(revision, writes);
     Ok(found[0].version())
 }

@@ -15,24 +15,36 @@ pub(crate) async fn measure(
     shared: &Shared,
     gateway: &mut Gateway<'_>,
 ) -> Result<Option<RangeInclusive<i64>>, Failure> {
-    let (_, before) = match status(gateway).await {
-        Err(Failure::Refused(_)) => return Ok(None),
-        status => status?,
-    };
+    let Some(before) = raft_index(gateway, 0).await? else { return Ok(None) };
     let revision =
         read::range(gateway, &Span::one(&shared.keys().write_counter()).with("")).await?.header.revision;
-    let (reached, after) = status(gateway).await?;
-    if reached < revision {
-        return Err(Failure::Unavailable("a proxy has asked a member that lags".to_owned()));
-    }
-    Ok(Some(revision.saturating_sub(after.max(before))..=revision.saturating_sub(before)))
+    let Some(after) = raft_index(gateway, revision).await? else { return Ok(None) };
+    let gauge = revision.saturating_sub(after.max(before))..=revision.saturating_sub(before);
+    shared.seen.gauge.get_or_init(|| *gauge.end());
+    Ok(Some(gauge))
 }
 
-/// A member's revision, and its committed Raft index.
-async fn status(gateway: &mut Gateway<'_>) -> Result<(i64, i64), Failure> {
-    let status: serde_json::Value = message::decode(&gateway.call("maintenance/status", "{}").await?)?;
-    let number = |field: &serde_json::Value| field.as_str()?.parse().ok();
-    number(&status["header"]["revision"])
-        .zip(number(&status["raftIndex"]))
-        .ok_or_else(|| Failure::malformed("a status lacks its Raft index"))
+/// Fails if the gauge has risen since this process has first measured it. `revision` has just been read.
+pub(crate) async fn verify(shared: &Shared, gateway: &mut Gateway<'_>, revision: i64) -> Result<(), Failure> {
+    let Some(&first) = shared.seen.gauge.get() else { return Ok(()) };
+    match raft_index(gateway, revision).await? {
+        Some(index) if revision.saturating_sub(index) > first => {
+            Err(Failure::Rewound(format!("its Raft index is only {index} at revision {revision}")))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The committed Raft index of a member that has reached `revision`. None if this user may not ask for it.
+async fn raft_index(gateway: &mut Gateway<'_>, revision: i64) -> Result<Option<i64>, Failure> {
+    let status: serde_json::Value = match gateway.call("maintenance/status", "{}").await {
+        Err(Failure::Refused(_)) => return Ok(None),
+        response => message::decode(&response?)?,
+    };
+    let number = |field: &serde_json::Value| field.as_str()?.parse::<i64>().ok();
+    match number(&status["header"]["revision"]).zip(number(&status["raftIndex"])) {
+        Some((reached, index)) if reached >= revision => Ok(Some(index)),
+        Some(_) => Err(Failure::Unavailable("a proxy has asked a member that lags".to_owned())),
+        None => Err(Failure::malformed("a status lacks its Raft index")),
+    }
 }

@@ -1,15 +1,17 @@
 //! Detects an etcd that was restored from a snapshot. Pure.
 //!
 //! It keeps its cluster id and its leases, while epochs and producer ids would repeat. Its revision falls, unless the restore has
-//! bumped it. The write counter falls in any case.
+//! bumped it. The write counter falls in any case. A process that has seen none of the lost writes goes by the [gauge](crate::gauge).
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 
 /// The highest values that this process has seen.
 #[derive(Default)]
 pub(crate) struct Seen {
     revision: Cell<i64>,
     writes: Cell<i64>,
+    /// The upper bound of its first measurement.
+    pub gauge: OnceCell<i64>,
 }
 
 impl Seen {

@@ -63,7 +63,7 @@ fn a_restore_with_a_bumped_revision_stops_writers_and_readers() {
 
 #[test]
 #[ignore = "needs etcd"]
-fn a_restore_that_loses_nothing_keeps_the_session() {
+fn a_restore_that_loses_nothing_keeps_a_session_without_a_gauge() {
     run(async {
         let mut etcd = Member::started("").await;
         let session = connect(etcd.config()).await;
@@ -73,6 +73,61 @@ fn a_restore_that_loses_nothing_keeps_the_session() {
         etcd.start().await;
         assert!(!is_next_session_new(&session).await);
         await_watch(&session).await;
+    });
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn a_restore_stops_a_session_that_has_missed_all_lost_writes() {
+    run(async {
+        let mut etcd = Member::started("").await;
+        let proxy = Proxy::to(&etcd);
+        let session = connect(proxy.config()).await;
+        session.restore_gauge().await.unwrap();
+        session.ensure(&["/more/revisions/than/a/new/log/has/entries"]).await.unwrap();
+        proxy.cut();
+        etcd.ctl("snapshot save snapshot").await;
+        join(&connect(etcd.config()).await).await;
+        etcd.restore("").await;
+        etcd.start().await;
+        proxy.heal();
+        assert_stops(&session, &etcd, "etcd_restored").await;
+    });
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn a_defragmentation_and_a_restart_are_no_restore() {
+    run(async {
+        let mut etcd = Member::started("").await;
+        let session = connect(etcd.config()).await;
+        session.restore_gauge().await.unwrap();
+        join(&session).await;
+        etcd.ctl(&format!("compact --physical {}", etcd.revision().await)).await;
+        etcd.ctl("defrag").await;
+        etcd.kill();
+        etcd.start().await;
+        assert!(!is_next_session_new(&session).await);
+    });
+}
+
+/// A member that was paused may serve one (etcd#20418).
+#[test]
+#[ignore = "needs etcd"]
+fn one_stale_read_is_no_restore() {
+    run(async {
+        let etcd = Member::started("").await;
+        let proxy = Proxy::to(&etcd);
+        let session = connect(proxy.config()).await;
+        await_watch(&session).await;
+        let range = r#"{"response_range":{"header":{"revision":"1"}}}"#;
+        let body =
+            format!(r#"{{"header":{{"revision":"1"}},"succeeded":true,"responses":[{range},{range}]}}"#);
+        let stale = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        proxy.next(1, |request| request.contains("request_range"), Action::Respond(stale.leak()));
+        proxy.end_watches();
+        assert!(!is_next_session_new(&session).await);
+        assert_eq!(logged("etcd_restored"), 0);
     });
 }
 

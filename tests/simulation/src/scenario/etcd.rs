@@ -84,6 +84,58 @@ pub async fn a_restored_etcd_with_a_bumped_revision_gets_no_write(mut stage: Sta
     stage.cluster.brokers().for_each(|id| stage.cluster.kill(id));
 }
 
+/// Broker 1 has stopped before the snapshot, so only etcd's Raft index tells it of the restore.
+pub async fn a_stale_broker_waits_for_the_repair_of_a_snapshot(mut stage: Stage) {
+    let partition = stage.partition(&[1, 2, 3]).await;
+    stage.cluster.kill(1);
+    let older = stage.cluster.etcd().snapshot();
+    restart_stale_broker_first(&mut stage, &partition, older).await;
+}
+
+/// The Raft index goes back with the disks, so only its own progress tells broker 1.
+pub async fn a_stale_broker_waits_for_the_repair_of_older_disks(mut stage: Stage) {
+    let partition = stage.partition(&[1, 2, 3]).await;
+    let older = stage.cluster.etcd().copy_of_disks();
+    stage.cluster.sleep_ms(65_000).await;
+    stage.cluster.kill(1);
+    restart_stale_broker_first(&mut stage, &partition, older).await;
+}
+
+/// Broker 1 has seen none of the writes that the snapshot lacks, and is the only one left to reconnect.
+pub async fn a_broker_that_was_paused_over_a_restore_does_not_elect_itself(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
+    cluster.sleep_ms(3_000).await;
+    cluster.set_paused(1, true);
+    cluster.sleep_ms(200).await;
+    let older = cluster.etcd().snapshot();
+    cluster.nodes().disconnect();
+    stage.wait_for_leader(&partition, 2).await;
+    stage.write(&partition).await;
+    cluster.kill(2);
+    cluster.kill(3);
+    cluster.restore_etcd(older);
+    let writes = cluster.etcd().writes_received();
+    cluster.set_paused(1, false);
+    cluster.sleep_ms(20_000).await;
+    assert_eq!(cluster.etcd().writes_received(), writes, "broker 1 writes to an etcd that has lost data");
+    cluster.kill(1);
+}
+
+/// In `older`, the stopped broker 1 leads the partition. It misses acknowledged records before that state returns.
+async fn restart_stale_broker_first(stage: &mut Stage, partition: &Partition, older: EtcdSnapshot) {
+    let cluster = Rc::clone(&stage.cluster);
+    stage.wait_for_leader(partition, 2).await;
+    stage.write(partition).await;
+    cluster.brokers().for_each(|id| cluster.kill(id));
+    cluster.restore_etcd(older);
+    assert!(cluster.within_ms(30_000, || !cluster.observer.is_live(1)).await, "the lease does not expire");
+    cluster.start(1);
+    let registers = cluster.within_ms(20_000, || cluster.observer.is_live(1)).await;
+    assert!(!registers, "broker 1 registers before the repair");
+    cluster.brokers().for_each(|id| cluster.start(id));
+    stage.write(partition).await;
+}
+
 /// Replaces etcd's data for a while. `replacement` gets a snapshot that has the brokers' leases, and lacks a topic.
 async fn serve_beside(stage: &mut Stage, replacement: fn(EtcdSnapshot) -> EtcdSnapshot) {
     let (known, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));

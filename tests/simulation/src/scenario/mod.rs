@@ -120,6 +120,9 @@ scenarios! {
         etcd::an_emptied_etcd_gets_no_write => None,
         etcd::a_restored_etcd_gets_no_write => None,
         etcd::a_restored_etcd_with_a_bumped_revision_gets_no_write => None,
+        etcd::a_stale_broker_waits_for_the_repair_of_a_snapshot => None,
+        etcd::a_stale_broker_waits_for_the_repair_of_older_disks => None,
+        etcd::a_broker_that_was_paused_over_a_restore_does_not_elect_itself => None,
     }
     Kraft {
         kraft::the_high_watermark_stands_still_below_the_minimum_isr => Some(Canary::HighWatermarkIgnoresMinIsr),
