@@ -1,4 +1,4 @@
-"""Restores a real etcd from an old snapshot under three brokers, and checks that no acknowledged record is lost.
+"""Restores three etcd members from an old snapshot under three brokers, and checks that no acknowledged record is lost.
 
     tests/run etcd-restore
 
@@ -72,11 +72,12 @@ class Cluster:
         await_true("all replicas are in sync", is_in_sync, lambda: look(self.brokers[2], None))
 
     def restore(self, *flags: str) -> None:
-        (member,) = self.etcd.members
         self.etcd.wipe()
-        run(*WITHOUT_VARIABLES, self.etcd.programs / "etcdutl", "snapshot", "restore", self.snapshot, f"--data-dir={member.data}",
-            f"--name={member.label}", f"--initial-cluster={member.label}={member.peer_url}",
-            f"--initial-advertise-peer-urls={member.peer_url}", *flags)
+        peers = ",".join(f"{member.label}={member.peer_url}" for member in self.etcd.members)
+        for member in self.etcd.members:
+            run(*WITHOUT_VARIABLES, self.etcd.programs / "etcdutl", "snapshot", "restore", self.snapshot,
+                f"--data-dir={member.data}", f"--name={member.label}", f"--initial-cluster={peers}",
+                f"--initial-advertise-peer-urls={member.peer_url}", *flags)
         self.etcd.serve()
 
     def restart_stale_broker_first(self) -> None:
@@ -109,7 +110,7 @@ def a_restore_with_epochs_below_the_logs_loses_nothing(cluster: Cluster) -> None
     cluster.create("deleted", 3)
     deleted_id = cluster.topics("--describe", "--topic", "deleted").split()[3]
     cluster.write("old")
-    cluster.etcd.ctl("snapshot", "save", cluster.snapshot)
+    cluster.etcd.ctl("snapshot", "save", cluster.snapshot, member=cluster.etcd.leader())
     cluster.topics("--delete", "--topic", "deleted,recreated")
     await_true("the topic is deleted", lambda: "recreated" not in cluster.etcd.ctl("get", "--prefix", "/", "--keys-only"))
     cluster.create("recreated", 3)
@@ -142,7 +143,7 @@ def a_second_restore_of_one_snapshot_under_stopped_brokers_loses_nothing(cluster
 
 def main() -> None:
     with tempfile.TemporaryDirectory() as directory, ExitStack() as running:
-        cluster = Cluster(Path(directory), running.enter_context(Etcd(Path(directory), version="current").running()))
+        cluster = Cluster(Path(directory), running.enter_context(Etcd(Path(directory), 3, "current").running()))
         for broker in cluster.brokers:
             running.enter_context(broker.running())
         for test in (a_restore_with_epochs_below_the_logs_loses_nothing,

@@ -6,7 +6,7 @@
 
 use std::rc::Rc;
 
-use thalweg_lifecycle::{FatalError, Host, describe_logs};
+use thalweg_lifecycle::{FatalError, Host, Identity, describe_logs};
 
 use super::member::ClusterMember;
 use super::{acls, alter_partition, features, readiness, restore, settings, tiering, to_controller, tokens};
@@ -23,17 +23,27 @@ pub(super) async fn run(member: &Rc<ClusterMember>, host: &Rc<dyn Host>) -> Resu
     let cluster = member.cluster.get_or_init(|| joined);
     let identity = context.identity.clone().in_cluster(cluster.id(), cluster.cluster_id());
     member.metadata.identify(identity.broker_id, &identity.cluster_id);
+    let checked =
+        context.stop.unless_requested(restore::check_directories(cluster.session(), &identity)).await;
+    let Some(()) = checked.transpose()? else { return Ok(()) };
     identity.store(&member.io).await?;
     readiness::start(member, cluster, host).await;
-    let served = serve(member, cluster, &**host).await;
+    let served = serve(member, cluster, &identity, &**host).await;
     cluster.leave().await;
     served
 }
 
-async fn serve(member: &Rc<ClusterMember>, cluster: &Cluster, host: &dyn Host) -> Result<(), FatalError> {
+async fn serve(
+    member: &Rc<ClusterMember>,
+    cluster: &Cluster,
+    identity: &Identity,
+    host: &dyn Host,
+) -> Result<(), FatalError> {
     let (io, stop) = (&member.io, &member.context.stop);
     let replicas = member.replicas().map_err(FatalError::new)?;
-    let Some(()) = stop.unless_requested(restore::start(member)).await.transpose()? else { return Ok(()) };
+    let Some(()) = stop.unless_requested(restore::start(member, identity)).await.transpose()? else {
+        return Ok(());
+    };
     // Load the settings before retention and compaction start, and before any topic inherits from the
     // broker's settings.
     let Some(()) = stop.unless_requested(settings::load(member)).await.transpose()? else { return Ok(()) };

@@ -15,6 +15,8 @@ mod plan;
 mod progress;
 mod repair;
 
+use std::ops::RangeInclusive;
+use std::path::Path;
 use std::rc::Rc;
 
 use serde::de::DeserializeOwned;
@@ -42,16 +44,21 @@ struct Restore {
     gauge: Option<i64>,
 }
 
+impl Restore {
+    /// Whether the store has been restored since, given its `gauge` now.
+    fn is_exceeded_by(&self, gauge: Option<&RangeInclusive<i64>>) -> bool {
+        gauge.zip(self.gauge).is_some_and(|(now, before)| *now.start() > before)
+    }
+}
+
 /// Waits until the store agrees with the brokers' logs, and from then on records this broker's progress. Kafka's brokers would not
 /// take part, so it does nothing in a store that admits them.
-pub(super) async fn start(member: &Rc<ClusterMember>) -> Result<(), FatalError> {
+pub(super) async fn start(member: &Rc<ClusterMember>, identity: &Identity) -> Result<(), FatalError> {
     let Some(cluster) = member.cluster.get().filter(|cluster| !cluster.session().kind().admits_kafka) else {
         return Ok(());
     };
-    let (io, own) = (
-        &member.io,
-        Progress::load(&member.io, &member.context.identity.dirs).await.map_err(FatalError::new)?,
-    );
+    let io = &member.io;
+    let own = Progress::load(io, identity, |dir| is_offline(member, dir)).await.map_err(FatalError::new)?;
     let mut warn_at = io.now();
     let generation = loop {
         match advance(member, cluster, &own).await {
@@ -85,6 +92,21 @@ pub(super) async fn start(member: &Rc<ClusterMember>) -> Result<(), FatalError> 
     Ok(())
 }
 
+/// Refuses a repair without a disk that may only be unmounted. Call it before that directory gets its `meta.properties`.
+pub(super) async fn check_directories(store: &Session, identity: &Identity) -> Result<(), FatalError> {
+    let Some(dir) = identity.unidentified_dirs().pop() else { return Ok(()) };
+    if !needs_repair(store, Some(identity)).await.map_err(|error| FatalError::new(error.to_string()))? {
+        return Ok(());
+    }
+    let obstacle =
+        format!("{} has no meta.properties. Mount its disk, or remove it from log.dirs", dir.display());
+    Err(ClusterError::RestoredWithoutAllLogs(obstacle).into())
+}
+
+fn is_offline(member: &ClusterMember, dir: &Path) -> bool {
+    member.storage.volumes().iter().all(|volume| volume.dir() != dir || volume.failure().is_some())
+}
+
 enum Step {
     Done(i64),
     Waiting(Vec<i32>),
@@ -101,8 +123,9 @@ async fn advance(
     let store = cluster.session();
     let (restore, version) = read::<Restore>(store, RESTORE).await?.unwrap_or_default();
     let gauge = store.restore_gauge().await?;
-    let has_risen = gauge.as_ref().zip(restore.gauge).is_some_and(|(now, before)| *now.start() > before);
-    if has_risen || own.is_ahead_of(store, cluster.id(), restore.generation).await? {
+    if restore.is_exceeded_by(gauge.as_ref())
+        || own.is_ahead_of(store, cluster.id(), restore.generation).await?
+    {
         let generation = member.io.wall_clock_ms().max(own.generation.max(restore.generation) + 1);
         let pending = Restore { generation, is_pending: true, gauge: gauge.map(|now| *now.end()) };
         store.ensure(&[RESTORE]).await?;
@@ -115,11 +138,12 @@ async fn advance(
     }
 }
 
-/// Stores the gauge for the first time, or after a restore that has lost nothing: otherwise a session does not go on.
+/// Stores the gauge, unless there is one. etcd may offer it only after an upgrade.
 async fn record_gauge(store: &Session) -> Result<(), ClusterError> {
     let (restore, version) = read::<Restore>(store, RESTORE).await?.unwrap_or_default();
+    // Measured in any case, because the session goes by its own first measurement.
     let Some(now) = store.restore_gauge().await? else { return Ok(()) };
-    if restore.is_pending || restore.gauge >= Some(*now.start()) {
+    if restore.is_pending || restore.gauge.is_some() {
         return Ok(());
     }
     store.ensure(&[RESTORE]).await?;
@@ -142,13 +166,13 @@ pub(crate) async fn needs_repair(
     }
     let (restore, _) = read::<Restore>(store, RESTORE).await?.unwrap_or_default();
     if let Some(broker) = local {
-        let own = Progress::load(&store.state().io, &broker.dirs).await.map_err(ConfigSessionError::Other)?;
+        let own =
+            Progress::load(&store.state().io, broker, |_| false).await.map_err(ConfigSessionError::Other)?;
         if own.is_ahead_of(store, broker.broker_id, restore.generation).await? {
             return Ok(true);
         }
     }
-    let gauges = store.restore_gauge().await?.zip(restore.gauge);
-    Ok(restore.is_pending || gauges.is_some_and(|(now, before)| *now.start() > before))
+    Ok(restore.is_pending || restore.is_exceeded_by(store.restore_gauge().await?.as_ref()))
 }
 
 /// A node's JSON and version. None if it is missing or empty.

@@ -7,6 +7,7 @@ use crate::node::{StateNode, TopicNode};
 
 /// A log that a broker has reported.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct LogReport {
     pub broker: i32,
     pub topic: String,
@@ -14,8 +15,20 @@ pub(super) struct LogReport {
     pub index: i32,
     /// The last leader epoch, or -1.
     pub epoch: i32,
+    /// The first offset of that epoch.
+    pub epoch_start: i64,
     pub end: i64,
+    /// The leader epoch of the last record that is known to be committed, or -1, and the offset after it.
+    pub committed: (i32, i64),
     pub is_tiered: bool,
+}
+
+impl LogReport {
+    /// Whether the log ends, or continues in a later epoch, before another's `committed`.
+    fn lacks(&self, (epoch, end): (i32, i64)) -> bool {
+        let shared_end = if self.epoch == epoch { self.end } else { self.epoch_start };
+        epoch >= 0 && (self.epoch < epoch || shared_end < end)
+    }
 }
 
 /// The topic's node, with every broker that has a log as a replica, and without reassignments, whose completion would delete
@@ -44,8 +57,11 @@ pub(super) fn assignment(stored: Option<&TopicNode>, logs: &mut Vec<LogReport>) 
 /// The state of a partition that has these logs: only the most complete ones are in sync, in an epoch that was never used.
 pub(super) fn state(stored: Option<&StateNode>, logs: &[LogReport]) -> StateNode {
     // A log that retention has emptied has no epoch, and its end offset is committed.
-    let committed = logs.iter().filter(|log| log.epoch < 0).map(|log| log.end).max();
-    let completeness = |log: &LogReport| (Some(log.end) >= committed, log.epoch, log.end);
+    let emptied = logs.iter().filter(|log| log.epoch < 0).map(|log| log.end).max();
+    // The latest epoch alone does not decide: a later leader may have committed older records, and appended none.
+    let committed = logs.iter().map(|log| log.committed).max().unwrap_or_default();
+    let completeness =
+        |log: &LogReport| (Some(log.end) >= emptied, !log.lacks(committed), log.epoch, log.end);
     let best = logs.iter().map(completeness).max();
     let epochs = logs.iter().map(|log| log.epoch).chain(stored.map(|state| state.leader_epoch));
     StateNode {
@@ -77,6 +93,21 @@ mod tests {
         assert_eq!(of([(4, 90), (5, 80), (5, 80)]).isr, [2, 3]);
         assert_eq!(of([(4, 10), (-1, 80), (-1, 0)]).isr, [2]);
         assert!(of([(4, 10), (70_000, 80), (-1, 0)]).leader_epoch > 70_000);
+    }
+
+    #[test]
+    fn committed_records_outrank_an_uncommitted_later_epoch() {
+        let isr = |epoch_start, end, committed| {
+            let older =
+                LogReport { broker: 1, epoch: 4, end: 90, committed: (4, 90), ..LogReport::default() };
+            let later =
+                LogReport { broker: 2, epoch: 5, epoch_start, end, committed, ..LogReport::default() };
+            state(None, &[older, later]).isr
+        };
+        assert_eq!(isr(80, 85, (4, 80)), [1]);
+        assert_eq!(isr(80, 95, (4, 80)), [1]);
+        assert_eq!(isr(90, 95, (4, 80)), [2]);
+        assert_eq!(isr(80, 85, (5, 85)), [2], "an unclean election is not undone");
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! that version in its log directories. Other brokers' writes cannot hide that the node has gone back.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::Path;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use thalweg_engine_core::format::topic_id;
 use thalweg_engine_core::reactor::Io;
 use thalweg_engine_core::small_file::{read_file_within, replace_file};
+use thalweg_lifecycle::Identity;
 use thalweg_node_store::{Session, Stat, StoreError};
 use thalweg_runtime::InTurns;
 
@@ -41,6 +42,8 @@ pub(super) struct Progress {
     pub defaults: Settings,
     /// The same of this broker.
     pub own_defaults: Settings,
+    /// The ids of the cluster and the broker. Another one's progress would look like a restore.
+    owner: Option<(String, i32)>,
 }
 
 fn node_of(broker: i32) -> String {
@@ -48,17 +51,35 @@ fn node_of(broker: i32) -> String {
 }
 
 impl Progress {
-    /// The latest of the log directories. One that cannot be read is left to the disk watch.
-    pub(super) async fn load(io: &Io, dirs: &[PathBuf]) -> Result<Progress, String> {
+    /// The latest of the log directories. A file that cannot be read is an error, unless its directory `is_offline`.
+    pub(super) async fn load(
+        io: &Io,
+        identity: &Identity,
+        is_offline: impl Fn(&Path) -> bool,
+    ) -> Result<Progress, String> {
+        const ADVICE: &str = "If etcd was restored from a snapshot, start another broker first";
         let mut latest = Progress::default();
-        for path in dirs.iter().map(|dir| dir.join(FILE_NAME)) {
-            let Ok(Some(json)) = read_file_within(io, &path, PROGRESS_FILE_BYTES_MAX).await else { continue };
-            latest = latest.max(serde_json::from_slice(&json).map_err(|error| {
-                format!(
-                    "{} is damaged: {error}. Delete it. If etcd was restored from a snapshot, start another broker first",
-                    path.display()
-                )
-            })?);
+        for dir in &identity.dirs {
+            let path = dir.join(FILE_NAME);
+            let json = match read_file_within(io, &path, PROGRESS_FILE_BYTES_MAX).await {
+                Ok(Some(json)) => json,
+                Err(error) if !is_offline(dir) => {
+                    return Err(format!("{error}. Make it readable, or delete it. {ADVICE}"));
+                }
+                _ => continue,
+            };
+            let damaged = |error| format!("{} is damaged: {error}. Delete it. {ADVICE}", path.display());
+            let progress: Progress = serde_json::from_slice(&json).map_err(damaged)?;
+            if let Some((cluster, broker)) = &progress.owner
+                && (cluster, *broker) != (&identity.cluster_id, identity.broker_id)
+            {
+                return Err(format!(
+                    "{} belongs to broker {broker} of cluster {}. For a new broker, use empty log.dirs, or delete that file",
+                    path.display(),
+                    cluster.escape_debug()
+                ));
+            }
+            latest = latest.max(progress);
         }
         Ok(latest)
     }
@@ -85,7 +106,7 @@ pub(super) async fn record(member: Rc<ClusterMember>, cluster: Rc<Cluster>, gene
             continue;
         }
         let Ok(stat) = raise_version(&cluster).await else { continue };
-        let json = Bytes::from(node::write(&current(&member, generation, stat).await));
+        let json = Bytes::from(node::write(&current(&member, &cluster, generation, stat).await));
         for dir in &member.context.identity.dirs {
             // The disk watch reports a full or failed directory.
             if let Err(error) = replace_file(&member.io, &dir.join(FILE_NAME), json.clone()).await {
@@ -100,7 +121,7 @@ pub(super) async fn record(member: Rc<ClusterMember>, cluster: Rc<Cluster>, gene
     }
 }
 
-async fn current(member: &ClusterMember, generation: i64, stat: Stat) -> Progress {
+async fn current(member: &ClusterMember, cluster: &Cluster, generation: i64, stat: Stat) -> Progress {
     let image = member.metadata.snapshot();
     let (mut brokers, mut topics) = (BTreeSet::new(), BTreeMap::new());
     let [defaults, own_defaults] = ["", &image.broker.id.to_string()].map(|id| {
@@ -120,6 +141,7 @@ async fn current(member: &ClusterMember, generation: i64, stat: Stat) -> Progres
         topics,
         defaults,
         own_defaults,
+        owner: Some((cluster.cluster_id().to_owned(), cluster.id())),
     }
 }
 

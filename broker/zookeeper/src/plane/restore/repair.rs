@@ -87,7 +87,8 @@ async fn topics(store: &Session) -> Result<BTreeMap<String, TopicNode>, ClusterE
 
 /// Why this shard cannot report all its logs, with the remedy.
 fn obstacle(member: &ClusterMember) -> Option<String> {
-    if member.storage.volumes().len() < member.config.log_dirs.len() || member.storage.has_broken_links() {
+    let online = member.storage.volumes().iter().filter(|volume| volume.failure().is_none());
+    if online.count() < member.config.log_dirs.len() || member.storage.has_broken_links() {
         return Some(
             "a log directory is offline, or a partition's symbolic link is broken. Restore it, or remove it"
                 .to_owned(),
@@ -115,7 +116,9 @@ async fn report(
             id: topic_id::format(log.id().topic),
             index: log.id().index,
             epoch: log.last_epoch(),
+            epoch_start: log.epoch_history().starts().last().map_or(0, |last| last.start_offset),
             end: log.end(),
+            committed: (log.epoch_of(log.high_watermark() - 1), log.high_watermark()),
             is_tiered: log.local_start() > log.log_start(),
         });
         logs.collect::<Vec<_>>()
