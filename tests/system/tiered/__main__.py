@@ -21,6 +21,7 @@ On etcd or ZooKeeper:
     cluster-etcd the same; --full adds cluster-zookeeper
     growth       `thalweg replicate` takes one broker's topics to three, and its disk is lost; a broker without a store joins
     absence      a topic is deleted while its broker is down; one that etcd has lost keeps its objects
+    cancelled    a topic whose deletion is cancelled halfway keeps its new records on the disks
     mixed        Kafka 3.2.0 delays the first upload, and is locked out after it
 With Kafka, on the plugin's file back end:
     replace      a tiered Kafka broker is replaced in place, and put back
@@ -54,7 +55,7 @@ from system.tiered.stores import SeaweedFs, Unavailable
 # Each scenario is a function of this module.
 SCENARIOS = {name: module for module, names in {
     "recipes": "recipe variables", "standalone": "reads retention crash unused restore", "faults": "outage deletion mistakes",
-    "backups": "backup claim", "cluster": "cluster cluster-etcd cluster-zookeeper", "membership": "growth absence mixed",
+    "backups": "backup claim", "cluster": "cluster cluster-etcd cluster-zookeeper", "membership": "growth absence cancelled mixed",
     "with_kafka": "replace replace-transformed replace-compressed replace-encrypted followers"}.items() for name in names.split()}
 ONLY_FULL = ("cluster-zookeeper", "replace-compressed", "replace-encrypted")
 

@@ -135,6 +135,28 @@ def absence(stage: Stage) -> None:
     stage.say("a topic that is merely missing in etcd keeps its objects")
 
 
+def cancelled(stage: Stage) -> None:
+    store = stage.directory()
+    cluster = stage.on_store("etcd", store, 2)
+    first, second = cluster.brokers
+    cluster.join(first, second)
+    offloaded(cluster, "revived", [1, 2])
+    cluster.leave(second)
+    deletion = Client("deletion", command(cluster, "topics --delete --topic revived"), stage.home / "deletion.log")
+    stage.callback(deletion.discard)
+    deletion.start()
+    await_true("the objects are deleted", lambda: not store.objects("revived"), store.names)
+    deletion.discard()
+    first.stop()
+    cluster.join(first, second, changes={"delete.topic.enable": "false"})
+    cluster.await_in_sync()
+    Partition(cluster.addresses, "revived", 0).write(3500)
+    for broker in cluster.brokers:
+        await_event(broker, "event=remote_log_stalled")
+    offloaded(cluster, "later", [1, 2])
+    expect(not store.objects("revived"), "segments were uploaded although any broker may delete them")
+
+
 def mixed(stage: Stage) -> None:
     store = stage.directory()
     cluster = stage.on_store("zookeeper", store, 2, {"controlled.shutdown.retry.backoff.ms": 200})

@@ -53,6 +53,10 @@ impl Catalog {
         Some(lock(&state).partitions.get(&id).cloned().unwrap_or_default())
     }
 
+    pub(super) fn is_marked(&self, source: PartitionId, id: PartitionId) -> bool {
+        lock(&self.sources).get(&source).is_some_and(|state| lock(state).marked.contains(&id))
+    }
+
     /// The partitions that the list's topic with this id has marked for deletion, and that have segments left.
     pub(super) fn deleted_partitions(&self, topic: Uuid) -> Vec<PartitionId> {
         let mut deleted = Vec::new();

@@ -141,6 +141,11 @@ impl SegmentList {
         self.catalog.segments(self.source_of(id)?, id).ok_or(ListError::Loading)
     }
 
+    /// Whether the partition is marked for deletion, as far as the list is loaded.
+    pub(crate) fn is_marked(&self, id: PartitionId) -> bool {
+        self.source_of(id).is_ok_and(|source| self.catalog.is_marked(source, id))
+    }
+
     /// The partitions that are marked for deletion and have segments left, as far as the list is loaded.
     pub fn deleted_partitions(&self) -> Vec<PartitionId> {
         self.topic().map_or_else(|_missing| Vec::new(), |topic| self.catalog.deleted_partitions(topic.id))

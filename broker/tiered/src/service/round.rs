@@ -148,6 +148,14 @@ impl Rounds {
             return Ok(());
         }
         logs.list.refresh(*id).await?;
+        // `delete.topic.enable=false` or a restore of the metadata can bring a topic back, but nothing removes its mark.
+        if logs.list.is_marked(*id) {
+            self.uploads = None;
+            log.set_uploaded_end(log.log_start());
+            return Err("the topic's deletion had begun, so any broker may delete its remote segments, and retention is off. \
+                        If you need its records, copy them to a new topic; then delete it again"
+                .to_owned());
+        }
         worker.note_uploads()?;
         if !worker.role.leads {
             return Ok(());
