@@ -5,12 +5,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_config::{BrokerConfig, ControllerListener};
-use thalweg_engine_core::handover::Handover;
+use thalweg_engine_core::format::meta_properties::MetaVersion;
+use thalweg_engine_core::handover::{Handover, KRAFT_MARK_NAME};
 use thalweg_engine_core::reactor::sync::Latch;
 use thalweg_engine_core::recovery::preview;
+use thalweg_lifecycle::identity::SESSION_FILE;
 use thalweg_lifecycle::{
     BrokerContext, ControlPlaneFactory, FatalError, Identity, Lifecycle, Origin, with_reactor,
 };
+use thalweg_metadata::METADATA_TOPIC;
 use thalweg_net::Connector;
 use thalweg_replication::RoleSource;
 use thalweg_runtime::budget::MemoryBudget;
@@ -18,10 +21,10 @@ use thalweg_runtime::{Shard, first_of, join_all};
 
 use crate::channel::{ChannelError, Connection, discover_leader};
 use crate::config::KraftConfig;
-use crate::features;
 use crate::member::{Incarnation, Member};
 use crate::plane::Kraft;
 use crate::quorum::{Access, Quorum};
+use crate::{features, observer};
 
 /// Runs the preflight checks, and builds the KRaft control plane on each shard.
 pub(crate) struct KraftFactory {
@@ -71,13 +74,17 @@ impl ControlPlaneFactory for KraftFactory {
         Ok(false)
     }
 
-    /// Refuses a different cluster id or unsupported feature levels before the directories are modified. It
-    /// does not wait for a controller that is down: the registration checks both again.
+    /// Refuses a different cluster id or unsupported feature levels before the directories are modified. The
+    /// registration checks both again, so only the first start after a migration waits for a controller that is down.
     fn preflight(&self, context: &BrokerContext) -> Result<(), FatalError> {
         with_reactor(context.config.io_driver, async |io| {
             preview::check_no_duplicates(io, &context.identity.dirs).await?;
-            let quorum = Quorum::new(io, &self.access);
-            context.stop.unless_requested(check_cluster(&quorum)).await.unwrap_or(Ok(()))
+            let quorum = Rc::new(Quorum::new(io, &self.access));
+            let checks = async {
+                check_cluster(&quorum).await?;
+                check_migrated(&quorum, context).await
+            };
+            context.stop.unless_requested(checks).await.unwrap_or(Ok(()))
         })
     }
 
@@ -109,4 +116,28 @@ async fn check_cluster(quorum: &Quorum) -> Result<(), FatalError> {
     let Some(why) = refusal.take() else { return Ok(()) };
     let message = format!("unable to register broker {}: {why}", quorum.access.broker_id);
     Err(FatalError::new(message).with_event(Some("registration_refused")))
+}
+
+/// Refuses the first KRaft start on the directories of another mode if the controllers know none of their topics.
+async fn check_migrated(quorum: &Rc<Quorum>, context: &BrokerContext) -> Result<(), FatalError> {
+    let Identity { dirs, stored, .. } = &context.identity;
+    let has = |name: &str| dirs.iter().any(|dir| dir.join(name).exists());
+    let was_member =
+        has(SESSION_FILE) || stored.iter().any(|(_, file)| file.version == MetaVersion::ZooKeeper);
+    if !was_member || has(KRAFT_MARK_NAME) {
+        return Ok(());
+    }
+    let mut logs = preview::partitions(&quorum.io, dirs).await;
+    logs.retain(|log| log.topic != METADATA_TOPIC);
+    let Some(first) = logs.first() else { return Ok(()) };
+    let image = observer::read_once(quorum, &context.metadata.snapshot()).await?;
+    if logs.iter().any(|log| image.topic_by_id(log.id.topic).is_some()) {
+        return Ok(());
+    }
+    let message = format!(
+        "the controllers know none of the topics in log.dirs, such as that of {}. Finish `thalweg migrate`, or start with the \
+         old file. If all these topics were deleted, move their directories out of log.dirs",
+        first.directory.display()
+    );
+    Err(FatalError::new(message).with_event(Some("migration_unfinished")))
 }

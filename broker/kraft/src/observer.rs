@@ -24,6 +24,7 @@ use thalweg_runtime::first_of;
 
 use crate::loader::{Loader, Voter};
 use crate::member::Member;
+use crate::quorum::Quorum;
 pub(crate) use progress::Progress;
 use source::Source;
 use state::{Observer, ObserverError, Request};
@@ -37,11 +38,32 @@ pub(crate) async fn run(
     let mut fatal = FatalError::new("");
     let following = async {
         let Err(error) = follow(member, progress, publish).await;
-        fatal = FatalError::new(format!("Cannot follow the metadata log: {error}"))
-            .with_event(Some("metadata_log_unusable"));
+        fatal = unusable(error);
     };
     first_of(following, probe(member, progress)).await;
     fatal
+}
+
+/// The image at the quorum's high watermark, read without a registration. Waits for the controllers.
+pub(crate) async fn read_once(
+    quorum: &Rc<Quorum>,
+    empty: &MetadataImage,
+) -> Result<MetadataImage, FatalError> {
+    let mut observer = Observer::new(Loader::new(empty));
+    let mut source = Source::new(quorum, "preflight").with_warnings();
+    loop {
+        advance(&mut observer, &mut source).await.map_err(unusable)?;
+        if observer.is_at_high_watermark()
+            && let Some((image, _)) = observer.loader.take(empty).map_err(unusable)?
+        {
+            return Ok(image);
+        }
+    }
+}
+
+fn unusable(error: impl Into<ObserverError>) -> FatalError {
+    FatalError::new(format!("Cannot follow the metadata log: {}", error.into()))
+        .with_event(Some("metadata_log_unusable"))
 }
 
 async fn follow(

@@ -18,6 +18,9 @@ use uuid::Uuid;
 use crate::error::FatalError;
 use crate::marks::DirectoryMarks;
 
+/// The file with the session of a broker on ZooKeeper or etcd.
+pub const SESSION_FILE: &str = "thalweg.session";
+
 /// The broker's identity, combined from the log directories and the configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {

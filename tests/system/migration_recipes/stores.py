@@ -13,7 +13,7 @@ from system.migration_recipes.mistakes import interrupt, refuse
 from system.migration_recipes.single import STANDALONE, start_combined_node, start_with_zookeeper
 
 
-def start_controller(machine: Machine) -> Node:
+def start_controller(machine: Machine, is_written: bool = True) -> Node:
     """Follows "Move to KRaft" up to the verification."""
     plan, write, *_ = recipe("## Move to KRaft")
     port = free_port()
@@ -23,7 +23,7 @@ def start_controller(machine: Machine) -> Node:
     file = write_properties(machine.home / "controller.properties", SHARED | quorum | {
         "process.roles": "controller", "node.id": 1000, "listeners": f"CONTROLLER://{address}", "log.dirs": machine.home / "new"})
     machine.environment["CLUSTER_ID"] = re.findall(r"CLUSTER_ID=(\S+)", machine.run(plan))[0]
-    machine.run(write)
+    machine.run(write if is_written else write.splitlines()[0])
     start = ["env", f"KAFKA_JVM_PERFORMANCE_OPTS={machine.environment['KAFKA_JVM_PERFORMANCE_OPTS']}",
              str(ROOT / "scripts/kafka-controller-start.sh"), str(file)]
     controller = machine.keep(Node("the controller", port, start, machine.home / "controller.log"))
@@ -67,6 +67,10 @@ def zookeeper_etcd_kraft(machine: Machine) -> None:
     workload.verify("on etcd")
     second.stop()
     machine.stop()
+    empty = start_controller(machine, is_written=False)
+    machine.expect_refusal("new.properties", "migration_unfinished")
+    empty.kill()
+    shutil.rmtree(machine.home / "new")
     start_controller(machine)
     finish_on_kraft(machine)
     workload.join(2, port, {"node.id": 2})

@@ -19,7 +19,7 @@ use thalweg_runtime::run_blocking;
 
 use crate::bounds::SESSION_STORE_MAX;
 
-pub const FILE_NAME: &str = "thalweg.session";
+pub const FILE_NAME: &str = thalweg_lifecycle::identity::SESSION_FILE;
 
 /// Only the owner may read the file, because the session's credentials allow acting as the broker.
 const MODE: u32 = 0o600;
