@@ -44,7 +44,7 @@ fn check_version(MemberHealth { name, status, .. }: &MemberHealth) -> Finding {
         None => Unknown(format!("etcd at {name} does not report its version. It must be 3.4 or newer")),
         Some(numbers) if *numbers < [3, 4, 0] => Fault(format!("{found}. Upgrade it to 3.4 or newer")),
         Some(numbers) if *numbers < [3, 6, 9] => Advice(format!(
-            "{found}. Upgrade it to 3.6.9 or newer: an older member may serve a stale read after a pause"
+            "{found}. Upgrade it to 3.7 or newer: before 3.6.9 a member may serve a stale read after a pause"
         )),
         Some(_) => Good(found),
     }

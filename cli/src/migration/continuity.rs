@@ -2,9 +2,11 @@
 //!
 //! Invariant: no difference between them deletes data, opens access, or stops producers.
 
-use thalweg_config::{BrokerConfig, DynamicConfig, describe_topic, topic_key};
+use thalweg_config::{BrokerConfig, DynamicConfig, StoredListeners, describe_topic, topic_key};
+use thalweg_startup::Setup;
 use thalweg_zookeeper::tools::{Export, ExportedTopic};
 
+use super::place::Place;
 use crate::finding::Finding::{self, Advice, Fault};
 use crate::finding::listed;
 
@@ -46,6 +48,45 @@ fn effective(export: &Export, file: &BrokerConfig, broker: Option<i32>) -> Broke
     let scope = |id: &str| export.brokers.get(id).cloned().unwrap_or_default();
     let broker = broker.map(|id| scope(&id.to_string())).unwrap_or_default();
     file.with_stored_dynamic(DynamicConfig { broker, cluster: scope("") }, |_, _| {})
+}
+
+/// Loads the new file's key stores and logins now, because the old file no longer starts when a broker would.
+pub(super) fn check_listeners(
+    export: &Export,
+    to: &BrokerConfig,
+    broker: Option<i32>,
+    target: &Place,
+) -> Option<Finding> {
+    let stored = match to.applies_stored_listeners && !matches!(target, Place::Kraft(_)) {
+        true => StoredListeners::of(to, &effective(export, to, broker).stored()),
+        false => StoredListeners::default(),
+    };
+    let error = Setup::build(to, stored, !matches!(target, Place::Standalone), None).err()?;
+    let may_run_kafka = match target {
+        Place::Standalone => false,
+        Place::Store(store) => store.address.kind().admits_kafka,
+        Place::Kraft(_) => true,
+    };
+    Some(if may_run_kafka { Advice } else { Fault }(format!(
+        "Thalweg would not start with the new file: {error}"
+    )))
+}
+
+/// Whoever can write to a store can grant themselves any access.
+pub(super) fn check_protection(export: &Export, source: &Place, target: &Place) -> Option<Finding> {
+    let Place::Store(target) = target else { return None };
+    let remedy = target.missing_protection()?;
+    if matches!(source, Place::Store(source) if source.missing_protection().is_none()) {
+        return Some(Fault(format!(
+            "the source is protected, and the target would be open to anybody. Set {remedy}"
+        )));
+    }
+    let mut keys = export.clients.iter().flat_map(|(_, settings)| settings.keys());
+    let has_secrets =
+        !export.acls.is_empty() || !export.tokens.is_empty() || keys.any(|key| key.starts_with("SCRAM-"));
+    has_secrets.then(|| {
+        Advice(format!("anybody who can reach the target can change its ACLs and users. Set {remedy}"))
+    })
 }
 
 /// Makes each old default that keeps more records than a new one a cluster-wide default. If a single broker's cluster `may_grow`,

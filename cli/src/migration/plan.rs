@@ -165,8 +165,16 @@ impl Plan {
                         &self.tiered,
                         self.has_newer_values,
                     ));
+                    if self.broker.is_none() {
+                        let unchecked = "the brokers' logs were not read. If Kafka 4 has ever stored offsets or transactions in them, \
+                            Kafka 3.2 may fail on those";
+                        self.findings.push(Advice(unchecked.to_owned()));
+                    }
                 }
             }
+        }
+        if self.broker.is_some() {
+            self.findings.extend(continuity::check_listeners(&self.export, to, id, target));
         }
     }
 

@@ -28,6 +28,19 @@ impl fmt::Display for Store {
 }
 
 impl Store {
+    /// The settings that would keep anonymous clients out, unless they are set.
+    pub(super) fn missing_protection(&self) -> Option<&'static str> {
+        match &self.address {
+            StoreAddress::ZooKeeper(_) => {
+                (!self.config.sets_acls).then_some("zookeeper.set.acl=true, with a login")
+            }
+            StoreAddress::Etcd(etcd) => {
+                let has_certificate = etcd.tls.as_ref().is_some_and(|tls| tls.keystore.is_some());
+                (etcd.login.is_none() && !has_certificate).then_some("etcd.username and etcd.password")
+            }
+        }
+    }
+
     /// Refuses a store that is older than the log directories of `broker`, if those are on this machine.
     pub(super) fn export(&self, broker: &BrokerConfig) -> Result<Export, Failure> {
         let own = identity::read(broker, &broker.log_dirs).ok();

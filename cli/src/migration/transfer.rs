@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::place::Place;
 use super::plan::Plan;
 use super::verification::{check_equal, facts};
-use super::{about, kraft, readiness, standalone};
+use super::{about, continuity, kraft, readiness, standalone};
 use crate::backup::handover::{self, Handover};
 use crate::backup::standalone::is_in as has_metadata_log;
 use crate::failure::Failure;
@@ -174,6 +174,7 @@ impl<'a> Migration<'a> {
         }
         let original = facts(&plan.export);
         plan.adapt(self.from, self.to, &self.target);
+        plan.findings.extend(continuity::check_protection(&plan.export, &self.source, &self.target));
         let pending = if self.options.has("execute") { Finding::Fault } else { Finding::Advice };
         plan.findings.extend(readiness::running_brokers(&plan.export).map(pending));
         let token = match self.target {

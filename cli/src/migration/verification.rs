@@ -103,6 +103,11 @@ pub(super) fn differences(
     let mut findings = vec![match counts(wanted.difference(&present)) {
         None => Finding::Good(format!("the controllers have all of the metadata ({})", expected.summary())),
         // A snapshot has replaced the migrated records by their current state.
+        Some(_) if has_brokers && wanted.difference(&present).all(|(kind, _)| *kind == "partitions") => {
+            Finding::Advice(
+                "brokers have run under KRaft, so the partitions' states cannot be compared".to_owned(),
+            )
+        }
         Some(missing) if has_brokers => Finding::Unknown(format!(
             "brokers have run under KRaft, so the metadata may have changed since ({missing})"
         )),

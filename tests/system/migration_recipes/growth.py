@@ -5,6 +5,7 @@ import shutil
 
 from system.harness import wire
 from system.harness.broker import free_port, program
+from system.harness.etcd import Etcd
 from system.harness.node import Node, write_properties
 from system.harness.shell import eventually, expect
 from system.migration_recipes.machine import DEFAULT_RETENTION, GROUP, RECORDS, Machine, read, recipe
@@ -122,9 +123,14 @@ def to_three_brokers(machine: Machine) -> None:
     # New brokers do not inherit this, and would delete their replicas of the month-old records.
     machine.tool(f"configs --alter --broker 1 --add-config {DEFAULT_RETENTION}")
     machine.tool(f"configs --alter --broker-defaults --delete-config {retention}")
-    etcd = machine.start_etcd()
+    etcd = machine.start_etcd(is_secured=True)
     machine.stop()
     print(machine.migrate(etcd.settings()))
+    (machine.home / "open").mkdir()
+    with Etcd(machine.home / "open").running() as unprotected:
+        machine.write_new_file(unprotected.settings())
+        said = machine.run(recipe("## Move the metadata")[1], 1)
+        expect("the credentials do not move to an open store", "open to anybody" in said, said)
     machine.start()
     workload.verify("on the first member")
     machine.write("history")

@@ -15,6 +15,7 @@ from system.harness import wire
 from system.harness.batches import read_batches
 from system.harness.broker import ROOT, free_port, program
 from system.harness.etcd import Etcd
+from system.harness.keys import Keys
 from system.harness.node import Node, java, write_properties
 from system.harness.shell import documented, eventually, expect, shell, shell_environment
 
@@ -112,10 +113,12 @@ class Machine:
         assert self.broker is not None
         self.broker.stop()
 
-    def start_etcd(self) -> Etcd:
-        etcd = Etcd(self.home)
+    def start_etcd(self, is_secured: bool = False) -> Etcd:
+        etcd = Etcd(self.home, keys=Keys(self.home / "keys", stores=False) if is_secured else None)
         self.nodes += etcd.members
         etcd.serve()
+        if is_secured:
+            etcd.enable_users()
         return etcd
 
     def write_new_file(self, target: dict[str, object]) -> Path:

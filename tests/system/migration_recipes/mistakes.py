@@ -13,6 +13,7 @@ from system.harness.broker import free_port, program
 from system.harness.etcd import Etcd
 from system.harness.node import Node
 from system.harness.shell import expect
+from system.migration_recipes.growth import MODULE
 from system.migration_recipes.machine import Machine, recipe
 from system.migration_recipes.single import STANDALONE, add_user
 
@@ -88,8 +89,13 @@ def with_wrong_files(machine: Machine, etcd: Etcd) -> None:
     refuse(machine, {}, "etcd.endpoints")
     for key, value in {"log.dirs": machine.data, "min.insync.replicas": 2, "offsets.retention.minutes": 1}.items():
         refuse(machine, etcd.settings() | {key: value}, key)
+    without_login: dict[str, object] = {
+        "listeners": f"SASL_PLAINTEXT://{machine.address}", "security.inter.broker.protocol": "SASL_PLAINTEXT",
+        "sasl.enabled.mechanisms": "SCRAM-SHA-256", "sasl.mechanism.inter.broker.protocol": "SCRAM-SHA-256",
+        "listener.name.sasl_plaintext.scram-sha-256.sasl.jaas.config": f"{MODULE};"}
+    refuse(machine, etcd.settings() | without_login, "would not start")
     machine.write_new_file(etcd.settings())
-    machine.run(recipe("## Move the metadata")[0])
+    expect("an open store is named", "etcd.username" in (said := machine.run(recipe("## Move the metadata")[0])), said)
     expect("nothing is written", not (keys := etcd.ctl("get", "--prefix", "--keys-only", "/thalweg//").strip()), keys)
     print("ok  wrong files and a target in use are refused")
 
@@ -175,6 +181,20 @@ def with_older_disk(machine: Machine) -> None:
     older.rename(data)
     etcd.serve()
     refuse(machine, target := etcd.settings() | {"etcd.prefix": "/new"}, "restored")
+    # A loop of links cannot be read by root either.
+    hidden = progress.rename(machine.home / "progress")
+    progress.symlink_to(progress)
+    refuse(machine, target, "Make it readable")
+    said = machine.run('exec "$THALWEG_SERVER" server.properties', 1)
+    expect("an unreadable progress stops the start", "Make it readable" in said and progress.name in said, said)
+    progress.unlink()
+    progress.write_text(hidden.read_text().replace('"owner":["', '"owner":["other'))
+    refuse(machine, target, "belongs to broker 1 of cluster other")
+    hidden.rename(progress)
+    machine.edit({"log.dirs": f"{machine.data},{machine.home / 'unmounted'}"}, to="unmounted.properties")
+    for _ in range(2):
+        said = machine.run('exec "$THALWEG_SERVER" unmounted.properties', 1)
+        expect("no repair begins without a disk", "Mount its disk" in said, said)
     machine.start()
     machine.stop()
     interrupt(machine, etcd, b'"retired"', is_applied=True)
