@@ -27,6 +27,7 @@ With --faults each round injects these faults, in the given order (cluster/opera
     store-quorum  the victim fails while the store has no quorum
     store-down    the whole store fails for three session timeouts, and the brokers must go on serving
 With --store etcd three etcd members replace ZooKeeper, and Thalweg's tools replace Kafka's. Only --delegation then needs Java.
+With --grown broker 1 begins standalone and grows into the cluster, and under load loses its disk (cluster/growth.py).
 With --upgrade-from the Thalweg brokers start as that program and get a rolling upgrade under load before the rounds.
 With --move Kafka's tool first reassigns each partition to all brokers but one, and back while the victim is killed.
 With --replace no broker is killed: each in turn is replaced by one of the other kind, and then changed back.
@@ -53,7 +54,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from system.cluster import aged, delegated, forgotten, idle, lag, misdirected, moving, secure, segments, unclean
+from system.cluster import aged, delegated, forgotten, growth, idle, lag, misdirected, moving, secure, segments, unclean
 from system.cluster.operations import Operator
 from system.cluster.options import arguments
 from system.cluster.outages import Outages
@@ -107,6 +108,7 @@ class Cluster:
         self.operator = Operator(self.brokers, (TOPIC, idle.TOPIC), self.await_view, self.say, options.seconds)
         member, *others = members(self.store)
         self.outages = Outages(options, self.store, self.network, [member, *self.brokers, *others], self.operator)
+        self.growth = growth.Growth(self.brokers[0], home) if options.grown else None
         self.rounds_done = 0
         # For each fault `stop`, the ISRs that kept the broker, if any did.
         self.stops: list[str | None] = []
@@ -127,6 +129,8 @@ class Cluster:
             # Leaders move only when a round says so: the audit reads from those that it has looked up.
             "auto.leader.rebalance.enable": "false",
         } | (self.secured.toward(self.store) if self.secured else {}) | (delegation.SETTINGS if self.options.delegation else {})
+        if self.options.grown:
+            common |= growth.settings(self.home)
         if self.options.command:
             # Several coordinators, on all brokers.
             return common | {"offsets.topic.num.partitions": 4, "transaction.state.log.num.partitions": 4,
@@ -173,6 +177,8 @@ class Cluster:
         self.say(f"{self.store.name} is listening on {', '.join(member.address for member in members(self.store))}")
         if self.secured:
             self.secured.prepare(self.store, self.home / "broker-1.properties")
+        if self.growth:
+            self.growth.begin((TOPIC, TRANSACTIONAL), self.options.partitions)
         # One after the other: a JVM that starves among others that start loses its session.
         for count, broker in enumerate(self.brokers, 1):
             broker.start()
@@ -193,8 +199,11 @@ class Cluster:
         controller = self.await_view("there is a controller", LEADER_DEADLINE_S, lambda found: found.controller >= 0).controller
         replicas = len(self.brokers)
         settings = {"min.insync.replicas": str(max(replicas - 1, 1))}
-        for topic in (TOPIC, TRANSACTIONAL):
-            create_topic(self.broker(controller), topic, self.options.partitions, replicas, settings)
+        if self.growth:
+            self.growth.replicate()
+        else:
+            for topic in (TOPIC, TRANSACTIONAL):
+                create_topic(self.broker(controller), topic, self.options.partitions, replicas, settings)
         if not (self.options.serve or self.options.command):
             self.idle.create(self.broker(controller), settings)
         for broker in self.brokers:
@@ -558,11 +567,15 @@ def run(cluster: Cluster, options: argparse.Namespace) -> None:
     if options.upgrade_from:
         cluster.operator.upgrade()
         cluster.idle.check_records()
+    if cluster.growth:
+        cluster.operator.replace_disks(cluster.brokers[0])
     for _ in range(options.rounds):
         for fault in options.faults:
             cluster.inflict(fault)
         cluster.rounds_done += 1
     cluster.end_load()
+    if cluster.growth:
+        cluster.say(cluster.growth.verify())
     cluster.verify_idle()
     cluster.verify()
 

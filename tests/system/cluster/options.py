@@ -20,6 +20,7 @@ def arguments(description: str) -> argparse.Namespace:
     option("--rounds", type=int, default=1, metavar="N", help="number of rounds of kills or other faults (1)")
     option("--faults", default="kill", metavar="FAULT,...", help=f"faults per round: {', '.join(FAULTS)} (%(default)s)")
     option("--upgrade-from", metavar="OLD_SERVER", help="first, a rolling upgrade from this thalweg-server")
+    option("--grown", action="store_true", help="broker 1 begins standalone; requires --store etcd")
     option("--victim", default="leader", metavar="WHO",
            help="broker to kill: leader (of partition 0), controller, coordinator, each (another broker each round), or a number")
     option("--pause", action="store_true", help="pause the victim (SIGSTOP) until the failover instead of killing it")
@@ -83,6 +84,8 @@ def arguments(description: str) -> argparse.Namespace:
         parser.error("--secured requires brokers on loopback, and cannot be combined with --cut")
     if options.delegation and options.secured != "SASL_SSL":
         parser.error("--delegation requires --secured, which enables SCRAM")
+    if options.grown and (options.store != "etcd" or len(options.brokers) != 3 or options.secured or options.upgrade_from):
+        parser.error("--grown needs three brokers and --store etcd, and cannot be combined with --secured or --upgrade-from")
     if options.aged and options.brokers[0] != "kafka":
         parser.error("--aged needs kafka as the first broker")
     if len(options.brokers) < 2 and not (options.serve or options.command):
