@@ -2,9 +2,9 @@
 
     with-stored-cluster DIR [KEY=VALUE...] -- COMMAND...
 
-DIR has ZooKeeper's data in zk/, and the log directory of broker N in bN/. KEY=VALUE are settings of all brokers. The command runs
-once every partition has a leader and a full ISR, and finds a broker's HOST:PORT in $BOOTSTRAP. The exit code is the command's,
-or 1 if the cluster fails. Logs are written to DIR.
+DIR has ZooKeeper's data in zk/ or etcd's in etcd-1/, and the log directories of broker N in bN*/. KEY=VALUE are settings of all
+brokers. The command runs once every partition has a leader and a full ISR, and finds a broker's HOST:PORT in $BOOTSTRAP. The exit
+code is the command's, or 1 if the cluster fails. Logs are written to DIR.
 """
 
 import os
@@ -16,15 +16,19 @@ import time
 from pathlib import Path
 
 from system.harness.broker import HarnessError, free_port
+from system.harness.etcd import Etcd
 from system.harness.node import Broker, ZooKeeper
+from system.harness.store import Store, connection, members
 from system.harness.view import look
 
 
-def has_no_brokers(zookeeper: ZooKeeper) -> bool:
+def has_no_brokers(store: Store) -> bool:
     """The stored sessions have expired. Until then they register addresses that may be somebody else's on this machine."""
-    with socket.create_connection((zookeeper.place.host, zookeeper.port), timeout=10) as connection:
-        connection.sendall(b"dump")
-        return b"Sessions with Ephemerals (0)" in connection.makefile("rb").read()
+    if isinstance(store, Etcd):
+        return "found 0 leases" in store.ctl("lease", "list")
+    with socket.create_connection((store.place.host, store.port), timeout=10) as zookeeper:
+        zookeeper.sendall(b"dump")
+        return b"Sessions with Ephemerals (0)" in zookeeper.makefile("rb").read()
 
 
 def is_in_sync(asked: Broker, brokers: list[Broker]) -> bool:
@@ -34,15 +38,16 @@ def is_in_sync(asked: Broker, brokers: list[Broker]) -> bool:
 
 
 def run(home: Path, settings: dict[str, str], command: list[str]) -> int:
-    zookeeper = ZooKeeper(home, free_port(), more={"dataDir": home / "zk", "4lw.commands.whitelist": "srvr,dump"})
-    common: dict[str, object] = {"zookeeper.connect": zookeeper.address, "zookeeper.connection.timeout.ms": 60_000, **settings}
-    brokers = [Broker(home, int(disk.name[1:]), "thalweg", free_port(), common | {"log.dirs": disk})
+    store: Store = Etcd(home, version="current") if (home / "etcd-1").exists() else ZooKeeper(
+        home, free_port(), more={"dataDir": home / "zk", "4lw.commands.whitelist": "srvr,dump"})
+    brokers = [Broker(home, int(disk.name[1:]), "thalweg", free_port(),
+                      {**connection(store), **settings, "log.dirs": ",".join(map(str, sorted(home.glob(f"{disk.name}*"))))})
                for disk in sorted(home.glob("b[0-9]"))]
     if not brokers:
         raise HarnessError(f"{home} has no log directory b0, b1, ...")
     try:
-        zookeeper.start()
-        zookeeper.await_start(lambda: zookeeper.serves() and has_no_brokers(zookeeper))
+        store.serve()
+        members(store)[0].await_start(lambda: has_no_brokers(store))
         for broker in brokers:
             broker.start()
         for broker in brokers:
@@ -56,7 +61,7 @@ def run(home: Path, settings: dict[str, str], command: list[str]) -> int:
             broker.await_stop()
         return code
     finally:
-        for node in (*brokers, zookeeper):
+        for node in (*brokers, *members(store)):
             node.discard()
 
 
