@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import runpy
 import shutil
 import subprocess
@@ -13,11 +14,13 @@ ROOT = Path(__file__).resolve().parents[2]
 TOOL = runpy.run_path(str(ROOT / "scripts/dev/slow-steps"))
 Checkout, TABLE = TOOL["Checkout"], TOOL["TABLE"]
 SLOW = list(Checkout(ROOT).steps)
-FAST = ["format", "build", "kcat", "crash-short", "lint", "links", "test", "api", "doc", "simulation-short", "musl"]
+FAST = ["format", "build", "kcat", "crash-short", "lint", "links", "workflow", "dependencies", "test", "api", "doc",
+        "simulation-short", "musl"]
 SHARES = ["library", "benches simulation"]
 STAND_INS = ["target/checked/thalweg-simulation", "packaging/compile",
-             *(f"bin/{name}" for name in ("cc", "c++", "make", "rustup", "kcat", "openssl", "shellcheck")),
-             *(f"scripts/dev/{name}" for name in ("crates", "doc", "features", "links", "lint-scripts", "public-api"))]
+             *(f"bin/{name}" for name in ("cc", "c++", "make", "rustup", "kcat", "openssl", "shellcheck", "curl")),
+             *(f"scripts/dev/{name}"
+               for name in ("crates", "dependencies", "doc", "features", "links", "lint-scripts", "public-api"))]
 
 
 class Check(unittest.TestCase):
@@ -27,6 +30,7 @@ class Check(unittest.TestCase):
         self.root = Path(self.enterContext(tempfile.TemporaryDirectory()))
         self.script("tests/run", 'eval "${TEST_DOES:-}"')
         self.script("bin/cargo", 'exit "${CARGO_EXITS:-0}"')
+        self.script("scripts/dev/install-linter", "echo true")
         for name in STAND_INS:
             self.script(name, "")
         for test in ROOT.glob("scripts/dev/test_*.py"):
@@ -89,6 +93,10 @@ class Check(unittest.TestCase):
         self.assertEqual(started("--resume"), ["crash"])
         self.script("any/other/file", "")
         self.assertEqual(started("--resume"), ["crash", "library"])
+
+    def test_the_list_from_which_the_workflow_makes_its_jobs_has_every_step(self):
+        steps = set(re.findall(r"\bwanted ([a-z0-9-]+) &&", (ROOT / "scripts/check").read_text()))
+        self.assertCountEqual(self.check("--list"), steps | {"build", "clients"})
 
     def test_a_named_step_runs_although_it_is_recorded_and_its_failure_removes_the_record(self):
         self.checkout.record("crash", self.checkout.hash("crash"))
