@@ -1,5 +1,7 @@
 //! What an upload gets: which segments, their bytes, and their indexes.
 
+use std::time::Duration;
+
 use thalweg_engine::error::ReadError;
 use thalweg_engine::format::transaction_index;
 use thalweg_engine::io::sim::{Fault, OpKind};
@@ -94,6 +96,24 @@ fn an_exact_snapshot_is_not_computed_again_after_a_restart() {
     }
     replica.world.remove(file(10, "snapshot")).unwrap();
     assert_eq!(producers_in(&replica.export(10).1.producer_snapshot), producers_at(15));
+}
+
+/// An export that found the list empty replayed the log from its first segment, and failed if retention deleted that.
+#[test]
+fn an_export_waits_for_a_rewrite_of_the_snapshot_list() {
+    let replica = tiered(0);
+    assert_eq!(uploadable(&replica), [0, 5, 10]);
+    let list = format!("{DIRECTORY}/thalweg.snapshots");
+    replica.world.inject(Fault::stall(Duration::from_secs(15)).on(OpKind::Write).path(&list).nth(1));
+    replica.try_copy((17..22).flat_map(|offset| Batch::Plain.at(offset, 4)).collect()).unwrap();
+    replica.wait(8);
+    assert!(replica.world.read_file(&list).unwrap().is_empty(), "the roll is rewriting the list");
+
+    // Only a replay from the first segment opens this file.
+    let first = "00000000000000000000.snapshot";
+    replica.world.inject(Fault::error(nix::errno::Errno::EMFILE).on(OpKind::Open).path(first));
+    let export = replica.run(async |log| log.export_segment(10).await).unwrap();
+    assert_eq!(producers_in(&export.indexes.producer_snapshot), producers_at(15));
 }
 
 #[test]

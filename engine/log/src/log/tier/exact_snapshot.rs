@@ -62,7 +62,11 @@ impl Log {
 
     /// The last exact snapshot at one of these offsets, and its index among them. Without one, the index is 0.
     async fn last_exact_snapshot(&self, offsets: &[i64]) -> Result<(usize, Option<Vec<u8>>), IoFailure> {
+        // A rewrite leaves the list empty for a moment. That would start a replay at the first segment, which local
+        // retention may be about to delete.
+        let lock = self.indexer.lock.acquire(1).await;
         let listed = self.listed_snapshots().await;
+        drop(lock);
         for (index, offset) in offsets.iter().enumerate().rev() {
             if let Some(crc) = listed.get(offset)
                 && let Some(bytes) = self.snapshot_file(*offset).await?
@@ -181,7 +185,8 @@ impl Log {
         self.write_if_changed(&self.directory().join(LIST_NAME), bytes).await
     }
 
-    /// The checksums of the exact snapshots, by offset. An unreadable list only causes a replay.
+    /// The checksums of the exact snapshots, by offset. An unreadable list only causes a replay. The caller holds
+    /// the index lock.
     async fn listed_snapshots(&self) -> BTreeMap<i64, u32> {
         let bytes = read_file(&self.io, &self.directory().join(LIST_NAME)).await.ok().flatten();
         let entry = |entry: &[u8]| {
