@@ -46,6 +46,17 @@ impl IoFailure {
     }
 }
 
+/// Turns the error of a system call into an [`IoFailure`].
+pub trait IoContext<T> {
+    fn context(self, action: &'static str, path: impl Into<PathBuf>) -> Result<T, IoFailure>;
+}
+
+impl<T> IoContext<T> for io::Result<T> {
+    fn context(self, action: &'static str, path: impl Into<PathBuf>) -> Result<T, IoFailure> {
+        self.map_err(|error| IoFailure::new(action, path, error))
+    }
+}
+
 pub fn is_no_space(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(code) if code == nix::libc::ENOSPC || code == nix::libc::EDQUOT)
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 
-use crate::error::IoFailure;
+use crate::error::{IoContext, IoFailure};
 use crate::io::{AlignedBuf, OpenMode};
 use crate::reactor::{Boxed, Io};
 
@@ -19,8 +19,7 @@ const FILE_BYTES_MAX: u64 = 256 << 20;
 pub fn replace_file<'a>(io: &'a Io, path: &'a Path, content: Bytes) -> Boxed<'a, Result<(), IoFailure>> {
     Box::pin(async move {
         rename_into_place(io, path, content).await?;
-        let parent = path.parent().unwrap_or(Path::new("."));
-        io.sync_dir(parent).await.map_err(|error| IoFailure::new("sync", parent, error))
+        sync(io, path.parent().unwrap_or(Path::new("."))).await
     })
 }
 
@@ -32,9 +31,8 @@ pub async fn rename_into_place(io: &Io, path: &Path, content: Bytes) -> Result<(
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".tmp");
     let temporary = Path::new(&temporary);
-    let file = create_with(io, temporary, content).await?;
-    file.sync().await.map_err(|error| IoFailure::new("sync", temporary, error))?;
-    io.rename(temporary, path).await.map_err(|error| IoFailure::new("rename", temporary, error))
+    write_synced(io, temporary, content).await?;
+    io.rename(temporary, path).await.context("rename", temporary)
 }
 
 /// Writes a file without syncing it, for data that can be rebuilt.
@@ -51,7 +49,7 @@ pub async fn write_file(io: &Io, path: &Path, content: Bytes) -> Result<(), IoFa
 /// The error of the step that failed.
 pub async fn write_synced(io: &Io, path: &Path, content: Bytes) -> Result<(), IoFailure> {
     let file = create_with(io, path, content).await?;
-    file.sync().await.map_err(|error| IoFailure::new("sync", path, error))
+    file.sync().await.context("sync", path)
 }
 
 /// Writes a file and returns it, for the caller to sync.
@@ -64,9 +62,8 @@ pub fn create_with<'a>(
     content: Bytes,
 ) -> Boxed<'a, Result<crate::reactor::File, IoFailure>> {
     Box::pin(async move {
-        let created = io.open(path, OpenMode::BufferedCreate).await;
-        let file = created.map_err(|error| IoFailure::new("create", path, error))?;
-        file.write_at(content, 0, false).await.map_err(|error| IoFailure::new("write", path, error))?;
+        let file = io.open(path, OpenMode::BufferedCreate).await.context("create", path)?;
+        file.write_at(content, 0, false).await.context("write", path)?;
         Ok(file)
     })
 }
@@ -85,11 +82,10 @@ pub fn read_file<'a>(io: &'a Io, path: &'a Path) -> Boxed<'a, Result<Option<Vec<
 /// As [`read_file`].
 pub async fn read_file_within(io: &Io, path: &Path, bytes_max: u64) -> Result<Option<Vec<u8>>, IoFailure> {
     let file = match io.open(path, OpenMode::Buffered).await {
-        Ok(file) => file,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(IoFailure::new("open", path, error)),
+        opened => opened.context("open", path)?,
     };
-    let bytes = file.len().map_err(|error| IoFailure::new("stat", path, error))?;
+    let bytes = file.len().context("stat", path)?;
     if bytes > bytes_max {
         let error =
             std::io::Error::other(format!("the file has {bytes} bytes, more than the limit of {bytes_max}"));
@@ -100,21 +96,27 @@ pub async fn read_file_within(io: &Io, path: &Path, bytes_max: u64) -> Result<Op
         return Ok(Some(Vec::new()));
     }
     let (read, buf) = file.read_at(AlignedBuf::zeroed(len), len, 0).await;
-    let read = read.map_err(|error| IoFailure::new("read", path, error))?;
+    let read = read.context("read", path)?;
     Ok(Some(buf[..read].to_vec()))
 }
 
 /// Removes a file, if it exists.
 pub async fn unlink(io: &Io, path: &Path) -> Result<(), IoFailure> {
     match io.unlink(path).await {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(IoFailure::new("remove", path, error))
-        }
-        _ => Ok(()),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        unlinked => unlinked.context("remove", path),
     }
 }
 
 /// Makes the names in a directory durable.
 pub async fn sync(io: &Io, dir: &Path) -> Result<(), IoFailure> {
-    io.sync_dir(dir).await.map_err(|error| IoFailure::new("sync", dir, error))
+    io.sync_dir(dir).await.context("sync", dir)
+}
+
+/// Creates a directory, unless it exists.
+pub async fn ensure_dir(io: &Io, dir: &Path) -> Result<(), IoFailure> {
+    match io.make_dir(dir).await {
+        Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Ok(()),
+        made => made.context("create directory", dir),
+    }
 }

@@ -5,7 +5,7 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use crate::error::IoFailure;
+use crate::error::{IoContext, IoFailure};
 use crate::io::OpenMode;
 use crate::reactor::Io;
 
@@ -35,6 +35,6 @@ pub async fn keep(io: &Io, path: &Path) -> Result<PathBuf, IoFailure> {
         number += 1;
     }
     let kept = name(path, number);
-    io.rename(path, &kept).await.map_err(|error| IoFailure::new("rename", path, error))?;
+    io.rename(path, &kept).await.context("rename", path)?;
     Ok(kept)
 }

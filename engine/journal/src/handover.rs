@@ -17,7 +17,7 @@ use crate::disk::purge;
 use crate::error::IoFailure;
 use crate::format::clean_shutdown::{self, NO_BROKER_EPOCH};
 use crate::reactor::Io;
-use crate::small_file::{read_file, replace_file, sync, unlink};
+use crate::small_file::{ensure_dir, read_file, replace_file, sync, unlink};
 
 /// The guard of a KRaft broker. It has no `-`, so it is not the name of a partition.
 pub const GUARD_NAME: &str = "thalweg.running.stop.thalweg.cleanly.before.starting.kafka";
@@ -113,12 +113,8 @@ pub async fn guard(io: &Io, dir: &Path, marker: Option<Vec<u8>>) -> Result<(), I
 /// Creates the guard with this name durably, and returns its path.
 pub async fn create_guard(io: &Io, dir: &Path, name: &str) -> Result<PathBuf, IoFailure> {
     let guard = dir.join(name);
-    match io.make_dir(&guard).await {
-        Err(error) if error.kind() != ErrorKind::AlreadyExists => {
-            return Err(IoFailure::new("create directory", guard, error));
-        }
-        _ => sync(io, dir).await?,
-    }
+    ensure_dir(io, &guard).await?;
+    sync(io, dir).await?;
     write_if_missing(io, &guard.join(README_NAME), README).await?;
     Ok(guard)
 }

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 
 use crate::checkpoint::{self, BASE_NAME, Checkpoint};
-use crate::error::IoFailure;
+use crate::error::{IoContext, IoFailure};
 use crate::format::clean_shutdown;
 use crate::format::names::{FileStage, PartitionDirectory, SegmentFile, SegmentFileKind};
 use crate::format::offset_checkpoint::{self, LOG_START_FILE_NAME};
@@ -62,7 +62,7 @@ pub async fn mark(io: &Io, dir: &Path) -> Result<(), IoFailure> {
 
 /// Removes the mark, once durable checkpoints show that no log in `dir` has a remote part.
 pub async fn unmark(io: &Io, dir: &Path) -> Result<(), IoFailure> {
-    let entries = io.driver().list_dir(dir).map_err(|error| IoFailure::new("list", dir, error))?;
+    let entries = io.driver().list_dir(dir).context("list", dir)?;
     if is_marked(&entries) { small_file::unlink(io, &dir.join(MARK_NAME)).await } else { Ok(()) }
 }
 

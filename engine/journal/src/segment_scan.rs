@@ -10,7 +10,7 @@ use thalweg_protocol::batch::{BatchView, HEADER_BYTES, MAGIC, MAGIC_AT, PEEK_BYT
 use crate::batch::BatchHeader;
 use crate::bounds::JOURNAL_SCAN_BYTES;
 use crate::canary::Canary;
-use crate::error::IoFailure;
+use crate::error::{IoContext, IoFailure};
 use crate::format::names::FileKind;
 use crate::io::{AlignedBuf, OpenMode, PAGE_BYTES};
 use crate::reactor::{File, Io};
@@ -46,8 +46,7 @@ impl SegmentScan {
     }
 
     pub async fn open_at(io: &Io, path: &Path, bytes: u64) -> Result<SegmentScan, IoFailure> {
-        let opened = io.open(path, OpenMode::Direct).await;
-        let file = opened.map_err(|error| IoFailure::new("open", path, error))?;
+        let file = io.open(path, OpenMode::Direct).await.context("open", path)?;
         let path = path.to_path_buf();
         Ok(SegmentScan {
             file,
@@ -214,7 +213,7 @@ impl SegmentScan {
             let ahead = (4 * self.window.len()).min(JOURNAL_SCAN_BYTES);
             let wanted = (len + PAGE_BYTES).max(ahead).next_multiple_of(PAGE_BYTES);
             let (read, buf) = self.file.read_at(AlignedBuf::zeroed(wanted), wanted, self.window_start).await;
-            let read = read.map_err(|error| IoFailure::new("read", &self.path, error))?;
+            let read = read.context("read", &self.path)?;
             self.window = buf[..read].to_vec();
         }
         let start = usize::try_from(self.position - self.window_start).unwrap_or(usize::MAX);
@@ -245,8 +244,7 @@ impl SegmentScan {
             self.path.display(),
             beside.display()
         );
-        let failed = |what| move |error| IoFailure::new(what, beside, error);
-        let torn = io.open(beside, OpenMode::BufferedCreate).await.map_err(failed("create"))?;
+        let torn = io.open(beside, OpenMode::BufferedCreate).await.context("create", beside)?;
         while self.position < self.bytes {
             let left = usize::try_from(self.bytes - self.position).unwrap_or(usize::MAX);
             let piece = Bytes::copy_from_slice(self.at_position(left.min(JOURNAL_SCAN_BYTES / 2)).await?);
@@ -256,13 +254,13 @@ impl SegmentScan {
             let (at, len) = (self.position - resume, piece.len());
             // Skip zeros, so that preallocated space stays sparse in the copy.
             if piece.iter().any(|byte| *byte != 0) {
-                torn.write_at(piece, at, false).await.map_err(failed("write"))?;
+                torn.write_at(piece, at, false).await.context("write", beside)?;
             }
             self.position += len as u64;
         }
-        torn.truncate(self.position - resume).await.map_err(failed("truncate"))?;
+        torn.truncate(self.position - resume).await.context("truncate", beside)?;
         self.position = resume;
-        torn.sync().await.map_err(failed("sync"))?;
+        torn.sync().await.context("sync", beside)?;
         sync(io, self.path.parent().unwrap_or(Path::new("."))).await
     }
 

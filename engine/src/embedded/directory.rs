@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use super::Error;
-use crate::error::IoFailure;
+use crate::error::{IoContext, IoFailure};
 use crate::format::names::{DirectoryStage, PartitionDirectory};
 use crate::format::{meta_properties, partition_metadata};
 use crate::handover::{
@@ -59,12 +59,12 @@ pub(super) fn mark_for_broker(dir: &Path) -> Result<(), IoFailure> {
         File::create(&path)?.sync_all()?;
         File::open(dir)?.sync_all()
     };
-    create().map_err(|error| IoFailure::new("create", &path, error))
+    create().context("create", &path)
 }
 
 fn is_from_kafka(dir: &Path) -> Result<bool, IoFailure> {
     let path = dir.join(meta_properties::FILE_NAME);
-    let bytes = std::fs::read(&path).map_err(|error| IoFailure::new("read", path, error))?;
+    let bytes = std::fs::read(&path).context("read", path)?;
     Ok(meta_properties::has_date_comment(&bytes))
 }
 
@@ -80,6 +80,6 @@ fn list(dir: &Path) -> Result<Vec<String>, IoFailure> {
     let name = |entry: std::fs::DirEntry| entry.file_name().to_string_lossy().into_owned();
     match std::fs::read_dir(dir).and_then(|entries| entries.map(|entry| entry.map(name)).collect()) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
-        listed => listed.map_err(|error| IoFailure::new("list", dir, error)),
+        listed => listed.context("list", dir),
     }
 }

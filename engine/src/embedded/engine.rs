@@ -11,7 +11,7 @@ use super::pending::prepared;
 use super::shard::{Shard, Shared};
 use super::{Batch, Error, LogHandle, Options, Pending, directory, lock};
 use crate::dir_lock::DirLock;
-use crate::error::IoFailure;
+use crate::error::{IoContext, IoFailure};
 use crate::handover::Handover;
 use crate::runtime::{self, Hosting, ShardContext, panic_message, spawn_embedded};
 
@@ -61,7 +61,7 @@ impl Engine {
         let (ready, ready_shards) = mpsc::channel();
         let (own_dir, own_shared) = (dir.clone(), Arc::clone(&shared));
         let thread = spawn_embedded("thalweg-engine", move || run(&own_dir, &own_shared, ready));
-        let thread = thread.map_err(|error| IoFailure::new("start a thread for", &dir, error))?;
+        let thread = thread.context("start a thread for", &dir)?;
         let inner = Inner { shared, state: Mutex::new(State::Running(thread)) };
         if inner.shared.queues.iter().any(|_| ready_shards.recv().is_err()) {
             return Err(inner.close().err().unwrap_or_else(Error::abandoned));

@@ -9,7 +9,7 @@ use super::pending::pending;
 use super::queue::Queue;
 use super::read::{Reader, signed, undecodable};
 use super::{Engine, Error, Pending, Records};
-use crate::error::IoFailure;
+use crate::error::{IoContext, IoFailure};
 use crate::id::TopicPartition;
 use crate::io::DriverChoice;
 use crate::reactor::Io;
@@ -270,11 +270,11 @@ impl std::fmt::Debug for Snapshot {
 }
 
 fn absolute(path: &Path) -> Result<PathBuf, IoFailure> {
-    std::path::absolute(path).map_err(|error| IoFailure::new("resolve", path, error))
+    std::path::absolute(path).context("resolve", path)
 }
 
 fn canonical(path: &Path) -> Result<PathBuf, IoFailure> {
-    path.canonicalize().map_err(|error| IoFailure::new("resolve", path, error))
+    path.canonicalize().context("resolve", path)
 }
 
 /// Runs `work` on a thread of its own, so that the reactor leaves the caller's thread as it is.
@@ -288,7 +288,7 @@ fn run<T: Send + 'static>(
         with_reactor(&driver, &capabilities, 1, |io| async move { work(&io).await })
             .map_err(Error::of_start)?
     });
-    let outcome = thread.map_err(|error| IoFailure::new("start the thread", "thalweg-reader", error))?.join();
+    let outcome = thread.context("start the thread", "thalweg-reader")?.join();
     outcome.unwrap_or_else(|panic| {
         Err(Error::Crashed(format!("its thread panicked: {}", panic_message(&*panic))))
     })

@@ -9,7 +9,7 @@ use std::path::Path;
 use bytes::Bytes;
 use uuid::Uuid;
 
-use crate::error::{IoFailure, StartError};
+use crate::error::{IoContext, IoFailure, StartError};
 use crate::format::{Malformed, partition_metadata, topic_id};
 use crate::io::DirEntry;
 use crate::log::FileKind;
@@ -55,7 +55,7 @@ pub async fn mark_with_id(io: &Io, directory: &Path, id: Uuid) -> Result<(), IoF
 /// The error of the step that failed.
 pub async fn unmark(io: &Io, directory: &Path) -> Result<(), IoFailure> {
     let file = directory.join(partition_metadata::FILE_NAME);
-    io.unlink(&file).await.map_err(|error| IoFailure::new("remove", &file, error))?;
+    io.unlink(&file).await.context("remove", &file)?;
     sync(io, directory).await
 }
 

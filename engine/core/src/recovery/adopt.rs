@@ -9,7 +9,7 @@ use std::path::Path;
 use super::checkpoints::Stored;
 use super::directory::Directory;
 use crate::checkpoint::PartitionCheckpoint;
-use crate::error::{Corruption, IoFailure};
+use crate::error::{Corruption, IoContext, IoFailure};
 use crate::format::offset_checkpoint::{
     self, CLEANER_FILE_NAME, HIGH_WATERMARK_FILE_NAME, LOG_START_FILE_NAME, PartitionOffset,
     RECOVERY_POINT_FILE_NAME,
@@ -262,9 +262,8 @@ impl Directory {
     pub(super) async fn sync_scanned_from(&self, seed: &LogSeed, base_offset: i64) -> Result<(), IoFailure> {
         for segment in seed.segments.iter().filter(|segment| segment.base_offset >= base_offset) {
             let path = FileKind::Log.path(&seed.directory, segment.base_offset);
-            let file = self.io.open(&path, OpenMode::Direct).await;
-            let file = file.map_err(|error| IoFailure::new("open", &path, error))?;
-            file.sync().await.map_err(|error| IoFailure::new("sync", &path, error))?;
+            let file = self.io.open(&path, OpenMode::Direct).await.context("open", &path)?;
+            file.sync().await.context("sync", &path)?;
         }
         sync(&self.io, &seed.directory).await
     }

@@ -25,7 +25,7 @@ use super::topic_ids::TopicIds;
 use super::writeback::Writeback;
 use crate::checkpoint;
 use crate::disk::FailedMark;
-use crate::error::{Corruption, IoFailure, StartError};
+use crate::error::{Corruption, IoContext, IoFailure, StartError};
 use crate::format::clean_shutdown::FILE_NAME as CLEAN_MARK;
 use crate::format::names::{DirectoryStage, FileStage, PartitionDirectory, SegmentFile, SegmentFileKind};
 use crate::handover::{GUARD_NAME, Handover, METADATA_LOG_NAME, PLAIN_GUARD_NAME};
@@ -524,11 +524,11 @@ fn stale_names(entries: &[DirEntry]) -> Vec<String> {
 }
 
 pub(super) fn list(io: &Io, path: &Path) -> Result<Vec<DirEntry>, IoFailure> {
-    io.driver().list_dir(path).map_err(|error| IoFailure::new("list", path, error))
+    io.driver().list_dir(path).context("list", path)
 }
 
 pub(super) async fn rename(io: &Io, from: &Path, to: &Path) -> Result<(), IoFailure> {
-    io.rename(from, to).await.map_err(|error| IoFailure::new("rename", from, error))
+    io.rename(from, to).await.context("rename", from)
 }
 
 /// The entry as a file of a segment, unless it is being deleted or compacted.

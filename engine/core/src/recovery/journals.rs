@@ -12,7 +12,7 @@ use super::adopt::{TrailingBytes, corruption};
 use super::directory::Directory;
 use super::survey::{ScannedJournal, Survey};
 use crate::batch::StoredBatch;
-use crate::error::{AppendError, Corruption, IoFailure, StartError};
+use crate::error::{AppendError, Corruption, IoContext, IoFailure, StartError};
 use crate::id::{PartitionId, ShardId};
 use crate::io::{AlignedBuf, PAGE_BYTES};
 use crate::journal::commit::{self, EntryHeader};
@@ -387,10 +387,9 @@ pub(super) async fn identity(
     let mut journal = None;
     for id in files {
         let path = dir.join(id.file_name());
-        let opened = io.open(&path, crate::io::OpenMode::Direct).await;
-        let file = opened.map_err(|error| IoFailure::new("open", &path, error))?;
+        let file = io.open(&path, crate::io::OpenMode::Direct).await.context("open", &path)?;
         let (read, page) = file.read_at(AlignedBuf::zeroed(PAGE_BYTES), PAGE_BYTES, 0).await;
-        read.map_err(|error| IoFailure::new("read", &path, error))?;
+        read.context("read", &path)?;
         let named = crate::journal::file::decode_header(&page);
         journal = named.filter(|_| named == preferred).or(journal).or(named);
     }

@@ -8,7 +8,7 @@
 use super::adopt::TrailingBytes;
 use super::directory::Directory;
 use crate::checkpoint::PartitionCheckpoint;
-use crate::error::IoFailure;
+use crate::error::{IoContext, IoFailure};
 use crate::id::PartitionId;
 use crate::log::{FileKind, LogSeed, SegmentScan, SegmentSeed};
 use crate::small_file::sync;
@@ -119,7 +119,7 @@ impl Directory {
             assert!(!log.is_dirty(), "{partition} is truncated before its replayed records are synced");
             let path = FileKind::Log.path(&log.directory(), segment.base_offset);
             let file = self.volume.truncate_unshared(&path, segment.bytes).await?;
-            file.sync().await.map_err(|error| IoFailure::new("sync", &path, error))?;
+            file.sync().await.context("sync", &path)?;
         }
         Ok(())
     }

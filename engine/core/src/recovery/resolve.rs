@@ -20,7 +20,7 @@ use super::holding::Held;
 use super::preview;
 use crate::batch::BatchHeader;
 use crate::bounds::JOURNAL_SCAN_BYTES;
-use crate::error::{IoFailure, ReadError, StartError};
+use crate::error::{IoContext, IoFailure, ReadError, StartError};
 use crate::format::names::{DirectoryStage, PartitionDirectory, SegmentFile, SegmentFileKind};
 use crate::format::{epoch_checkpoint, topic_id};
 use crate::id::{METADATA_TOPIC_ID, PartitionId, TopicPartition};
@@ -365,8 +365,7 @@ impl Changes<'_> {
         offset: i64,
     ) -> Result<(), IoFailure> {
         let directory = log_dir.join(name.to_string());
-        let created = self.io.make_dir(&directory).await;
-        created.map_err(|error| IoFailure::new("create directory", &directory, error))?;
+        self.io.make_dir(&directory).await.context("create directory", &directory)?;
         if id.topic != topic_id::from_name(&name.topic) {
             mark_with_id(self.io, &directory, id.topic).await?;
         }
@@ -408,16 +407,15 @@ impl Changes<'_> {
 }
 
 async fn copy_prefix(io: &Io, from: &Path, to: &Path, bytes: u64) -> Result<(), IoFailure> {
-    let failed = |action| move |error| IoFailure::new(action, to, error);
-    let copy = io.open(to, OpenMode::BufferedCreate).await.map_err(failed("create"))?;
+    let copy = io.open(to, OpenMode::BufferedCreate).await.context("create", to)?;
     if bytes > 0 {
         let mut scan = SegmentScan::open_at(io, from, bytes).await?;
         while scan.position < bytes {
             let (at, len) = (scan.position, (bytes - scan.position).min(JOURNAL_SCAN_BYTES as u64 / 2));
             let piece = Bytes::copy_from_slice(scan.at_position(usize::try_from(len).unwrap_or(0)).await?);
-            copy.write_at(piece, at, false).await.map_err(failed("write"))?;
+            copy.write_at(piece, at, false).await.context("write", to)?;
             scan.position += len;
         }
     }
-    copy.sync().await.map_err(failed("sync"))
+    copy.sync().await.context("sync", to)
 }

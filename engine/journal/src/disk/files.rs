@@ -6,7 +6,7 @@ use std::ops::{Bound, Range};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use crate::error::IoFailure;
+use crate::error::{IoContext, IoFailure};
 use crate::io::{OpenMode, SharedFile};
 use crate::reactor::{File, Io};
 
@@ -109,8 +109,7 @@ impl SegmentFiles {
             return Ok(file);
         }
         let invalidations = self.invalidations.get();
-        let opened = self.io.open(path, mode).await;
-        let file = opened.map_err(|error| IoFailure::new("open", path, error))?;
+        let file = self.io.open(path, mode).await.context("open", path)?;
         if invalidations == self.invalidations.get() {
             self.keep(path, mode, &file);
         }
@@ -122,8 +121,7 @@ impl SegmentFiles {
     /// # Errors
     /// As open(2), with the path.
     pub async fn create(&self, path: &Path) -> Result<File, IoFailure> {
-        let created = self.io.open(path, OpenMode::DirectCreate).await;
-        let file = created.map_err(|error| IoFailure::new("create", path, error))?;
+        let file = self.io.open(path, OpenMode::DirectCreate).await.context("create", path)?;
         if let Some(replaced) = self.opened.borrow_mut().remove(path) {
             self.descriptors.set(self.descriptors.get() - replaced.descriptors());
         }

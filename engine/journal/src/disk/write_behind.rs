@@ -16,7 +16,7 @@ use crate::bounds::{
     WRITE_BACK_BYTES, WRITE_BACK_QUEUED, WRITE_BACK_QUEUED_BYTES, WRITE_BEHIND_EXHAUSTED_SHARE,
     WRITE_BEHIND_LAG, WRITE_BEHIND_LAG_SHARE, WRITE_BEHIND_SYNC_SHARE,
 };
-use crate::error::IoFailure;
+use crate::error::{IoContext, IoFailure};
 use crate::io::{Monotonic, OpenMode};
 use crate::reactor::sync::{Notify, OwnedPermit, Semaphore};
 use crate::reactor::{File, Io};
@@ -178,10 +178,7 @@ impl WriteBehind {
         let there = self.queue.borrow().files.get(path).and_then(|file| file.file.clone());
         let file = match there {
             Some(file) => file,
-            None => {
-                let opened = io.open(path, OpenMode::WriteBehind).await;
-                opened.map_err(|error| IoFailure::new("open", path, error))?
-            }
+            None => io.open(path, OpenMode::WriteBehind).await.context("open", path)?,
         };
         Ok(BufferedFile { file, invalidations })
     }
@@ -250,8 +247,7 @@ impl WriteBehind {
             }
         };
         let began = io.now();
-        let written = range.file.write_back(range.offset, range.len).await;
-        let outcome = written.map_err(|error| IoFailure::new("write", &path, error));
+        let outcome = range.file.write_back(range.offset, range.len).await.context("write", &path);
         let now = io.now();
         self.last_dirty_time.set(now.since(range.dirty_since));
         if now.since(began) >= WRITE_BACK_QUEUED {

@@ -15,7 +15,7 @@ use super::spill::{SpillFileId, SpillReader, SpillWriter};
 use crate::bounds::{CHECKPOINT_BYTES_MAX, HELD_COMMIT_BYTES};
 use crate::canary::Canary;
 use crate::checkpoint::{self, Checkpoint, Encoder, PartitionCheckpoint};
-use crate::error::{Corruption, IoFailure, ReadError};
+use crate::error::{Corruption, IoContext, IoFailure, ReadError};
 use crate::io::{AlignedBuf, OpenMode, PAGE_BYTES};
 pub use crate::journal::sidecar::HeldId;
 use crate::reactor::Io;
@@ -106,8 +106,7 @@ impl HeldWriter {
     pub async fn finish(mut self, io: &Io) -> Result<(), IoFailure> {
         self.write_waiting().await?;
         self.writer.finish().await?;
-        let renamed = io.rename(&self.temporary, &self.path).await;
-        renamed.map_err(|error| IoFailure::new("rename", &self.temporary, error))
+        io.rename(&self.temporary, &self.path).await.context("rename", &self.temporary)
     }
 
     /// Removes the unfinished file. If that fails, the next start does.
@@ -133,9 +132,8 @@ impl HeldFile {
     /// [`ReadError::Io`], and [`ReadError::Corrupt`] if the checkpoint is damaged or is not that of `id`.
     pub async fn open(io: &Io, path: &Path, id: HeldId) -> Result<HeldFile, ReadError> {
         let damage = |what: String| Corruption { path: path.to_path_buf(), position: 0, offset: -1, what };
-        let failed = |action, error| IoFailure::new(action, path, error);
-        let file = io.open(path, OpenMode::Direct).await.map_err(|error| failed("open", error))?;
-        let bytes = file.len().map_err(|error| failed("stat", error))?;
+        let file = io.open(path, OpenMode::Direct).await.context("open", path)?;
+        let bytes = file.len().context("stat", path)?;
         let page = read_padded(&file, path, 0, PAGE_BYTES).await?;
         let length = u32::from_le_bytes([page[0], page[1], page[2], page[3]]);
         if u64::from(length) > bytes.min(CHECKPOINT_BYTES_MAX) {

@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::commit::{self, CommitFault, CommitHeader, CommitId, EntryHeader};
 use super::file::{FIRST_COMMIT, JournalFileId, Lane};
 use crate::bounds::{JOURNAL_AHEAD_BYTES, JOURNAL_PEEK_BYTES, JOURNAL_SCAN_BYTES, JOURNAL_SCANS_MAX};
-use crate::error::IoFailure;
+use crate::error::{IoContext, IoFailure};
 use crate::io::{AlignedBuf, OpenMode, PAGE_BYTES};
 use crate::reactor::sync::Semaphore;
 use crate::reactor::{File, Io, Task};
@@ -228,7 +228,7 @@ impl Scan {
     pub async fn sync_if_atomic(&self, found: &FoundCommit, bytes: &[u8]) -> Result<(), IoFailure> {
         let ScannedFile { file, path, .. } = &self.files[found.file];
         if commit::is_atomic(bytes) {
-            file.sync().await.map_err(|error| IoFailure::new("sync", path, error))?;
+            file.sync().await.context("sync", path)?;
         }
         Ok(())
     }
@@ -362,7 +362,7 @@ pub(super) async fn read_padded(
     len: usize,
 ) -> Result<Bytes, IoFailure> {
     let (read, mut buf) = file.read_at(AlignedBuf::recycled(len), len, position).await;
-    let read = read.map_err(|error| IoFailure::new("read", path, error))?;
+    let read = read.context("read", path)?;
     buf[read..len].fill(0);
     Ok(buf.freeze().slice(..len))
 }
@@ -377,11 +377,10 @@ impl ScannedFile {
         id: JournalFileId,
         mode: OpenMode,
     ) -> Result<ScannedFile, IoFailure> {
-        let failed = |action, error| IoFailure::new(action, &path, error);
         // A cached journal may have many dirty pages, and a direct read would wait for their writeback.
         let mode = if id.lane == Lane::Cached { OpenMode::Buffered } else { mode };
-        let file = io.open(&path, mode).await.map_err(|error| failed("open", error))?;
-        let bytes = file.len().map_err(|error| failed("stat", error))?;
+        let file = io.open(&path, mode).await.context("open", &path)?;
+        let bytes = file.len().context("stat", &path)?;
         Ok(ScannedFile { id, path, bytes, file })
     }
 

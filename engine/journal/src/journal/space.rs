@@ -31,7 +31,7 @@ use crate::bounds::{
 };
 use crate::canary::Canary;
 use crate::disk::SpaceClaim;
-use crate::error::IoFailure;
+use crate::error::{IoContext, IoFailure};
 use crate::io::{AlignedBuf, FileUsers, OpenMode, PAGE_BYTES};
 use crate::reactor::sync::Notify;
 use crate::reactor::{File, Io};
@@ -112,11 +112,10 @@ impl Space {
     /// Reuses a file that recovery has finished with. Returns false if its header does not belong to this journal.
     pub async fn adopt(&self, id: JournalFileId) -> Result<bool, IoFailure> {
         let path: Rc<Path> = self.settings.dir.join(id.file_name()).into();
-        let failed = |action, error| IoFailure::new(action, &*path, error);
-        let file = self.io.open(&*path, OpenMode::Direct).await.map_err(|e| failed("open", e))?;
+        let file = self.io.open(&*path, OpenMode::Direct).await.context("open", &*path)?;
         let (read, page) = file.read_at(AlignedBuf::zeroed(PAGE_BYTES), PAGE_BYTES, 0).await;
-        read.map_err(|e| failed("read", e))?;
-        let bytes = file.len().map_err(|e| failed("stat", e))? / PAGE_BYTES as u64 * PAGE_BYTES as u64;
+        read.context("read", &*path)?;
+        let bytes = file.len().context("stat", &*path)? / PAGE_BYTES as u64 * PAGE_BYTES as u64;
         if file::decode_header(&page) != Some(self.settings.journal) || bytes <= FIRST_COMMIT {
             return Ok(false);
         }
@@ -447,13 +446,11 @@ impl Space {
     /// Creates a journal file with all blocks allocated. In the durable lane, the file and its header are synced.
     async fn create(&self, id: JournalFileId, bytes: u64) -> Result<JournalFile, IoFailure> {
         let path: Rc<Path> = self.settings.dir.join(id.file_name()).into();
-        let failed = |action, error| IoFailure::new(action, &*path, error);
         let (header, claim) = (file::encode_header(self.settings.journal).freeze(), self.growth_claim.take());
         if self.settings.lane == Lane::Cached {
-            let file =
-                self.io.open(&*path, OpenMode::BufferedCreate).await.map_err(|e| failed("create", e))?;
-            file.allocate(0, bytes, true).await.map_err(|e| failed("allocate", e))?;
-            file.write_at(header, 0, false).await.map_err(|e| failed("write", e))?;
+            let file = self.io.open(&*path, OpenMode::BufferedCreate).await.context("create", &*path)?;
+            file.allocate(0, bytes, true).await.context("allocate", &*path)?;
+            file.write_at(header, 0, false).await.context("write", &*path)?;
             self.expectations.add_unsynced(id);
             // If flushes lag, the next release syncs the directory instead. On a stalled disk, that sync
             // would block the creation of the next file: ext4 locks a directory block while it is written.
@@ -462,12 +459,12 @@ impl Space {
             }
             return Ok(JournalFile { id, file, path, bytes, last_sequence: Sequence::NONE });
         }
-        let file = self.io.open(&*path, OpenMode::DirectCreate).await.map_err(|e| failed("create", e))?;
-        file.allocate(0, bytes, true).await.map_err(|e| failed("allocate", e))?;
+        let file = self.io.open(&*path, OpenMode::DirectCreate).await.context("create", &*path)?;
+        file.allocate(0, bytes, true).await.context("allocate", &*path)?;
         drop(claim);
-        self.prewrite(&file, bytes).await.map_err(|e| failed("pre-write", e))?;
-        file.write_at(header, 0, false).await.map_err(|e| failed("write", e))?;
-        file.sync().await.map_err(|e| failed("sync", e))?;
+        self.prewrite(&file, bytes).await.context("pre-write", &*path)?;
+        file.write_at(header, 0, false).await.context("write", &*path)?;
+        file.sync().await.context("sync", &*path)?;
         sync(&self.io, &self.settings.dir).await?;
         self.expectations.add(id).await;
         Ok(JournalFile { id, file, path, bytes, last_sequence: Sequence::NONE })

@@ -16,7 +16,7 @@ use super::scan::{OpenedCommit, describe_fault, read_padded};
 use super::sidecar::{number, partition};
 use crate::batch::StoredBatch;
 use crate::bounds::SPILL_COMMIT_BYTES_MAX;
-use crate::error::{Corruption, IoFailure, ReadError};
+use crate::error::{Corruption, IoContext, IoFailure, ReadError};
 use crate::id::PartitionId;
 use crate::io::{AlignedBuf, OpenMode, PAGE_BYTES};
 use crate::reactor::{File, Io};
@@ -69,8 +69,7 @@ impl SpillWriter {
         journal: Uuid,
         generation: u64,
     ) -> Result<SpillWriter, IoFailure> {
-        let created = io.open(path, OpenMode::DirectCreate).await;
-        let file = created.map_err(|error| IoFailure::new("create", path, error))?;
+        let file = io.open(path, OpenMode::DirectCreate).await.context("create", path)?;
         let next = CommitId { generation, sequence: 1 };
         Ok(SpillWriter { file, path: path.to_path_buf(), journal, next, previous_crc: 0, position: 0 })
     }
@@ -94,8 +93,7 @@ impl SpillWriter {
     /// Appends raw pages that are not a commit.
     pub(super) async fn add_pages(&mut self, pages: Bytes) -> Result<(), IoFailure> {
         let bytes = pages.len() as u64;
-        let written = self.file.write_at(pages, self.position, false).await;
-        written.map_err(|error| IoFailure::new("write", &self.path, error))?;
+        self.file.write_at(pages, self.position, false).await.context("write", &self.path)?;
         self.position += bytes;
         Ok(())
     }
@@ -106,7 +104,7 @@ impl SpillWriter {
     /// The error of the step that failed.
     pub async fn finish(mut self) -> Result<(), IoFailure> {
         self.add(&[]).await?;
-        self.file.sync().await.map_err(|error| IoFailure::new("sync", &self.path, error))
+        self.file.sync().await.context("sync", &self.path)
     }
 }
 
@@ -148,9 +146,8 @@ impl SpillReader {
         journal: Uuid,
         id: SpillFileId,
     ) -> Result<SpillReader, IoFailure> {
-        let failed = |action, error| IoFailure::new(action, path, error);
-        let file = io.open(path, OpenMode::Direct).await.map_err(|error| failed("open", error))?;
-        let bytes = file.len().map_err(|error| failed("stat", error))?;
+        let file = io.open(path, OpenMode::Direct).await.context("open", path)?;
+        let bytes = file.len().context("stat", path)?;
         Ok(SpillReader {
             file,
             path: path.to_path_buf(),

@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 
 use super::group::Group;
-use crate::error::IoFailure;
+use crate::error::{IoContext, IoFailure};
 use crate::unit::Sequence;
 
 type Write = Pin<Box<dyn Future<Output = io::Result<()>>>>;
@@ -82,7 +82,7 @@ impl Window {
         let Some(InFlight { group, path, attests, state: State::Ended(outcome) }) = ended else {
             return Poll::Pending;
         };
-        let outcome = outcome.map_err(|error| IoFailure::new("commit to", &*path, error));
+        let outcome = outcome.context("commit to", &*path);
         Poll::Ready(Ended { group, attests, outcome })
     }
 }

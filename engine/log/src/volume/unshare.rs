@@ -9,7 +9,7 @@ use super::Volume;
 use crate::bounds::RELOCATION_WINDOW_BYTES;
 use crate::canary::Canary;
 use crate::disk::settled_users;
-use crate::error::IoFailure;
+use crate::error::{IoContext, IoFailure};
 use crate::io::{AlignedBuf, FileUsers, OpenMode, PAGE_BYTES, UNSHARED_EXTENSION};
 use crate::reactor::{Boxed, File};
 use crate::small_file::sync;
@@ -67,7 +67,7 @@ impl Volume {
         }
         drop(file);
         let file = self.open_unshared(path, bytes).await?;
-        file.truncate(bytes).await.map_err(|error| IoFailure::new("truncate", path, error))?;
+        file.truncate(bytes).await.context("truncate", path)?;
         Ok(file)
     }
 
@@ -78,15 +78,14 @@ impl Volume {
         temporary: &Path,
         bytes: u64,
     ) -> Result<(), IoFailure> {
-        let failed = |action| move |error| IoFailure::new(action, temporary, error);
-        let copy = self.io.open(temporary, OpenMode::DirectCreate).await.map_err(failed("create"))?;
+        let copy = self.io.open(temporary, OpenMode::DirectCreate).await.context("create", temporary)?;
         let mut copied = 0;
         while copied < bytes {
             copied = copy_window((source, path), (&copy, temporary), copied, bytes).await?;
         }
-        copy.truncate(bytes).await.map_err(failed("truncate"))?;
-        copy.sync().await.map_err(failed("sync"))?;
-        self.io.rename(temporary, path).await.map_err(failed("rename"))?;
+        copy.truncate(bytes).await.context("truncate", temporary)?;
+        copy.sync().await.context("sync", temporary)?;
+        self.io.rename(temporary, path).await.context("rename", temporary)?;
         let directory = path.parent().unwrap_or(Path::new("."));
         // A failure fences the volume: later writes would go to a file whose rename a power loss may undo.
         sync(&self.io, directory).await.inspect_err(|failure| self.fence(failure.clone()))
@@ -106,13 +105,12 @@ pub(crate) async fn copy_window(
     let len = left.min(RELOCATION_WINDOW_BYTES);
     let pages = len.next_multiple_of(PAGE_BYTES);
     let (read, mut buf) = source.read_at(AlignedBuf::zeroed(pages), pages, start).await;
-    let read = read.map_err(|error| IoFailure::new("read", from, error))?;
+    let read = read.context("read", from)?;
     if read < len {
         let error = std::io::Error::from(std::io::ErrorKind::UnexpectedEof);
         return Err(IoFailure::new("read", from, error));
     }
     buf[len..].fill(0);
-    let written = target.write_at(buf.freeze().slice(..pages), start, false).await;
-    written.map_err(|error| IoFailure::new("write", to, error))?;
+    target.write_at(buf.freeze().slice(..pages), start, false).await.context("write", to)?;
     Ok(start + len as u64)
 }

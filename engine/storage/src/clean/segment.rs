@@ -11,7 +11,7 @@ use super::pass::CleanError;
 use crate::batch::BatchHeader;
 use crate::bounds::{CLEAN_COPIES, CLEAN_SLICE_BYTES, CLEAN_WINDOW_BYTES, LARGE_BATCH_BYTES};
 use crate::disk::DiskSpace;
-use crate::error::{Corruption, IoFailure};
+use crate::error::{Corruption, IoContext, IoFailure};
 use crate::format::segment_index::{BatchSpan, IndexBytes, IndexLimits, SegmentIndexer};
 use crate::io::{AlignedBuf, PAGE_BYTES};
 use crate::log::{
@@ -126,7 +126,7 @@ impl SegmentReader {
         self.window_start = self.position / PAGE_BYTES as u64 * PAGE_BYTES as u64;
         let wanted = (len + PAGE_BYTES).max(CLEAN_WINDOW_BYTES).next_multiple_of(PAGE_BYTES);
         let (read, buf) = self.file.read_at(AlignedBuf::recycled(wanted), wanted, self.window_start).await;
-        let read = read.map_err(|error| IoFailure::new("read", &self.path, error))?;
+        let read = read.context("read", &self.path)?;
         self.window = buf.freeze().slice(..read);
         Ok(())
     }
@@ -223,7 +223,7 @@ impl CleanedWriter {
         let padded = take.next_multiple_of(PAGE_BYTES);
         pages[take..padded].fill(0);
         let written = self.file.write_at(pages.freeze().slice(..padded), self.written, false).await;
-        written.map_err(|error| IoFailure::new("write", &self.path, error))?;
+        written.context("write", &self.path)?;
         self.written += take as u64;
         self.pending.drain(..take);
         Ok(())
@@ -233,8 +233,8 @@ impl CleanedWriter {
     pub async fn finish(mut self) -> Result<CleanedSegment, CleanError> {
         self.write(true).await?;
         let path = &self.path;
-        self.file.truncate(self.bytes).await.map_err(|error| IoFailure::new("truncate", path, error))?;
-        self.file.sync().await.map_err(|error| IoFailure::new("sync", path, error))?;
+        self.file.truncate(self.bytes).await.context("truncate", path)?;
+        self.file.sync().await.context("sync", path)?;
         let _ = self.indexer.finish(&mut self.index);
         Ok(CleanedSegment {
             base_offset: self.base_offset,

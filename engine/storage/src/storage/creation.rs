@@ -14,7 +14,7 @@ use crate::io::OpenMode;
 use crate::log::{Log, LogOptions, LogSeed};
 use crate::partition_mark::{is_unmarked, mark, topic_of};
 use crate::reactor::Boxed;
-use crate::small_file::sync;
+use crate::small_file::{ensure_dir, sync};
 use crate::volume::Volume;
 
 const BOOTSTRAP_SNAPSHOT: &str = "00000000000000000000-0000000000.checkpoint";
@@ -84,7 +84,7 @@ impl Storage {
             let (volume, directory) = self.begun.borrow_mut().entry(id).or_insert(chosen).clone();
             let journal_prepared = volume.begin_use();
             self.forget_removed(&volume, name, id).await?;
-            self.make_directory(&directory).await?;
+            ensure_dir(&self.io, &directory).await?;
             mark(&self.io, &directory, &name.topic, id.topic).await?;
             sync(&self.io, volume.dir()).await?;
             journal_prepared.await?;
@@ -176,14 +176,5 @@ impl Storage {
             return Ok(());
         }
         Err(StorageError::NameTaken(directory.to_path_buf()))
-    }
-
-    pub(super) async fn make_directory(&self, directory: &Path) -> Result<(), IoFailure> {
-        match self.io.make_dir(directory).await {
-            Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
-                Err(IoFailure::new("create directory", directory, error))
-            }
-            _ => Ok(()),
-        }
     }
 }

@@ -15,7 +15,7 @@ use crate::log::Log;
 use crate::log::relocation::{Copy, Relocation, RelocationError};
 use crate::partition_mark::{mark_with_id, unmark};
 use crate::reactor::Boxed;
-use crate::small_file::sync;
+use crate::small_file::{ensure_dir, sync};
 use crate::volume::Volume;
 
 const SWITCH_TIMEOUT: Duration = Duration::from_millis(RELOCATION_SWITCH_TIMEOUT_MS);
@@ -87,7 +87,7 @@ impl Storage {
         target: &Rc<Volume>,
     ) -> Result<(), IoFailure> {
         target.begin_use().await?;
-        self.make_directory(directory).await?;
+        ensure_dir(&self.io, directory).await?;
         mark_with_id(&self.io, directory, id.topic).await?;
         self.copy_trimmed(id, target.dir()).await?;
         sync(&self.io, target.dir()).await

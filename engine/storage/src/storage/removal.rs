@@ -12,7 +12,7 @@ use std::rc::Rc;
 use super::Storage;
 use crate::checkpoint::PartitionCheckpoint;
 use crate::disk::purge;
-use crate::error::{IoFailure, StorageError};
+use crate::error::{IoContext, StorageError};
 use crate::format::names::DirectoryStage;
 use crate::id::{PartitionId, TopicPartition};
 use crate::log::{Log, Traffic};
@@ -131,8 +131,7 @@ impl Storage {
             let _departure = volume.checkpoints.lock.acquire(1).await;
             log.leave_tombstone().await?;
             let stray = log.directory_in(&volume, DirectoryStage::Stray(log.new_id()));
-            let renamed = self.io.rename(&directory, &stray).await;
-            renamed.map_err(|error| IoFailure::new("rename", &directory, error))?;
+            self.io.rename(&directory, &stray).await.context("rename", &directory)?;
             self.take_log(id);
             log.close_permanently().await;
             sync(&self.io, volume.dir()).await.inspect_err(|failure| volume.fence(failure.clone()))?;

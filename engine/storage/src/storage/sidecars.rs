@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::Storage;
 use crate::canary::Canary;
-use crate::error::{Corruption, IoFailure, StorageError};
+use crate::error::{Corruption, IoContext, IoFailure, StorageError};
 use crate::format::topic_id;
 use crate::id::{PartitionId, TopicPartition};
 use crate::journal::held::free_name;
@@ -31,7 +31,7 @@ impl Storage {
     /// If the directory cannot be listed: a held file in it would go unnoticed.
     pub(super) async fn find_sidecars(&self, volume: &Rc<Volume>) -> Result<(), IoFailure> {
         let dir = volume.dir();
-        let entries = self.io.list_dir(dir).await.map_err(|error| IoFailure::new("list", dir, error))?;
+        let entries = self.io.list_dir(dir).await.context("list", dir)?;
         let is_own = |id: PartitionId| id.owning_shard(self.shards) == self.shard;
         for entry in entries {
             if let Some(held) = HeldId::parse(&entry.name).filter(|held| is_own(held.partition)) {
@@ -105,8 +105,7 @@ impl Storage {
         while let Some((dir, held)) = self.pending_held(id).filter(|_| self.log(id).is_none()) {
             let path = dir.join(held.file_name());
             free_name(&self.io, &dir, held.aside()).await?;
-            let renamed = self.io.rename(&path, dir.join(held.aside().file_name())).await;
-            renamed.map_err(|error| IoFailure::new("rename", &path, error))?;
+            self.io.rename(&path, dir.join(held.aside().file_name())).await.context("rename", &path)?;
             for (of, file) in self.sidecars.borrow_mut().held.get_mut(&id).into_iter().flatten() {
                 file.is_aside |= *of == dir && *file == held;
             }

@@ -14,7 +14,7 @@ use super::version::read_checkpoints;
 use super::{Batch, DirectorySnapshot, LogSnapshot, Result, SnapshotError};
 use crate::bounds::{BACKUP_OPEN_FILES_SHARE, BACKUP_SEGMENT_BYTES, READ_ONLY_CHUNK_BYTES};
 use crate::disk::purge;
-use crate::error::IoFailure;
+use crate::error::{IoContext, IoFailure};
 use crate::format::offset_checkpoint::{
     self, CLEANER_FILE_NAME, HIGH_WATERMARK_FILE_NAME, LOG_START_FILE_NAME, PartitionOffset,
     RECOVERY_POINT_FILE_NAME,
@@ -78,9 +78,9 @@ impl DirectorySnapshot {
             discard(io, &staging).await;
             return Err(error);
         }
-        io.remove_dir(&mark).await.map_err(|error| IoFailure::new("remove", mark, error))?;
+        io.remove_dir(&mark).await.context("remove", mark)?;
         sync(io, &staging).await?;
-        io.rename(&staging, target).await.map_err(|error| IoFailure::new("rename", staging, error))?;
+        io.rename(&staging, target).await.context("rename", staging)?;
         Ok(sync(io, parent).await?)
     }
 
@@ -194,7 +194,7 @@ async fn discard(io: &Io, staging: &Path) {
 }
 
 async fn make_dir(io: &Io, path: &Path) -> Result<(), IoFailure> {
-    io.make_dir(path).await.map_err(|error| IoFailure::new("create directory", path, error))
+    io.make_dir(path).await.context("create directory", path)
 }
 
 /// Writes one segment with its indexes.
@@ -235,15 +235,12 @@ impl SegmentWriter {
     async fn flush(&mut self) -> Result<(), IoFailure> {
         let (bytes, position) = (std::mem::take(&mut self.unwritten), self.written_bytes);
         self.written_bytes += bytes.len() as u64;
-        self.file
-            .write_at(bytes.into(), position, false)
-            .await
-            .map_err(|error| IoFailure::new("write", &self.path, error))
+        self.file.write_at(bytes.into(), position, false).await.context("write", &self.path)
     }
 
     async fn finish(mut self, io: &Io) -> Result<(), IoFailure> {
         self.flush().await?;
-        self.file.sync().await.map_err(|error| IoFailure::new("sync", &self.path, error))?;
+        self.file.sync().await.context("sync", &self.path)?;
         self.indexer.finish(&mut self.index).map_err(|error| self.unindexable(error))?;
         write_synced(io, &self.path.with_extension("index"), self.index.offset_index.into()).await?;
         write_synced(io, &self.path.with_extension("timeindex"), self.index.time_index.into()).await

@@ -18,7 +18,7 @@ use super::version::{Version, created_ms, first_needed, read_checkpoints, run_of
 use super::{DirectorySnapshot, LogSnapshot, Result, SnapshotError, damaged, list};
 use crate::batch::BatchHeader;
 use crate::bounds::{READ_ONLY_ATTEMPTS_MAX, READ_ONLY_RETRY_STEP};
-use crate::error::{Corruption, IoFailure};
+use crate::error::{Corruption, IoContext};
 use crate::format::names::{DirectoryStage, PartitionDirectory};
 use crate::format::offset_checkpoint::{
     self, CLEANER_FILE_NAME, LOG_START_FILE_NAME, RECOVERY_POINT_FILE_NAME,
@@ -74,7 +74,7 @@ struct Draft {
 }
 
 async fn attempt(io: &Io, dir: &Path) -> Result<DirectorySnapshot> {
-    let entries = io.list_dir(dir).await.map_err(|error| IoFailure::new("list", dir, error))?;
+    let entries = io.list_dir(dir).await.context("list", dir)?;
     check_is_of_library(dir, &entries)?;
     let (mut drafts, mut logs) = (BTreeMap::new(), BTreeMap::new());
     for (name, path) in log_directories(dir, &entries) {

@@ -10,7 +10,7 @@ use thalweg_protocol::batch::{BatchView, HEADER_BYTES};
 use super::{Batch, Result, SnapshotError, changed_if_missing, list};
 use crate::batch::BatchHeader;
 use crate::bounds::{BATCH_BYTES_MAX, READ_ONLY_CHUNK_BYTES};
-use crate::error::IoFailure;
+use crate::error::{IoContext, IoFailure};
 use crate::format::index::{OffsetIndexView, OffsetPosition};
 use crate::format::names::{FileStage, SegmentFile, SegmentFileKind};
 use crate::io::{AlignedBuf, DirEntry, OpenMode};
@@ -237,8 +237,7 @@ impl<'a> SegmentReader<'a> {
         if self.buffered.len() < wanted && wanted <= left.min(2 * BATCH_BYTES_MAX) {
             let len = left.min(wanted + READ_ONLY_CHUNK_BYTES);
             let (read, buf) = self.file.read_at(AlignedBuf::zeroed(len), len, self.position).await;
-            self.buffered =
-                buf.freeze().slice(..read.map_err(|error| IoFailure::new("read", &self.path, error))?);
+            self.buffered = buf.freeze().slice(..read.context("read", &self.path)?);
         }
         if self.buffered.len() < wanted { Err(self.corrupt("the batch is incomplete")) } else { Ok(()) }
     }

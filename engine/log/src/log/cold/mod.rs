@@ -28,7 +28,7 @@ use crate::bounds::{
     CACHED_READ_COST_SHARE, COLD_CHUNK_BYTES, KERNEL_READAHEAD_BYTES_MAX, READ_AHEAD_CHUNKS,
     SPAN_MEMORY_SHARE,
 };
-use crate::error::IoFailure;
+use crate::error::{IoContext, IoFailure};
 use crate::io::AlignedBuf;
 use crate::reactor::Io;
 use crate::reactor::sync::{Notify, OwnedPermit};
@@ -264,7 +264,7 @@ impl ColdCache {
             self.detach_later_chunks(key);
         }
         let (read, buf) = file.read_at(AlignedBuf::recycled(wanted), wanted, offset).await;
-        let read = read.map_err(|error| IoFailure::new("read", &segment.path, error))?;
+        let read = read.context("read", &segment.path)?;
         self.reads(&segment.volume).note_latency(self.io.cached_now().since(began));
         self.totals.borrow_mut().read_bytes += read as u64;
         if read < wanted {

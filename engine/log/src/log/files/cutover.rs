@@ -14,7 +14,7 @@ use super::{LogLocation, Swap};
 use crate::bounds::RELOCATION_SWITCH_TIMEOUT_MS;
 use crate::checkpoint::{Checkpoint, PartitionCheckpoint};
 use crate::disk::purge_slowly;
-use crate::error::{AppendError, IoFailure};
+use crate::error::{AppendError, IoContext, IoFailure};
 use crate::format::epoch_checkpoint;
 use crate::format::names::{DirectoryStage, PartitionDirectory, SegmentFile, SegmentFileKind};
 use crate::io::PAGE_BYTES;
@@ -145,8 +145,7 @@ impl Log {
     /// The partition's path in `target`. Fails if that exists, for example as a leftover of a deleted topic.
     async fn free_name_in(&self, target: &Volume) -> Result<PathBuf, IoFailure> {
         let live = target.dir().join(self.name.to_string());
-        let entries = self.io.list_dir(target.dir()).await;
-        let entries = entries.map_err(|error| IoFailure::new("list", target.dir(), error))?;
+        let entries = self.io.list_dir(target.dir()).await.context("list", target.dir())?;
         match entries.iter().any(|entry| live.ends_with(&entry.name)) {
             true => Err(IoFailure::new("rename the copy to", live, std::io::ErrorKind::AlreadyExists.into())),
             false => Ok(live),

@@ -17,7 +17,7 @@ use thiserror::Error;
 use super::cutover::WrittenSegment;
 use crate::bounds::{RELOCATION_STEP_BYTES, RELOCATION_SYNCS_MAX, RELOCATION_WINDOW_BYTES};
 use crate::checkpoint::{self, Checkpoint, PartitionCheckpoint};
-use crate::error::{Corruption, IoFailure};
+use crate::error::{Corruption, IoContext, IoFailure};
 use crate::io::OpenMode;
 use crate::log::{FileKind, Log, LogSeed, SegmentScan, Throttle};
 use crate::reactor::sync::Latch;
@@ -231,11 +231,11 @@ impl Copy {
         let from = FileKind::Log.path(&log.directory(), base);
         let source = match self.io.open(&from, OpenMode::Direct).await {
             Err(_) if !log.has_segment(base) => return Ok(()),
-            opened => opened.map_err(|error| IoFailure::new("open", &from, error))?,
+            opened => opened.context("open", &from)?,
         };
         let to = FileKind::Log.path(&self.relocation.directory, base);
         let mode = if known.is_some() { OpenMode::Direct } else { OpenMode::DirectCreate };
-        let target = self.io.open(&to, mode).await.map_err(|error| IoFailure::new("open", &to, error))?;
+        let target = self.io.open(&to, mode).await.context("open", &to)?;
         while part.copied < segment.bytes {
             let step = segment.bytes.min(part.copied + RELOCATION_STEP_BYTES);
             while part.copied < step {
@@ -259,7 +259,7 @@ impl Copy {
             return Err(Corruption { path: from, position, offset, what }.into());
         }
         if segment.is_closed {
-            target.truncate(segment.bytes).await.map_err(|error| IoFailure::new("truncate", &to, error))?;
+            target.truncate(segment.bytes).await.context("truncate", &to)?;
             // A missing index is rebuilt when it is needed.
             let indexes =
                 [FileKind::Index, FileKind::TimeIndex, FileKind::Snapshot, FileKind::TransactionIndex];
@@ -274,8 +274,7 @@ impl Copy {
     /// Syncs the written files concurrently, because each sync mostly waits for the disk.
     async fn sync(&mut self) -> Result<(), IoFailure> {
         let sync = |(path, file): (PathBuf, File)| {
-            let synced =
-                async move { file.sync().await.map_err(|error| IoFailure::new("sync", path, error)) };
+            let synced = async move { file.sync().await.context("sync", path) };
             self.io.spawn("relocation", synced)
         };
         let running: Vec<_> = std::mem::take(&mut self.unsynced).into_iter().map(sync).collect();

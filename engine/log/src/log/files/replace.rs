@@ -20,7 +20,7 @@ use bytes::Bytes;
 
 use super::Swap;
 use super::retention::unlink_all;
-use crate::error::{Corruption, IoFailure};
+use crate::error::{Corruption, IoContext, IoFailure};
 use crate::format::names::{FileStage, staged};
 use crate::format::segment_index::IndexBytes;
 use crate::format::time_index::TimestampOffset;
@@ -61,8 +61,7 @@ impl Log {
             return Ok(None);
         }
         let path = staged(&self.path_of(FileKind::Log, base_offset), FileStage::Cleaned);
-        let created = self.io.open(&path, OpenMode::DirectCreate).await;
-        created.map(Some).map_err(|error| IoFailure::new("create", &path, error))
+        self.io.open(&path, OpenMode::DirectCreate).await.map(Some).context("create", &path)
     }
 
     /// Deletes the `.cleaned` files of an aborted compaction.
@@ -221,7 +220,7 @@ impl Log {
     }
 
     pub(crate) async fn rename(&self, from: &Path, to: &Path) -> Result<(), IoFailure> {
-        self.io.rename(from, to).await.map_err(|error| IoFailure::new("rename", from, error))
+        self.io.rename(from, to).await.context("rename", from)
     }
 
     pub(crate) async fn sync_directory(&self) -> Result<(), IoFailure> {

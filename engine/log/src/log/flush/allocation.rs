@@ -9,7 +9,7 @@ use std::path::Path;
 use crate::bounds::{
     ALLOCATE_BYTES_MAX, ALLOCATE_BYTES_MIN, ALLOCATE_FREE_SPACE_DIVISOR, SEGMENT_FILLED_QUICKLY,
 };
-use crate::error::IoFailure;
+use crate::error::{IoContext, IoFailure};
 use crate::io::PAGE_BYTES;
 use crate::log::{Log, LogState};
 use crate::reactor::File;
@@ -34,12 +34,11 @@ impl Log {
         let ahead = (wanted > needed).then(|| self.disk_space().claim_spare(wanted - needed)).flatten();
         let mut target = if ahead.is_some() { wanted } else { needed };
         let from = allocated / PAGE * PAGE;
-        let failed = |error| IoFailure::new("allocate", path, error);
-        let mut outcome = file.allocate(from, target - from, true).await.map_err(failed);
+        let mut outcome = file.allocate(from, target - from, true).await.context("allocate", path);
         if needed < target && outcome.as_ref().is_err_and(IoFailure::is_no_space) {
             // The acknowledged data may fit even if the preallocation does not.
             target = needed;
-            outcome = file.allocate(from, target - from, true).await.map_err(failed);
+            outcome = file.allocate(from, target - from, true).await.context("allocate", path);
         }
         outcome?;
         if let Some(segment) = self.state.borrow_mut().segments.find_mut(base_offset) {

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use crate::error::IoFailure;
+use crate::error::{IoContext, IoFailure};
 use crate::log::index::writer::WriteReason;
 use crate::log::{FileKind, Goal, Log};
 use crate::reactor::Boxed;
@@ -49,7 +49,7 @@ impl Log {
         };
         // Truncate only if necessary: it updates the modification time, which retention uses for records
         // without timestamps.
-        if file.len().map_err(|error| IoFailure::new("stat", &path, error))? != bytes {
+        if file.len().context("stat", &path)? != bytes {
             drop(file);
             self.trim_segment(segment, bytes).await?;
             self.state.borrow_mut().unsynced.note(segment);

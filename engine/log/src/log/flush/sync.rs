@@ -5,7 +5,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 use super::unsynced::SyncMark;
-use crate::error::IoFailure;
+use crate::error::{IoContext, IoFailure};
 use crate::journal::Lane;
 use crate::log::{FileKind, Goal, Log, LogPosition, LogState};
 use crate::reactor::Boxed;
@@ -134,9 +134,7 @@ impl Log {
         Box::pin(async move {
             let path = self.path_of(FileKind::Log, segment);
             let file = self.volume().files.open(&path).await?;
-            self.synced_or_fenced(
-                file.sync_serialized().await.map_err(|error| IoFailure::new("sync", &path, error)),
-            )
+            self.synced_or_fenced(file.sync_serialized().await.context("sync", &path))
         })
     }
 
@@ -153,7 +151,7 @@ impl Log {
                 Err(error) if error.kind() == ErrorKind::NotFound && self.has_left(&directory) => {
                     return Ok(());
                 }
-                synced => self.synced_or_fenced(synced.map_err(|e| IoFailure::new("sync", &directory, e)))?,
+                synced => self.synced_or_fenced(synced.context("sync", &directory))?,
             }
             self.state.borrow_mut().unsynced.names_synced(names);
             Ok(())

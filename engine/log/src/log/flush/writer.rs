@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use super::segment_write::{Part, Route, Write};
 use crate::bounds::SEGMENT_WRITES_BYTES_MAX;
-use crate::error::IoFailure;
+use crate::error::{IoContext, IoFailure};
 use crate::journal::Lane;
 use crate::log::tail::Chunk;
 use crate::log::{FileKind, Log, LogPosition};
@@ -199,8 +199,7 @@ impl Log {
         // Write in pieces, because one large write would delay the journal's commits in the device queue.
         let piece_bytes = if is_commit { usize::MAX } else { self.volume().write_bytes_max() };
         let began = self.io.now();
-        let written = write.perform(&file, route, piece_bytes).await;
-        written.map_err(|error| IoFailure::new("write", &path, error))?;
+        write.perform(&file, route, piece_bytes).await.context("write", &path)?;
         if !is_commit {
             self.volume().sharing.note_background_flush(bytes as u64, began, self.io.now());
         }
@@ -234,11 +233,10 @@ impl Log {
     async fn write_behind(&self, write: &Write, path: &Path, room: OwnedPermit) -> Result<(), IoFailure> {
         let open = self.volume().write_behind.open(&self.io, path).await?;
         let Position(position) = write.position;
-        let failed = |error| IoFailure::new("write", path, error);
         open.file
             .write_both(write.pages(), write.last_page.clone(), position, false)
             .await
-            .map_err(failed)?;
+            .context("write", path)?;
         self.volume().write_behind.add(open, path, position, room, self.io.now());
         Ok(())
     }

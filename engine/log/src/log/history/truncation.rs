@@ -13,7 +13,7 @@ use std::time::Duration;
 use super::restart::Predecessor;
 use crate::bounds::JOURNAL_RETRY_MS;
 use crate::canary::Canary;
-use crate::error::{AppendError, IoFailure, ReadError};
+use crate::error::{AppendError, IoContext, IoFailure, ReadError};
 use crate::io::Monotonic;
 use crate::log::files::retention::unlink_all;
 use crate::log::producers::rebuild::RebuiltProducers;
@@ -242,7 +242,7 @@ impl Log {
                 self.volume().truncate_unshared(&path, at.position).await?
             };
             self.state.borrow_mut().segments.linked_end = if_linked(&self.io, &directory, at);
-            file.sync().await.map_err(|error| IoFailure::new("sync", &path, error))?;
+            file.sync().await.context("sync", &path)?;
         }
         let mut deleted: Vec<PathBuf> = Vec::new();
         for &base_offset in gone {

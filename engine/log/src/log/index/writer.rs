@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::reader::{IndexFile, StoredIndex};
 use super::search::later;
-use crate::error::IoFailure;
+use crate::error::{IoContext, IoFailure};
 use crate::format::index;
 use crate::format::segment_index::IndexBytes;
 use crate::format::time_index::{self, TimeIndexView, TimestampOffset};
@@ -160,7 +160,7 @@ impl Log {
             unlink(&self.io, &path).await?;
             let file = create_with(&self.io, &path, bytes).await?;
             if reason == WriteReason::Shutdown && !content.is_empty() {
-                file.sync().await.map_err(|error| IoFailure::new("sync", &path, error))?;
+                file.sync().await.context("sync", &path)?;
             }
         }
         self.settle_index_names(reason).await?;
@@ -228,12 +228,11 @@ impl Log {
         at: usize,
         is_synced: bool,
     ) -> Result<bool, IoFailure> {
-        let failed = |what| move |error| IoFailure::new(what, path, error);
         let file = match self.io.open(path, OpenMode::WriteBehind).await {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
-            opened => opened.map_err(failed("open"))?,
+            opened => opened.context("open", path)?,
         };
-        if file.len().map_err(failed("stat"))? < at as u64 {
+        if file.len().context("stat", path)? < at as u64 {
             return Ok(false);
         }
         if !entries.is_empty() && file.users().is_ok_and(|users| users.hard_links > 1) {
@@ -242,9 +241,9 @@ impl Log {
             let Some(before) = before.get(..at) else { return Ok(false) };
             return replace_file(&self.io, path, [before, entries].concat().into()).await.map(|()| true);
         }
-        file.write_at(Bytes::copy_from_slice(entries), at as u64, false).await.map_err(failed("write"))?;
+        file.write_at(Bytes::copy_from_slice(entries), at as u64, false).await.context("write", path)?;
         if is_synced && at + entries.len() > 0 {
-            file.sync().await.map_err(failed("sync"))?;
+            file.sync().await.context("sync", path)?;
         }
         Ok(true)
     }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::path::Path;
 
-use crate::error::IoFailure;
+use crate::error::{IoContext, IoFailure};
 use crate::format::names::{FileStage, SegmentFile, SegmentFileKind};
 use crate::format::{epoch_checkpoint, transaction_index};
 use crate::log::{EpochHistory, FileKind, Log};
@@ -94,7 +94,7 @@ impl Log {
     /// The base offsets of the `.txnindex` files.
     pub(crate) async fn list_transaction_indexes(&self) -> Result<Vec<i64>, IoFailure> {
         let dir = self.directory();
-        let entries = self.io.list_dir(&dir).await.map_err(|error| IoFailure::new("list", &dir, error))?;
+        let entries = self.io.list_dir(&dir).await.context("list", &dir)?;
         let files = entries.iter().filter_map(|entry| SegmentFile::parse(&entry.name));
         let wanted = (SegmentFileKind::TransactionIndex, FileStage::Live);
         Ok(files.filter(|file| (file.kind, file.stage) == wanted).map(|file| file.base_offset).collect())

@@ -11,7 +11,7 @@ use std::path::Path;
 
 use super::Segments;
 use crate::canary::Canary;
-use crate::error::IoFailure;
+use crate::error::{IoContext, IoFailure};
 use crate::log::{FileKind, Log, LogPosition};
 use crate::reactor::{File, Io};
 
@@ -48,7 +48,7 @@ impl Log {
             return self.volume().truncate_unshared(&path, bytes).await.map(drop);
         }
         let file = self.volume().files.open(&path).await?;
-        file.truncate(bytes).await.map_err(|error| IoFailure::new("truncate", &path, error))
+        file.truncate(bytes).await.context("truncate", &path)
     }
 
     fn linked_end(&self, segment: i64) -> Option<LogPosition> {

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use super::{Chunk, ChunkRequest};
 use crate::bounds::{CHUNK_BYTES_MIN, CHUNK_IDLE_MS};
 use crate::disk::Claim;
-use crate::error::{AppendError, IoFailure};
+use crate::error::{AppendError, IoContext, IoFailure};
 use crate::io::{AlignedBuf, PAGE_BYTES};
 use crate::log::{FileKind, Log, LogState};
 use crate::unit::{Offset, Position};
@@ -124,7 +124,7 @@ impl Log {
         let (page, wanted) = Position(at.position).split_page();
         let file = self.volume().files.open(&path).await?;
         let (read, buf) = file.read_at(AlignedBuf::zeroed(PAGE_BYTES), PAGE_BYTES, page.0).await;
-        let read = read.map_err(|error| IoFailure::new("read", &path, error))?;
+        let read = read.context("read", &path)?;
         if read < wanted {
             let error = std::io::Error::from(ErrorKind::UnexpectedEof);
             return Err(IoFailure::new("read", &path, error).into());
