@@ -2,6 +2,8 @@
 
 use thalweg_protocol::batch::Codec;
 
+use crate::format::segment_index::IndexLimits;
+
 /// What an acknowledgement promises.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash)]
 pub enum Durability {
@@ -88,6 +90,11 @@ pub struct LogOptions {
 const WEEK_MS: u64 = 7 * 24 * 3_600 * 1_000;
 
 impl LogOptions {
+    pub fn index_limits(&self) -> IndexLimits {
+        let index_bytes_max = usize::try_from(self.segment_index_bytes).unwrap_or(usize::MAX);
+        IndexLimits { interval_bytes: self.index_interval_bytes, index_bytes_max }
+    }
+
     /// The effective durability. A topic that sets `flush.messages` or `flush.ms` below its default gets `Disk`.
     pub fn effective_durability(&self) -> Durability {
         let flushed = self.flush_messages != u64::MAX || self.flush_ms != u64::MAX;

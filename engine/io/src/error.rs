@@ -3,7 +3,7 @@
 //! error codes appear only in the server.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use thiserror::Error;
@@ -86,6 +86,11 @@ impl Corruption {
     /// The corruption of a file or directory that is valid by itself, but contradicts another.
     pub fn of_file(path: PathBuf, what: String) -> Corruption {
         Corruption { path, position: Corruption::WHOLE_FILE, offset: -1, what }
+    }
+
+    /// Damage at a byte position, whose offset is unknown.
+    pub fn at(path: &Path, position: u64, what: String) -> Corruption {
+        Corruption { path: path.to_path_buf(), position, offset: -1, what }
     }
 }
 

@@ -14,7 +14,6 @@ use crate::format::offset_checkpoint::{
     self, CLEANER_FILE_NAME, HIGH_WATERMARK_FILE_NAME, LOG_START_FILE_NAME, PartitionOffset,
     RECOVERY_POINT_FILE_NAME,
 };
-use crate::id::TopicPartition;
 use crate::io::{OpenMode, PAGE_BYTES};
 use crate::log::{FileKind, LogPosition, LogSeed, Producers, SegmentScan, SegmentSeed};
 use crate::reactor::Io;
@@ -282,9 +281,7 @@ impl Directory {
                 tracing::warn!("Failed to read {}: {fault}. {without}", path.display());
             });
             let entries = decoded.ok().flatten().into_iter().flatten();
-            let by_name = entries.map(|PartitionOffset { topic, partition, offset }| {
-                (TopicPartition { topic, partition }, offset)
-            });
+            let by_name = entries.map(PartitionOffset::into_pair);
             self.kafkas_offsets.borrow_mut().insert(file_name, by_name.collect());
         }
         let files = self.kafkas_offsets.borrow();

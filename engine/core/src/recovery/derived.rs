@@ -145,8 +145,7 @@ impl Directory {
             && self.stored_epochs(&log.directory()).await?.starts().is_empty()
         {
             log.rebuild_epochs().await?;
-            self.leader_epoch =
-                self.leader_epoch.max(log.with_state(|state| state.epochs().latest().unwrap_or(-1)));
+            self.leader_epoch = self.leader_epoch.max(log.last_epoch());
         }
         Ok(())
     }

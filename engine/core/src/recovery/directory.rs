@@ -328,8 +328,7 @@ impl Directory {
                 self.open(seed);
             }
         }
-        let latest =
-            self.logs.values().filter_map(|log| log.with_state(|state| state.epochs().latest())).max();
+        let latest = self.logs.values().map(|log| log.last_epoch()).max();
         self.leader_epoch = self.leader_epoch.max(latest.unwrap_or(-1));
         Ok(())
     }
@@ -552,4 +551,8 @@ fn missing(seed: &LogSeed, synced: LogPosition, bytes: u64) -> Corruption {
     let what =
         format!("the file has {bytes} bytes, but the checkpoint records {} synced bytes", synced.position);
     Corruption { path, position: bytes, offset: -1, what }
+}
+
+pub(super) fn has(entries: &[DirEntry], name: &str) -> bool {
+    entries.iter().any(|entry| entry.name == name)
 }

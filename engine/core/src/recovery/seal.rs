@@ -128,15 +128,7 @@ impl Directory {
         let generation = self.next_generation;
         let keep_old = self.refused.keys().any(|id| !self.refused_before.contains(id));
         let served = self.logs.iter().filter(|(id, _)| !self.refused.contains_key(id));
-        let base = Checkpoint {
-            journal: self.journal,
-            generation,
-            shards,
-            leader_epoch,
-            clean: false,
-            needed: [0, 0],
-            partitions: Vec::new(),
-        };
+        let base = Checkpoint::empty(self.journal, generation, shards, leader_epoch);
         let mut encoder = Encoder::new(&base);
         for (_, log) in served {
             let partition = log.checkpoint_entry();

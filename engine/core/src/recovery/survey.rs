@@ -12,6 +12,7 @@ use crate::batch::BatchHeader;
 use crate::canary::Canary;
 use crate::error::{IoFailure, ReadError};
 use crate::id::{PartitionId, ShardId};
+use crate::io::OpenMode;
 use crate::journal::commit::{CommitHeader, EntryHeader, check_payload};
 use crate::journal::file::FIRST_COMMIT;
 use crate::journal::scan::{FoundCommit, OpenedCommit, Scan};
@@ -200,8 +201,9 @@ impl Directory {
                     );
                 }
             });
+            let run = (self.journal, generation);
             let mut scan =
-                Scan::observed(&self.io, &self.path, &files, (self.journal, generation), observer).await?;
+                Scan::observed(&self.io, &self.path, &files, run, observer, OpenMode::Direct).await?;
             if lane == Lane::Durable {
                 self.warn_if_journal_is_outdated(shard, &scan);
             }

@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use super::checkpoints::Checkpoints;
-use super::directory::rename;
+use super::directory::{has, rename};
 use crate::checkpoint::BASE_NAME;
 use crate::error::IoFailure;
 use crate::format::clean_shutdown;
@@ -49,10 +49,6 @@ pub(super) async fn take_over(
         Handover::Plain => handover::release(io, dir).await?,
     }
     Ok(true)
-}
-
-fn has(entries: &[DirEntry], name: &str) -> bool {
-    entries.iter().any(|entry| entry.name == name)
 }
 
 async fn discard_if_stale(

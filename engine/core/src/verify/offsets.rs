@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::report::Report;
 use crate::checkpoint::PartitionCheckpoint;
 use crate::format::offset_checkpoint::{
-    self, CLEANER_FILE_NAME, LOG_START_FILE_NAME, RECOVERY_POINT_FILE_NAME,
+    self, CLEANER_FILE_NAME, LOG_START_FILE_NAME, PartitionOffset, RECOVERY_POINT_FILE_NAME,
 };
 use crate::id::TopicPartition;
 use crate::recovery::KAFKAS_CHECKPOINTS;
@@ -28,10 +28,7 @@ impl Offsets {
             let Some(bytes) = report.read_file(&path) else { continue };
             match offset_checkpoint::decode(&bytes) {
                 Ok(entries) => {
-                    let entries = entries
-                        .into_iter()
-                        .map(|it| (TopicPartition { topic: it.topic, partition: it.partition }, it.offset));
-                    files.insert(name, entries.collect());
+                    files.insert(name, entries.into_iter().map(PartitionOffset::into_pair).collect());
                 }
                 Err(fault) => report.damaged(&path, format!("{fault}. {DELETE}")),
             }

@@ -58,6 +58,13 @@ pub struct Checkpoint {
     pub partitions: Vec<PartitionCheckpoint>,
 }
 
+impl Checkpoint {
+    /// A checkpoint that is not clean and has no partitions.
+    pub fn empty(journal: Uuid, generation: u64, shards: u16, leader_epoch: i32) -> Checkpoint {
+        Self { journal, generation, shards, leader_epoch, clean: false, needed: [0, 0], partitions: vec![] }
+    }
+}
+
 /// A partition in a checkpoint.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PartitionCheckpoint {

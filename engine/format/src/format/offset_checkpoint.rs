@@ -5,6 +5,7 @@
 
 use super::names::check_topic_name;
 use super::{Malformed, checkpoint};
+use crate::id::TopicPartition;
 
 const FORMAT: &str = "offset checkpoint";
 
@@ -23,6 +24,16 @@ pub struct PartitionOffset {
     pub partition: i32,
     /// The offset, at least 0.
     pub offset: i64,
+}
+
+impl PartitionOffset {
+    pub fn new(name: &TopicPartition, offset: i64) -> PartitionOffset {
+        PartitionOffset { topic: name.topic.clone(), partition: name.partition, offset }
+    }
+
+    pub fn into_pair(self) -> (TopicPartition, i64) {
+        (TopicPartition { topic: self.topic, partition: self.partition }, self.offset)
+    }
 }
 
 /// Encodes the file, with `offsets` in the given order. Topic names must be legal, which their creation has checked.

@@ -9,7 +9,7 @@
 
 use std::fmt;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use thalweg_protocol::batch;
 use thalweg_protocol::checksum::{crc32c, crc32c_append};
 use uuid::Uuid;
@@ -300,7 +300,7 @@ fn encode_entry(slot: &mut [u8], entry: &Entry) {
 /// [`CommitFault::Absent`] if the magic number or the journal id does not match.
 pub fn decode_header(bytes: &[u8], journal: Uuid, available: u64) -> Result<CommitHeader, CommitFault> {
     let Some(header) = bytes.first_chunk::<HEADER_BYTES>() else { return Err(CommitFault::Absent) };
-    if u64_at(header, 0) != MAGIC || header[16..32] != *journal.as_bytes() {
+    if (&header[0..]).get_u64_le() != MAGIC || header[16..32] != *journal.as_bytes() {
         return Err(CommitFault::Absent);
     }
     let version = u16::from_le_bytes([header[12], header[13]]);
@@ -309,17 +309,17 @@ pub fn decode_header(bytes: &[u8], journal: Uuid, available: u64) -> Result<Comm
             "unsupported commit version {version} (supported: {VERSION_ONE_AT_A_TIME} to {VERSION_WITH_OLD_FORMATS})"
         )));
     }
-    let id = CommitId { generation: u64_at(header, 32), sequence: u64_at(header, 40) };
+    let id = CommitId { generation: (&header[32..]).get_u64_le(), sequence: (&header[40..]).get_u64_le() };
     let is_one_at_a_time = version == VERSION_ONE_AT_A_TIME;
-    let attests = if is_one_at_a_time { id.sequence.saturating_sub(1) } else { u64_at(header, 64) };
+    let attests = if is_one_at_a_time { id.sequence.saturating_sub(1) } else { (&header[64..]).get_u64_le() };
     let decoded = CommitHeader {
         journal,
         id,
         attests,
-        previous_crc: u32_at(header, 48),
-        crc: u32_at(header, 8),
-        entries: u32_at(header, 52),
-        used_bytes: u64_at(header, 56),
+        previous_crc: (&header[48..]).get_u32_le(),
+        crc: (&header[8..]).get_u32_le(),
+        entries: (&header[52..]).get_u32_le(),
+        used_bytes: (&header[56..]).get_u64_le(),
     };
     let table_end = HEADER_BYTES as u64 + u64::from(decoded.entries) * ENTRY_BYTES as u64;
     if decoded.used_bytes < table_end || decoded.used_bytes > available {
@@ -335,7 +335,7 @@ pub fn decode_header(bytes: &[u8], journal: Uuid, available: u64) -> Result<Comm
 /// number or journal id is intact.
 pub fn is_remnant(page: &[u8], journal: Uuid) -> bool {
     page.first_chunk::<HEADER_BYTES>()
-        .is_some_and(|header| u64_at(header, 0) == MAGIC || header[16..32] == *journal.as_bytes())
+        .is_some_and(|header| (&header[0..]).get_u64_le() == MAGIC || header[16..32] == *journal.as_bytes())
 }
 
 /// Checks the checksum and reads the table. `bytes` must reach to `header.table_end()`.
@@ -361,17 +361,15 @@ pub fn decode_table(header: &CommitHeader, bytes: &[u8]) -> Result<Vec<EntryHead
     Ok(entries)
 }
 
-fn decode_entry(slot: &[u8]) -> EntryHeader {
-    let mut topic = [0; 16];
-    topic.copy_from_slice(&slot[0..16]);
+fn decode_entry(mut slot: &[u8]) -> EntryHeader {
     EntryHeader {
-        partition: PartitionId { topic: Uuid::from_bytes(topic), index: i32_at(slot, 16) },
-        payload_bytes: u32_at(slot, 20),
-        base_offset: u64_at(slot, 24) as i64,
-        last_offset_delta: i32_at(slot, 32),
-        leader_epoch: i32_at(slot, 36),
-        batch_crc: u32_at(slot, 40),
-        gap: u32_at(slot, 44),
+        partition: PartitionId { topic: Uuid::from_u128(slot.get_u128()), index: slot.get_i32_le() },
+        payload_bytes: slot.get_u32_le(),
+        base_offset: slot.get_i64_le(),
+        last_offset_delta: slot.get_i32_le(),
+        leader_epoch: slot.get_i32_le(),
+        batch_crc: slot.get_u32_le(),
+        gap: slot.get_u32_le(),
     }
 }
 
@@ -400,22 +398,6 @@ pub fn check_payload(entry: &EntryHeader, payload: &[u8]) -> Result<(), String> 
         return Err(format!("batch CRC does not match {:#010x}", entry.batch_crc));
     }
     Ok(())
-}
-
-fn u64_at(bytes: &[u8], at: usize) -> u64 {
-    let mut field = [0; 8];
-    field.copy_from_slice(&bytes[at..at + 8]);
-    u64::from_le_bytes(field)
-}
-
-fn u32_at(bytes: &[u8], at: usize) -> u32 {
-    let mut field = [0; 4];
-    field.copy_from_slice(&bytes[at..at + 4]);
-    u32::from_le_bytes(field)
-}
-
-fn i32_at(bytes: &[u8], at: usize) -> i32 {
-    u32_at(bytes, at) as i32
 }
 
 #[deprecated(since = "0.2.0", note = "renamed to `is_remnant`")]

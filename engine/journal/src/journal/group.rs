@@ -76,25 +76,23 @@ impl CommitTicket {
     }
 
     fn time_out(&self, failure: &IoFailure) {
-        let waiting = {
-            let mut state = self.0.borrow_mut();
-            state.timed_out = Some(failure.clone());
-            std::mem::take(&mut state.waiting)
-        };
-        waiting.into_iter().for_each(Waker::wake);
+        self.0.borrow_mut().timed_out = Some(failure.clone());
+        self.wake();
     }
 
     pub fn finish(&self, outcome: Result<(), IoFailure>) {
-        let waiting = {
-            let mut state = self.0.borrow_mut();
-            state.outcome = Some(outcome);
-            std::mem::take(&mut state.waiting)
-        };
+        self.0.borrow_mut().outcome = Some(outcome);
+        self.wake();
+    }
+
+    fn wake(&self) {
+        let waiting = std::mem::take(&mut self.0.borrow_mut().waiting);
         waiting.into_iter().for_each(Waker::wake);
     }
 }
 
 /// Batches that become durable together.
+#[derive(Default)]
 pub(super) struct Group {
     pub sequence: Sequence,
     pub entries: Vec<Entry>,
@@ -112,16 +110,7 @@ pub(super) struct Group {
 impl Group {
     /// A group without entries. If it is written empty, it records that the commits before it are durable.
     pub fn new(sequence: Sequence) -> Group {
-        Group {
-            sequence,
-            entries: Vec::new(),
-            payload_bytes: 0,
-            ticket: CommitTicket::default(),
-            is_atomic: false,
-            reserved_entries: 0,
-            admitted: Vec::new(),
-            observers: Vec::new(),
-        }
+        Group { sequence, ..Group::default() }
     }
 
     /// Whether `entries` batches with a total of `bytes` may join; the first always may.

@@ -65,26 +65,17 @@ impl HeldWriter {
         (partition, identity): (&PartitionCheckpoint, &LogIdentity),
         is_attested: bool,
     ) -> Result<HeldWriter, IoFailure> {
-        let (generation, needed, partitions) = (id.generation, [0, 0], Vec::new());
-        let head = Checkpoint {
-            journal,
-            generation,
-            shards: 1,
-            leader_epoch: 0,
-            clean: is_attested,
-            needed,
-            partitions,
-        };
+        let head = Checkpoint { clean: is_attested, ..Checkpoint::empty(journal, id.generation, 1, 0) };
         let mut encoder = Encoder::new(&head);
         encoder.push_with(partition, identity);
-        let encoded = encoder.finish(needed);
+        let encoded = encoder.finish(head.needed);
         let padded = (LENGTH_BYTES + encoded.len()).next_multiple_of(PAGE_BYTES);
         let mut front = AlignedBuf::zeroed(padded);
         front[..LENGTH_BYTES]
             .copy_from_slice(&u32::try_from(encoded.len()).unwrap_or(u32::MAX).to_le_bytes());
         front[LENGTH_BYTES..LENGTH_BYTES + encoded.len()].copy_from_slice(&encoded);
         let (path, temporary) = (dir.join(id.file_name()), dir.join(id.file_name() + ".tmp"));
-        let mut writer = SpillWriter::create(io, &temporary, journal, generation).await?;
+        let mut writer = SpillWriter::create(io, &temporary, journal, id.generation).await?;
         writer.add_pages(front.freeze().slice(..padded)).await?;
         Ok(HeldWriter { writer, temporary, path, waiting: Vec::new(), waiting_bytes: 0, batches: Vec::new() })
     }
@@ -131,7 +122,7 @@ impl HeldFile {
     /// # Errors
     /// [`ReadError::Io`], and [`ReadError::Corrupt`] if the checkpoint is damaged or is not that of `id`.
     pub async fn open(io: &Io, path: &Path, id: HeldId) -> Result<HeldFile, ReadError> {
-        let damage = |what: String| Corruption { path: path.to_path_buf(), position: 0, offset: -1, what };
+        let damage = |what: String| Corruption::at(path, 0, what);
         let file = io.open(path, OpenMode::Direct).await.context("open", path)?;
         let bytes = file.len().context("stat", path)?;
         let page = read_padded(&file, path, 0, PAGE_BYTES).await?;

@@ -68,32 +68,12 @@ impl Scan {
         journal: Uuid,
         generation: u64,
     ) -> Result<Scan, IoFailure> {
-        Scan::observed(io, dir, ids, (journal, generation), Rc::new(|_, _| ())).await
+        Scan::observed(io, dir, ids, (journal, generation), Rc::new(|_, _| ()), OpenMode::Direct).await
     }
 
     /// Like [`of`](Self::of), but also passes each valid commit of any generation to `observer`, in no
-    /// particular order.
+    /// particular order. The durable lane's files are opened in `mode`.
     pub async fn observed(
-        io: &Io,
-        dir: &Path,
-        ids: &[JournalFileId],
-        run: (Uuid, u64),
-        observer: TableObserver,
-    ) -> Result<Scan, IoFailure> {
-        Scan::in_mode(io, dir, ids, run, observer, OpenMode::Direct).await
-    }
-
-    /// Like [`of`](Self::of), but through the page cache, which needs no write permission.
-    pub async fn read_only(
-        io: &Io,
-        dir: &Path,
-        ids: &[JournalFileId],
-        run: (Uuid, u64),
-    ) -> Result<Scan, IoFailure> {
-        Scan::in_mode(io, dir, ids, run, Rc::new(|_, _| ()), OpenMode::Buffered).await
-    }
-
-    async fn in_mode(
         io: &Io,
         dir: &Path,
         ids: &[JournalFileId],

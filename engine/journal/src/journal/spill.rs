@@ -213,7 +213,7 @@ impl SpillReader {
     }
 
     fn damage(&self, what: String) -> Corruption {
-        Corruption { path: self.path.clone(), position: self.position, offset: -1, what }
+        Corruption::at(&self.path, self.position, what)
     }
 }
 

@@ -12,7 +12,7 @@ use crate::batch::BatchHeader;
 use crate::bounds::{CLEAN_COPIES, CLEAN_SLICE_BYTES, CLEAN_WINDOW_BYTES, LARGE_BATCH_BYTES};
 use crate::disk::DiskSpace;
 use crate::error::{Corruption, IoContext, IoFailure};
-use crate::format::segment_index::{BatchSpan, IndexBytes, IndexLimits, SegmentIndexer};
+use crate::format::segment_index::{BatchSpan, IndexBytes, SegmentIndexer};
 use crate::io::{AlignedBuf, PAGE_BYTES};
 use crate::log::{
     CleanedSegment, FileKind, Log, SegmentInfo, Throttle, check_memory, decompress, first_batch,
@@ -148,12 +148,7 @@ impl SegmentReader {
     }
 
     pub fn damage(&self, what: String) -> CleanError {
-        CleanError::Uncleanable(Corruption {
-            path: self.path.clone(),
-            position: self.position,
-            offset: -1,
-            what,
-        })
+        CleanError::Uncleanable(Corruption::at(&self.path, self.position, what))
     }
 }
 
@@ -175,11 +170,6 @@ impl CleanedWriter {
     /// Creates the `.cleaned` file. None if the log was removed.
     pub async fn create(log: &Rc<Log>, base_offset: i64) -> Result<Option<CleanedWriter>, CleanError> {
         let Some(file) = log.create_cleaned(base_offset).await? else { return Ok(None) };
-        let options = log.options();
-        let limits = IndexLimits {
-            interval_bytes: options.index_interval_bytes,
-            index_bytes_max: usize::try_from(options.segment_index_bytes).unwrap_or(usize::MAX),
-        };
         Ok(Some(CleanedWriter {
             file,
             room: log.disk_space(),
@@ -189,7 +179,7 @@ impl CleanedWriter {
             written: 0,
             pending: Vec::new(),
             index: IndexBytes::default(),
-            indexer: SegmentIndexer::new(base_offset, limits),
+            indexer: SegmentIndexer::new(base_offset, log.options().index_limits()),
         }))
     }
 

@@ -240,15 +240,7 @@ impl Storage {
 
     /// An unclean checkpoint of this run on `volume`, without partitions.
     pub(super) fn checkpoint_head(&self, volume: &Volume) -> Checkpoint {
-        Checkpoint {
-            journal: volume.journal_id(),
-            generation: volume.generation(),
-            shards: self.shards,
-            leader_epoch: self.leader_epoch,
-            clean: false,
-            needed: [0, 0],
-            partitions: Vec::new(),
-        }
+        Checkpoint::empty(volume.journal_id(), volume.generation(), self.shards, self.leader_epoch)
     }
 
     /// Encodes a checkpoint. Also returns the first journal sequences that it needs, and each log's entry.

@@ -155,9 +155,6 @@ async fn write_files(io: &Io, dir: &Path, all: &[&Stopped], marker: Bytes) -> Re
 
 /// An offset checkpoint of the partitions that have such an offset.
 fn offsets(all: &[&Stopped], offset: impl Fn(&Stopped) -> Option<i64>) -> Bytes {
-    let entry = |stopped: &&Stopped| {
-        let TopicPartition { topic, partition } = stopped.partition.name.clone();
-        Some(PartitionOffset { topic, partition, offset: offset(stopped)? })
-    };
+    let entry = |stopped: &&Stopped| Some(PartitionOffset::new(&stopped.partition.name, offset(stopped)?));
     encode(&all.iter().filter_map(entry).collect::<Vec<_>>()).into()
 }

@@ -118,13 +118,7 @@ impl DirectorySnapshot {
             self.copy_log(io, &staging.join(source.name.to_string()), source).await?;
         }
         let offsets = |offset: fn(&Source<'_>) -> Option<i64>| {
-            let entry = |it: &Source<'_>| {
-                Some(PartitionOffset {
-                    topic: it.name.topic.clone(),
-                    partition: it.name.partition,
-                    offset: offset(it)?,
-                })
-            };
+            let entry = |it: &Source<'_>| Some(PartitionOffset::new(it.name, offset(it)?));
             offset_checkpoint::encode(&Vec::from_iter(sources.iter().filter_map(entry)))
         };
         let files = [

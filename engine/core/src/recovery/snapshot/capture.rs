@@ -15,13 +15,13 @@ use bytes::Bytes;
 use super::journal::JournalReader;
 use super::segment::{Segment, closed_segments, follow};
 use super::version::{Version, created_ms, first_needed, read_checkpoints, run_of};
-use super::{DirectorySnapshot, LogSnapshot, Result, SnapshotError, damaged, list};
+use super::{DirectorySnapshot, LogSnapshot, Result, SnapshotError, corrupt, damaged, list};
 use crate::batch::BatchHeader;
 use crate::bounds::{READ_ONLY_ATTEMPTS_MAX, READ_ONLY_RETRY_STEP};
 use crate::error::{Corruption, IoContext};
 use crate::format::names::{DirectoryStage, PartitionDirectory};
 use crate::format::offset_checkpoint::{
-    self, CLEANER_FILE_NAME, LOG_START_FILE_NAME, RECOVERY_POINT_FILE_NAME,
+    self, CLEANER_FILE_NAME, LOG_START_FILE_NAME, PartitionOffset, RECOVERY_POINT_FILE_NAME,
 };
 use crate::format::{clean_shutdown, meta_properties, partition_metadata};
 use crate::handover::{INCOMPLETE_NAME, METADATA_LOG_NAME};
@@ -34,7 +34,7 @@ use crate::log::{FileKind, LogPosition};
 use crate::reactor::Io;
 use crate::recovery::checkpoints::{Checkpoints, Stored};
 use crate::recovery::completeness::{LastUse, is_guarded};
-use crate::recovery::directory::{REFUSED_MARK, reason_of_refusal, segments_on_disk};
+use crate::recovery::directory::{REFUSED_MARK, has, reason_of_refusal, segments_on_disk};
 use crate::recovery::spill::spill_files_of;
 use crate::recovery::survey::Floor;
 use crate::small_file::read_file;
@@ -82,11 +82,8 @@ async fn attempt(io: &Io, dir: &Path) -> Result<DirectorySnapshot> {
             Ok(None) => (),
             Ok(Some(draft)) => {
                 if let Some(other) = drafts.insert(draft.log.id, draft) {
-                    return Err(damaged(
-                        &other.log.path,
-                        format!("{name} has the same id. Move one of them elsewhere"),
-                    )
-                    .into());
+                    let what = format!("{name} has the same id. Move one of them elsewhere");
+                    return corrupt(&other.log.path, what);
                 }
             }
             Err(error) => drop(logs.insert(name, Err(only_damage(error)?))),
@@ -170,7 +167,7 @@ async fn lost_logs(
             Some(stored) if is_journaled || stored.synced.offset > 0 => lost.push(stored.name.clone()),
             None if is_journaled => {
                 let what = "the journal has records of a log whose directory is missing. Put it back";
-                return Err(damaged(dir, what).into());
+                return corrupt(dir, what);
             }
             _ => (),
         }
@@ -185,10 +182,6 @@ fn missing_directory(dir: &Path, name: &TopicPartition) -> Corruption {
 /// Damage affects one log, and any other error the whole attempt.
 fn only_damage(error: SnapshotError) -> Result<Corruption> {
     if let SnapshotError::Corrupt(damage) = error { Ok(damage) } else { Err(error) }
-}
-
-fn has(entries: &[DirEntry], name: &str) -> bool {
-    entries.iter().any(|entry| entry.name == name)
 }
 
 fn check_is_of_library(dir: &Path, entries: &[DirEntry]) -> Result<()> {
@@ -224,14 +217,11 @@ async fn check_journals_suffice(
     // The files of a clean shutdown, without its checkpoints.
     if checkpoints.base.is_some() && last_use.has_kafka_run(checkpoints) {
         let what = "a checkpoint is missing or outdated. Open the directory for writing to repair it";
-        return Err(damaged(dir, what).into());
+        return corrupt(dir, what);
     }
     if let Some(name) = last_use.missing_journals(checkpoints).first() {
-        return Err(damaged(
-            &dir.join(name),
-            "the journal file is missing, and may have held acknowledged records",
-        )
-        .into());
+        let what = "the journal file is missing, and may have held acknowledged records";
+        return corrupt(&dir.join(name), what);
     }
     let spills = spill_files_of(&entries, checkpoints.base.as_ref().map_or(0, |base| base.generation));
     let held = entries.iter().filter_map(|entry| HeldId::parse(&entry.name)).filter(|held| !held.is_aside);
@@ -259,11 +249,7 @@ async fn read_offsets_of_backup(
         let path = dir.join(name);
         let decoded = read_file(io, &path).await?.map(|bytes| offset_checkpoint::decode(&bytes));
         let offsets = decoded.transpose().map_err(|fault| damaged(&path, fault))?.into_iter().flatten();
-        Result::<HashMap<_, _>>::Ok(
-            offsets
-                .map(|it| (TopicPartition { topic: it.topic, partition: it.partition }, it.offset))
-                .collect(),
-        )
+        Result::<HashMap<_, _>>::Ok(offsets.map(PartitionOffset::into_pair).collect())
     };
     let (cleaned, starts, mut ends) = (
         read(CLEANER_FILE_NAME).await?,
@@ -274,11 +260,7 @@ async fn read_offsets_of_backup(
     for stored in drafts.values_mut().map(|draft| &mut draft.stored.checkpoint) {
         let (Some(start), Some(end), true) = (starts.get(&stored.name), ends.remove(&stored.name), is_clean)
         else {
-            return Err(damaged(
-                dir,
-                "the checkpoint is missing. Open the directory for writing to repair it",
-            )
-            .into());
+            return corrupt(dir, "the checkpoint is missing. Open the directory for writing to repair it");
         };
         (stored.log_start, stored.synced) = (*start, LogPosition::start_of(end));
         stored.cleaned = cleaned.get(&stored.name).copied().unwrap_or(0);
@@ -290,7 +272,7 @@ impl Draft {
     /// None if the log's creation is unfinished.
     async fn identify(io: &Io, name: &TopicPartition, path: PathBuf) -> Result<Option<Draft>> {
         if io.driver().path_status(&path).is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
-            return Err(damaged(&path, "the directory is missing, or is a link without a target").into());
+            return corrupt(&path, "the directory is missing, or is a link without a target");
         }
         let (files, mark) = (list(io, &path).await?, path.join(partition_metadata::FILE_NAME));
         if has(&files, REFUSED_MARK) {
@@ -300,7 +282,7 @@ impl Draft {
             return if segments_on_disk(&files).is_empty() {
                 Ok(None)
             } else {
-                Err(damaged(&mark, "the file is missing").into())
+                corrupt(&mark, "the file is missing")
             };
         };
         let topic = partition_metadata::decode(&read_file(io, &mark).await?.ok_or(SnapshotError::Changed)?);
@@ -332,11 +314,8 @@ impl Draft {
             Some(found) if found.name == stored.name => stored.clone_from(found),
             None if !checkpoints.clean => (),
             _ => {
-                return Err(damaged(
-                    &log.path,
-                    "the checkpoint lacks this log. Open the directory for writing to add it",
-                )
-                .into());
+                let what = "the checkpoint lacks this log. Open the directory for writing to add it";
+                return corrupt(&log.path, what);
             }
         }
         let (start, synced) = (stored.log_start, stored.synced);
@@ -357,11 +336,8 @@ impl Draft {
         (log.offsets, log.cleaned) = (start..log.segments_end, stored.cleaned);
         let first = log.segments.first().map_or(log.segments_end, |first| first.offsets.start);
         if first > start {
-            return Err(damaged(
-                &log.path,
-                format!("the segments with offsets {start} to {} are missing", first - 1),
-            )
-            .into());
+            let what = format!("the segments with offsets {start} to {} are missing", first - 1);
+            return corrupt(&log.path, what);
         }
         let is_needed = synced.position > 0 && start < synced.offset;
         if is_needed
@@ -369,7 +345,7 @@ impl Draft {
                 .iter()
                 .any(|it| it.base_offset == synced.segment)
         {
-            return Err(damaged(&FileKind::Log.path(&log.path, synced.segment), "the file is missing").into());
+            return corrupt(&FileKind::Log.path(&log.path, synced.segment), "the file is missing");
         }
         Ok(())
     }

@@ -5,11 +5,13 @@
 
 use std::ops::Range;
 use std::path::Path;
+use std::rc::Rc;
 
 use super::version::first_needed;
-use super::{Result, changed_if_missing, damaged, list};
+use super::{Result, changed_if_missing, corrupt, list};
 use crate::checkpoint::Checkpoint;
 use crate::id::ShardId;
+use crate::io::OpenMode;
 use crate::journal::commit::{EntryHeader, check_payload};
 use crate::journal::scan::{OpenedCommit, Scan};
 use crate::journal::{JournalFileId, Lane};
@@ -43,8 +45,10 @@ impl JournalReader<'_> {
         let files = entries.iter().filter_map(|entry| JournalFileId::parse(&entry.name));
         let files: Vec<_> =
             files.filter(|file| (file.shard, file.lane) == (self.shard, Lane::Durable)).collect();
+        let run = (self.base.journal, self.base.generation);
+        // This mode needs no write permission.
         let scan =
-            Scan::read_only(self.io, self.dir, &files, (self.base.journal, self.base.generation)).await;
+            Scan::observed(self.io, self.dir, &files, run, Rc::new(|_, _| ()), OpenMode::Buffered).await;
         let scan = scan.map_err(changed_if_missing)?;
         let (mut sequence, mut last) = (sequences.start, None);
         let mut commits = scan.valid_from(self.io, sequence);
@@ -68,7 +72,7 @@ impl JournalReader<'_> {
         if is_written && self.read(sequence..sequence + 1, |_, _, _| ()).await?.sequence == sequence {
             let what =
                 format!("commit {sequence} in the journal of shard {} is damaged or missing", self.shard.0);
-            return Err(damaged(self.dir, what).into());
+            return corrupt(self.dir, what);
         }
         Ok(())
     }

@@ -142,3 +142,7 @@ fn changed_if_missing(failure: IoFailure) -> SnapshotError {
 fn damaged(path: &Path, what: impl ToString) -> Corruption {
     Corruption::of_file(path.to_owned(), what.to_string())
 }
+
+fn corrupt<T>(path: &Path, what: impl ToString) -> Result<T> {
+    Err(damaged(path, what).into())
+}

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use uuid::Uuid;
 
-use super::{Result, damaged};
+use super::{Result, corrupt};
 use crate::checkpoint::running_name;
 use crate::format::partition_metadata;
 use crate::id::{PartitionId, ShardId};
@@ -60,9 +60,7 @@ pub(super) async fn read_checkpoints(io: &Io, dir: &Path) -> Result<Checkpoints>
         let entry = |shard| DirEntry { name: running_name(shard), is_dir: false, len: 0, modified_ms: 0 };
         let checkpoints = Checkpoints::read(io, dir, &Vec::from_iter((0..shards).map(entry))).await?;
         if checkpoints.is_any_distrusted() {
-            return Err(
-                damaged(dir, "a checkpoint is damaged. Open the directory for writing to repair it").into()
-            );
+            return corrupt(dir, "a checkpoint is damaged. Open the directory for writing to repair it");
         }
         let run = run_of(&Checkpoints::read(io, dir, &[]).await?);
         let read_shards = std::mem::replace(&mut shards, run.map_or(1, |(.., shards)| shards));

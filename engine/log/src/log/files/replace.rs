@@ -202,12 +202,8 @@ impl Log {
              until a restart completes the swap. Restart the broker",
             self.name
         );
-        self.files.set_swap(Swap::Failed(Corruption {
-            path: failure.path.clone(),
-            position: 0,
-            offset: -1,
-            what: format!("swapping in compacted segments was interrupted ({failure}). Restart the broker"),
-        }));
+        let what = format!("swapping in compacted segments was interrupted ({failure}). Restart the broker");
+        self.files.set_swap(Swap::Failed(Corruption::at(&failure.path, 0, what)));
     }
 
     /// Adds the suffix `.deleted` to a file's name. Returns the new path, or None if the file does not exist.

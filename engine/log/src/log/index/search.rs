@@ -18,7 +18,6 @@ use crate::format::time_index::{self, TimeIndexView, TimestampOffset};
 use crate::log::cold::ColdSegment;
 use crate::log::read::walk::{Step, Walk};
 use crate::log::read::window::BatchLocation;
-use crate::log::segment::state::limits;
 use crate::log::{FileKind, Index, Log, LogState, Phase};
 use crate::reactor::Boxed;
 use crate::small_file::read_file;
@@ -308,7 +307,7 @@ impl Log {
         to: u64,
         purpose: Purpose,
     ) -> Result<Option<IndexBytes>, ReadError> {
-        let mut indexer = SegmentIndexer::new(segment.base_offset, limits(&self.options()));
+        let mut indexer = SegmentIndexer::new(segment.base_offset, self.options().index_limits());
         let mut bytes = IndexBytes::default();
         let (mut walk, mut chunk) = (Walk::new(self, segment, 0), 0);
         while walk.position < to {

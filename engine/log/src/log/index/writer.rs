@@ -17,7 +17,6 @@ use crate::format::index;
 use crate::format::segment_index::IndexBytes;
 use crate::format::time_index::{self, TimeIndexView, TimestampOffset};
 use crate::io::OpenMode;
-use crate::log::segment::state::limits;
 use crate::log::{FileKind, Index, Log, Phase, Segment};
 use crate::reactor::Boxed;
 use crate::small_file::{create_with, read_file, rename_into_place, replace_file, unlink};
@@ -181,7 +180,7 @@ impl Log {
         entries: &IndexBytes,
         reason: WriteReason,
     ) -> Result<Option<StoredIndex>, IoFailure> {
-        let bytes_max = limits(&self.options()).index_bytes_max;
+        let bytes_max = self.options().index_limits().index_bytes_max;
         let room = |file: IndexFile, entry: usize| bytes_max.saturating_sub(file.bytes) / entry * entry;
         let offsets = &entries.offset_index;
         let offsets = &offsets[..offsets.len().min(room(before.offsets, index::ENTRY_BYTES))];

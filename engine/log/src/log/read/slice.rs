@@ -8,7 +8,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
 use super::window::{BatchLocation, SegmentWindow};
 use crate::bounds::{COLD_CHUNK_BYTES, LARGE_BATCH_BYTES};
@@ -355,11 +355,7 @@ impl Log {
 pub(crate) fn joined(parts: Vec<Bytes>) -> Bytes {
     match <[Bytes; 1]>::try_from(parts) {
         Ok([only]) => only,
-        Err(parts) => {
-            let mut joined = BytesMut::with_capacity(parts.iter().map(Bytes::len).sum());
-            parts.iter().for_each(|part| joined.extend_from_slice(part));
-            joined.freeze()
-        }
+        Err(parts) => parts.concat().into(),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The in-memory state of one segment: its base offset, size and index.
 
 use crate::format::index::OffsetIndexView;
-use crate::format::segment_index::{BatchSpan, IndexBytes, IndexLimits, SegmentIndexer};
+use crate::format::segment_index::{BatchSpan, IndexBytes, SegmentIndexer};
 use crate::format::time_index::{TimeIndexView, TimestampOffset};
 use crate::io::Monotonic;
 use crate::log::LogOptions;
@@ -91,11 +91,13 @@ impl Segment {
             Some(bytes) => {
                 let offsets = OffsetIndexView::new(self.base_offset, &bytes.offset_index);
                 let times = TimeIndexView::new(self.base_offset, &bytes.time_index);
-                (SegmentIndexer::resume(&offsets, &times, limits(options)), bytes, 0)
+                (SegmentIndexer::resume(&offsets, &times, options.index_limits()), bytes, 0)
             }
-            None => {
-                (SegmentIndexer::new(self.base_offset, limits(options)), IndexBytes::default(), self.bytes)
-            }
+            None => (
+                SegmentIndexer::new(self.base_offset, options.index_limits()),
+                IndexBytes::default(),
+                self.bytes,
+            ),
         };
         self.max_timestamp = indexer.max_timestamp();
         self.index = Index::Memory { indexer: Box::new(indexer), bytes, complete_from };
@@ -172,13 +174,6 @@ impl Segment {
             Index::Memory { bytes, .. } => bytes.offset_index.capacity() + bytes.time_index.capacity(),
             Index::Files => 0,
         }
-    }
-}
-
-pub(crate) fn limits(options: &LogOptions) -> IndexLimits {
-    IndexLimits {
-        interval_bytes: options.index_interval_bytes,
-        index_bytes_max: usize::try_from(options.segment_index_bytes).unwrap_or(usize::MAX),
     }
 }
 

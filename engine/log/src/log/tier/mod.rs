@@ -58,10 +58,7 @@ impl Log {
         let now = self.io.now();
         let per_chunk = max_delay(self.state.borrow().tail.growth_rate(now));
         let max_delay = per_chunk.mul_f64(bytes as f64 / COLD_CHUNK_BYTES as f64).min(COLD_WAIT_MAX);
-        let wait = self.cold.pace.reserve_slot(bytes, max_delay, now);
-        if !wait.is_zero() {
-            self.io.sleep(wait).await;
-        }
+        self.cold.throttle(bytes, max_delay).await;
     }
 
     /// Turns tiering on or off. While it is on, these limits replace `retention.ms` and `retention.bytes`. They apply only below
