@@ -33,11 +33,6 @@ impl Demand {
         self.least.set(JOURNAL_INITIAL_BYTES.max(bytes * 100 / JOURNAL_FLUSH_PERCENT));
     }
 
-    /// The limit on the total size of the journal's files.
-    pub fn bytes_max(&self) -> u64 {
-        self.bytes_max
-    }
-
     /// Records that a commit of `bytes` got its space in the journal.
     pub fn commit(&self, bytes: u64) {
         self.committed.set(self.committed.get() + bytes);

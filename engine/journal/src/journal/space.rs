@@ -307,7 +307,7 @@ impl Space {
     /// Raises the target size to the limit, as far as the disk has plenty of space. Returns the new target.
     pub fn begin_sweep(&self) -> u64 {
         let affordable = self.total_bytes() + self.settings.room.spare_bytes() / SWEEP_FREE_SPACE_DIVISOR;
-        self.demand.sweep_bytes.set(Some(affordable.min(self.demand.bytes_max())));
+        self.demand.sweep_bytes.set(Some(affordable.min(self.settings.bytes_max)));
         self.demand.wanted_bytes()
     }
 
@@ -392,7 +392,7 @@ impl Space {
     /// The limit on the total size of the files. Only a file for a single oversized commit may exceed it.
     fn bytes_max(&self) -> u64 {
         match self.settings.lane {
-            Lane::Durable => self.demand.bytes_max(),
+            Lane::Durable => self.settings.bytes_max,
             Lane::Cached => self.cached_size.bytes_max().max(self.overflow.bytes_max()),
         }
     }

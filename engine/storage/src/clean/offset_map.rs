@@ -28,7 +28,7 @@ pub struct OffsetMap {
 impl OffsetMap {
     /// A map for `keys` keys, or as many as fit `bytes_max` bytes (one at least).
     pub fn new(keys: u64, bytes_max: u64, load_factor: f64, secret: (u64, u64)) -> OffsetMap {
-        let slots_max = floor_power_of_two((bytes_max / ENTRY_BYTES).max(2));
+        let slots_max = 1 << (bytes_max / ENTRY_BYTES).max(2).ilog2();
         let load_factor = load_factor.clamp(0.1, 0.95);
         let wanted = (keys as f64 / load_factor).ceil() as u64 + 1;
         let slots = wanted.clamp(2, slots_max).next_power_of_two().min(slots_max);
@@ -91,10 +91,6 @@ impl OffsetMap {
         let hash = hasher.finish128();
         (hash.h1, hash.h2)
     }
-}
-
-fn floor_power_of_two(value: u64) -> u64 {
-    1 << (63 - value.max(1).leading_zeros())
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 //! partition's name, and so does a recovery that finds a complete copy and no live directory. Nothing is
 //! appended in between, so after a power loss at any step, either directory has all acknowledged records.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
@@ -147,7 +148,7 @@ impl Log {
         let live = target.dir().join(self.name.to_string());
         let entries = self.io.list_dir(target.dir()).await.context("list", target.dir())?;
         match entries.iter().any(|entry| live.ends_with(&entry.name)) {
-            true => Err(IoFailure::new("rename the copy to", live, std::io::ErrorKind::AlreadyExists.into())),
+            true => Err(IoFailure::new("rename the copy to", live, ErrorKind::AlreadyExists.into())),
             false => Ok(live),
         }
     }
@@ -185,7 +186,7 @@ impl Log {
         let target = &relocation.target;
         if let Err(failure) = self.rename(&relocation.directory, &live).await {
             target.fence(failure.clone());
-            if self.free_name_in(target).await.is_err_and(|error| is_taken(&error)) {
+            if self.free_name_in(target).await.is_err_and(|it| it.source.kind() == ErrorKind::AlreadyExists) {
                 // The rename took effect despite the error.
                 return Ok(live);
             }
@@ -243,8 +244,4 @@ impl Log {
     pub fn new_id(&self) -> uuid::Uuid {
         uuid::Uuid::from_u64_pair(self.io.random(), self.io.random())
     }
-}
-
-fn is_taken(failure: &IoFailure) -> bool {
-    failure.source.kind() == std::io::ErrorKind::AlreadyExists
 }

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use crate::error::{IoContext, IoFailure};
+use crate::format::epoch_checkpoint;
 use crate::log::index::writer::WriteReason;
 use crate::log::{FileKind, Goal, Log};
 use crate::reactor::Boxed;
@@ -33,7 +34,8 @@ impl Log {
                 if !self.is_remote(self.end() - 1) {
                     self.write_snapshot(self.end()).await?;
                 }
-                self.write_epochs(&self.with_state(|state| state.epochs.clone())).await?;
+                let epochs = self.with_state(|state| state.epochs.encode());
+                self.write_if_changed(&self.directory().join(epoch_checkpoint::FILE_NAME), epochs).await?;
             }
             let reached = self.sync().await?;
             self.note_synced(reached);

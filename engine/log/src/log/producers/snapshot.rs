@@ -5,8 +5,8 @@ use std::path::Path;
 
 use crate::error::{IoContext, IoFailure};
 use crate::format::names::{FileStage, SegmentFile, SegmentFileKind};
-use crate::format::{epoch_checkpoint, transaction_index};
-use crate::log::{EpochHistory, FileKind, Log};
+use crate::format::transaction_index;
+use crate::log::{FileKind, Log};
 use crate::reactor::Boxed;
 use crate::small_file::{read_file, replace_file, unlink, write_file};
 
@@ -68,10 +68,6 @@ impl Log {
         let state = self.state.borrow();
         let current = || state.producers.snapshot(offset);
         state.rolled_snapshot(offset).unwrap_or_else(current)
-    }
-
-    pub(crate) async fn write_epochs(&self, epochs: &EpochHistory) -> Result<(), IoFailure> {
-        self.write_if_changed(&self.directory().join(epoch_checkpoint::FILE_NAME), epochs.encode()).await
     }
 
     /// Writes a file unless it already has this content. The old file is unlinked and not truncated, because
