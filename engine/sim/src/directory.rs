@@ -50,7 +50,7 @@ pub(super) struct Namespace {
     stable: Tree,
     pending: Vec<(u64, Change)>,
     next_seq: u64,
-    next_dir: DirId,
+    last_dir: DirId,
     targets: Vec<PathBuf>,
 }
 
@@ -59,10 +59,6 @@ fn fail<T>(errno: Errno) -> io::Result<T> {
 }
 
 impl Namespace {
-    pub(super) fn empty() -> Namespace {
-        Namespace { next_dir: ROOT + 1, ..Namespace::default() }
-    }
-
     fn get(&self, at: &Place) -> Option<Node> {
         self.live.get(&at.0)?.get(&at.1).copied()
     }
@@ -71,10 +67,7 @@ impl Namespace {
         let mut names = Vec::new();
         for part in path.components() {
             match part {
-                Component::Normal(name) => match name.to_str() {
-                    Some(name) => names.push(name),
-                    None => return fail(Errno::EILSEQ),
-                },
+                Component::Normal(name) => names.push(name.to_str().ok_or(Errno::EILSEQ)?),
                 Component::RootDir | Component::CurDir => (),
                 Component::ParentDir => names.push(".."),
                 Component::Prefix(_) => return fail(Errno::EINVAL),
@@ -200,9 +193,8 @@ impl Namespace {
         if self.get(&at).is_some() {
             return fail(Errno::EEXIST);
         }
-        let node = Node::Dir(self.next_dir);
-        self.next_dir += 1;
-        self.record(Change::Link { at, node });
+        self.last_dir += 1;
+        self.record(Change::Link { at, node: Node::Dir(self.last_dir) });
         Ok(())
     }
 
@@ -321,12 +313,12 @@ impl Namespace {
 
     /// Every file that can be reached on stable storage, with its path.
     pub(super) fn stable_files(&self) -> Vec<(PathBuf, InodeId)> {
-        files_of(&self.stable)
+        files_below(&self.stable, ROOT, Path::new("/"))
     }
 
     /// Every file that can be reached now.
     pub(super) fn live_files(&self) -> Vec<(PathBuf, InodeId)> {
-        files_of(&self.live)
+        files_below(&self.live, ROOT, Path::new("/"))
     }
 }
 
@@ -338,24 +330,13 @@ fn names_below(tree: &Tree, dir: DirId, inode: InodeId) -> u64 {
     tree.get(&dir).into_iter().flat_map(BTreeMap::values).map(count).sum()
 }
 
-fn files_of(tree: &Tree) -> Vec<(PathBuf, InodeId)> {
-    let mut found = Vec::new();
-    walk(tree, ROOT, Path::new("/"), &mut |path, node| {
-        if let Node::File(inode) = node {
-            found.push((path, inode));
-        }
-    });
-    found
-}
-
-fn walk(tree: &Tree, dir: DirId, path: &Path, visit: &mut impl FnMut(PathBuf, Node)) {
-    for (name, node) in tree.get(&dir).into_iter().flatten() {
-        let path = path.join(OsStr::new(name));
-        visit(path.clone(), *node);
-        if let Node::Dir(child) = node {
-            walk(tree, *child, &path, visit);
-        }
-    }
+fn files_below(tree: &Tree, dir: DirId, path: &Path) -> Vec<(PathBuf, InodeId)> {
+    let files = |(name, node): (&String, &Node)| match node {
+        Node::File(inode) => vec![(path.join(name), *inode)],
+        Node::Dir(child) => files_below(tree, *child, &path.join(name)),
+        Node::Symlink(_) => Vec::new(),
+    };
+    tree.get(&dir).into_iter().flatten().flat_map(files).collect()
 }
 
 impl Node {
@@ -440,7 +421,7 @@ mod tests {
 
     #[test]
     fn a_name_is_durable_only_after_its_directory_was_synced() {
-        let mut names = Namespace::empty();
+        let mut names = Namespace::default();
         names.replace(&path("a"), 1).unwrap();
         let mark = names.mark();
         names.replace(&path("b"), 2).unwrap();
@@ -452,7 +433,7 @@ mod tests {
 
     #[test]
     fn a_rename_over_a_file_leaves_the_old_or_the_new_one() {
-        let mut names = Namespace::empty();
+        let mut names = Namespace::default();
         names.replace(&path("log"), 1).unwrap();
         names.replace(&path("log.tmp"), 2).unwrap();
         names.sync(ROOT, names.mark());
@@ -465,7 +446,7 @@ mod tests {
 
     #[test]
     fn a_rename_between_directories_never_shows_both_names_or_none() {
-        let mut names = Namespace::empty();
+        let mut names = Namespace::default();
         names.make_dir(&path("d")).unwrap();
         names.make_dir(&path("e")).unwrap();
         names.replace(&path("d/a"), 1).unwrap();
@@ -479,7 +460,7 @@ mod tests {
 
     #[test]
     fn a_synced_directory_can_be_lost_if_its_parent_is_not_synced() {
-        let mut names = Namespace::empty();
+        let mut names = Namespace::default();
         names.make_dir(&path("d")).unwrap();
         names.replace(&path("d/a"), 1).unwrap();
         names.sync(names.lookup_dir(&path("d")).unwrap(), names.mark());
@@ -488,7 +469,7 @@ mod tests {
 
     #[test]
     fn operations_of_one_directory_survive_in_any_combination() {
-        let mut names = Namespace::empty();
+        let mut names = Namespace::default();
         names.replace(&path("a"), 1).unwrap();
         names.replace(&path("b"), 2).unwrap();
         assert_eq!(survivors(&names).len(), 4);
@@ -496,7 +477,7 @@ mod tests {
 
     #[test]
     fn a_file_survives_if_its_rename_is_lost_and_its_old_name_is_reused() {
-        let mut names = Namespace::empty();
+        let mut names = Namespace::default();
         names.replace(&path("log"), 1).unwrap();
         names.sync_all();
         names.rename(&path("log"), &path("old")).unwrap();
@@ -508,7 +489,7 @@ mod tests {
 
     #[test]
     fn invalid_operations_fail_with_the_same_errno_as_on_linux() {
-        let mut names = Namespace::empty();
+        let mut names = Namespace::default();
         names.make_dir(&path("d")).unwrap();
         names.replace(&path("d/a"), 1).unwrap();
         let errno = |error: io::Error| Errno::from_raw(error.raw_os_error().unwrap());

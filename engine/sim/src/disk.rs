@@ -21,10 +21,10 @@ use crate::io::{DirEntry, FileUsers, PAGE_BYTES, PathStatus, Symlink};
 /// appears under each of its hard links. Symbolic links do not appear.
 pub type DiskImage = BTreeMap<PathBuf, Vec<u8>>;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Disk {
     files: BTreeMap<InodeId, SimFile>,
-    names: Namespace,
+    pub(super) names: Namespace,
     next_inode: InodeId,
     /// The file systems, by device number. The first holds everything that is not below a mount point.
     devices: Vec<Device>,
@@ -53,21 +53,8 @@ fn pages_of(bytes: u64) -> u64 {
 
 impl Disk {
     pub(super) fn new(capacity_bytes: u64) -> Disk {
-        Disk {
-            files: BTreeMap::new(),
-            names: Namespace::empty(),
-            next_inode: 1,
-            devices: vec![Device {
-                mount_point: None,
-                capacity_pages: pages_of(capacity_bytes),
-                used_pages: 0,
-            }],
-            mounted_files: BTreeMap::new(),
-            open: BTreeMap::new(),
-            descriptors: BTreeMap::new(),
-            freed_pages_max: 0,
-            modified_ms: BTreeMap::new(),
-        }
+        let device = Device { mount_point: None, capacity_pages: pages_of(capacity_bytes), used_pages: 0 };
+        Disk { next_inode: 1, devices: vec![device], ..Disk::default() }
     }
 
     pub(super) fn set_capacity(&mut self, bytes: u64) {
@@ -111,14 +98,6 @@ impl Disk {
             capacity_pages.saturating_sub(used_pages) * PAGE_BYTES as u64,
             capacity_pages * PAGE_BYTES as u64,
         ))
-    }
-
-    pub(super) fn names(&self) -> &Namespace {
-        &self.names
-    }
-
-    pub(super) fn names_mut(&mut self) -> &mut Namespace {
-        &mut self.names
     }
 
     /// The most bytes that one operation has freed.

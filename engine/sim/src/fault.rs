@@ -66,7 +66,6 @@ impl OpKind {
 
 #[derive(Clone, Copy, Debug)]
 enum Trigger {
-    Always,
     /// The n-th matching operation, from 1, and that one only.
     Nth(u64),
     /// The n-th matching operation, from 1, and every one after it.
@@ -102,7 +101,7 @@ pub struct Fault {
 
 impl Fault {
     fn new(hit: Hit) -> Fault {
-        Fault { kinds: Vec::new(), path_part: None, trigger: Trigger::Always, hit, seen: 0 }
+        Fault { kinds: Vec::new(), path_part: None, trigger: Trigger::From(1), hit, seen: 0 }
     }
 
     /// The operation fails with `errno`. On a socket operation the connection is torn down as well.
@@ -155,7 +154,6 @@ impl Fault {
     fn fires(&mut self, prng: &mut Prng) -> bool {
         self.seen += 1;
         match self.trigger {
-            Trigger::Always => true,
             Trigger::Nth(n) => self.seen == n,
             Trigger::From(n) => self.seen >= n,
             Trigger::Probability(probability) => prng.chance(probability),

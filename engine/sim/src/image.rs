@@ -156,13 +156,7 @@ impl Extents {
 
     /// Removes the pages that lie wholly at or past byte position `bytes`.
     pub(super) fn truncate(&mut self, bytes: u64) {
-        let end = bytes.div_ceil(PAGE);
-        let past = self.ranges.split_off(&end);
-        self.pages -= past.iter().map(|(from, to)| to - from).sum::<u64>();
-        if let Some(mut last) = self.ranges.last_entry().filter(|last| *last.get() > end) {
-            self.pages -= *last.get() - end;
-            last.insert(end);
-        }
+        self.remove(bytes.next_multiple_of(PAGE), u64::MAX);
     }
 }
 

@@ -54,10 +54,6 @@ impl Pipe {
         self.taken + self.bytes as u64
     }
 
-    fn is_ended(&self) -> bool {
-        self.ends_at.is_some()
-    }
-
     /// Takes up to `max` bytes that have arrived, through `sink`; returns how many.
     pub(super) fn take(&mut self, now: Monotonic, max: usize, mut sink: impl FnMut(&[u8])) -> usize {
         let mut taken = 0;
@@ -163,7 +159,7 @@ impl Connection {
 
     /// Whether the client can still send.
     pub(super) fn client_may_send(&self) -> bool {
-        !self.reset && !self.server_closed && !self.to_server.is_ended()
+        !self.reset && !self.server_closed && self.to_server.ends_at.is_none()
     }
 }
 

@@ -11,6 +11,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use nix::errno::Errno;
 
@@ -34,7 +35,7 @@ impl SimDriver {
     /// must not wait.
     fn take_ready(world: &mut World, index: usize, completions: &mut Vec<Completion>) -> bool {
         let driver = &mut world.drivers[index];
-        let rung = driver.take_ring();
+        let rung = driver.bell.0.swap(false, Ordering::Acquire);
         let ready = !driver.ready.is_empty();
         completions.append(&mut driver.ready);
         rung || ready
@@ -131,7 +132,7 @@ impl Driver for SimDriver {
     }
 
     fn doorbell(&self) -> Arc<dyn Doorbell> {
-        self.world.borrow().drivers[self.index].doorbell()
+        self.world.borrow().drivers[self.index].bell.clone()
     }
 
     fn listen(&self, address: SocketAddr, options: ListenOptions) -> io::Result<(ListenerId, SocketAddr)> {

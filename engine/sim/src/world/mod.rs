@@ -70,16 +70,6 @@ pub(crate) struct DriverState {
     pub(crate) prng: Prng,
 }
 
-impl DriverState {
-    pub(crate) fn doorbell(&self) -> Arc<dyn Doorbell> {
-        Arc::<Bell>::clone(&self.bell)
-    }
-
-    pub(crate) fn take_ring(&self) -> bool {
-        self.bell.0.swap(false, Ordering::Acquire)
-    }
-}
-
 pub(crate) struct World {
     pub(crate) options: SimOptions,
     pub(crate) prng: Prng,
@@ -180,11 +170,7 @@ impl World {
     /// Advances time to the next event or to `limit`, whichever is earlier, and processes the due events.
     /// Returns false if there is neither.
     pub(crate) fn advance(&mut self, limit: Option<Monotonic>) -> bool {
-        let target = match (self.clock.next_due(), limit) {
-            (Some(due), Some(limit)) => due.min(limit),
-            (Some(only), None) | (None, Some(only)) => only,
-            (None, None) => return false,
-        };
+        let Some(target) = self.clock.next_due().into_iter().chain(limit).min() else { return false };
         self.clock.advance(target);
         self.run_due();
         true

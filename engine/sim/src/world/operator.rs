@@ -42,7 +42,7 @@ impl SimWorld {
     /// # Errors
     /// If `link` exists.
     pub fn symlink(&self, target: impl AsRef<Path>, link: impl AsRef<Path>) -> io::Result<()> {
-        self.change_names(link.as_ref(), |disk| disk.names_mut().symlink(target.as_ref(), link.as_ref()))
+        self.change_names(link.as_ref(), |disk| disk.names.symlink(target.as_ref(), link.as_ref()))
     }
 
     /// `mv -T from to`, for a file, a directory or a symbolic link.
@@ -75,7 +75,7 @@ impl SimWorld {
 
     /// The target of a symbolic link; None for anything else.
     pub fn read_link(&self, path: impl AsRef<Path>) -> Option<PathBuf> {
-        self.world.borrow().disk.names().read_link(path.as_ref())
+        self.world.borrow().disk.names.read_link(path.as_ref())
     }
 
     /// Opens a file for reading, as another program.
@@ -92,28 +92,28 @@ impl SimWorld {
         let disk = &mut self.world.borrow_mut().disk;
         new.parent().map_or(Ok(()), |parent| disk.make_dirs(parent))?;
         let changed = change(disk);
-        disk.names_mut().sync_all();
+        disk.names.sync_all();
         changed
     }
 }
 
 fn link_tree(disk: &mut Disk, from: &Path, to: &Path) -> io::Result<()> {
-    match disk.names().entry(from)? {
+    match disk.names.entry(from)? {
         Node::Dir(_) => {
-            let entries = disk.names().list(from)?;
-            disk.names_mut().make_dir(to)?;
+            let entries = disk.names.list(from)?;
+            disk.names.make_dir(to)?;
             entries.iter().try_for_each(|(name, _)| link_tree(disk, &from.join(name), &to.join(name)))
         }
-        node => disk.names_mut().add(to, node),
+        node => disk.names.add(to, node),
     }
 }
 
 fn remove_tree(disk: &mut Disk, path: &Path) -> io::Result<()> {
-    if !matches!(disk.names().entry(path)?, Node::Dir(_)) {
+    if !matches!(disk.names.entry(path)?, Node::Dir(_)) {
         return disk.unlink(path);
     }
-    disk.names().list(path)?.iter().try_for_each(|(name, _)| remove_tree(disk, &path.join(name)))?;
-    disk.names_mut().remove_dir(path)
+    disk.names.list(path)?.iter().try_for_each(|(name, _)| remove_tree(disk, &path.join(name)))?;
+    disk.names.remove_dir(path)
 }
 
 #[cfg(test)]

@@ -88,12 +88,8 @@ impl World {
 
     /// Applies the effect of an operation that has no injected error.
     fn perform(&mut self, flight: &mut InFlight) -> io::Result<Outcome> {
-        let done = Ok(Outcome::Done);
         match (&mut flight.op, &flight.target) {
-            (Op::Open { path, mode }, _) => {
-                let (path, mode) = (path.clone(), *mode);
-                return self.open(flight.driver, path, mode);
-            }
+            (Op::Open { path, mode }, _) => return self.open(flight.driver, path.clone(), *mode),
             (Op::CloseFile { .. }, Target::File(handle)) => self.close(flight.driver, handle.inode),
             (Op::Read { offset, len, buf, .. }, Target::File(handle)) => {
                 let count = self.read(handle, *offset, &mut buf[..*len]);
@@ -104,7 +100,7 @@ impl World {
                 self.disk.change(handle.inode, |file| file.sync(flight.mark));
             }
             (Op::SyncDir { .. }, Target::Dir(dir)) if !self.options.lie_about_sync => {
-                self.disk.names_mut().sync(*dir, flight.mark);
+                self.disk.names.sync(*dir, flight.mark);
             }
             (Op::Allocate { offset, len, extend, .. }, Target::File(handle)) => {
                 if !self.disk.has_room(handle.inode, *offset, *len) {
@@ -118,28 +114,19 @@ impl World {
             }
             (Op::Rename { from, to }, _) => self.disk.rename(from, to)?,
             (Op::Unlink { path }, _) => self.disk.unlink(path)?,
-            (Op::MakeDir { path }, _) => self.disk.names_mut().make_dir(path)?,
-            (Op::Connect { address }, _) => {
-                let address = *address;
-                return self.connect_socket(flight.driver, address);
-            }
-            (Op::RemoveDir { path }, _) => self.disk.names_mut().remove_dir(path)?,
+            (Op::MakeDir { path }, _) => self.disk.names.make_dir(path)?,
+            (Op::Connect { address }, _) => return self.connect_socket(flight.driver, *address),
+            (Op::RemoveDir { path }, _) => self.disk.names.remove_dir(path)?,
             // A socket was already closed at submission, and with `lie_about_sync` a sync does nothing.
             _ => (),
         }
-        done
+        Ok(Outcome::Done)
     }
 
     fn open(&mut self, driver: usize, path: std::path::PathBuf, mode: OpenMode) -> io::Result<Outcome> {
         let process = self.drivers[driver].process;
         self.descriptor_opened(process)?;
-        let inode = match self.disk.open(&path, mode.creates()) {
-            Ok(inode) => inode,
-            Err(error) => {
-                self.descriptor_closed(process);
-                return Err(error);
-            }
-        };
+        let inode = self.disk.open(&path, mode.creates()).inspect_err(|_| self.descriptor_closed(process))?;
         let id = self.fresh_id();
         self.drivers[driver].files.insert(id, Handle { inode, mode, path });
         Ok(Outcome::File(FileId(id)))

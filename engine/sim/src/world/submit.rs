@@ -119,7 +119,7 @@ impl World {
         self.trace.record(self.clock.now(), format_args!("d{driver} {kind:?} {shown:?} {}", Range(&op)));
         let mark = match &target {
             Target::File(handle) => self.disk.file(handle.inode).mark(),
-            Target::Dir(_) => self.disk.names().mark(),
+            Target::Dir(_) => self.disk.names.mark(),
             Target::Named => 0,
         };
         let not_before = self.clock.now().after(delay);
@@ -132,9 +132,8 @@ impl World {
         self.ops_issued += 1;
         let key = self.ops_issued;
         let is_sync = flight.is_sync();
-        match &flight.target {
-            Target::File(handle) => self.disk.hold(handle.inode),
-            Target::Named | Target::Dir(_) => (),
+        if let Target::File(handle) = &flight.target {
+            self.disk.hold(handle.inode);
         }
         let refused = flight.forced_error.is_some();
         let waits_for_peer = if refused { None } else { self.enqueue_stream_op(key, &flight.op) };
@@ -185,7 +184,7 @@ impl World {
             Op::SyncDir { path } => {
                 // The kernel needs a descriptor to sync a directory, so this can fail as open(2) does.
                 self.check_descriptors(self.drivers[driver].process).map_err(errno_of)?;
-                self.disk.names().lookup_dir(path).map(Target::Dir).map_err(errno_of)
+                self.disk.names.lookup_dir(path).map(Target::Dir).map_err(errno_of)
             }
             Op::Recv { socket, .. } | Op::Send { socket, .. } | Op::CloseSocket { socket } => {
                 self.find_socket(*socket, op)
