@@ -31,8 +31,9 @@ pub async fn rename_into_place(io: &Io, path: &Path, content: Bytes) -> Result<(
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".tmp");
     let temporary = Path::new(&temporary);
-    write_synced(io, temporary, content).await?;
-    io.rename(temporary, path).await.context("rename", temporary)
+    let file = create_with(io, temporary, content).await?;
+    file.sync().await.context("sync", temporary)?;
+    rename(io, temporary, path).await
 }
 
 /// Writes a file without syncing it, for data that can be rebuilt.
@@ -119,4 +120,8 @@ pub async fn ensure_dir(io: &Io, dir: &Path) -> Result<(), IoFailure> {
         Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Ok(()),
         made => made.context("create directory", dir),
     }
+}
+
+pub async fn rename(io: &Io, from: &Path, to: &Path) -> Result<(), IoFailure> {
+    io.rename(from, to).await.context("rename", from)
 }

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use super::pending::Pending;
 use super::queue::Queue;
+use super::read::read;
 use super::record::encode;
 use super::shard::Shard;
 use super::write::ReplyWhen;
@@ -184,7 +185,7 @@ impl LogHandle {
     /// [`Error::OutOfRange`] if `offset` was deleted or is beyond the end, [`Error::Corrupt`] at a damaged record, and
     /// [`Error::OpenTransaction`].
     pub fn read(&self, offset: u64, max_bytes: usize) -> Pending<Records> {
-        self.run(async move |shard, id| shard.read(id, offset, max_bytes).await)
+        self.run(async move |shard, id| read(&shard.log(id)?, offset, max_bytes).await)
     }
 
     /// Waits until the end offset is above `offset`, and returns it. Dropping the result cancels the wait.

@@ -15,8 +15,8 @@ use std::task::Poll;
 use super::catalog::Catalog;
 use super::pending::Reply;
 use super::queue::{Operation, Queue};
-use super::read::{self, check_no_open_transaction, error_at, signed};
-use super::{Error, Options, Records, Retention, lock};
+use super::read::{check_no_open_transaction, error_at, signed};
+use super::{Error, Options, Retention, lock};
 use crate::bounds::{EMBEDDED_CLOSE_TIMEOUT, EMBEDDED_CREATIONS_MAX, EMBEDDED_FAILURE_CHECK_INTERVAL};
 use crate::error::{IoFailure, ReadError, StorageError};
 use crate::id::{PartitionId, TopicPartition};
@@ -216,10 +216,6 @@ impl Shard {
                 Err(error) => return Err(error_at(0, error)),
             }
         }
-    }
-
-    pub async fn read(&self, id: PartitionId, offset: u64, max_bytes: usize) -> Result<Records, Error> {
-        read::read(&self.log(id)?, offset, max_bytes).await
     }
 
     pub fn offsets(&self, id: PartitionId) -> Result<Range<u64>, Error> {

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::checkpoints::{Checkpoints, running_shards};
+use super::directory::has;
 use crate::canary::Canary;
 use crate::error::{IoFailure, StartError};
 use crate::format::clean_shutdown;
@@ -34,14 +35,13 @@ pub(super) fn is_guarded(entries: &[DirEntry]) -> bool {
 impl LastUse {
     /// `is_guarded` is whether the guard existed before this startup created its own.
     pub fn of(entries: &[DirEntry], is_guarded: bool) -> LastUse {
-        let has = |name: &str| entries.iter().any(|entry| entry.name == name);
         LastUse {
             journal_files: entries.iter().filter_map(|entry| JournalFileId::parse(&entry.name)).collect(),
             expected: entries.iter().filter_map(|entry| Expected::parse(&entry.name)).collect(),
-            has_clean_mark: has(clean_shutdown::FILE_NAME),
+            has_clean_mark: has(entries, clean_shutdown::FILE_NAME),
             is_guarded,
-            has_recovery_points: has(RECOVERY_POINT_FILE_NAME),
-            is_loss_accepted: has(ACCEPT_LOSS_NAME),
+            has_recovery_points: has(entries, RECOVERY_POINT_FILE_NAME),
+            is_loss_accepted: has(entries, ACCEPT_LOSS_NAME),
         }
     }
 

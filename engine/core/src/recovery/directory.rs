@@ -526,10 +526,6 @@ pub(super) fn list(io: &Io, path: &Path) -> Result<Vec<DirEntry>, IoFailure> {
     io.driver().list_dir(path).context("list", path)
 }
 
-pub(super) async fn rename(io: &Io, from: &Path, to: &Path) -> Result<(), IoFailure> {
-    io.rename(from, to).await.context("rename", from)
-}
-
 /// The entry as a file of a segment, unless it is being deleted or compacted.
 pub(super) fn live(entry: &DirEntry) -> Option<SegmentFile> {
     SegmentFile::parse(&entry.name).filter(|file| file.stage == FileStage::Live)

@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::RecoveryReport;
 use super::checkpoints::Stored;
-use super::directory::{Directory, rename};
+use super::directory::Directory;
 use super::survey::{Batches, ScannedJournal};
 use crate::bounds::HELD_WRITERS_MAX;
 use crate::canary::Canary;
@@ -25,7 +25,7 @@ use crate::journal::scan::OpenedCommit;
 use crate::journal::spill::SpillReader;
 use crate::log::{Log, Replayed};
 use crate::reactor::Io;
-use crate::small_file::{sync, unlink};
+use crate::small_file::{rename, sync, unlink};
 use crate::torn;
 
 /// A held file in one of the log directories.

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::adopt::corruption;
 use super::checkpoints::{Checkpoints, Stored};
 use super::comparison::{Claim, Fit, Segments, Trust};
-use super::directory::{REFUSED_MARK, list, reason_of_refusal, segments_on_disk};
+use super::directory::{REFUSED_MARK, has, list, reason_of_refusal, segments_on_disk};
 use super::spill::spill_files_of;
 use super::survey::Batches;
 use super::topic_ids::TopicIds;
@@ -109,12 +109,11 @@ async fn read_log(
 ) -> Result<Option<LogPreview>, ReadError> {
     let Some(dir) = directory.parent() else { return Ok(None) };
     let (entries, files) = (list(io, dir)?, list(io, directory)?);
-    let has = |name: &str| files.iter().any(|file| file.name == name);
-    if has(REFUSED_MARK) {
+    if has(&files, REFUSED_MARK) {
         return Err(reason_of_refusal(io, directory).await?.into());
     }
     let checkpoints = Checkpoints::read(io, dir, &entries).await?;
-    let Some((base, stored)) = checkpoints.trusted(id).filter(|_| !has(ARRIVAL_NAME)) else {
+    let Some((base, stored)) = checkpoints.trusted(id).filter(|_| !has(&files, ARRIVAL_NAME)) else {
         return Ok(None);
     };
     let segments =

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use uuid::Uuid;
 
-use super::directory::{REFUSED_MARK, list, rename, segments_on_disk};
+use super::directory::{REFUSED_MARK, list, segments_on_disk};
 use crate::bounds::CHECKPOINT_BYTES_MAX;
 use crate::checkpoint::{self, PartitionCheckpoint};
 use crate::disk::purge;
@@ -28,7 +28,7 @@ use crate::io::DirEntry;
 use crate::log::relocation::ARRIVAL_NAME;
 use crate::partition_mark::topic_of;
 use crate::reactor::Io;
-use crate::small_file::{read_file_within, replace_file, sync};
+use crate::small_file::{read_file_within, rename, replace_file, sync};
 
 /// A partition that is to be moved to a log directory.
 pub type Intent = (PartitionId, PathBuf);

@@ -3,12 +3,12 @@
 
 use std::path::Path;
 
-use super::directory::{Directory, list, live, rename};
+use super::directory::{Directory, list, live};
 use crate::error::IoFailure;
 use crate::format::names::{FileStage, SegmentFile, SegmentFileKind};
 use crate::io::DirEntry;
 use crate::log::{LogSeed, SegmentScan};
-use crate::small_file::{sync, unlink};
+use crate::small_file::{rename, sync, unlink};
 
 impl Directory {
     /// Completes or rolls back a partition's segment swaps, and lists its files again.

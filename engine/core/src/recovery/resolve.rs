@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::checkpoints::Stored;
 use super::comparison::{Claim, Comparison, Fit, Segments, Trust};
 use super::completeness::{LastUse, is_guarded};
-use super::directory::{REFUSED_MARK, list, rename, segments_on_disk};
+use super::directory::{REFUSED_MARK, list, segments_on_disk};
 use super::holding::Held;
 use super::preview;
 use crate::batch::BatchHeader;
@@ -30,7 +30,7 @@ use crate::journal::sidecar::{ACCEPT_LOSS_NAME, Rewound};
 use crate::log::{FileKind, LogPosition, SegmentScan};
 use crate::partition_mark::mark_with_id;
 use crate::reactor::Io;
-use crate::small_file::{read_file, sync, write_file, write_synced};
+use crate::small_file::{read_file, rename, sync, write_file, write_synced};
 
 /// The pending and resolved conflicts in a broker's log directories.
 #[derive(Debug, Default)]

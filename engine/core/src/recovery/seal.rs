@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use super::directory::{Directory, REFUSED_MARK, REFUSED_SUFFIX, rename};
+use super::directory::{Directory, REFUSED_MARK, REFUSED_SUFFIX};
 use crate::checkpoint::{self, Checkpoint, Encoder};
 use crate::disk::FailedMark;
 use crate::error::{IoFailure, StartError};
@@ -16,7 +16,7 @@ use crate::journal::JournalFileId;
 use crate::log::relocation::ARRIVAL_NAME;
 use crate::log::{FileKind, Log, LogIdentity, LogPosition, LogSeed};
 use crate::remote_part;
-use crate::small_file::{replace_file, sync, unlink};
+use crate::small_file::{rename, replace_file, sync, unlink};
 use crate::torn;
 use crate::volume::VolumeSeed;
 

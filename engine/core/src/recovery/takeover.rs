@@ -6,7 +6,7 @@
 use std::path::Path;
 
 use super::checkpoints::Checkpoints;
-use super::directory::{has, rename};
+use super::directory::has;
 use crate::checkpoint::BASE_NAME;
 use crate::error::IoFailure;
 use crate::format::clean_shutdown;
@@ -19,7 +19,7 @@ use crate::journal::JournalFileId;
 use crate::journal::sidecar::Expected;
 use crate::journal::spill::SpillFileId;
 use crate::reactor::Io;
-use crate::small_file::{read_file, sync, unlink};
+use crate::small_file::{read_file, rename, sync, unlink};
 
 /// The suffix of journal and spill files that a run of Kafka has made obsolete, and that may hold records
 /// which no segment has.

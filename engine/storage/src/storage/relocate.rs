@@ -11,8 +11,8 @@ use crate::error::{IoFailure, StorageError};
 use crate::format::names::DirectoryStage;
 use crate::format::{partition_metadata, topic_id};
 use crate::id::PartitionId;
-use crate::log::Log;
 use crate::log::relocation::{Copy, Relocation, RelocationError};
+use crate::log::{Goal, Log};
 use crate::partition_mark::{mark_with_id, unmark};
 use crate::reactor::Boxed;
 use crate::small_file::{ensure_dir, sync};
@@ -198,7 +198,7 @@ impl Storage {
         let mut lag_before = u64::MAX;
         loop {
             relocation.check(log)?;
-            log.flush_committed().await?;
+            let _ = log.flush(Goal::Committed).await?;
             copy.catch_up(log).await?;
             let lag = log.size_bytes().saturating_sub(copy.bytes());
             if lag == lag_before {

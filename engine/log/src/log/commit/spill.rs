@@ -26,7 +26,7 @@ use crate::log::offsets::LogOffsets;
 use crate::log::read::slice::joined;
 use crate::log::status::Status;
 use crate::log::{Isolation, Log, LogState, ReadRequest, Unflushed};
-use crate::small_file::sync;
+use crate::small_file::{rename, sync};
 use crate::unit::Offset;
 
 /// The state of a log that has spilled.
@@ -134,7 +134,7 @@ impl Log {
         if let Some(spill) = &mut self.state.borrow_mut().journal.spill {
             spill.files.push(path.clone());
         }
-        self.rename(&beside, &path).await?;
+        rename(&self.io, &beside, &path).await?;
         sync(&self.io, volume.dir()).await?;
         if let Some(spill) = &mut self.state.borrow_mut().journal.spill {
             spill.kept = missing.end;

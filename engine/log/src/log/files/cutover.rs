@@ -23,7 +23,7 @@ use crate::log::flush::unsynced::Unsynced;
 use crate::log::tier::exact_snapshot::LIST_NAME;
 use crate::log::{Goal, Log, Phase, Segment};
 use crate::reactor::Boxed;
-use crate::small_file::sync;
+use crate::small_file::{rename, sync};
 use crate::volume::Volume;
 
 /// The part of a segment that is written to its file.
@@ -60,11 +60,6 @@ impl Log {
         state.segments.iter().filter(|segment| segment.created).map(written).collect()
     }
 
-    /// Flushes all committed data to the segment files.
-    pub async fn flush_committed(self: &Rc<Self>) -> Result<(), IoFailure> {
-        self.flush(Goal::Committed).await.map(drop)
-    }
-
     /// Durably replaces the log's directory with the copy. Returns false if the log did not quiesce in time;
     /// appends then continue, and the caller may retry.
     ///
@@ -90,7 +85,7 @@ impl Log {
                 Ok(Err(AppendError::Io(failure))) => return Err(failure.into()),
                 Ok(Err(_)) | Err(_) => return Ok(false),
             }
-            self.flush_committed().await?;
+            let _ = self.flush(Goal::Committed).await?;
             let _files = self.flusher.lock.acquire(1).await;
             let _indexes = self.indexer.lock.acquire(1).await;
             if !self.is_quiescent() {
@@ -158,7 +153,7 @@ impl Log {
         self.leave_tombstone().await.inspect_err(|failure| source.fence(failure.clone()))?;
         let here = self.directory();
         let away = self.directory_in(source, DirectoryStage::Delete(self.new_id()));
-        if let Err(failure) = self.rename(&here, &away).await {
+        if let Err(failure) = rename(&self.io, &here, &away).await {
             if failure.is_no_space() {
                 return Err(failure.into());
             }
@@ -184,7 +179,7 @@ impl Log {
         away: &Path,
     ) -> Result<PathBuf, RelocationError> {
         let target = &relocation.target;
-        if let Err(failure) = self.rename(&relocation.directory, &live).await {
+        if let Err(failure) = rename(&self.io, &relocation.directory, &live).await {
             target.fence(failure.clone());
             if self.free_name_in(target).await.is_err_and(|it| it.source.kind() == ErrorKind::AlreadyExists) {
                 // The rename took effect despite the error.

@@ -13,7 +13,7 @@ use crate::error::IoFailure;
 use crate::format::names::DirectoryStage;
 use crate::log::Log;
 use crate::log::status::Status;
-use crate::small_file::sync;
+use crate::small_file::{rename, sync};
 use crate::unit::Offset;
 use crate::volume::Volume;
 
@@ -71,12 +71,12 @@ impl Log {
     async fn rename_away(&self, volume: &Volume) -> Result<PathBuf, IoFailure> {
         let directory = self.directory();
         let mut away = self.directory_in(volume, DirectoryStage::Delete(self.id.topic));
-        let mut renamed = self.rename(&directory, &away).await;
+        let mut renamed = rename(&self.io, &directory, &away).await;
         let is_taken = |kind| matches!(kind, ErrorKind::DirectoryNotEmpty | ErrorKind::AlreadyExists);
         if renamed.as_ref().is_err_and(|failure| is_taken(failure.source.kind())) {
             // An earlier replica of this partition is still being deleted.
             away = self.directory_in(volume, DirectoryStage::Delete(self.new_id()));
-            renamed = self.rename(&directory, &away).await;
+            renamed = rename(&self.io, &directory, &away).await;
         }
         match renamed {
             // NotFound is no error: an earlier attempt has renamed the directory, or it was deleted externally.

@@ -28,7 +28,7 @@ use crate::io::OpenMode;
 use crate::log::status::Status;
 use crate::log::{FileKind, Log, Phase, Segment};
 use crate::reactor::File;
-use crate::small_file::{sync, write_synced};
+use crate::small_file::{rename, sync, write_synced};
 
 /// A compacted segment, synced as `.log.cleaned`.
 pub struct CleanedSegment {
@@ -148,7 +148,7 @@ impl Log {
     async fn decide_on(&self, base_offset: i64) -> Result<(), IoFailure> {
         for kind in INDEXES.into_iter().chain([FileKind::Log]) {
             let live = self.path_of(kind, base_offset);
-            self.rename(&staged(&live, FileStage::Cleaned), &staged(&live, FileStage::Swap)).await?;
+            rename(&self.io, &staged(&live, FileStage::Cleaned), &staged(&live, FileStage::Swap)).await?;
         }
         self.sync_directory().await
     }
@@ -164,14 +164,14 @@ impl Log {
         }
         for kind in INDEXES {
             let live = self.path_of(kind, base_offset);
-            self.rename(&staged(&live, FileStage::Swap), &live).await?;
+            rename(&self.io, &staged(&live, FileStage::Swap), &live).await?;
         }
         self.sync_directory().await?;
         let live = self.path_of(FileKind::Log, base_offset);
         // Keep the old file open, so that the rename does not free all its blocks at once, which would stall
         // the journal.
         let old = self.io.open(&live, OpenMode::Direct).await.ok();
-        self.rename(&staged(&live, FileStage::Swap), &live).await?;
+        rename(&self.io, &staged(&live, FileStage::Swap), &live).await?;
         self.sync_directory().await?;
         self.free_in_background(old);
         Ok(deleted)
@@ -209,14 +209,10 @@ impl Log {
     /// Adds the suffix `.deleted` to a file's name. Returns the new path, or None if the file does not exist.
     pub(crate) async fn rename_to_deleted(&self, live: &Path) -> Result<Option<PathBuf>, IoFailure> {
         let deleted = staged(live, FileStage::Deleted);
-        match self.rename(live, &deleted).await {
+        match rename(&self.io, live, &deleted).await {
             Err(failure) if failure.source.kind() == std::io::ErrorKind::NotFound => Ok(None),
             renamed => renamed.map(|()| Some(deleted)),
         }
-    }
-
-    pub(crate) async fn rename(&self, from: &Path, to: &Path) -> Result<(), IoFailure> {
-        self.io.rename(from, to).await.context("rename", from)
     }
 
     pub(crate) async fn sync_directory(&self) -> Result<(), IoFailure> {
