@@ -11,8 +11,7 @@ pub mod transactions;
 
 pub use epoch::{EpochEnd, EpochHistory, EpochStart};
 pub use identity::{Anchor, LogIdentity};
-pub use produced::TransactionMarker;
-pub use produced::{Produced, note_stored};
+pub use produced::{Produced, TransactionMarker, note_stored};
 pub use producer::{ProducedBatch, ProducerEntry, ProducerMarker, Producers};
 pub use producer_snapshot::ProducerState;
 pub use transactions::{OpenTransaction, Transactions};

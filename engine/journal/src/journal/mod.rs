@@ -29,8 +29,7 @@ mod write;
 mod write_back;
 mod writer;
 
-pub use appender::FirstFile;
-pub use appender::{Journal, JournalSettings, Submitted};
+pub use appender::{FirstFile, Journal, JournalSettings, Submitted};
 pub use commit::CommitId;
 pub use file::{JournalFileId, Lane};
 pub use group::{CommitObserver, CommitTicket};

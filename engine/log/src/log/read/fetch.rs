@@ -10,8 +10,7 @@ use crate::error::ReadError;
 use crate::log::cold::ColdSegment;
 use crate::log::cold::trusted::Trust;
 use crate::log::{FileRange, Isolation, Log, LogSlice, ReadRequest};
-use crate::reactor::Boxed;
-use crate::reactor::File;
+use crate::reactor::{Boxed, File};
 use crate::span::{Limit, Span};
 
 /// A file range that may be returned to a fetch, if it is still in the page cache.
