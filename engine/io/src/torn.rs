@@ -22,9 +22,8 @@ pub fn name(path: &Path, number: u32) -> PathBuf {
 /// The size of a file, or None if it does not exist.
 pub async fn size(io: &Io, path: &Path) -> Result<Option<u64>, IoFailure> {
     match io.open(path, OpenMode::Buffered).await.and_then(|file| file.len()) {
-        Ok(bytes) => Ok(Some(bytes)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(IoFailure::new("open", path, error)),
+        bytes => bytes.map(Some).context("open", path),
     }
 }
 

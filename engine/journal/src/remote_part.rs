@@ -14,7 +14,7 @@ use bytes::Bytes;
 use crate::checkpoint::{self, BASE_NAME, Checkpoint};
 use crate::error::{IoContext, IoFailure};
 use crate::format::clean_shutdown;
-use crate::format::names::{FileStage, PartitionDirectory, SegmentFile, SegmentFileKind};
+use crate::format::names::{PartitionDirectory, SegmentFileKind};
 use crate::format::offset_checkpoint::{self, LOG_START_FILE_NAME};
 use crate::handover::{GUARD_NAMES, INCOMPLETE_NAME};
 use crate::io::DirEntry;
@@ -98,10 +98,8 @@ fn in_kafkas_files(dir: &Path) -> Option<PathBuf> {
 }
 
 fn first_base_offset(log: &Path) -> Option<i64> {
-    let files =
-        fs::read_dir(log).ok()?.filter_map(|entry| SegmentFile::parse(entry.ok()?.file_name().to_str()?));
-    let segments = files.filter(|file| file.kind == SegmentFileKind::Log && file.stage == FileStage::Live);
-    segments.map(|segment| segment.base_offset).min()
+    let entries = fs::read_dir(log).ok()?;
+    entries.filter_map(|entry| SegmentFileKind::Log.live_offset(entry.ok()?.file_name().to_str()?)).min()
 }
 
 fn in_checkpoints(dir: &Path) -> Option<PathBuf> {

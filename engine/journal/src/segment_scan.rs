@@ -35,14 +35,8 @@ pub struct SegmentScan {
 }
 
 impl SegmentScan {
-    pub async fn open(
-        io: &Io,
-        seed: &LogSeed,
-        segment: &SegmentSeed,
-        position: u64,
-    ) -> Result<SegmentScan, IoFailure> {
-        let path = FileKind::Log.path(&seed.directory, segment.base_offset);
-        Ok(SegmentScan { position, ..SegmentScan::open_at(io, &path, segment.bytes).await? })
+    pub async fn open(io: &Io, directory: &Path, segment: &SegmentSeed) -> Result<SegmentScan, IoFailure> {
+        SegmentScan::open_at(io, &FileKind::Log.path(directory, segment.base_offset), segment.bytes).await
     }
 
     pub async fn open_at(io: &Io, path: &Path, bytes: u64) -> Result<SegmentScan, IoFailure> {

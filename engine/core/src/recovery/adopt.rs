@@ -194,8 +194,8 @@ impl Directory {
                 seed.end_offset = segment.base_offset;
                 seed.producers = Producers::default();
             }
-            let start = if segment.base_offset == from.segment { from.position } else { 0 };
-            let mut scan = SegmentScan::open(&self.io, seed, segment, start).await?;
+            let mut scan = SegmentScan::open(&self.io, &seed.directory, segment).await?;
+            scan.position = if segment.base_offset == from.segment { from.position } else { 0 };
             scan.is_gapless = trailing == TrailingBytes::Leading;
             scan.run(seed).await?;
             while is_kafkas && scan.skip_damaged(seed, trailing == TrailingBytes::Nothing).await? {
@@ -232,23 +232,6 @@ impl Directory {
             break;
         }
         Ok(())
-    }
-
-    /// Whether a segment begins with a complete, valid batch.
-    pub(super) async fn holds_a_batch(
-        &self,
-        directory: &Path,
-        segment: &SegmentSeed,
-    ) -> Result<bool, IoFailure> {
-        let path = FileKind::Log.path(directory, segment.base_offset);
-        let mut scan = SegmentScan::open_at(&self.io, &path, segment.bytes).await?;
-        Ok(scan.next_batch(segment.base_offset).await?.is_some())
-    }
-
-    /// Whether a segment has nothing but zeros.
-    pub(super) async fn is_blank(&self, directory: &Path, segment: &SegmentSeed) -> Result<bool, IoFailure> {
-        let path = FileKind::Log.path(directory, segment.base_offset);
-        SegmentScan::open_at(&self.io, &path, segment.bytes).await?.rest_is_zero().await
     }
 
     /// Syncs the scanned segments. After a process crash their data may be only in the page cache, and from

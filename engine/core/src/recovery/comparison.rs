@@ -13,7 +13,7 @@ use super::survey::Batches;
 use crate::canary::Canary;
 use crate::error::IoFailure;
 use crate::io::PAGE_BYTES;
-use crate::log::{FileKind, LogIdentity, LogPosition, SegmentScan, SegmentSeed};
+use crate::log::{LogIdentity, LogPosition, SegmentScan, SegmentSeed};
 use crate::reactor::Io;
 
 /// The number of bytes before the synced position that are checked for zeros, to detect a preallocated
@@ -273,8 +273,7 @@ impl Segments {
     }
 
     pub async fn open(&self, segment: &SegmentSeed, position: u64) -> Result<SegmentScan, IoFailure> {
-        let path = FileKind::Log.path(&self.directory, segment.base_offset);
-        let mut scan = SegmentScan::open_at(&self.io, &path, segment.bytes).await?;
+        let mut scan = SegmentScan::open(&self.io, &self.directory, segment).await?;
         scan.position = position.min(segment.bytes);
         Ok(scan)
     }

@@ -35,8 +35,8 @@ use crate::journal::JournalFileId;
 use crate::journal::sidecar::{ACCEPT_LOSS_NAME, Expected, HeldId, Rewound, Tombstone};
 use crate::journal::spill::SpillFileId;
 use crate::log::{
-    Anchor, ColdCache, FileKind, Log, LogOptions, LogPosition, LogSeed, Producers, SegmentSeed, TailCache,
-    Transactions, Unflushed,
+    Anchor, ColdCache, FileKind, Log, LogOptions, LogPosition, LogSeed, Producers, SegmentScan, SegmentSeed,
+    TailCache, Transactions, Unflushed,
 };
 use crate::reactor::Io;
 use crate::small_file::read_file;
@@ -306,9 +306,8 @@ impl Directory {
         remote: Option<RangeInclusive<i64>>,
     ) {
         let Partition { path, files, on_disk, .. } = partition;
-        let snapshots =
-            files.iter().filter_map(live).filter(|file| file.kind == SegmentFileKind::ProducerSnapshot);
-        let mut offsets: Vec<i64> = snapshots.map(|file| file.base_offset).collect();
+        let snapshot = |file: &DirEntry| SegmentFileKind::ProducerSnapshot.live_offset(&file.name);
+        let mut offsets: Vec<i64> = files.iter().filter_map(snapshot).collect();
         offsets.sort_unstable();
         offsets.pop();
         offsets.retain(|offset| on_disk.binary_search_by_key(offset, |segment| segment.base_offset).is_err());
@@ -412,7 +411,8 @@ impl Directory {
             let end = log.end();
             let beyond = self.found.get(id).into_iter().flatten().filter(|segment| segment.base_offset > end);
             for segment in beyond {
-                if self.holds_a_batch(&log.directory(), segment).await? {
+                let mut scan = SegmentScan::open(&self.io, &log.directory(), segment).await?;
+                if scan.next_batch(segment.base_offset).await?.is_some() {
                     let what = format!(
                         "the log ends at offset {end}, and the records from there to this segment are missing"
                     );
@@ -534,8 +534,7 @@ pub(super) fn live(entry: &DirEntry) -> Option<SegmentFile> {
 /// The `.log` files of a partition by base offset, with their file sizes.
 pub(super) fn segments_on_disk(files: &[DirEntry]) -> Vec<SegmentSeed> {
     let segment = |entry: &DirEntry| {
-        let file = live(entry).filter(|file| file.kind == SegmentFileKind::Log)?;
-        Some(SegmentSeed { base_offset: file.base_offset, bytes: entry.len })
+        Some(SegmentSeed { base_offset: SegmentFileKind::Log.live_offset(&entry.name)?, bytes: entry.len })
     };
     let mut segments: Vec<_> = files.iter().filter_map(segment).collect();
     segments.sort_by_key(|segment| segment.base_offset);

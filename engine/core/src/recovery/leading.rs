@@ -101,7 +101,8 @@ impl Directory {
                 }
                 continue;
             }
-            let mut scan = SegmentScan::open(&self.io, &seed, &found, end.bytes).await?;
+            let mut scan = SegmentScan::open(&self.io, &seed.directory, &found).await?;
+            scan.position = end.bytes;
             if !scan.rest_is_zero().await? {
                 scan.save_torn(&self.io).await?;
                 self.truncations.push(Truncation { partition: id, segment: end });

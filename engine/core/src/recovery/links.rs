@@ -14,7 +14,7 @@ use super::directory::list;
 use crate::canary::Canary;
 use crate::disk::{Ledgers, OfflineLinks, is_reserve_file};
 use crate::error::IoFailure;
-use crate::format::names::{FileStage, PartitionDirectory, SegmentFile, SegmentFileKind};
+use crate::format::names::{PartitionDirectory, SegmentFileKind};
 use crate::format::partition_metadata;
 use crate::handover::METADATA_LOG_NAME;
 use crate::io::{DirEntry, Symlink, UNSHARED_EXTENSION};
@@ -152,6 +152,5 @@ fn is_own_file(name: &str) -> bool {
 
 /// Whether a file of a partition cannot be derived from the others.
 fn is_irreplaceable(name: &str) -> bool {
-    let is_segment = |file: SegmentFile| file.kind == SegmentFileKind::Log && file.stage == FileStage::Live;
-    name == partition_metadata::FILE_NAME || SegmentFile::parse(name).is_some_and(is_segment)
+    name == partition_metadata::FILE_NAME || SegmentFileKind::Log.live_offset(name).is_some()
 }

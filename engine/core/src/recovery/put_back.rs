@@ -66,10 +66,8 @@ impl Directory {
                 return 0;
             }
             has_transactions |= extent.has_transactions;
-            let is_snapshot = |file: SegmentFile| {
-                file.kind == SegmentFileKind::ProducerSnapshot && file.base_offset == segment.base_offset
-            };
-            if !has_transactions || files().any(is_snapshot) {
+            let snapshot = SegmentFile::live(segment.base_offset, SegmentFileKind::ProducerSnapshot);
+            if !has_transactions || files().any(|file| file == snapshot) {
                 count = index;
             }
         }

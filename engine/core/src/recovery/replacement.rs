@@ -7,7 +7,7 @@ use super::directory::{Directory, list, live};
 use crate::error::IoFailure;
 use crate::format::names::{FileStage, SegmentFile, SegmentFileKind};
 use crate::io::DirEntry;
-use crate::log::{LogSeed, SegmentScan};
+use crate::log::{FileKind, LogSeed, SegmentScan};
 use crate::small_file::{rename, sync, unlink};
 
 impl Directory {
@@ -77,8 +77,7 @@ impl Directory {
             }
         }
         sync(&self.io, path).await?;
-        let live = path.join(SegmentFile::live(base_offset, SegmentFileKind::Log).file_name());
-        rename(&self.io, &log, &live).await
+        rename(&self.io, &log, &FileKind::Log.path(path, base_offset)).await
     }
 
     /// The offset after the last batch of a compacted segment. None if the segment is incomplete or corrupt.

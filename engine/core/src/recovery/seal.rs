@@ -14,7 +14,7 @@ use crate::handover::{Handover, PLAIN_GUARD_NAME, create_guard};
 use crate::id::PartitionId;
 use crate::journal::JournalFileId;
 use crate::log::relocation::ARRIVAL_NAME;
-use crate::log::{FileKind, Log, LogIdentity, LogPosition, LogSeed};
+use crate::log::{FileKind, Log, LogIdentity, LogPosition, LogSeed, SegmentScan};
 use crate::remote_part;
 use crate::small_file::{rename, replace_file, sync, unlink};
 use crate::torn;
@@ -101,7 +101,8 @@ impl Directory {
         for segment in found.filter(|segment| !kept.contains(&segment.base_offset)) {
             let base_offset = segment.base_offset;
             let is_kept = self.distrusted()
-                || base_offset >= log.end() && !self.is_blank(&log.directory(), segment).await?;
+                || base_offset >= log.end()
+                    && !SegmentScan::open(&self.io, &log.directory(), segment).await?.rest_is_zero().await?;
             let path = FileKind::Log.path(&log.directory(), base_offset);
             if is_kept {
                 self.keep_as_torn(&path).await?;

@@ -28,7 +28,7 @@ use crate::handover::{Handover, METADATA_LOG_NAME};
 use crate::id::{METADATA_TOPIC_ID, PartitionId};
 use crate::io::DirEntry;
 use crate::journal::sidecar::Tombstone;
-use crate::log::{FileKind, SegmentScan};
+use crate::log::SegmentScan;
 use crate::partition_mark::{is_unmarked, mark_with_id, topic_of, unmark};
 use crate::reactor::Io;
 
@@ -175,8 +175,7 @@ async fn is_log_of(io: &Io, directory: &Path, stored: &Stored) -> bool {
     let Some(anchor) = stored.identity.anchor else {
         return stored.synced.position == 0 && segment.bytes == 0 && on_disk.last() == Some(segment);
     };
-    let path = FileKind::Log.path(directory, segment.base_offset);
-    let Ok(mut scan) = SegmentScan::open_at(io, &path, segment.bytes).await else { return false };
+    let Ok(mut scan) = SegmentScan::open(io, directory, segment).await else { return false };
     scan.position = anchor.position;
     matches!(scan.next_header(anchor.base_offset).await, Ok(Some(header)) if header.crc == anchor.crc)
 }

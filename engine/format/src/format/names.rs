@@ -86,6 +86,12 @@ impl SegmentFileKind {
             Self::ProducerSnapshot => ".snapshot",
         }
     }
+
+    /// The offset in `name`, if that names a live file of this kind.
+    pub fn live_offset(self, name: &str) -> Option<i64> {
+        let file = SegmentFile::parse(name)?;
+        (file.kind == self && file.stage == FileStage::Live).then_some(file.base_offset)
+    }
 }
 
 impl FileStage {

@@ -91,7 +91,8 @@ impl CommitWriter {
                 if !self.window.is_empty() {
                     return;
                 }
-                self.fail_next(&failure);
+                let Some(group) = self.pop() else { return };
+                group.finish(Err(failure));
                 continue;
             }
             let Some((sequence, bytes)) = self.next_bytes() else { return };
@@ -112,12 +113,6 @@ impl CommitWriter {
 
     fn pop(&self) -> Option<Group> {
         self.journal.queue.borrow_mut().pop_front()
-    }
-
-    fn fail_next(&self, failure: &IoFailure) {
-        if let Some(group) = self.pop() {
-            group.finish(Err(failure.clone()));
-        }
     }
 
     fn start_next(&mut self, slot: Slot) {

@@ -65,28 +65,14 @@ impl SegmentReader {
         if total > LARGE_BATCH_BYTES {
             check_memory(self.log.io(), total.saturating_mul(CLEAN_COPIES))?;
         }
-        self.check_offsets_and_epoch(&header)?;
+        // One flipped bit in these fields could make a key's newest record look like an old one.
+        let offsets = self.end..self.segment.next_offset;
+        self.log.check_offsets_and_epoch(&header, offsets).map_err(|what| self.damage(what))?;
         self.end = header.last_offset + 1;
         let batch = self.at_position(total).await?;
         self.check_crc(&header, &batch, throttle).await?;
         self.position += total as u64;
         Ok(Some(batch))
-    }
-
-    /// Checks the base offset and leader epoch, which no CRC covers. One flipped bit in them could make a
-    /// key's newest record look like an old one.
-    fn check_offsets_and_epoch(&self, header: &BatchHeader) -> Result<(), CleanError> {
-        let BatchHeader { base_offset, last_offset, leader_epoch, .. } = *header;
-        let places = self.end..self.segment.next_offset;
-        if !places.contains(&base_offset) || !places.contains(&last_offset) {
-            return Err(self.damage(format!(
-                "batch offsets {base_offset} to {last_offset} are outside the expected range {places:?}"
-            )));
-        }
-        if let Some(epoch) = self.log.epoch_expected(header) {
-            return Err(self.damage(format!("batch has leader epoch {leader_epoch}, expected {epoch}")));
-        }
-        Ok(())
     }
 
     async fn check_crc(

@@ -16,7 +16,7 @@ use crate::bounds::{DELETED_SEGMENTS_PER_LOCK, DRAINED_SEGMENT_BYTES_MIN};
 use crate::canary::Canary;
 use crate::disk::Discarder;
 use crate::error::{AppendError, ReadError};
-use crate::format::names::{FileStage, SegmentFile, SegmentFileKind};
+use crate::format::names::SegmentFileKind;
 use crate::format::time_index::TimestampOffset;
 use crate::log::{FileKind, Log, LogPosition, LogState, Phase};
 use crate::reactor::Boxed;
@@ -433,9 +433,7 @@ impl WriteTimes<'_> {
         if self.by_base.get().is_none() {
             let entries = self.log.io.list_dir(&self.log.directory()).await.unwrap_or_default();
             let written = entries.iter().filter(|entry| entry.modified_ms > 0).filter_map(|entry| {
-                let file = SegmentFile::parse(&entry.name)?;
-                let is_log = (file.kind, file.stage) == (SegmentFileKind::Log, FileStage::Live);
-                is_log.then_some((file.base_offset, entry.modified_ms))
+                Some((SegmentFileKind::Log.live_offset(&entry.name)?, entry.modified_ms))
             });
             self.by_base.get_or_init(|| written.collect());
         }

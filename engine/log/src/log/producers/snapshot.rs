@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use crate::error::{IoContext, IoFailure};
-use crate::format::names::{FileStage, SegmentFile, SegmentFileKind};
+use crate::format::names::SegmentFileKind;
 use crate::format::transaction_index;
 use crate::log::{FileKind, Log};
 use crate::reactor::Boxed;
@@ -91,8 +91,6 @@ impl Log {
     pub(crate) async fn list_transaction_indexes(&self) -> Result<Vec<i64>, IoFailure> {
         let dir = self.directory();
         let entries = self.io.list_dir(&dir).await.context("list", &dir)?;
-        let files = entries.iter().filter_map(|entry| SegmentFile::parse(&entry.name));
-        let wanted = (SegmentFileKind::TransactionIndex, FileStage::Live);
-        Ok(files.filter(|file| (file.kind, file.stage) == wanted).map(|file| file.base_offset).collect())
+        Ok(entries.iter().filter_map(|it| SegmentFileKind::TransactionIndex.live_offset(&it.name)).collect())
     }
 }

@@ -107,14 +107,7 @@ impl<'a> SegmentWindow<'a> {
             )));
         }
         let offsets = segment.base_offset..log.cold_end(segment.base_offset);
-        if !offsets.contains(&base_offset) || !offsets.contains(&last_offset) {
-            return Err(fault(format!(
-                "batch offsets {base_offset} to {last_offset} are outside the expected range {offsets:?}"
-            )));
-        }
-        if let Some(epoch) = log.epoch_expected(&header) {
-            return Err(fault(format!("batch has leader epoch {}, expected {epoch}", header.leader_epoch)));
-        }
+        log.check_offsets_and_epoch(&header, offsets).map_err(fault)?;
         Ok(Some(BatchLocation { position, total, base_offset, last_offset, max_timestamp, header }))
     }
 

@@ -8,6 +8,7 @@ mod follower;
 mod wide_gap;
 
 use std::cell::Cell;
+use std::ops::Range;
 
 use thalweg_protocol::batch::MAGIC;
 
@@ -138,10 +139,15 @@ impl Log {
         self.state.borrow().epochs.at(offset)
     }
 
-    /// The leader epoch that a stored batch should have, if its header has a different one. The CRC does not
-    /// cover that field. None also where the epoch cache is not exact.
-    pub fn epoch_expected(&self, header: &BatchHeader) -> Option<i32> {
-        let expected = self.state.borrow().epochs.exactly_at(header.base_offset)?;
-        (header.format == MAGIC && header.leader_epoch != expected).then_some(expected)
+    /// Checks a stored batch's offsets and leader epoch, which no CRC covers. Any epoch passes where the epoch
+    /// cache is not exact.
+    pub fn check_offsets_and_epoch(&self, header: &BatchHeader, range: Range<i64>) -> Result<(), String> {
+        let BatchHeader { base_offset: first, last_offset: last, leader_epoch, .. } = *header;
+        if !range.contains(&first) || !range.contains(&last) {
+            return Err(format!("batch offsets {first} to {last} are outside the expected range {range:?}"));
+        }
+        let expected = self.state.borrow().epochs.exactly_at(first);
+        let other = expected.filter(|epoch| header.format == MAGIC && *epoch != leader_epoch);
+        other.map_or(Ok(()), |epoch| Err(format!("batch has leader epoch {leader_epoch}, expected {epoch}")))
     }
 }
