@@ -10,6 +10,7 @@ use thalweg_protocol::batch::MAGIC;
 
 use super::segment::Batch;
 use super::source::{Source, is_zero};
+use crate::format::names::SegmentFileKind::{self, OffsetIndex};
 use crate::format::{index, time_index};
 
 /// The entries of an index file, which may end in preallocated zeros.
@@ -84,13 +85,11 @@ pub(super) struct Index {
 }
 
 impl Index {
-    pub fn of_offsets(path: &Path, base_offset: i64) -> Index {
-        let kind = |source| Kind::Offset { entries: Entries { source, position: 0 }, is_placed: false };
-        Index { path: path.to_owned(), base_offset, state: Source::open(path).map(kind).map_err(Fault::Io) }
-    }
-
-    pub fn of_times(path: &Path, base_offset: i64) -> Index {
-        let kind = |source| Kind::Time { entries: Entries { source, position: 0 }, indexed: -1, largest: -1 };
+    pub fn open(path: &Path, base_offset: i64, file: SegmentFileKind) -> Index {
+        let kind = |source| match file {
+            OffsetIndex => Kind::Offset { entries: Entries { source, position: 0 }, is_placed: false },
+            _ => Kind::Time { entries: Entries { source, position: 0 }, indexed: -1, largest: -1 },
+        };
         Index { path: path.to_owned(), base_offset, state: Source::open(path).map(kind).map_err(Fault::Io) }
     }
 

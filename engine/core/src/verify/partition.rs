@@ -289,11 +289,7 @@ impl<'a> Partition<'a> {
         {
             report.repairable(&path(kind), "the file is missing, and the broker rebuilds it");
         }
-        let open = |kind| match kind {
-            SegmentFileKind::OffsetIndex => Index::of_offsets(&path(kind), base_offset),
-            _ => Index::of_times(&path(kind), base_offset),
-        };
-        present.into_iter().map(open).collect()
+        present.into_iter().map(|kind| Index::open(&path(kind), base_offset, kind)).collect()
     }
 
     fn transactions(&self, expected: &Expected, report: &mut Report<'_>) -> Transactions {

@@ -54,12 +54,10 @@ impl ReserveFile {
         }
         let known = self.file.borrow().clone();
         let file = match known {
-            Some(file) => file,
-            None => {
-                let Ok(file) = self.io.open(&*self.path, OpenMode::DirectCreate).await else { return };
-                file
-            }
+            Some(file) => Ok(file),
+            None => self.io.open(&*self.path, OpenMode::DirectCreate).await,
         };
+        let Ok(file) = file else { return };
         self.full_bytes.set(bytes);
         match file.allocate(0, bytes, true).await {
             Ok(()) => self.bytes.set(bytes),

@@ -13,15 +13,11 @@ use super::World;
 
 /// A client of the simulated server. Dropping it closes the connection.
 pub struct SimClient {
-    world: Rc<RefCell<World>>,
-    id: i32,
+    pub(super) world: Rc<RefCell<World>>,
+    pub(super) id: i32,
 }
 
 impl SimClient {
-    pub(crate) fn new(world: Rc<RefCell<World>>, id: i32) -> SimClient {
-        SimClient { world, id }
-    }
-
     /// Sends bytes, in order. Returns false if the connection is closed or reset.
     pub fn send(&self, bytes: impl Into<Bytes>) -> bool {
         self.world.borrow_mut().client_sends(self.id, bytes.into())

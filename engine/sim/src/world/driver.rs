@@ -22,15 +22,11 @@ use crate::io::{
 };
 
 pub struct SimDriver {
-    world: Rc<RefCell<World>>,
-    index: usize,
+    pub(super) world: Rc<RefCell<World>>,
+    pub(super) index: usize,
 }
 
 impl SimDriver {
-    pub(crate) fn new(world: Rc<RefCell<World>>, index: usize) -> SimDriver {
-        SimDriver { world, index }
-    }
-
     /// Takes the driver's completions. Returns whether there was a completion or a wake-up, so that the turn
     /// must not wait.
     fn take_ready(world: &mut World, index: usize, completions: &mut Vec<Completion>) -> bool {

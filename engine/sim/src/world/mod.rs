@@ -231,7 +231,7 @@ impl SimWorld {
             files: BTreeMap::new(),
             prng,
         });
-        Rc::new(SimDriver::new(Rc::clone(&self.world), world.drivers.len() - 1))
+        Rc::new(SimDriver { world: Rc::clone(&self.world), index: world.drivers.len() - 1 })
     }
 
     /// Virtual time now.
@@ -274,7 +274,7 @@ impl SimWorld {
     /// ECONNREFUSED without a listener there, or with a full backlog.
     pub fn connect(&self, address: SocketAddr) -> io::Result<SimClient> {
         let id = self.world.borrow_mut().connect(address)?;
-        Ok(SimClient::new(Rc::clone(&self.world), id))
+        Ok(SimClient { world: Rc::clone(&self.world), id })
     }
 
     /// Activates a fault.

@@ -213,15 +213,11 @@ impl Tail {
         &mut self.chunks
     }
 
-    /// Lowest offset that can be read from memory.
-    pub fn first_offset(&self) -> Option<Offset> {
-        self.chunks.iter().find_map(|chunk| chunk.base_offset)
-    }
-
     /// Whether the log is in memory from `offset` on.
     pub(super) fn reaches(&self, offset: Offset) -> bool {
         let is_below = |first: Option<Offset>| first.is_some_and(|first| first <= offset);
-        is_below(self.chunks.back().and_then(|last| last.base_offset)) || is_below(self.first_offset())
+        is_below(self.chunks.back().and_then(|last| last.base_offset))
+            || is_below(self.chunks.iter().find_map(|chunk| chunk.base_offset))
     }
 
     /// The chunks that end after `offset`. None when `offset` lies below the tail.
