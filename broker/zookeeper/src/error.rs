@@ -64,6 +64,8 @@ pub enum ClusterError {
     UnreadableAcls { path: String, why: String },
     #[error("etcd was restored from a snapshot, and its repair needs all logs of this broker, but {0}")]
     RestoredWithoutAllLogs(String),
+    #[error("{0}")]
+    UnusableProgress(String),
     /// The JAAS file that KAFKA_OPTS names cannot be used.
     #[error("cannot load the ZooKeeper login: {0}")]
     Login(String),

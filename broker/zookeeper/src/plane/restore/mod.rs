@@ -28,7 +28,7 @@ use thalweg_node_store::{Session, StoreError};
 use self::progress::Progress;
 use super::member::ClusterMember;
 use crate::bounds::{RESTORE_POLL_INTERVAL, ZOOKEEPER_LOG_REPEAT_INTERVAL};
-use crate::cluster::{Cluster, ConfigSessionError};
+use crate::cluster::Cluster;
 use crate::error::ClusterError;
 use crate::node;
 
@@ -95,8 +95,14 @@ pub(super) async fn start(member: &Rc<ClusterMember>, identity: &Identity) -> Re
 /// Refuses a repair without a disk that may only be unmounted. Call it before that directory gets its `meta.properties`.
 pub(super) async fn check_directories(store: &Session, identity: &Identity) -> Result<(), FatalError> {
     let Some(dir) = identity.unidentified_dirs().pop() else { return Ok(()) };
-    if !needs_repair(store, Some(identity)).await.map_err(|error| FatalError::new(error.to_string()))? {
-        return Ok(());
+    loop {
+        match needs_repair(store, Some(identity)).await {
+            Ok(true) => break,
+            Ok(false) => return Ok(()),
+            Err(ClusterError::Store(StoreError::ConnectionLoss | StoreError::SessionExpired)) => {}
+            Err(error) => return Err(error.into()),
+        }
+        store.state().io.sleep(RESTORE_POLL_INTERVAL).await;
     }
     let obstacle =
         format!("{} has no meta.properties. Mount its disk, or remove it from log.dirs", dir.display());
@@ -157,17 +163,15 @@ pub(crate) fn new_generation(now_ms: i64) -> Vec<u8> {
 }
 
 /// Whether the store was restored from a snapshot, and the brokers have not repaired it yet.
-pub(crate) async fn needs_repair(
-    store: &Session,
-    local: Option<&Identity>,
-) -> Result<bool, ConfigSessionError> {
+pub(crate) async fn needs_repair(store: &Session, local: Option<&Identity>) -> Result<bool, ClusterError> {
     if store.kind().admits_kafka {
         return Ok(false);
     }
     let (restore, _) = read::<Restore>(store, RESTORE).await?.unwrap_or_default();
     if let Some(broker) = local {
-        let own =
-            Progress::load(&store.state().io, broker, |_| false).await.map_err(ConfigSessionError::Other)?;
+        let own = Progress::load(&store.state().io, broker, |_| false)
+            .await
+            .map_err(ClusterError::UnusableProgress)?;
         if own.is_ahead_of(store, broker.broker_id, restore.generation).await? {
             return Ok(true);
         }

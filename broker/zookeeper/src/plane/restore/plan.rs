@@ -7,7 +7,6 @@ use crate::node::{StateNode, TopicNode};
 
 /// A log that a broker has reported.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub(super) struct LogReport {
     pub broker: i32,
     pub topic: String,
