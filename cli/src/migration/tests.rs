@@ -270,6 +270,17 @@ fn verification_notices_an_empty_controller_and_an_election_since_the_copy() {
 }
 
 #[test]
+fn after_an_early_start_partitions_may_differ_but_not_be_missing() {
+    let (mut export, mut copied) = (cluster(2, ""), convert(&cluster(2, "")).records);
+    copied.push(Record::RegisterBroker(Default::default()));
+    let verdict =
+        |export: &Export| verification::differences(&convert(export), &copied, Finding::Fault).remove(0);
+    export.topics[0].partitions[1].leader_epoch += 1;
+    assert!(matches!(verdict(&export), Finding::Advice(_)));
+    assert!(matches!(verdict(&cluster(3, "")), Finding::Unknown(_)));
+}
+
+#[test]
 fn others_cannot_read_the_written_bootstrap_file() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("bootstrap.checkpoint");

@@ -100,14 +100,14 @@ pub(super) fn differences(
 ) -> Vec<Finding> {
     let has_brokers = found.iter().any(|record| matches!(record, Record::RegisterBroker(_)));
     let (wanted, present) = (comparable(&expected.records), comparable(found));
+    let only_states_differ = wanted.difference(&present).all(|(kind, _)| *kind == "partitions")
+        && partition_ids(&expected.records).is_subset(&partition_ids(found));
     let mut findings = vec![match counts(wanted.difference(&present)) {
         None => Finding::Good(format!("the controllers have all of the metadata ({})", expected.summary())),
         // A snapshot has replaced the migrated records by their current state.
-        Some(_) if has_brokers && wanted.difference(&present).all(|(kind, _)| *kind == "partitions") => {
-            Finding::Advice(
-                "brokers have run under KRaft, so the partitions' states cannot be compared".to_owned(),
-            )
-        }
+        Some(_) if has_brokers && only_states_differ => Finding::Advice(
+            "brokers have run under KRaft, so the partitions' states cannot be compared".to_owned(),
+        ),
         Some(missing) if has_brokers => Finding::Unknown(format!(
             "brokers have run under KRaft, so the metadata may have changed since ({missing})"
         )),
@@ -124,6 +124,14 @@ pub(super) fn differences(
         )));
     }
     findings
+}
+
+fn partition_ids(records: &[Record]) -> BTreeSet<(Uuid, i32)> {
+    let id = |record: &Record| match record {
+        Record::Partition(partition) => Some((partition.topic_id, partition.partition_id)),
+        _ => None,
+    };
+    records.iter().filter_map(id).collect()
 }
 
 /// The kind and the content of each record that a migration writes.
