@@ -74,7 +74,12 @@ impl Cluster {
         let (zk, credentials) = member.connect(io, config, member.store.load().await).await?;
         let cluster_id = member.read_or_create_cluster_id(&zk).await?;
         member.store.store_or_give_up(io, credentials.clone()).await;
-        zk.ensure(&path::PERSISTENT).await?;
+        // In etcd, each refused creation is a Raft entry, which lowers the gauge that shows a restore.
+        if zk.kind().admits_kafka
+            || zk.get_all(&path::PERSISTENT.map(str::to_owned), false).await?.iter().any(Option::is_none)
+        {
+            zk.ensure(&path::PERSISTENT).await?;
+        }
         let id = match member.broker_id {
             Some(id) => id,
             None => {

@@ -23,6 +23,8 @@ pub struct State {
     pub lost: Vec<i32>,
     /// The first epoch of the current leader's uninterrupted leadership.
     pub leader_since: i32,
+    /// A restore has brought it back after a later one, so its ISR is no promise.
+    pub is_outdated: bool,
 }
 
 /// Distinguishes successive states of a partition, and a partition from a later one with the same name.
@@ -94,7 +96,13 @@ impl Observer {
     /// Starts again from the stored states, whose epochs may have gone back.
     pub fn restart(&self, cluster: &Cluster) {
         self.seen_version.take();
-        self.states.take();
+        let mut known = self.states.take();
+        for (partition, revision) in self.revisions() {
+            if known.remove(&partition).is_some_and(|(later, _)| later.written > revision.written) {
+                let state = State { is_outdated: true, ..self.read_state(&partition) };
+                self.states.borrow_mut().insert(partition, (revision, state));
+            }
+        }
         self.observe(cluster);
     }
 
@@ -146,8 +154,11 @@ impl Observer {
             assignments.into_iter().find_map(|(index, replicas)| {
                 let partition = Partition { topic: topic.clone(), partition: index };
                 let state = self.state(&partition);
-                let is_whole =
-                    |state: &State| state.leader >= 0 && replicas.iter().all(|id| state.isr.contains(id));
+                let is_whole = |state: &State| {
+                    !state.is_outdated
+                        && state.leader >= 0
+                        && replicas.iter().all(|id| state.isr.contains(id))
+                };
                 let is_settled = !is_moving && state.as_ref().is_some_and(is_whole);
                 (!is_settled).then(|| {
                     format!("{partition} has replicas {replicas:?} and {state:?}; reassigning: {is_moving}")
