@@ -149,10 +149,11 @@ def cancelled(stage: Stage) -> None:
     deletion.discard()
     first.stop()
     cluster.join(first, second, changes={"delete.topic.enable": "false"})
-    cluster.await_in_sync()
+    # Only the second broker still has the log.
+    cluster.await_view("the topic is back", DEADLINE_S, lambda found: [one.leader for one in found.partitions] == [2],
+                       topic="revived")
     Partition(cluster.addresses, "revived", 0).write(3500)
-    for broker in cluster.brokers:
-        await_event(broker, "event=remote_log_stalled")
+    await_event(second, "event=remote_log_stalled")
     offloaded(cluster, "later", [1, 2])
     expect(not store.objects("revived"), "segments were uploaded although any broker may delete them")
 
