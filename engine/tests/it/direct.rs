@@ -61,6 +61,31 @@ fn large_batches_bypass_the_journal_and_small_ones_use_it_again() {
     assert_eq!(ids(&server, id), (1..=140).collect::<Vec<_>>());
 }
 
+/// The switch flushes the log. The simulator fails the test if two writes in flight cover one page.
+#[test]
+fn an_append_that_is_cancelled_during_the_switch_keeps_other_writes_from_its_pages() {
+    for (pause_ms, timeout_ms) in
+        [5, 15, 30].into_iter().flat_map(|pause| [20, 35, 60, 100].map(|ms| (pause, ms)))
+    {
+        let world = SimWorld::new(SimOptions::new(1));
+        let (server, id) = written_directly(&world, 0);
+        world.inject(Fault::stall(Duration::from_millis(40)).on(OpKind::Write).path("topic1-0"));
+        let is_acknowledged = |&number: &u64| {
+            server.runner.run_for(Duration::from_millis(pause_ms)).unwrap();
+            let (io, log) = (server.runner.io(0).clone(), server.log(id).unwrap());
+            let append = async move { log.append(numbered(number, LARGE)).await.unwrap() };
+            server
+                .run(id, async move { io.timeout(Duration::from_millis(timeout_ms), append).await })
+                .unwrap()
+                .is_ok()
+        };
+        let acknowledged: Vec<u64> = (1..=100).filter(is_acknowledged).collect();
+        drop(server);
+        let stored = ids(&Server::start(&world.power_loss(), &options()), id);
+        assert!(acknowledged.iter().all(|number| stored.contains(number)));
+    }
+}
+
 /// The total size in flight decides, because the journal would make the disk write all of these bytes twice as well.
 #[test]
 fn concurrent_batches_with_a_large_total_size_bypass_the_journal() {

@@ -29,6 +29,7 @@ mod producers;
 mod read;
 mod replica;
 mod segment;
+mod shield;
 mod state;
 mod status;
 mod tail;

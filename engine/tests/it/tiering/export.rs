@@ -33,6 +33,25 @@ fn a_segment_is_uploadable_once_it_is_stable_and_survives_a_power_loss() {
     }
 }
 
+/// A change of the leader cancels the uploads. The simulator fails the test if two writes in flight cover one page.
+#[test]
+fn a_cancelled_listing_keeps_other_writes_from_its_page() {
+    let options = LogOptions { durability: Durability::Os, ..keeping() };
+    let replica = start_with(SimWorld::new(SimOptions::new(1)), &in_cluster(), options);
+    replica.copy_history();
+    replica.wait(1);
+    replica.world.inject(Fault::stall(Duration::from_secs(3)).on(OpKind::Write).path("15.log").nth(1));
+    replica.try_copy(Batch::Plain.at(17, 4)).unwrap();
+    let io = replica.server.runner.io(0).clone();
+    assert!(
+        replica.run(async move |log| io.timeout(Duration::from_secs(1), log.local_segments()).await.is_err())
+    );
+    replica.try_copy(Batch::Plain.at(18, 4)).unwrap();
+    replica.run(async |log| log.flush_and_sync().await).unwrap();
+    replica.wait(15);
+    assert_eq!(after_power_loss(replica).stored().len(), 19);
+}
+
 #[test]
 fn a_segment_is_not_uploadable_without_a_checkpoint() {
     let replica = fresh();

@@ -156,7 +156,7 @@ impl Log {
         let is_marker = matches!(origin, Origin::Transaction);
         let claim = if is_marker { self.claim().max(Claim::Reserve) } else { self.claim() };
         self.check_room(claim, batch.len())?;
-        let permit = self.acquire_unless_full(claim, &self.appender.lock, 1).await?;
+        let mut permit = self.acquire_unless_full(claim, &self.appender.lock, 1).await?;
         if self.appender.lane_stale.get() {
             self.change_lane().await?;
         }
@@ -167,7 +167,7 @@ impl Log {
             self.check_fits_segment(batch.len())?;
         }
         if self.should_leave_journal() {
-            self.leave_journal().await;
+            permit = self.leave_journal(permit).await;
         }
         if self.tails.is_full() {
             self.wait_for_memory(claim).await?;

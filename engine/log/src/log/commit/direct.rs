@@ -107,36 +107,41 @@ impl Log {
             && state.journal.may_exceed_journal
     }
 
-    /// Switches to direct appends. The caller holds the append lock.
-    pub(crate) fn leave_journal(self: &Rc<Self>) -> Boxed<'_, ()> {
-        Box::pin(async move {
-            // First flush and sync all of the log's data that is in the journal.
-            if self.wait_committed(self.end() - 1).await.is_err() {
-                return;
-            }
-            let Ok(reached) = self.flush_and_sync().await else {
-                self.state.borrow_mut().journal.direct.stop();
-                return;
-            };
-            self.note_synced(reached);
-            let mut state = self.state.borrow_mut();
-            if reached.offset != state.end()
-                || !state.journal.may_exceed_journal
-                || !state.journal.direct.is_wanted()
-            {
-                return;
-            }
-            state.journal.direct.on = Some(Box::new(DirectWriter {
-                waiting: None,
-                is_running: false,
-                linger: Linger::new(self.io.now()),
-            }));
-            tracing::debug!(
-                "Writing large appends to {} directly to its segments from offset {}",
-                self.name,
-                state.end()
-            );
-        })
+    /// Switches to direct appends, and gives the append lock back.
+    pub(crate) fn leave_journal(self: &Rc<Self>, append_lock: OwnedPermit) -> Boxed<'_, OwnedPermit> {
+        Box::pin(self.shielded("switch to direct appends", async move |log| {
+            log.begin_direct().await;
+            append_lock
+        }))
+    }
+
+    async fn begin_direct(self: &Rc<Self>) {
+        // First flush and sync all of the log's data that is in the journal.
+        if self.wait_committed(self.end() - 1).await.is_err() {
+            return;
+        }
+        let Ok(reached) = self.flush_and_sync().await else {
+            self.state.borrow_mut().journal.direct.stop();
+            return;
+        };
+        self.note_synced(reached);
+        let mut state = self.state.borrow_mut();
+        if reached.offset != state.end()
+            || !state.journal.may_exceed_journal
+            || !state.journal.direct.is_wanted()
+        {
+            return;
+        }
+        state.journal.direct.on = Some(Box::new(DirectWriter {
+            waiting: None,
+            is_running: false,
+            linger: Linger::new(self.io.now()),
+        }));
+        tracing::debug!(
+            "Writing large appends to {} directly to its segments from offset {}",
+            self.name,
+            state.end()
+        );
     }
 
     /// Makes the next batch go to the journal. The caller holds the append lock.

@@ -268,21 +268,12 @@ impl Log {
         purpose: Purpose,
     ) -> Boxed<'a, Result<(), ReadError>> {
         Box::pin(async move {
-            let missing = || {
-                let state = self.state.borrow();
-                let is_missing = !state.indexes.known.contains_key(&segment.base_offset);
-                if is_missing && segment.content == self.files.content() {
-                    state.stored_bytes(segment)
-                } else {
-                    0
-                }
-            };
-            if self.stored_index(segment).await?.is_some() || missing() == 0 {
+            if self.stored_index(segment).await?.is_some() || self.unindexed_bytes(segment) == 0 {
                 return Ok(());
             }
             let _lock = self.indexer.rebuilding.acquire(1).await;
             // Loop, because an open segment may be closed during the rebuild, and then its whole index is missing.
-            while let bytes @ 1.. = missing() {
+            while let bytes @ 1.. = self.unindexed_bytes(segment) {
                 let entries = bytes / u64::from(self.options().index_interval_bytes.max(64));
                 let expected = entries * (index::ENTRY_BYTES + time_index::ENTRY_BYTES) as u64;
                 let expected =
@@ -291,13 +282,24 @@ impl Log {
                 tracing::info!("Rebuilding the index of {}, segment {}", self.name, segment.base_offset);
                 let Some(fresh) = self.cold_segment_at(segment.base_offset) else { break };
                 let Some(front) = self.build_index(&fresh, bytes, purpose).await? else { break };
-                let _writer = self.indexer.lock.acquire(1).await;
-                if missing() == bytes {
-                    self.install_index(segment.base_offset, front).await;
-                }
+                let segment = segment.clone();
+                let installed = self.shielded("index rebuild", async move |log| {
+                    let _writer = log.indexer.lock.acquire(1).await;
+                    if log.unindexed_bytes(&segment) == bytes {
+                        log.install_index(segment.base_offset, front).await;
+                    }
+                });
+                installed.await;
             }
             Ok(())
         })
+    }
+
+    /// The bytes at the start of the segment that no index covers.
+    fn unindexed_bytes(&self, segment: &ColdSegment) -> u64 {
+        let state = self.state.borrow();
+        let is_missing = !state.indexes.known.contains_key(&segment.base_offset);
+        if is_missing && segment.content == self.files.content() { state.stored_bytes(segment) } else { 0 }
     }
 
     /// Builds the index entries for the batches below byte `to`. None if a shutdown cancels it.

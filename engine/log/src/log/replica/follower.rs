@@ -75,7 +75,7 @@ impl Log {
         {
             self.truncate_to(first.header.base_offset).await?;
         }
-        let permit = self.acquire_unless_full(claim, &self.appender.lock, 1).await?;
+        let mut permit = self.acquire_unless_full(claim, &self.appender.lock, 1).await?;
         if self.appender.lane_stale.get() {
             self.change_lane().await?;
         }
@@ -100,7 +100,7 @@ impl Log {
                 self.cross_gap(base_offset).await?;
             }
             if self.should_leave_journal() {
-                self.leave_journal().await;
+                permit = self.leave_journal(permit).await;
             }
             if self.tails.is_full() {
                 self.wait_for_memory(claim).await?;

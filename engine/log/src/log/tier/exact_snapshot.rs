@@ -109,12 +109,15 @@ impl Log {
             state.producers.forget(|id| now.producers.table.epoch(id).is_none() && !is_open(id));
         });
         let bytes = state.encode(segment.end);
-        let _lock = self.indexer.lock.acquire(1).await;
-        self.check_unchanged(content, segment.end)?;
-        if let Err(failure) = self.store_snapshot(segment.end, bytes.clone()).await {
-            tracing::debug!("Failed to store a producer snapshot of {}: {failure}", self.name);
-        }
-        Ok(bytes)
+        let stored = self.shielded("producer snapshot", async move |log| {
+            let _lock = log.indexer.lock.acquire(1).await;
+            log.check_unchanged(content, segment.end)?;
+            if let Err(failure) = log.store_snapshot(segment.end, bytes.clone()).await {
+                tracing::debug!("Failed to store a producer snapshot of {}: {failure}", log.name);
+            }
+            Ok(bytes)
+        });
+        stored.await
     }
 
     async fn replay_segment(self: &Rc<Self>, base: i64, state: &mut ProducerState) -> Result<(), ReadError> {

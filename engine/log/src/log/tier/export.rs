@@ -217,8 +217,11 @@ impl Log {
         }
         if end > offsets.synced().offset && !self.waits_for_checkpoint() {
             // A checkpoint does not sync a log without `durability=disk`.
-            let _ = self.write_out(Goal::Committed).await?;
-            self.note_synced(self.sync_in_background().await?);
+            let synced = self.shielded("flush for an upload", async |log| {
+                let _ = log.write_out(Goal::Committed).await?;
+                log.sync_in_background().await.map(|reached| log.note_synced(reached))
+            });
+            synced.await?;
         }
         // No checkpoint follows that of a shutdown.
         let _ = self.io.timeout(crate::bounds::EXPORT_CHECKPOINT_TIMEOUT, volume.try_checkpointed()).await;
