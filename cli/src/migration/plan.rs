@@ -173,7 +173,8 @@ impl Plan {
                 }
             }
         }
-        if self.broker.is_some() {
+        // A password that could not be copied would be reported twice.
+        if self.broker.is_some() && !self.findings.iter().any(|finding| matches!(finding, Fault(_))) {
             self.findings.extend(continuity::check_listeners(&self.export, to, id, target));
         }
     }
