@@ -19,7 +19,7 @@ DEADLINE_S = 60
 
 def check(brokers: list[Broker], controller: Broker) -> str:
     """Returns a line for the log. The topic is deleted again, because it would not survive the faults."""
-    create_topic(controller, TOPIC, len(brokers), 1, {})
+    create_topic(controller, TOPIC, len(brokers), 1, {"min.insync.replicas": "1"})
     for partition in range(len(brokers)):
         until(f"{TOPIC}-{partition} accepts records", 0, partial(produce, controller, partition))
     until(f"group {GROUP} accepts offsets", 0, partial(commit, controller, len(brokers)))
