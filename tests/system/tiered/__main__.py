@@ -55,7 +55,8 @@ from system.tiered.stores import SeaweedFs, Unavailable
 # Each scenario is a function of this module.
 SCENARIOS = {name: module for module, names in {
     "recipes": "recipe variables", "standalone": "reads retention crash unused restore", "faults": "outage deletion mistakes",
-    "backups": "backup claim", "cluster": "cluster cluster-etcd cluster-zookeeper", "membership": "growth absence cancelled mixed",
+    "backups": "backup claim", "cluster": "cluster cluster-etcd cluster-zookeeper",
+    "membership": "growth absence cancelled mixed",
     "with_kafka": "replace replace-transformed replace-compressed replace-encrypted followers"}.items() for name in names.split()}
 ONLY_FULL = ("cluster-zookeeper", "replace-compressed", "replace-encrypted")
 
