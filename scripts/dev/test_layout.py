@@ -2,6 +2,7 @@
 
 import ast
 import os
+import re
 import runpy
 import subprocess
 import unittest
@@ -48,6 +49,16 @@ COMMANDS = [ROOT / directory / name for directory, names in RELEASED.items() for
 RELEASED_SOURCES = ("scripts/zookeeper_topics.py", "scripts/interop/zookeeper_topics.py", "scripts/interop/administration.py",
                     "scripts/interop/edges.py", "tests/interop/administration.py", "tests/interop/edges.py",
                     "tests/report/check.mjs")
+# These may name old paths, as may the files in scripts/lint/older.
+WITH_OLD_PATHS = (
+    "scripts/dev/test_layout.py", "CHANGELOG.md",
+    # Paths inside the packages.
+    "scripts/package", "packaging/install-clients",
+    # tests/system/startup needs a command of one word.
+    "tests/system/harness/io_driver.py",
+    # Not converted yet.
+    "engine/*.rs", "Cargo.toml", "tests/fuzz/Cargo.toml", "README.md", "ARCHITECTURE.md", "docs",
+)
 
 
 def source_of(command):
@@ -86,6 +97,14 @@ class Layout(unittest.TestCase):
                 done = subprocess.run([command, "--help"], cwd="/", env=environment, capture_output=True, text=True, check=False)
                 self.assertEqual(done.returncode, 0, done.stderr)
                 self.assertIn("usage:", done.stdout)
+
+    def test_sources_name_the_current_paths_and_not_the_links(self):
+        links = [f"{top}/{path.name}" for top in ("scripts", "tests") for path in (ROOT / top).iterdir() if path.is_symlink()]
+        pattern = rf"(?<![\w-])({'|'.join(map(re.escape, links))})(?![\w-]|\.\w)"
+        exempt = [f":!{name}" for name in (*WITH_OLD_PATHS, *(ROOT / "scripts/lint/older").read_text().split())]
+        done = subprocess.run(["git", "grep", "--untracked", "-nIoP", pattern, "--", *exempt], cwd=ROOT, capture_output=True,
+                              text=True, check=False)
+        self.assertEqual(done.returncode, 1, f"name the link's target, or `tests/run NAME`:\n{done.stdout}{done.stderr}")
 
     def test_the_launcher_lists_its_programs_and_rejects_other_names(self):
         self.assertEqual([name for name, path in PROGRAMS.items() if not path.is_file()], [])

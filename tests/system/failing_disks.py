@@ -1,6 +1,6 @@
 """Freezes, shuts down and fills real file systems under a broker with two log directories.
 
-  tests/failing-disks [CASE...]
+  tests/run failing-disks [CASE...]
 
 The other directory must keep working, and no acknowledged record may be lost. Each file system has its own loop device.
 The broker selects its I/O driver, except in the cases that end in `-epoll`.

@@ -1,4 +1,4 @@
-"""Floods two listeners of a broker on this machine with TLS handshakes and wrong passwords, until SIGTERM. For tests/siege.
+"""Floods two listeners of a broker on this machine with TLS handshakes and wrong passwords, until SIGTERM. For tests/run siege.
 
     flood.py TLS_PORT SASL_PORT [--yield]
 

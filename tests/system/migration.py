@@ -6,7 +6,8 @@ The brokers have the ids that ZooKeeper generates, from 1001. Records, offsets, 
 SCRAM users, a delegation token, quotas and settings must survive. On the way it makes the mistakes that the tool must catch, and
 goes back to ZooKeeper once. With --kind kafka, the brokers under KRaft are Kafka's.
 
-Data and logs are kept after a failure, and with --keep. Requires the Python clients and Kafka 3.2.0 from scripts/install-clients.
+Data and logs are kept after a failure, and with --keep.
+Requires the Python clients and Kafka 3.2.0 from tests/system/install-clients.
 Environment: THALWEG_SERVER, THALWEG, TMPDIR.
 """
 
@@ -30,7 +31,7 @@ try:
 except ImportError:
     (python,) = installed('"$python"')
     if sys.executable == python or not Path(python).exists():
-        sys.exit("migration: the Python clients are missing; run scripts/install-clients")
+        sys.exit("migration: the Python clients are missing; run tests/system/install-clients")
     os.execv(python, [python, str(ROOT / "tests/run"), "migration", *sys.argv[1:]])
 
 PARTITIONS = 3

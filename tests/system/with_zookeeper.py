@@ -3,7 +3,7 @@
     with-zookeeper COMMAND...
 
 The command finds its HOST:PORT in $THALWEG_ZOOKEEPER. The exit code is the command's, or 1 if ZooKeeper fails.
-Needs `scripts/install-clients kafka 3.2.0`.
+Needs `tests/system/install-clients kafka 3.2.0`.
 """
 
 import os

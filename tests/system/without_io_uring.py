@@ -1,6 +1,6 @@
 """Runs a command under a seccomp filter that refuses io_uring, as container engines do by default.
 
-The filter also applies to everything that the command starts: `tests/without-io-uring scripts/check` checks the epoll driver.
+The filter also applies to everything that the command starts: `tests/run without-io-uring scripts/check` checks the epoll driver.
 """
 
 import argparse

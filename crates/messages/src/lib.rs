@@ -1,6 +1,6 @@
 //! The Kafka messages, coordinator records and metadata records that the `kafka-protocol` crate lacks.
 //!
-//! `scripts/generate-messages` writes `generated/` from Kafka's schemas: one table of fields for each structure. The
+//! `scripts/dev/generate-messages` writes `generated/` from Kafka's schemas: one table of fields for each structure. The
 //! rest of this crate interprets those tables. Requests and responses implement the traits of `kafka-protocol`, so
 //! callers treat both kinds alike.
 //!

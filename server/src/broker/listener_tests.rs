@@ -1,4 +1,4 @@
-//! A cluster member's listeners under connection limits and stored settings. `tests/secured` tests TLS with real files.
+//! A cluster member's listeners under connection limits and stored settings. `tests/run secured` tests TLS with real files.
 
 use std::rc::Rc;
 use std::time::Duration;

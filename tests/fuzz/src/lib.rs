@@ -1,5 +1,5 @@
 //! Fuzz targets for everything that parses untrusted bytes. Each is a module whose `run` takes any bytes, and
-//! panics if it finds a bug. `scripts/fuzz` runs them under libFuzzer, which needs a separate build and takes
+//! panics if it finds a bug. `scripts/dev/fuzz` runs them under libFuzzer, which needs a separate build and takes
 //! hours. The ordinary tests run each target on corrupted samples.
 
 use arbitrary::{Arbitrary, Unstructured};

@@ -1,4 +1,4 @@
-//! libFuzzer around one target, the one that `THALWEG_FUZZ` names. `scripts/fuzz` builds and runs it.
+//! libFuzzer around one target, the one that `THALWEG_FUZZ` names. `scripts/dev/fuzz` builds and runs it.
 #![no_main]
 
 use std::sync::LazyLock;

@@ -39,7 +39,7 @@ With --aged a partition with segments in old record formats first moves from bro
 With --groups a consumer group runs throughout, and with --transactions a transactional producer (cluster/coordinated.py).
 With --newer-groups a group with the consumer protocol and a share group run throughout (cluster/sharing.py).
 
-Data and logs are kept after a failure, and with --keep. Requires the clients from scripts/install-clients.
+Data and logs are kept after a failure, and with --keep. Requires the clients from tests/system/install-clients.
 Environment: THALWEG_SERVER and THALWEG (default: the release build), TMPDIR.
 """
 
@@ -223,7 +223,7 @@ class Cluster:
         """A command line of a script for this cluster."""
         (python,) = installed('"$python"')
         if not Path(python).exists():
-            raise HarnessError("the Python clients are missing; run scripts/install-clients")
+            raise HarnessError("the Python clients are missing; run tests/system/install-clients")
         command, *rest = map(str, words)
         bootstrap = ",".join(broker.address for broker in self.brokers)
         return [python, str(HERE / script), command, bootstrap, topic, str(self.options.partitions), *rest]

@@ -4,7 +4,7 @@
 
 The store needs a login, the cluster has its own path, and the brokers only SCRAM. It covers the first user, ACLs, a throttled
 reassignment, its cancellation, moves between log directories, a preferred election, a token login and a stopped broker.
-Needs `scripts/install-clients kafka 3.2.0` for ZooKeeper. Environment: THALWEG_SERVER, THALWEG, TMPDIR.
+Needs `tests/system/install-clients kafka 3.2.0` for ZooKeeper. Environment: THALWEG_SERVER, THALWEG, TMPDIR.
 """
 
 import argparse

@@ -42,7 +42,7 @@ AS_SHIPPED = ("-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:Initiat
 def jars(version: str) -> Path:
     (found,) = installed(f'"$(kafka_jars {version})"')
     if not Path(found).is_dir():
-        raise HarnessError(f"the jars of Kafka {version} are missing; run scripts/install-clients kafka {version}")
+        raise HarnessError(f"the jars of Kafka {version} are missing; run tests/system/install-clients kafka {version}")
     return Path(found)
 
 

@@ -12,7 +12,7 @@ The names begin with:
     features.    both kinds of groups are off until the last broker of Kafka 3.2.0 is replaced (kafka4/feature_gate.py)
     stored.      Kafka loads Thalweg's records, and Thalweg loads Kafka's (kafka4/stored_groups.py)
 
-Data and logs are kept after a failure. Requires the clients from scripts/install-clients.
+Data and logs are kept after a failure. Requires the clients from tests/system/install-clients.
 Environment: THALWEG_SERVER (default: the release build), TMPDIR, THALWEG_DEADLINE_S (60: how long a wait may take).
 """
 

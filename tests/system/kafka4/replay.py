@@ -106,7 +106,7 @@ def compare(expected: Transcripts, actual: Transcripts, kind: str) -> list[str]:
     """Prints each difference after its request, and returns the names of the transcripts that differ."""
     failed = []
     for name, lines in actual.items():
-        wanted = expected.get(name, ["! nothing is recorded; run tests/kafka4 --record"])
+        wanted = expected.get(name, ["! nothing is recorded; run tests/run kafka4 --record"])
         wanted = expected_of_thalweg(name, wanted) if kind == "thalweg" else wanted
         if lines != wanted:
             failed.append(name)

@@ -23,8 +23,8 @@ beginning with the last:
     eligible       once, after the load: the victim stays an eligible leader replica when it changes its kind; requires Kafka 4.2
 At the end every acknowledged record must be present once and in order, and the replicas on disk must be identical.
 
-Data and logs are kept after a failure, and with --keep. Requires scripts/install-clients python, and
-scripts/install-clients kafka VERSION for 4.4.0 and for the controllers' version.
+Data and logs are kept after a failure, and with --keep. Requires tests/system/install-clients python, and
+tests/system/install-clients kafka VERSION for 4.4.0 and for the controllers' version.
 Environment: THALWEG_SERVER (default: the release build), TMPDIR, THALWEG_DEADLINE_S (180: how long a wait may take).
 """
 

@@ -3,7 +3,7 @@
     kraft-admin [--kafka 3.9.1] [CHECK...]      all checks, or those
 
 The broker's own principal is User:ANONYMOUS, which may do everything by an ACL. Clients log in as admin (a super user) or alice.
-Requires scripts/install-clients kafka VERSION for 4.4.0 and for the controller's version.
+Requires tests/system/install-clients kafka VERSION for 4.4.0 and for the controller's version.
 Environment: THALWEG_SERVER (default: the release build), TMPDIR, THALWEG_DEADLINE_S.
 """
 

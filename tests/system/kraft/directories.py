@@ -2,7 +2,7 @@
 
     kraft-directories [--only NAME] [--keep]
 
-Requires scripts/install-clients kafka 4.4.0. Environment: THALWEG_SERVER and THALWEG (default: the release build), TMPDIR.
+Requires tests/system/install-clients kafka 4.4.0. Environment: THALWEG_SERVER and THALWEG (default: the release build), TMPDIR.
 """
 
 import argparse

@@ -2,7 +2,7 @@
 
     kraft-secured [--kafka 3.9.1]
 
-Requires openssl, and scripts/install-clients kafka VERSION for 4.4.0 and for the controller's version.
+Requires openssl, and tests/system/install-clients kafka VERSION for 4.4.0 and for the controller's version.
 Environment: THALWEG_SERVER (default: the release build), TMPDIR, THALWEG_DEADLINE_S.
 """
 

@@ -44,7 +44,7 @@ class Traffic:
     def script(self, name: str, command: str, topic: str, *rest: object) -> list[str]:
         (python,) = installed('"$python"')
         if not Path(python).exists():
-            raise HarnessError("the Python clients are missing; run scripts/install-clients python")
+            raise HarnessError("the Python clients are missing; run tests/system/install-clients python")
         path = ROOT / "tests/system/cluster" / name
         return [python, str(path), command, ",".join(self.cluster.addresses), topic, str(PARTITIONS), *map(str, rest)]
 

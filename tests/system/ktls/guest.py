@@ -1,4 +1,4 @@
-"""Runs inside the virtual machine of tests/ktls: a server, and clients whose connections the kernel must encrypt.
+"""Runs inside the virtual machine of tests/run ktls: a server, and clients whose connections the kernel must encrypt.
 
     guest.py HOME
 

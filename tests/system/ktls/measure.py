@@ -1,4 +1,6 @@
-"""Compares the CPU cost of kernel and user-space TLS. Runs in the virtual machine of tests/ktls, whose clock counts instructions.
+"""Compares the CPU cost of kernel and user-space TLS.
+
+Runs in the virtual machine of tests/run ktls, whose clock counts instructions.
 
     measure.py HOME
 """

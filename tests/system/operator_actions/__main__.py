@@ -14,7 +14,7 @@ meet four requirements:
     4. No offset is given to two acknowledged records without a warning.
 
 `thalweg verify` must find no damage in files that no action has touched. A seed repeats the choices, but not the timing.
-Requires scripts/install-clients kafka 3.2.0, or 4.4.0 for kraft.
+Requires tests/system/install-clients kafka 3.2.0, or 4.4.0 for kraft.
 Environment: THALWEG_SERVER, THALWEG, THALWEG_FIRST_SEED, TMPDIR.
 """
 

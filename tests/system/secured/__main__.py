@@ -5,7 +5,7 @@
 Starts a server with a listener for each security protocol and newly generated keys. kcat, kafka-python, Kafka's tools and our own
 then produce and consume. A client with a wrong password, no certificate or the wrong protocol must be rejected with an error. No
 secret may appear in the server's log or in our tools' output. An authorizer allows these clients everything, and two more users
-what kafka-acls.sh grants them. Requires kcat, openssl, keytool and the clients from scripts/install-clients.
+what kafka-acls.sh grants them. Requires kcat, openssl, keytool and the clients from tests/system/install-clients.
 Environment: THALWEG_SERVER, THALWEG, THALWEG_LOADGEN, TMPDIR.
 """
 

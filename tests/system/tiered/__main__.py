@@ -81,7 +81,7 @@ def enter_clients_environment() -> None:
     if Path(sys.prefix) == Path(python).parents[1]:
         return
     for what in (["python"], ["kafka", KAFKA_VERSION], ["kafka", "3.2.0"]):
-        if subprocess.run([ROOT / "scripts/install-clients", *what], check=False).returncode:
+        if subprocess.run([ROOT / "tests/system/install-clients", *what], check=False).returncode:
             sys.exit(1)
     os.execv(python, [python, str(ROOT / "tests/run"), "tiered", *sys.argv[1:]])
 

@@ -1,5 +1,5 @@
 //! Tests of the loader against logs and snapshots of real controllers, recorded by
-//! `scripts/record-metadata-fixtures`, and against batches that real controllers cannot be made to write.
+//! `scripts/dev/record-metadata-fixtures`, and against batches that real controllers cannot be made to write.
 
 use std::collections::BTreeSet;
 use std::path::Path;

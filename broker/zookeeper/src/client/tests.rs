@@ -140,7 +140,7 @@ fn every_operation_works_against_the_simulated_server() {
 
 /// `scripts/check zookeeper` runs this test.
 #[test]
-#[ignore = "needs a real ZooKeeper: run it under tests/with-zookeeper"]
+#[ignore = "needs a real ZooKeeper: run it under tests/run with-zookeeper"]
 fn every_operation_works_against_a_real_zookeeper() {
     let connect =
         std::env::var("THALWEG_ZOOKEEPER").expect("THALWEG_ZOOKEEPER must name a ZooKeeper as HOST:PORT");

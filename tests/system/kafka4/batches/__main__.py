@@ -1,4 +1,4 @@
-"""Sends seeded, damaged batches to Thalweg and to Kafka 4.4.0. Run it with the Python of scripts/install-clients.
+"""Sends seeded, damaged batches to Thalweg and to Kafka 4.4.0. Run it with the Python of tests/system/install-clients.
 
     python3 -m system.kafka4.batches WORK_DIR FIRST_SEED COUNT
 

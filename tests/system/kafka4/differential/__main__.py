@@ -2,11 +2,11 @@
 
     kafka4-differential --seeds 2000 --responses FILE    asks Kafka only for the seeds that FILE lacks, and stores them there
     kafka4-differential --first-seed 137 --seeds 1       replays one seed
-    kafka4-differential --record                         records the sample that tests/kafka4 checks
+    kafka4-differential --record                         records the sample that tests/run kafka4 checks
 
 The sequences have producers of both transaction versions, out-of-order and repeated batches, timeouts, offset commits, and
 deletions of topics, groups and offsets. Stored responses are void once the sequences change (kafka4/differential).
-Data and logs are kept after a failure. Environment: as for tests/kafka4.
+Data and logs are kept after a failure. Environment: as for tests/run kafka4.
 """
 
 import argparse
