@@ -110,7 +110,7 @@ pub fn is_password(name: &str) -> bool {
 pub fn is_listener_setting(name: &str) -> bool {
     match split_prefix(name) {
         Some((_, key)) => !CLUSTER_WIDE_KEYS.contains(&key),
-        None => PER_BROKER_KEYS.contains(&name) || is_store_key(name) || is_password(name),
+        None => PER_BROKER_KEYS.contains(&name) || is_store_key(name) || PASSWORD_KEYS.contains(&name),
     }
 }
 
@@ -136,6 +136,13 @@ mod tests {
             assert_eq!(is_password(name), key.kind == Kind::Password, "{name}");
         }
         assert!(is_password("listener.name.a.oauthbearer.sasl.oauthbearer.client.credentials.client.secret"));
+    }
+
+    #[test]
+    fn the_passwords_for_the_metadata_store_are_no_listener_settings() {
+        for name in ["zookeeper.ssl.keystore.password", "etcd.ssl.truststore.password"] {
+            assert!(is_password(name) && !is_listener_setting(name), "{name}");
+        }
     }
 
     #[test]
