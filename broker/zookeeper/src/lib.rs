@@ -34,7 +34,6 @@ mod selection;
 mod stale;
 pub mod testing;
 
-pub use cluster::SESSION_FILE;
 pub use selection::SELECTOR;
 
 /// What the command-line tools share with the control plane.

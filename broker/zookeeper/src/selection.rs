@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use thalweg_config::{BrokerConfig, ConfigError};
+use thalweg_lifecycle::identity::SESSION_FILE;
 use thalweg_lifecycle::{FatalError, Selection, SelectionInput, Selector};
 use thalweg_metadata::METADATA_LOG;
 use thalweg_node_store::RETRY_BACKOFF;
@@ -18,7 +19,7 @@ use thalweg_node_store::RETRY_BACKOFF;
 use crate::address::StoreAddress;
 use crate::bounds::LOCAL_ZOOKEEPER_WAIT;
 use crate::client::ConnectString;
-use crate::cluster::{SESSION_FILE, SessionStore};
+use crate::cluster::SessionStore;
 use crate::config_check::{self, ETCD_MODE, MODE};
 use crate::factory::ZooKeeperFactory;
 

@@ -11,10 +11,10 @@ use thalweg_engine_core::handover::KRAFT_MARK_NAME;
 use thalweg_engine_core::id::METADATA_TOPIC_ID;
 use thalweg_engine_core::log::FileKind;
 use thalweg_lifecycle::backup::MANIFEST_NAME;
+use thalweg_lifecycle::identity::SESSION_FILE;
 use thalweg_metadata::{METADATA_LOG, METADATA_TOPIC};
 use thalweg_protocol::batch::BatchHeaderWalker;
 use thalweg_startup::migration::{COMMITTED, FINISHED, STAGED, marks};
-use thalweg_zookeeper::SESSION_FILE;
 
 use super::Result;
 use super::files::{self, Access};

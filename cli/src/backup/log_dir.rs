@@ -19,8 +19,8 @@ use thalweg_engine_core::format::offset_checkpoint::{
 use thalweg_engine_core::handover::{GUARD_NAMES, KRAFT_MARK_NAME};
 use thalweg_engine_core::journal::held::HeldId;
 use thalweg_lifecycle::backup::{MANIFEST_NAME, PartitionCut, check_startable};
+use thalweg_lifecycle::identity::SESSION_FILE;
 use thalweg_metadata::METADATA_LOG;
-use thalweg_zookeeper::SESSION_FILE;
 
 use super::files::{self, Access, failed};
 use super::status::Status;

@@ -33,6 +33,5 @@ pub(crate) use connection_state::{ConnectionState, Epochs};
 pub(crate) use features::{GroupSupport, with_tiering};
 pub(crate) use joining::JoinOptions;
 pub use membership::Cluster;
-pub use session_store::FILE_NAME as SESSION_FILE;
 pub use session_store::SessionStore;
 pub(crate) use tokens::{TOKENS, TokenNode};

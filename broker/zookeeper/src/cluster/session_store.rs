@@ -14,12 +14,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use serde::{Deserialize, Serialize};
 use thalweg_engine_core::reactor::Io;
 use thalweg_lifecycle::Origin;
+use thalweg_lifecycle::identity::SESSION_FILE;
 use thalweg_node_store::Credentials;
 use thalweg_runtime::run_blocking;
 
 use crate::bounds::SESSION_STORE_MAX;
-
-pub const FILE_NAME: &str = thalweg_lifecycle::identity::SESSION_FILE;
 
 /// Only the owner may read the file, because the session's credentials allow acting as the broker.
 const MODE: u32 = 0o600;
@@ -48,7 +47,7 @@ pub enum SessionStore {
 
 impl SessionStore {
     pub fn in_directory(dir: &Path) -> SessionStore {
-        SessionStore::File(dir.join(FILE_NAME))
+        SessionStore::File(dir.join(SESSION_FILE))
     }
 
     /// The session of the previous process on this directory. None if it could be a running broker's: such a
@@ -70,7 +69,7 @@ impl SessionStore {
     pub(super) async fn store_or_give_up(&self, io: &Io, credentials: Credentials) {
         if io.timeout(SESSION_STORE_MAX, self.store(credentials)).await.is_err() {
             tracing::warn!(
-                "Writing {FILE_NAME} to the first log directory takes more than {SESSION_STORE_MAX:?}. Continuing without \
+                "Writing {SESSION_FILE} to the first log directory takes more than {SESSION_STORE_MAX:?}. Continuing without \
                  it. Check that disk."
             );
         }
@@ -125,7 +124,7 @@ mod tests {
     #[test]
     fn only_the_owner_can_read_the_session_file() {
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join(FILE_NAME);
+        let path = dir.path().join(SESSION_FILE);
         for session in [1, 2] {
             replace(&path, Credentials { id: session, password: vec![7; 16] }).unwrap();
         }
@@ -137,7 +136,7 @@ mod tests {
     #[test]
     fn a_session_that_may_belong_to_a_running_broker_is_not_closed() {
         let (original, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (original, copy) = (original.path().join(FILE_NAME), copy.path().join(FILE_NAME));
+        let (original, copy) = (original.path().join(SESSION_FILE), copy.path().join(SESSION_FILE));
         replace(&original, Credentials { id: 1, password: vec![7] }).unwrap();
         std::fs::copy(&original, &copy).unwrap();
         assert_eq!((read(&original).is_some(), read(&copy)), (true, None));
