@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from system.cluster import idle
+from system.cluster import idle, rollback
 from system.harness import wire
 from system.harness.broker import HarnessError
 from system.harness.node import Broker
@@ -150,15 +150,17 @@ class Operator:
         return [f"{topic}-{partition.number} (led by {self.broker(partition.leader).name})"
                 for topic, found in views.items() for partition in found.partitions if broker.id in partition.in_sync]
 
-    def upgrade(self) -> None:
-        """One Thalweg broker after the other stops cleanly, and starts as the program under test."""
-        upgraded = [broker for broker in self.brokers if broker.kind == "older"]
-        if not upgraded:
-            raise HarnessError("no broker runs the older server")
-        for broker in upgraded:
+    def change_version(self, before: str, after: str) -> None:
+        """A rolling upgrade or rollback: each broker of one kind stops cleanly, and starts as the other."""
+        changed = [broker for broker in self.brokers if broker.kind == before]
+        if not changed:
+            raise HarnessError(f"no broker is of the kind {before}")
+        for broker in changed:
             self.await_all("all replicas are in sync", self.is_in_sync)
             self.stop(broker)
-            broker.become("thalweg")
+            if after == "older":
+                rollback.prepare(broker)
+            broker.become(after)
             found = self.start(broker)
-            self.say(f"{broker.name} is upgraded and in sync; {self.broker(found.controller).name} is the controller")
+            self.say(f"{broker.name} is restarted and in sync; {self.broker(found.controller).name} is the controller")
             time.sleep(self.seconds)

@@ -21,6 +21,8 @@ beginning with the last:
     cut, cut-quorum   the victim is cut off from all servers, or only from the controllers; requires root
     kill-controller, pause-controller, cut-controller   the same for the active controller
     eligible       once, after the load: the victim stays an eligible leader replica when it changes its kind; requires Kafka 4.2
+With --upgrade-from the Thalweg brokers start as that program, and get a rolling upgrade before the rounds. With --rollback they
+return to it afterwards.
 At the end every acknowledged record must be present once and in order, and the replicas on disk must be identical.
 
 Data and logs are kept after a failure, and with --keep. Requires tests/system/install-clients python, and
@@ -84,6 +86,8 @@ def arguments() -> argparse.Namespace:
     option("--session-ms", type=int, default=4000, metavar="MS", help="broker.session.timeout.ms (4000)")
     option("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting for all brokers")
     option("--set-controller", action="append", default=[], metavar="KEY=VALUE", help="a setting for all controllers")
+    option("--upgrade-from", metavar="OLD_SERVER", help="first, a rolling upgrade from this thalweg-server")
+    option("--rollback", action="store_true", help="last, a rollback to the server of --upgrade-from")
     option("--serve", action="store_true", help="run without load and faults")
     option("--keep", action="store_true", help="keep data and logs")
     option("command", nargs="*", metavar="-- COMMAND", help="a command to run instead of the load and the faults")
@@ -107,6 +111,10 @@ def mistake_in(options: argparse.Namespace) -> str | None:
         "the step fail-disk requires --disks 2 or more": "fail-disk" in steps and options.disks < 2,
         "expire and eligible require Kafka 4.2 or later": steps & {"expire", "eligible"} and options.kafka < "4.2",
         "the step upgrade requires Kafka 4.4": "upgrade" in steps and options.kafka < "4.4",
+        "--upgrade-from must name an executable file": options.upgrade_from and not os.access(options.upgrade_from, os.X_OK),
+        "--upgrade-from requires a Thalweg broker and steps": options.upgrade_from and not (steps and "thalweg" in kinds),
+        "--rollback requires --upgrade-from, and excludes the step eligible":
+            options.rollback and (not options.upgrade_from or "eligible" in steps),
         "--idle-partitions must be at least 6": options.idle_partitions < 6,
     }
     return next((text for text, applies in mistakes.items() if applies), None)
@@ -115,6 +123,9 @@ def mistake_in(options: argparse.Namespace) -> str | None:
 def layout_of(options: argparse.Namespace) -> Layout:
     layout = Layout(options.kafka, options.brokers, options.controllers, options.dynamic, options.disks,
                     session_ms=options.session_ms, format_options=shlex.split(options.format))
+    if options.upgrade_from:
+        layout.older_server = str(Path(options.upgrade_from).resolve())
+        layout.kinds = ["older" if kind == "thalweg" else kind for kind in layout.kinds]
     if options.is_test:
         layout.has_namespaces = any(step.startswith("cut") for step in options.steps)
         layout.broker_settings = BROKERS_UNDER_TEST | (NEW_GROUPS if options.kafka >= "4" else {})
@@ -148,11 +159,15 @@ def test(cluster: Deployment, options: argparse.Namespace) -> None:
     campaign = Campaign(cluster, traffic)
     with traffic.running():
         campaign.prepare()
+        if options.upgrade_from:
+            campaign.change_version("older", "thalweg")
         for number in range(options.rounds):
             campaign.victim = cluster.brokers[-1 - number % len(cluster.brokers)]
             for step in options.steps:
                 if step != "eligible":
                     campaign.run(step)
+        if options.rollback:
+            campaign.change_version("thalweg", "older")
     if "eligible" in options.steps:
         campaign.run("eligible")
     twice = traffic.verify()

@@ -5,7 +5,7 @@ import shutil
 from collections.abc import Callable
 from contextlib import closing
 
-from system.cluster import idle
+from system.cluster import idle, rollback
 from system.harness.expectation import DEADLINE_S, await_true, expect
 from system.harness.node import Node
 from system.harness.schema import Channel, values_of
@@ -65,12 +65,14 @@ class Campaign:
             expect(mark.exists() and json.loads(mark.read_text() or "{}").get("brokerEpoch", -1) >= 0,
                    f"{broker.name} has left no broker epoch in {mark}")
 
-    def exchange(self, broker: KraftBroker) -> None:
-        """The other kind takes over the broker's file and directories, and then coordinates everything."""
+    def exchange(self, broker: KraftBroker, kind: str | None = None) -> None:
+        """`kind`, or else the other kind, takes over the broker's file and directories, and then coordinates everything."""
         before = broker.name
         self.stop_cleanly(broker)
         self.cluster.await_failover(broker)
-        broker.become(OTHER[broker.kind])
+        if kind == "older":
+            rollback.prepare(broker)
+        broker.become(kind or OTHER[broker.kind])
         broker.start()
         self.cluster.await_return(broker)
         broker.expect_no_recovery()
@@ -83,6 +85,12 @@ class Campaign:
     def replace(self) -> None:
         for broker in self.cluster.brokers * 2:
             self.exchange(broker)
+
+    def change_version(self, before: str, after: str) -> None:
+        for broker in self.cluster.brokers:
+            if broker.kind == before:
+                self.exchange(broker, after)
+        self.traffic.idle.check_records()
 
     def leaders(self) -> None:
         topics = placement.internal_topics(self.cluster)

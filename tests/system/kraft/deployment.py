@@ -38,6 +38,8 @@ class Layout:
     broker_heap: str = "256m"
     broker_jvm: tuple[str, ...] = QUICK_START
     controller_heap: str = "96m"
+    # The program of the kind `older`.
+    older_server: str | None = None
 
 
 class KraftBroker(Broker):
@@ -143,7 +145,8 @@ class Deployment(Cluster):
                              self.session() | layout.controller_settings)
         settings = self.broker_settings(count) | layout.broker_settings
         jvm = java(layout.broker_heap, layout.broker_jvm, layout.version)
-        brokers = [KraftBroker(home, number, kind, free_port(), settings, jvm, layout.disks, places[number - 1])
+        brokers = [KraftBroker(home, number, kind, free_port(), settings, jvm, layout.disks, places[number - 1],
+                               older_server=layout.older_server)
                    for number, kind in enumerate(layout.kinds, 1)]
         super().__init__(home, brokers, self.quorum.controllers)
         self.features: dict[str, int] = {}
