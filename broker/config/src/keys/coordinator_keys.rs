@@ -60,7 +60,7 @@ pub(crate) static COORDINATOR_KEYS: &[Key] = &[
     Key::new("share.coordinator.state.topic.min.isr", Kind::Short, Some("2"), "In a cluster: the min.insync.replicas with which __share_group_state is created. If unset, 2 with three replicas and 1 with fewer.").check(Check::Min(1)),
     int("share.coordinator.state.topic.num.partitions", "50", Check::Min(1), "The number of partitions with which __share_group_state is created."),
     int("share.coordinator.state.topic.prune.interval.ms", "300000", Check::Min(1), "How often the records of __share_group_state that snapshots have replaced are deleted."),
-    Key::new("share.coordinator.state.topic.replication.factor", Kind::Short, Some("3"), "The replication factor of __share_group_state in a cluster. If unset, 3; with ZooKeeper, at most the number of brokers. A standalone broker always uses 1.").check(Check::Min(1)),
+    Key::new("share.coordinator.state.topic.replication.factor", Kind::Short, Some("3"), "The replication factor of __share_group_state in a cluster. If unset, 3; with ZooKeeper or etcd, at most the number of brokers. A standalone broker always uses 1.").check(Check::Min(1)),
     int("share.coordinator.state.topic.segment.bytes", "104857600", Check::Min(1), "The segment size with which __share_group_state is created.").raised_to(SEGMENT_BYTES_MIN),
     int("share.coordinator.write.timeout.ms", "5000", Check::Min(1), "How long the share coordinator waits for the replicas of __share_group_state to store a write."),
 ];
