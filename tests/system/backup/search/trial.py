@@ -38,7 +38,8 @@ class Trial:
         # For the choices that depend on timing, so that the seed repeats all others.
         self.late_dice = random.Random(-seed)
         self.broker = Broker(home, self.dice)
-        self.probe = Server(home / "probe", home / "probe.log", SETTINGS)
+        # What it serves becomes the model of a backup, so it must not compact any record away.
+        self.probe = Server(home / "probe", home / "probe.log", {**SETTINGS, "log.cleaner.enable": "false"})
         self.backups: dict[str, Backup] = {}
         self.history: list[str] = []
         self.output = ""
