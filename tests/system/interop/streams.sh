@@ -14,10 +14,10 @@ trap 'kill $counter 2>/dev/null && wait $counter || true; for topic in "$input" 
 
 fail() { tail -30 "$work/log"; echo "streams.sh: $*"; exit 1; }
 
-count_words() {
+count_words() { # SESSION_MS
   # A member that stops does not leave its group, so the next one waits for the end of its session.
   clients/java_program.sh "$version" WordCount.java "$input" "$output" bootstrap.servers="$bootstrap" application.id="$application" \
-    state.dir="$work/state" processing.guarantee="$guarantee" commit.interval.ms=100 session.timeout.ms=6000 \
+    state.dir="$work/state" processing.guarantee="$guarantee" commit.interval.ms=100 session.timeout.ms="$1" \
     heartbeat.interval.ms=1500 >>"$work/log" 2>&1 &
   counter=$!
 }
@@ -42,13 +42,14 @@ expect() { # COUNTS, within a minute
 "$python" topic.py create "$bootstrap" "$output" 1
 echo "all streams lead to kafka" | "$kcat" -P -b "$bootstrap" -t "$input" -p 0
 echo "hello kafka streams" | "$kcat" -P -b "$bootstrap" -t "$input" -p 1
-count_words
+count_words 6000
 expect "all=1 hello=1 kafka=2 lead=1 streams=2 to=1"
 stop
 
 rm -r "$work/state"
 echo "join kafka summit" | "$kcat" -P -b "$bootstrap" -t "$input" -p 1
-count_words
+# The reset tool fails if the session expires while it removes the member.
+count_words 300000
 expect "all=1 hello=1 join=1 kafka=3 lead=1 streams=2 summit=1 to=1"
 stop
 
