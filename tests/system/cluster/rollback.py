@@ -1,16 +1,15 @@
 """The steps of docs/install.md between a broker's clean shutdown and its start as an older version."""
 
-import subprocess
-
 from system.harness.broker import program
 from system.harness.expectation import DEADLINE_S, expect
+from system.harness.keys import run
 from system.harness.node import Broker
 
 
 def output_of(*command: str) -> str:
-    done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
-    expect(done.returncode == 0, f"{' '.join(command)} exited with code {done.returncode}: {done.stdout}{done.stderr}")
-    return done.stdout
+    code, output = run(*command, deadline_s=DEADLINE_S)
+    expect(code == 0, f"{' '.join(command)} exited with code {code}: {output}")
+    return output
 
 
 def prepare(broker: Broker) -> None:
