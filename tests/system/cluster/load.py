@@ -13,6 +13,7 @@ During a leader change an idempotent librdkafka may bump its producer epoch and 
 offset and its acknowledged offset.
 """
 
+import json
 import signal
 import sys
 import threading
@@ -24,6 +25,8 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Produ
 
 SILENCE_S = 60
 FLUSH_S = 120
+# The broker in the rack of the concurrent consumer.
+NEAREST_BROKER = 2
 CLIENT = {
     # Of its own log nothing but what ends it: lost connections are what this is about.
     "log_level": 2,
@@ -110,19 +113,44 @@ def produce(bootstrap: str, topic: str, partitions: int, ledger: Path, rate: int
     return f"{acknowledged.count} records acknowledged{failed}, longest pause of a partition {max(acknowledged.longest):.1f} s"
 
 
-def consumer_of(bootstrap: str, rack: str = "") -> Consumer:
-    """One that is told when an offset that it has reached is gone. It reads from the replica in its rack, if there is one."""
+def consumer_of(bootstrap: str, settings: dict[str, object] | None = None) -> Consumer:
+    """One that is told when an offset that it has reached is gone."""
     return Consumer({**CLIENT, "bootstrap.servers": bootstrap, "group.id": "cluster", "enable.auto.commit": False,
-                     "check.crcs": True, "auto.offset.reset": "error", "client.rack": rack})
+                     "check.crcs": True, "auto.offset.reset": "error", **(settings or {})})
+
+
+class RackConsumer:
+    """Reads from the replica in its rack, if there is one.
+
+    When that replica becomes the leader, librdkafka may move the partition to the former leader and leave it there
+    (docs/cluster.md, "Known librdkafka problems"). `is_stuck` tells so from the client's own statistics.
+    """
+
+    def __init__(self, bootstrap: str, topic: str, offsets: list[int]) -> None:
+        self.is_stuck = False
+        self.misplaced: set[int] = set()
+        self.client = consumer_of(
+            bootstrap, {"client.rack": f"rack-{NEAREST_BROKER}", "statistics.interval.ms": 500, "stats_cb": self.read_statistics})
+        self.client.assign([TopicPartition(topic, partition, offset) for partition, offset in enumerate(offsets)])
+
+    def read_statistics(self, report: str) -> None:
+        partitions = [it for topic in json.loads(report)["topics"].values() for it in topic["partitions"].values()]
+        misplaced = {it["partition"] for it in partitions if it["leader"] == NEAREST_BROKER
+                     and it["broker"] not in (NEAREST_BROKER, -1)}
+        # A single report may catch a partition while it moves.
+        self.is_stuck, self.misplaced = bool(misplaced & self.misplaced), misplaced
 
 
 def follow(bootstrap: str, topic: str, partitions: int, seen: Path) -> str:
     """Reads records as they come and notes them. No offset may be left out, come twice, or be taken back."""
-    ended, consumer, following = end_by_signal(), consumer_of(bootstrap, "rack-2"), [0] * partitions
-    consumer.assign([TopicPartition(topic, partition, 0) for partition in range(partitions)])
+    ended, following, restarts = end_by_signal(), [0] * partitions, 0
+    consumer = RackConsumer(bootstrap, topic, following)
     with seen.open("w", buffering=1, encoding="ascii") as out:
         while not ended.is_set():
-            for message in consumer.consume(1000, timeout=0.1):
+            if consumer.is_stuck:
+                consumer.client.close()
+                consumer, restarts = RackConsumer(bootstrap, topic, following), restarts + 1
+            for message in consumer.client.consume(1000, timeout=0.1):
                 if (error := message.error()) is not None:
                     if error.code() in (KafkaError._AUTO_OFFSET_RESET, KafkaError._LOG_TRUNCATION):
                         sys.exit(f"a consumer at offsets {following} is out of range: {error}")
@@ -132,8 +160,9 @@ def follow(bootstrap: str, topic: str, partitions: int, seen: Path) -> str:
                     sys.exit(f"partition {partition}: a consumer received offset {offset}, expected {following[partition]}")
                 following[partition] = offset + 1
                 out.write(f"{partition} {offset} {number_of(message)}\n")
-    consumer.close()
-    return f"a concurrent consumer read {sum(following)} records without gaps or duplicates"
+    consumer.client.close()
+    restarted = f"; restarts because librdkafka stayed on a former leader: {restarts}" if restarts else ""
+    return f"a concurrent consumer read {sum(following)} records without gaps or duplicates{restarted}"
 
 
 def stored(bootstrap: str, topic: str, partition: int) -> Iterator[Message]:
