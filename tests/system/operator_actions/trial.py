@@ -55,7 +55,18 @@ class Trial:
             self.run_kafka()
         actions = [self.operator.act() for _ in range(self.choices.choice([0, 0, 1] if self.with_kafka else [1, 1, 2]))]
         self.story += [action.text for action in actions]
+        self.forget_overwritten(actions, journaled)
         self.check_start(actions, journaled)
+
+    def forget_overwritten(self, actions: list[Action], journaled: set[Write]) -> None:
+        """A journal file that an earlier copy has replaced leaves no evidence of the records that only it had.
+
+        docs/format.md states that in "Undetected changes". All requirements still apply to the other records.
+        """
+        replaced = [pair for action in actions for pair in action.replaced]
+        tokens = tokens_in(aside for path, aside in replaced if path.name.startswith("thalweg-journal") and path.exists())
+        lost = {write for write in journaled - self.in_any_file() if write.token in tokens}
+        self.ledger.writes = [write for write in self.ledger.writes if write not in lost]
 
     def write_and_stop(self) -> None:
         for _ in range(self.choices.randint(1, 3)):
