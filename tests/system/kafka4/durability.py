@@ -36,8 +36,9 @@ RecordId = tuple[int, int]
 
 
 class Workload:
-    def __init__(self, addresses: list[str]) -> None:
+    def __init__(self, addresses: list[str], has_older_kafka: bool) -> None:
         self.addresses, self.router = addresses, Router(addresses)
+        self.has_older_kafka = has_older_kafka
         self.topic_id = self.router.create_topic(TOPIC, PARTITIONS)
         self.router.configure(QUEUE, {"share.auto.offset.reset": "earliest"})
         self.produced: set[RecordId] = set()
@@ -100,6 +101,10 @@ class Workload:
         records = sorted((partition, offset) for first, last, _ in acquired(response) for offset in range(first, last + 1))
         accepted = {record: self.accepted_at[record] for record in records if record in self.accepted_at}
         again = [record for record, (at, epoch) in accepted.items() if at < sent_at and epoch <= leader_epoch]
+        if self.has_older_kafka:
+            # Before 4.4, Kafka's share coordinator lets a late write move the start offset back, and the next leader
+            # starts there (pull request 23074 of apache/kafka).
+            again = [record for record in again if accepted[record][1] == leader_epoch]
         expect(not again, f"records were delivered again after their acceptance was acknowledged: {again[:10]}")
         return records
 
@@ -177,8 +182,8 @@ class Workload:
 
 
 @contextmanager
-def under_load(addresses: list[str]) -> Iterator[Workload]:
-    load = Workload(addresses)
+def under_load(addresses: list[str], has_older_kafka: bool = False) -> Iterator[Workload]:
+    load = Workload(addresses, has_older_kafka)
     clients = [(load.produce, PARTITIONS), (load.work, 2 * PARTITIONS), (load.share_member, 1), (load.consumer_member, 3)]
     with ThreadPoolExecutor(sum(count for _, count in clients)) as pool:
         try:

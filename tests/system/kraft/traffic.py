@@ -83,7 +83,8 @@ class Traffic:
             self.rebalancing.start()
             stack.callback(self.rebalancing.end.set)
             if self.has_share_groups:
-                self.workload = stack.enter_context(durability.under_load(self.cluster.addresses))
+                has_older_kafka = self.cluster.layout.version < "4.4"
+                self.workload = stack.enter_context(durability.under_load(self.cluster.addresses, has_older_kafka))
                 self.partitions[durability.TOPIC] = durability.PARTITIONS
             self.cluster.watchers.append(self.check)
             self.await_progress()
