@@ -113,6 +113,12 @@ class Client(Channel):
                "Host": host, "Operation": operation, "PermissionType": permission}
         return error(self.call("CreateAcls", 3, Creations=[acl]))
 
+    def acl_count(self) -> int:
+        response = self.call("DescribeAcls", 3, ResourceTypeFilter=1, ResourceNameFilter=None, PatternTypeFilter=1,
+                             PrincipalFilter=None, HostFilter=None, Operation=1, PermissionType=1)
+        same(error(response), 0)
+        return sum(len(resource["Acls"]) for resource in response["Resources"])
+
     def quota(self, user: str, key: str, value: float | None) -> None:
         entry = {"Entity": [{"EntityType": "user", "EntityName": user}],
                  "Ops": [{"Key": key, "Value": value or 0, "Remove": value is None}]}
@@ -135,6 +141,15 @@ class Cluster(Deployment):
 
     def connect(self) -> Client:
         return Client(self.sasl_address)
+
+    def grant(self, resource: tuple[int, str], user: str, operation: int, permission: int = ALLOW, host: str = "*") -> None:
+        same(self.connect().plain("admin").grant(resource, user, operation, permission, host), 0)
+        self.await_acls()
+
+    def await_acls(self) -> None:
+        """The controller's authorizer may learn of a change after the response, and later than the broker."""
+        count, controller = self.connect().plain("admin").acl_count(), Client(self.controller.address)
+        await_true("the controller has the broker's ACLs", lambda: controller.acl_count() == count)
 
     def stored_durability_keys(self) -> list[str]:
         return [key for key in Client(self.controller.address).settings(BROKER, "") if key.startswith(KEY_PREFIX)]
@@ -218,9 +233,9 @@ def automatic_and_internal_topics(cluster: Cluster, admin: Client, alice: Client
 @check
 def the_controller_authorizes_the_clients_principal_and_address(cluster: Cluster, admin: Client, alice: Client) -> None:
     same(alice.grant((TOPIC, "guarded"), "alice", ALL), CLUSTER_DENIED)
-    same(admin.grant((TOPIC, "guarded"), "alice", CREATE, host="192.0.2.1"), 0)
+    cluster.grant((TOPIC, "guarded"), "alice", CREATE, host="192.0.2.1")
     same(error(alice.create("guarded")), TOPIC_DENIED)
-    same(admin.grant((TOPIC, "guarded"), "alice", CREATE, host="127.0.0.1"), 0)
+    cluster.grant((TOPIC, "guarded"), "alice", CREATE, host="127.0.0.1")
     same(error(alice.create("guarded")), 0)
     same(alice.delete("guarded"), TOPIC_DENIED)
     same(error(alice.call("UnregisterBroker", 0, BrokerId=1)), CLUSTER_DENIED)
@@ -250,22 +265,23 @@ def durability_is_a_topic_setting(cluster: Cluster, admin: Client, alice: Client
 
 @check
 def durability_needs_the_permissions_of_a_topic_setting(cluster: Cluster, admin: Client, alice: Client) -> None:
-    same(admin.grant((TOPIC, "hers"), "alice", CREATE), 0)
+    cluster.grant((TOPIC, "hers"), "alice", CREATE)
     same((error(alice.create("hers", {"durability": "disk"})), admin.durability("hers")), (0, "disk"))
     same((alice.alter(TOPIC, "hers", {"durability": "memory"}), admin.durability("hers")), (TOPIC_DENIED, "disk"))
     same(alice.alter(BROKER, "", dict.fromkeys(cluster.stored_durability_keys(), "memory")), CLUSTER_DENIED)
-    same(admin.grant((TOPIC, "hers"), "alice", ALTER_CONFIGS), 0)
+    cluster.grant((TOPIC, "hers"), "alice", ALTER_CONFIGS)
     same((alice.alter(TOPIC, "hers", {"durability": "memory"}), admin.durability("hers")), (0, "memory"))
     same(admin.delete("hers"), 0)
 
 
 @check
 def nothing_is_created_if_the_broker_may_not_store_the_durability(cluster: Cluster, admin: Client, alice: Client) -> None:
-    same(admin.grant(CLUSTER, "ANONYMOUS", ALTER_CONFIGS, DENY), 0)
+    cluster.grant(CLUSTER, "ANONYMOUS", ALTER_CONFIGS, DENY)
     refused = admin.create("unstored", {"durability": "disk"})
     same(error(admin.call("DeleteAcls", 3, Filters=[
         {"ResourceTypeFilter": CLUSTER[0], "ResourceNameFilter": None, "PatternTypeFilter": 1, "PrincipalFilter": None,
          "HostFilter": None, "Operation": ALTER_CONFIGS, "PermissionType": DENY}])), 0)
+    cluster.await_acls()
     same((error(refused), error(admin.metadata("unstored"))), (INVALID_CONFIG, 3))
     assert "AlterConfigs permission" in refused["Topics"][0]["ErrorMessage"]
 
@@ -319,7 +335,7 @@ def delegation_tokens(cluster: Cluster, admin: Client, alice: Client) -> None:
         return client.call("CreateDelegationToken", 3, MaxLifetimeMs=-1, **owner)
 
     same(error(create(Client(cluster.broker.address))), 64)
-    same(admin.grant((7, "User:admin"), "admin", ALL), 0)
+    cluster.grant((7, "User:admin"), "admin", ALL)
     same(error(create(alice, OwnerPrincipalType="User", OwnerPrincipalName="admin")), 65)
     token = create(alice)
     same((error(token), token["PrincipalName"]), (0, "alice"))
@@ -430,7 +446,7 @@ def main() -> int:
     cluster = Cluster(home, options.kafka)
     try:
         cluster.start()
-        same(cluster.connect().plain("admin").grant(CLUSTER, "ANONYMOUS", ALL), 0)
+        cluster.grant(CLUSTER, "ANONYMOUS", ALL)
         failed = [name for name in options.checks or CHECKS if not passes(name, cluster)]
     finally:
         cluster.discard()
