@@ -1,5 +1,5 @@
 //! The requests of transactional producers: routes each from any shard to its transactional id. A change is acknowledged only after
-//! it is stored, and a producer's retry only after this broker has proved that it is still the coordinator.
+//! it is stored. A producer's retry, or an error that outdated state would explain, needs proof that this broker is still the coordinator.
 
 use std::future::Future;
 use std::rc::Rc;
@@ -61,6 +61,31 @@ async fn confirm_retry(
     stored.wait().await
 }
 
+/// Returns `result`, which the state of `slot` gives for a request of `producer`. The caller holds its lock.
+///
+/// A replaced coordinator has missed the producer's later transactions and epochs, and would reject its requests with
+/// errors that end it. So it has to write first, as in [`confirm_retry`], and then returns a retriable error.
+async fn confirm_rejection<T>(
+    transactions: &Rc<TransactionCoordinator>,
+    partition: &Rc<TransactionPartition>,
+    slot: &Slot,
+    producer: Option<Producer>,
+    result: Result<T>,
+) -> Result<T> {
+    let known = slot.state.borrow().producer;
+    let may_be_outdated = match result {
+        Err(TransactionError::InvalidState) => true,
+        Err(TransactionError::Fenced) => {
+            producer.is_some_and(|it| it.id == known.id && it.epoch > known.epoch)
+        }
+        _ => false,
+    };
+    if may_be_outdated {
+        confirm_retry(transactions, partition, slot).await?;
+    }
+    result
+}
+
 /// Aborts the ongoing transaction of `slot` without a request from its producer. `lock` is that of `slot`.
 pub(super) async fn fence(
     transactions: &Rc<TransactionCoordinator>,
@@ -109,8 +134,8 @@ pub async fn initialize(
             }
             let fresh_id = fresh_id(&owner, &slot).await?;
             let now_ms = owner.io.wall_clock_ms();
-            let step = slot.state.borrow().initialize(timeout_ms, previous, fresh_id, now_ms)?;
-            match step {
+            let step = slot.state.borrow().initialize(timeout_ms, previous, fresh_id, now_ms);
+            match confirm_rejection(&owner, &partition, &slot, previous, step).await? {
                 Initialization::Done(next) => {
                     owner.store(&partition, &slot.id, Some(&next)).wait().await?;
                     let producer = next.producer;
@@ -164,8 +189,8 @@ async fn add(
             true => slot.lock_unless_markers_are_late(&owner.io).await?,
             false => slot.lock(&owner.io).await?,
         };
-        let changed = slot.state.borrow().add(producer, &added, owner.io.wall_clock_ms())?;
-        if let Some(next) = changed {
+        let changed = slot.state.borrow().add(producer, &added, owner.io.wall_clock_ms());
+        if let Some(next) = confirm_rejection(&owner, &partition, &slot, Some(producer), changed).await? {
             if !slot.has_room_for(&owner, &next) {
                 return Err(TransactionError::NotAvailable);
             }
@@ -234,8 +259,8 @@ pub async fn end(
         let lock = slot.lock(&owner.io).await?;
         let fresh_id = if bumps_epoch { fresh_id(&owner, &slot).await? } else { None };
         let now_ms = owner.io.wall_clock_ms();
-        let step = slot.state.borrow().end(producer, commits, bumps_epoch, fresh_id, now_ms)?;
-        let next = match step {
+        let step = slot.state.borrow().end(producer, commits, bumps_epoch, fresh_id, now_ms);
+        let next = match confirm_rejection(&owner, &partition, &slot, Some(producer), step).await? {
             End::Done => {
                 if !bumps_epoch {
                     confirm_retry(&owner, &partition, &slot).await?;

@@ -44,6 +44,12 @@ impl Stage {
         number
     }
 
+    /// The links between broker 3 and all other servers, in both directions.
+    fn links_of_broker_3(&self) -> Vec<(Host, Host)> {
+        let others = [&[Host::broker(1), Host::broker(2)], self.cluster.plan.control_hosts()].concat();
+        others.iter().flat_map(|other| [(Host::broker(3), *other), (*other, Host::broker(3))]).collect()
+    }
+
     async fn commit_at(&mut self, broker: i32, writer: &Producer, number: usize) -> Option<Producer> {
         self.cluster.history.borrow_mut().transactions[number] = Outcome::CommitRequested;
         let next = self.client.end_transaction_at(broker, writer, true).await.ok()?;
@@ -59,14 +65,29 @@ pub async fn a_replaced_coordinator_confirms_no_commit(mut stage: Stage) {
     let first = stage.transact(&writer, &partitions, 0).await;
     stage.commit_at(3, &writer, first).await.expect("a commit");
     cluster.sleep_ms(500).await;
-    let others = [&[Host::broker(1), Host::broker(2)], cluster.plan.control_hosts()].concat();
-    let links = Vec::from_iter(
-        others.iter().flat_map(|other| [(Host::broker(3), *other), (*other, Host::broker(3))]),
-    );
+    let links = stage.links_of_broker_3();
     links.iter().for_each(|(from, to)| cluster.network.borrow_mut().block(*from, *to));
     stage.wait_for_leader(&state, 2).await;
     let second = stage.transact(&writer, &partitions, 1).await;
     stage.commit_at(3, &writer, second).await;
+    links.iter().for_each(|(from, to)| cluster.network.borrow_mut().unblock(*from, *to));
+}
+
+/// In transaction version 2, a producer learns of a new coordinator only when it commits. To broker 3, the first commit
+/// has no transaction (INVALID_TXN_STATE), and the second an unknown epoch (PRODUCER_FENCED).
+pub async fn a_replaced_coordinator_returns_no_fatal_error(mut stage: Stage) {
+    let (partitions, cluster) = ([stage.partition(&[1]).await], Rc::clone(&stage.cluster));
+    let state = stage.replicate_coordinator().await;
+    let mut writer = Producer { bumps_epoch: true, ..stage.transactional_producer().await };
+    let links = stage.links_of_broker_3();
+    links.iter().for_each(|(from, to)| cluster.network.borrow_mut().block(*from, *to));
+    stage.wait_for_leader(&state, 2).await;
+    for _ in 0..2 {
+        let number = stage.transact(&writer, &partitions, 0).await;
+        let error = stage.client.end_transaction_at(3, &writer, true).await.err();
+        assert!(error.is_some_and(|it| it.is_retriable()), "a replaced coordinator returns {error:?}");
+        writer = stage.commit_at(2, &writer, number).await.expect("a commit");
+    }
     links.iter().for_each(|(from, to)| cluster.network.borrow_mut().unblock(*from, *to));
 }
 
