@@ -129,14 +129,17 @@ class RackConsumer:
     def __init__(self, bootstrap: str, topic: str, offsets: list[int]) -> None:
         self.is_stuck = False
         self.misplaced: set[int] = set()
+        # Each partition with each broker that has led it.
+        self.leaders: set[tuple[int, int]] = set()
         self.client = consumer_of(
             bootstrap, {"client.rack": f"rack-{NEAREST_BROKER}", "statistics.interval.ms": 500, "stats_cb": self.read_statistics})
         self.client.assign([TopicPartition(topic, partition, offset) for partition, offset in enumerate(offsets)])
 
     def read_statistics(self, report: str) -> None:
         partitions = [it for topic in json.loads(report)["topics"].values() for it in topic["partitions"].values()]
+        self.leaders |= {(it["partition"], it["leader"]) for it in partitions}
         misplaced = {it["partition"] for it in partitions if it["leader"] == NEAREST_BROKER
-                     and it["broker"] not in (NEAREST_BROKER, -1)}
+                     and it["broker"] not in (NEAREST_BROKER, -1) and (it["partition"], it["broker"]) in self.leaders}
         # A single report may catch a partition while it moves.
         self.is_stuck, self.misplaced = bool(misplaced & self.misplaced), misplaced
 
