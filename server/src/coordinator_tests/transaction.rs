@@ -11,7 +11,7 @@ use thalweg_coordinator::transaction::{
 };
 use thalweg_engine_core::error::AppendError;
 use thalweg_engine_core::log::{Appended, Log, Origin, VerificationGuard};
-use thalweg_engine_sim::{SimOptions, SimWorld};
+use thalweg_engine_sim::{Fault, SimOptions, SimWorld};
 use thalweg_metadata::{TopicRef, TopicSpec};
 use thalweg_protocol::batch::BatchBuilder;
 
@@ -289,6 +289,32 @@ fn expired_transactional_ids_are_removed_with_few_writes() {
         let operations = world.ops_issued() - before;
         assert!(operations < IDS as u64 / 2, "{operations}");
     });
+}
+
+#[test]
+fn a_request_that_waits_for_the_expiry_of_its_id_is_refused() {
+    for aborts in [false, true] {
+        let world = SimWorld::new(SimOptions::new(1));
+        let settings = [
+            ("transactional.id.expiration.ms", "30000"),
+            ("transaction.remove.expired.transaction.cleanup.interval.ms", "60000"),
+        ];
+        let rig = Rig::with_settings(&world, super::MemoryBudget::new(u64::MAX, None), &settings);
+        rig.run(async move |shard| {
+            let producer = begin(&shard, "disk").await;
+            let producer = end(&shard.transactions, ID, producer, true, true).await.unwrap();
+            shard.io.sleep(Duration::from_secs(59)).await;
+            let stall = world.inject(Fault::stall(Duration::from_secs(3)));
+            shard.io.sleep(Duration::from_secs(2)).await;
+            world.remove_fault(stall);
+            assert_ne!(shard.budget.transactional_ids.used(), 0, "the tombstone is not stored yet");
+            let result = match aborts {
+                true => end(&shard.transactions, ID, producer, false, true).await.map(drop),
+                false => add_partitions(&shard.transactions, ID, producer, vec![(TOPIC, 0)]).await,
+            };
+            assert_eq!(result, Err(TransactionError::UnknownProducer));
+        });
+    }
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! The requests of transactional producers: routes each from any shard to its transactional id. A change is acknowledged only after
-//! it is stored. A producer's retry, or an error that outdated state would explain, needs proof that this broker is still the coordinator.
+//! it is stored. A retry is confirmed, and an unexpected state or epoch rejected, only after this broker has proved that it is still
+//! the coordinator. [`verify`] responds from memory, as Kafka does.
 
 use std::future::Future;
 use std::rc::Rc;
@@ -43,6 +44,11 @@ async fn allocate_producer_id(transactions: &TransactionCoordinator) -> Result<i
 async fn fresh_id(transactions: &TransactionCoordinator, slot: &Slot) -> Result<Option<i64>> {
     let needs_id = slot.state.borrow().needs_new_id();
     Ok(if needs_id { Some(allocate_producer_id(transactions).await?) } else { None })
+}
+
+/// Whether the id has expired while a request waited for its lock. Nothing of `slot` may follow its tombstone.
+fn has_expired(partition: &TransactionPartition, slot: &Rc<Slot>) -> bool {
+    !partition.slot(&slot.id).is_some_and(|current| Rc::ptr_eq(&current, slot))
 }
 
 /// Stores the state of `slot` again, before a request that changes nothing is confirmed. The caller holds its lock.
@@ -128,8 +134,7 @@ pub async fn initialize(
         };
         loop {
             let lock = slot.lock(&owner.io).await?;
-            if !partition.slot(&id).is_some_and(|current| Rc::ptr_eq(&current, &slot)) {
-                // The id expired while this request waited for the lock.
+            if has_expired(&partition, &slot) {
                 return Err(TransactionError::Concurrent);
             }
             let fresh_id = fresh_id(&owner, &slot).await?;
@@ -189,6 +194,9 @@ async fn add(
             true => slot.lock_unless_markers_are_late(&owner.io).await?,
             false => slot.lock(&owner.io).await?,
         };
+        if has_expired(&partition, &slot) {
+            return Err(TransactionError::UnknownProducer);
+        }
         let changed = slot.state.borrow().add(producer, &added, owner.io.wall_clock_ms());
         if let Some(next) = confirm_rejection(&owner, &partition, &slot, Some(producer), changed).await? {
             if !slot.has_room_for(&owner, &next) {
@@ -257,6 +265,9 @@ pub async fn end(
     on_owner(transactions, id, move |owner, partition, id| async move {
         let slot = partition.slot(&id).ok_or(TransactionError::UnknownProducer)?;
         let lock = slot.lock(&owner.io).await?;
+        if has_expired(&partition, &slot) {
+            return Err(TransactionError::UnknownProducer);
+        }
         let fresh_id = if bumps_epoch { fresh_id(&owner, &slot).await? } else { None };
         let now_ms = owner.io.wall_clock_ms();
         let step = slot.state.borrow().end(producer, commits, bumps_epoch, fresh_id, now_ms);

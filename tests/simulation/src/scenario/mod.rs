@@ -103,7 +103,7 @@ scenarios! {
         late::a_late_stop_does_not_delete_the_log_of_a_recreated_topic => Some(Canary::LateRequestApplied),
         late::late_metadata_restores_no_old_leader_and_hides_no_broker => Some(Canary::LateRequestApplied),
         transaction::a_replaced_coordinator_confirms_no_commit => Some(Canary::RetryConfirmedFromMemory),
-        transaction::a_replaced_coordinator_returns_no_fatal_error => Some(Canary::RetryConfirmedFromMemory),
+        transaction::a_replaced_coordinator_lets_a_commit_be_retried => Some(Canary::RetryConfirmedFromMemory),
         transaction::a_late_marker_does_not_commit_the_next_transaction => Some(Canary::LateMarkerAccepted),
         segment::a_replica_that_copies_a_compacted_log_has_every_key => None,
         segment::a_restarted_leader_serves_large_responses_with_sendfile => None,

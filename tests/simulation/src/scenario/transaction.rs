@@ -75,7 +75,7 @@ pub async fn a_replaced_coordinator_confirms_no_commit(mut stage: Stage) {
 
 /// In transaction version 2, a producer learns of a new coordinator only when it commits. To broker 3, the first commit
 /// has no transaction (INVALID_TXN_STATE), and the second an unknown epoch (PRODUCER_FENCED).
-pub async fn a_replaced_coordinator_returns_no_fatal_error(mut stage: Stage) {
+pub async fn a_replaced_coordinator_lets_a_commit_be_retried(mut stage: Stage) {
     let (partitions, cluster) = ([stage.partition(&[1]).await], Rc::clone(&stage.cluster));
     let state = stage.replicate_coordinator().await;
     let mut writer = Producer { bumps_epoch: true, ..stage.transactional_producer().await };
