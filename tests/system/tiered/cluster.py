@@ -102,7 +102,7 @@ def cluster(stage: Stage, metadata: str = "kraft") -> None:
         summary = campaign.load.verify()
     stage.say(f"on each broker as the leader, {summary}")
     campaign.partitions[0].delete_topic()
-    await_true("the topic's objects are deleted", lambda: not campaign.bucket.objects(TOPIC), campaign.bucket.names)
+    campaign.bucket.await_deleted(TOPIC)
     campaign.cluster.stop_brokers()
 
 

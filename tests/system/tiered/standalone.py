@@ -148,8 +148,8 @@ def crash(stage: Stage) -> None:
         early.expect_remembered()
     stage.say(f"after {rounds} kills, {load.verify()}")
     partitions[0].delete_topic()
-    await_true("the topic's objects are deleted, those of interrupted uploads too", lambda: not bucket.objects("events"),
-               bucket.names)
+    # Those of interrupted uploads too.
+    bucket.await_deleted("events")
 
 
 def thread_names(broker: Broker) -> set[str]:

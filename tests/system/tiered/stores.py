@@ -16,7 +16,7 @@ from urllib.parse import quote
 from xml.etree import ElementTree
 
 from system.harness.broker import HarnessError, free_port
-from system.harness.expectation import DEADLINE_S, expect
+from system.harness.expectation import DEADLINE_S, await_true, expect
 from system.harness.node import Node
 from system.kafka4.single_broker import Settings
 from system.tiered.proxy import Proxy
@@ -128,6 +128,15 @@ class Store:
 
     def objects(self, topic: str) -> list[str]:
         return sorted(key for key in self.names() if re.match(rf"{re.escape(topic)}-[\w-]{{22}}/", key))
+
+    def await_deleted(self, topic: str) -> None:
+        """The deadline applies to a lack of progress, since a longer load leaves more objects."""
+
+        def await_fewer(count: int) -> None:
+            await_true(f"more objects of {topic} are deleted", lambda: len(self.objects(topic)) < count, self.names)
+
+        while remaining := self.objects(topic):
+            await_fewer(len(remaining))
 
     def segments(self, topic: str, partition: int = 0) -> list[int]:
         """The start offsets of the segments that have a manifest."""
