@@ -35,13 +35,12 @@ class Action:
     is_harmless: bool = False
     # Each path that was replaced or removed, and where its former content is.
     replaced: list[tuple[Path, Path]] = field(default_factory=list)
-    # Where the broker may create an empty log meanwhile. Its warning says to put the original in place of that.
-    substitutes: list[Path] = field(default_factory=list)
 
-    def undo(self) -> None:
-        for path in self.substitutes:
-            remove(path)
+    def undo(self, replayed: set[str]) -> None:
+        """`replayed`: partitions that the journal has completed, so that their original segments are now an older copy."""
         for path, aside in reversed(self.replaced):
+            if (path.parent if path.suffix == ".log" else path).name in replayed:
+                continue
             remove(path)
             if aside.exists():
                 aside.rename(path)
@@ -155,11 +154,7 @@ class Operator:
         return self.take_away(f"remove {self.name(segment)}", [segment]) if (segment := self.segment()) else None
 
     def rename_partition(self) -> Action | None:
-        if not (partition := self.partition()):
-            return None
-        aside = partition.rename(self.spare_path())
-        substitutes = [disk / partition.name for disk in self.disks if not (disk / partition.name).exists()]
-        return Action(f"rename {self.name(partition)} away", replaced=[(partition, aside)], substitutes=substitutes)
+        return self.take_away(f"rename {self.name(partition)} away", [partition]) if (partition := self.partition()) else None
 
     def rename_disk(self) -> Action | None:
         return self.take_away(f"rename {disk.name} away", [disk]) if (disk := self.disk()) else None

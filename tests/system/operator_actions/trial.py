@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from system.harness.broker import HarnessError, events
-from system.operator_actions.actions import Action, Operator
+from system.operator_actions.actions import Action, Operator, remove
 from system.operator_actions.installation import Installation
 from system.operator_actions.ledger import METADATA, OFFSETS, PARTITIONS, Ledger, Write, tokens_in
 
@@ -113,6 +113,7 @@ class Trial:
         is_harmless = all(action.is_harmless for action in actions) and (self.operator.was_clean or not self.with_kafka)
         backups = [file for backup in self.operator.hard_linked for file in backup.glob("*/*.log")]
         in_backups = tokens_in(backups)
+        absent = [disk / name for disk in self.broker.disks for name in self.partitions if not (disk / name).exists()]
         undoes = self.choices.random() < 0.5 and not self.with_kafka
         if is_harmless:
             self.installation.start()
@@ -132,7 +133,7 @@ class Trial:
             1, "gone from a hard-linked copy", (it for it in self.ledger.writes if it.token in in_backups - tokens_in(backups))
         )
         if undoes and not is_harmless:
-            self.check_undo(actions)
+            self.check_undo(actions, journaled, absent)
 
     def check_served(self, held: set[Write], in_segments: set[Write], is_harmless: bool) -> list[str]:
         """Returns the partitions that the broker refuses."""
@@ -183,9 +184,15 @@ class Trial:
                 (it for it in twice if it.partition not in refused or it not in earlier),
             )
 
-    def check_undo(self, actions: list[Action]) -> None:
+    def check_undo(self, actions: list[Action], journaled: set[Write], absent: list[Path]) -> None:
+        """`absent`: where the start may have created an empty log, in whose place the original belongs."""
+        incomplete = {write.partition for write in set(self.ledger.writes) - self.served}
+        replayed = {write.partition for write in journaled & self.served} - incomplete
+        for path in absent:
+            if path.name not in replayed:
+                remove(path)
         for action in reversed(actions):
-            action.undo()
+            action.undo(replayed)
         self.story.append("undo")
         self.installation.start()
         for partition in self.partitions:
