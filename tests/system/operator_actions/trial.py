@@ -14,7 +14,13 @@ ELECTION_TIMEOUT_S = 10
 # Each says that records of the journal are not served.
 JOURNAL_EVENTS = ("event=journal_held", "event=journal_missing", "event=partition_conflict", "event=journal_discarded")
 # Each says that acknowledged offsets may be assigned again.
-REUSE_EVENTS = ("event=offsets_reused", "event=journal_missing", "event=partition_conflict", "event=partition_missing")
+REUSE_EVENTS = (
+    "event=offsets_reused",
+    "event=journal_missing",
+    "event=journal_discarded",
+    "event=partition_conflict",
+    "event=partition_missing",
+)
 
 
 def require(number: int, what: str, violations: Iterable[Write]) -> None:
