@@ -7,6 +7,7 @@ use crate::bounds::{DECODE_PIECE_BYTES, SNAPPY_WHOLE_BLOCK_BYTES_MAX};
 pub(crate) const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 /// The magic bytes, the version and the oldest compatible version.
 const XERIAL_HEADER_BYTES: usize = 16;
+const XERIAL_VERSION_MIN: i32 = 1;
 /// A copy of 64 bytes takes 3.
 const EXPANSION_MAX: usize = 22;
 
@@ -18,8 +19,10 @@ pub(super) struct Blocks {
 
 impl Blocks {
     pub(super) fn open(stream: &mut Stream<'_>) -> Result<Blocks, DecodeError> {
-        let is_framed = stream.rest.len() >= XERIAL_HEADER_BYTES && read_header(stream)?;
-        Ok(Blocks { is_framed, has_ended: false, large: None })
+        let version = if stream.rest.len() >= XERIAL_HEADER_BYTES { read_header(stream)? } else { None };
+        // snappy-java checks the version in every header but the first.
+        stream.is_irregular |= version.is_some_and(|version| version < XERIAL_VERSION_MIN);
+        Ok(Blocks { is_framed: version.is_some(), has_ended: false, large: None })
     }
 
     pub(super) fn step(&mut self, stream: &mut Stream<'_>, scratch: &mut Scratch) -> Step {
@@ -34,7 +37,11 @@ impl Blocks {
         if self.is_framed && stream.rest.starts_with(&XERIAL_MAGIC[..4]) {
             // A second stream, which only snappy-java expects.
             stream.is_irregular = true;
-            return Ok(read_header(stream)?.then_some(0..0));
+            return match read_header(stream)? {
+                Some(XERIAL_VERSION_MIN..) => Ok(Some(0..0)),
+                Some(version) => Err(stream.invalid(format!("the framing has the version {version}"))),
+                None => Ok(None),
+            };
         }
         self.has_ended = !self.is_framed;
         let input_bytes =
@@ -58,14 +65,14 @@ impl Blocks {
     }
 }
 
-/// Reads a xerial header. False, with the stream unchanged, if its bytes are something else.
-fn read_header(stream: &mut Stream<'_>) -> Result<bool, DecodeError> {
+/// Reads a xerial header, and returns its version. `None`, with the stream unchanged, if its bytes are something else.
+fn read_header(stream: &mut Stream<'_>) -> Result<Option<i32>, DecodeError> {
     if !stream.rest.get(..XERIAL_HEADER_BYTES).ok_or_else(|| stream.truncated())?.starts_with(&XERIAL_MAGIC) {
-        return Ok(false);
+        return Ok(None);
     }
     stream.take(XERIAL_MAGIC.len())?;
     let (version, _compatible) = (i32::from_be_bytes(stream.array()?), stream.array::<4>()?);
-    if version < 1 { Err(stream.invalid(format!("the framing has the version {version}"))) } else { Ok(true) }
+    Ok(Some(version))
 }
 
 /// A block that is decompressed in steps, which `snap` cannot do. A copy may refer to any earlier output of its block.

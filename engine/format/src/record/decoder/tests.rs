@@ -142,6 +142,16 @@ fn faults_that_only_kafka_ignores_make_a_stream_irregular() {
 }
 
 #[test]
+fn only_the_first_snappy_header_may_have_a_version_below_1() {
+    for version in [0, -1, i32::MIN] {
+        let mut stream = xerial(b"b");
+        stream[XERIAL_MAGIC.len()..][..4].copy_from_slice(&version.to_be_bytes());
+        assert_eq!(decode(Codec::Snappy, &stream), Ok((b"b".to_vec(), true)), "{version}");
+        assert!(decode(Codec::Snappy, &[xerial(b"a"), stream].concat()).is_err(), "{version}");
+    }
+}
+
+#[test]
 fn a_declared_size_above_the_limit_is_refused_before_any_output() {
     let zeros = vec![0; 1 << 20];
     let zstd = ::zstd::bulk::compress(&zeros, 1).unwrap();
