@@ -85,7 +85,8 @@ fn report(dir: &Path, was_clean: bool) {
         tracing::warn!(
             event = "journal_discarded",
             "Kafka has used log directory {dir} after an unclean shutdown of Thalweg, so Thalweg's journals no longer match the \
-             segments. They are not replayed, and are kept as *{STALE_SUFFIX} files, which you can delete"
+             segments. They are not replayed, and are kept as *{STALE_SUFFIX} files, which may have the only copy of \
+             acknowledged records"
         );
     }
 }
