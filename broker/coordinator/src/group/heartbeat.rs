@@ -7,6 +7,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::consumer::{ConsumerGroup, Heartbeat, HeartbeatResponse};
 use super::coordinator::{GroupCoordinator, GroupPartition};
 use super::error::{GroupError, Refusal};
+use super::leadership::confirm_not_found;
 use super::regex::{self, TopicFilter};
 use super::slot::{Group, Slot};
 
@@ -24,14 +25,15 @@ pub async fn consumer_heartbeat(
 ) -> Result<HeartbeatResponse, Refusal> {
     request.validate(&group, &groups.config.groups.consumer.assignors)?;
     request.regex_error = request.regex.as_ref().and_then(|pattern| regex::check(pattern).err());
-    let answered = groups.with_group_deferred(group, move |owner, partition, name| {
+    let member_epoch = request.member_epoch;
+    let answered = groups.with_group_deferred(group.clone(), move |owner, partition, name| {
         let result = heartbeat_local(owner, partition, name, &request);
         if let Some(slot) = partition.slot(name) {
             start_resolution(owner, partition, slot, filter);
         }
         result
     });
-    answered.await
+    confirm_not_found(groups, group, member_epoch, answered.await).await
 }
 
 fn heartbeat_local(

@@ -25,6 +25,7 @@ mod event;
 mod expiry;
 mod heartbeat;
 mod large_commit;
+mod leadership;
 mod load;
 mod machine;
 mod membership;

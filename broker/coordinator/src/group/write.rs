@@ -44,7 +44,7 @@ pub enum Effect {
     Change {
         slot: Rc<Slot>,
     },
-    /// A write without records, with which a response waits for all earlier writes.
+    /// A write that changes nothing, with which a response waits for all earlier writes.
     Barrier {
         done: Done,
     },

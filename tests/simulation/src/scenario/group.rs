@@ -1,11 +1,15 @@
 //! Consumer groups (KIP-848) and share groups.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kafka_protocol::error::ResponseError;
+use thalweg_metadata::OFFSETS_TOPIC;
 
 use super::Stage;
+use crate::client::{Client, Identity, JOIN_EPOCH, LEAVE_EPOCH, Reply, Topic};
 use crate::cluster::Cluster;
 use crate::machine::Host;
 use crate::workload::{ConsumerGroup, ShareGroup, create_topic, eventually};
@@ -25,6 +29,45 @@ pub async fn a_partition_moves_to_a_member_only_after_its_revocation(stage: Stag
         crate::check::settle(cluster).await;
     }
     group.finish().await;
+}
+
+pub async fn a_replaced_coordinator_ends_no_consumer_of_a_newer_group(stage: Stage) {
+    heartbeat_at_a_replaced_coordinator(stage, async |client, broker, member, topic| {
+        let owned = BTreeSet::new();
+        Ok(client.consumer_heartbeat(broker, member, Some(topic), Some((topic.id, &owned))).await?.0)
+    })
+    .await;
+}
+
+pub async fn a_replaced_coordinator_ends_no_share_consumer_of_a_newer_group(stage: Stage) {
+    heartbeat_at_a_replaced_coordinator(stage, async |client, broker, member, topic| {
+        Ok(client.share_heartbeat(broker, member, Some(topic)).await?.0)
+    })
+    .await;
+}
+
+/// A member joins at broker 2, and then reaches broker 3, which has not learnt of its successor. `heartbeat` returns the epoch.
+async fn heartbeat_at_a_replaced_coordinator(
+    mut stage: Stage,
+    heartbeat: impl AsyncFn(&mut Client, i32, &Identity, &Topic) -> Reply<i32>,
+) {
+    let member = |epoch| Identity { group: "g", id: "m".to_owned(), epoch };
+    stage.partition(&[1]).await;
+    let topic = eventually(&mut stage.client, "a topic", async |client| client.topic("t").await).await;
+    eventually(&mut stage.client, "a coordinator", async |client| client.group_coordinator("g").await).await;
+    let state = stage.replicate_coordinator(OFFSETS_TOPIC, "g").await;
+    stage.cluster.sleep_ms(500).await;
+    let not_found = Err(ResponseError::GroupIdNotFound);
+    assert_eq!(heartbeat(&mut stage.client, 3, &member(1), &topic).await, not_found);
+    stage.isolate(3);
+    stage.wait_for_leader(&state, 2).await;
+    let join = async |client: &mut Client| heartbeat(client, 2, &member(JOIN_EPOCH), &topic).await;
+    let epoch = eventually(&mut stage.client, "a join", join).await;
+    let leave = heartbeat(&mut stage.client, 3, &member(LEAVE_EPOCH), &topic).await;
+    assert_eq!(leave, not_found, "broker 3 still responds from its old state");
+    let reply = heartbeat(&mut stage.client, 3, &member(epoch), &topic).await;
+    assert!(reply.is_err_and(|error| error.is_retriable()), "a replaced coordinator returns {reply:?}");
+    stage.reconnect(3);
 }
 
 pub async fn an_acknowledged_acceptance_outlasts_its_leader(stage: Stage) {

@@ -21,6 +21,7 @@ use std::rc::Rc;
 use std::sync::LazyLock;
 
 use kafka_protocol::error::ResponseError;
+use thalweg_coordinator::partition_of;
 use thalweg_engine::canary::Canary;
 
 use crate::canary;
@@ -111,6 +112,8 @@ scenarios! {
         group::an_acknowledged_acceptance_outlasts_its_leader => Some(Canary::AcknowledgedBeforeStored),
         group::a_late_initialization_of_a_replaced_coordinator_undoes_no_acceptance => Some(Canary::InitializationKeepsEpoch),
         group::a_late_initialization_of_a_lost_connection_undoes_no_acceptance => Some(Canary::InitializationKeepsEpoch),
+        group::a_replaced_coordinator_ends_no_consumer_of_a_newer_group => None,
+        group::a_replaced_coordinator_ends_no_share_consumer_of_a_newer_group => None,
         group::a_new_leader_delivers_what_its_predecessor_has_left => Some(Canary::InFlightRecordsSkipped),
     }
     Etcd {
@@ -260,6 +263,38 @@ impl Stage {
     async fn wait_for_isr(&self, partition: &Partition, isr: &[i32]) {
         let has_isr = || self.cluster.observer.state(partition).is_some_and(|state| state.isr == isr);
         assert!(self.cluster.within_ms(30_000, has_isr).await, "{partition} does not get ISR {isr:?}");
+    }
+
+    /// Reassigns the partition of an internal topic that has `key`, so that brokers 2 and 1 succeed broker 3.
+    async fn replicate_coordinator(&mut self, topic: &str, key: &str) -> Partition {
+        let partition = Partition { topic: topic.to_owned(), partition: partition_of(key, 2) };
+        for replicas in [&[3][..], &[3, 2, 1]] {
+            let reassign = async |client: &mut Client| client.reassign(&partition, Some(replicas)).await;
+            eventually(&mut self.client, "a reassignment", reassign).await;
+            self.wait_for_leader(&partition, 3).await;
+            check::settle(&self.cluster).await;
+        }
+        partition
+    }
+
+    /// The links between `broker` and all other servers, in both directions.
+    fn links(&self, broker: i32) -> Vec<(Host, Host)> {
+        let brokers = self.cluster.brokers().filter(|id| *id != broker).map(Host::broker);
+        let others = brokers.chain(self.cluster.plan.control_hosts().iter().copied());
+        others.flat_map(|other| [(Host::broker(broker), other), (other, Host::broker(broker))]).collect()
+    }
+
+    /// Only clients still reach `broker`.
+    fn isolate(&self, broker: i32) {
+        self.links(broker)
+            .into_iter()
+            .for_each(|(from, to)| self.cluster.network.borrow_mut().block(from, to));
+    }
+
+    fn reconnect(&self, broker: i32) {
+        self.links(broker)
+            .into_iter()
+            .for_each(|(from, to)| self.cluster.network.borrow_mut().unblock(from, to));
     }
 
     fn block(&self, from: i32, to: i32) {

@@ -3,28 +3,16 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_coordinator::partition_of;
 use thalweg_metadata::TRANSACTIONS_TOPIC;
 
 use super::Stage;
-use crate::check;
 use crate::client::{Acks, Batch, Client, Producer};
 use crate::history::{Fate, Outcome, Partition};
-use crate::machine::Host;
 use crate::workload::{create_topic, eventually, producer};
 
 const WRITE_TXN_MARKERS: [u8; 2] = [0, 27];
 
 impl Stage {
-    /// Replicates the partition of `__transaction_state` that has the stage's producer, so that brokers 2 and 1 succeed broker 3.
-    async fn replicate_coordinator(&mut self) -> Partition {
-        let partition = Partition { topic: TRANSACTIONS_TOPIC.to_owned(), partition: partition_of("p", 2) };
-        let reassign = async |client: &mut Client| client.reassign(&partition, Some(&[3, 2, 1])).await;
-        eventually(&mut self.client, "a reassignment", reassign).await;
-        check::settle(&self.cluster).await;
-        partition
-    }
-
     /// Writes one record to each of `partitions` in a new transaction, and returns the transaction's number.
     async fn transact(&mut self, writer: &Producer, partitions: &[Partition], sequence: i32) -> usize {
         let number = self.cluster.history.borrow_mut().begin_transaction();
@@ -44,12 +32,6 @@ impl Stage {
         number
     }
 
-    /// The links between broker 3 and all other servers, in both directions.
-    fn links_of_broker_3(&self) -> Vec<(Host, Host)> {
-        let others = [&[Host::broker(1), Host::broker(2)], self.cluster.plan.control_hosts()].concat();
-        others.iter().flat_map(|other| [(Host::broker(3), *other), (*other, Host::broker(3))]).collect()
-    }
-
     async fn commit_at(&mut self, broker: i32, writer: &Producer, number: usize) -> Option<Producer> {
         self.cluster.history.borrow_mut().transactions[number] = Outcome::CommitRequested;
         let next = self.client.end_transaction_at(broker, writer, true).await.ok()?;
@@ -61,26 +43,25 @@ impl Stage {
 /// Broker 3 has only seen the first transaction, so to it the second commit looks like a retry. Kafka confirms it.
 pub async fn a_replaced_coordinator_confirms_no_commit(mut stage: Stage) {
     let (partitions, cluster) = ([stage.partition(&[1]).await], Rc::clone(&stage.cluster));
-    let (state, writer) = (stage.replicate_coordinator().await, stage.transactional_producer().await);
+    let (state, writer) =
+        (stage.replicate_coordinator(TRANSACTIONS_TOPIC, "p").await, stage.transactional_producer().await);
     let first = stage.transact(&writer, &partitions, 0).await;
     stage.commit_at(3, &writer, first).await.expect("a commit");
     cluster.sleep_ms(500).await;
-    let links = stage.links_of_broker_3();
-    links.iter().for_each(|(from, to)| cluster.network.borrow_mut().block(*from, *to));
+    stage.isolate(3);
     stage.wait_for_leader(&state, 2).await;
     let second = stage.transact(&writer, &partitions, 1).await;
     stage.commit_at(3, &writer, second).await;
-    links.iter().for_each(|(from, to)| cluster.network.borrow_mut().unblock(*from, *to));
+    stage.reconnect(3);
 }
 
 /// In transaction version 2, a producer learns of a new coordinator only when it commits. To broker 3, the first commit
 /// has no transaction (INVALID_TXN_STATE), and the second an unknown epoch (PRODUCER_FENCED).
 pub async fn a_replaced_coordinator_lets_a_commit_be_retried(mut stage: Stage) {
-    let (partitions, cluster) = ([stage.partition(&[1]).await], Rc::clone(&stage.cluster));
-    let state = stage.replicate_coordinator().await;
+    let partitions = [stage.partition(&[1]).await];
+    let state = stage.replicate_coordinator(TRANSACTIONS_TOPIC, "p").await;
     let mut writer = Producer { bumps_epoch: true, ..stage.transactional_producer().await };
-    let links = stage.links_of_broker_3();
-    links.iter().for_each(|(from, to)| cluster.network.borrow_mut().block(*from, *to));
+    stage.isolate(3);
     stage.wait_for_leader(&state, 2).await;
     for _ in 0..2 {
         let number = stage.transact(&writer, &partitions, 0).await;
@@ -88,7 +69,7 @@ pub async fn a_replaced_coordinator_lets_a_commit_be_retried(mut stage: Stage) {
         assert!(error.is_some_and(|it| it.is_retriable()), "a replaced coordinator returns {error:?}");
         writer = stage.commit_at(2, &writer, number).await.expect("a commit");
     }
-    links.iter().for_each(|(from, to)| cluster.network.borrow_mut().unblock(*from, *to));
+    stage.reconnect(3);
 }
 
 /// In transaction version 2, a marker has the epoch of the producer's next transaction.
@@ -108,7 +89,8 @@ pub async fn a_loaded_decision_is_replicated_before_its_markers(mut stage: Stage
     let cluster = Rc::clone(&stage.cluster);
     let settings = [("retention.ms", "-1"), ("min.insync.replicas", "1")];
     let partitions = create_topic(&cluster, "t", &[vec![1], vec![2]], &settings).await;
-    let (state, writer) = (stage.replicate_coordinator().await, stage.transactional_producer().await);
+    let (state, writer) =
+        (stage.replicate_coordinator(TRANSACTIONS_TOPIC, "p").await, stage.transactional_producer().await);
     let number = stage.transact(&writer, &partitions, 0).await;
     stage.block(1, 3);
     stage.block(1, 2);

@@ -11,6 +11,7 @@ use super::state::Described;
 use crate::bounds::GROUPS_RESPONSE_BYTES_MAX;
 use crate::group::coordinator::GroupCoordinator;
 use crate::group::error::{GroupError, Refusal};
+use crate::group::leadership::confirm_not_found;
 
 /// Joins, stays in or leaves a share group. The response does not wait for the initialization of share state
 /// that the heartbeat triggers.
@@ -23,7 +24,8 @@ pub async fn heartbeat(
     request: Heartbeat,
 ) -> Result<HeartbeatResponse, Refusal> {
     request.validate(&group)?;
-    let beat = groups.with_group(group, move |owner, partition, name| {
+    let member_epoch = request.member_epoch;
+    let beat = groups.with_group(group.clone(), move |owner, partition, name| {
         if request.member_epoch == LEAVE_EPOCH {
             check_exists(partition, name)?;
         }
@@ -36,7 +38,7 @@ pub async fn heartbeat(
         }
         Ok(response)
     });
-    beat.await
+    confirm_not_found(groups, group, member_epoch, beat.await).await
 }
 
 /// Describes each group. Once the response is large, the remaining groups get a retriable error.
