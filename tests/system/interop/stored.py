@@ -5,16 +5,21 @@ stored.py BOOTSTRAP TOPIC PARTITIONS [--codec NAME] [--records N] [--idempotent]
 librdkafka sends uncompressed, with only a log line, if the broker's ApiVersions do not please it; a round trip alone
 would not notice. Every batch header of every partition is read: the codec must be NAME, offsets must follow each
 other without a gap, and with --idempotent every batch must carry a producer id and the next sequence number.
-A batch below SMALL_BYTES may be uncompressed: clients send it so where compression would have made it larger.
+Clients send a batch uncompressed if compression would make it larger. That is accepted below SMALL_BYTES, and where
+the codec saves less than SAVING_MIN, as Snappy does with Base64.
 """
 
 import argparse
 import sys
 import time
 
+import kafka.codec
+
 from system.harness import wire
 
 SMALL_BYTES = 1000
+# Above zero, because encoders differ.
+SAVING_MIN = 0.02
 # How long records may be under way: an acks=0 producer is done when they are sent.
 ARRIVAL_S = 10
 
@@ -24,6 +29,12 @@ def await_arrival(connection, wanted):
     ends = lambda: sum(wire.list_offset(connection, wanted.topic, wire.LATEST, p)[2] for p in range(wanted.partitions))
     while ends() < (wanted.records or 0) and time.monotonic() < deadline:
         time.sleep(0.05)
+
+
+def is_worth_compressing(batch, codec):
+    records = batch[wire.Stored.SIZE:]
+    compressed = getattr(kafka.codec, f"{codec}_encode")(records)
+    return len(batch) >= SMALL_BYTES and len(compressed) < len(records) * (1 - SAVING_MIN)
 
 
 def check_partition(connection, topic, partition, wanted):
@@ -37,12 +48,15 @@ def check_partition(connection, topic, partition, wanted):
         headers = list(wire.stored_batches(data))
         if error or not headers:
             sys.exit(f"{topic}-{partition}: fetch at {offset} of {end} gave error {error}, {len(data)} bytes")
+        position = 0
         for header in headers:
             where = f"{topic}-{partition} batch at {header.base_offset}"
             if header.magic != 2 or header.base_offset != offset or header.count != header.last_delta + 1:
                 sys.exit(f"{where}: magic {header.magic}, due at {offset}, {header.count} records to delta {header.last_delta}")
-            small = header.size < SMALL_BYTES and header.codec == "none"
-            if wanted.codec and header.codec != wanted.codec and not small:
+            batch = bytes(data[position:position + header.size])
+            position += header.size
+            differs = wanted.codec and header.codec != wanted.codec
+            if differs and (header.codec != "none" or is_worth_compressing(batch, wanted.codec)):
                 sys.exit(f"{where}: stored as {header.codec}, sent as {wanted.codec}")
             if wanted.idempotent:
                 check_sequence(header, sequences, where)
