@@ -6,7 +6,7 @@ librdkafka sends uncompressed, with only a log line, if the broker's ApiVersions
 would not notice. Every batch header of every partition is read: the codec must be NAME, offsets must follow each
 other without a gap, and with --idempotent every batch must carry a producer id and the next sequence number.
 Clients send a batch uncompressed if compression would make it larger. That is accepted below SMALL_BYTES, and where
-the codec saves less than SAVING_MIN, as Snappy does with Base64.
+the codec saves less than SAVING_MIN.
 """
 
 import argparse
