@@ -45,6 +45,7 @@ def normalised(text, places):
     text = re.sub(r"(?<=\(Commit:)(?:[0-9a-f]{16}(?:-dirty)?|unknown)(?=\) \(Thalweg;)", "<commit>", text)
     text = re.sub(r"(Cluster ID: )[\w-]{22}$", r"\1<cluster-id>", text, flags=re.MULTILINE)
     text = re.sub(r"\b(salt|stored_key|server_key)=[\w+/]+=*", r"\1=<base64>", text)
+    text = re.sub(r"\[I@[0-9a-f]+", "<array>", text)
     return text
 
 
