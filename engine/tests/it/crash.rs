@@ -224,6 +224,50 @@ fn crash_at_any_moment_loses_nothing_acknowledged_or_fetched() {
     });
 }
 
+/// A killed process leaves commits that are readable but not durable. If a power loss took them after their replay, the
+/// next recovery would find unknown batches in the segments, and could take the partition offline.
+#[test]
+fn recovery_syncs_the_journal_before_it_writes_to_segments() {
+    let files = |world: &SimWorld, name: &str| {
+        let mut image = world.live_image();
+        image.retain(|path, _| {
+            path.to_string_lossy().contains(name) && path.extension() != Some("torn".as_ref())
+        });
+        image
+    };
+    let mut replays = 0;
+    for seed in 0..30 {
+        let mut life = CrashRun::new(SimOptions::varied(seed));
+        (life.dirs, life.direct_bytes_min) = (1, u64::MAX);
+        let mix = Mix { durability: Durability::Disk, ..Mix::random(&mut life.prng) };
+        let server = life.start_and_check(1).unwrap();
+        let clients = Clients::new(&server, &life.oracle, mix);
+        clients.start(&mut life.prng);
+        server.runner.run_for(Duration::from_millis(50)).unwrap();
+        drop((clients, server));
+        life.world = life.world.process_kill();
+        let (segments, journal) = (files(&life.world, ".log"), files(&life.world, "thalweg-journal"));
+        let checkpoints = files(&life.world, "thalweg-checkpoint");
+        life.world.crash_at(CrashPoint::SyncIssued(life.world.syncs_issued() + 2 + seed % 6));
+        if life.start_and_check(1).is_ok() {
+            continue;
+        }
+        let has_written =
+            files(&life.world, ".log").iter().any(|(path, bytes)| segments.get(path) != Some(bytes));
+        let is_replaying = has_written && files(&life.world, "thalweg-checkpoint") == checkpoints;
+        life.world = life.world.power_loss();
+        if is_replaying {
+            replays += 1;
+            assert!(
+                files(&life.world, "thalweg-journal") == journal,
+                "seed {seed}: a replayed commit is lost"
+            );
+        }
+        life.start_and_check(1).unwrap();
+    }
+    assert!(replays >= 5, "only {replays} power losses interrupted a replay");
+}
+
 /// With this many logs, flushes are deferred and merged, and checkpoints leave the syncs to a sweep.
 #[test]
 fn crash_among_many_busy_logs_loses_nothing_acknowledged_or_fetched() {

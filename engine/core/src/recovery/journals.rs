@@ -91,7 +91,8 @@ impl Directory {
         // With a corrupt checkpoint, the first needed commit is unknown, and earlier ones may have been overwritten.
         let is_start_known = self.checkpoints.needed.contains_key(&shard) || !self.distrusted();
         let needed = self.needed(shard, lane);
-        let attested = scan.durable_sequence();
+        let attested = if lane == Lane::Durable { scan.durable_sequence() } else { 0 };
+        scan.sync_from(needed.max(attested + 1)).await?;
         let mut expected = needed.max(1);
         let mut last: Option<&FoundCommit> = None;
         let io = self.io.clone();
@@ -148,9 +149,6 @@ impl Directory {
         };
         let faults: Vec<Option<String>> = opened.entries.iter().map(check).collect();
         let may_be_torn = *attestation == Attestation::Unattested;
-        if may_be_torn {
-            scan.sync_if_atomic(found, bytes).await?;
-        }
         if let (Some(what), true) = (faults.iter().flatten().next(), may_be_torn) {
             match lane {
                 Lane::Durable => self.save_torn(scan, found, bytes, what).await?,

@@ -5,7 +5,7 @@
 //! built. A damaged or missing commit up to that point is corruption; after it, it is a write that a crash
 //! interrupted and that was never acknowledged.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
@@ -203,11 +203,14 @@ impl Scan {
         (found.header.id.sequence > self.durable_sequence()).then_some(fault)
     }
 
-    /// Syncs an atomic commit whose writer may have been killed before it was durable. A power loss during the replay could otherwise
-    /// leave its records in only some of their logs.
-    pub async fn sync_if_atomic(&self, found: &FoundCommit, bytes: &[u8]) -> Result<(), IoFailure> {
-        let ScannedFile { file, path, .. } = &self.files[found.file];
-        if commit::is_atomic(bytes) {
+    /// Syncs the files with a commit from `sequence` on, whose writer may have been killed before it was durable.
+    ///
+    /// A power loss during the replay could otherwise take a commit whose records have reached segments. Those would look
+    /// like another log, and an atomic commit would remain in only some of its logs.
+    pub async fn sync_from(&self, sequence: u64) -> Result<(), IoFailure> {
+        let commits = self.commits.iter().filter(|found| found.header.id.sequence >= sequence);
+        for index in BTreeSet::from_iter(commits.map(|found| found.file)) {
+            let ScannedFile { file, path, .. } = &self.files[index];
             file.sync().await.context("sync", path)?;
         }
         Ok(())
