@@ -91,8 +91,7 @@ impl Directory {
         // With a corrupt checkpoint, the first needed commit is unknown, and earlier ones may have been overwritten.
         let is_start_known = self.checkpoints.needed.contains_key(&shard) || !self.distrusted();
         let needed = self.needed(shard, lane);
-        let attested = if lane == Lane::Durable { scan.durable_sequence() } else { 0 };
-        scan.sync_from(needed.max(attested + 1)).await?;
+        let attested = scan.durable_sequence();
         let mut expected = needed.max(1);
         let mut last: Option<&FoundCommit> = None;
         let io = self.io.clone();

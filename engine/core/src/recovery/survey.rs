@@ -159,6 +159,7 @@ impl Directory {
         while !self.checkpoints.clean {
             self.survey = self.scan_journals().await?;
             if Canary::StaleCheckpointTrusted.is_active() || !self.distrust_outdated_checkpoints() {
+                self.sync_unattested().await?;
                 self.survey_torn_batches().await?;
                 return self.survey_spill_files().await;
             }
@@ -224,6 +225,16 @@ impl Directory {
             }
         }
         Ok(survey)
+    }
+
+    /// Makes the last commits durable, before a segment or a held file gets their records. A cached journal is left out:
+    /// any power loss may leave it behind the segments, so recovery expects that.
+    async fn sync_unattested(&self) -> Result<(), IoFailure> {
+        let durable = self.survey.journals.iter().filter(|journal| journal.lane == Lane::Durable);
+        for ScannedJournal { shard, lane, scan } in durable {
+            scan.sync_from(self.needed(*shard, *lane).max(scan.durable_sequence() + 1)).await?;
+        }
+        Ok(())
     }
 
     /// Verifies the payloads of the commits that are not proven durable.
