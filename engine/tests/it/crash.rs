@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use thalweg_engine::io::sim::{CrashPoint, Prng, RunError, SimOptions, SimWorld};
+use thalweg_engine::io::sim::{CrashPoint, DiskImage, Prng, RunError, SimOptions, SimWorld};
 use thalweg_engine::log::Durability;
 use thalweg_engine::runtime::EngineOptions;
 use thalweg_engine::volume::SharedSyncs;
@@ -224,28 +224,35 @@ fn crash_at_any_moment_loses_nothing_acknowledged_or_fetched() {
     });
 }
 
+/// The files whose path contains `name`.
+fn files(world: &SimWorld, name: &str) -> DiskImage {
+    let mut image = world.live_image();
+    image
+        .retain(|path, _| path.to_string_lossy().contains(name) && path.extension() != Some("torn".as_ref()));
+    image
+}
+
+/// A machine with one log directory, whose process was killed while it wrote to the durable journal.
+fn killed_under_load(seed: u64) -> CrashRun {
+    let mut life = CrashRun::new(SimOptions::varied(seed));
+    (life.dirs, life.direct_bytes_min) = (1, u64::MAX);
+    let mix = Mix { durability: Durability::Disk, ..Mix::random(&mut life.prng) };
+    let server = life.start_and_check(1).unwrap();
+    let clients = Clients::new(&server, &life.oracle, mix);
+    clients.start(&mut life.prng);
+    server.runner.run_for(Duration::from_millis(50)).unwrap();
+    drop((clients, server));
+    life.world = life.world.process_kill();
+    life
+}
+
 /// A killed process leaves commits that are readable but not durable. If a power loss took them after their replay, the
 /// next recovery would find unknown batches in the segments, and could take the partition offline.
 #[test]
 fn recovery_syncs_the_journal_before_it_writes_to_segments() {
-    let files = |world: &SimWorld, name: &str| {
-        let mut image = world.live_image();
-        image.retain(|path, _| {
-            path.to_string_lossy().contains(name) && path.extension() != Some("torn".as_ref())
-        });
-        image
-    };
     let mut replays = 0;
     for seed in 0..30 {
-        let mut life = CrashRun::new(SimOptions::varied(seed));
-        (life.dirs, life.direct_bytes_min) = (1, u64::MAX);
-        let mix = Mix { durability: Durability::Disk, ..Mix::random(&mut life.prng) };
-        let server = life.start_and_check(1).unwrap();
-        let clients = Clients::new(&server, &life.oracle, mix);
-        clients.start(&mut life.prng);
-        server.runner.run_for(Duration::from_millis(50)).unwrap();
-        drop((clients, server));
-        life.world = life.world.process_kill();
+        let mut life = killed_under_load(seed);
         let (segments, journal) = (files(&life.world, ".log"), files(&life.world, "thalweg-journal"));
         let checkpoints = files(&life.world, "thalweg-checkpoint");
         life.world.crash_at(CrashPoint::SyncIssued(life.world.syncs_issued() + 2 + seed % 6));
@@ -266,6 +273,34 @@ fn recovery_syncs_the_journal_before_it_writes_to_segments() {
         life.start_and_check(1).unwrap();
     }
     assert!(replays >= 5, "only {replays} power losses interrupted a replay");
+}
+
+/// A held file could carry such a commit into another log directory.
+#[test]
+fn recovery_syncs_the_journal_before_it_writes_a_held_file() {
+    let mut exposed = 0;
+    for seed in 0..30 {
+        let life = killed_under_load(seed);
+        let journal = files(&life.world, "thalweg-journal");
+        let is_durable = |world: &SimWorld| files(&world.power_loss(), "thalweg-journal") == journal;
+        if is_durable(&life.world.fork(seed)) {
+            continue;
+        }
+        for (number, path) in files(&life.world, "partition.metadata").keys().enumerate() {
+            life.world.rename(path.parent().unwrap(), format!("/data0/away{number}")).unwrap();
+        }
+        let mut crashed = (1..).map_while(|syncs| {
+            let world = life.world.fork(seed);
+            world.crash_at(CrashPoint::SyncIssued(world.syncs_issued() + syncs));
+            drop(Server::try_start(&world, &life.options(1)));
+            world.is_dead().then_some(world)
+        });
+        if let Some(world) = crashed.find(|world| !files(world, "thalweg-held.").is_empty()) {
+            exposed += 1;
+            assert!(is_durable(&world), "seed {seed}: a held commit is lost");
+        }
+    }
+    assert!(exposed >= 2, "only {exposed} seeds had both an unsynced commit and a held file");
 }
 
 /// With this many logs, flushes are deferred and merged, and checkpoints leave the syncs to a sweep.
