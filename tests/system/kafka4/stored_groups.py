@@ -21,6 +21,7 @@ SETTINGS: Settings = {"offsets.topic.num.partitions": 1, "share.coordinator.stat
                       "share.coordinator.snapshot.update.records.per.snapshot": 3, "log.cleaner.backoff.ms": 100}
 # Every type that Kafka 4.4.0 writes for these groups: offsets, classic groups, consumer groups and share groups.
 RECORD_TYPES = {OFFSETS: {1, 2, 3, 5, 6, 7, 8, 10, 11, 12, 13, 14, 15, 16}, SHARE_STATE: {0, 1}}
+GROUP_ID_NOT_FOUND = 69
 # Responses by API.
 State = dict[str, Message]
 
@@ -97,6 +98,13 @@ def share_groups(s: Script, topic: str) -> None:
     s.prepare("DeleteGroups", 2, GroupsNames=[s.group])
 
 
+def unknown_groups(s: Script) -> None:
+    """Heartbeats for groups that are missing or of another kind. Thalweg writes a tombstone for each, which Kafka must ignore."""
+    for kind, name in ((Member, "missing"), (Member, "queue"), (ShareMember, "stable"), (ShareMember, "downgraded")):
+        s.group = s.name(name)
+        expect(kind(s, "late").beat(MemberEpoch=1)["ErrorCode"] == GROUP_ID_NOT_FOUND, f"the group was found: {s.lines[-1]}")
+
+
 def populate(single: Single, prefix: str) -> None:
     with closing(Script(single.endpoint, prefix)) as s:
         s.start_coordinators()
@@ -107,6 +115,7 @@ def populate(single: Single, prefix: str) -> None:
         s.produce(topic, 5, 5)
         for part in (consumer_groups, migrated_groups, share_groups):
             part(s, topic)
+        unknown_groups(s)
 
 
 def topic_ids(s: Script) -> dict[str, bytes]:
