@@ -36,7 +36,7 @@ def run(mode: str, seed: int, with_kafka: bool, keep: bool) -> bool:
     trial = Trial(home, mode, seed, with_kafka)
     try:
         trial.run()
-    except HarnessError as error:
+    except (HarnessError, OSError) as error:
         print(f"FAIL seed {seed}: {'; '.join(trial.story)}\n    {error}\n    files and logs: {home}")
         print(f"    replay: tests/run operator-actions --mode {mode} --seed {seed}{' --kafka' * with_kafka}", flush=True)
         return False

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from system.operator_actions.ledger import METADATA, OFFSETS, PARTITIONS
 
+TOPIC_ID_FILE = "partition.metadata"
 DERIVED = (
     "*/*index",
     "*/*.timeindex",
@@ -24,7 +25,7 @@ ESSENTIAL = (
     "thalweg-checkpoint.*",
     "thalweg*",
     "meta.properties",
-    "*/partition.metadata",
+    f"*/{TOPIC_ID_FILE}",
 )
 
 
@@ -39,11 +40,26 @@ class Action:
     def undo(self, replayed: set[str]) -> None:
         """`replayed`: partitions that the journal has completed, so that their original segments are now an older copy."""
         for path, aside in reversed(self.replaced):
-            if (path.parent if path.suffix == ".log" else path).name in replayed:
+            if partition_of(path) in replayed:
                 continue
+            if path.name == TOPIC_ID_FILE:
+                reinstate(path.parent)
             remove(path)
             if aside.exists():
                 aside.rename(path)
+
+
+def partition_of(path: Path) -> str:
+    """The name of the partition, if `path` is its directory or one of its segments."""
+    return (path.parent if path.suffix == ".log" else path).name
+
+
+def reinstate(partition: Path) -> None:
+    """Without its topic id, a directory becomes a stray under KRaft. An empty one is removed as an unfinished creation."""
+    for stray in list(partition.parent.glob(f"{partition.name}.*-stray")):
+        remove(partition)
+        stray.rename(partition)
+    partition.mkdir(exist_ok=True)
 
 
 def remove(path: Path) -> None:

@@ -7,7 +7,7 @@ import sys
 import time
 from pathlib import Path
 
-from system.harness.broker import ROOT, HarnessError, answers, free_port, program
+from system.harness.broker import ROOT, HarnessError, answers, events, free_port, program
 from system.harness.node import START_DEADLINE_S, Node, ZooKeeper, java
 from system.kraft.deployment import Deployment, KraftBroker, Layout
 
@@ -95,9 +95,20 @@ class Installation:
             self.zookeeper.discard()
 
     def verify(self) -> None:
-        done = subprocess.run([program("thalweg"), "verify", *self.broker.disks], capture_output=True, text=True)
+        self.run_tool("verify")
+
+    def start_with_directory(self, partition: str) -> None:
+        """If the start is refused because the partition and the journal disagree, keeps the directory, as the message offers."""
+        if self.try_start():
+            return
+        if events(self.broker.logged(), "event=partition_conflict"):
+            self.run_tool("recover", "--partition", partition, "--keep", "directory")
+        self.start()
+
+    def run_tool(self, tool: str, *options: str) -> None:
+        done = subprocess.run([program("thalweg"), tool, *self.broker.disks, *options], capture_output=True, text=True)
         if done.returncode:
-            raise HarnessError(f"thalweg verify exits with {done.returncode} on healthy files:\n{done.stdout}{done.stderr}")
+            raise HarnessError(f"thalweg {tool} exits with {done.returncode}:\n{done.stdout}{done.stderr}")
 
     def discard(self) -> None:
         for node in [self.broker, *self.others]:

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from system.harness.broker import HarnessError, events
-from system.operator_actions.actions import Action, Operator, remove
+from system.operator_actions.actions import TOPIC_ID_FILE, Action, Operator, partition_of, remove
 from system.operator_actions.installation import Installation
 from system.operator_actions.ledger import METADATA, OFFSETS, PARTITIONS, Ledger, Write, tokens_in
 
@@ -41,6 +41,8 @@ class Trial:
         self.partitions = [*PARTITIONS, OFFSETS, *[METADATA] * self.is_standalone]
         self.story: list[str] = []
         self.served: set[Write] = set()
+        # Whether the start after the actions has succeeded.
+        self.has_started = False
 
     def run(self) -> None:
         self.installation.set_up()
@@ -108,6 +110,11 @@ class Trial:
     def in_segments(self) -> set[Write]:
         return self.found_in(*(f"{partition}/*.log" for partition in self.partitions))
 
+    def in_strays(self, without_id: list[Path]) -> set[Write]:
+        """Under KRaft, an empty log replaces one without a topic id, as in Kafka. A warning must name the stray."""
+        warnings = "\n".join(events(self.broker.logged(), "event=stray_log"))
+        return self.found_in(*(f"{path.name}.*-stray/*.log" for path in without_id if f"{path}." in warnings))
+
     def in_any_file(self) -> set[Write]:
         """Checkpoints are left out: they have the names of topics, but no batches."""
         return self.found_in("*/*.log*", "*/*/*.log*", "thalweg-journal*", "thalweg-rest*", "thalweg-held*")
@@ -119,12 +126,15 @@ class Trial:
         is_harmless = all(action.is_harmless for action in actions) and (self.operator.was_clean or not self.with_kafka)
         backups = [file for backup in self.operator.hard_linked for file in backup.glob("*/*.log")]
         in_backups = tokens_in(backups)
-        absent = [disk / name for disk in self.broker.disks for name in self.partitions if not (disk / name).exists()]
+        names = {*self.partitions, *(path.name for disk in self.broker.disks for path in disk.glob("token.*"))}
+        absent = [disk / name for disk in self.broker.disks for name in names if not (disk / name).exists()]
+        without_id = [path for disk in self.broker.disks for path in disk.glob("*-*") if not (path / TOPIC_ID_FILE).exists()]
         undoes = self.choices.random() < 0.5 and not self.with_kafka
         if is_harmless:
             self.installation.start()
-        if is_harmless or self.installation.try_start():
-            refused = self.check_served(held, in_segments, is_harmless)
+        self.has_started = is_harmless or self.installation.try_start()
+        if self.has_started:
+            refused = self.check_served(held - self.in_strays(without_id), in_segments, is_harmless)
             self.story.append(f"start without {', '.join(refused)}" if refused else "start")
             # If nothing is missing, the journal has completed the files that an undo would throw away.
             undoes = undoes and self.served != set(self.ledger.writes)
@@ -192,15 +202,22 @@ class Trial:
 
     def check_undo(self, actions: list[Action], journaled: set[Write], absent: list[Path]) -> None:
         """`absent`: where the start may have created an empty log, in whose place the original belongs."""
-        incomplete = {write.partition for write in set(self.ledger.writes) - self.served}
-        replayed = {write.partition for write in journaled & self.served} - incomplete
+        # A refusal because of the metadata log comes after the replay.
+        present = self.served if self.has_started else self.in_segments()
+        incomplete = {write.partition for write in set(self.ledger.writes) - present}
+        replayed = {write.partition for write in journaled & present} - incomplete
         for path in absent:
             if path.name not in replayed:
                 remove(path)
         for action in reversed(actions):
             action.undo(replayed)
         self.story.append("undo")
-        self.installation.start()
+        # A broker that has run on another metadata log has written to it, and a kill leaves that history in the journal.
+        changed = {partition_of(path) for action in actions for path, _ in action.replaced}
+        if self.has_started and not self.operator.was_clean and METADATA in changed - replayed:
+            self.installation.start_with_directory(METADATA)
+        else:
+            self.installation.start()
         for partition in self.partitions:
             served, error = self.ledger.served(partition, 2 if self.is_standalone else 3 * ELECTION_TIMEOUT_S)
             require(
