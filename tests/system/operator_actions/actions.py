@@ -43,6 +43,8 @@ class Action:
             if partition_of(path) in replayed:
                 continue
             if path.name == TOPIC_ID_FILE:
+                if path.parent.name in replayed:
+                    continue
                 reinstate(path.parent)
             remove(path)
             if aside.exists():
@@ -56,7 +58,8 @@ def partition_of(path: Path) -> str:
 
 def reinstate(partition: Path) -> None:
     """Without its topic id, a directory becomes a stray under KRaft. An empty one is removed as an unfinished creation."""
-    for stray in list(partition.parent.glob(f"{partition.name}.*-stray")):
+    # A later action may have moved it to the other log directory.
+    for stray in list(partition.parents[1].glob(f"*/{partition.name}.*-stray")):
         remove(partition)
         stray.rename(partition)
     partition.mkdir(exist_ok=True)

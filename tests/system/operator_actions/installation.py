@@ -101,7 +101,7 @@ class Installation:
         """If the start is refused because the partition and the journal disagree, keeps the directory, as the message offers."""
         if self.try_start():
             return
-        if events(self.broker.logged(), "event=partition_conflict"):
+        if any(f"Partition {partition} " in line for line in events(self.broker.logged(), "event=partition_conflict")):
             self.run_tool("recover", "--partition", partition, "--keep", "directory")
         self.start()
 

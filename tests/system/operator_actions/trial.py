@@ -110,10 +110,13 @@ class Trial:
     def in_segments(self) -> set[Write]:
         return self.found_in(*(f"{partition}/*.log" for partition in self.partitions))
 
-    def in_strays(self, without_id: list[Path]) -> set[Write]:
-        """Under KRaft, an empty log replaces one without a topic id, as in Kafka. A warning must name the stray."""
-        warnings = "\n".join(events(self.broker.logged(), "event=stray_log"))
-        return self.found_in(*(f"{path.name}.*-stray/*.log" for path in without_id if f"{path}." in warnings))
+    def in_strays(self, actions: list[Action]) -> set[Write]:
+        """Under KRaft, an empty log replaces one whose topic id an action has removed, as in Kafka. A warning must say so."""
+        if self.installation.mode != "kraft":
+            return set()
+        names = {path.parent.name for action in actions for path, _ in action.replaced if path.name == TOPIC_ID_FILE}
+        warnings = "".join(line for line in events(self.broker.logged(), "event=stray_log") if "it has no topic id" in line)
+        return self.found_in(*(f"{name}.*-stray/*.log" for name in names if f"/{name}." in warnings))
 
     def in_any_file(self) -> set[Write]:
         """Checkpoints are left out: they have the names of topics, but no batches."""
@@ -126,15 +129,14 @@ class Trial:
         is_harmless = all(action.is_harmless for action in actions) and (self.operator.was_clean or not self.with_kafka)
         backups = [file for backup in self.operator.hard_linked for file in backup.glob("*/*.log")]
         in_backups = tokens_in(backups)
-        names = {*self.partitions, *(path.name for disk in self.broker.disks for path in disk.glob("token.*"))}
+        names = {*self.partitions, *(f"{write.token}-0" for write in self.ledger.writes if write.partition == METADATA)}
         absent = [disk / name for disk in self.broker.disks for name in names if not (disk / name).exists()]
-        without_id = [path for disk in self.broker.disks for path in disk.glob("*-*") if not (path / TOPIC_ID_FILE).exists()]
         undoes = self.choices.random() < 0.5 and not self.with_kafka
         if is_harmless:
             self.installation.start()
         self.has_started = is_harmless or self.installation.try_start()
         if self.has_started:
-            refused = self.check_served(held - self.in_strays(without_id), in_segments, is_harmless)
+            refused = self.check_served(held - self.in_strays(actions), in_segments, is_harmless)
             self.story.append(f"start without {', '.join(refused)}" if refused else "start")
             # If nothing is missing, the journal has completed the files that an undo would throw away.
             undoes = undoes and self.served != set(self.ledger.writes)
@@ -203,7 +205,7 @@ class Trial:
     def check_undo(self, actions: list[Action], journaled: set[Write], absent: list[Path]) -> None:
         """`absent`: where the start may have created an empty log, in whose place the original belongs."""
         # A refusal because of the metadata log comes after the replay.
-        present = self.served if self.has_started else self.in_segments()
+        present = self.in_segments() if "fatal error: the metadata log" in self.broker.logged() else self.served
         incomplete = {write.partition for write in set(self.ledger.writes) - present}
         replayed = {write.partition for write in journaled & present} - incomplete
         for path in absent:
