@@ -97,12 +97,12 @@ class Installation:
     def verify(self) -> None:
         self.run_tool("verify")
 
-    def start_with_directory(self, partition: str) -> None:
-        """If the start is refused because the partition and the journal disagree, keeps the directory, as the message offers."""
+    def start_keeping(self, partition: str, side: str) -> None:
+        """If the start is refused because the partition and the journal disagree, keeps `side`, as the message offers."""
         if self.try_start():
             return
         if any(f"Partition {partition} " in line for line in events(self.broker.logged(), "event=partition_conflict")):
-            self.run_tool("recover", "--partition", partition, "--keep", "directory")
+            self.run_tool("recover", "--partition", partition, "--keep", side)
         self.start()
 
     def run_tool(self, tool: str, *options: str) -> None:

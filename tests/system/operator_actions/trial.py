@@ -208,16 +208,17 @@ class Trial:
         present = self.in_segments() if "fatal error: the metadata log" in self.broker.logged() else self.served
         incomplete = {write.partition for write in set(self.ledger.writes) - present}
         replayed = {write.partition for write in journaled & present} - incomplete
+        # The undo of a whole log directory takes back its replay too.
+        changed = [path for action in actions for path, _ in action.replaced]
+        replayed -= {path.name for disk in self.broker.disks if disk in changed for path in disk.glob("*")}
         for path in absent:
             if path.name not in replayed:
                 remove(path)
         for action in reversed(actions):
             action.undo(replayed)
         self.story.append("undo")
-        # A broker that has run on another metadata log has written to it, and a kill leaves that history in the journal.
-        changed = {partition_of(path) for action in actions for path, _ in action.replaced}
-        if self.has_started and not self.operator.was_clean and METADATA in changed - replayed:
-            self.installation.start_with_directory(METADATA)
+        if side := self.original_metadata(changed, replayed):
+            self.installation.start_keeping(METADATA, side)
         else:
             self.installation.start()
         for partition in self.partitions:
@@ -225,6 +226,15 @@ class Trial:
             require(
                 3, f"not back (error {error})", {write for write in self.ledger.writes if write.partition == partition} - served
             )
+
+    def original_metadata(self, changed: list[Path], replayed: set[str]) -> str | None:
+        """The side that the undo has put back, if the broker has since written another history of the metadata log."""
+        if not self.has_started:
+            return None
+        if any(path.name.startswith("thalweg-journal") for path in changed) and "Adopted a topic" in self.broker.logged():
+            return "journal"
+        is_in_journal = not self.operator.was_clean and METADATA in set(map(partition_of, changed)) - replayed
+        return "directory" if is_in_journal else None
 
     def discard(self) -> None:
         self.installation.discard()
