@@ -44,6 +44,7 @@ class Difference:
 
 DIFFERENCES = [
     Difference(Situation.STRAY_BATCH, "!45", r"\d+", diverges=True),
+    Difference(Situation.STRAY_THEN_NON_TRANSACTIONAL, "!45", "!48", is_rare=True),
     Difference(Situation.ENDED_IN_VERSION_1, r"p\d+/\d+|!48", "!90", diverges=True, is_rare=True),
     Difference(Situation.WRONG_EPOCH_STORED, "stuck", ".*", diverges=True, is_rare=True),
     Difference(Situation.LAST_OFFSET_DELETED, "ok", "!69"),

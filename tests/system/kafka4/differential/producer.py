@@ -161,6 +161,8 @@ class Producer:
             index, sequence = row["Index"], request.sequences[row["Index"]]
             if partitions[index].follows_stray_batch(request.identity, sequence):
                 situations.append(Situation.STRAY_BATCH)
+                if not request.is_transactional and self.transaction and self.transaction.is_ongoing:
+                    situations.append(Situation.STRAY_THEN_NON_TRANSACTIONAL)
             partitions[index].note(request, sequence, row["BaseOffset"])
             if not row["ErrorCode"] and request.identity == self.identity:
                 self.sequences[index] = max(self.sequences[index], sequence + len(request.values))

@@ -33,6 +33,7 @@ class Situation(Enum):
     """A circumstance of a step in which a listed difference may occur."""
 
     STRAY_BATCH = "a batch of a known producer, after one with a lower sequence that was not appended"
+    STRAY_THEN_NON_TRANSACTIONAL = "such a batch that is not transactional, which an open transaction refuses anyway"
     ENDED_IN_VERSION_1 = "EndTxn 5 after a transaction of version 1"
     LAST_OFFSET_DELETED = "DeleteGroups after the deletion of a topic left the group no offset"
     WRONG_EPOCH_STORED = "any step after a non-transactional batch with a wrong epoch was appended"
