@@ -10,11 +10,13 @@ class Difference:
     kafka: str
     thalweg: str
     reason: str
+    # Depending on its timing, Kafka may respond as Thalweg does.
+    is_race: bool = False
 
 
 DIFFERENCES: list[Difference] = [
     Difference(("queue.waiting_fetch_gets_new_and_released_records",), "after MaxWaitMs", "before MaxWaitMs",
-               "Released records end a waiting fetch at once. Here Kafka lets it wait until its timeout."),
+               "Released records end a waiting fetch at once. Here Kafka lets it wait until its timeout.", is_race=True),
     Difference(("queue.deleted_records_are_skipped",), r"\[\(2, 7, 1\)\]", "[(4, 7, 1)]",
                "Deleted records are not delivered. Kafka delivers the whole batch that holds the log start offset."),
     Difference(("offsets.fetch_checks_member_and_epoch",), "UNKNOWN_SERVER_ERROR", "UNKNOWN_MEMBER_ID",

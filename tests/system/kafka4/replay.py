@@ -107,7 +107,9 @@ def compare(expected: Transcripts, actual: Transcripts, kind: str) -> list[str]:
     failed = []
     for name, lines in actual.items():
         wanted = expected.get(name, ["! nothing is recorded; run tests/run kafka4 --record"])
-        wanted = expected_of_thalweg(name, wanted) if kind == "thalweg" else wanted
+        has_race = any(each.is_race and name in each.sequences for each in DIFFERENCES)
+        if kind == "thalweg" or (has_race and lines != wanted):
+            wanted = expected_of_thalweg(name, wanted)
         if lines != wanted:
             failed.append(name)
             changes = list(difflib.unified_diff(wanted, lines, n=1, lineterm=""))[2:]
