@@ -30,6 +30,10 @@ def require(number: int, what: str, violations: Iterable[Write]) -> None:
         )
 
 
+def changed_by(actions: list[Action]) -> list[Path]:
+    return [path for action in actions for path, _ in action.replaced]
+
+
 class Trial:
     def __init__(self, home: Path, mode: str, seed: int, with_kafka: bool) -> None:
         self.choices, self.with_kafka = random.Random(seed), with_kafka
@@ -114,7 +118,7 @@ class Trial:
         """Under KRaft, an empty log replaces one whose topic id an action has removed, as in Kafka. A warning must say so."""
         if self.installation.mode != "kraft":
             return set()
-        names = {path.parent.name for action in actions for path, _ in action.replaced if path.name == TOPIC_ID_FILE}
+        names = {path.parent.name for path in changed_by(actions) if path.name == TOPIC_ID_FILE}
         warnings = "".join(line for line in events(self.broker.logged(), "event=stray_log") if "it has no topic id" in line)
         return self.found_in(*(f"{name}.*-stray/*.log" for name in names if f"/{name}." in warnings))
 
@@ -185,8 +189,7 @@ class Trial:
             if partition not in refused:
                 self.ledger.produce(partition, timeout_s=0 if self.is_standalone else ELECTION_TIMEOUT_S)
         # Without the latest checkpoints, nothing on the disk tells how far a log once reached.
-        changed = [path for action in actions for path, _ in action.replaced]
-        if any(path in self.broker.disks or path.name.startswith("thalweg-checkpoint") for path in changed):
+        if any(path in self.broker.disks or path.name.startswith("thalweg-checkpoint") for path in changed_by(actions)):
             return
         if not events(self.broker.logged(), *REUSE_EVENTS):
             first = {(write.partition, write.offset): write for write in reversed(self.ledger.writes)}
@@ -209,7 +212,7 @@ class Trial:
         incomplete = {write.partition for write in set(self.ledger.writes) - present}
         replayed = {write.partition for write in journaled & present} - incomplete
         # The undo of a whole log directory takes back its replay too.
-        changed = [path for action in actions for path, _ in action.replaced]
+        changed = changed_by(actions)
         replayed -= {path.name for disk in self.broker.disks if disk in changed for path in disk.glob("*")}
         for path in absent:
             if path.name not in replayed:
