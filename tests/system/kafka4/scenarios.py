@@ -12,6 +12,8 @@ from system.kafka4.router import Router, produce_request
 CLASSIC_MEMBER, CONSUMER_MEMBER = 0, 1
 # The delivery counts of a record, by its value, in a group whose limit is 3.
 DELIVERIES = {"accept": [1], "release": [1, 2], "reject": [1], "poison": [1, 2, 3], "renew": [1]}
+# Kafka's default. librdkafka abandons a heartbeat after one interval, and with it an assignment that the broker sends only once.
+LIBRDKAFKA_HEARTBEATS = {"consumer.heartbeat.interval.ms": "5000"}
 
 
 class Stage:
@@ -24,6 +26,8 @@ class Stage:
         self.allows_errors = False
 
     def start(self, role: str, member: str, topic: str = "", group: str = "") -> None:
+        if self.agent.library == "librdkafka" and role != "share":
+            self.router.configure(group or self.name, LIBRDKAFKA_HEARTBEATS)
         self.agent.send(role, f"{self.name}/{member}", self.router.addresses[0], group or self.name, topic or self.name)
 
     def stop(self, *members: str) -> None:
