@@ -2,6 +2,7 @@
 
 import json
 import shutil
+import struct
 import time
 from contextlib import closing
 from pathlib import Path
@@ -98,11 +99,14 @@ def share_groups(s: Script, topic: str) -> None:
     s.prepare("DeleteGroups", 2, GroupsNames=[s.group])
 
 
-def unknown_groups(s: Script) -> None:
+def unknown_groups(s: Script, broker_kind: str) -> None:
     """Heartbeats for groups that are missing or of another kind. Thalweg writes a tombstone for each, which Kafka must ignore."""
     for kind, name in ((Member, "missing"), (Member, "queue"), (ShareMember, "stable"), (ShareMember, "downgraded")):
         s.group = s.name(name)
         expect(kind(s, "late").beat(MemberEpoch=1)["ErrorCode"] == GROUP_ID_NOT_FOUND, f"the group was found: {s.lines[-1]}")
+        # The key of an offset ends with the group, the topic and the partition.
+        has_tombstone = any(key.endswith(s.group.encode() + struct.pack(">hi", 0, 0)) for key in stored_keys(s))
+        expect(has_tombstone or broker_kind == "kafka", f"no leadership tombstone is stored for {s.group}")
 
 
 def populate(single: Single, prefix: str) -> None:
@@ -115,7 +119,7 @@ def populate(single: Single, prefix: str) -> None:
         s.produce(topic, 5, 5)
         for part in (consumer_groups, migrated_groups, share_groups):
             part(s, topic)
-        unknown_groups(s)
+        unknown_groups(s, single.name)
 
 
 def topic_ids(s: Script) -> dict[str, bytes]:
