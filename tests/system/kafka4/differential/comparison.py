@@ -24,7 +24,9 @@ SAMPLE_SEEDS = (*range(30), 79)
 # The sequences mostly wait, for timeouts and for the disk. The codec is slow, so several processes share them.
 PROCESSES, THREADS = 4, 10
 SETTINGS: Settings = {"transaction.abort.timed.out.transaction.cleanup.interval.ms": 200,
-                      "log.segment.delete.delay.ms": 1000, "log.index.size.max.bytes": 4096}
+                      "log.segment.delete.delay.ms": 1000, "log.index.size.max.bytes": 4096,
+                      # The expiry check deletes every group without offsets, also in the middle of a sequence.
+                      "offsets.retention.check.interval.ms": 86_400_000}
 Responses = dict[int, list[str]]
 
 
