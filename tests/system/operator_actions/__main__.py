@@ -13,8 +13,8 @@ meet four requirements:
     3. After a refusal or a start with something missing, undoing the actions brings everything back.
     4. No offset is given to two acknowledged records without a warning.
 
-Requirement 2 has one exemption: under KRaft, a log whose topic id was removed becomes a stray, as in Kafka, and a warning must say
-so. Records that only an overwritten journal file had are exempt from all four (docs/format.md, "Undetected changes").
+Requirement 2 has one exemption: under KRaft, a log whose topic id was removed becomes a stray, as in Kafka, and a warning must
+say so. Records that only an overwritten journal file had are exempt from all four (docs/format.md, "Undetected changes").
 
 `thalweg verify` must find no damage in files that no action has touched. A seed repeats the choices, but not the timing.
 Requires tests/system/install-clients kafka 3.2.0, or 4.4.0 for kraft.
