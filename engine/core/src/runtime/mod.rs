@@ -264,7 +264,7 @@ pub fn with_reactor<T, F: Future<Output = T>>(
 ) -> Result<T, StartError> {
     let failed = |error| StartError::Io(IoFailure::new("set up", "the I/O driver", error));
     let options = DriverOptions { allow_workers: Some(workers), ..DriverOptions::default() };
-    let io = Io::new(driver.open(capabilities, &options).map_err(failed)?);
+    let io = Io::without_stall_detection(driver.open(capabilities, &options).map_err(failed)?);
     let outcome = io.block_on(work(io.clone())).map_err(failed);
     io.shutdown();
     outcome
@@ -401,4 +401,23 @@ fn run_shard<C: 'static>(
         mesh.release_context();
     }
     served
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bounds::STALL_WARN;
+
+    #[test]
+    fn a_recovery_that_blocks_is_not_a_stalled_shard() {
+        let driver = DriverChoice::Auto.select().unwrap();
+        let capabilities = driver.probe_within_limits(&[] as &[PathBuf]);
+        let stalls = with_reactor(&driver, &capabilities, 1, |io| async move {
+            std::thread::sleep(4 * STALL_WARN);
+            // A poll is judged when it has ended.
+            io.yield_now().await;
+            io.stalls()
+        });
+        assert_eq!(stalls.unwrap().over_warn, 0);
+    }
 }

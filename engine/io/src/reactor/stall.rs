@@ -25,6 +25,8 @@ pub struct Stalls {
 
 #[derive(Default)]
 pub(super) struct StallDetector {
+    /// Whether the thread may block, so that nothing counts as a stall.
+    may_block: bool,
     seen: Cell<Stalls>,
     busy: Cell<Duration>,
     /// The time of the last sample, and the thread's total wait for a CPU at that moment.
@@ -32,6 +34,11 @@ pub(super) struct StallDetector {
 }
 
 impl StallDetector {
+    /// A detector that only sums up the busy time.
+    pub(super) fn disabled() -> StallDetector {
+        StallDetector { may_block: true, ..StallDetector::default() }
+    }
+
     /// Starts a loop turn, and periodically samples the thread's wait for a CPU.
     #[inline]
     pub(super) fn begin_turn(&self, now: Monotonic, driver: &dyn Driver) {
@@ -50,7 +57,7 @@ impl StallDetector {
     /// Checks one task poll or loop turn for a stall.
     #[inline]
     pub(super) fn observe(&self, name: &'static str, took: Duration, driver: &dyn Driver) {
-        if took > STALL_WARN {
+        if took > STALL_WARN && !self.may_block {
             self.record(name, took, driver.cpu_wait());
         }
     }

@@ -92,6 +92,16 @@ impl Io {
 
     /// A reactor over `driver`, on the calling thread.
     pub fn new(driver: Rc<dyn Driver>) -> Io {
+        Io::with_detector(driver, StallDetector::default())
+    }
+
+    /// A reactor for work outside the shards, such as recovery. It serves no client, so its tasks may block
+    /// the thread, and it reports no stalls.
+    pub fn without_stall_detection(driver: Rc<dyn Driver>) -> Io {
+        Io::with_detector(driver, StallDetector::disabled())
+    }
+
+    fn with_detector(driver: Rc<dyn Driver>, stalls: StallDetector) -> Io {
         let gate = Arc::new(Gate::new(driver.doorbell()));
         Io(Rc::new(Reactor {
             queue: Arc::new(RunQueue::new(Arc::clone(&gate))),
@@ -107,7 +117,7 @@ impl Io {
             deferred: Deferred::default(),
             has_background: Cell::new(false),
             completions: RefCell::default(),
-            stalls: StallDetector::default(),
+            stalls,
             zero_copy: Rc::default(),
             stepping: Cell::new(false),
             last_now: Cell::new(Monotonic(0)),
