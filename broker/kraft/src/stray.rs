@@ -36,6 +36,19 @@ enum Reason {
     NotAssigned(Vec<i32>),
 }
 
+impl Reason {
+    /// What the operator should do with the renamed log.
+    fn advice(&self) -> &'static str {
+        match self {
+            // The partition may still exist, and then gets an empty log.
+            Reason::NoTopicId => {
+                "It may be the only copy of the partition; see \"marked stray\" in docs/troubleshooting.md before you delete it"
+            }
+            _ => "Delete it if its records are not needed",
+        }
+    }
+}
+
 /// A stray that could not be renamed.
 struct Failure {
     id: PartitionId,
@@ -121,9 +134,10 @@ async fn rename(replicas: &ReplicaManager, log: Rc<Log>, reason: Reason) -> Resu
         Ok(None) => (),
         Ok(Some(stray)) => tracing::warn!(
             event = "stray_log",
-            "Log in {} marked stray and renamed to {}: {reason}. Delete it if its records are not needed",
+            "Log in {} marked stray and renamed to {}: {reason}. {}",
             directory.display(),
-            stray.display()
+            stray.display(),
+            reason.advice()
         ),
         Err(error) => return Err(Failure { id, directory, reason, error: error.to_string() }),
     }
