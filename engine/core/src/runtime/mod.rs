@@ -256,6 +256,7 @@ fn recover_all(
 }
 
 /// Runs one future on a temporary reactor on this thread, with up to `workers` blocking calls at a time.
+/// That reactor reports no stalls.
 pub fn with_reactor<T, F: Future<Output = T>>(
     driver: &SelectedDriver,
     capabilities: &Capabilities,
