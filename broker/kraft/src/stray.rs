@@ -36,19 +36,6 @@ enum Reason {
     NotAssigned(Vec<i32>),
 }
 
-impl Reason {
-    /// What the operator should do with the renamed log.
-    fn advice(&self) -> &'static str {
-        match self {
-            // The partition may still exist, and then gets an empty log.
-            Reason::NoTopicId => {
-                "It may be the only copy of the partition; see \"marked stray\" in docs/troubleshooting.md before you delete it"
-            }
-            _ => "Delete it if its records are not needed",
-        }
-    }
-}
-
 /// A stray that could not be renamed.
 struct Failure {
     id: PartitionId,
@@ -134,10 +121,10 @@ async fn rename(replicas: &ReplicaManager, log: Rc<Log>, reason: Reason) -> Resu
         Ok(None) => (),
         Ok(Some(stray)) => tracing::warn!(
             event = "stray_log",
-            "Log in {} marked stray and renamed to {}: {reason}. {}",
+            "Log in {} marked stray and renamed to {}: {reason}. It may be the only copy of its records; see \"marked stray\" in \
+             docs/troubleshooting.md before you delete it",
             directory.display(),
-            stray.display(),
-            reason.advice()
+            stray.display()
         ),
         Err(error) => return Err(Failure { id, directory, reason, error: error.to_string() }),
     }

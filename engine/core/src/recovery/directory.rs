@@ -285,7 +285,8 @@ impl Directory {
                 DirectoryStage::Live => self.find_partition(path, parsed).await?,
                 DirectoryStage::Delete(_) => self.removed.push(path),
                 DirectoryStage::Stray(_) => tracing::warn!(
-                    "Ignoring the stray log {}. Delete it if its records are not needed",
+                    "Ignoring the stray log {}. It may be the only copy of its records; see \"marked stray\" in \
+                     docs/troubleshooting.md before you delete it",
                     path.display()
                 ),
                 DirectoryStage::Future(_) => tracing::warn!(
