@@ -31,6 +31,9 @@ pub(crate) const WRITE_YIELDS_MAX: u32 = 8;
 /// A task poll or loop turn longer than this is logged.
 pub const STALL_WARN: Duration = Duration::from_millis(5);
 
+/// A shard logs one stall in this time, and beyond that only a stall that is longer than all before it.
+pub(crate) const STALL_LOG_EVERY: Duration = Duration::from_secs(10);
+
 /// How often a busy shard samples its wait for a CPU. The stall detector does not count that time as a stall.
 pub const CPU_WAIT_EVERY: Duration = Duration::from_millis(10);
 

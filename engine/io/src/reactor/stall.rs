@@ -7,7 +7,7 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use crate::bounds::{CPU_WAIT_EVERY, STALL_WARN};
+use crate::bounds::{CPU_WAIT_EVERY, STALL_LOG_EVERY, STALL_WARN};
 use crate::io::{Driver, Monotonic};
 
 /// What the detector has seen since the reactor started.
@@ -31,6 +31,8 @@ pub(super) struct StallDetector {
     busy: Cell<Duration>,
     /// The time of the last sample, and the thread's total wait for a CPU at that moment.
     last_sample: Cell<(Monotonic, Duration)>,
+    /// When a stall was last logged, and [`Stalls::over_warn`] at that moment.
+    last_logged: Cell<(Monotonic, u64)>,
 }
 
 impl StallDetector {
@@ -64,24 +66,32 @@ impl StallDetector {
 
     #[cold]
     fn record(&self, name: &'static str, took: Duration, cpu_wait: Duration) {
-        let waited = cpu_wait.saturating_sub(self.last_sample.get().1);
+        let (now, earlier_cpu_wait) = self.last_sample.get();
+        let waited = cpu_wait.saturating_sub(earlier_cpu_wait);
         let held = took.saturating_sub(waited);
         if held <= STALL_WARN {
             return;
         }
         let mut seen = self.seen.get();
         seen.over_warn += 1;
-        if held > seen.longest {
+        let is_longest = held > seen.longest;
+        if is_longest {
             seen.longest = held;
             seen.longest_name = name;
         }
         self.seen.set(seen);
+        let (logged_at, logged_count) = self.last_logged.get();
+        if !is_longest && now.since(logged_at) < STALL_LOG_EVERY {
+            return;
+        }
+        self.last_logged.set((now, seen.over_warn));
         let (millis, waited_millis) = (held.as_millis(), waited.as_millis());
         tracing::warn!(
             event = "shard_stalled",
             name,
             millis,
             waited_millis,
+            suppressed = seen.over_warn - logged_count - 1,
             "Shard stalled: its thread was blocked for too long"
         );
     }
@@ -104,6 +114,22 @@ mod tests {
         detector.record("middle", STALL_WARN + Duration::from_millis(1), Duration::ZERO);
         let seen = detector.seen();
         assert_eq!((seen.over_warn, seen.longest_name), (2, "long"));
+    }
+
+    #[test]
+    fn stalls_are_logged_at_intervals_but_a_new_longest_one_at_once() {
+        let detector = StallDetector::default();
+        let is_logged = |at: Duration, took: Duration| {
+            detector.last_sample.set((Monotonic(at.as_nanos().try_into().unwrap()), Duration::ZERO));
+            detector.record("task", took, Duration::ZERO);
+            detector.last_logged.get().1 == detector.seen().over_warn
+        };
+        assert!(is_logged(Duration::ZERO, 3 * STALL_WARN));
+        assert!(!is_logged(STALL_LOG_EVERY / 2, 3 * STALL_WARN));
+        assert!(is_logged(STALL_LOG_EVERY / 2, 4 * STALL_WARN));
+        assert!(!is_logged(STALL_LOG_EVERY, 2 * STALL_WARN));
+        assert!(is_logged(2 * STALL_LOG_EVERY, 2 * STALL_WARN));
+        assert_eq!(detector.seen().over_warn, 5, "the metric counts them all");
     }
 
     #[test]
