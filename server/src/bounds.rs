@@ -133,9 +133,6 @@ pub(crate) const FETCH_RESPONSE_BYTES_MIN: usize = 64 << 10;
 /// `thalweg_engine_core::bounds::DECOMPRESSED_BYTES_MAX`.
 pub(crate) const CONVERSIONS_DOWN_MAX: usize = 2;
 
-/// Bytes of records that are converted before the shard's other tasks run.
-pub(crate) const CONVERTED_BYTES_PER_TURN: usize = 256 << 10;
-
 /// The most connections over their IP quota that are held for the throttle time before they are closed.
 /// Further ones are closed at once.
 pub(crate) const CONNECTIONS_HELD_MAX: usize = 1000;

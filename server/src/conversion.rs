@@ -15,11 +15,13 @@ use thalweg_engine_core::log::{
 };
 use thalweg_engine_core::reactor::Io;
 use thalweg_engine_core::reactor::sync::{OwnedPermit, Semaphore};
-use thalweg_protocol::batch::{BatchBuilder, BatchView, Codec, NO_TIMESTAMP, Records, TimestampType};
-use thalweg_protocol::message_set::{Message, MessageError, Messages, push_message};
+use thalweg_engine_core::record::convert::{BatchWriter, SetWriter, next_message};
+use thalweg_engine_core::record::sliced::{Pace, SlicedBuffer};
+use thalweg_protocol::batch::{BatchView, Codec, NO_TIMESTAMP, Records, TimestampType};
+use thalweg_protocol::message_set::{Message, MessageError, Messages};
 use thalweg_protocol::wire::WireError;
 
-use crate::bounds::{CONVERSIONS_DOWN_MAX, CONVERTED_BYTES_PER_TURN};
+use crate::bounds::CONVERSIONS_DOWN_MAX;
 
 /// Limits the concurrent conversions of one shard.
 pub(crate) struct Conversions {
@@ -78,13 +80,14 @@ impl Conversions {
 
     async fn batch_of_set(io: &Io, set: &[u8]) -> Result<Bytes, ConversionError> {
         let mut messages = Messages::new(set);
-        let first = messages.clone().next().ok_or_else(|| invalid("the message set is empty"))??;
+        let first = next_message(&mut messages, &mut Pace::new(Some(io))).await;
+        let first = first.ok_or_else(|| invalid("the message set is empty"))??;
         let codec = match first.codec {
-            Some(Codec::None) => return Ok(batch_of(io, messages).await?.into()),
+            Some(Codec::None) => return Ok(batch_of(io, Messages::new(set)).await?.into()),
             Some(codec @ (Codec::Gzip | Codec::Snappy | Codec::Lz4)) => codec,
             _ => return Err(ConversionError::Codec { id: first.codec.map_or(-1, |codec| codec as i8) }),
         };
-        if messages.nth(1).is_some() {
+        if messages.position() < set.len() {
             return Err(invalid("a compressed message must be the only message in its message set"));
         }
         let inner = decompress_message_set(io, codec, &first).await.map_err(invalid)?;
@@ -111,11 +114,14 @@ pub(crate) async fn down(
     first_offset: i64,
     bytes_max: usize,
 ) -> Result<Vec<u8>, String> {
-    let joined = batches.concat();
-    let (mut rest, mut set) = (&joined[..], Vec::new());
-    while !rest.is_empty() && set.len() < bytes_max.max(1) {
+    let mut joined = SlicedBuffer::with_capacity(Some(io), batches.iter().map(Bytes::len).sum());
+    for batch in batches {
+        joined.extend(&[batch]).await;
+    }
+    let (mut rest, mut set) = (&joined[..], SetWriter::new(io));
+    while !rest.is_empty() && set.total_bytes() < bytes_max.max(1) {
         if let Some(message) = message_within(rest, format) {
-            set.extend_from_slice(message);
+            set.push_encoded(message).await;
             rest = &rest[message.len()..];
             continue;
         }
@@ -126,7 +132,7 @@ pub(crate) async fn down(
             append_messages(io, &view, format, first_offset, bytes_max, &mut set).await?;
         }
     }
-    Ok(set)
+    Ok(set.finish())
 }
 
 /// The first message of the stored `records`, if its format is at most `format`.
@@ -136,23 +142,18 @@ fn message_within(records: &[u8], format: i8) -> Option<&[u8]> {
     (message.format <= format).then(|| &records[..messages.position()])
 }
 
-async fn batch_of(io: &Io, messages: Messages<'_>) -> Result<Vec<u8>, ConversionError> {
-    let mut batch = BatchBuilder::new();
-    let mut turned = 0;
-    for message in messages {
-        let Message { codec, timestamp, key, value, .. } = message?;
-        if codec != Some(Codec::None) {
+async fn batch_of(io: &Io, mut messages: Messages<'_>) -> Result<Vec<u8>, ConversionError> {
+    let mut batch = BatchWriter::new(Some(io), 0).await;
+    while let Some(message) = next_message(&mut messages, batch.pace()).await {
+        let message = message?;
+        if message.codec != Some(Codec::None) {
             return Err(invalid(
                 "a compressed message is nested in another or mixed with uncompressed messages",
             ));
         }
-        batch.push(timestamp, key, value, &[]);
-        if batch.total_bytes() - turned >= CONVERTED_BYTES_PER_TURN {
-            turned = batch.total_bytes();
-            io.yield_now().await;
-        }
+        batch.push(batch.count(), message.timestamp, &message).await;
     }
-    if batch.count() == 0 { Err(invalid("the message set is empty")) } else { Ok(batch.build()) }
+    if batch.count() == 0 { Err(invalid("the message set is empty")) } else { Ok(batch.finish(None).await) }
 }
 
 async fn append_messages(
@@ -161,7 +162,7 @@ async fn append_messages(
     format: i8,
     first_offset: i64,
     bytes_max: usize,
-    set: &mut Vec<u8>,
+    set: &mut SetWriter<'_>,
 ) -> Result<(), String> {
     let unpacked = match view.codec() {
         Some(Codec::None) => None,
@@ -170,14 +171,12 @@ async fn append_messages(
     };
     let timestamp_type = view.timestamp_type();
     let body = unpacked.as_deref().unwrap_or(view.body());
-    let (mut records, mut turned) = (Records::new(body, view.count()), 0);
+    let (mut records, mut position) = (Records::new(body, view.count()), 0);
     while let Some(record) = records.next() {
         let record = record.map_err(|error| error.to_string())?;
         let offset = view.base_offset() + i64::from(record.offset_delta);
-        if records.position() - turned >= CONVERTED_BYTES_PER_TURN {
-            turned = records.position();
-            io.yield_now().await;
-        }
+        set.pace().spend(records.position() - position).await;
+        position = records.position();
         if offset < first_offset {
             continue;
         }
@@ -187,11 +186,17 @@ async fn append_messages(
             (_, TimestampType::CreateTime) => view.base_timestamp().saturating_add(record.timestamp_delta),
         };
         let (key, value) = (record.key, record.value);
-        push_message(
-            set,
-            &Message { offset, format, codec: Some(Codec::None), timestamp_type, timestamp, key, value },
-        );
-        if set.len() >= bytes_max {
+        set.push(&Message {
+            offset,
+            format,
+            codec: Some(Codec::None),
+            timestamp_type,
+            timestamp,
+            key,
+            value,
+        })
+        .await;
+        if set.total_bytes() >= bytes_max {
             break;
         }
     }
@@ -203,6 +208,8 @@ mod tests {
     use std::time::Duration;
 
     use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
+    use thalweg_protocol::batch::BatchBuilder;
+    use thalweg_protocol::message_set::push_message;
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! CRC-32C (Castagnoli), the checksum of record batches and of the engine's own files.
 //!
-//! Each produced byte is checksummed once, and once more when it is read from a segment.
+//! Message formats 0 and 1 use CRC-32 (IEEE 802.3). Each produced byte is checksummed once, and once more when it is read from a segment.
 
 use crc_fast::CrcAlgorithm::Crc32Iscsi;
 use crc_fast::Digest;
@@ -19,6 +19,13 @@ pub fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
 /// The checksum of two concatenated parts, computed from their checksums and the length of the second.
 pub fn crc32c_combine(first: u32, second: u32, second_bytes: usize) -> u32 {
     crc_fast::checksum_combine(Crc32Iscsi, first.into(), second.into(), second_bytes as u64) as u32
+}
+
+/// Extends the CRC-32 `crc` of a message in format 0 or 1 over `bytes`. The checksum of empty input is 0.
+pub fn crc32_append(crc: u32, bytes: &[u8]) -> u32 {
+    let mut hasher = crc32fast::Hasher::new_with_initial(crc);
+    hasher.update(bytes);
+    hasher.finalize()
 }
 
 #[cfg(test)]

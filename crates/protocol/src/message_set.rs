@@ -83,15 +83,37 @@ impl<'a> Messages<'a> {
         self.position
     }
 
-    fn read(&mut self) -> Result<Message<'a>, MessageError> {
+    /// The bytes whose CRC-32 [`next_with_crc`](Self::next_with_crc) takes. Empty if there is no checksum to verify.
+    pub fn checksummed(&self) -> &'a [u8] {
+        let fields = self.frame().ok().filter(|_| !self.ended && !self.is_lenient);
+        fields.and_then(|(_, fields)| fields.get(size_of::<u32>()..)).unwrap_or_default()
+    }
+
+    /// Like [`next`](Iterator::next), for a caller that computes the CRC-32 of a large message in steps.
+    pub fn next_with_crc(&mut self, computed: u32) -> Option<Result<Message<'a>, MessageError>> {
+        if self.ended || self.position == self.set.len() {
+            return None;
+        }
+        let message = self.read(computed);
+        self.ended = message.is_err();
+        Some(message)
+    }
+
+    /// The next message's offset, and the bytes after its size field.
+    fn frame(&self) -> Result<(i64, &'a [u8]), WireError> {
         let mut reader = Reader::at(self.set, self.position, false);
         let offset = reader.i64()?;
         let size = reader.i32()?;
         let length = usize::try_from(size)
             .map_err(|_negative| WireError::Length { position: self.position, length: i64::from(size) })?;
-        let message = Reader::new(reader.take(length)?, false);
-        let message = read_fields(message, self.position, offset, self.is_lenient)?;
-        self.position = reader.position();
+        Ok((offset, reader.take(length)?))
+    }
+
+    fn read(&mut self, computed: u32) -> Result<Message<'a>, MessageError> {
+        let (offset, fields) = self.frame()?;
+        let message =
+            read_fields(Reader::new(fields, false), self.position, offset, computed, self.is_lenient)?;
+        self.position += CRC_AT + fields.len();
         Ok(message)
     }
 }
@@ -101,10 +123,10 @@ fn read_fields(
     mut fields: Reader<'_>,
     position: usize,
     offset: i64,
+    computed: u32,
     is_lenient: bool,
 ) -> Result<Message<'_>, MessageError> {
     let stored = fields.u32()?;
-    let computed = crc32fast::hash(fields.clone().take(fields.left())?);
     if stored != computed && !is_lenient {
         return Err(MessageError::Crc { position, stored, computed });
     }
@@ -138,12 +160,7 @@ impl<'a> Iterator for Messages<'a> {
     type Item = Result<Message<'a>, MessageError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.ended || self.position == self.set.len() {
-            return None;
-        }
-        let message = self.read();
-        self.ended = message.is_err();
-        Some(message)
+        self.next_with_crc(crc32fast::hash(self.checksummed()))
     }
 }
 
@@ -152,27 +169,36 @@ impl<'a> Iterator for Messages<'a> {
 /// # Panics
 /// If its key and value are 2 GiB together, which no batch can hold.
 pub fn push_message(set: &mut Vec<u8>, message: &Message<'_>) {
+    let crc_at = set.len() + CRC_AT;
+    push_message_header(set, message);
+    for field in [message.key, message.value] {
+        set.extend_from_slice(&field.map_or(-1, |field| length(field.len())).to_be_bytes());
+        set.extend_from_slice(field.unwrap_or_default());
+    }
+    let crc = crc32fast::hash(&set[crc_at + 4..]);
+    set[crc_at..crc_at + 4].copy_from_slice(&crc.to_be_bytes());
+}
+
+/// Appends the fields of `message` before the key's length, with a CRC-32 of 0, for a caller that writes the rest in steps.
+///
+/// # Panics
+/// As [`push_message`].
+pub fn push_message_header(set: &mut Vec<u8>, message: &Message<'_>) {
     let codec = message.codec.map_or(ATTRIBUTE_CODEC_MASK, |codec| codec as i16);
     let time = match message.timestamp_type {
         TimestampType::LogAppendTime if message.format == 1 => ATTRIBUTE_LOG_APPEND_TIME,
         TimestampType::LogAppendTime | TimestampType::CreateTime => 0,
     };
     set.extend_from_slice(&message.offset.to_be_bytes());
-    let size_at = set.len();
-    set.extend_from_slice(&[0; 8]);
+    let fixed_bytes = SIZE_MIN[usize::from(message.format == 1)].unsigned_abs() as usize;
+    let size = fixed_bytes + message.key.map_or(0, <[u8]>::len) + message.value.map_or(0, <[u8]>::len);
+    set.extend_from_slice(&length(size).to_be_bytes());
+    set.extend_from_slice(&[0; 4]);
     set.extend_from_slice(&message.format.to_be_bytes());
     set.extend_from_slice(&[(codec | time) as u8]);
     if message.format == 1 {
         set.extend_from_slice(&message.timestamp.to_be_bytes());
     }
-    for field in [message.key, message.value] {
-        set.extend_from_slice(&field.map_or(-1, |field| length(field.len())).to_be_bytes());
-        set.extend_from_slice(field.unwrap_or_default());
-    }
-    let size = length(set.len() - size_at - 4);
-    let crc = crc32fast::hash(&set[size_at + 8..]);
-    set[size_at..size_at + 4].copy_from_slice(&size.to_be_bytes());
-    set[size_at + 4..size_at + 8].copy_from_slice(&crc.to_be_bytes());
 }
 
 fn length(bytes: usize) -> i32 {

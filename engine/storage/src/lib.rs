@@ -9,7 +9,7 @@ mod deprecated;
 pub mod partition_mark;
 pub mod storage;
 
-use thalweg_engine_format::{batch, checkpoint, format};
+use thalweg_engine_format::{batch, checkpoint, format, record};
 use thalweg_engine_io::{bounds, canary, error, id, io, reactor, small_file};
 use thalweg_engine_journal::{disk, handover, journal, remote_part};
 use thalweg_engine_log::{log, volume};

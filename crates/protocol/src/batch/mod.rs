@@ -26,7 +26,7 @@ mod walker;
 pub use builder::BatchBuilder;
 pub use layout::*;
 pub use produced::{ProduceLimits, Reject, validate_produced};
-pub use record::{Header, Headers, Record, RecordError, Records, renumber_record};
+pub use record::{Header, Headers, Record, RecordError, Records, renumber_record, renumber_record_start};
 pub use scanner::{RecordOutline, RecordScanner};
 pub use stamp::{stamp, stamp_log_append_time};
 pub use view::{BatchError, BatchView};

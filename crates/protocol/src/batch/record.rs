@@ -160,6 +160,20 @@ pub(super) fn decode_fields(bytes: &[u8], position: usize) -> Result<Record<'_>,
 /// # Errors
 /// If the record is malformed up to its offset delta. The fields after that are copied unread.
 pub fn renumber_record(body: &[u8], offset_delta: i32, out: &mut Vec<u8>) -> Result<usize, RecordError> {
+    let (unchanged, bytes) = renumber_record_start(body, offset_delta, out)?;
+    out.extend_from_slice(unchanged);
+    Ok(bytes)
+}
+
+/// Like [`renumber_record`], but returns the fields after the offset delta too, for a caller that appends them in steps.
+///
+/// # Errors
+/// As [`renumber_record`].
+pub fn renumber_record_start<'a>(
+    body: &'a [u8],
+    offset_delta: i32,
+    out: &mut Vec<u8>,
+) -> Result<(&'a [u8], usize), RecordError> {
     let mut outer = Fields { rest: body, position: 0 };
     let length = outer.varint()?;
     let record = outer.take(length)?;
@@ -172,8 +186,7 @@ pub fn renumber_record(body: &[u8], offset_delta: i32, out: &mut Vec<u8>) -> Res
     varint::put_zigzag(out, i32::try_from(length).unwrap_or(i32::MAX));
     out.extend_from_slice(before);
     varint::put_zigzag(out, offset_delta);
-    out.extend_from_slice(fields.rest);
-    Ok(body.len() - outer.rest.len())
+    Ok((fields.rest, body.len() - outer.rest.len()))
 }
 
 /// Cursor over the fields of one record; `position` is that record's start, for errors.

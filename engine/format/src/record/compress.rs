@@ -7,7 +7,8 @@ use thalweg_protocol::batch::{BatchView, Codec};
 
 use super::decoder::XERIAL_MAGIC;
 use super::lz4_high;
-use super::reseal::with_new_body;
+use super::reseal::new_header;
+use super::sliced::SlicedBuffer;
 use crate::bounds::DECOMPRESS_SLICE_BYTES;
 use crate::options::CompressionLevels;
 use crate::reactor::{Boxed, Io};
@@ -33,35 +34,44 @@ pub fn compress_at<'a>(
     Box::pin(async move {
         let failed =
             |error: std::io::Error| format!("failed to compress the records with {codec:?}: {error}");
-        match codec {
-            Codec::None => Ok(body.to_vec()),
+        let mut out = SlicedBuffer::new(Some(io));
+        // What the encoder has not handed over yet.
+        let rest = match codec {
+            Codec::None => {
+                out.extend(&[body]).await;
+                Vec::new()
+            }
             Codec::Gzip => {
                 let level = u32::try_from(levels.gzip).map(flate2::Compression::new).unwrap_or_default();
                 let mut encoder = flate2::write::GzEncoder::new(Vec::new(), level);
-                write_slices(io, &mut encoder, body).await.map_err(failed)?;
-                encoder.finish().map_err(failed)
+                write_slices(io, &mut encoder, |it| it.get_mut(), body, &mut out).await.map_err(failed)?;
+                encoder.finish().map_err(failed)?
             }
-            Codec::Snappy => compress_snappy(io, body).await,
-            Codec::Lz4 if !levels.is_default_for(codec) => Ok(compress_lz4_high(io, levels.lz4, body).await),
+            Codec::Snappy => return compress_snappy(io, body).await,
+            Codec::Lz4 if !levels.is_default_for(codec) => {
+                return Ok(compress_lz4_high(io, levels.lz4, body).await);
+            }
             Codec::Lz4 => {
                 let frame = lz4_flex::frame::FrameInfo::new()
                     .block_size(lz4_flex::frame::BlockSize::Max64KB)
                     .block_mode(lz4_flex::frame::BlockMode::Independent);
                 let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(frame, Vec::new());
-                write_slices(io, &mut encoder, body).await.map_err(failed)?;
+                write_slices(io, &mut encoder, |it| it.get_mut(), body, &mut out).await.map_err(failed)?;
                 encoder
                     .finish()
-                    .map_err(|error| format!("failed to compress the records with {codec:?}: {error}"))
+                    .map_err(|error| format!("failed to compress the records with {codec:?}: {error}"))?
             }
             #[cfg(not(feature = "zstd"))]
-            Codec::Zstd => Err(super::WITHOUT_ZSTD.to_owned()),
+            Codec::Zstd => return Err(super::WITHOUT_ZSTD.to_owned()),
             #[cfg(feature = "zstd")]
             Codec::Zstd => {
                 let mut encoder = zstd_encoder(levels.zstd, body.len()).map_err(failed)?;
-                write_slices(io, &mut encoder, body).await.map_err(failed)?;
-                encoder.finish().map_err(failed)
+                write_slices(io, &mut encoder, |it| it.get_mut(), body, &mut out).await.map_err(failed)?;
+                encoder.finish().map_err(failed)?
             }
-        }
+        };
+        out.extend(&[&rest]).await;
+        Ok(out.into_vec())
     })
 }
 
@@ -72,12 +82,22 @@ pub fn compress_at<'a>(
 pub async fn compress_batch(io: &Io, batch: &[u8], codec: Codec) -> Result<Vec<u8>, String> {
     let view = BatchView::parse(batch).map_err(|error| error.to_string())?;
     let body = compress(io, codec, view.body()).await?;
-    Ok(with_new_body(&view, codec, view.max_timestamp(), &body))
+    Ok(new_header(&view, codec, view.max_timestamp()).seal_in_slices(io, &body).await)
 }
 
-async fn write_slices(io: &Io, encoder: &mut impl Write, body: &[u8]) -> std::io::Result<()> {
+/// Feeds `body` to the encoder, and moves its `output` to `out` after each slice, so that its own vector stays small.
+async fn write_slices<E: Write>(
+    io: &Io,
+    encoder: &mut E,
+    output: fn(&mut E) -> &mut Vec<u8>,
+    body: &[u8],
+    out: &mut SlicedBuffer<'_>,
+) -> std::io::Result<()> {
     for slice in body.chunks(usize::try_from(DECOMPRESS_SLICE_BYTES).unwrap_or(usize::MAX)) {
         encoder.write_all(slice)?;
+        let output = output(encoder);
+        out.extend(&[output]).await;
+        output.clear();
         io.yield_now().await;
     }
     Ok(())
@@ -100,27 +120,29 @@ fn zstd_encoder(level: i32, body_bytes: usize) -> std::io::Result<zstd::Encoder<
 }
 
 async fn compress_lz4_high(io: &Io, level: i32, body: &[u8]) -> Vec<u8> {
-    let mut frame = lz4_high::FRAME_HEADER.to_vec();
+    let (mut frame, mut packed) = (SlicedBuffer::new(Some(io)), Vec::new());
+    frame.extend(&[&lz4_high::FRAME_HEADER]).await;
     for block in body.chunks(lz4_high::BLOCK_BYTES) {
-        lz4_high::push_block(&mut frame, block, level);
+        packed.clear();
+        lz4_high::push_block(&mut packed, block, level);
+        frame.extend(&[&packed]).await;
         io.yield_now().await;
     }
-    frame.extend_from_slice(&lz4_high::FRAME_END);
-    frame
+    frame.extend(&[&lz4_high::FRAME_END]).await;
+    frame.into_vec()
 }
 
 async fn compress_snappy(io: &Io, body: &[u8]) -> Result<Vec<u8>, String> {
-    let mut out = XERIAL_MAGIC.to_vec();
+    let mut out = SlicedBuffer::new(Some(io));
     // The xerial format's version, and its minimum compatible version.
-    out.extend_from_slice(&[0, 0, 0, 1, 0, 0, 0, 1]);
+    out.extend(&[&XERIAL_MAGIC, &[0, 0, 0, 1, 0, 0, 0, 1]]).await;
     let mut encoder = snap::raw::Encoder::new();
     for block in body.chunks(SNAPPY_BLOCK_BYTES) {
         let packed = encoder.compress_vec(block).map_err(|error| format!("snappy: {error}"))?;
-        out.extend_from_slice(&u32::try_from(packed.len()).unwrap_or(u32::MAX).to_be_bytes());
-        out.extend_from_slice(&packed);
+        out.extend(&[&u32::try_from(packed.len()).unwrap_or(u32::MAX).to_be_bytes(), &packed]).await;
         io.yield_now().await;
     }
-    Ok(out)
+    Ok(out.into_vec())
 }
 
 #[cfg(test)]

@@ -5,7 +5,8 @@ use std::io::Read;
 use thalweg_protocol::batch::Codec;
 
 use super::decoder::{DecodeError, Decoder};
-use crate::bounds::{DECODE_TURN_WORK, DECOMPRESS_SLICE_BYTES, DECOMPRESSED_BYTES_MAX};
+use super::sliced::SlicedBuffer;
+use crate::bounds::{DECOMPRESS_SLICE_BYTES, DECOMPRESSED_BYTES_MAX};
 use crate::reactor::Io;
 
 /// Decompresses `body` in slices, and yields to the shard's other tasks in between, because a small batch can
@@ -53,30 +54,25 @@ pub(crate) async fn decompress_in(
 
 async fn decode(context: Context<'_>, codec: Codec, body: &[u8]) -> Result<Vec<u8>, DecodeError> {
     let mut decoder = Decoder::new(codec, body, context.bytes_max)?;
-    let (mut out, mut work) = (Vec::new(), 0);
+    let mut out = SlicedBuffer::new(context.io);
     while let Some(piece) = decoder.step()? {
-        out.extend_from_slice(piece.bytes);
-        work += piece.work;
-        if work > DECODE_TURN_WORK {
-            work = 0;
-            context.yield_now().await;
-        }
+        out.extend(&[piece.bytes]).await;
+        out.pace().spend(piece.work).await;
     }
     // A caller's loop over many small batches relies on this.
     context.yield_now().await;
-    Ok(out)
+    Ok(out.into_vec())
 }
 
 async fn read_bounded(context: Context<'_>, mut reader: impl Read) -> Result<Vec<u8>, String> {
-    let mut out = Vec::new();
+    let (mut out, mut slice) = (SlicedBuffer::new(context.io), Vec::new());
     loop {
-        let mut slice = reader.by_ref().take(DECOMPRESS_SLICE_BYTES);
-        let read = slice
-            .read_to_end(&mut out)
-            .map_err(|error| format!("failed to decompress the records: {error}"))?;
-        if read == 0 {
-            return Ok(out);
+        slice.clear();
+        let read = reader.by_ref().take(DECOMPRESS_SLICE_BYTES).read_to_end(&mut slice);
+        if read.map_err(|error| format!("failed to decompress the records: {error}"))? == 0 {
+            return Ok(out.into_vec());
         }
+        out.extend(&[&slice]).await;
         if out.len() > context.bytes_max {
             return Err(format!("the decompressed records exceed {} bytes", context.bytes_max));
         }

@@ -2,12 +2,14 @@
 
 pub mod blocking;
 pub mod compress;
+pub mod convert;
 pub mod decoder;
 pub mod decompress;
 mod lz4_high;
 pub mod old_format;
 pub mod record_check;
 pub mod reseal;
+pub mod sliced;
 
 pub use compress::{compress, compress_batch};
 pub use decompress::decompress;

@@ -7,14 +7,13 @@
 
 use std::borrow::Cow;
 
-use thalweg_protocol::batch::{
-    BatchBuilder, BatchView, Codec, MAGIC_AT, NO_TIMESTAMP, TimestampType, stamp_log_append_time,
-};
+use thalweg_protocol::batch::{BatchView, Codec, MAGIC_AT, NO_TIMESTAMP, TimestampType};
 use thalweg_protocol::message_set::{Message, Messages};
 use twox_hash::XxHash32;
 
+use super::convert::{BatchWriter, next_message};
 use super::decompress::{Context, decompress_in};
-use crate::bounds::LOOKUP_RECORDS_PER_TURN;
+use super::sliced::Pace;
 use crate::reactor::Io;
 
 /// Returns the first batch of `stored` in format 2, and the number of stored bytes that it takes.
@@ -66,17 +65,21 @@ pub(crate) async fn batch_of(
     if !(0..i64::MAX).contains(&message.offset) {
         return Err(format!("invalid offset {}", message.offset));
     }
+    // With LogAppendTime, only the wrapper message has the broker's timestamp.
+    let log_append_time =
+        (message.timestamp_type == TimestampType::LogAppendTime).then_some(message.timestamp);
     let set = match message.codec {
         Some(Codec::None) => {
-            let batch = BatchBuilder::new().base_offset(message.offset);
-            return Ok(stamped(message, batch.record(message.timestamp, message.key, message.value)));
+            let mut batch = BatchWriter::new(context.io, message.offset).await;
+            batch.push(0, message.timestamp, message).await;
+            return Ok(batch.finish(log_append_time).await);
         }
         Some(codec @ (Codec::Gzip | Codec::Snappy | Codec::Lz4)) => {
             decompress_set(context, codec, message).await?
         }
         _ => return Err("unknown compression codec".to_owned()),
     };
-    let messages = if checks_crc { Messages::new(&set) } else { Messages::lenient(&set) };
+    let mut messages = if checks_crc { Messages::new(&set) } else { Messages::lenient(&set) };
     let (first, last) = ends_of(context, messages.clone()).await?;
     // In format 1 the inner offsets are relative, and the wrapper message has the absolute offset of the last one.
     let shift = if message.format == 0 { 0 } else { message.offset - last };
@@ -87,8 +90,8 @@ pub(crate) async fn batch_of(
             message.offset
         ));
     }
-    let mut batch = BatchBuilder::new().base_offset(base_offset);
-    for (index, inner) in messages.enumerate() {
+    let mut batch = BatchWriter::new(context.io, base_offset).await;
+    while let Some(inner) = next_message(&mut messages, batch.pace()).await {
         let inner = inner.map_err(|error| error.to_string())?;
         if inner.codec != Some(Codec::None) {
             return Err("nested compressed message".to_owned());
@@ -96,16 +99,16 @@ pub(crate) async fn batch_of(
         let delta = i32::try_from(inner.offset - first)
             .map_err(|_far| "the offset range of a compressed message is too large".to_owned())?;
         let timestamp = if message.format == 0 { NO_TIMESTAMP } else { inner.timestamp };
-        batch.push_at(delta, timestamp, inner.key, inner.value, &[]);
-        yield_periodically(context, index).await;
+        batch.push(delta, timestamp, &inner).await;
     }
-    Ok(stamped(message, batch))
+    Ok(batch.finish(log_append_time).await)
 }
 
 /// The first and last offset of a message set. Fails unless the offsets increase.
-async fn ends_of(context: Context<'_>, messages: Messages<'_>) -> Result<(i64, i64), String> {
+async fn ends_of(context: Context<'_>, mut messages: Messages<'_>) -> Result<(i64, i64), String> {
     let mut ends: Option<(i64, i64)> = None;
-    for (index, message) in messages.enumerate() {
+    let mut pace = Pace::new(context.io);
+    while let Some(message) = next_message(&mut messages, &mut pace).await {
         let offset = message.map_err(|error| error.to_string())?.offset;
         let first = match ends {
             Some((first, last)) if offset > last => first,
@@ -113,24 +116,8 @@ async fn ends_of(context: Context<'_>, messages: Messages<'_>) -> Result<(i64, i
             _ => return Err(format!("offset {offset} is out of order in a compressed message")),
         };
         ends = Some((first, offset));
-        yield_periodically(context, index).await;
     }
     ends.ok_or_else(|| "compressed message is empty".to_owned())
-}
-
-async fn yield_periodically(context: Context<'_>, index: usize) {
-    if index % LOOKUP_RECORDS_PER_TURN == LOOKUP_RECORDS_PER_TURN - 1 {
-        context.yield_now().await;
-    }
-}
-
-/// Builds the batch. With LogAppendTime, only the wrapper message has the broker's timestamp.
-fn stamped(message: &Message<'_>, batch: BatchBuilder) -> Vec<u8> {
-    let mut batch = batch.build();
-    if message.timestamp_type == TimestampType::LogAppendTime {
-        stamp_log_append_time(&mut batch, message.timestamp);
-    }
-    batch
 }
 
 /// Clients of format 0 compute the checksum of an LZ4 frame's header over its magic number too (KAFKA-3160).

@@ -4,7 +4,10 @@ use thalweg_protocol::batch::{
     ATTRIBUTE_CODEC_MASK, ATTRIBUTES_AT, BATCH_LENGTH_AT, BatchView, CRC_AT, Codec, HEADER_BYTES,
     LOG_OVERHEAD_BYTES, MAX_TIMESTAMP_AT,
 };
-use thalweg_protocol::checksum::crc32c;
+use thalweg_protocol::checksum::{crc32c, crc32c_append};
+
+use super::sliced::SlicedBuffer;
+use crate::reactor::Io;
 
 /// The header of a batch under construction.
 #[derive(Debug, PartialEq, Eq)]
@@ -24,23 +27,39 @@ impl BatchHeaderBytes {
     }
 
     /// Builds the batch and sets its length and CRC. `body` must be compressed with the codec that the header names.
-    pub fn seal(mut self, body: &[u8]) -> Vec<u8> {
-        let length = i32::try_from(HEADER_BYTES - LOG_OVERHEAD_BYTES + body.len()).unwrap_or(i32::MAX);
-        self.put(BATCH_LENGTH_AT, &length.to_be_bytes());
-        let mut batch = Vec::with_capacity(HEADER_BYTES + body.len());
-        batch.extend_from_slice(&self.0);
-        batch.extend_from_slice(body);
+    pub fn seal(self, body: &[u8]) -> Vec<u8> {
+        let mut batch = [&self.0, body].concat();
         let crc = crc32c(&batch[ATTRIBUTES_AT..]);
-        batch[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_be_bytes());
+        put_length_and_crc(&mut batch, crc);
         batch
+    }
+
+    /// Like [`seal`](Self::seal), for a body that may be as large as its decompressed records.
+    pub async fn seal_in_slices(self, io: &Io, body: &[u8]) -> Vec<u8> {
+        let mut batch = SlicedBuffer::new(Some(io));
+        batch.extend(&[&self.0, body]).await;
+        seal_in_place(batch).await
     }
 }
 
-/// Rebuilds a batch with a new maximum timestamp and with `body`, its records compressed with `codec`.
-pub fn with_new_body(view: &BatchView<'_>, codec: Codec, max_timestamp: i64, body: &[u8]) -> Vec<u8> {
+/// Sets the length and the CRC of a batch whose other bytes are final.
+pub(super) async fn seal_in_place(mut batch: SlicedBuffer<'_>) -> Vec<u8> {
+    let crc = batch.checksum(ATTRIBUTES_AT, crc32c_append).await;
+    put_length_and_crc(&mut batch, crc);
+    batch.into_vec()
+}
+
+fn put_length_and_crc(batch: &mut [u8], crc: u32) {
+    let length = i32::try_from(batch.len() - LOG_OVERHEAD_BYTES).unwrap_or(i32::MAX);
+    batch[BATCH_LENGTH_AT..BATCH_LENGTH_AT + 4].copy_from_slice(&length.to_be_bytes());
+    batch[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_be_bytes());
+}
+
+/// The header of `view` with a new maximum timestamp, for a body that is compressed with `codec`.
+pub fn new_header(view: &BatchView<'_>, codec: Codec, max_timestamp: i64) -> BatchHeaderBytes {
     let mut header = BatchHeaderBytes::of(view);
     let attributes = view.attributes() & !ATTRIBUTE_CODEC_MASK | codec as i16;
     header.put(ATTRIBUTES_AT, &attributes.to_be_bytes());
     header.put(MAX_TIMESTAMP_AT, &max_timestamp.to_be_bytes());
-    header.seal(body)
+    header
 }

@@ -14,7 +14,10 @@ use thalweg_protocol::batch::{
 use thalweg_protocol::varint;
 
 use super::offset_map::OffsetMap;
+use crate::bounds::{DECODE_RECORD_WORK, DECOMPRESSED_BYTES_MAX};
 use crate::log::BatchHeaderBytes;
+use crate::reactor::Io;
+use crate::record::sliced::SlicedBuffer;
 
 /// The inputs that decide whether a record is retained.
 #[derive(Clone, Copy)]
@@ -105,9 +108,15 @@ impl<'a> RecordFilter<'a> {
         }
     }
 
-    /// Returns the result, after the last step.
-    pub fn finish(self, rules: &Rules<'_>) -> Retained {
-        let sets_horizon = self.has_tombstone && horizon(&self.view).is_none();
+    /// Returns the result, after the last step. `io` is the shard to yield to.
+    pub async fn finish(self, io: Option<&Io>, rules: &Rules<'_>) -> Retained {
+        let kept_bytes: usize = self.kept.iter().map(Range::len).sum();
+        // A new base timestamp lengthens the deltas. A batch that might outgrow what can be decompressed keeps its tombstones.
+        let rebased_bytes_max =
+            kept_bytes + self.kept_count.unsigned_abs() as usize * varint::VARLONG_BYTES_MAX;
+        let sets_horizon = self.has_tombstone
+            && horizon(&self.view).is_none()
+            && rebased_bytes_max <= DECOMPRESSED_BYTES_MAX;
         if self.kept_count == 0 {
             return Retained::Nothing;
         }
@@ -115,10 +124,21 @@ impl<'a> RecordFilter<'a> {
             return Retained::Whole;
         }
         let new_base = sets_horizon.then_some(rules.horizon_ms);
-        let body = match new_base {
-            None => self.kept.iter().flat_map(|range| &self.body[range.clone()]).copied().collect(),
-            Some(base) => self.rebased(base),
-        };
+        let mut body =
+            SlicedBuffer::with_capacity(io, if sets_horizon { rebased_bytes_max } else { kept_bytes });
+        let mut start = Vec::new();
+        for mut records in self.kept.iter().map(|range| &self.body[range.clone()]) {
+            let Some(base) = new_base else {
+                body.extend(&[records]).await;
+                continue;
+            };
+            while let Some(unchanged) =
+                rebase_first(&mut records, self.view.base_timestamp(), base, &mut start)
+            {
+                body.extend(&[&start, unchanged]).await;
+                body.pace().spend(DECODE_RECORD_WORK).await;
+            }
+        }
         let mut header = BatchHeaderBytes::of(&self.view);
         if let Some(base) = new_base {
             header.put(BASE_TIMESTAMP_AT, &base.to_be_bytes());
@@ -130,32 +150,30 @@ impl<'a> RecordFilter<'a> {
             header.put(MAX_TIMESTAMP_AT, &greatest.to_be_bytes());
         }
         header.put(COUNT_AT, &self.kept_count.to_be_bytes());
-        Retained::Part(Part { header, body })
+        Retained::Part(Part { header, body: body.into_vec() })
     }
+}
 
-    /// Encodes the retained records with timestamp deltas relative to a new base timestamp.
-    fn rebased(&self, base: i64) -> Vec<u8> {
-        let mut out = Vec::with_capacity(self.body.len());
-        let mut record_bytes = Vec::new();
-        for range in &self.kept {
-            // These records were decoded before, so they are valid.
-            let mut rest = &self.body[range.clone()];
-            while let Ok((length, prefix)) = varint::read_zigzag(rest) {
-                let end = prefix + length.unsigned_abs() as usize;
-                let record = &rest[prefix..end];
-                let Ok((delta, delta_bytes)) = varint::read_zigzag_long(&record[1..]) else { break };
-                let time = self.view.base_timestamp().wrapping_add(delta);
-                record_bytes.clear();
-                record_bytes.push(record[0]);
-                varint::put_zigzag_long(&mut record_bytes, time.wrapping_sub(base));
-                record_bytes.extend_from_slice(&record[1 + delta_bytes..]);
-                varint::put_zigzag(&mut out, i32::try_from(record_bytes.len()).unwrap_or(i32::MAX));
-                out.extend_from_slice(&record_bytes);
-                rest = &rest[end..];
-            }
-        }
-        out
-    }
+/// Takes the first of the valid `records`, and makes its timestamp delta relative to a new base timestamp. Sets `start` to the
+/// record up to that delta, and returns its unchanged rest. None if there are no more records.
+fn rebase_first<'a>(
+    records: &mut &'a [u8],
+    old_base: i64,
+    new_base: i64,
+    start: &mut Vec<u8>,
+) -> Option<&'a [u8]> {
+    let (length, prefix) = varint::read_zigzag(records).ok()?;
+    let record = &records.split_off(..prefix + length.unsigned_abs() as usize)?[prefix..];
+    let (delta, delta_bytes) = varint::read_zigzag_long(&record[1..]).ok()?;
+    let unchanged = &record[1 + delta_bytes..];
+    start.clear();
+    start.push(record[0]);
+    varint::put_zigzag_long(start, old_base.wrapping_add(delta).wrapping_sub(new_base));
+    // The record's length comes first, but is known last.
+    let length_at = start.len();
+    varint::put_zigzag(start, i32::try_from(length_at + unchanged.len()).unwrap_or(i32::MAX));
+    start.rotate_left(length_at);
+    Some(unchanged)
 }
 
 /// An empty batch to replace `view`. It preserves the batch's offsets and its producer's last sequence.
@@ -170,9 +188,10 @@ pub(super) fn emptied(view: &BatchView<'_>) -> Vec<u8> {
 
 /// Sets the delete horizon of a transaction marker that is no longer needed.
 pub(super) fn with_horizon(view: BatchView<'_>, at_ms: i64) -> Vec<u8> {
-    let mut filter = RecordFilter::new(view, view.body());
-    filter.kept.push(0..view.body().len());
-    let body = filter.rebased(at_ms);
+    let (mut records, mut body, mut start) = (view.body(), Vec::new(), Vec::new());
+    while let Some(unchanged) = rebase_first(&mut records, view.base_timestamp(), at_ms, &mut start) {
+        body.extend(start.iter().chain(unchanged));
+    }
     let mut header = BatchHeaderBytes::of(&view);
     header.put(BASE_TIMESTAMP_AT, &at_ms.to_be_bytes());
     header.put(ATTRIBUTES_AT, &(view.attributes() | ATTRIBUTE_DELETE_HORIZON).to_be_bytes());
@@ -186,6 +205,9 @@ pub(super) fn horizon(view: &BatchView<'_>) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Poll, Waker};
+
     use thalweg_protocol::batch::HEADER_BYTES;
 
     use super::*;
@@ -216,7 +238,9 @@ mod tests {
         let rules = Rules { map, now_ms, horizon_ms: now_ms + 1_000 };
         let mut filter = RecordFilter::new(view, view.body());
         while filter.step(&rules, 1).unwrap() {}
-        filter.finish(&rules)
+        let finished = pin!(filter.finish(None, &rules)).poll(&mut Context::from_waker(Waker::noop()));
+        let Poll::Ready(retained) = finished else { panic!("it has no shard to yield to") };
+        retained
     }
 
     fn sealed(kept: Retained) -> Vec<u8> {
@@ -261,6 +285,22 @@ mod tests {
         let later = sealed(filter_batch(&first, &map, NOW + 1_000));
         assert_eq!(records(&later), [(102, NOW + 20, Some(b"c".to_vec()))]);
         assert!(BatchView::parse(&later).unwrap().has_delete_horizon());
+    }
+
+    /// Otherwise the next pass could not decompress the batch.
+    #[test]
+    fn a_delete_horizon_never_grows_a_batch_past_the_decompression_limit() {
+        let with_value = |bytes: usize| {
+            BatchBuilder::new()
+                .record(NOW, Some(b"a"), None)
+                .record(NOW, Some(b"b"), Some(&vec![0; bytes]))
+                .build()
+        };
+        let map = map(&[(b"a", 0), (b"b", 1)]);
+        let full = with_value(DECOMPRESSED_BYTES_MAX - 22);
+        assert_eq!(full.len(), HEADER_BYTES + DECOMPRESSED_BYTES_MAX);
+        assert!(filter_batch(&full, &map, NOW) == Retained::Whole);
+        assert!(filter_batch(&with_value(1), &map, NOW) != Retained::Whole);
     }
 
     #[test]

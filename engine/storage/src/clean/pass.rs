@@ -282,7 +282,7 @@ impl Pass<'_> {
         while filter.step(rules, CLEAN_SLICE_BYTES).map_err(|error| reader.damage(error.to_string()))? {
             self.turn(CLEAN_SLICE_BYTES).await?;
         }
-        let part = match filter.finish(rules) {
+        let part = match filter.finish(Some(self.log.io()), rules).await {
             Retained::Whole => return Ok(Some(batch.clone())),
             Retained::Nothing if keeps_sequence && view.count() == 0 => return Ok(Some(batch.clone())),
             Retained::Nothing if keeps_sequence => return Ok(Some(emptied(view).into())),
@@ -291,7 +291,7 @@ impl Pass<'_> {
         };
         let codec = view.codec().unwrap_or(Codec::None);
         let body = compress(self.log.io(), codec, &part.body).await.map_err(|what| reader.damage(what))?;
-        let mut left = part.header.seal(&body);
+        let mut left = part.header.seal_in_slices(self.log.io(), &body).await;
         if let Some(codec) = codec_of_old(batch) {
             left = compress_batch(self.log.io(), &left, codec).await.map_err(|what| reader.damage(what))?;
         }

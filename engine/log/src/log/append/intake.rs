@@ -12,7 +12,7 @@
 //! skip records. What a follower replicates does not pass through here.
 
 use bytes::Bytes;
-use thalweg_protocol::batch::{BatchView, Codec, RecordError, RecordScanner, renumber_record};
+use thalweg_protocol::batch::{BatchView, Codec, RecordError, RecordScanner, renumber_record_start};
 
 use crate::bounds::{DECODE_RECORD_WORK, DECOMPRESSED_BYTES_MAX, SMALL_BODY_BYTES_MAX};
 use crate::error::{ProduceError, Rejection};
@@ -21,7 +21,8 @@ use crate::reactor::Boxed;
 use crate::record::compress::compress_at;
 use crate::record::decoder::{DecodeError, Decoder};
 use crate::record::record_check::{Findings, RecordCheck, TimestampLimits};
-use crate::record::reseal::with_new_body;
+use crate::record::reseal::new_header;
+use crate::record::sliced::SlicedBuffer;
 
 /// A produced batch with the settings that apply to it.
 struct Intake<'a> {
@@ -68,7 +69,9 @@ impl Log {
                 }
                 if findings.misnumbered.is_none() && !is_irregular {
                     return Ok(match intake.corrected_max_timestamp(&findings) {
-                        Some(max_timestamp) => with_new_body(&view, codec, max_timestamp, view.body()).into(),
+                        Some(max_timestamp) => {
+                            new_header(&view, codec, max_timestamp).seal(view.body()).into()
+                        }
                         None => batch.clone(),
                     });
                 }
@@ -180,7 +183,7 @@ impl<'a> Intake<'a> {
     async fn scan(
         &self,
         bytes_max: usize,
-        mut kept: Option<&mut Vec<u8>>,
+        mut kept: Option<&mut SlicedBuffer<'_>>,
     ) -> Result<(Findings, bool), ScanError> {
         let mut decoder = Decoder::new(self.codec, self.view.body(), bytes_max)?;
         let (mut scanner, mut check) = (RecordScanner::new(self.view.count()), self.record_check());
@@ -192,7 +195,7 @@ impl<'a> Intake<'a> {
             })?;
             self.check_record_size(largest.max(scanner.unfinished_bytes()))?;
             if let Some(kept) = &mut kept {
-                kept.extend_from_slice(piece.bytes);
+                kept.extend(&[piece.bytes]).await;
             }
             let work = piece.work;
             self.log.volume().decode_gate.spend(&self.log.io, work).await;
@@ -221,21 +224,26 @@ impl<'a> Intake<'a> {
     /// Builds the batch from its records, with consecutive offset deltas and a stream of the broker's own.
     async fn rewrite(&self) -> Result<Vec<u8>, ProduceError> {
         let _permit = self.log.volume().decompressions().acquire(1).await;
-        let mut body = Vec::new();
+        let mut body = SlicedBuffer::new(Some(&self.log.io));
         let (findings, _) = self.scan(DECOMPRESSED_BYTES_MAX, Some(&mut body)).await?;
         if findings.misnumbered.is_some() {
             body = self.renumber(&body).await?;
         }
         let target = self.recompression().unwrap_or(self.codec);
-        let packed = compress_at(&self.log.io, target, self.append_options.levels, &body).await;
+        let packed =
+            compress_at(&self.log.io, target, self.append_options.levels, &body).await.map_err(unreadable)?;
         let max_timestamp = self.corrected_max_timestamp(&findings).unwrap_or(self.view.max_timestamp());
-        Ok(with_new_body(&self.view, target, max_timestamp, &packed.map_err(unreadable)?))
+        Ok(new_header(&self.view, target, max_timestamp).seal_in_slices(&self.log.io, &packed).await)
     }
 
-    async fn renumber(&self, mut body: &[u8]) -> Result<Vec<u8>, ProduceError> {
-        let mut renumbered = Vec::with_capacity(body.len());
+    async fn renumber(&self, mut body: &[u8]) -> Result<SlicedBuffer<'_>, ProduceError> {
+        let (mut renumbered, mut start) =
+            (SlicedBuffer::with_capacity(Some(&self.log.io), body.len()), Vec::new());
         for offset_delta in 0..self.view.count() {
-            let bytes = renumber_record(body, offset_delta, &mut renumbered).map_err(unreadable)?;
+            start.clear();
+            let (unchanged, bytes) =
+                renumber_record_start(body, offset_delta, &mut start).map_err(unreadable)?;
+            renumbered.extend(&[&start, unchanged]).await;
             body = &body[bytes..];
             self.log.volume().decode_gate.spend(&self.log.io, DECODE_RECORD_WORK + bytes).await;
         }
