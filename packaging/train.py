@@ -1,4 +1,4 @@
-"""Runs an instrumented server under a mix of loads, for profile-guided optimisation. It uses only loopback, and takes about 40 s.
+"""Runs an instrumented server under a mix of loads, for profile-guided optimisation. It uses only loopback, and takes about 50 s.
 
     THALWEG_SERVER=SERVER THALWEG_LOADGEN=LOADGEN PYTHONPATH=tests python3 packaging/train.py DIRECTORY
 
@@ -18,11 +18,12 @@ LOADS = (
     "--producers 32 --partitions 24 --batch-bytes 2KiB --record-size 200 --in-flight 2",
     "--producers 8 --partitions 8 --batch-bytes 4KiB --record-size 500 --consumers 4 --idempotent --keys 100",
     "--producers 4 --partitions 4 --batch-bytes 256KiB --consumers 2",
+    "--producers 4 --partitions 2 --batch-bytes 128KiB",
     "--producers 8 --partitions 16 --batch-bytes 32KiB --rate 20MB/s --linger 1ms --consumers 2 --acks 1",
 )
 # I/O driver and shards. `auto` is io_uring where the machine has it.
 SERVERS = (("auto", 1), ("auto", 2), ("epoll", 1))
-# Segments roll and are deleted within a load.
+# Segments roll within a load, and are deleted if it has no consumers.
 SETTINGS = {"log.segment.bytes": 32 << 20, "log.retention.bytes": 16 << 20, "log.segment.delete.delay.ms": 100,
             "log.retention.check.interval.ms": 500, "log.initial.task.delay.ms": 0}
 
@@ -34,6 +35,9 @@ def train(work: Path, driver: str, shards: int) -> None:
         for durability in ("disk", "os"):
             for number, load in enumerate(LOADS):
                 topic = f"--topic {durability}-{number} --create-topics --delete-topics --topic-config durability={durability}"
+                if "--consumers" in load:
+                    # Retention would overtake a consumer that lags, which fails the load.
+                    topic += " --topic-config retention.bytes=-1"
                 arguments = f"{topic} --warmup 0s --duration 700ms {load}".split()
                 measure(server.bootstrap, work / "load.log", work / "load.json", *arguments, timeout_s=120)
         server.stop()
