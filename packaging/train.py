@@ -1,4 +1,4 @@
-"""Runs an instrumented server under a mix of loads, for profile-guided optimisation. It uses only loopback, and takes about 50 s.
+"""Runs an instrumented server under a mix of loads, for profile-guided optimisation. It uses only loopback, and takes about 30 s.
 
     THALWEG_SERVER=SERVER THALWEG_LOADGEN=LOADGEN PYTHONPATH=tests python3 packaging/train.py DIRECTORY
 
