@@ -19,7 +19,7 @@ from pathlib import Path
 from system.harness import wire
 from system.harness.broker import HarnessError
 from system.limits import largest, login, repeated
-from system.limits.client import Broker
+from system.limits.client import Broker, cpu_seconds
 
 Checks = Sequence[Callable[[Broker], None]]
 
@@ -48,7 +48,7 @@ def run(broker: Broker, checks: Checks) -> bool:
         for check in checks:
             name, began = title(check), time.monotonic()
             check(broker)
-            used = f"{broker.cpu_seconds():.1f} s of CPU and at most {broker.peak_mib()} MiB"
+            used = f"{cpu_seconds(broker.server):.1f} s of CPU and at most {broker.peak_mib()} MiB"
             print(f"ok   {name}: {time.monotonic() - began:.1f} s; so far {used}", flush=True)
         name = "stop"
         broker.server.stop()

@@ -16,6 +16,12 @@ PASSWORD = "the-right-password"
 SASL_HANDSHAKE, SASL_AUTHENTICATE = 17, 36
 
 
+def cpu_seconds(server: Server) -> float:
+    """The user and system time of the running server."""
+    fields = Path(f"/proc/{server.pid}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
 class Broker:
     """`admin` is a super user, `nobody` has no rights."""
 
@@ -59,10 +65,6 @@ class Broker:
     def peak_mib(self) -> int:
         status = Path(f"/proc/{self.server.pid}/status").read_text(encoding="utf-8")
         return int(re.findall(r"VmHWM:\s+(\d+)", status)[0]) >> 10
-
-    def cpu_seconds(self) -> float:
-        fields = Path(f"/proc/{self.server.pid}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
     def log(self) -> str:
         """Without the command line."""
