@@ -18,7 +18,8 @@ def produce(bootstrap, topic, partition, codec):
         "linger.ms": 20,
         "sticky.partitioning.linger.ms": 0,
         "batch.num.messages": 20_000,
-        "queue.buffering.max.messages": 1_000_000,
+        # Time in this queue counts towards the timeout, and gzip empties it more slowly than the loop below fills it.
+        "queue.buffering.max.messages": 100_000,
         "message.timeout.ms": 60_000,
     })
 

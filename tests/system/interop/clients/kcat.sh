@@ -12,7 +12,7 @@ case $command in
     # Large batches and a long linger: a test of bytes, not of latency. Sticky partitioning would leave partitions empty.
     # A line for every record that failed is too much of a log.
     "$kcat" -P -b "$bootstrap" -t "$topic" -z "$5" -X acks="${ACKS:-all}" -X linger.ms=20 -X batch.num.messages=20000 \
-      -X queue.buffering.max.messages=1000000 -X message.timeout.ms=60000 \
+      -X queue.buffering.max.messages=100000 -X message.timeout.ms=60000 \
       -X sticky.partitioning.linger.ms=0 -X enable.idempotence="${IDEMPOTENT:-false}" "${@:6}" 2>&1 | tail -5 >&2
     ;;
   consume)
