@@ -250,13 +250,21 @@ impl Directory {
         sync(&self.io, &seed.directory).await
     }
 
-    /// The log's offset in one of Kafka's offset checkpoint files. Each file is read once.
+    /// The log's offset in one of Kafka's offset checkpoint files.
     async fn stored_offset(
         &self,
         seed: &LogSeed,
         file_name: &'static str,
         without: &str,
     ) -> Result<Option<i64>, IoFailure> {
+        self.load_offsets(file_name, without).await?;
+        let files = self.kafkas_offsets.borrow();
+        let name = seed.name.as_ref().filter(|name| !self.ignored_kafka_offsets.contains(name));
+        Ok(name.and_then(|name| files.get(file_name)?.get(name).copied()))
+    }
+
+    /// Reads an offset checkpoint file into `kafkas_offsets`, once. `without` is the consequence to log if it is corrupt.
+    pub(super) async fn load_offsets(&self, file_name: &'static str, without: &str) -> Result<(), IoFailure> {
         if !self.kafkas_offsets.borrow().contains_key(file_name) {
             let path = self.path.join(file_name);
             let decoded = read_file(&self.io, &path).await?.map(|bytes| offset_checkpoint::decode(&bytes));
@@ -267,9 +275,7 @@ impl Directory {
             let by_name = entries.map(PartitionOffset::into_pair);
             self.kafkas_offsets.borrow_mut().insert(file_name, by_name.collect());
         }
-        let files = self.kafkas_offsets.borrow();
-        let name = seed.name.as_ref().filter(|name| !self.ignored_kafka_offsets.contains(name));
-        Ok(name.and_then(|name| files.get(file_name)?.get(name).copied()))
+        Ok(())
     }
 }
 

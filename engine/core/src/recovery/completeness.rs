@@ -24,7 +24,7 @@ pub(super) struct LastUse {
     pub has_clean_mark: bool,
     /// Whether the guard exists, which means that Kafka has not started since Thalweg did.
     is_guarded: bool,
-    has_recovery_points: bool,
+    pub has_recovery_points: bool,
     pub is_loss_accepted: bool,
 }
 

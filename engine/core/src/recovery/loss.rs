@@ -14,13 +14,13 @@ use super::directory::Directory;
 use super::partition::Partition;
 use super::reconciliation::Plan;
 use crate::error::IoFailure;
-use crate::id::PartitionId;
+use crate::id::{PartitionId, TopicPartition};
 use crate::journal::sidecar::{Rewound, Trimmed};
 use crate::log::LogSeed;
 use crate::small_file::{sync, write_file};
 
-const CONSEQUENCE: &str = "Unless another replica has the missing records, their offsets will be assigned again or have other \
-                           records, so check the offsets of the groups that read it";
+pub(super) const CONSEQUENCE: &str = "Unless another replica has the missing records, their offsets will be assigned again or \
+                                      have other records, so check the offsets of the groups that read it";
 
 impl Directory {
     /// The partitions that had synced records here, and whose directories were removed externally and not by
@@ -45,14 +45,7 @@ impl Directory {
         let mut missing = self.externally_removed();
         missing.retain(|stored| !found.contains(&stored.id));
         for stored in &missing {
-            tracing::warn!(
-                event = "partition_missing",
-                "The directory of partition {} is missing in {}. It had records up to offset {}. Unless its topic was deleted, \
-                 stop the broker and put it back, or these offsets may be assigned again",
-                stored.name,
-                self.path.display(),
-                stored.synced.offset
-            );
+            self.warn_of_missing(&stored.name, stored.synced.offset);
         }
         // Mark replicas as rewound: a restored directory may be an older copy, which no later checkpoint would reveal.
         let replicas: Vec<_> = missing
@@ -62,6 +55,15 @@ impl Directory {
             .collect();
         self.has_rewound |= !missing.is_empty();
         self.note_rewound(&replicas).await
+    }
+
+    pub(super) fn warn_of_missing(&self, name: &TopicPartition, synced_offset: i64) {
+        tracing::warn!(
+            event = "partition_missing",
+            "The directory of partition {name} is missing in {}. It had records up to offset {synced_offset}. Unless its topic \
+             was deleted, stop the broker and put it back, or these offsets may be assigned again",
+            self.path.display()
+        );
     }
 
     /// Warns and marks the partition as rewound if its directory does not match its own checkpoint.

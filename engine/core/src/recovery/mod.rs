@@ -24,6 +24,7 @@ mod partition;
 pub mod preview;
 mod put_back;
 mod reconciliation;
+mod recovery_points;
 mod relocation;
 mod remote_part;
 mod replacement;
@@ -222,6 +223,7 @@ pub(crate) async fn recover_as(
     let directories = run_on_each(directories, &mut report, recover).await;
     report.check_any_works(directories.len())?;
     check_no_partition_is_twice(&directories)?;
+    recovery_points::report_losses(&directories).await;
     report.clean =
         directories.iter().all(|it| it.checkpoints.clean && !it.has_rewound && it.applied.is_empty());
     let known = directories.iter().map(|directory| directory.leader_epoch).max().unwrap_or(-1);

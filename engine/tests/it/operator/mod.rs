@@ -8,10 +8,12 @@ mod held;
 mod kafka;
 mod machine;
 mod recover;
+mod recovery_points;
 mod requirement;
 mod round;
 mod rules;
 mod search;
+mod torn_journal;
 
 use thalweg_engine::canary::Canary;
 
@@ -118,15 +120,5 @@ fn the_search_detects_each_bug_when_its_fix_is_disabled() {
             (0..1_000).find(|seed| fails(*seed)).unwrap_or_else(|| panic!("the search misses {canary:?}"));
         println!("{canary:?} is found by seed {seed}");
         search::run(seed, &[action]);
-    }
-}
-
-/// The first seed's segments continue the checkpoint. The second's follow a gap.
-#[test]
-fn a_batch_that_is_torn_in_the_journal_is_not_overwritten_in_its_segment() {
-    for seed in [3_108_340, 3_206_409] {
-        held::assert_kept(Canary::TornBatchCountsAsCopy, move || {
-            std::panic::catch_unwind(|| search::run(seed, &[])).is_ok()
-        });
     }
 }

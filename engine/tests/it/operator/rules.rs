@@ -71,7 +71,7 @@ pub(super) fn files_named(machine: &Machine, prefix: &str) -> Vec<PathBuf> {
 }
 
 /// Gives the segment these batches, as another broker would.
-fn put_segment(machine: &Machine, numbers: &[u64]) {
+pub(super) fn put_segment(machine: &Machine, numbers: &[u64]) {
     let stamped = |(offset, number): (i64, &u64)| {
         let mut batch = numbered(*number, 100).to_vec();
         stamp(&mut batch, offset, 0);

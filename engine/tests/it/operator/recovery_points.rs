@@ -1,0 +1,107 @@
+//! Records that go missing between Kafka's stop and Thalweg's start, which only Kafka's recovery points reveal.
+
+use std::path::Path;
+
+use thalweg_engine::format::offset_checkpoint::RECOVERY_POINT_FILE_NAME;
+use thalweg_engine::handover::Handover;
+
+use super::events::Events;
+use super::files::put;
+use super::machine::{Machine, Stop};
+use super::rules::{DIRECTORY, crashed, machine, produce, put_segment, served};
+
+const LOSSES: [&str; 2] = ["partition_missing", "offsets_reused"];
+
+fn put_recovery_points(machine: &Machine, entries: &[&str]) {
+    let text = format!("0\n{}\n{}\n", entries.len(), entries.join("\n"));
+    put(&machine.world, &Path::new("/data").join(RECOVERY_POINT_FILE_NAME), text.as_bytes());
+}
+
+/// Thalweg has written batches 1 and 2, and Kafka 3 and 4. It has then stopped or crashed, under ZooKeeper or KRaft.
+fn after_kafka() -> impl Iterator<Item = Machine> {
+    let markers: [(Handover, Option<&[u8]>); 4] = [
+        (Handover::Plain, Some(b"")),
+        (Handover::Plain, None),
+        (Handover::KRaft, Some(br#"{"version":0,"brokerEpoch":7}"#)),
+        (Handover::KRaft, None),
+    ];
+    markers.into_iter().map(|(handover, marker)| {
+        let mut machine = Machine { handover, ..machine() };
+        produce(&mut machine, &[1, 2], Stop::Clean);
+        put_segment(&machine, &[1, 2, 3, 4]);
+        put_recovery_points(&machine, &["orders 0 4"]);
+        let path = Path::new("/data/.kafka_cleanshutdown");
+        match marker {
+            Some(marker) => put(&machine.world, path, marker),
+            None => machine.world.remove(path).unwrap(),
+        }
+        machine
+    })
+}
+
+#[test]
+fn a_partition_that_was_removed_after_kafka_ran_is_reported() {
+    for mut machine in after_kafka() {
+        let events = Events::collect();
+        machine.world.remove(DIRECTORY).unwrap();
+        served(&mut machine);
+        assert!(events.has(&["partition_missing"], "orders-0"));
+    }
+}
+
+#[test]
+fn a_missing_partition_that_only_kafka_knew_is_reported_once() {
+    for mut machine in after_kafka() {
+        let events = Events::collect();
+        put_recovery_points(&machine, &["orders 0 4", "invoices 3 7"]);
+        assert_eq!(served(&mut machine), Some(vec![1, 2, 3, 4]));
+        assert!(
+            events
+                .has(&["partition_missing"], "invoices-3 is missing in /data. It had records up to offset 7")
+        );
+        events.clear();
+        served(&mut machine);
+        assert!(!events.has(&LOSSES, ""));
+    }
+}
+
+#[test]
+fn a_log_that_ends_before_its_recovery_point_is_served_with_a_warning() {
+    for kept in [vec![1], vec![1, 2, 3]] {
+        for mut machine in after_kafka() {
+            let events = Events::collect();
+            put_segment(&machine, &kept);
+            assert_eq!(served(&mut machine).as_ref(), Some(&kept));
+            assert!(events.has(&["offsets_reused"], "orders-0"), "{kept:?}");
+        }
+    }
+}
+
+#[test]
+fn the_removal_of_all_that_kafka_appended_is_reported_under_kraft() {
+    for mut machine in after_kafka().filter(|machine| machine.handover == Handover::KRaft) {
+        let events = Events::collect();
+        put_segment(&machine, &[1, 2]);
+        assert_eq!(served(&mut machine), Some(vec![1, 2]));
+        assert!(events.has(&["offsets_reused"], "Its recovery point was 4"));
+    }
+}
+
+#[test]
+fn complete_empty_and_deleted_logs_are_not_reported() {
+    for mut machine in after_kafka() {
+        let events = Events::collect();
+        machine.world.make_dirs(format!("/data/deleted-0.{:032x}-delete", 1)).unwrap();
+        put_recovery_points(&machine, &["orders 0 4", "empty 0 0", "deleted 0 9"]);
+        assert_eq!(served(&mut machine), Some(vec![1, 2, 3, 4]));
+        assert!(!events.has(&LOSSES, ""));
+    }
+}
+
+#[test]
+fn recovery_points_that_were_restored_after_a_crash_are_ignored() {
+    let (mut machine, events) = (crashed(), Events::collect());
+    put_recovery_points(&machine, &["orders 0 2", "deleted 0 9"]);
+    assert_eq!(served(&mut machine), Some(vec![1, 2, 3, 4]));
+    assert!(!events.has(&LOSSES, ""));
+}

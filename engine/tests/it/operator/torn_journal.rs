@@ -1,0 +1,57 @@
+//! A batch that is torn in the journal is no copy of the one in its segment, so the replay must not overwrite that segment.
+
+use std::path::Path;
+
+use thalweg_engine::canary::Canary;
+use thalweg_engine::log::Durability;
+use thalweg_protocol::batch::{HEADER_BYTES, stamp};
+
+use super::files::{batches_below, put, valid_prefix};
+use super::held::assert_kept;
+use super::machine::{Machine, Stop};
+use super::rules::{DIRECTORY, files_named, id, machine, produce, put_segment, served};
+use super::search;
+use crate::faults::{append, numbered};
+
+fn tear_in_journal(machine: &Machine, batch: &[u8]) {
+    let records = &batch[HEADER_BYTES..];
+    let found = files_named(machine, "thalweg-journal.").into_iter().find_map(|path| {
+        let bytes = machine.world.read_file(&path)?;
+        Some((path, bytes.windows(records.len()).position(|window| window == records)?, bytes))
+    });
+    let (path, position, mut bytes) = found.expect("the journal has the batch");
+    bytes[position] ^= 1;
+    put(&machine.world, &path, &bytes);
+}
+
+#[test]
+fn a_segment_that_continues_the_checkpoint_is_kept() {
+    assert_kept(Canary::TornBatchCountsAsCopy, || {
+        std::panic::catch_unwind(|| search::run(3_108_340, &[])).is_ok()
+    });
+}
+
+/// Offset 2 is only in the journal. The replay rolls at offset 3, whose segment has the only whole copy of offset 4.
+#[test]
+fn a_segment_that_follows_a_gap_is_kept() {
+    assert_kept(Canary::TornBatchCountsAsCopy, || {
+        let mut machine = machine();
+        machine.topics[0].durability = Durability::Os;
+        produce(&mut machine, &[1, 2], Stop::Clean);
+        let server = machine.start().unwrap();
+        let [_, rolled, torn] =
+            [(2, 3, 16_000), (3, 4, 16_000), (4, 5, 100)].map(|(offset, number, bytes)| {
+                append(&server, id(), numbered(number, bytes)).unwrap();
+                let mut batch = numbered(number, bytes).to_vec();
+                stamp(&mut batch, offset, 0);
+                batch
+            });
+        machine.stop(server, Stop::Kill);
+        put_segment(&machine, &[1, 2]);
+        let segment = Path::new(DIRECTORY).join("00000000000000000003.log");
+        put(&machine.world, &segment, &[rolled.as_slice(), &torn].concat());
+        tear_in_journal(&machine, &torn);
+        assert_eq!(served(&mut machine), Some(vec![1, 2, 3, 4]));
+        batches_below(&machine.world, Path::new(DIRECTORY)).contains(&valid_prefix(&torn).0[0])
+    });
+}
