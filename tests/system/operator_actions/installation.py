@@ -94,6 +94,11 @@ class Installation:
         if self.mode == "standalone":
             self.zookeeper.discard()
 
+    def recovery_points(self) -> dict[str, int]:
+        files = [file for disk in self.broker.disks for file in disk.glob("recovery-point-offset-checkpoint")]
+        entries = [line.split() for file in files for line in file.read_text().splitlines()[2:]]
+        return {f"{topic}-{partition}": int(offset) for topic, partition, offset in entries}
+
     def verify(self) -> None:
         self.run_tool("verify")
 

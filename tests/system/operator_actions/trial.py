@@ -47,6 +47,8 @@ class Trial:
         self.served: set[Write] = set()
         # Whether the start after the actions has succeeded.
         self.has_started = False
+        # The writes of a killed Kafka that its recovery points do not cover.
+        self.unsynced: set[Write] = set()
 
     def run(self) -> None:
         self.installation.set_up()
@@ -68,6 +70,7 @@ class Trial:
         actions = [self.operator.act() for _ in range(self.choices.choice([0, 0, 1] if self.with_kafka else [1, 1, 2]))]
         self.story += [action.text for action in actions]
         self.forget_overwritten(actions, journaled)
+        self.forget_removed_unsynced()
         self.check_start(actions, journaled)
 
     def forget_overwritten(self, actions: list[Action], journaled: set[Write]) -> None:
@@ -79,6 +82,11 @@ class Trial:
         tokens = tokens_in(aside for path, aside in replaced if path.name.startswith("thalweg-journal") and path.exists())
         lost = {write for write in journaled - self.in_any_file() if write.token in tokens}
         self.ledger.writes = [write for write in self.ledger.writes if write not in lost]
+
+    def forget_removed_unsynced(self) -> None:
+        """No checkpoint knows of these records, so docs/format.md lists their removal in "Undetected changes"."""
+        removed = self.unsynced - self.in_any_file()
+        self.ledger.writes = [write for write in self.ledger.writes if write not in removed]
 
     def write_and_stop(self) -> None:
         for _ in range(self.choices.randint(1, 3)):
@@ -101,9 +109,13 @@ class Trial:
             self.broker.kill()
 
     def run_kafka(self) -> None:
-        was_clean = self.operator.was_clean
+        was_clean, earlier = self.operator.was_clean, set(self.ledger.writes)
         self.installation.start_kafka()
         self.write_and_stop()
+        if not self.operator.was_clean:
+            points = self.installation.recovery_points()
+            written = set(self.ledger.writes) - earlier
+            self.unsynced = {it for it in written if it.offset is not None and it.offset >= points.get(it.partition, 0)}
         self.installation.leave_kafka()
         self.operator.was_clean = was_clean
 
