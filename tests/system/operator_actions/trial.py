@@ -114,7 +114,7 @@ class Trial:
         self.write_and_stop()
         if not self.operator.was_clean:
             points = self.installation.recovery_points()
-            written = set(self.ledger.writes) - earlier
+            written = self.in_any_file() - earlier
             self.unsynced = {it for it in written if it.offset is not None and it.offset >= points.get(it.partition, 0)}
         self.installation.leave_kafka()
         self.operator.was_clean = was_clean
