@@ -10,7 +10,6 @@ use super::files::{batches_below, put, valid_prefix};
 use super::held::assert_kept;
 use super::machine::{Machine, Stop};
 use super::rules::{DIRECTORY, files_named, id, machine, produce, put_segment, served};
-use super::search;
 use crate::faults::{append, numbered};
 
 fn tear_in_journal(machine: &Machine, batch: &[u8]) {
@@ -27,7 +26,13 @@ fn tear_in_journal(machine: &Machine, batch: &[u8]) {
 #[test]
 fn a_segment_that_continues_the_checkpoint_is_kept() {
     assert_kept(Canary::TornBatchCountsAsCopy, || {
-        std::panic::catch_unwind(|| search::run(3_108_340, &[])).is_ok()
+        let mut machine = machine();
+        machine.topics[0].durability = Durability::Os;
+        produce(&mut machine, &[1, 2], Stop::Clean);
+        produce(&mut machine, &[3, 4, 5], Stop::Kill);
+        put_segment(&machine, &[1, 2, 3, 4, 5]);
+        tear_in_journal(&machine, &numbered(4, 100));
+        served(&mut machine) == Some(vec![1, 2, 3, 4, 5])
     });
 }
 
