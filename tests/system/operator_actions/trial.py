@@ -70,7 +70,8 @@ class Trial:
         actions = [self.operator.act() for _ in range(self.choices.choice([0, 0, 1] if self.with_kafka else [1, 1, 2]))]
         self.story += [action.text for action in actions]
         self.forget_overwritten(actions, journaled)
-        self.forget_removed_unsynced()
+        if self.unsynced:
+            self.forget_removed_unsynced()
         self.check_start(actions, journaled)
 
     def forget_overwritten(self, actions: list[Action], journaled: set[Write]) -> None:
