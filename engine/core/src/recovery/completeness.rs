@@ -24,7 +24,7 @@ pub(super) struct LastUse {
     pub has_clean_mark: bool,
     /// Whether the guard exists, which means that Kafka has not started since Thalweg did.
     is_guarded: bool,
-    pub has_recovery_points: bool,
+    has_recovery_points: bool,
     pub is_loss_accepted: bool,
 }
 
@@ -75,6 +75,13 @@ impl LastUse {
     pub fn has_kafka_run(&self, checkpoints: &Checkpoints) -> bool {
         let has_kafkas_files = self.has_clean_mark || self.has_recovery_points && checkpoints.has_sidecars;
         !checkpoints.clean && !self.is_guarded && has_kafkas_files
+    }
+
+    /// Whether the last run left the recovery points. After a crash of Thalweg, such a file is an earlier run's.
+    pub fn has_current_recovery_points(&self, checkpoints: &Checkpoints) -> bool {
+        let is_unguarded_without_base = checkpoints.base.is_none() && !self.is_guarded;
+        self.has_recovery_points
+            && (checkpoints.clean || self.has_kafka_run(checkpoints) || is_unguarded_without_base)
     }
 
     /// The journal files that may hold acknowledged records and do not exist.

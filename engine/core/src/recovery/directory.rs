@@ -81,6 +81,8 @@ pub(super) struct Directory {
     pub tombstones: Vec<Tombstone>,
     /// Partitions that have a `-delete` or `-stray` directory.
     pub departed: HashSet<TopicPartition>,
+    /// Partitions that have a `-future` directory.
+    pub future_logs: Vec<TopicPartition>,
     /// The held files in this directory.
     pub held: Vec<Held>,
     /// The held files, from any log directory, that match a partition here.
@@ -206,6 +208,7 @@ impl Directory {
             not_replayed: HashSet::new(),
             tombstones: names().filter_map(Tombstone::parse).collect(),
             departed: HashSet::new(),
+            future_logs: Vec::new(),
             held: names().filter_map(HeldId::parse).map(|id| Held { id, dir: path.to_path_buf() }).collect(),
             applied: Vec::new(),
             applied_batches: Vec::new(),
@@ -289,10 +292,14 @@ impl Directory {
                      docs/troubleshooting.md before you delete it",
                     path.display()
                 ),
-                DirectoryStage::Future(_) => tracing::warn!(
-                    "Ignoring {}: this version does not support this kind of partition directory",
-                    path.display()
-                ),
+                DirectoryStage::Future(_) => {
+                    tracing::warn!(
+                        "Ignoring {}: this version does not support this kind of partition directory",
+                        path.display()
+                    );
+                    self.future_logs
+                        .push(TopicPartition { topic: parsed.topic, partition: parsed.partition });
+                }
             }
         }
         Ok(())

@@ -1,35 +1,36 @@
-//! Warns of records that Kafka had synced and that are gone, where no checkpoint of Thalweg's covers them.
+//! Warns of records below a recovery point that are gone, where no valid checkpoint of Thalweg's covers them.
 //!
 //! Kafka rewrites its recovery points after it has deleted or truncated a log. It may crash in between, and the entries have no
 //! topic id, so they justify only a warning: no log is marked as rewound.
 
-use std::collections::HashMap;
+use std::cell::LazyCell;
+use std::collections::{HashMap, HashSet};
+use std::rc::Rc;
 
+use super::checkpoints::Checkpoints;
 use super::directory::Directory;
 use super::loss::CONSEQUENCE;
 use crate::format::offset_checkpoint::RECOVERY_POINT_FILE_NAME;
-use crate::id::TopicPartition;
+use crate::id::{PartitionId, TopicPartition};
+use crate::log::Log;
 
-/// Compares the recovered logs with the recovery points. A partition may have been moved to another log directory.
+/// Compares the recovered logs with the recovery points.
 pub(super) async fn report_losses(directories: &[Directory]) {
-    let mut logs = HashMap::new();
-    for directory in directories {
-        logs.extend(directory.logs.iter().map(|(id, log)| (log.name().clone(), directory.served(*id))));
-    }
-    for directory in directories {
-        for (name, point) in directory.recovery_points_ahead().await {
-            // A loss below this offset has been reported from Thalweg's checkpoint.
-            let own = directory.own_synced_offset(&name);
-            match logs.get(&name) {
-                None if own == 0 && !directory.departed.contains(&name) => {
-                    directory.warn_of_missing(&name, point);
+    let logs = LazyCell::new(|| Vec::from_iter(directories.iter().map(Directory::logs_by_name)));
+    for (index, directory) in directories.iter().enumerate() {
+        let explained = LazyCell::new(|| directory.explained_absences());
+        for (name, point) in directory.recovery_points().await {
+            // The partition may have been moved. If it is still here, one of its name elsewhere has another topic id.
+            match logs[index].get(&name).or_else(|| logs.iter().find_map(|others| others.get(&name))) {
+                None if !explained.contains(&name) => directory.warn_of_missing(&name, point),
+                Some(Some(log)) if (directory.covered_offset(log.id())..point).contains(&log.end()) => {
+                    tracing::warn!(
+                        event = "offsets_reused",
+                        "Partition {name}: serving {}, whose log end offset is {}. Its recovery point was {point}. {CONSEQUENCE}",
+                        log.directory().display(),
+                        log.end()
+                    );
                 }
-                Some(Some(log)) if (own..point).contains(&log.end()) => tracing::warn!(
-                    event = "offsets_reused",
-                    "Partition {name}: serving {}, whose log end offset is {}. Its recovery point was {point}. {CONSEQUENCE}",
-                    log.directory().display(),
-                    log.end()
-                ),
                 _ => (),
             }
         }
@@ -37,23 +38,27 @@ pub(super) async fn report_losses(directories: &[Directory]) {
 }
 
 impl Directory {
-    fn own_synced_offset(&self, name: &TopicPartition) -> i64 {
-        self.synced_by_name.get(name).copied().unwrap_or(0)
+    /// The value is `None` for an offline partition.
+    fn logs_by_name(&self) -> HashMap<&TopicPartition, Option<&Rc<Log>>> {
+        self.logs.iter().map(|(id, log)| (log.name(), self.served(*id))).collect()
     }
 
-    /// Whether anything suggests that Kafka used the directory last. Otherwise the recovery points count as Thalweg's own.
-    fn shows_use_by_kafka(&self) -> bool {
-        if !self.checkpoints.clean {
-            return self.has_kafka_run;
-        }
-        self.checkpoints.base.is_none()
-            || !self.last_use.has_clean_mark
-            || self.logs.values().any(|log| log.end() > self.own_synced_offset(log.name()))
+    /// The offset below which Thalweg's checkpoint reveals a loss, which [`super::loss`] reports.
+    fn covered_offset(&self, id: PartitionId) -> i64 {
+        self.checkpoints.trusted(id).map_or(0, |(_, stored)| stored.synced.offset)
     }
 
-    /// The recovery points that are beyond Thalweg's checkpoint, sorted by partition.
-    async fn recovery_points_ahead(&self) -> Vec<(TopicPartition, i64)> {
-        if !self.last_use.has_recovery_points || !self.shows_use_by_kafka() {
+    /// The partitions that need no warning if they are absent: Thalweg's checkpoint reveals that, or a broker has renamed them.
+    /// Kafka also writes a recovery point for a future log.
+    fn explained_absences(&self) -> HashSet<&TopicPartition> {
+        let Checkpoints { partitions, superseded, .. } = &self.checkpoints;
+        let covered = partitions.values().filter(|it| it.synced.offset > 0 && !superseded.contains(&it.id));
+        covered.map(|stored| &stored.name).chain(&self.departed).chain(&self.future_logs).collect()
+    }
+
+    /// The last run's recovery points above 0, sorted by partition.
+    async fn recovery_points(&self) -> Vec<(TopicPartition, i64)> {
+        if !self.last_use.has_current_recovery_points(&self.checkpoints) {
             return Vec::new();
         }
         let without = "The logs are not compared with their recovery points";
@@ -61,10 +66,10 @@ impl Directory {
             tracing::warn!("{failure}. {without}");
         }
         let files = self.kafkas_offsets.borrow();
-        let points = files.get(RECOVERY_POINT_FILE_NAME).into_iter().flatten();
-        let ahead = points.filter(|(name, point)| **point > self.own_synced_offset(name));
-        let mut ahead: Vec<_> = ahead.map(|(name, point)| (name.clone(), *point)).collect();
-        ahead.sort_unstable();
-        ahead
+        let all = files.get(RECOVERY_POINT_FILE_NAME).into_iter().flatten();
+        let mut points = Vec::from_iter(all.map(|(name, point)| (name.clone(), *point)));
+        points.retain(|(_, point)| *point > 0);
+        points.sort_unstable();
+        points
     }
 }

@@ -1,14 +1,17 @@
 //! Records that go missing between Kafka's stop and Thalweg's start, which only Kafka's recovery points reveal.
 
 use std::path::Path;
+use std::rc::Rc;
 
+use thalweg_engine::checkpoint;
 use thalweg_engine::format::offset_checkpoint::RECOVERY_POINT_FILE_NAME;
 use thalweg_engine::handover::Handover;
 
 use super::events::Events;
-use super::files::put;
+use super::files::{exists, put};
 use super::machine::{Machine, Stop};
-use super::rules::{DIRECTORY, crashed, machine, produce, put_segment, served};
+use super::rules::{DIRECTORY, crashed, files_named, id, machine, produce, put_segment, served};
+use crate::faults::partition;
 
 const LOSSES: [&str; 2] = ["partition_missing", "offsets_reused"];
 
@@ -67,7 +70,7 @@ fn a_missing_partition_that_only_kafka_knew_is_reported_once() {
 
 #[test]
 fn a_log_that_ends_before_its_recovery_point_is_served_with_a_warning() {
-    for kept in [vec![1], vec![1, 2, 3]] {
+    for kept in [vec![1], vec![1, 2], vec![1, 2, 3]] {
         for mut machine in after_kafka() {
             let events = Events::collect();
             put_segment(&machine, &kept);
@@ -78,12 +81,85 @@ fn a_log_that_ends_before_its_recovery_point_is_served_with_a_warning() {
 }
 
 #[test]
-fn the_removal_of_all_that_kafka_appended_is_reported_under_kraft() {
-    for mut machine in after_kafka().filter(|machine| machine.handover == Handover::KRaft) {
+fn a_loss_is_reported_although_the_checkpoints_are_corrupt() {
+    for mut machine in after_kafka() {
         let events = Events::collect();
-        put_segment(&machine, &[1, 2]);
-        assert_eq!(served(&mut machine), Some(vec![1, 2]));
+        for path in files_named(&machine, checkpoint::BASE_NAME) {
+            put(&machine.world, &path, b"corrupt");
+        }
+        put_segment(&machine, &[1, 2, 3]);
+        assert_eq!(served(&mut machine), Some(vec![1, 2, 3]));
         assert!(events.has(&["offsets_reused"], "Its recovery point was 4"));
+    }
+}
+
+#[test]
+fn a_loss_is_reported_although_one_checkpoint_is_corrupt() {
+    for name in [checkpoint::BASE_NAME.to_owned(), checkpoint::running_name(0)] {
+        let (mut machine, events) = (machine(), Events::collect());
+        produce(&mut machine, &[1, 2], Stop::Clean);
+        served(&mut machine);
+        put(&machine.world, &Path::new("/data").join(&name), b"corrupt");
+        put_segment(&machine, &[1]);
+        assert_eq!(served(&mut machine), Some(vec![1]));
+        assert!(events.has(&["offsets_reused"], "Its recovery point was 2"), "{name}");
+    }
+}
+
+#[test]
+fn a_recovery_point_does_not_apply_to_a_recreated_topic_in_another_log_directory() {
+    let (mut machine, events) = (machine(), Events::collect());
+    produce(&mut machine, &[1, 2], Stop::Clean);
+    machine.topics[0].id = partition(2);
+    for dirs in [vec!["/second".into()], vec!["/data".into(), "/second".into()]] {
+        machine.options.dirs = dirs;
+        served(&mut machine);
+    }
+    assert!(exists(&machine.world, Path::new("/second/orders-0")));
+    assert!(!events.has(&LOSSES, ""));
+}
+
+#[test]
+fn a_missing_partition_that_kafka_recreated_is_reported() {
+    let (mut machine, events) = (machine(), Events::collect());
+    produce(&mut machine, &[1, 2], Stop::Clean);
+    let server = machine.start().unwrap();
+    let storage = Rc::clone(server.storage_of(id()));
+    server.run(id(), async move { storage.remove(id()).await }).unwrap().unwrap();
+    machine.stop(server, Stop::Clean);
+    machine.topics.clear();
+    // Kafka finishes the deletion.
+    files_named(&machine, "orders-0.").iter().for_each(|path| machine.world.remove(path).unwrap());
+    put_recovery_points(&machine, &["orders 0 1"]);
+    served(&mut machine);
+    assert!(
+        events.has(&["partition_missing"], "orders-0 is missing in /data. It had records up to offset 1")
+    );
+}
+
+#[test]
+fn a_moved_partition_is_compared_with_the_recovery_point_in_its_former_log_directory() {
+    for (kept, is_loss) in [(vec![1, 2, 3, 4], false), (vec![1, 2, 3], true)] {
+        for mut machine in after_kafka() {
+            let events = Events::collect();
+            put_segment(&machine, &kept);
+            machine.options.dirs.push("/second".into());
+            machine.world.make_dirs("/second").unwrap();
+            machine.world.rename(DIRECTORY, "/second/orders-0").unwrap();
+            assert_eq!(served(&mut machine).as_ref(), Some(&kept));
+            assert_eq!(events.has(&["offsets_reused"], "Its recovery point was 4"), is_loss);
+            assert!(!events.has(&["partition_missing"], ""));
+        }
+    }
+}
+
+#[test]
+fn malformed_recovery_points_do_not_prevent_the_start() {
+    for mut machine in after_kafka() {
+        let events = Events::collect();
+        put_recovery_points(&machine, &["orders zero"]);
+        assert_eq!(served(&mut machine), Some(vec![1, 2, 3, 4]));
+        assert!(!events.has(&LOSSES, ""));
     }
 }
 
@@ -94,6 +170,20 @@ fn complete_empty_and_deleted_logs_are_not_reported() {
         machine.world.make_dirs(format!("/data/deleted-0.{:032x}-delete", 1)).unwrap();
         put_recovery_points(&machine, &["orders 0 4", "empty 0 0", "deleted 0 9"]);
         assert_eq!(served(&mut machine), Some(vec![1, 2, 3, 4]));
+        assert!(!events.has(&LOSSES, ""));
+    }
+}
+
+#[test]
+fn a_future_log_whose_source_is_offline_is_not_reported() {
+    for mut machine in after_kafka() {
+        let events = Events::collect();
+        machine.options.dirs.push("/second".into());
+        machine.world.make_dirs("/second").unwrap();
+        machine.world.symlink("/unmounted", "/second/thalweg-checkpoint").unwrap();
+        machine.world.make_dirs(format!("/data/future-0.{:032x}-future", 2)).unwrap();
+        put_recovery_points(&machine, &["orders 0 4", "future 0 3"]);
+        assert_eq!(machine.start().unwrap().report.failed_dirs.len(), 1);
         assert!(!events.has(&LOSSES, ""));
     }
 }
