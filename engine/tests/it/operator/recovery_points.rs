@@ -76,6 +76,11 @@ fn a_log_that_ends_before_its_recovery_point_is_served_with_a_warning() {
             put_segment(&machine, &kept);
             assert_eq!(served(&mut machine).as_ref(), Some(&kept));
             assert!(events.has(&["offsets_reused"], "orders-0"), "{kept:?}");
+            // With one record, the warning can come from the checkpoint.
+            assert!(
+                kept.len() == 1 || events.has(&["offsets_reused"], "Its recovery point was 4"),
+                "{kept:?}"
+            );
         }
     }
 }
