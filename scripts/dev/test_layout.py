@@ -51,13 +51,13 @@ RELEASED_SOURCES = ("scripts/zookeeper_topics.py", "scripts/interop/zookeeper_to
                     "tests/report/check.mjs")
 # These may name old paths, as may the files in scripts/lint/older.
 WITH_OLD_PATHS = (
-    "scripts/dev/test_layout.py", "CHANGELOG.md",
+    "scripts/dev/test_layout.py",
     # Paths inside the packages.
     "scripts/package", "packaging/install-clients",
     # tests/system/startup needs a command of one word.
     "tests/system/harness/io_driver.py",
-    # Not converted yet.
-    "engine/*.rs", "Cargo.toml", "tests/fuzz/Cargo.toml", "README.md", "ARCHITECTURE.md", "docs",
+    # Its header names the link to its generator.
+    "engine/format/src/format/metadata_record/generated/mod.rs",
 )
 
 

@@ -1,4 +1,4 @@
-//! File systems that become read-only, hang or fill up. `tests/failing-disks` does the same to real ones.
+//! File systems that become read-only, hang or fill up. `tests/run failing-disks` does the same to real ones.
 
 use std::time::Duration;
 
