@@ -2,6 +2,7 @@
 
 import shutil
 
+from system.harness import wire
 from system.harness.expectation import await_true, expect
 from system.kraft import placement
 from system.kraft.deployment import Cluster, Deployment, KraftBroker
@@ -24,11 +25,20 @@ def deploy(stage: Stage, metadata: str, store: Store) -> Cluster:
     return deployment
 
 
+def create_offsets_topic(cluster: Cluster) -> None:
+    """Otherwise the first consumer creates it during the faults. If the controller is killed before it has announced a new
+    partition, the other replicas wait for that broker, and do not fail over."""
+    for broker in cluster.brokers:
+        with wire.Connection(broker.address) as connection:
+            await_true(f"{broker.name} knows a group coordinator", lambda: wire.find_coordinator(connection, "unused") == 0)
+
+
 class Campaign:
     def __init__(self, stage: Stage, metadata: str) -> None:
         self.bucket, self.say = stage.bucket(), stage.say
         self.bucket.proxy.delay_s = 0.03
         self.cluster = deploy(stage, metadata, self.bucket)
+        create_offsets_topic(self.cluster)
         self.bucket.server.await_warm()
         self.partitions = create(self.cluster.addresses, TOPIC, ROLLING | {"min.insync.replicas": 2}, REPLICAS)
         # Their only batches are soon in the store alone.
