@@ -29,7 +29,8 @@ class Broker:
         # The values that retention may have removed, and all those that a backup may drop.
         self.expired: set[bytes] = set()
         self.deleted: set[bytes] = set()
-        self.written = 0
+        # The topic of each value that was written.
+        self.topics: dict[bytes, str] = {}
 
     def begin(self) -> None:
         """Starts the broker. Only a cluster-wide default keeps the month-old records."""
@@ -40,9 +41,14 @@ class Broker:
     def check(self, what: str) -> None:
         model.compare(what, client.read_state(self.server.bootstrap, NAMES), self.state, self.expired)
 
-    def take_over(self, restored: State) -> None:
-        """Applies a restore of these topics to the model."""
+    def take_over(self, backup: State, deleted: frozenset[bytes], only: str | None) -> None:
+        """Applies the restore of a backup, or of its topic `only`, to the model. What was `deleted` before that backup counts
+        as deleted again, even if an older backup has brought it back in between."""
+        if only is None:
+            self.state.clear()
+        restored = {name: topic for name, topic in backup.items() if only in (None, name)}
         self.state.update(copy.deepcopy(restored))
+        self.deleted |= {value for value in deleted if only in (None, self.topics[value])}
         self.deleted -= model.values(restored) - self.expired
         self.deleted.update(*(topic.superseded() for topic in restored.values()))
 
@@ -68,8 +74,9 @@ class Broker:
         for _ in range(self.dice.randint(1, 8)):
             index, records = self.dice.randrange(len(topic.logs)), []
             for _ in range(self.dice.randint(1, 4)):
-                self.written += 1
-                records.append((b"%d" % self.dice.randrange(12), b"%0150d" % self.written))
+                value = b"%0150d" % (len(self.topics) + 1)
+                self.topics[value] = name
+                records.append((b"%d" % self.dice.randrange(12), value))
             log, offset = topic.logs[index], client.produce(connection, name, index, records)
             model.require(offset == log.end, f"{name}-{index} continues at offset {offset}, not at {log.end}")
             log.entries += [Entry(offset + delta, key, value) for delta, (key, value) in enumerate(records)]

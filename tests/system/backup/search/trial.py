@@ -23,6 +23,7 @@ CANARIES = {"lineage": "restores leave no thalweg.lineage", "segment": "each new
 class Backup:
     path: Path
     state: State
+    deleted: frozenset[bytes]
     manifest: bytes
     # Whether the broker has been restored from another backup since this one was written.
     may_be_refused: bool = False
@@ -158,7 +159,7 @@ class Trial:
         model.compare(f"the backup {path.name}", state, self.broker.state, self.broker.expired)
         lost = model.values(previous.state) - model.values(state) - self.broker.deleted if previous else set()
         require(not lost, f"the update of {path.name} has removed {len(lost)} records that nobody deleted")
-        self.backups[path.name] = Backup(path, state, manifest_of(path))
+        self.backups[path.name] = Backup(path, state, frozenset(self.broker.deleted), manifest_of(path))
 
     def some_backup(self) -> Backup | None:
         share, backups = self.dice.random(), list(self.backups.values())
@@ -170,7 +171,7 @@ class Trial:
             path = self.home / f"copy{len(self.backups)}"
             self.history.append(f"cp -al {original.path.name} {path.name}")
             shutil.copytree(original.path, path, copy_function=os.link)
-            self.backups[path.name] = Backup(path, original.state, original.manifest)
+            self.backups[path.name] = Backup(path, original.state, original.deleted, original.manifest)
 
     def restore(self) -> None:
         backup, name, server = self.some_backup(), self.dice.choice((None, None, *NAMES)), self.broker.server
@@ -192,9 +193,7 @@ class Trial:
         self.broker.check("the broker after a restore")
 
     def note_restore(self, backup: Backup, topic: str | None) -> None:
-        if topic is None:
-            self.broker.state.clear()
-        self.broker.take_over({name: it for name, it in backup.state.items() if topic in (None, name)})
+        self.broker.take_over(backup.state, backup.deleted, topic)
         for other in self.backups.values():
             other.may_be_refused = other.manifest != backup.manifest or (other.may_be_refused and topic is not None)
         if self.canary == "lineage":
