@@ -38,6 +38,7 @@ class Campaign:
         self.bucket, self.say = stage.bucket(), stage.say
         self.bucket.proxy.delay_s = 0.03
         self.cluster = deploy(stage, metadata, self.bucket)
+        # On etcd its last partitions may follow, but they arrive before those of the next topic.
         create_offsets_topic(self.cluster)
         self.bucket.server.await_warm()
         self.partitions = create(self.cluster.addresses, TOPIC, ROLLING | {"min.insync.replicas": 2}, REPLICAS)
