@@ -42,12 +42,13 @@ class Broker:
         model.compare(what, client.read_state(self.server.bootstrap, NAMES), self.state, self.expired)
 
     def take_over(self, backup: State, deleted: frozenset[bytes], only: str | None) -> None:
-        """Applies the restore of a backup, or of its topic `only`, to the model. What was `deleted` before that backup counts
-        as deleted again, even if an older backup has brought it back in between."""
+        """Applies the restore of a backup, or of its topic `only`, to the model. What was `deleted` before that backup
+        replaces the deletions in these topics."""
         if only is None:
             self.state.clear()
         restored = {name: topic for name, topic in backup.items() if only in (None, name)}
         self.state.update(copy.deepcopy(restored))
+        self.deleted = {value for value in self.deleted if only not in (None, self.topics[value])}
         self.deleted |= {value for value in deleted if only in (None, self.topics[value])}
         self.deleted -= model.values(restored) - self.expired
         self.deleted.update(*(topic.superseded() for topic in restored.values()))
