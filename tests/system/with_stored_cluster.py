@@ -2,9 +2,9 @@
 
     with-stored-cluster DIR [KEY=VALUE...] -- COMMAND...
 
-DIR has ZooKeeper's data in zk/ or etcd's in etcd-1/, and the log directories of broker N in bN*/. KEY=VALUE are settings of all
-brokers. The command runs once every partition has a leader and a full ISR, and finds a broker's HOST:PORT in $BOOTSTRAP. The exit
-code is the command's, or 1 if the cluster fails. Logs are written to DIR.
+DIR has the data of ZooKeeper in zk/, of the current etcd in etcd-1/ or of etcd 3.4 in etcd/, and the log directories of broker N
+in bN*/. KEY=VALUE are settings of all brokers. The command runs once every partition has a leader and a full ISR, and finds a
+broker's HOST:PORT in $BOOTSTRAP. The exit code is the command's, or 1 if the cluster fails. Logs are written to DIR.
 """
 
 import os
@@ -37,9 +37,17 @@ def is_in_sync(asked: Broker, brokers: list[Broker]) -> bool:
         partition.leader >= 0 and partition.in_sync == partition.replicas for partition in found.partitions)
 
 
+def stored_metadata(home: Path) -> Store:
+    """An etcd has the version that wrote its data, because an upgrade cannot skip a minor version."""
+    if (home / "etcd-1").exists():
+        return Etcd(home, version="current")
+    if (home / "etcd").exists():
+        return Etcd(home, version="3.4", flags=[f"--data-dir={home / 'etcd'}"])
+    return ZooKeeper(home, free_port(), more={"dataDir": home / "zk", "4lw.commands.whitelist": "srvr,dump"})
+
+
 def run(home: Path, settings: dict[str, str], command: list[str]) -> int:
-    store: Store = Etcd(home, version="current") if (home / "etcd-1").exists() else ZooKeeper(
-        home, free_port(), more={"dataDir": home / "zk", "4lw.commands.whitelist": "srvr,dump"})
+    store = stored_metadata(home)
     brokers = [Broker(home, int(disk.name[1:]), "thalweg", free_port(),
                       {**connection(store), **settings, "log.dirs": ",".join(map(str, sorted(home.glob(f"{disk.name}*"))))})
                for disk in sorted(home.glob("b[0-9]"))]
