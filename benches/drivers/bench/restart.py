@@ -18,6 +18,7 @@ import tempfile
 import time
 from pathlib import Path
 
+from ownership import claim
 from system.harness import wire
 from system.harness.broker import HarnessError, Server, measure
 
@@ -89,11 +90,11 @@ def main():
     parser.add_argument("--batch-bytes", type=int, default=16384)
     parser.add_argument("--shards", type=int, default=1)
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--home", type=Path, help="keep everything here, and recover what is here already")
+    parser.add_argument("--home", type=Path, help="keep everything in this new or empty directory, or recover an earlier run's")
     options = parser.parse_args()
     home = options.home or Path(tempfile.mkdtemp(prefix="thalweg-restart-"))
-    home.mkdir(parents=True, exist_ok=True)
     try:
+        claim(home, "bench-restart", "--home")
         data = crashed(home, options)
         for _ in range(options.rounds):
             recover(home, data, options)

@@ -25,6 +25,7 @@ import tempfile
 from dataclasses import replace
 from pathlib import Path
 
+from bench.ownership import claim
 from system.harness.broker import ROOT, HarnessError, program
 
 from . import chart, measure, text
@@ -150,7 +151,6 @@ def check_requirements(options: argparse.Namespace) -> None:
     if not shutil.which("openssl"):
         raise HarnessError("openssl is missing; install it")
     options.data.mkdir(parents=True, exist_ok=True)
-    options.json.parent.mkdir(parents=True, exist_ok=True)
     needed = FREE_GB_MIN + PARTITIONS_GB * ("partitions" in (options.row or ()))
     if (free := shutil.disk_usage(options.data).free / 1e9) < needed:
         raise HarnessError(f"{options.data} has {free:.0f} GB free, and the run needs {needed}; use --data")
@@ -175,14 +175,28 @@ def run_rows(options: argparse.Namespace, bed: Testbed) -> tuple[Report, list[st
     return report, plan.rows
 
 
+def logs_of(results: Path) -> Path:
+    return results.with_name(results.stem + "-logs")
+
+
+def claim_outputs(results: Path) -> None:
+    """The names of the other outputs are derived from --json, so they may be taken: /tmp/kafka.json gives /tmp/kafka-logs."""
+    for rendered in (results.with_suffix(".md"), results.with_suffix(".svg")):
+        if rendered.exists() and not results.exists():
+            raise HarnessError(f"{rendered} is no earlier result, and would be overwritten. Move it, or choose another --json")
+    claim(logs_of(results), "bench-kafka", "--json")
+
+
 def keep_logs(bed: Testbed, directory: Path) -> None:
-    shutil.rmtree(directory, ignore_errors=True)
-    directory.mkdir()
+    """Replaces the logs of the previous run, in the directory that `claim_outputs` has marked."""
+    for old in directory.glob("*.log"):
+        old.unlink()
     for log in bed.logs():
         shutil.copy(log, directory)
 
 
 def measure_table(options: argparse.Namespace) -> tuple[Report, list[str]]:
+    claim_outputs(options.json)
     check_requirements(options)
     for number in SIGNALS:
         signal.signal(number, signal.default_int_handler)
@@ -194,7 +208,7 @@ def measure_table(options: argparse.Namespace) -> tuple[Report, list[str]]:
             for number in SIGNALS:
                 signal.signal(number, signal.SIG_IGN)
             bed.discard_servers()
-            keep_logs(bed, options.json.with_name(options.json.stem + "-logs"))
+            keep_logs(bed, logs_of(options.json))
 
 
 def render(report: Report, options: argparse.Namespace) -> None:
@@ -231,5 +245,5 @@ def main(arguments: list[str]) -> int:
     for failure in failures:
         print(f"bench-kafka: FAILED {failure}", file=sys.stderr)
     if failures:
-        print(f"bench-kafka: the logs are in {options.json.with_name(options.json.stem + '-logs')}", file=sys.stderr)
+        print(f"bench-kafka: the logs are in {logs_of(options.json)}", file=sys.stderr)
     return 1 if failures else 0
