@@ -22,6 +22,7 @@ refuses() {
   grep -qE -- "$pattern" <<<"$out" || die "$* does not refuse with '$pattern' but: $out"
 }
 
+python3 topic.py disposable "$bootstrap"
 tool topics --create --topic "$topic" --partitions 2 --config retention.ms=5000 >/dev/null
 trap 'tool topics --delete --topic "$topic" >/dev/null || true' EXIT
 

@@ -14,6 +14,7 @@ import kafka.protocol.admin as messages
 
 from system.harness import wire
 from system.harness.wire import Connection
+from system.interop.topic import require_disposable
 
 UNKNOWN_TOPIC_OR_PARTITION = 3
 OFFSET_OUT_OF_RANGE = 1
@@ -501,6 +502,7 @@ def quotas_credentials_and_features(broker):
 
 if __name__ == "__main__":
     bootstrap, names = sys.argv[1], sys.argv[2:] or list(CHECKS)
+    require_disposable(bootstrap)
     failed = []
     for name in names:
         try:

@@ -4,8 +4,10 @@ topic.py create BOOTSTRAP TOPIC PARTITIONS [KEY=VALUE...]
 topic.py grow BOOTSTRAP TOPIC PARTITIONS
 topic.py delete BOOTSTRAP TOPIC
 topic.py await BOOTSTRAP [TOPIC...]     until a broker is listed and each topic has all its leaders, as after a start
+topic.py disposable BOOTSTRAP           fails if the broker has records that the suite did not write
 """
 
+import struct
 import sys
 import time
 
@@ -73,8 +75,36 @@ def delete(bootstrap, topic):
             sys.exit(f"deleting {topic}: error {error}")
 
 
+def all_topics(connection: wire.Connection) -> list[str]:
+    """Metadata v1, in which a null list asks for all topics."""
+    reader = connection.ask(wire.METADATA, 1, struct.pack(">i", -1))
+    reader.array(lambda r: (r.i32(), r.string(), r.i32(), r.string()))
+    reader.i32()
+    partition = lambda r: (r.i16(), r.i32(), r.i32(), r.array(wire.Reader.i32), r.array(wire.Reader.i32))
+    return [name for _, name, *_ in reader.array(lambda r: (r.i16(), r.string(), r.i8(), r.array(partition)))]
+
+
+def may_have_records(connection: wire.Connection, topic: str) -> bool:
+    for partition, address in wire.leaders(connection, topic).items():
+        if address is None:
+            return True
+        with wire.Connection(address) as leader:
+            if wire.list_offset(leader, topic, wire.LATEST, partition)[-1] != 0:
+                return True
+    return False
+
+
+def require_disposable(bootstrap: str) -> None:
+    """The suite changes settings of the whole cluster, among them log.retention.ms, which deletes older records of every topic."""
+    with wire.Connection(bootstrap) as connection:
+        for topic in all_topics(connection):
+            if not topic.startswith(("__", "interop-")) and may_have_records(connection, topic):
+                sys.exit(f"The topic {topic} has records, and these tests shorten the retention of the whole cluster at {bootstrap}. "
+                         "Run them against a broker without data.")
+
+
 if __name__ == "__main__":
-    commands = {"create": create, "grow": grow, "delete": delete, "await": await_topics}
+    commands = {"create": create, "grow": grow, "delete": delete, "await": await_topics, "disposable": require_disposable}
     if len(sys.argv) < 3 or sys.argv[1] not in commands:
         sys.exit(__doc__)
     commands[sys.argv[1]](*sys.argv[2:])
