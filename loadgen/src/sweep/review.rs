@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     fn described(name: &str, has_type: bool, documentation: &str) -> Described {
-        Described { name: name.into(), has_type, documentation: documentation.into() }
+        Described { name: name.into(), value: None, has_type, documentation: documentation.into() }
     }
 
     #[test]

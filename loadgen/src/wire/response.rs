@@ -34,6 +34,8 @@ pub struct PartitionMeta {
     pub error: i16,
     pub index: i32,
     pub leader: i32,
+    /// The number of replicas.
+    pub replicas: usize,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,6 +48,7 @@ pub struct TopicMeta {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Metadata {
     pub brokers: Vec<Broker>,
+    pub cluster_id: Option<String>,
     pub controller: i32,
     pub topics: Vec<TopicMeta>,
 }
@@ -58,7 +61,7 @@ pub fn metadata(d: &mut Decoder<'_>) -> Result<Metadata, WireError> {
         d.nullable_string("rack")?;
         out.brokers.push(Broker { node, host, port });
     }
-    d.nullable_string("cluster id")?;
+    out.cluster_id = d.nullable_string("cluster id")?.filter(|id| !id.is_empty()).map(str::to_string);
     out.controller = d.i32("controller")?;
     for _ in 0..d.count("topics")? {
         out.topics.push(topic(d)?);
@@ -74,14 +77,18 @@ fn topic(d: &mut Decoder<'_>) -> Result<TopicMeta, WireError> {
         let (error, index) = (d.i16("partition error")?, d.i32("partition index")?);
         let leader = d.i32("leader")?;
         d.i32("leader epoch")?;
-        for list in ["replicas", "isr", "offline replicas"] {
-            for _ in 0..d.count(list)? {
-                d.i32(list)?;
-            }
-        }
-        partitions.push(PartitionMeta { error, index, leader });
+        let replicas = skip_nodes(d, "replicas")?;
+        skip_nodes(d, "isr")?;
+        skip_nodes(d, "offline replicas")?;
+        partitions.push(PartitionMeta { error, index, leader, replicas });
     }
     Ok(TopicMeta { error, name, partitions })
+}
+
+/// Skips an array of broker ids, and returns its length.
+fn skip_nodes(d: &mut Decoder<'_>, list: &'static str) -> Result<usize, WireError> {
+    let count = d.count(list)?;
+    d.take(count * 4, list).map(|_| count)
 }
 
 /// Returns `(topic, error code, error message)` for each requested topic.
@@ -105,10 +112,12 @@ pub fn delete_topics(d: &mut Decoder<'_>) -> Result<Vec<(String, i16)>, WireErro
     Ok(out)
 }
 
-/// A broker's description of a setting, without its value.
+/// A broker's description of a setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Described {
     pub name: String,
+    /// The effective value; `None` if it is unset or sensitive.
+    pub value: Option<String>,
     /// False for the type UNKNOWN (KIP-569), which a broker reports for a key that it does not define.
     pub has_type: bool,
     pub documentation: String,
@@ -134,7 +143,7 @@ pub fn describe_configs(d: &mut Decoder<'_>) -> Result<(i16, Vec<Described>), Wi
 
 fn described(d: &mut Decoder<'_>) -> Result<Described, WireError> {
     let name = d.string("config name")?.to_string();
-    d.nullable_string("config value")?;
+    let value = d.nullable_string("config value")?.map(str::to_string);
     d.take(3, "read only, source and sensitive")?;
     for _ in 0..d.count("synonyms")? {
         d.string("synonym name")?;
@@ -144,6 +153,7 @@ fn described(d: &mut Decoder<'_>) -> Result<Described, WireError> {
     let has_type = d.i8("config type")? != 0;
     Ok(Described {
         name,
+        value,
         has_type,
         documentation: d.nullable_string("documentation")?.unwrap_or("").to_string(),
     })
@@ -284,7 +294,7 @@ mod tests {
     fn describe_configs_responses_are_decoded_and_corrupt_ones_never_panic() {
         let head: &[u8] = b"\0\0\0\0\0\0\0\x01\0\0\xff\xff\x04\0\x011\0\0\0\x01";
         let whole = [head, b"\0\x01k\xff\xff\0\x04\0\0\0\0\x01\0\x01s\0\x01v\x04\x03\0\x03doc"].concat();
-        let expected = Described { name: "k".into(), has_type: true, documentation: "doc".into() };
+        let expected = Described { name: "k".into(), value: None, has_type: true, documentation: "doc".into() };
         assert_eq!(describe_configs(&mut Decoder::new(&whole)), Ok((0, vec![expected])));
         assert!((0..whole.len()).all(|end| describe_configs(&mut Decoder::new(&whole[..end])).is_err()));
         let mut random = SplitMix(7);
