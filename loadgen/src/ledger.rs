@@ -91,9 +91,14 @@ impl LedgerWriter {
     /// Opens `path` for appending and writes the run's entry. A torn entry from an earlier crash is truncated first.
     pub fn open(path: &Path, run: &RunEntry) -> Result<Self, LedgerError> {
         let failed = |source| LedgerError::Io { path: path.to_path_buf(), source };
-        if path.exists() {
-            let whole = read(path)?.whole_bytes;
-            OpenOptions::new().write(true).open(path).and_then(|f| f.set_len(whole)).map_err(failed)?;
+        if let Some(torn) =
+            path.exists().then(|| read(path)).transpose()?.filter(|found| found.torn_bytes > 0)
+        {
+            OpenOptions::new()
+                .write(true)
+                .open(path)
+                .and_then(|f| f.set_len(torn.whole_bytes))
+                .map_err(failed)?;
         }
         let mut file = OpenOptions::new().create(true).append(true).open(path).map_err(failed)?;
         let body = serde_json::to_vec(run).map_err(|e| failed(e.into()))?;
@@ -178,6 +183,10 @@ pub fn read(path: &Path) -> Result<Ledger, LedgerError> {
         let corrupt = |what| LedgerError::Corrupt { path: path.to_path_buf(), at, what };
         bytes.clear();
         (&mut input).take(5).read_to_end(&mut bytes).map_err(failed)?;
+        // Otherwise any short file would pass for a torn entry, and be truncated.
+        if at == 0 && bytes.first().is_some_and(|kind| *kind != KIND_RUN) {
+            return Err(corrupt("it does not begin with a run"));
+        }
         if bytes.len() < 5 {
             break;
         }
@@ -263,6 +272,18 @@ mod tests {
         std::fs::write(&path, &damaged).unwrap();
         assert!(matches!(read(&path), Err(LedgerError::Corrupt { .. })));
     }
+
+    #[test]
+    fn a_file_that_is_no_ledger_is_left_as_it_is() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let run = RunEntry { run: 7, record_bytes: 100, partitions: Vec::new(), may_abandon_batches: false };
+        for content in [&b"42\n"[..], b"\0\0\0\x01\0 a short binary file"] {
+            std::fs::write(file.path(), content).unwrap();
+            assert!(matches!(LedgerWriter::open(file.path(), &run), Err(LedgerError::Corrupt { .. })));
+            assert_eq!(std::fs::read(file.path()).unwrap(), content);
+        }
+    }
+
     #[test]
     fn a_transaction_has_an_outcome_once_it_is_known() {
         let dir = tempfile::tempdir().unwrap();
