@@ -332,7 +332,7 @@ mod tests {
             producer_id: -1,
             producer_epoch: -1,
             base_sequence: -1,
-            timed: Timed { run: 9, first_unix_us: at, step_ns: 500 },
+            timed: Timed { run: 9, first_unix_us: at, step_ns: 500, is_per_record: false },
             verifiable: Verifiable { run: 9, producer: 1, partition: 0, sequence: 40, unix_us: at },
         }
     }

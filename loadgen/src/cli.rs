@@ -1,8 +1,9 @@
 //! The command line: options, their units, and the checks that span several of them.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
@@ -67,17 +68,17 @@ pub struct RunOptions {
     /// Partitions of each topic that --create-topics creates
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub partitions: u32,
-    /// Create the topics first (existing ones are used as they are)
+    /// Create the topics first. An existing one is used if it has the named settings and replication factor
     #[arg(long)]
     pub create_topics: bool,
-    /// Delete the topics afterwards
+    /// Afterwards, delete the topics that this run has created
     #[arg(long)]
     pub delete_topics: bool,
     /// Topic configuration for --create-topics; sizes and times take units; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub topic_config: Vec<(String, String)>,
-    /// Replication factor of created topics; 0 is the broker's default
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(i16).range(0..))]
+    /// Replication factor of created topics; 0 is the cluster's default
+    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(i16).range(0..))]
     pub replication_factor: i16,
 
     /// Producers, each with a connection to every leader
@@ -208,15 +209,21 @@ pub struct RunOptions {
     /// Label for reports, such as the broker's name and version
     #[arg(long, value_name = "NAME")]
     pub label: Option<String>,
-    /// Id of the broker process whose CPU and memory use are reported
-    #[arg(long, value_name = "PID")]
-    pub server_pid: Option<i32>,
+    /// Ids of the broker processes on this machine whose CPU and memory use are summed
+    #[arg(long, value_name = "PID[,PID...]", value_delimiter = ',', value_parser = clap::value_parser!(i32).range(1..))]
+    pub server_pid: Vec<i32>,
     /// Write the result, with full histograms, as JSON
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
     /// Write the histograms as an HdrHistogram log
     #[arg(long, value_name = "FILE")]
     pub hdr: Option<PathBuf>,
+    /// How often --json and --hdr are saved while the run goes on
+    #[arg(long, default_value = "30s", value_parser = units::duration)]
+    pub save_interval: Duration,
+    /// Begin the warm-up at this Unix time, so that instances on several machines measure the same window
+    #[arg(long, value_name = "SECONDS", value_parser = units::unix_time, conflicts_with = "lag")]
+    pub start_at: Option<SystemTime>,
 }
 
 #[derive(Debug, Args)]
@@ -284,6 +291,11 @@ impl RunOptions {
         }
     }
 
+    /// The processes of `--server-pid`, each once.
+    pub fn server_pids(&self) -> Vec<i32> {
+        BTreeSet::from_iter(self.server_pid.iter().copied()).into_iter().collect()
+    }
+
     /// Validates combinations of options, and returns the workload. An error names the option to change.
     pub fn traffic(&self) -> Result<Traffic, String> {
         self.check()?;
@@ -320,6 +332,7 @@ impl RunOptions {
             transaction_records: self.transaction,
             abort_every: self.abort_every,
             committed: self.transaction > 0,
+            shares_clock: self.start_at.is_some(),
         })
     }
 
@@ -392,6 +405,7 @@ impl RunOptions {
                 "--lag 0 leaves nothing to read: give a size, or add --from earliest for the existing records".into(),
             ),
             (self.duration.is_zero(), "--duration must be above 0".into()),
+            (self.save_interval < Duration::from_millis(100), "--save-interval must be 100ms or more".into()),
             (
                 self.replay && (self.from != From::Earliest || self.consumers == 0 || self.verify),
                 "--replay needs --from earliest, --consumers above 0 and no --verify".into(),

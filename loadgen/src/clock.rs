@@ -24,6 +24,15 @@ impl Clock {
         ((self.start_unix_ns + i128::from(ns)) / 1000) as i64
     }
 
+    pub fn time_at(&self, ns: u64) -> SystemTime {
+        UNIX_EPOCH + Duration::from_nanos((self.start_unix_ns + i128::from(ns)) as u64)
+    }
+
+    /// The inverse of [`Clock::time_at`]; 0 before the start.
+    pub fn at_time(&self, time: SystemTime) -> u64 {
+        time.duration_since(self.time_at(0)).map_or(0, |since| since.as_nanos() as u64)
+    }
+
     /// The inverse of [`Clock::unix_us`], with microsecond precision; negative before the start.
     pub fn from_unix_us(&self, us: i64) -> i64 {
         (i128::from(us) * 1000 - self.start_unix_ns) as i64

@@ -1,7 +1,7 @@
 //! Blocking control connection: versions, metadata, topic creation, offsets. Never used on a
 //! worker's thread.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
@@ -19,6 +19,8 @@ use crate::wire::{self, Api, WireError, error};
 /// How long to wait for a coordinator. A cluster's first transactional producer makes it create a topic of 50
 /// partitions.
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long to wait for a broker's cluster id. A broker that is down must not delay the run for long.
+const CLUSTER_ID_TIMEOUT: Duration = Duration::from_secs(1);
 /// The size limit of a response on a control connection. A larger one means that the peer is broken.
 const REPLY_BYTES_MAX: u64 = 64 << 20;
 
@@ -49,6 +51,8 @@ pub struct Placed {
     pub topic: usize,
     pub partition: i32,
     pub leader: SocketAddr,
+    /// The number of its replicas.
+    pub replicas: usize,
 }
 
 /// Groups the indices of `placed` by leader.
@@ -83,8 +87,12 @@ pub struct Cluster<'a> {
     timeout: Duration,
     /// The live brokers of the latest metadata.
     brokers: Vec<SocketAddr>,
-    /// Whether any metadata has listed more than one broker.
-    has_peers: bool,
+    /// The most brokers that any metadata has listed.
+    broker_count: usize,
+    /// The cluster id of the first metadata that had one.
+    id: Option<String>,
+    /// The topics that this client has created.
+    created: HashSet<String>,
     /// Whether to wait for an unreachable leader. At the start of a run, an unreachable leader means
     /// misconfigured listeners instead.
     expects_failover: bool,
@@ -137,7 +145,9 @@ impl<'a> Cluster<'a> {
             has_responded: false,
             timeout: REPLY_TIMEOUT,
             brokers: Vec::new(),
-            has_peers: false,
+            broker_count: 0,
+            id: None,
+            created: HashSet::new(),
             expects_failover: false,
             rotation: 0,
         }
@@ -162,7 +172,20 @@ impl<'a> Cluster<'a> {
     }
 
     pub fn has_peers(&self) -> bool {
-        self.has_peers
+        self.broker_count > 1
+    }
+
+    pub fn broker_count(&self) -> usize {
+        self.broker_count
+    }
+
+    pub fn id(&self) -> Option<&str> {
+        self.id.as_deref()
+    }
+
+    /// Whether [`Cluster::create_topics`] has created the topic, rather than found it.
+    pub fn has_created(&self, topic: &str) -> bool {
+        self.created.contains(topic)
     }
 
     pub fn bootstrap(&self) -> &str {
@@ -313,8 +336,29 @@ impl<'a> Cluster<'a> {
     fn metadata_from(&mut self, address: SocketAddr, topics: &[String]) -> Result<Metadata, ClusterError> {
         let meta =
             self.call(address, wire::METADATA, |c| request::metadata(c, topics), response::metadata)?;
-        self.has_peers |= meta.brokers.len() > 1;
+        self.broker_count = self.broker_count.max(meta.brokers.len());
+        self.id = self.id.take().or_else(|| meta.cluster_id.clone());
         Ok(meta)
+    }
+
+    /// Fails if the bootstrap broker advertises the address of another cluster's broker, as one does that was
+    /// started with a copy of that broker's configuration. All load would go there.
+    pub fn check_advertised_addresses(&mut self) -> Result<(), ClusterError> {
+        let meta = self.metadata(&[])?;
+        let Some(expected) = meta.cluster_id else { return Ok(()) };
+        for name in meta.brokers.iter().map(|b| format!("{}:{}", b.host, b.port)) {
+            let ask = |cluster: &mut Self| cluster.metadata_from(cluster.resolve(&name)?[0], &[]);
+            // A broker that cannot be reached is reported when it is needed.
+            let found = self.within(CLUSTER_ID_TIMEOUT, ask).ok().and_then(|meta| meta.cluster_id);
+            if let Some(found) = found.filter(|found| *found != expected) {
+                return Err(ClusterError::Topic(format!(
+                    "the broker at {} belongs to cluster {expected}, but advertises {name}, which belongs to cluster \
+                     {found}; correct its advertised.listeners",
+                    self.bootstrap
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// The current leader of each of `placed`, if it has one. Calls rotate over the brokers, so that a broker
@@ -352,6 +396,11 @@ impl<'a> Cluster<'a> {
     /// Creates the topics. An existing topic is not an error, nor is REQUEST_TIMED_OUT: a busy Kafka
     /// continues to create thousands of partitions afterwards, and [`Cluster::placement`] waits for them.
     pub fn create_topics(&mut self, topics: &[NewTopic<'_>]) -> Result<(), ClusterError> {
+        let before =
+            self.metadata(&Vec::from_iter(topics.iter().map(|topic| topic.name.to_string())))?.topics;
+        let was_absent = |name: &str| {
+            before.iter().any(|t| t.name == name && t.error == error::UNKNOWN_TOPIC_OR_PARTITION)
+        };
         let address = self.controller()?;
         let results = self.call(
             address,
@@ -359,6 +408,11 @@ impl<'a> Cluster<'a> {
             |c| request::create_topics(c, topics, 30_000),
             response::create_topics,
         )?;
+        // A request that has timed out does not tell whether the topic existed.
+        let is_created =
+            |name, code| code == error::NONE || (code == error::REQUEST_TIMED_OUT && was_absent(name));
+        self.created
+            .extend(results.iter().filter(|(name, code, _)| is_created(name, *code)).map(|t| t.0.clone()));
         let is_fine =
             |code| matches!(code, error::NONE | error::REQUEST_TIMED_OUT | error::TOPIC_ALREADY_EXISTS);
         match results.into_iter().find(|(_, code, _)| !is_fine(*code)) {
@@ -440,7 +494,7 @@ impl<'a> Cluster<'a> {
                 let leader = addresses.get(&p.leader).copied().ok_or_else(|| {
                     ClusterError::Topic(format!("partition {name}-{} has no leader", p.index))
                 })?;
-                out.push(Placed { topic: index, partition: p.index, leader });
+                out.push(Placed { topic: index, partition: p.index, leader, replicas: p.replicas });
             }
         }
         Ok(out)
@@ -528,7 +582,9 @@ impl<'a> Cluster<'a> {
     fn is_retriable_failure(&self, failure: &ClusterError) -> bool {
         match failure {
             ClusterError::Refused { code, .. } => error::is_leader_change(*code),
-            ClusterError::Connect { .. } | ClusterError::Io { .. } => self.expects_failover && self.has_peers,
+            ClusterError::Connect { .. } | ClusterError::Io { .. } => {
+                self.expects_failover && self.has_peers()
+            }
             _ => false,
         }
     }

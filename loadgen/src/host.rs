@@ -19,6 +19,11 @@ pub fn resident_bytes(pid: i32) -> Option<u64> {
     line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok().map(|kb| kb * 1024)
 }
 
+/// The sum of a `reading` over the processes; `None` if there are none, or one has exited.
+pub fn sum_over(pids: &[i32], reading: fn(i32) -> Option<u64>) -> Option<u64> {
+    pids.iter().copied().map(reading).sum::<Option<u64>>().filter(|_| !pids.is_empty())
+}
+
 /// Busy clock ticks of each core since boot: everything but idle and waiting for I/O (proc_stat(5)).
 pub fn busy_ticks() -> Vec<u64> {
     let Ok(stat) = fs::read_to_string("/proc/stat") else { return Vec::new() };
@@ -49,10 +54,10 @@ pub struct Reading {
 }
 
 impl Reading {
-    pub fn take(server: Option<i32>) -> Self {
+    pub fn take(servers: &[i32]) -> Self {
         Self {
             own_cpu_ns: process_cpu_ns(std::process::id() as i32).unwrap_or(0),
-            server_cpu_ns: server.and_then(process_cpu_ns),
+            server_cpu_ns: sum_over(servers, process_cpu_ns),
             busy_ticks: busy_ticks(),
         }
     }

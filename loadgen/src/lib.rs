@@ -42,6 +42,7 @@ pub mod ledger;
 pub mod log_reader;
 pub mod measured;
 pub mod observer;
+pub mod output;
 pub mod over_time;
 pub mod pace;
 pub mod page;

@@ -1,6 +1,10 @@
-//! One measurement: its counters, the figures derived from them, and warnings about their reliability.
+//! One measurement: its counters, and the figures derived from them. Rates count this run's own acknowledgements.
 
-use std::time::SystemTime;
+mod warning;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use crate::audit::Audit;
 use crate::catch_up::CatchUp;
@@ -8,16 +12,26 @@ use crate::driver::Driver;
 use crate::over_time::Interval;
 use crate::pause::Pauses;
 use crate::stats::{Latency, Stats};
-use crate::wire::error;
+pub use warning::{Code, Warning};
+
+/// A rate is held if this fraction of the scheduled records is acknowledged within the window. With a growing
+/// backlog, fewer are.
+pub const ACKED_FRACTION_MIN: f64 = 0.98;
 
 /// One measurement. Rates are per second; CPU figures cover the window.
 #[derive(Debug, Clone)]
 pub struct Measured {
     pub stats: Stats,
+    pub target: Arc<Target>,
     pub window_seconds: f64,
-    /// The growth of the broker's end offsets in records, and the seconds between the two readings.
-    pub broker: Option<(u64, f64)>,
+    /// The rate of `--rate`; `None` in a closed loop and without producers.
+    pub offered_records_per_second: Option<f64>,
+    pub linger: Duration,
+    pub throttle: Throttle,
+    /// `None` without producers, or if the end offsets could not be read.
+    pub log_growth: Option<LogGrowth>,
     pub own_cpu_ns: u64,
+    /// The sum over all processes of `--server-pid`, like the memory.
     pub server_cpu_ns: Option<u64>,
     pub server_resident_bytes: Option<u64>,
     /// The highest resident memory in any sample of the time series.
@@ -32,19 +46,79 @@ pub struct Measured {
     pub driver: Driver,
     pub pauses: Pauses,
     pub interrupted: bool,
+    /// Whether this is an intermediate save of a run that goes on.
+    pub is_partial: bool,
     /// With `--lag`, the catch-up result of each repeat.
     pub catch_ups: Vec<CatchUp>,
+    /// What has failed, besides the errors that `stats` counts.
     pub errors: Vec<String>,
+    /// Warnings that do not follow from the other fields.
+    pub notes: Vec<Warning>,
+    /// The mean size of a value, as configured.
     pub record_bytes: usize,
-    /// The number of partitions written or read, over all topics. For an existing topic, this may differ from
-    /// `--partitions`.
-    pub partitions: usize,
     pub is_open_loop: bool,
+    /// The number of repeats that are pooled in this one.
+    pub windows: u32,
+    /// The ids of the runs whose records it counts: one for each repeat and instance.
+    pub run_ids: Vec<u32>,
+    /// The start of the window.
     pub started: SystemTime,
     /// Wall-clock time, like `started`. A clock step affects only the difference between the two.
     pub finished: SystemTime,
     pub over_time: Vec<Interval>,
+    /// The intervals after the window, in which its last records are acknowledged.
+    pub drain_over_time: Vec<Interval>,
     pub audit: Option<Audit>,
+}
+
+/// The cluster and the topics under load, as the broker describes them.
+#[derive(Debug, Clone, Default)]
+pub struct Target {
+    pub cluster_id: Option<String>,
+    pub brokers: usize,
+    pub topics: usize,
+    /// Over all topics.
+    pub partitions: usize,
+    /// The lowest of any partition; 0 if the broker lists no replicas.
+    pub replication_factor: usize,
+    /// All settings of the first topic; `None` if they could not be read.
+    pub settings: Option<BTreeMap<String, String>>,
+    /// The keys of `--topic-config`, with their effective values.
+    pub named_settings: Vec<(String, String)>,
+    /// Where the topics differ from the options.
+    pub warnings: Vec<Warning>,
+}
+
+impl Target {
+    pub fn setting(&self, key: &str) -> Option<&str> {
+        self.settings.as_ref()?.get(key).map(String::as_str)
+    }
+}
+
+/// The responses with a throttle time, over the whole run.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Throttle {
+    pub responses: u64,
+    pub ms_max: u64,
+}
+
+/// How the growth of the end offsets over the whole run differs from the run's own records.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct LogGrowth {
+    /// Offsets that the run's records cannot have taken.
+    pub foreign_records: u64,
+    /// Acknowledged records beyond the growth.
+    pub missing_records: u64,
+}
+
+/// How far the window filled the partitions' segments.
+#[derive(Debug, Clone, Copy, serde::Serialize)]
+pub struct Segments {
+    pub segment_bytes: u64,
+    /// The mean, in bytes of batches.
+    pub bytes_per_partition: u64,
+    /// Whether that is at least one segment.
+    pub rolled: bool,
 }
 
 /// How the records were packed into batches and requests.
@@ -56,24 +130,92 @@ pub struct Batching {
     pub batches_per_request: f64,
 }
 
-/// A worker's utilization or send delay beyond these limits means that the load generator was itself a bottleneck.
-const BUSY_MAX: f64 = 0.9;
-const SLIP_US_MAX: u64 = 1000;
-const STARVED_MAX: f64 = 0.05;
-
 impl Measured {
-    /// Records produced per second, from the broker's end offsets, or from acknowledgements if the offsets
-    /// are not usable.
-    pub fn records_per_second(&self) -> f64 {
-        match self.broker {
-            Some((records, seconds)) if seconds > 0.0 => records as f64 / seconds,
-            _ => self.stats.window_acked_records as f64 / self.window_seconds.max(1e-9),
+    /// An empty measurement of a window that begins at `started`.
+    pub fn new(target: Arc<Target>, driver: Driver, started: SystemTime) -> Self {
+        Self {
+            stats: Stats::default(),
+            target,
+            window_seconds: 0.0,
+            offered_records_per_second: None,
+            linger: Duration::ZERO,
+            throttle: Throttle::default(),
+            log_growth: None,
+            own_cpu_ns: 0,
+            server_cpu_ns: None,
+            server_resident_bytes: None,
+            server_resident_bytes_peak: None,
+            core_busy: Vec::new(),
+            worker_busy: Vec::new(),
+            worker_starved: Vec::new(),
+            driver,
+            pauses: Pauses::default(),
+            interrupted: false,
+            is_partial: false,
+            catch_ups: Vec::new(),
+            errors: Vec::new(),
+            notes: Vec::new(),
+            record_bytes: 0,
+            is_open_loop: false,
+            windows: 1,
+            run_ids: Vec::new(),
+            started,
+            finished: SystemTime::now(),
+            over_time: Vec::new(),
+            drain_over_time: Vec::new(),
+            audit: None,
         }
     }
 
-    /// Bytes of record values per second, from the same source.
+    /// Records per second that were acknowledged in the window. It never exceeds the offered rate, because any
+    /// excess is a backlog of the warm-up.
+    pub fn records_per_second(&self) -> f64 {
+        let acked = self.stats.window_acked_records as f64 / self.window_seconds.max(1e-9);
+        self.offered_records_per_second.map_or(acked, |offered| acked.min(offered))
+    }
+
+    /// Bytes of record values per second.
     pub fn bytes_per_second(&self) -> f64 {
-        self.records_per_second() * self.record_bytes as f64
+        self.records_per_second() * self.value_bytes()
+    }
+
+    /// The mean size of the values that were acknowledged in the window.
+    fn value_bytes(&self) -> f64 {
+        match self.stats.window_acked_records {
+            0 => self.record_bytes as f64,
+            records => self.stats.window_acked_value_bytes as f64 / records as f64,
+        }
+    }
+
+    /// The records acknowledged in the window less those scheduled in it, and the difference that is normal.
+    fn surplus(&self) -> Option<(f64, f64)> {
+        let offered = self.offered_records_per_second?;
+        let due = offered * self.window_seconds;
+        // However fast the broker is, the last records of each window are still on their way at its end.
+        let transit_seconds = self.linger.as_secs_f64() + self.stats.service.histogram().min() as f64 / 1e6;
+        let in_transit = (offered * transit_seconds + 1.0) * f64::from(self.windows);
+        Some((
+            self.stats.window_acked_records as f64 - due,
+            (due * (1.0 - ACKED_FRACTION_MIN)).max(in_transit.min(due / 2.0)),
+        ))
+    }
+
+    /// Whether the broker kept up with `--rate`; `None` without one.
+    pub fn is_rate_held(&self) -> Option<bool> {
+        self.surplus().map(|(surplus, normal)| -surplus <= normal && self.stats.unsent_records == 0)
+    }
+
+    /// Records of the warm-up that a pause pushed into the window.
+    fn warmup_backlog(&self) -> u64 {
+        self.surplus().filter(|(surplus, normal)| surplus > normal).map_or(0, |(surplus, _)| surplus as u64)
+    }
+
+    /// `None` without producers, or if `segment.bytes` is unknown.
+    pub fn segments(&self) -> Option<Segments> {
+        let segment_bytes = self.target.setting("segment.bytes")?.parse().ok()?;
+        let bytes_per_partition = self.stats.acked_bytes / self.target.partitions.max(1) as u64;
+        let rolled = bytes_per_partition >= segment_bytes;
+        (self.stats.sent_records > 0).then_some(Segments { segment_bytes, bytes_per_partition, rolled })
     }
 
     pub fn requests_per_second(&self) -> f64 {
@@ -113,13 +255,13 @@ impl Measured {
 
     /// CPU seconds of the server for each GB (1e9 bytes) of record values.
     pub fn server_cpu_per_gb(&self) -> Option<f64> {
-        let bytes = (self.records_in_window() * self.record_bytes as u64).max(1);
-        self.server_cpu_ns.map(|ns| ns as f64 / bytes as f64)
+        let bytes = (self.records_in_window() as f64 * self.value_bytes()).max(1.0);
+        self.server_cpu_ns.map(|ns| ns as f64 / bytes)
     }
 
     /// Cores that were busy with anything but this process: the server and the kernel's work for it.
     pub fn core_busy_less_own(&self) -> f64 {
-        let seconds = self.broker.map_or(self.window_seconds, |b| b.1).max(1e-9);
+        let seconds = self.window_seconds.max(1e-9);
         (self.core_busy.iter().sum::<f64>() - self.own_cpu_ns as f64 / 1e9 / seconds).max(0.0)
     }
 
@@ -127,122 +269,23 @@ impl Measured {
         cpu_ns as f64 / 1000.0 / self.records_in_window().max(1) as f64
     }
 
-    /// Whether any record was rejected, lost or corrupt, or the run hit another error.
-    pub fn has_failed(&self) -> bool {
-        let s = &self.stats;
-        let is_unanswered = s.sent_records > 0 && s.acked_records == 0;
-        let is_refused = !s.produce_errors.is_empty()
-            || !s.fetch_errors.is_empty()
-            || s.share.as_ref().is_some_and(|share| share.has_failed);
-        let failed_verification = self.audit.as_ref().is_some_and(|audit| !audit.is_clean());
-        // At a fixed rate, lagging consumers only show that the rate is too high, as unsent records do. That
-        // is not a failure.
-        let is_unread = s.unread_consumers > 0 && !self.is_open_loop;
-        let is_stuck = self.pauses.unresolved().is_some();
-        is_unanswered || is_refused || failed_verification || is_unread || is_stuck || !self.errors.is_empty()
-    }
-
-    /// Warnings about the reliability of the figures.
-    pub fn warnings(&self) -> Vec<String> {
-        let s = &self.stats;
-        let busiest = self.worker_busy.iter().copied().fold(0.0, f64::max);
-        let starved = self.worker_starved.iter().copied().fold(0.0, f64::max);
-        let late = s.slip.percentile(99.0);
-        let checks = [
-            (
-                busiest > BUSY_MAX,
-                format!(
-                    "load generator saturated: a worker used {:.0} % of its core; add --threads or --cpus",
-                    busiest * 100.0
-                ),
-            ),
-            (
-                starved > STARVED_MAX,
-                format!(
-                    "load generator starved: a worker spent {:.0} % of the time waiting for a CPU used by other work",
-                    starved * 100.0
-                ),
-            ),
-            (
-                late > SLIP_US_MAX,
-                format!("load generator saturated: 1 % of sends started {late} us or more late"),
-            ),
-            (s.unsent_records > 0, self.unsent()),
-            (
-                s.unread_consumers > 0,
-                format!(
-                    "{} consumers had not read to the end within --drain; raise it, or lower the rate",
-                    s.unread_consumers
-                ),
-            ),
-            (
-                !self.is_caught_up() && !self.interrupted,
-                "the consumers did not catch up within --duration; raise it, or lower the producers' --rate"
-                    .into(),
-            ),
-            (
-                s.censored_records > 0,
-                format!(
-                    "{} records had no response when the run ended; their latency is a lower bound",
-                    s.censored_records
-                ),
-            ),
-            (
-                s.unknown_records > 0,
-                format!(
-                    "{} records were in flight when a connection was lost or a leader changed, and may or may not be stored",
-                    s.unknown_records
-                ),
-            ),
-            (self.interrupted, "interrupted: the window is shorter than requested".to_string()),
-            (
-                self.broker.is_none()
-                    && s.window_acked_records > 0
-                    && s.commit.histogram().is_empty()
-                    && self.catch_ups.is_empty(),
-                "throughput from acknowledgements: the broker's end offsets could not be read".to_string(),
-            ),
-        ];
-        let mut out = self.pauses.warnings();
-        out.extend(checks.into_iter().filter(|(is, _)| *is).map(|(_, text)| text));
-        for (api, errors) in [("Produce", &s.produce_errors), ("Fetch", &s.fetch_errors)] {
-            out.extend(
-                errors
-                    .iter()
-                    .map(|(code, n)| format!("{api} failed {n} times: {} ({code})", error::name(*code))),
-            );
-        }
-        for (code, n) in s.share.iter().flat_map(|share| &share.acknowledge_errors) {
-            out.push(format!("the acknowledgement of {n} records failed: {} ({code})", error::name(*code)));
-        }
-        out.extend(self.errors.iter().cloned());
-        out
-    }
-
-    fn unsent(&self) -> String {
-        let unsent = format!("{} records were due and never sent", self.stats.unsent_records);
-        match self.pauses.0.is_empty() {
-            true => format!("the rate was not reached: {unsent}"),
-            false => format!("{unsent} in a run that was paused for {:.2} s", self.pauses.total_seconds()),
-        }
-    }
-
     /// The sum of several measurements: histograms and counts added, CPU and time too.
     pub fn pooled(all: &[Measured]) -> Option<Measured> {
         let mut out = all.first()?.clone();
         for m in &all[1..] {
-            out.stats.merge(&m.stats);
+            out.add(m);
             out.window_seconds += m.window_seconds;
-            out.broker = out.broker.zip(m.broker).map(|(a, b)| (a.0 + b.0, a.1 + b.1));
-            out.own_cpu_ns += m.own_cpu_ns;
+            out.windows += m.windows;
+            out.log_growth = out.log_growth.zip(m.log_growth).map(|(a, b)| LogGrowth {
+                foreign_records: a.foreign_records + b.foreign_records,
+                missing_records: a.missing_records + b.missing_records,
+            });
             out.server_cpu_ns = out.server_cpu_ns.zip(m.server_cpu_ns).map(|(a, b)| a + b);
             out.server_resident_bytes = out.server_resident_bytes.max(m.server_resident_bytes);
             out.server_resident_bytes_peak = out.server_resident_bytes_peak.max(m.server_resident_bytes_peak);
             out.finished = m.finished;
             out.pauses.0.extend_from_slice(&m.pauses.0);
             out.catch_ups.extend_from_slice(&m.catch_ups);
-            out.interrupted |= m.interrupted;
-            out.errors.extend(m.errors.iter().cloned());
             for (a, b) in out.worker_busy.iter_mut().zip(&m.worker_busy) {
                 *a = a.max(*b);
             }
@@ -252,13 +295,27 @@ impl Measured {
             for (a, b) in out.core_busy.iter_mut().zip(&m.core_busy) {
                 *a += b;
             }
-            out.audit = match (out.audit, &m.audit) {
-                (Some(sum), Some(one)) => Some(sum.plus(one)),
-                (sum, one) => sum.or_else(|| one.clone()),
-            };
         }
         out.core_busy.iter_mut().for_each(|b| *b /= all.len() as f64);
         Some(out)
+    }
+
+    /// Adds what is summed alike over the repeats of a run and over instances that ran side by side.
+    pub fn add(&mut self, other: &Measured) {
+        self.stats.merge(&other.stats);
+        self.own_cpu_ns += other.own_cpu_ns;
+        self.throttle.responses += other.throttle.responses;
+        self.throttle.ms_max = self.throttle.ms_max.max(other.throttle.ms_max);
+        self.interrupted |= other.interrupted;
+        self.is_partial |= other.is_partial;
+        self.errors.extend_from_slice(&other.errors);
+        self.run_ids.extend_from_slice(&other.run_ids);
+        let new_notes = Vec::from_iter(other.notes.iter().filter(|note| !self.notes.contains(note)).cloned());
+        self.notes.extend(new_notes);
+        self.audit = match (self.audit.take(), &other.audit) {
+            (Some(sum), Some(one)) => Some(sum.plus(one)),
+            (sum, one) => sum.or_else(|| one.clone()),
+        };
     }
 
     /// `(JSON key, display name, histogram)` of each kind of latency.

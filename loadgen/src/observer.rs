@@ -59,7 +59,7 @@ pub struct Observer<'a> {
     interrupts: Option<&'a Interrupts>,
     display: Display,
     exporter: Option<Exporter>,
-    server: Option<i32>,
+    servers: Vec<i32>,
     next_draw_ns: u64,
     sampler: Option<Sampler>,
 }
@@ -70,8 +70,15 @@ impl<'a> Observer<'a> {
             true => Display::Screen(Box::new(Screen::open(options)?)),
             false => Display::Line(ProgressLine::new()),
         };
-        let exporter = options.prometheus.map(|at| Exporter::start(at, options.server_pid)).transpose()?;
-        Ok(Self { interrupts, display, exporter, server: options.server_pid, next_draw_ns: 0, sampler: None })
+        let exporter = options.prometheus.map(|at| Exporter::start(at, options.server_pids())).transpose()?;
+        Ok(Self {
+            interrupts,
+            display,
+            exporter,
+            servers: options.server_pids(),
+            next_draw_ns: 0,
+            sampler: None,
+        })
     }
 
     /// A repeat begins: its clock and counters start at zero.
@@ -88,13 +95,24 @@ impl<'a> Observer<'a> {
 
     /// Starts sampling the time series, at the start of the measurement window.
     pub fn open_window(&mut self, plan: &Plan, window: &Window) {
-        let mut sampler = Sampler::new(window.start_ns, &plan.traffic, self.server);
+        let mut sampler = Sampler::new(window.start_ns, &plan.traffic, self.servers.clone());
         sampler.tick(plan);
         self.sampler = Some(sampler);
     }
 
+    /// The time series so far.
+    pub fn intervals(&self) -> &[Interval] {
+        self.sampler.as_ref().map_or(&[], Sampler::intervals)
+    }
+
+    /// Returns the time series of the window. Sampling goes on through the drain.
     pub fn close_window(&mut self, plan: &Plan) -> Vec<Interval> {
-        self.sampler.take().map_or(Vec::new(), |s| s.finish(plan))
+        self.sampler.as_mut().map_or(Vec::new(), |sampler| sampler.close_window(plan))
+    }
+
+    /// Returns the time series of the drain.
+    pub fn close_drain(&mut self, plan: &Plan) -> Vec<Interval> {
+        self.sampler.take().map_or(Vec::new(), |sampler| sampler.finish(plan))
     }
 
     /// Monitors the run until `time`. Returns true if the user interrupted it, which ends the measurement window.
@@ -116,18 +134,18 @@ impl<'a> Observer<'a> {
             if step < 1_000_000 {
                 std::thread::sleep(Duration::from_nanos(step));
             }
-            self.look(plan)?;
+            self.look(plan);
         }
     }
 
     /// Takes a sample and redraws the display, if either is due.
-    pub fn look(&mut self, plan: &Plan) -> io::Result<()> {
+    pub fn look(&mut self, plan: &Plan) {
         if let Some(sampler) = &mut self.sampler {
             sampler.tick(plan);
         }
         let now = plan.clock.now();
         if now < self.next_draw_ns {
-            return Ok(());
+            return;
         }
         let first = self.next_draw_ns == 0;
         match &mut self.display {
@@ -136,11 +154,11 @@ impl<'a> Observer<'a> {
                 if !first {
                     line.draw(plan);
                 }
-                Ok(())
             }
             Display::Screen(screen) => {
                 self.next_draw_ns = now + 250_000_000;
-                screen.draw(plan)
+                // A terminal that has gone must not end the measurement.
+                let _undrawn = screen.draw(plan);
             }
         }
     }
@@ -148,7 +166,7 @@ impl<'a> Observer<'a> {
     /// Waits up to `timeout`; true if the user asked to stop.
     pub fn wait(&mut self, timeout: Duration) -> io::Result<bool> {
         let asked = match &mut self.display {
-            Display::Screen(screen) => screen.wait(timeout)?,
+            Display::Screen(screen) => screen.wait(timeout).unwrap_or(true),
             Display::Line(_) => false,
         };
         let left = if matches!(self.display, Display::Screen(_)) { Duration::ZERO } else { timeout };

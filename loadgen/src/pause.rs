@@ -119,27 +119,23 @@ impl Pauses {
         })
     }
 
-    pub fn warnings(&self) -> Vec<String> {
+    pub fn warning(&self) -> Option<String> {
         if self.0.is_empty() {
-            return Vec::new();
+            return None;
         }
         let reason = match self.distinct(|p| &p.moved_partitions) {
             0 => "to retry, without a leader change".to_string(),
             moved => format!("for a leader change of {}", counted(moved, "partition")),
         };
-        let mut out = vec![format!(
+        Some(format!(
             "the load paused {} {reason}; the longest pause took {:.2} s, and rates and latencies include it",
             counted(self.0.len(), "time"),
             self.longest_seconds()
-        )];
-        out.extend(
-            self.unresolved().map(|error| format!("the load did not resume before the run ended: {error}")),
-        );
-        out
+        ))
     }
 }
 
-fn counted(count: usize, noun: &str) -> String {
+pub(crate) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
@@ -166,12 +162,11 @@ mod tests {
         let pauses = Pauses::of(&stops, 2 * SECOND..12 * SECOND, |index| format!("t-{index}"));
         let found: Vec<_> = pauses.0.iter().map(|p| (p.at_seconds, p.seconds, p.clients.len())).collect();
         assert_eq!(found, [(-1.0, 5.0, 2), (7.0, 3.0, 1)]);
-        let warnings = pauses.warnings();
+        let warning = pauses.warning().unwrap();
         assert!(
-            warnings[0]
-                .contains("2 times for a leader change of 2 partitions; the longest pause took 5.00 s")
+            warning.contains("2 times for a leader change of 2 partitions; the longest pause took 5.00 s")
         );
-        assert!(warnings[1].ends_with("did not resume before the run ended: no leader"));
-        assert!(Pauses::default().warnings().is_empty());
+        assert_eq!(pauses.unresolved(), Some("no leader"));
+        assert_eq!(Pauses::default().warning(), None);
     }
 }

@@ -92,6 +92,8 @@ pub struct Timed {
     pub run: u32,
     pub first_unix_us: i64,
     pub step_ns: u32,
+    /// Whether each record of the batch has a header of its own.
+    pub is_per_record: bool,
 }
 
 /// Writes a timed head over the start of `value`, which holds at least [`TIMED_HEADER_BYTES`] bytes.
@@ -100,7 +102,7 @@ pub fn write_timed(t: &Timed, value: &mut [u8]) {
     value[4..8].copy_from_slice(&t.run.to_be_bytes());
     value[8..16].copy_from_slice(&t.first_unix_us.to_be_bytes());
     value[16..20].copy_from_slice(&t.step_ns.to_be_bytes());
-    value[20..24].fill(0);
+    value[20..24].copy_from_slice(&[u8::from(t.is_per_record), 0, 0, 0]);
 }
 
 pub fn read_timed(value: &[u8]) -> Option<Timed> {
@@ -109,6 +111,7 @@ pub fn read_timed(value: &[u8]) -> Option<Timed> {
         run: be_u32(&head[4..8]),
         first_unix_us: be_u64(&head[8..16]) as i64,
         step_ns: be_u32(&head[16..20]),
+        is_per_record: head[20] != 0,
     })
 }
 

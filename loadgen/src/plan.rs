@@ -86,9 +86,21 @@ pub struct Traffic {
     pub abort_every: u64,
     /// Whether consumers use `read_committed`.
     pub committed: bool,
+    /// Whether other instances have the same wall clock, so that consumers can time their records too.
+    pub shares_clock: bool,
 }
 
 impl Traffic {
+    /// The total rate of the producers; `None` in a closed loop, and without producers.
+    pub fn offered_records_per_second(&self) -> Option<f64> {
+        self.rate.records_per_second(self.record_bytes).filter(|_| self.producers > 0)
+    }
+
+    /// Whether a consumer may measure the age of the records, so that each needs its send time.
+    pub fn is_timed(&self) -> bool {
+        self.consumers > 0 || self.shares_clock
+    }
+
     /// Whether producers and consumers wait for a broker to restart if no other broker can take over.
     pub fn may_reconnect(&self) -> bool {
         self.reconnect || self.idempotent
@@ -134,10 +146,16 @@ impl Window {
 #[derive(Debug, Default)]
 pub struct Progress {
     pub acked_records: AtomicU64,
+    /// Bytes of batches, and of their values alone.
     pub acked_bytes: AtomicU64,
+    pub acked_value_bytes: AtomicU64,
+    pub acked_batches: AtomicU64,
+    pub acked_requests: AtomicU64,
     pub consumed_records: AtomicU64,
     pub consumed_bytes: AtomicU64,
     pub errors: AtomicU64,
+    pub throttled_responses: AtomicU64,
+    pub throttle_ms_max: AtomicU64,
     /// Requests sent, and requests finished: acknowledged, rejected or lost with their connection.
     pub sent_batches: AtomicU64,
     pub settled_batches: AtomicU64,
@@ -149,6 +167,16 @@ pub struct Progress {
     /// Thread CPU and spin nanoseconds, published about ten times a second.
     pub cpu_ns: AtomicI64,
     pub spin_ns: AtomicU64,
+}
+
+impl Progress {
+    /// Notes the `throttle_time_ms` of a response, with which a broker reports that a quota was exceeded.
+    pub fn note_throttle(&self, ms: i32) {
+        if ms > 0 {
+            self.throttled_responses.fetch_add(1, Ordering::Relaxed);
+            self.throttle_ms_max.fetch_max(ms as u64, Ordering::Relaxed);
+        }
+    }
 }
 
 /// The producer identities of KIP-98, one per producer when idempotent.
@@ -189,6 +217,11 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Whether the send times in the records of `run` can be compared with this run's clock.
+    pub fn can_time(&self, run: u32) -> bool {
+        run == self.run || self.traffic.shares_clock
+    }
+
     /// Whether an error such as NOT_LEADER_OR_FOLLOWER starts a wait for a new leader. Otherwise it is a
     /// failure, because a single broker that does not restart leads every partition.
     pub fn may_reroute(&self) -> bool {

@@ -25,7 +25,7 @@ impl ProgressLine {
 
     /// Draws the rates since the last call.
     pub fn draw(&mut self, plan: &Plan) {
-        let now = Totals::read(plan, None);
+        let now = Totals::read(plan, &[]);
         let seconds = now.at_ns.saturating_sub(self.last.at_ns) as f64 / 1e9;
         let rate = |new: u64, old: u64| new.saturating_sub(old) as f64 / seconds.max(1e-9);
         let worst =

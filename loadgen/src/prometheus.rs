@@ -30,7 +30,7 @@ pub struct Exporter {
 }
 
 impl Exporter {
-    pub fn start(listen: SocketAddr, server: Option<i32>) -> io::Result<Self> {
+    pub fn start(listen: SocketAddr, servers: Vec<i32>) -> io::Result<Self> {
         let listener = TcpListener::bind(listen).map_err(|e| {
             io::Error::new(e.kind(), format!("--prometheus {listen}: {e}; choose a free address"))
         })?;
@@ -41,7 +41,7 @@ impl Exporter {
             for stream in listener.incoming().flatten() {
                 let plan = served.lock().unwrap_or_else(PoisonError::into_inner).clone();
                 // Errors are ignored, because a scraper that disconnected will retry.
-                let _gone = serve(stream, plan.as_deref(), server);
+                let _gone = serve(stream, plan.as_deref(), &servers);
             }
         })?;
         try_eprintln!("metrics at http://{address}/metrics");
@@ -54,7 +54,7 @@ impl Exporter {
     }
 }
 
-fn serve(mut stream: TcpStream, plan: Option<&Plan>, server: Option<i32>) -> io::Result<()> {
+fn serve(mut stream: TcpStream, plan: Option<&Plan>, servers: &[i32]) -> io::Result<()> {
     stream.set_read_timeout(Some(IO_TIMEOUT))?;
     stream.set_write_timeout(Some(IO_TIMEOUT))?;
     let mut request = Vec::new();
@@ -66,7 +66,7 @@ fn serve(mut stream: TcpStream, plan: Option<&Plan>, server: Option<i32>) -> io:
             return Err(io::ErrorKind::InvalidData.into());
         }
     }
-    let body = plan.map_or(String::new(), |p| text(&Totals::read(p, server)));
+    let body = plan.map_or(String::new(), |p| text(&Totals::read(p, servers)));
     let head = format!(
         "HTTP/1.1 200 OK\r\nContent-Type: text/plain; version=0.0.4\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
         body.len()

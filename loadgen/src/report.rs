@@ -1,9 +1,8 @@
 //! Formats measurements: as a table for users, and as JSON and an HdrHistogram log for programs.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use std::fs::File;
-use std::io::{self, BufWriter};
-use std::path::Path;
+use std::io;
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
 
@@ -14,9 +13,11 @@ use serde_json::{Value, json};
 
 use crate::audit::Audit;
 use crate::catch_up::CatchUp;
+use crate::compare::figure;
 use crate::consumer::share_group::ShareStats;
 use crate::host::Host;
-use crate::measured::{Batching, Measured};
+use crate::measured::{Batching, Measured, Segments, Target};
+use crate::pause::counted;
 use crate::stats::{Latency, median, range};
 
 /// The commit that the program was built from. `main` sets it, so that a new commit does not recompile this library.
@@ -47,15 +48,31 @@ pub fn table(m: &Measured, repeats: &[Measured]) -> String {
         let _infallible = writeln!(out, "{name:<34} {value}");
     };
     let s = &m.stats;
+    row("topics", layout(&m.target));
+    if let Some(offered) = m.offered_records_per_second {
+        row("offered", format!("{offered:.0} records/s"));
+    }
     if s.sent_records > 0 {
         let rate = format!("{:.0} records/s, {:.1} MB/s", m.records_per_second(), m.bytes_per_second() / 1e6);
-        let source = if m.broker.is_some() { "from end offsets" } else { "from acknowledgements" };
-        row("produced", format!("{rate} ({source}, {:.2} s)", m.broker.map_or(m.window_seconds, |b| b.1)));
+        row("produced", format!("{rate} (from acknowledgements, {:.2} s)", m.window_seconds));
         row("requests", format!("{:.0}/s", m.requests_per_second()));
     }
     if let Some(Batching { bytes_per_batch, records_per_batch, batches_per_request }) = m.batching() {
         let size = format!("{bytes_per_batch:.0} bytes and {records_per_batch:.1} records each");
         row("batches", format!("{size}, {batches_per_request:.1} per request"));
+    }
+    if let Some(Segments { segment_bytes, bytes_per_partition, rolled }) = m.segments() {
+        let mib = |bytes: u64| figure(bytes as f64 / 1048576.0);
+        let filled =
+            if rolled { figure(bytes_per_partition as f64 / segment_bytes as f64) } else { "none".into() };
+        row(
+            "segments",
+            format!(
+                "{filled} filled per partition ({} MiB written, {} MiB each)",
+                mib(bytes_per_partition),
+                mib(segment_bytes)
+            ),
+        );
     }
     let transactions = s.commit.histogram().len();
     if transactions > 0 {
@@ -97,7 +114,9 @@ pub fn table(m: &Measured, repeats: &[Measured]) -> String {
         row("CPU, server", format!("{:.3} us/record, {per_gb:.3} s/GB{memory}", m.us_per_record(cpu)));
     }
     let cores: Vec<String> = m.core_busy.iter().map(|b| format!("{:.0} %", b * 100.0)).collect();
-    row("cores busy", cores.join("  "));
+    if !cores.is_empty() {
+        row("cores busy", cores.join("  "));
+    }
     let rate = |one: &Measured| match s.sent_records == 0 || !m.catch_ups.is_empty() {
         true => one.stats.window_consumed_records as f64 / one.window_seconds.max(1e-9),
         false => one.records_per_second(),
@@ -116,6 +135,18 @@ pub fn table(m: &Measured, repeats: &[Measured]) -> String {
     }
     m.warnings().into_iter().for_each(|w| row("warning", w));
     out
+}
+
+/// The partitions and replicas under load, and the settings that decide what an acknowledgement means.
+fn layout(target: &Target) -> String {
+    let mut parts =
+        vec![format!("{} on {}", counted(target.partitions, "partition"), counted(target.brokers, "broker"))];
+    parts.extend(
+        (target.replication_factor > 0).then(|| format!("replication factor {}", target.replication_factor)),
+    );
+    let guarantees = ["min.insync.replicas", "durability"];
+    parts.extend(guarantees.iter().filter_map(|key| Some(format!("{key}={}", target.setting(key)?))));
+    parts.join(", ")
 }
 
 /// Summarizes a verification result in one line.
@@ -172,10 +203,10 @@ pub fn measured_json(m: &Measured) -> Value {
     for (key, _, latency) in m.latencies() {
         latencies[key] = latency_json(latency);
     }
-    let mut out = json!({
+    let figures = json!({
         "records_per_second": m.records_per_second(),
         "bytes_per_second": m.bytes_per_second(),
-        "throughput_source": if m.broker.is_some() { "end_offsets" } else { "acknowledgements" },
+        "throughput_source": "acknowledgements",
         "requests_per_second": m.requests_per_second(),
         "transactions_per_second": s.commit.histogram().len() as f64 / m.window_seconds.max(1e-9),
         "consumed_records_per_second": s.window_consumed_records as f64 / m.window_seconds.max(1e-9),
@@ -213,30 +244,54 @@ pub fn measured_json(m: &Measured) -> Value {
         "io_driver": m.driver.name(),
         "interrupted": m.interrupted,
         "audit": m.audit,
-        "warnings": m.warnings(),
     });
-    out["batching"] = json!(m.batching());
-    out
+    let conditions = json!({
+        "batching": m.batching(),
+        "window_acked_value_bytes": s.window_acked_value_bytes,
+        "offered_records_per_second": m.offered_records_per_second,
+        "rate_held": m.is_rate_held(),
+        "throttled_responses": m.throttle.responses,
+        "throttle_ms_max": m.throttle.ms_max,
+        "foreign_records": m.log_growth.map(|growth| growth.foreign_records),
+        "segments": m.segments(),
+        "failures": m.failures(),
+        "warnings": m.warnings(),
+        "warning_codes": BTreeSet::from_iter(m.doubts().iter().filter_map(|doubt| doubt.code)),
+    });
+    joined([figures, conditions])
+}
+
+/// One object with the fields of all `parts`. A single `json!` with so many fields exceeds the recursion limit.
+pub(crate) fn joined<const N: usize>(parts: [Value; N]) -> Value {
+    let fields = |part| if let Value::Object(fields) = part { fields } else { serde_json::Map::new() };
+    Value::Object(parts.into_iter().flat_map(fields).collect())
+}
+
+fn unix_seconds(time: SystemTime) -> f64 {
+    time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO).as_secs_f64()
 }
 
 /// One repeat as JSON. Unlike the pooled result, it includes the time series.
 fn repeat_json(m: &Measured) -> Value {
     let mut out = measured_json(m);
+    out["run_ids"] = json!(m.run_ids);
+    out["window_start_unix_seconds"] = json!(unix_seconds(m.started));
     out["over_time"] = json!(m.over_time);
+    out["drain_over_time"] = json!(m.drain_over_time);
     out
 }
 
 /// The whole document: where and how it was measured, each repeat, and all repeats pooled.
-pub fn document(pooled: &Measured, repeats: &[Measured], config: Value) -> Value {
-    let unix =
-        |t: SystemTime| t.duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO).as_secs_f64();
+pub fn document(repeats: &[Measured], config: &Value) -> Value {
+    let Some(pooled) = &Measured::pooled(repeats) else { return Value::Null };
     json!({
         "format": 2,
         "tool": concat!("thalweg-loadgen ", env!("CARGO_PKG_VERSION")),
         "commit": COMMIT.get().unwrap_or(&"unknown"),
-        "command": std::env::args().collect::<Vec<_>>(),
-        "started_unix_seconds": unix(pooled.started),
-        "finished_unix_seconds": unix(pooled.finished),
+        "command": Vec::from_iter(std::env::args_os().map(|word| word.to_string_lossy().into_owned())),
+        "started_unix_seconds": unix_seconds(pooled.started),
+        "finished_unix_seconds": unix_seconds(pooled.finished),
+        "partial": pooled.is_partial,
         "host": Host::read(),
         "config": config,
         "result": measured_json(pooled),
@@ -246,8 +301,8 @@ pub fn document(pooled: &Measured, repeats: &[Measured], config: Value) -> Value
 
 /// An HdrHistogram log (format 1.3): per repeat one interval for each kind of latency, tagged
 /// with its name, in microseconds.
-pub fn write_hdr(path: &Path, repeats: &[Measured]) -> io::Result<()> {
-    let mut out = BufWriter::new(File::create(path)?);
+pub fn hdr(repeats: &[Measured]) -> io::Result<Vec<u8>> {
+    let mut out = Vec::new();
     let mut serializer = V2DeflateSerializer::new();
     let started = repeats.first().map_or(SystemTime::UNIX_EPOCH, |m| m.started);
     let mut log = IntervalLogWriterBuilder::new()
@@ -266,5 +321,5 @@ pub fn write_hdr(path: &Path, repeats: &[Measured]) -> io::Result<()> {
         }
     }
     drop(log);
-    io::Write::flush(&mut out)
+    Ok(out)
 }

@@ -71,7 +71,7 @@ impl Screen {
     }
 
     pub fn draw(&mut self, plan: &Plan) -> io::Result<()> {
-        self.picture.take(plan, Totals::read(plan, None));
+        self.picture.take(plan, Totals::read(plan, &[]));
         let Some(terminal) = &self.terminal else { return Ok(()) };
         terminal.draw(|columns, rows| self.picture.lines(columns, rows))
     }

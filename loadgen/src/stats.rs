@@ -82,6 +82,7 @@ pub struct Stats {
     /// Bytes of the batches acknowledged in the window, as they went over the wire.
     pub acked_bytes: u64,
     pub window_acked_records: u64,
+    pub window_acked_value_bytes: u64,
     pub window_acked_batches: u64,
     pub window_acked_requests: u64,
     /// Records in the window that were never acknowledged. The histograms include their age at the end of the run.
@@ -119,6 +120,7 @@ impl Stats {
         self.acked_batches += o.acked_batches;
         self.acked_bytes += o.acked_bytes;
         self.window_acked_records += o.window_acked_records;
+        self.window_acked_value_bytes += o.window_acked_value_bytes;
         self.window_acked_batches += o.window_acked_batches;
         self.window_acked_requests += o.window_acked_requests;
         self.censored_records += o.censored_records;

@@ -2,7 +2,7 @@
 //! `50MB/s`, `max`) and CPU lists (`0,2-3`). Every error message shows the accepted format.
 
 use std::fmt;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 fn split_number(text: &str) -> Result<(f64, &str), String> {
     let text = text.trim();
@@ -47,6 +47,14 @@ pub fn duration(text: &str) -> Result<Duration, String> {
         _ => return Err(format!("unknown time unit `{unit}`; use us, ms, s, m, h or d, as in 30s")),
     };
     Duration::try_from_secs_f64(value * seconds).map_err(|e| format!("`{text}`: {e}"))
+}
+
+/// A point in time, from seconds since 1970.
+pub fn unix_time(text: &str) -> Result<SystemTime, String> {
+    let since = text.trim().parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    since.and_then(|since| SystemTime::UNIX_EPOCH.checked_add(since)).ok_or_else(|| {
+        format!("`{text}` is not a Unix time in seconds; `date -d '+30 seconds' +%s` prints one")
+    })
 }
 
 /// The value of a broker or topic setting as the plain number that brokers take, if the setting's name says that it

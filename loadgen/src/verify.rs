@@ -18,6 +18,7 @@ use crate::compress::Codec;
 use crate::driver::{Driver, DriverChoice};
 use crate::leaders::Leaders;
 use crate::ledger::{self, Ledger};
+use crate::output::Output;
 use crate::plan::{From, Goal, Plan, Progress, Traffic, Window};
 use crate::report;
 use crate::run::{RunError, collect};
@@ -59,6 +60,7 @@ fn reading(driver: Driver, timeout: Duration, committed: bool) -> Traffic {
         transaction_records: 0,
         abort_every: 0,
         committed,
+        shares_clock: false,
     }
 }
 
@@ -170,6 +172,9 @@ fn place(
 
 /// Returns true if every acknowledged record in the ledger is present and intact.
 pub fn verify(options: &VerifyOptions) -> Result<bool, RunError> {
+    let inputs = Vec::from_iter(options.command_config.as_deref().into_iter().chain([&*options.ledger]));
+    let output = options.json.as_deref().map(|path| Output::new("--json", path, &inputs));
+    let output = output.transpose().map_err(RunError::Options)?;
     let mut ledger = ledger::read(&options.ledger)?;
     if ledger.runs.is_empty() {
         return Err(RunError::Options(format!("{} contains no run", options.ledger.display())));
@@ -186,10 +191,10 @@ pub fn verify(options: &VerifyOptions) -> Result<bool, RunError> {
     let seen = read_back(written, options.timeout, &options.bootstrap_server, &access)?;
     let abandoning: Vec<u32> = ledger.runs.iter().filter(|r| r.may_abandon_batches).map(|r| r.run).collect();
     let verdict = audit(&ledger.acked, &ledger.transactions, &abandoning, seen);
-    if let Some(path) = &options.json {
-        std::fs::write(path, format!("{:#}\n", json!({ "audit": verdict, "clean": verdict.is_clean() })))?;
-    }
+    let document = format!("{:#}\n", json!({ "audit": verdict, "clean": verdict.is_clean() }));
+    let written = output.map(|output| output.write_or_keep(document.as_bytes())).transpose();
     report::print(&described(&verdict, &ledger))?;
+    written.map_err(RunError::Options)?;
     Ok(verdict.is_clean())
 }
 

@@ -183,7 +183,8 @@ impl<'a> Fetcher<'a> {
             troubled |= self.take_partition(&fetched, now, window);
             Ok(())
         });
-        let (error, session) = outcome.map_err(bad)?;
+        let (error, session, throttle_ms) = outcome.map_err(bad)?;
+        self.share.progress().note_throttle(throttle_ms);
         match error {
             0 if session == 0 => self.forget_session(),
             0 => {

@@ -72,10 +72,10 @@ impl Share {
         let Some(first) = records.iter().next().transpose()? else { return Ok(()) };
         let Some(timed) = payload::read_timed(first.value) else { return Ok(()) };
         // `--replay` reads a record repeatedly, so its age is meaningless.
-        if timed.run != self.plan.run || self.plan.traffic.replay {
+        if !self.plan.can_time(timed.run) || self.plan.traffic.replay {
             return Ok(());
         }
-        if self.plan.traffic.keyed.is_some() {
+        if timed.is_per_record {
             for record in records.iter().take(wanted.end as usize).skip(wanted.start as usize) {
                 if let Some(timed) = payload::read_timed(record?.value) {
                     self.time_record(timed.first_unix_us, now, window);
@@ -141,7 +141,7 @@ impl Share {
                 }
                 Ok(Ok(p)) => {
                     seen.note(&p, index, offset);
-                    if p.run == self.plan.run {
+                    if self.plan.can_time(p.run) {
                         self.time_record(p.unix_us, now, window);
                     }
                 }

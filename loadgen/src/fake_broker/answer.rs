@@ -99,7 +99,7 @@ impl Reply {
 }
 
 /// Lists the batches in reverse, each under a topic entry of its own, because a client must not rely on the order.
-pub fn produced(request: &ProduceRequest<'_>, outcomes: &[Result<i64, i16>]) -> Vec<u8> {
+pub fn produced(request: &ProduceRequest<'_>, outcomes: &[Result<i64, i16>], throttle_ms: i32) -> Vec<u8> {
     let mut r = Reply::new(request.correlation);
     r.i32(outcomes.len() as i32);
     for (p, outcome) in request.batches.iter().zip(outcomes).rev() {
@@ -111,7 +111,7 @@ pub fn produced(request: &ProduceRequest<'_>, outcomes: &[Result<i64, i16>]) -> 
         r.i64(-1);
         r.i64(0);
     }
-    r.i32(0);
+    r.i32(throttle_ms);
     r.finish()
 }
 
@@ -146,6 +146,7 @@ pub fn answer(shared: &Shared, broker: usize, frame: &[u8]) -> Result<Vec<u8>, W
             r.i32(0);
             r.i16(error::NONE);
         }
+        32 => describe_configs(shared, &mut r),
         _ => return Err(WireError::Invalid { field: "api key", value: key.into() }),
     }
     Ok(r.finish())
@@ -165,6 +166,7 @@ fn api_versions(shared: &Shared, r: &mut Reply) {
         wire::ADD_PARTITIONS_TO_TXN,
         wire::END_TXN,
     ];
+    apis.extend(shared.script.topic_settings.as_ref().map(|_| wire::DESCRIBE_CONFIGS));
     let has_share_groups = shared.script.share.is_some();
     apis.extend(share::APIS.into_iter().filter(|_| has_share_groups));
     r.i16(0);
@@ -192,7 +194,7 @@ fn metadata(shared: &Shared, d: &mut Decoder<'_>, r: &mut Reply) -> Result<(), W
     r.i32(node(listed.first().map(|(broker, _)| *broker)));
     let topics = d.count("topics")?;
     r.i32(topics as i32);
-    let is_created = shared.created.get().is_none_or(|at| at.elapsed() >= shared.script.creation);
+    let is_created = shared.created.get().map_or(Duration::ZERO, Instant::elapsed) >= shared.script.creation;
     let is_there = is_created && shared.started.elapsed() >= shared.script.start;
     for _ in 0..topics {
         r.i16(if is_there { error::NONE } else { error::UNKNOWN_TOPIC_OR_PARTITION });
@@ -204,7 +206,10 @@ fn metadata(shared: &Shared, d: &mut Decoder<'_>, r: &mut Reply) -> Result<(), W
             r.i32(index);
             r.i32(node(topology.leader(index)));
             r.i32(0);
-            (0..3).for_each(|_| r.i32(0));
+            r.i32(shared.script.replicas);
+            (1..=shared.script.replicas).for_each(|replica| r.i32(replica));
+            // The in-sync and the offline replicas are not listed.
+            (0..2).for_each(|_| r.i32(0));
         }
     }
     topology.advance_elections();
@@ -251,9 +256,27 @@ fn delete_topics(shared: &Shared, d: &mut Decoder<'_>, r: &mut Reply) -> Result<
         shared.deleted.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         locked(&shared.logs).retain(|(topic, _), _| topic != name);
         r.string(name);
-        r.i16(0);
+        r.i16(shared.script.deletion_error);
     }
     Ok(())
+}
+
+fn describe_configs(shared: &Shared, r: &mut Reply) {
+    let settings = shared.script.topic_settings.as_deref().unwrap_or_default();
+    r.i32(0);
+    r.i32(1);
+    r.i16(error::NONE);
+    r.i16(-1);
+    r.0.push(wire::request::Resource::Topic as u8);
+    r.string("");
+    r.i32(settings.len() as i32);
+    for (key, value) in settings {
+        r.string(key);
+        r.string(value);
+        // Three flags, no synonyms, the type STRING, and no documentation.
+        r.0.extend([0, 0, 0, 0, 0, 0, 0, 2]);
+        r.i16(-1);
+    }
 }
 
 fn list_offsets(shared: &Shared, broker: usize, d: &mut Decoder<'_>, r: &mut Reply) -> Result<(), WireError> {

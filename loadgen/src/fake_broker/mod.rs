@@ -46,6 +46,16 @@ pub struct Script {
     pub stall: Option<(Duration, Duration)>,
     /// Delays of Produce responses, used round-robin over all connections; empty for none.
     pub delays: Vec<Duration>,
+    /// `(n, milliseconds)`: every n-th Produce response, from the first on, has this throttle time.
+    pub throttle: Option<(u64, i32)>,
+    /// The records that another producer appends before each batch.
+    pub foreign_records: u64,
+    /// The replicas that Metadata lists for every partition.
+    pub replicas: i32,
+    /// The settings of every topic; `None` for a broker without DescribeConfigs.
+    pub topic_settings: Option<Vec<(&'static str, &'static str)>>,
+    /// The error code of DeleteTopics responses.
+    pub deletion_error: i16,
     /// Record when each Produce arrived and when its response was sent: see [`FakeBroker::held`].
     pub timed: bool,
     /// The fault to inject into the stored batches.
@@ -54,7 +64,7 @@ pub struct Script {
     pub drop_every: u64,
     /// The error code of CreateTopics responses.
     pub creation_error: i16,
-    /// How long after CreateTopics the topics are still missing from Metadata responses.
+    /// If above zero, topics are missing from Metadata responses until this long after CreateTopics.
     pub creation: Duration,
     /// How long after startup Metadata responses list no topics.
     pub start: Duration,
@@ -213,6 +223,7 @@ impl Session<'_> {
             let reply = if is_produce {
                 self.produce(frame, length, received)?
             } else {
+                self.shared.wait_for_stall(received);
                 Some(answer::answer(self.shared, self.broker, &frame).map_err(invalid)?)
             };
             self.check_alive()?;
@@ -269,7 +280,8 @@ impl Session<'_> {
             let client = self.stream.peer_addr()?;
             locked(&self.shared.held).entry(client).or_default().push(received..Instant::now());
         }
-        Ok((parsed.acks != 0).then(|| answer::produced(&parsed, &outcomes)))
+        let throttle = self.shared.script.throttle.filter(|(every, _)| number.is_multiple_of(*every));
+        Ok((parsed.acks != 0).then(|| answer::produced(&parsed, &outcomes, throttle.map_or(0, |(_, ms)| ms))))
     }
 
     /// Discards bytes inside the kernel: with MSG_TRUNC, TCP does not copy them (tcp(7)).
@@ -340,7 +352,9 @@ impl Shared {
             None => p.partition,
         };
         let log = self.log(p.topic, partition);
-        locked(&log).append(p, batch, fault, number)
+        let mut log = locked(&log);
+        log.end += self.script.foreign_records as i64;
+        log.append(p, batch, fault, number)
     }
 
     fn append_late(&self) -> io::Result<()> {
@@ -353,22 +367,26 @@ impl Shared {
         Ok(())
     }
 
-    /// Delays the response according to the script.
+    /// Delays the response to a Produce according to the script.
     fn wait(&self, number: u64, received: Instant) {
-        let start = *self.first_produce.get_or_init(|| received);
-        let mut due = received;
+        self.first_produce.get_or_init(|| received);
         if !self.script.delays.is_empty() {
-            due += self.script.delays[(number % self.script.delays.len() as u64) as usize];
+            sleep_until(received + self.script.delays[(number % self.script.delays.len() as u64) as usize]);
         }
-        if let Some((after, length)) = self.script.stall {
-            let (from, to) = (start + after, start + after + length);
-            if received >= from && received < to {
-                due = due.max(to);
-            }
+        self.wait_for_stall(received);
+    }
+
+    fn wait_for_stall(&self, received: Instant) {
+        let Some((start, (after, length))) = self.first_produce.get().zip(self.script.stall) else { return };
+        if received >= *start + after {
+            sleep_until(*start + after + length);
         }
-        let ahead = due.saturating_duration_since(Instant::now());
-        if !ahead.is_zero() {
-            thread::sleep(ahead);
-        }
+    }
+}
+
+fn sleep_until(due: Instant) {
+    let ahead = due.saturating_duration_since(Instant::now());
+    if !ahead.is_zero() {
+        thread::sleep(ahead);
     }
 }

@@ -18,6 +18,8 @@ pub struct BatchSpec {
     pub target: usize,
     pub first_record: u64,
     pub count: u32,
+    /// The total size of its values.
+    pub value_bytes: u64,
     pub base_sequence: i32,
     pub intended_ns: u64,
 }
@@ -38,7 +40,8 @@ pub struct InFlight {
     pub queue: RefCell<VecDeque<Sent>>,
     /// Notified whenever an in-flight slot becomes free or the connection breaks.
     pub changed: Notify,
-    /// When an in-flight slot last became free. It separates the load generator's own send delay from the broker's.
+    /// When the producer last stopped waiting for the broker: for an in-flight slot, the socket or a coordinator.
+    /// It separates the load generator's own send delay from the broker's.
     pub freed_ns: Cell<u64>,
     pub sender_done: Cell<bool>,
     /// The send schedule; `None` in a closed loop.

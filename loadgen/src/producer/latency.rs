@@ -16,6 +16,7 @@ pub struct Timing<N> {
     pub numbers: N,
     pub count: u64,
     pub bytes: usize,
+    pub value_bytes: u64,
     /// The intended send time of its first record.
     pub intended_ns: u64,
     pub sent_ns: u64,
@@ -30,6 +31,7 @@ impl Sent {
             numbers: first..first + count,
             count,
             bytes: self.bytes,
+            value_bytes: self.batch.value_bytes,
             intended_ns: self.batch.intended_ns,
             sent_ns: self.sent_ns,
             schedule,
@@ -56,6 +58,7 @@ pub fn record_ack(assignment: &Assignment, sent: &Sent, schedule: Option<Schedul
 
 /// Counts a request of which at least one batch was acknowledged at `now`.
 pub fn record_request_ack(assignment: &Assignment, now: u64) {
+    assignment.progress().acked_requests.fetch_add(1, Ordering::Relaxed);
     if assignment.plan.window.get().is_some_and(|window| window.contains(now)) {
         assignment.stats.borrow_mut().window_acked_requests += 1;
     }
@@ -73,11 +76,14 @@ pub fn record_batch_ack(
     let live = assignment.progress();
     live.acked_records.fetch_add(batch.count, Ordering::Relaxed);
     live.acked_bytes.fetch_add(batch.bytes as u64, Ordering::Relaxed);
+    live.acked_value_bytes.fetch_add(batch.value_bytes, Ordering::Relaxed);
+    live.acked_batches.fetch_add(1, Ordering::Relaxed);
     live.latency_ns_max.fetch_max(now.saturating_sub(batch.intended_ns), Ordering::Relaxed);
     batch.each_intended(|intended, records| live.latency.add(now.saturating_sub(intended), records));
     let Some(window) = assignment.plan.window.get() else { return };
     if window.contains(now) {
         stats.window_acked_records += batch.count;
+        stats.window_acked_value_bytes += batch.value_bytes;
         stats.window_acked_batches += 1;
         stats.acked_bytes += batch.bytes as u64;
     }

@@ -127,7 +127,7 @@ impl Producer {
             first_key: traffic.keys / u64::from(assignment.of) * u64::from(assignment.number),
             verifiable: traffic.verifiable,
             compressible_percent: traffic.compressible_percent,
-            timed: traffic.consumers > 0,
+            timed: traffic.is_timed(),
         });
         let id = assignment.producer_id();
         let alarm = Alarm::new(traffic.driver, assignment.plan.clock, assignment.spun_ns.clone())?;
@@ -285,11 +285,11 @@ impl Producer {
                     self.alarm.until(due).await?;
                 }
                 Next::Send(batch) => {
+                    self.note_slip(&batch, now, window);
                     if let Some(transactions) = &mut self.transactions {
                         transactions.include(batch.target, self.builder.records_max()).await?;
                         transactions.note(batch.count);
                     }
-                    self.note_slip(&batch, now, window);
                     self.flight.next_record.set(batch.first_record + u64::from(batch.count));
                     self.advance(&batch);
                     self.assignment.stats.borrow_mut().sent_records += u64::from(batch.count);
@@ -307,10 +307,11 @@ impl Producer {
         if route.is_broken() {
             return Ok(());
         }
-        match &mut self.transactions {
-            Some(transactions) => transactions.end().await,
-            None => Ok(()),
+        if let Some(transactions) = &mut self.transactions {
+            transactions.end().await?;
         }
+        self.flight.freed_ns.set(self.assignment.plan.clock.now());
+        Ok(())
     }
 
     fn decide(&self, now: u64, end: u64) -> Next {
@@ -319,6 +320,7 @@ impl Producer {
                 target: self.cursor,
                 first_record: self.flight.next_record.get(),
                 count,
+                value_bytes: u64::from(count) * self.assignment.plan.traffic.record_bytes as u64,
                 base_sequence: if self.id.id < 0 { -1 } else { self.sequences[self.cursor] },
                 intended_ns,
             })
@@ -436,8 +438,11 @@ impl Producer {
     /// Writes to the connection and returns the buffer. A failure breaks the route.
     async fn write(&self, route: &Route, link: usize, buffer: Vec<u8>, range: Range<usize>) -> Vec<u8> {
         let (result, buffer) = route.links[link].connection.send(buffer, range).await;
+        let now = self.assignment.plan.clock.now();
+        // A write takes as long as the broker leaves the socket full.
+        self.flight.freed_ns.set(now);
         if let Err(error) = result {
-            self.flight.disconnect(route, link, error, self.assignment.plan.clock.now());
+            self.flight.disconnect(route, link, error, now);
         }
         buffer
     }
@@ -453,7 +458,7 @@ impl Producer {
             producer_id: self.id.id,
             producer_epoch: self.id.epoch,
             base_sequence: batch.base_sequence,
-            timed: Timed { run: plan.run, first_unix_us: unix_us, step_ns },
+            timed: Timed { run: plan.run, first_unix_us: unix_us, step_ns, is_per_record: false },
             verifiable: Verifiable {
                 run: plan.run,
                 producer: self.assignment.number,

@@ -158,7 +158,8 @@ impl Receiver<'_> {
     fn handle_response(&self, frame: &[u8], now: u64, fresh: &mut Vec<Acked>) -> io::Result<ControlFlow<()>> {
         let unreadable = |e: WireError| invalid(format!("Produce response: {e}"));
         let (correlation, mut d) = response::correlation(frame).map_err(unreadable)?;
-        let ack = response::produce(&mut d).map_err(unreadable)?;
+        let (ack, throttle_ms) = response::produce(&mut d).map_err(unreadable)?;
+        self.assignment.progress().note_throttle(throttle_ms);
         let oldest = self.flight.oldest(self.link);
         let Some((position, sent)) = oldest.filter(|(_, s)| s.correlation == correlation) else {
             return Err(unexpected_correlation(correlation));

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::{Repeat, RunError, offsets};
+use super::{Repeat, Results, RunError, offsets};
 use crate::cli::RunOptions;
 use crate::cluster::{Cluster, ClusterError, Placed};
 use crate::measured::Measured;
@@ -23,6 +23,7 @@ pub(super) struct Phases<'a, 'c, 'o> {
     pub placed: &'a mut [Placed],
     pub cluster: &'a mut Cluster<'c>,
     pub observer: &'a mut Observer<'o>,
+    pub results: &'a Results<'a>,
 }
 
 impl Phases<'_, '_, '_> {
@@ -74,7 +75,8 @@ impl Phases<'_, '_, '_> {
     }
 
     fn run(&mut self, traffic: &Traffic, begin: Vec<i64>) -> Result<Measured, RunError> {
-        let repeat = Repeat { options: self.options, traffic, topics: self.topics, placed: self.placed };
+        let Self { options, topics, results, .. } = *self;
+        let repeat = Repeat { options, traffic, topics, placed: self.placed, results };
         repeat.measure(begin, self.cluster, self.observer)
     }
 }

@@ -218,8 +218,8 @@ pub struct ProduceAck {
     pub base_offset: i64,
 }
 
-/// Decodes the response to a request with one batch.
-pub fn produce(d: &mut Decoder<'_>) -> Result<ProduceAck, WireError> {
+/// Decodes the response to a request with one batch. Returns its result, and the throttle time in milliseconds.
+pub fn produce(d: &mut Decoder<'_>) -> Result<(ProduceAck, i32), WireError> {
     let topics = d.count("topics")?;
     if topics != 1 {
         return Err(WireError::Invalid { field: "produce topics", value: topics as i64 });
@@ -229,22 +229,25 @@ pub fn produce(d: &mut Decoder<'_>) -> Result<ProduceAck, WireError> {
     if partitions != 1 {
         return Err(WireError::Invalid { field: "produce partitions", value: partitions as i64 });
     }
-    let (partition, error) = (d.i32("partition index")?, d.i16("partition error")?);
-    Ok(ProduceAck { partition, error, base_offset: d.i64("base offset")? })
+    Ok((produce_ack(d)?, d.i32("throttle")?))
 }
 
-/// Calls `each(topic, result)` for every partition of a Produce response.
-pub fn produce_each(d: &mut Decoder<'_>, mut each: impl FnMut(&str, ProduceAck)) -> Result<(), WireError> {
+fn produce_ack(d: &mut Decoder<'_>) -> Result<ProduceAck, WireError> {
+    let (partition, error) = (d.i32("partition index")?, d.i16("partition error")?);
+    let base_offset = d.i64("base offset")?;
+    d.take(8 + 8, "log append time and log start offset")?;
+    Ok(ProduceAck { partition, error, base_offset })
+}
+
+/// Calls `each(topic, result)` for every partition of a Produce response. Returns the throttle time in milliseconds.
+pub fn produce_each(d: &mut Decoder<'_>, mut each: impl FnMut(&str, ProduceAck)) -> Result<i32, WireError> {
     for _ in 0..d.count("topics")? {
         let topic = d.string("topic name")?;
         for _ in 0..d.count("partitions")? {
-            let (partition, error) = (d.i32("partition index")?, d.i16("partition error")?);
-            let base_offset = d.i64("base offset")?;
-            d.take(8 + 8, "log append time and log start offset")?;
-            each(topic, ProduceAck { partition, error, base_offset });
+            each(topic, produce_ack(d)?);
         }
     }
-    Ok(())
+    d.i32("throttle")
 }
 
 /// One partition of a Fetch response; `records` is still encoded.
@@ -259,12 +262,12 @@ pub struct Fetched<'a> {
     pub records: &'a [u8],
 }
 
-/// Top-level outcome of a Fetch: `(error, session id)`.
+/// Top-level outcome of a Fetch: `(error, session id, throttle time in milliseconds)`.
 pub fn fetch<'a>(
     d: &mut Decoder<'a>,
     mut each: impl FnMut(Fetched<'a>) -> Result<(), WireError>,
-) -> Result<(i16, i32), WireError> {
-    d.i32("throttle")?;
+) -> Result<(i16, i32, i32), WireError> {
+    let throttle_ms = d.i32("throttle")?;
     let (error, session) = (d.i16("error")?, d.i32("session id")?);
     for _ in 0..d.count("topics")? {
         let topic = d.string("topic name")?;
@@ -282,7 +285,7 @@ pub fn fetch<'a>(
             each(Fetched { topic, partition, error, high_watermark, aborted, records })?;
         }
     }
-    Ok((error, session))
+    Ok((error, session, throttle_ms))
 }
 
 #[cfg(test)]
@@ -294,7 +297,8 @@ mod tests {
     fn describe_configs_responses_are_decoded_and_corrupt_ones_never_panic() {
         let head: &[u8] = b"\0\0\0\0\0\0\0\x01\0\0\xff\xff\x04\0\x011\0\0\0\x01";
         let whole = [head, b"\0\x01k\xff\xff\0\x04\0\0\0\0\x01\0\x01s\0\x01v\x04\x03\0\x03doc"].concat();
-        let expected = Described { name: "k".into(), value: None, has_type: true, documentation: "doc".into() };
+        let expected =
+            Described { name: "k".into(), value: None, has_type: true, documentation: "doc".into() };
         assert_eq!(describe_configs(&mut Decoder::new(&whole)), Ok((0, vec![expected])));
         assert!((0..whole.len()).all(|end| describe_configs(&mut Decoder::new(&whole[..end])).is_err()));
         let mut random = SplitMix(7);

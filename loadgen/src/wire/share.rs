@@ -54,10 +54,10 @@ fn status(d: &mut Decoder<'_>) -> Result<Status, WireError> {
     Ok(Status { code: d.i16("error")?, message: d.compact_string("error message")?.into() })
 }
 
-/// The tagged fields of the response header, and the throttle time.
-fn skip_head(d: &mut Decoder<'_>) -> Result<(), WireError> {
+/// Skips the tagged fields of the response header, and returns the throttle time in milliseconds.
+fn head(d: &mut Decoder<'_>) -> Result<i32, WireError> {
     d.tags()?;
-    d.i32("throttle").map(drop)
+    d.i32("throttle")
 }
 
 pub fn metadata(correlation: i32, topics: &[String]) -> Vec<u8> {
@@ -73,7 +73,7 @@ pub fn metadata(correlation: i32, topics: &[String]) -> Vec<u8> {
 
 /// The name and id of each topic of a Metadata response.
 pub fn topic_ids(d: &mut Decoder<'_>) -> Result<Vec<(String, TopicId)>, WireError> {
-    skip_head(d)?;
+    head(d)?;
     d.structs("brokers", |d| {
         d.i32("node")?;
         d.compact_string("host")?;
@@ -136,7 +136,7 @@ pub struct Heartbeat {
 }
 
 pub fn heartbeat_response(d: &mut Decoder<'_>) -> Result<Heartbeat, WireError> {
-    skip_head(d)?;
+    head(d)?;
     let status = status(d)?;
     d.compact_string("member id")?;
     let (epoch, interval_ms) = (d.i32("member epoch")?, d.i32("heartbeat interval")?);
@@ -221,6 +221,7 @@ pub struct PartitionResponse<'a> {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SessionResponse<'a> {
+    pub throttle_ms: i32,
     pub status: Status,
     pub partitions: Vec<PartitionResponse<'a>>,
 }
@@ -246,14 +247,14 @@ fn session_response<'a>(
     d: &mut Decoder<'a>,
     partition: fn(&mut Decoder<'a>, TopicPartition) -> Result<PartitionResponse<'a>, WireError>,
 ) -> Result<SessionResponse<'a>, WireError> {
-    skip_head(d)?;
+    let throttle_ms = head(d)?;
     let status = status(d)?;
     d.i32("lock timeout")?;
     let topics = d.structs("topics", |d| {
         let id = d.uuid("topic id")?;
         d.structs("partitions", |d| d.i32("partition index").and_then(|index| partition(d, (id, index))))
     })?;
-    Ok(SessionResponse { status, partitions: topics.into_iter().flatten().collect() })
+    Ok(SessionResponse { throttle_ms, status, partitions: topics.into_iter().flatten().collect() })
 }
 
 fn skip_leader(d: &mut Decoder<'_>) -> Result<(), WireError> {
@@ -289,7 +290,7 @@ pub struct GroupOffset {
 
 /// Leaves out partitions with an error.
 pub fn described_offsets(d: &mut Decoder<'_>) -> Result<Vec<GroupOffset>, WireError> {
-    skip_head(d)?;
+    head(d)?;
     let groups = d.structs("groups", |d| {
         d.compact_string("group id")?;
         let topics = d.structs("topics", |d| {

@@ -205,7 +205,7 @@ fn the_table_the_json_and_the_html_report_show_the_pause() {
     let m = run(&[elect(0, 1)], EXACT);
     let table = report::table(&m, &[]);
     assert!(table.contains("t-0 (NOT_LEADER_OR_FOLLOWER)"), "{table}");
-    let document = report::document(&m, std::slice::from_ref(&m), serde_json::json!({}));
+    let document = report::document(std::slice::from_ref(&m), &serde_json::json!({}));
     let pauses = &document["result"]["pauses"];
     assert_eq!([&pauses["count"], &pauses["moved_partitions"]], [1, 1]);
     assert!(pauses["longest_seconds"].as_f64().unwrap() > 0.0);

@@ -15,6 +15,8 @@ mod share_group;
 mod stored;
 mod sweep;
 mod timing;
+mod topics;
+mod truth;
 mod verification;
 
 use std::sync::Arc;

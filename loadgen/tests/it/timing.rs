@@ -135,6 +135,15 @@ fn consumers_receive_each_record_and_measure_its_end_to_end_latency() {
     });
 }
 
+/// With `acks=0`, a paused broker leaves the socket full. The sends that then start late are its delay.
+#[test]
+fn a_blocked_socket_is_not_blamed_on_the_load_generator() {
+    let script = Script { partitions: 1, stall: Some((ms(100), ms(3000))), ..Script::default() };
+    let m = measure(&broker(script), "--acks 0 --record-size 100KB --rate 300/s --warmup 0s --duration 3s");
+    assert!(m.stats.latency.percentile(99.0) > 1_500_000, "the socket was not blocked");
+    assert!(m.stats.slip.percentile(99.0) < 1_000_000, "{:?}", m.warnings());
+}
+
 /// Kafka can respond to the creation of 2,000 partitions with REQUEST_TIMED_OUT and still create them. The
 /// run must wait for them.
 #[test]
@@ -166,16 +175,15 @@ fn metadata_requests_to_a_starting_broker_are_retried() {
 
 #[test]
 fn a_run_that_cannot_begin_leaves_no_topics() {
-    let refusing =
-        broker(Script { partitions: 1, creation_error: error::INVALID_CONFIG, ..Script::default() });
+    let refusing = broker(Script { partitions: 1, ..Script::default() });
     let line = format!(
-        "thalweg-loadgen run --bootstrap-server {} --create-topics --delete-topics",
+        "thalweg-loadgen run --bootstrap-server {} --create-topics --delete-topics --ledger /",
         refusing.address
     );
     let Command::Run(options) = Cli::try_parse_from(line.split(' ')).unwrap().command else {
         panic!("no run")
     };
     let refused = run::measure(&options, &Arc::default(), None).unwrap_err().to_string();
-    assert!(refused.contains("INVALID_CONFIG"), "{refused}");
+    assert!(refused.starts_with("/: "), "{refused}");
     assert_eq!(refusing.deleted(), 1);
 }

@@ -87,6 +87,7 @@ impl<'a> Session<'a> {
         let frame = frames.next().await?.ok_or(io::ErrorKind::ConnectionReset)?;
         let invalid = |e| io::Error::new(io::ErrorKind::InvalidData, format!("share session response: {e}"));
         let response = self.parse(frame).map_err(invalid)?;
+        self.member.share.progress().note_throttle(response.throttle_ms);
         self.settle(&response);
         Ok(self.take(&response))
     }

@@ -219,6 +219,7 @@ impl KeyedProducer {
             numbers: batch.numbers.iter().copied(),
             count: batch.numbers.len() as u64,
             bytes: batch.bytes.len(),
+            value_bytes: (batch.numbers.len() * self.records.value_bytes) as u64,
             intended_ns: schedule.map_or(batch.sent_ns, |schedule| schedule.at(batch.numbers[0])),
             sent_ns: batch.sent_ns,
             schedule,

@@ -58,10 +58,11 @@ impl Session<'_> {
         let request = in_flight[link].front().filter(|request| request.correlation == correlation);
         let request = request.ok_or_else(|| unexpected_correlation(correlation))?;
         let mut listed = Vec::with_capacity(request.batches.len());
-        response::produce_each(&mut decoder, |topic, ack| {
+        let throttle_ms = response::produce_each(&mut decoder, |topic, ack| {
             listed.push(((self.producer.topic_indices.get(topic).copied(), ack.partition), ack));
         })
         .map_err(unreadable)?;
+        self.producer.assignment.progress().note_throttle(throttle_ms);
         listed.sort_unstable_by_key(|(partition, _)| *partition);
         let plan = &self.producer.assignment.plan;
         let find = |batch: &Batch| {

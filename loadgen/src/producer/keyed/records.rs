@@ -85,7 +85,7 @@ impl Records {
         payload::fill_value(self.random(number), self.compressible_percent, value);
         if value.len() >= payload::TIMED_HEADER_BYTES {
             payload::write_timed(
-                &Timed { run: self.run, first_unix_us: identity.unix_us, step_ns: 0 },
+                &Timed { run: self.run, first_unix_us: identity.unix_us, step_ns: 0, is_per_record: true },
                 value,
             );
         }
@@ -99,7 +99,7 @@ impl Records {
             producer_epoch: self.id.epoch,
             // Sequence numbers wrap from i32::MAX to 0 (KIP-98).
             base_sequence: if self.id.id < 0 { -1 } else { (first.sequence & i32::MAX as u64) as i32 },
-            timed: Timed { run: self.run, first_unix_us: first.unix_us, step_ns: 0 },
+            timed: Timed { run: self.run, first_unix_us: first.unix_us, step_ns: 0, is_per_record: true },
             verifiable: first,
         }
     }

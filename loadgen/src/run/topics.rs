@@ -1,0 +1,198 @@
+//! Prepares the topics of a run, reads back what the broker applied, and deletes the topics that the run created.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use super::{LEADER_TIMEOUT, RunError};
+use crate::cli::RunOptions;
+use crate::cluster::{Cluster, ClusterError, Placed};
+use crate::consumer::share_group;
+use crate::measured::{Target, Warning};
+use crate::wire::request::{NewTopic, Resource};
+use crate::wire::{self, error};
+
+/// How long to wait for a topic to appear. A broker that has just joined its cluster receives the topic
+/// metadata with a delay.
+const TOPIC_METADATA_TIMEOUT: Duration = Duration::from_secs(3);
+
+type Settings = BTreeMap<String, String>;
+
+/// Creates the topics if the options ask for it, and returns their partitions and the facts about them.
+pub(super) fn prepare(
+    cluster: &mut Cluster<'_>,
+    o: &RunOptions,
+    topics: &[String],
+) -> Result<(Vec<Placed>, Target), RunError> {
+    check_apis(cluster, o)?;
+    cluster.check_advertised_addresses()?;
+    if o.create_topics {
+        create(cluster, o, topics)?;
+    }
+    let placed =
+        cluster.placement(topics, if o.create_topics { LEADER_TIMEOUT } else { TOPIC_METADATA_TIMEOUT })?;
+    let mut target = Target {
+        cluster_id: cluster.id().map(str::to_string),
+        brokers: cluster.broker_count(),
+        topics: topics.len(),
+        partitions: placed.len(),
+        replication_factor: placed.iter().map(|p| p.replicas).min().unwrap_or(0),
+        ..Target::default()
+    };
+    if o.create_topics {
+        check_layout(o, topics, &placed, &mut target)?;
+    }
+    read_settings(cluster, o, topics, &mut target)?;
+    Ok((placed, target))
+}
+
+fn check_apis(cluster: &mut Cluster<'_>, o: &RunOptions) -> Result<(), ClusterError> {
+    let mut needed = vec![wire::METADATA, wire::LIST_OFFSETS, wire::PRODUCE, wire::FETCH];
+    needed.extend(o.create_topics.then_some(wire::CREATE_TOPICS));
+    needed.extend(o.delete_topics.then_some(wire::DELETE_TOPICS));
+    needed.extend(o.is_idempotent().then_some(wire::INIT_PRODUCER_ID));
+    if o.transaction > 0 {
+        needed.extend([wire::FIND_COORDINATOR, wire::ADD_PARTITIONS_TO_TXN, wire::END_TXN]);
+    }
+    cluster.check_versions(&needed)?;
+    if o.share_group.is_some() {
+        share_group::check_support(cluster)?;
+    }
+    Ok(())
+}
+
+fn create(cluster: &mut Cluster<'_>, o: &RunOptions, topics: &[String]) -> Result<(), ClusterError> {
+    let new = |name| NewTopic {
+        name,
+        partitions: o.partitions as i32,
+        replication: o.replication_factor,
+        configs: &o.topic_config,
+    };
+    let wanted: Vec<_> = topics.iter().map(|t| new(t.as_str())).collect();
+    wanted.chunks(100).try_for_each(|chunk| cluster.create_topics(chunk))
+}
+
+fn existing_topic(topic: &str, has: &str, option: &str) -> RunError {
+    RunError::Options(format!(
+        "topic {topic} already exists with {has}, so {option} cannot be applied. Use another --topic, or leave \
+         the option out to measure the topic as it is"
+    ))
+}
+
+/// Compares the partitions and replicas of topics that existed before with the options.
+fn check_layout(
+    o: &RunOptions,
+    topics: &[String],
+    placed: &[Placed],
+    target: &mut Target,
+) -> Result<(), RunError> {
+    let factor = o.replication_factor as usize;
+    if let Some(other) = placed.iter().find(|p| factor > 0 && p.replicas > 0 && p.replicas != factor) {
+        let has = format!("replication factor {}", other.replicas);
+        return Err(existing_topic(&topics[other.topic], &has, &format!("--replication-factor {factor}")));
+    }
+    let asked = topics.len() * o.partitions as usize;
+    if placed.len() != asked {
+        let text = format!(
+            "using {} partitions instead of {asked}, because a topic already exists; use another --topic to change that",
+            placed.len()
+        );
+        try_eprintln!("thalweg-loadgen: {text}");
+        target.warnings.push(Warning::plain(text));
+    }
+    Ok(())
+}
+
+/// Reads the settings of the first topic, and refuses any topic that existed before with other ones than `--topic-config`.
+fn read_settings(
+    cluster: &mut Cluster<'_>,
+    o: &RunOptions,
+    topics: &[String],
+    target: &mut Target,
+) -> Result<(), RunError> {
+    let requested: Settings = o.topic_config.iter().cloned().collect();
+    let mut existing = topics.to_vec();
+    existing.retain(|topic| !requested.is_empty() && !cluster.has_created(topic));
+    let first = settings_of(cluster, &topics[0]);
+    if let (Err(e), Some(topic)) = (&first, existing.first()) {
+        target.warnings.push(Warning::plain(format!(
+            "topic {topic} already exists, so --topic-config was not applied, and its settings could not be read: {e}"
+        )));
+        return Ok(());
+    }
+    for topic in &existing {
+        let effective = settings_of(cluster, topic)?;
+        let is_applied =
+            |key: &String, value| effective.get(key).is_some_and(|found| is_same_value(found, value));
+        if let Some((key, value)) = requested.iter().find(|(key, value)| !is_applied(key, value)) {
+            let has = effective.get(key).map_or(format!("no {key}"), |found| format!("{key}={found}"));
+            return Err(existing_topic(topic, &has, &format!("--topic-config {key}={value}")));
+        }
+    }
+    target.settings = first.ok();
+    let effective = |key: &String| target.settings.as_ref()?.get(key);
+    let read_back = |(key, value): &(String, String)| (key.clone(), effective(key).unwrap_or(value).clone());
+    target.named_settings = o.topic_config.iter().map(read_back).collect();
+    Ok(())
+}
+
+fn settings_of(cluster: &mut Cluster<'_>, topic: &str) -> Result<Settings, ClusterError> {
+    cluster.check_versions(&[wire::DESCRIBE_CONFIGS])?;
+    let deadline = Instant::now() + TOPIC_METADATA_TIMEOUT;
+    loop {
+        match cluster.describe_configs(Resource::Topic, topic) {
+            // This broker may learn of a new topic later than the one that listed its leaders.
+            Err(ClusterError::Refused { code: error::UNKNOWN_TOPIC_OR_PARTITION, .. })
+                if Instant::now() < deadline =>
+            {
+                cluster.pause(Duration::from_millis(50))?;
+            }
+            described => {
+                return Ok(described?.into_iter().filter_map(|d| Some((d.name, d.value?))).collect());
+            }
+        }
+    }
+}
+
+/// Brokers normalize the spelling of numbers, booleans and lists.
+fn is_same_value(a: &str, b: &str) -> bool {
+    let items = |text: &str| text.split(',').map(|item| item.trim().to_lowercase()).collect::<BTreeSet<_>>();
+    let fraction =
+        |text: &str| text.trim().parse::<f64>().ok().filter(|_| a.contains('.') || b.contains('.'));
+    items(a) == items(b) || fraction(a).is_some_and(|number| Some(number) == fraction(b))
+}
+
+/// Deletes those of `topics` that this run created. Returns a warning if it keeps any other.
+pub(super) fn delete_created(
+    cluster: &mut Cluster<'_>,
+    topics: &[String],
+) -> Result<Option<Warning>, ClusterError> {
+    let (created, kept): (Vec<_>, Vec<_>) =
+        topics.iter().cloned().partition(|topic| cluster.has_created(topic));
+    if !created.is_empty() {
+        cluster.delete_topics(&created)?;
+    }
+    let more = if kept.len() > 1 { format!(" and {} more", kept.len() - 1) } else { String::new() };
+    Ok(kept.first().map(|topic| {
+        Warning::plain(format!(
+            "--delete-topics kept topic {topic}{more}, which this run did not create; `thalweg topics --delete` deletes a topic"
+        ))
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_compared_as_a_broker_normalizes_them() {
+        for (a, b) in [("0.5", "0.50"), ("1.0", "1"), ("true", "TRUE"), ("compact,delete", "delete, compact")]
+        {
+            assert!(is_same_value(a, b), "{a} {b}");
+        }
+        for (a, b) in
+            [("9223372036854775807", "9223372036854775806"), ("compact", "compact,delete"), ("0.5", "x")]
+        {
+            assert!(!is_same_value(a, b), "{a} {b}");
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Tests of what a run does to topics, and of what it records about them.
+
+use std::sync::Arc;
+
+use thalweg_loadgen::fake_broker::Script;
+use thalweg_loadgen::measured::Code;
+use thalweg_loadgen::run;
+use thalweg_loadgen::wire::error;
+
+use super::{broker, measure, options};
+
+const BRIEF: &str = "--rate 100/s --warmup 0s --duration 100ms";
+
+/// A broker on which every topic exists already, with three replicas and segments of 1 MiB.
+fn with_existing_topics() -> Script {
+    let topic_settings = Some(vec![("segment.bytes", "1048576"), ("min.cleanable.dirty.ratio", "0.5")]);
+    Script {
+        partitions: 2,
+        replicas: 3,
+        creation_error: error::TOPIC_ALREADY_EXISTS,
+        topic_settings,
+        ..Script::default()
+    }
+}
+
+#[test]
+fn a_topic_that_the_run_did_not_create_is_never_deleted() {
+    for (creation_error, create) in [
+        (error::TOPIC_ALREADY_EXISTS, "--create-topics"),
+        (error::REQUEST_TIMED_OUT, "--create-topics"),
+        (0, ""),
+    ] {
+        let broker = broker(Script { creation_error, ..with_existing_topics() });
+        let m = measure(&broker, &format!("--topic orders {create} --delete-topics {BRIEF}"));
+        assert_eq!(broker.deleted(), 0);
+        assert!(m.warnings().iter().any(|w| w.contains("kept topic orders")), "{:?}", m.warnings());
+    }
+}
+
+#[test]
+fn an_existing_topic_with_other_settings_is_refused_before_any_load() {
+    let broker = broker(with_existing_topics());
+    for (line, has) in [
+        ("--create-topics --topic-config segment.bytes=1GiB", "segment.bytes=1048576"),
+        ("--topic-config segment.bytes=1GiB", "segment.bytes=1048576"),
+        ("--topic-config retention.ms=1h", "no retention.ms"),
+        ("--create-topics --replication-factor 1", "replication factor 3"),
+    ] {
+        let refused = run::measure(&options(&broker, line), &Arc::default(), None).unwrap_err().to_string();
+        assert!(refused.contains(&format!("already exists with {has}")), "{refused}");
+    }
+    assert_eq!(broker.produced(), 0);
+}
+
+#[test]
+fn a_result_has_the_settings_that_the_broker_reports() {
+    let named = "--topic-config segment.bytes=1MiB --topic-config min.cleanable.dirty.ratio=0.50";
+    let m = measure(&broker(with_existing_topics()), &format!("--create-topics {named} {BRIEF}"));
+    assert_eq!((m.target.partitions, m.target.replication_factor), (2, 3));
+    assert_eq!(Vec::from_iter(m.target.named_settings.iter().map(|(_, value)| value)), ["1048576", "0.5"]);
+    assert!(m.doubts().iter().any(|doubt| doubt.code == Some(Code::SegmentNotFilled)));
+}
+
+#[test]
+fn settings_that_can_be_neither_applied_nor_read_are_not_recorded() {
+    let script = Script { topic_settings: None, ..with_existing_topics() };
+    let m = measure(&broker(script), &format!("--create-topics --topic-config segment.bytes=1GiB {BRIEF}"));
+    assert!(m.target.named_settings.is_empty());
+    assert!(m.warnings().iter().any(|w| w.contains("--topic-config was not applied")), "{:?}", m.warnings());
+}
+
+#[test]
+fn a_segment_counts_as_filled_once_each_partition_has_got_its_size() {
+    let mut m =
+        measure(&broker(with_existing_topics()), &format!("--topic-config segment.bytes=1MiB {BRIEF}"));
+    for (bytes, rolled) in [((2 << 20) - 2, false), (2 << 20, true)] {
+        m.stats.acked_bytes = bytes;
+        assert_eq!(m.segments().unwrap().rolled, rolled);
+        assert_eq!(m.doubts().iter().any(|doubt| doubt.code == Some(Code::SegmentNotFilled)), !rolled);
+    }
+}
+
+#[test]
+fn a_failure_after_a_measurement_does_not_discard_it() {
+    let script =
+        Script { partitions: 1, deletion_error: error::TOPIC_AUTHORIZATION_FAILED, ..Script::default() };
+    let m = measure(&broker(script), &format!("--create-topics --delete-topics {BRIEF}"));
+    assert!(m.stats.acked_records > 0 && m.has_leftovers() && !m.has_failed());
+}
