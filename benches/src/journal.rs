@@ -9,7 +9,7 @@ use nix::fcntl::{FallocateFlags, fallocate};
 use nix::libc;
 use thalweg_engine::io::AlignedBuf;
 
-use crate::report;
+use crate::{directory, report};
 
 const PREWRITE_BYTES: usize = 1 << 20;
 
@@ -17,7 +17,7 @@ const PREWRITE_BYTES: usize = 1 << 20;
 /// zeros. Blocking, at start only.
 ///
 /// # Errors
-/// The same as for open(2), write(2) and fsync(2), with the path.
+/// The same as for [`directory::claim`], open(2), write(2) and fsync(2), with the path.
 pub fn prepare(dir: &Path, bytes: u64) -> io::Result<PathBuf> {
     let path = dir.join("journal");
     let written = write_zeros(dir, &path, bytes);
@@ -26,7 +26,7 @@ pub fn prepare(dir: &Path, bytes: u64) -> io::Result<PathBuf> {
 }
 
 fn write_zeros(dir: &Path, path: &Path, bytes: u64) -> io::Result<()> {
-    std::fs::create_dir_all(dir)?;
+    directory::claim(dir)?;
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true).custom_flags(libc::O_DIRECT);
     let file = options.open(path)?;

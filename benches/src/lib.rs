@@ -15,6 +15,7 @@
 //! do and they omit: validating records and sequence numbers, files and indexes per partition, recovery and placement.
 
 pub mod append;
+pub mod directory;
 pub mod group;
 pub mod inbox;
 pub mod journal;

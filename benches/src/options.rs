@@ -17,7 +17,7 @@ pub struct Options {
     /// Port on 127.0.0.1; 0 picks one. The address is printed
     #[arg(long, default_value_t = 0)]
     pub port: u16,
-    /// Directory for the journal (and segments); existing files of a former run are overwritten
+    /// Directory for the journal (and segments): a new or empty one, or a former run's, whose files are overwritten
     #[arg(long)]
     pub dir: PathBuf,
     /// Size of the journal, which is written round and round

@@ -15,6 +15,7 @@ use std::{ptr, slice, thread};
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use nix::libc;
 use nix::time::ClockId;
+use thalweg_benches::directory;
 use thalweg_benches::options::{self, Options};
 use thalweg_engine::io::AlignedBuf;
 use thalweg_protocol::checksum::crc32c;
@@ -28,8 +29,8 @@ const METHODS: [(&str, Method); 2] = [("direct", read_direct), ("sendfile", map_
 pub fn measure(options: &Options, bytes: usize, reader_cpu: Option<usize>) -> io::Result<()> {
     let (path, chunks) = (options.dir.join("replay"), bytes.div_ceil(CHUNK_BYTES));
     let bytes = chunks * CHUNK_BYTES;
+    directory::claim(&options.dir)?;
     if fs::metadata(&path).map_or(true, |file| file.len() != bytes as u64) {
-        fs::create_dir_all(&options.dir)?;
         write_file(&path, chunks)?;
     }
     for (name, method) in METHODS {

@@ -80,7 +80,8 @@ impl Segments {
     pub fn new(dir: &Path, segment_bytes: u64, first_number: u16) -> io::Result<Segments> {
         for entry in std::fs::read_dir(dir)? {
             let path = entry?.path();
-            if path.extension().is_some_and(|extension| extension == "log") {
+            let base_offset = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".log"));
+            if base_offset.is_some_and(|digits| digits.len() == 20 && digits.parse::<u64>().is_ok()) {
                 std::fs::remove_file(path)?;
             }
         }
