@@ -63,24 +63,6 @@ impl Reading {
     }
 }
 
-/// A program's `--version` output; empty if it has none that is useful.
-pub fn version_of(program: &str) -> String {
-    let said =
-        std::process::Command::new(program).arg("--version").stdin(std::process::Stdio::null()).output();
-    let text = said.ok().filter(|o| o.status.success()).map(|o| o.stdout).unwrap_or_default();
-    String::from_utf8_lossy(&text).lines().next().unwrap_or("").trim().to_string()
-}
-
-/// Identifies a build of a program by its `--version` output, file size and modification time.
-pub fn build_of(program: &Path) -> String {
-    let written = |file: fs::Metadata| {
-        let since = file.modified().ok()?.duration_since(std::time::UNIX_EPOCH).ok()?;
-        Some(format!("{} bytes of {}.{:09}", file.len(), since.as_secs(), since.subsec_nanos()))
-    };
-    let file = fs::metadata(program).ok().and_then(written).unwrap_or_default();
-    format!("{}, {file}", version_of(&program.display().to_string()))
-}
-
 /// The disk that holds a directory.
 #[derive(Debug, Clone, Default, serde::Serialize)]
 pub struct Disk {

@@ -1,19 +1,24 @@
 //! The progress bar of a sweep, on stderr.
 
-use std::time::Instant;
+use std::cell::Cell;
+use std::time::{Duration, Instant};
 
 use crate::status_line::StatusLine;
 
 /// The width of the bar in characters.
 const WIDTH: usize = 30;
+const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Shows the progress through the estimated time, and the current point. Without a terminal, it prints one
 /// line per point.
 pub struct Bar {
     line: Option<StatusLine>,
     total_s: f64,
+    /// The ratio of the time taken so far to its estimate.
+    pace: f64,
     total: usize,
     begun: Instant,
+    drawn: Cell<Instant>,
     current: Current,
 }
 
@@ -36,11 +41,23 @@ impl Bar {
     pub fn new(seconds: f64, total: usize) -> Self {
         let begun = Instant::now();
         let current = Current { number: 0, what: String::new(), since: begun, left_s: [seconds; 2] };
-        Self { line: StatusLine::open(), total_s: seconds, total, begun, current }
+        Self {
+            line: StatusLine::open(),
+            total_s: seconds,
+            pace: 1.0,
+            total,
+            begun,
+            drawn: Cell::new(begun),
+            current,
+        }
     }
 
     /// Starts the measurement `what`. `left_s` holds the sweep's estimated remaining seconds before and after it.
     pub fn begin(&mut self, done: usize, left_s: [f64; 2], what: &str) {
+        // The measurements so far show how far off the estimate is on this machine. The first one is not typical.
+        let estimated_s = self.total_s - left_s[0];
+        self.pace = if done >= 2 { self.begun.elapsed().as_secs_f64() / estimated_s } else { 1.0 };
+        let left_s = left_s.map(|seconds| seconds * self.pace);
         self.current = Current { number: done + 1, what: what.to_string(), since: Instant::now(), left_s };
         if self.line.is_none() {
             try_eprintln!("{:>5.0} s  {}", self.begun.elapsed().as_secs_f64(), self.text());
@@ -55,8 +72,9 @@ impl Bar {
 
     /// Updates the bar while a point is being measured.
     pub fn tick(&self) {
-        if let Some(line) = &self.line {
-            let done = (1.0 - self.current.left_s() / self.total_s.max(1.0)).clamp(0.0, 1.0);
+        if let Some(line) = self.line.as_ref().filter(|_| self.drawn.get().elapsed() >= REDRAW_INTERVAL) {
+            self.drawn.set(Instant::now());
+            let done = (1.0 - self.current.left_s() / (self.total_s * self.pace).max(1.0)).clamp(0.0, 1.0);
             let full = "█".repeat((done * WIDTH as f64) as usize);
             line.show(&format!("{full:░<WIDTH$} {:>3.0} %  {}", done * 100.0, self.text()));
         }

@@ -2,90 +2,98 @@
 //! separately and its command can be repeated.
 
 use std::fs::{self, File};
-use std::io;
-use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::io::{self, Write};
+use std::path::Path;
+use std::process::{Child, Command, ExitStatus};
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
+use super::failure::{Failure, Kind, Stop};
+use super::process::tie_to_sweep;
 use crate::observer::Interrupts;
 
-/// The outcome of a measurement.
-pub enum Outcome {
-    Measured(Box<Value>),
-    Interrupted,
-    /// The measurement failed, with this message for the user.
-    Failed(String),
-}
+const POLL: Duration = Duration::from_millis(20);
+/// How `run` begins the message of the error that ends it.
+const ERROR_PREFIX: &str = "thalweg-loadgen: ";
 
 /// A measurement to make.
 pub struct Measurement<'a> {
     pub options: Vec<String>,
-    /// The file to which the child process writes its result.
-    pub json: PathBuf,
+    /// A temporary directory for the run's result and error output.
+    pub directory: &'a Path,
+    /// The log that collects the output of all runs.
     pub log: &'a Path,
+    /// The signal that ends the run if the sweep is killed. After SIGTERM it still deletes its topics.
+    pub orphan_signal: Signal,
 }
-
-const POLL: Duration = Duration::from_millis(100);
 
 impl Measurement<'_> {
-    pub fn command(&self) -> Vec<String> {
-        let mut out = vec!["run".to_string()];
-        out.extend(self.options.iter().cloned());
-        out.extend(["--json".to_string(), self.json.display().to_string()]);
-        out
-    }
-
-    /// Runs the measurement. `tick` is called about ten times a second.
-    pub fn run(&self, interrupts: &Interrupts, mut tick: impl FnMut()) -> io::Result<Outcome> {
-        remove(&self.json)?;
-        let mut child = self.spawn()?;
-        let mut interrupted = false;
-        let status = loop {
-            if let Some(status) = child.try_wait()? {
-                break status;
-            }
-            if interrupts.wait(POLL)? {
-                interrupted = true;
-                // After SIGINT the child drains and exits. An error means that it has already exited.
-                let _ended = kill(Pid::from_raw(child.id() as i32), Signal::SIGINT);
-            }
-            tick();
-        };
-        if interrupted {
-            remove(&self.json)?;
-            return Ok(Outcome::Interrupted);
-        }
-        if !status.success() {
-            return Ok(Outcome::Failed(format!("{status}: {}", last_error_output(self.log))));
-        }
-        let document: Value = serde_json::from_slice(&fs::read(&self.json)?)?;
-        remove(&self.json)?;
-        Ok(Outcome::Measured(Box::new(document)))
-    }
-
-    fn spawn(&self) -> io::Result<Child> {
-        let log = File::options().create(true).append(true).open(self.log)?;
+    /// Runs the measurement, and returns its result. `watch` is called many times a second, and ends the run
+    /// by returning a reason.
+    pub fn run(&self, interrupts: &Interrupts, watch: impl FnMut() -> Option<String>) -> Result<Value, Stop> {
+        let name = self.directory.join(super::unique());
+        let (json, errors) = (name.with_extension("json"), name.with_extension("stderr"));
+        let mut log = File::options().append(true).open(self.log)?;
         let mut command = Command::new(std::env::current_exe()?);
-        // The child gets its own process group, so that Ctrl-C reaches it only through this program.
-        command.args(self.command()).process_group(0).stdin(Stdio::null());
-        command.stdout(log.try_clone()?).stderr(log).spawn()
+        command.arg("run").args(&self.options).arg("--json").arg(&json);
+        tie_to_sweep(command.stdout(log.try_clone()?).stderr(File::create_new(&errors)?), self.orphan_signal);
+        let (status, stop) = supervise(command.spawn()?, interrupts, watch)?;
+        let errors = take(&errors);
+        // A full disk must not cost the result.
+        let _lost = log.write_all(errors.as_bytes());
+        let document = serde_json::from_str::<Value>(&take(&json)).ok().filter(|it| it["partial"] != true);
+        match (stop, document) {
+            (Some(Stop::Failed(failure)), document) => {
+                Err(Failure { document: document.map(Box::new), ..failure }.into())
+            }
+            // An interrupt during the drain or the deletion of the topics leaves a complete measurement, but
+            // perhaps with records that look unanswered, so it is repeated like any other.
+            (Some(Stop::Interrupted), _) => Err(Stop::Interrupted),
+            (None, Some(document)) if document["result"]["interrupted"] == true => {
+                let reason = "a signal from another process ended the run early".to_string();
+                Err(Failure { reason, kind: Kind::Other, document: Some(Box::new(document)) }.into())
+            }
+            (None, Some(document)) if status.success() => Ok(document),
+            (None, document) => Err(Failure::of_run(document, &last_words(&errors, status)).into()),
+        }
     }
 }
 
-fn remove(file: &Path) -> io::Result<()> {
-    match fs::remove_file(file) {
-        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(e),
-        _ => Ok(()),
+/// Waits for the run to exit. Also returns why it was ended early, if it was.
+fn supervise(
+    mut child: Child,
+    interrupts: &Interrupts,
+    mut watch: impl FnMut() -> Option<String>,
+) -> io::Result<(ExitStatus, Option<Stop>)> {
+    let mut stop = None;
+    loop {
+        if let Some(status) = child.try_wait()? {
+            return Ok((status, stop));
+        }
+        let reason = match interrupts.wait(POLL)? {
+            true => Some(Stop::Interrupted),
+            false => watch().filter(|_| stop.is_none()).map(|reason| Failure::permanent(reason).into()),
+        };
+        if reason.is_some() {
+            stop = reason;
+            // After SIGINT the run drains, deletes its topics and exits.
+            let _exited_meanwhile = kill(Pid::from_raw(child.id() as i32), Signal::SIGINT);
+        }
     }
 }
 
-fn last_error_output(log: &Path) -> String {
-    let text = fs::read_to_string(log).unwrap_or_default();
-    let lines: Vec<&str> = text.lines().rev().filter(|l| !l.trim().is_empty()).take(3).collect();
-    lines.into_iter().rev().collect::<Vec<_>>().join("; ")
+/// Reads and removes a temporary file. A missing file reads as empty.
+fn take(file: &Path) -> String {
+    let bytes = fs::read(file).unwrap_or_default();
+    let _removed_with_its_directory = fs::remove_file(file);
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+/// The error with which a run ended, or else its exit status.
+fn last_words(errors: &str, status: ExitStatus) -> String {
+    let error = errors.lines().rev().find_map(|line| line.strip_prefix(ERROR_PREFIX));
+    error.map_or_else(|| format!("the run ended with {status}"), str::to_string)
 }

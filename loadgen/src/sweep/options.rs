@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 
+use super::parameter;
 use crate::units;
 
 #[derive(Debug, Args)]
@@ -16,10 +17,10 @@ pub struct SweepOptions {
     /// Print the built-in scenarios and exit
     #[arg(long)]
     pub list_scenarios: bool,
-    /// Directory for the results; an interrupted sweep resumes from it
+    /// Directory for the results and the report; an interrupted sweep resumes from it
     #[arg(long, value_name = "DIR", required_unless_present_any = ["list_scenarios", "plan_only"])]
     pub out: Option<PathBuf>,
-    /// Discard the existing results in --out
+    /// Discard the sweep's existing results in --out; other files there are kept
     #[arg(long)]
     pub fresh: bool,
     /// Print the points and the estimated time, and exit
@@ -32,28 +33,42 @@ pub struct SweepOptions {
     /// Kafka client properties file with connection settings: security.protocol, ssl.*, sasl.*
     #[arg(long, value_name = "FILE", conflicts_with = "server_bin", value_parser = absolute)]
     pub command_config: Option<PathBuf>,
-    /// Process id of the running broker, for reporting its CPU and memory use
-    #[arg(long, value_name = "PID", conflicts_with = "server_bin")]
-    pub server_pid: Option<i32>,
+    /// Process ids of the running brokers, for reporting the sum of their CPU and memory use
+    #[arg(long, value_name = "PID,PID", value_delimiter = ',', conflicts_with = "server_bin")]
+    pub server_pid: Vec<i32>,
     /// Broker program to start and stop: it must take FILE --override KEY=VALUE...
     #[arg(long, value_name = "FILE", value_parser = absolute)]
     pub server_bin: Option<PathBuf>,
-    /// CPUs to pin that broker to: 0 or 0,2-3
+    /// Brokers to start; several form a cluster on an etcd of their own, with up to 3 replicas by default
+    #[arg(long, value_name = "N", default_value_t = 1, requires = "server_bin", conflicts_with = "bootstrap_server",
+          value_parser = clap::value_parser!(u32).range(1..=16))]
+    pub brokers: u32,
+    /// The etcd program for --brokers [default: from PATH or scripts/install-etcd]
+    #[arg(long, value_name = "FILE", requires = "server_bin", value_parser = absolute)]
+    pub etcd_bin: Option<PathBuf>,
+    /// A running ZooKeeper, for a --server-bin that needs one, such as Kafka 3. Each start leaves a new chroot
+    /// /thalweg-sweep-ID in it
+    #[arg(long, value_name = "HOST:PORT", requires = "server_bin", conflicts_with = "etcd_bin")]
+    pub server_zookeeper: Option<String>,
+    /// CPUs to pin that broker to: 0 or 0,2-3; several brokers get equal shares
     #[arg(long, value_name = "LIST", requires = "server_bin")]
     pub server_cpus: Option<String>,
-    /// Properties file of that broker [default: an empty file]
+    /// Properties file of that broker. Its addresses, directories, cluster, security and object store are ignored
     #[arg(long, value_name = "FILE", requires = "server_bin", value_parser = absolute)]
     pub server_config: Option<PathBuf>,
     /// A setting of that broker at every point; may be repeated
     #[arg(long, value_name = "KEY=VALUE", requires = "server_bin")]
     pub server_set: Vec<String>,
-    /// Directory for that broker's data, emptied at each start [default: DIR/data]
+    /// Directory below which that broker gets a temporary one for its data [default: OUT/data]
     #[arg(long, value_name = "DIR", requires = "server_bin", value_parser = absolute)]
     pub data: Option<PathBuf>,
 
     /// Partitions of the topic
     #[arg(long, value_name = "LIST")]
     pub partitions: Option<String>,
+    /// Replicas of the topic [default: the cluster's default]
+    #[arg(long, value_name = "LIST")]
+    pub replication_factor: Option<String>,
     /// segment.bytes of the topic
     #[arg(long, value_name = "LIST")]
     pub segment_bytes: Option<String>,
@@ -119,6 +134,9 @@ pub struct SweepOptions {
     /// With --search-max: the p99 latency limit for a sustained rate
     #[arg(long, value_parser = units::duration, requires = "search_max")]
     pub p99_max: Option<Duration>,
+    /// With --search-max and consumers: the p99 limit from a record's scheduled time until it is consumed
+    #[arg(long, value_parser = units::duration, requires = "search_max")]
+    pub end_to_end_p99_max: Option<Duration>,
 }
 
 /// Makes a path absolute, so that the commands in a report work from any directory, and a program is never
@@ -140,8 +158,15 @@ fn pair(text: &str) -> Result<(&str, &str), String> {
 }
 
 fn plain_settings(pairs: &[String]) -> Result<BTreeMap<String, String>, String> {
-    let plain = |(key, value): (&str, &str)| Ok((key.to_string(), units::setting(key, value)?));
-    pairs.iter().map(|text| pair(text).and_then(plain)).collect()
+    let mut settings = BTreeMap::new();
+    for text in pairs {
+        let (key, value) = pair(text)?;
+        let value = units::setting(key, value)?;
+        if let Some(first) = settings.insert(key.to_string(), value.clone()).filter(|first| *first != value) {
+            return Err(format!("{key} is given twice, as {first} and as {value}: remove one of them"));
+        }
+    }
+    Ok(settings)
 }
 
 impl SweepOptions {
@@ -155,12 +180,17 @@ impl SweepOptions {
                 "specify --server-bin FILE, or --bootstrap-server HOST:PORT of a running broker".into()
             );
         }
-        if let Some(program) = &self.server_bin
-            && !program.is_file()
-        {
-            return Err(format!("--server-bin {}: no such file", program.display()));
+        for (option, program) in [("--server-bin", &self.server_bin), ("--etcd-bin", &self.etcd_bin)] {
+            if let Some(program) = program.as_ref().filter(|program| !program.is_file()) {
+                return Err(format!("{option} {}: no such file", program.display()));
+            }
         }
-        self.fixed_settings()?;
+        if self.etcd_bin.is_some() && self.brokers == 1 {
+            return Err("--etcd-bin needs --brokers above 1: a single broker runs standalone".into());
+        }
+        if let Some(pid) = self.server_pid.iter().find(|pid| crate::host::process_cpu_ns(**pid).is_none()) {
+            return Err(format!("--server-pid {pid}: no such process on this machine"));
+        }
         self.server_cpus().map(drop)
     }
 
@@ -182,6 +212,7 @@ impl SweepOptions {
     pub fn lists(&self) -> Result<BTreeMap<String, Vec<String>>, String> {
         let named = [
             ("partitions", &self.partitions),
+            ("replication-factor", &self.replication_factor),
             ("segment-bytes", &self.segment_bytes),
             ("shards", &self.shards),
             ("record-size", &self.record_size),
@@ -194,19 +225,13 @@ impl SweepOptions {
             ("in-flight", &self.in_flight),
             ("rate", &self.rate),
         ];
-        let mut out = BTreeMap::new();
-        let mut add = |name: &str, list: &str| {
-            out.insert(name.to_string(), list.split(',').map(|v| v.trim().to_string()).collect::<Vec<_>>());
-        };
-        for (name, list) in named {
-            if let Some(list) = list {
-                add(name, list);
-            }
+        let named = named.into_iter().filter_map(|(name, list)| Some(Ok((name, list.as_deref()?))));
+        let mut lists = Vec::new();
+        for given in named.chain(self.set.iter().map(|text| pair(text))) {
+            let (name, list) = given?;
+            lists.push((name.to_string(), list.split(',').map(|value| value.trim().to_string()).collect()));
         }
-        for text in &self.set {
-            let (name, list) = pair(text)?;
-            add(name, list);
-        }
-        Ok(out)
+        parameter::check_distinct(lists.iter().map(|(name, _)| name))?;
+        Ok(lists.into_iter().collect())
     }
 }

@@ -1,14 +1,16 @@
 //! Checks a sweep's settings with the broker before anything is measured, so that no report charts mere noise.
 //!
-//! DescribeConfigs shows which keys a broker defines. Thalweg logs a key that it defines but ignores with
+//! DescribeConfigs shows which keys a broker defines, and their values. Thalweg logs a key that it ignores or clamps with
 //! `event=config_warning`. Topic keys are not logged, so for those the documentation in DescribeConfigs
 //! decides.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
 
-use super::server::Server;
-use crate::clock::Clock;
+use super::Settings;
+use super::testbed::Testbed;
 use crate::cluster::{Cluster, ClusterError};
 use crate::wire::request::{NewTopic, Resource};
 use crate::wire::response::Described;
@@ -16,12 +18,10 @@ use crate::wire::{self, error};
 
 /// How Thalweg's documentation of a key begins if the broker ignores it.
 const NO_EFFECT: &str = "No effect";
-/// How long to wait for a newly started broker to register, and for a new topic to appear.
+/// How long to wait for a new topic to appear.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum edit distance between a misspelt key and the suggested one.
 const EDITS_MAX: usize = 3;
-
-pub type Settings = BTreeMap<String, String>;
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Finding {
@@ -31,38 +31,90 @@ pub enum Finding {
     Warning(String),
 }
 
+impl Finding {
+    pub fn text(&self) -> &str {
+        let (Self::Unknown(text) | Self::Warning(text)) = self;
+        text
+    }
+}
+
 /// The findings, by the setting's key.
 pub type Findings = BTreeMap<String, Finding>;
 
-/// Reviews the `settings` that `server` was started with.
-pub fn of_server(
-    cluster: &mut Cluster<'_>,
-    server: &Server,
-    settings: &Settings,
-) -> Result<Findings, ClusterError> {
-    cluster.check_versions(&[wire::DESCRIBE_CONFIGS])?;
-    let id = broker_id(cluster, &server.bootstrap)?;
-    let described = cluster.describe_configs(Resource::Broker, &id.to_string())?;
-    let logged = server.config_warnings();
-    let finding = |key: &String| Some((key.clone(), server_finding(key, &described, &logged)?));
-    Ok(settings.keys().filter_map(finding).collect())
+/// What a broker says about the settings that it was started with.
+#[derive(Debug, Default)]
+pub struct ServerReview {
+    pub findings: Findings,
+    /// The values that the broker reports; `None` if it could not be asked.
+    pub effective: Option<Settings>,
 }
 
-fn broker_id(cluster: &mut Cluster<'_>, address: &str) -> Result<i32, ClusterError> {
-    let deadline = Instant::now() + METADATA_TIMEOUT;
-    loop {
-        let brokers = cluster.metadata(&[])?.brokers;
-        match brokers.iter().find(|broker| address.ends_with(&format!(":{}", broker.port))) {
-            Some(broker) => return Ok(broker.node),
-            None if Instant::now() < deadline => std::thread::sleep(Duration::from_millis(50)),
-            None => return Err(ClusterError::Topic(format!("the metadata lists no broker at {address}"))),
+/// Reviews the `settings` that the testbed was started with, beside its properties `file`.
+pub fn of_server(testbed: &Testbed, file: &Path, settings: &Settings) -> ServerReview {
+    if settings.is_empty() {
+        return ServerReview { effective: Some(Settings::new()), ..ServerReview::default() };
+    }
+    let (broker, address) = testbed.first();
+    match describe_broker(&address) {
+        Ok(described) => ServerReview::of(settings, &described, &config_warnings(&broker.logged(), file)),
+        // A broker on which DescribeConfigs fails is still measured.
+        Err(e) => {
+            try_eprintln!("warning: the broker settings could not be checked: {e}");
+            ServerReview::default()
         }
     }
 }
 
+impl ServerReview {
+    fn of(settings: &Settings, described: &[Described], logged: &[String]) -> Self {
+        let (mut findings, mut effective) = (Findings::new(), Settings::new());
+        for (key, wanted) in settings {
+            let finding = server_finding(key, described, logged);
+            let reported =
+                described.iter().find(|it| it.name == *key && it.has_type).and_then(|it| it.value.as_deref());
+            let value = finding.as_ref().and_then(clamped_value).or(reported).map(str::to_string);
+            let changed = value.as_ref().filter(|value| !is_same_value(value, wanted));
+            let changed =
+                changed.map(|value| format!("broker setting {key}: the broker uses {value}, not {wanted}"));
+            findings.extend(finding.or(changed.map(Finding::Warning)).map(|finding| (key.clone(), finding)));
+            effective.extend(value.map(|value| (key.clone(), value)));
+        }
+        Self { findings, effective: Some(effective) }
+    }
+}
+
+/// DescribeConfigs shows a clamped setting as it was given. Only Thalweg's warning has the value that applies.
+fn clamped_value(finding: &Finding) -> Option<&str> {
+    Some(finding.text().strip_suffix(" applies")?.rsplit_once(", so ")?.1)
+}
+
+/// Brokers report values in a canonical form, such as `1.0` for `1`, and `a,b` for `A, b`.
+fn is_same_value(one: &str, other: &str) -> bool {
+    let plain = |text: &str| text.replace(' ', "").to_lowercase();
+    plain(one) == plain(other) || one.parse::<f64>().is_ok_and(|number| other.parse() == Ok(number))
+}
+
+fn describe_broker(address: &str) -> Result<Vec<Described>, ClusterError> {
+    let mut cluster = Cluster::new(address, None, Arc::default());
+    cluster.check_versions(&[wire::DESCRIBE_CONFIGS])?;
+    let brokers = cluster.metadata(&[])?.brokers;
+    let broker = brokers.iter().find(|broker| address.ends_with(&format!(":{}", broker.port)));
+    let broker =
+        broker.ok_or_else(|| ClusterError::Topic(format!("the metadata lists no broker at {address}")))?;
+    cluster.describe_configs(Resource::Broker, &broker.node.to_string())
+}
+
+/// The configuration warnings in a broker's log, without the names of the file and the logger. Only Thalweg's
+/// log lines carry the event code that identifies them.
+fn config_warnings(log: &str, file: &Path) -> Vec<String> {
+    let file = format!("{}: ", file.display());
+    let lines = log.lines().filter_map(|line| line.strip_suffix(" event=config_warning"));
+    let lines = lines.map(|line| line.rsplit_once(" (").map_or(line, |(message, _logger)| message));
+    lines.map(|line| line.split_once(&file).map_or(line, |(_, warning)| warning).to_string()).collect()
+}
+
 fn server_finding(key: &str, described: &[Described], logged: &[String]) -> Option<Finding> {
-    // Config providers define their own keys.
-    if described.iter().any(|d| d.name == key && !d.has_type) && !key.starts_with("config.providers") {
+    if described.iter().any(|d| d.name == key && !d.has_type) {
         return Some(unknown("broker", key, described));
     }
     // A warning starts with the keys that it is about. The advice after them may name other keys.
@@ -73,12 +125,16 @@ fn server_finding(key: &str, described: &[Described], logged: &[String]) -> Opti
     logged.iter().find(is_about_key).map(|line| Finding::Warning(format!("broker setting {line}")))
 }
 
-/// Reviews `settings` on a temporary topic.
-pub fn of_topic(cluster: &mut Cluster<'_>, settings: &Settings) -> Result<Findings, ClusterError> {
+/// Reviews `settings` on a temporary topic with this many `replicas`; 0 is the cluster's default.
+pub fn of_topic(
+    cluster: &mut Cluster<'_>,
+    settings: &Settings,
+    replicas: i16,
+) -> Result<Findings, ClusterError> {
     cluster.check_versions(&[wire::DESCRIBE_CONFIGS])?;
-    let (described, is_accepted) = match describe_new_topic(cluster, settings) {
+    let (described, is_accepted) = match describe_new_topic(cluster, settings, replicas) {
         Err(ClusterError::Refused { code: error::INVALID_CONFIG, .. }) => {
-            (describe_new_topic(cluster, &Settings::new())?, false)
+            (describe_new_topic(cluster, &Settings::new(), replicas)?, false)
         }
         described => (described?, true),
     };
@@ -86,7 +142,7 @@ pub fn of_topic(cluster: &mut Cluster<'_>, settings: &Settings) -> Result<Findin
     for key in settings.keys() {
         match described.iter().find(|d| d.name == *key) {
             Some(d) => findings.extend(without_effect(d).map(|finding| (key.clone(), finding))),
-            None if !is_accepted && is_rejected(cluster, key, &settings[key]) => {
+            None if !is_accepted && is_rejected(cluster, key, &settings[key], replicas) => {
                 findings.insert(key.clone(), unknown("topic", key, &described));
             }
             None => {}
@@ -97,27 +153,26 @@ pub fn of_topic(cluster: &mut Cluster<'_>, settings: &Settings) -> Result<Findin
 
 /// Whether the broker rejects a topic with only this setting. Brokers list some keys only where they are set,
 /// so an unlisted key may be valid.
-fn is_rejected(cluster: &mut Cluster<'_>, key: &str, value: &str) -> bool {
-    let described = describe_new_topic(cluster, &[(key.to_string(), value.to_string())].into());
+fn is_rejected(cluster: &mut Cluster<'_>, key: &str, value: &str, replicas: i16) -> bool {
+    let described = describe_new_topic(cluster, &[(key.to_string(), value.to_string())].into(), replicas);
     matches!(described, Err(ClusterError::Refused { code: error::INVALID_CONFIG, .. }))
 }
 
 fn describe_new_topic(
     cluster: &mut Cluster<'_>,
     settings: &Settings,
+    replicas: i16,
 ) -> Result<Vec<Described>, ClusterError> {
-    let topics = [format!("sweep-settings-{:x}", Clock::start().unix_us(0))];
+    let topics = [format!("sweep-settings-{}", super::unique())];
     let configs = Vec::from_iter(settings.clone());
-    cluster.create_topics(&[NewTopic {
-        name: &topics[0],
-        partitions: 1,
-        replication: 1,
-        configs: &configs,
-    }])?;
+    let topic = NewTopic { name: &topics[0], partitions: 1, replication: replicas, configs: &configs };
     let described = cluster
-        .placement(&topics, METADATA_TIMEOUT)
+        .create_topics(&[topic])
+        .and_then(|_| cluster.placement(&topics, METADATA_TIMEOUT))
         .and_then(|_| cluster.describe_configs(Resource::Topic, &topics[0]));
-    cluster.delete_topics(&topics).and(described)
+    // A request that failed on its way back has still created the topic.
+    let deleted = cluster.delete_topics(&topics);
+    described.and_then(|described| deleted.map(|()| described))
 }
 
 fn without_effect(described: &Described) -> Option<Finding> {
@@ -161,6 +216,19 @@ mod tests {
             assert_eq!(server_finding(key, &all, &[]), Some(Finding::Unknown(text.into())));
         }
         assert_eq!(server_finding("num.shards", &all, &[]), None);
+    }
+
+    #[test]
+    fn a_value_that_the_broker_changes_or_clamps_is_recorded_with_a_warning() {
+        let cases = [("ratio", "1", "1.0"), ("shards", "8", "2"), ("limit", "900", "900")];
+        let settings = cases.map(|(key, wanted, _)| (key.to_string(), wanted.to_string())).into();
+        let all =
+            cases.map(|(key, _, value)| Described { value: Some(value.into()), ..described(key, true, "") });
+        let logged = ["limit: 900 is outside the supported range, so 100 applies".to_string()];
+        let ServerReview { findings, effective } = ServerReview::of(&settings, &all, &logged);
+        assert_eq!(Vec::from_iter(effective.unwrap().into_values()), ["100", "1.0", "2"]);
+        assert_eq!(Vec::from_iter(findings.keys()), ["limit", "shards"]);
+        assert_eq!(findings["shards"].text(), "broker setting shards: the broker uses 2, not 8");
     }
 
     #[test]

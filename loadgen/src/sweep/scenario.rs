@@ -9,38 +9,12 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{text_file, units};
+use super::parameter::{self, Parameter};
+pub use super::point::Point;
+use crate::text_file;
 
-/// Options that a point can set, by the name that `run` gives them.
-const RUN_OPTIONS: [&str; 26] = [
-    "topics",
-    "partitions",
-    "producers",
-    "consumers",
-    "record-size",
-    "batch-bytes",
-    "linger",
-    "in-flight",
-    "acks",
-    "compression",
-    "keys",
-    "rate",
-    "from",
-    "lag",
-    "fetch-max-bytes",
-    "partition-fetch-bytes",
-    "threads",
-    "io-driver",
-    "replication-factor",
-    "transaction",
-    "abort-every",
-    "groups",
-    "distinct-keys",
-    "max-request-bytes",
-    "buffer-bytes",
-    "compressible",
-];
-const RUN_SWITCHES: [&str; 5] = ["replay", "reread", "verify", "idempotent", "keyed"];
+/// More points than this are a mistake: at the default duration, they would take four days.
+const POINTS_MAX: usize = 10_000;
 
 macro_rules! shipped {
     ($($name:literal),* $(,)?) => {
@@ -99,81 +73,9 @@ pub struct Axes {
     pub together: Lists,
 }
 
-/// One combination of values.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Point {
-    pub id: String,
-    /// The name of the point's table; empty if the scenario has only one.
-    pub table: String,
-    /// The parameters that vary over the sweep, which form the point's name.
-    pub varied: BTreeMap<String, String>,
-    /// All of the point's parameters, including the varied ones.
-    pub settings: BTreeMap<String, String>,
-}
-
-impl Point {
-    pub fn name(&self) -> String {
-        let varied: Vec<String> = self.varied.iter().map(|(k, v)| format!("{k}={v}")).collect();
-        let name = if varied.is_empty() { "the only point".to_string() } else { varied.join(" ") };
-        if self.table.is_empty() { name } else { format!("{}: {name}", self.table) }
-    }
-
-    /// Settings of the broker, which only a restart changes.
-    pub fn server_settings(&self) -> BTreeMap<String, String> {
-        let own = |(key, value): (&String, &String)| match key.as_str() {
-            "shards" => Some(("num.shards".to_string(), value.clone())),
-            key => key.strip_prefix("server.").map(|k| plain(k, value)),
-        };
-        self.settings.iter().filter_map(own).collect()
-    }
-
-    /// Settings of the topic, by the broker's names for them.
-    pub fn topic_settings(&self) -> BTreeMap<String, String> {
-        let own = |(key, value): (&String, &String)| match key.as_str() {
-            "segment-bytes" => Some(plain("segment.bytes", value)),
-            "durability" => Some((key.clone(), value.clone())),
-            key => key.strip_prefix("topic.").map(|k| plain(k, value)),
-        };
-        self.settings.iter().filter_map(own).collect()
-    }
-
-    /// Options of `run`.
-    pub fn run_options(&self) -> Vec<String> {
-        let topic = self.topic_settings().into_iter();
-        let mut out: Vec<String> =
-            topic.flat_map(|(k, v)| ["--topic-config".to_string(), format!("{k}={v}")]).collect();
-        for (key, value) in &self.settings {
-            if RUN_SWITCHES.contains(&key.as_str()) {
-                out.extend((value == "true").then(|| format!("--{key}")));
-            } else if RUN_OPTIONS.contains(&key.as_str()) {
-                out.extend([format!("--{key}"), value.clone()]);
-            }
-        }
-        out
-    }
-}
-
-/// Converts a value with a unit to the plain number that brokers expect. An invalid unit is left in place,
-/// and refused before the sweep starts.
-fn plain(key: &str, value: &str) -> (String, String) {
-    (key.to_string(), units::setting(key, value).unwrap_or_else(|_invalid| value.to_string()))
-}
-
-fn check_name(name: &str) -> Result<(), String> {
-    let known = RUN_OPTIONS.contains(&name)
-        || RUN_SWITCHES.contains(&name)
-        || ["shards", "segment-bytes", "durability"].contains(&name)
-        || name.starts_with("server.")
-        || name.starts_with("topic.");
-    if known {
-        return Ok(());
-    }
-    Err(format!(
-        "`{name}` cannot be swept; valid parameters are {}, {}, shards, segment-bytes, durability, \
-         topic.KEY and server.KEY",
-        RUN_OPTIONS.join(", "),
-        RUN_SWITCHES.join(", ")
-    ))
+/// The value of the parameter `name`, as a point stores it.
+fn normalized(name: &str, value: &Value) -> Result<String, String> {
+    parameter::normalize(name, text(value)?)
 }
 
 fn text(value: &Value) -> Result<String, String> {
@@ -220,8 +122,9 @@ impl Scenario {
     pub fn parse(text: &str) -> Result<Self, String> {
         let scenario: Self = toml::from_str(text).map_err(|e| e.to_string())?;
         for axes in &scenario.sweeps {
-            let names = scenario.fixed.keys().chain(axes.fixed.keys());
-            names.chain(axes.matrix.keys()).chain(axes.together.keys()).try_for_each(|n| check_name(n))?;
+            let mut names = scenario.fixed.keys().chain(axes.fixed.keys());
+            names.try_for_each(|name| Parameter::named(name).map(drop))?;
+            parameter::check_distinct(axes.matrix.keys().chain(axes.together.keys()))?;
             let mut lengths = axes.together.values().map(Vec::len);
             let first = lengths.next();
             if lengths.any(|l| Some(l) != first) {
@@ -237,7 +140,8 @@ impl Scenario {
             self.sweeps.push(Axes::default());
         }
         for (name, values) in lists {
-            check_name(name)?;
+            let values = values.iter().map(|value| parameter::normalize(name, value.clone()));
+            let values = &values.collect::<Result<Vec<_>, _>>()?;
             let mut taken = BTreeSet::new();
             for axes in &mut self.sweeps {
                 taken.extend(axes.replace(name, values)?);
@@ -252,7 +156,7 @@ impl Scenario {
     /// Removes parameters. Points that differed only in them are merged.
     pub fn remove(&mut self, names: &[String]) -> Result<(), String> {
         for name in names {
-            check_name(name)?;
+            Parameter::named(name)?;
             self.fixed.remove(name);
             for axes in &mut self.sweeps {
                 axes.fixed.remove(name);
@@ -264,15 +168,22 @@ impl Scenario {
     }
 
     pub fn points(&self) -> Result<Vec<Point>, String> {
-        let mut out: Vec<Point> = Vec::new();
+        let count = self.sweeps.iter().map(Axes::count).fold(0, usize::saturating_add);
+        if count > POINTS_MAX {
+            return Err(format!(
+                "the sweep has {count} points, but at most {POINTS_MAX} are supported: shorten its lists"
+            ));
+        }
+        let (mut out, mut seen) = (Vec::new(), BTreeSet::new());
         for axes in &self.sweeps {
             for varied in axes.combinations()? {
                 let mut settings = BTreeMap::new();
                 for (key, value) in self.fixed.iter().chain(&axes.fixed) {
-                    settings.insert(key.clone(), text(value)?);
+                    settings.insert(key.clone(), normalized(key, value)?);
                 }
                 settings.extend(varied.clone());
-                if out.iter().any(|p| p.table == axes.name && p.settings == settings) {
+                parameter::check_distinct(settings.keys())?;
+                if !seen.insert((&axes.name, settings.clone())) {
                     continue;
                 }
                 let id = format!("{:03}", out.len() + 1);
@@ -308,7 +219,7 @@ impl Axes {
             self.matrix.insert(name.to_string(), wanted);
             return Ok(values.to_vec());
         };
-        let column = column.iter().map(text).collect::<Result<Vec<_>, _>>()?;
+        let column = column.iter().map(|value| normalized(name, value)).collect::<Result<Vec<_>, _>>()?;
         let keep: Vec<bool> = column.iter().map(|value| values.contains(value)).collect();
         if !keep.contains(&true) {
             return Err(format!("none of {values:?} is among the scenario's values of `{name}`"));
@@ -320,13 +231,21 @@ impl Axes {
         Ok(column)
     }
 
+    fn rows(&self) -> usize {
+        self.together.values().map(Vec::len).next().unwrap_or(1)
+    }
+
+    /// An upper bound of the combinations at any step of building them.
+    fn count(&self) -> usize {
+        self.matrix.values().map(|list| list.len().max(1)).fold(self.rows(), usize::saturating_mul)
+    }
+
     fn combinations(&self) -> Result<Vec<BTreeMap<String, String>>, String> {
-        let rows = self.together.values().map(Vec::len).next().unwrap_or(1);
         let mut out = Vec::new();
-        for row in 0..rows {
+        for row in 0..self.rows() {
             let mut base = BTreeMap::new();
             for (name, list) in &self.together {
-                base.insert(name.clone(), text(&list[row])?);
+                base.insert(name.clone(), normalized(name, &list[row])?);
             }
             out.push(base);
         }
@@ -338,7 +257,7 @@ impl Axes {
             for base in &out {
                 for value in values {
                     let mut one = base.clone();
-                    one.insert(name.clone(), text(value)?);
+                    one.insert(name.clone(), normalized(name, value)?);
                     crossed.push(one);
                 }
             }
@@ -362,7 +281,7 @@ mod tests {
             for point in scenario.points().unwrap() {
                 let mut line = vec!["thalweg-loadgen".to_string(), "run".into()];
                 line.extend(["--bootstrap-server".to_string(), "h:1".into()]);
-                line.extend(point.run_options());
+                line.extend(point.run_options(""));
                 let parsed = Cli::try_parse_from(&line).unwrap_or_else(|e| panic!("{name}: {e}"));
                 let Command::Run(options) = parsed.command else { panic!("not a run") };
                 options.traffic().unwrap_or_else(|e| panic!("{name}, {}: {e}", point.name()));
@@ -385,6 +304,28 @@ mod tests {
         let other =
             [("partitions".to_string(), vec!["4".to_string(), "5".to_string()])].into_iter().collect();
         assert!(scenario.override_lists(&other).is_err_and(|e| e.contains("`partitions` = 5")));
+    }
+
+    fn points_of(lists: &[(&str, &str)]) -> Result<Vec<Point>, String> {
+        let list =
+            |(name, list): &(&str, &str)| (name.to_string(), list.split(',').map(Into::into).collect());
+        let mut scenario = Scenario::default();
+        scenario.override_lists(&lists.iter().map(list).collect())?;
+        scenario.points()
+    }
+
+    #[test]
+    fn spellings_of_one_value_are_one_point_and_groups_get_a_unique_name() {
+        let points = points_of(&[("keyed", "yes,True"), ("acks", "-1,-1"), ("share-group", "mine")]).unwrap();
+        assert_eq!(points.len(), 1);
+        assert_eq!(points[0].run_options("-7"), ["--acks=-1", "--keyed", "--share-group", "mine-7"]);
+    }
+
+    #[test]
+    fn too_many_points_are_refused_before_they_are_built() {
+        let list = (1..=1000).map(|n| n.to_string()).collect::<Vec<_>>().join(",");
+        let lists = ["partitions", "producers", "consumers", "keys"].map(|name| (name, list.as_str()));
+        assert!(points_of(&lists).unwrap_err().contains("1000000000000 points"));
     }
 
     #[test]
@@ -444,6 +385,6 @@ mod tests {
         let point = &Scenario::parse(text).unwrap().points().unwrap()[0];
         assert_eq!(point.server_settings()["num.shards"], "2");
         assert_eq!(point.server_settings()["cache.bytes"], "5");
-        assert_eq!(point.run_options(), ["--topic-config", "segment.bytes=16777216"]);
+        assert_eq!(point.run_options(""), ["--topic-config", "segment.bytes=16777216"]);
     }
 }

@@ -1,11 +1,15 @@
 //! `--search-max`: finds the highest rate that a broker sustains. A first run without a rate limit gives the
-//! upper bound for a binary search.
+//! starting point. The rate then rises until it fails, and a binary search narrows the gap.
 //!
-//! A rate is sustained if p99, measured from each record's scheduled time, stays under the limit, and no
+//! A rate is sustained if p99, measured from each record's scheduled time, stays under the limits, and no
 //! backlog grows: acknowledgements keep up with the schedule, and consumers keep up with the producers.
+//!
+//! A pause can make any rate fail, but nothing makes a broker faster than it is. So one success proves a
+//! rate, while the upper bound must fail twice. If it holds the second time, the search continues above it.
 
 use serde_json::{Value, json};
 
+use super::options::SweepOptions;
 use crate::compare::figure;
 use crate::screen::time;
 use crate::stats::range;
@@ -16,74 +20,143 @@ use crate::stored;
 const ACKED_FRACTION_MIN: f64 = 0.98;
 /// The search ends when the bounds are this close to each other.
 const PRECISION: f64 = 0.03;
-const PROBES_MAX: u32 = 9;
+/// The first rate, as a fraction of the rate without a limit.
+const START_FRACTION: f64 = 0.75;
+/// The factors by which the rate rises while none has failed. A closed loop with few requests in flight may
+/// not saturate the broker, and a pause may have slowed it by any amount.
+const GROWTH: [f64; 4] = [1.5, 1.5, 2.0, 4.0];
+/// A search gives up if this many probes have all failed.
+const FAILED_PROBES_MAX: usize = 9;
+const PROBES_MAX: usize = 24;
 
-/// The binary search for one point. Call [`Search::next`] for a rate to probe, and pass the result to [`Search::record_probe`].
+/// The latency limits of a sustained rate.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Limits {
+    pub p99_us: Option<f64>,
+    pub end_to_end_p99_us: Option<f64>,
+}
+
+impl Limits {
+    pub fn of(options: &SweepOptions) -> Self {
+        let micros = |time: std::time::Duration| time.as_micros() as f64;
+        Self {
+            p99_us: options.p99_max.map(micros),
+            end_to_end_p99_us: options.end_to_end_p99_max.map(micros),
+        }
+    }
+
+    /// What a run at `rate` failed to meet, in a few words; `None` if it sustained the rate.
+    fn violated(&self, rate: f64, document: &Value) -> Option<String> {
+        let (config, result) = (&document["config"], &document["result"]);
+        let number = |v: &Value| v.as_f64().unwrap_or(0.0);
+        // Consumers with `--replay` also read old records, so their rate is independent of the producers'.
+        let follows = config["consumers"].as_u64().is_some_and(|n| n > 0) && config["replay"] != true;
+        let consumed = number(&result["consumed_records_per_second"]) / stored::groups(config) as f64;
+        let needed = rate * ACKED_FRACTION_MIN;
+        if number(&result["records_per_second"]) < needed || number(&result["unsent_records"]) > 0.0 {
+            return Some("the rate was not held".into());
+        }
+        if (follows && consumed < needed) || number(&result["unread_consumers"]) > 0.0 {
+            return Some("consumers fell behind".into());
+        }
+        let above = |kind: &str, name: &str, limit: Option<f64>| {
+            let p99 = result["latencies"][kind]["p99"].as_f64();
+            limit
+                .filter(|max| p99.is_none_or(|p99| p99 > *max))
+                .map(|max| format!("{name} above {}", time(max)))
+        };
+        above("latency", "p99", self.p99_us)
+            .or_else(|| above("end_to_end", "end-to-end p99", self.end_to_end_p99_us))
+    }
+}
+
+/// The search for one point. Call [`Search::next`] for a rate to probe, and pass the result to
+/// [`Search::record_probe`]. All rates are in records per second.
 #[derive(Debug)]
 pub struct Search {
-    p99_us_max: Option<f64>,
-    /// The highest rate that was sustained and the lowest that was not, in records per second.
+    limits: Limits,
+    first_rate: f64,
+    /// The highest rate that was sustained, and its result.
     good: f64,
-    bad: f64,
     best: Option<Value>,
-    /// The result of the latest probe whose rate was not sustained.
+    /// The rate of every probe that failed.
+    failed: Vec<f64>,
+    /// The result of the latest probe that failed.
     refused: Option<Value>,
     probes: Vec<Value>,
 }
 
 impl Search {
     /// `unbounded` is the result of a run without a rate.
-    pub fn new(unbounded: &Value, p99_us_max: Option<f64>) -> Self {
-        // A closed loop with few requests in flight may not saturate the broker, so search above its rate too.
-        let top = unbounded["records_per_second"].as_f64().unwrap_or(0.0) * 1.5;
-        Self { p99_us_max, good: 0.0, bad: top.max(1.0), best: None, refused: None, probes: Vec::new() }
+    pub fn new(unbounded: &Value, limits: Limits) -> Self {
+        let first_rate = (unbounded["records_per_second"].as_f64().unwrap_or(0.0) * START_FRACTION).max(1.0);
+        Self {
+            limits,
+            first_rate,
+            good: 0.0,
+            best: None,
+            failed: Vec::new(),
+            refused: None,
+            probes: Vec::new(),
+        }
     }
 
-    /// The next rate to try, in records per second; `None` when the search is finished.
+    /// The lowest rate that has failed and was not sustained later.
+    fn bound(&self) -> Option<f64> {
+        self.failed.iter().copied().filter(|rate| *rate > self.good).reduce(f64::min)
+    }
+
+    fn is_bound_confirmed(&self) -> bool {
+        self.failed.iter().filter(|rate| Some(**rate) == self.bound()).count() >= 2
+    }
+
+    /// The next rate to try; `None` when the search is finished.
     pub fn next(&self) -> Option<f64> {
-        let open = self.probes.len() < PROBES_MAX as usize && (self.bad - self.good) / self.bad > PRECISION;
-        open.then_some(((self.good + self.bad) / 2.0).max(1.0).round())
+        let probes = self.probes.len();
+        let Some(bound) = self.bound() else {
+            let growth = GROWTH[probes.saturating_sub(1).min(GROWTH.len() - 1)];
+            let rate = if probes == 0 { self.first_rate } else { self.good * growth };
+            return (probes < PROBES_MAX).then_some(rate.ceil());
+        };
+        let middle = ((self.good + bound) / 2.0).floor();
+        let is_open = (bound - self.good) / bound > PRECISION && middle > self.good;
+        // The last probe is kept for the confirmation.
+        let probes_max = if self.best.is_some() { PROBES_MAX } else { FAILED_PROBES_MAX };
+        match is_open && probes + 1 < probes_max {
+            true => Some(middle),
+            false => (!self.is_bound_confirmed() && probes < PROBES_MAX).then_some(bound),
+        }
     }
 
-    pub fn record_probe(&mut self, rate: f64, document: Value) {
-        let result = &document["result"];
-        let held = self.is_sustained(rate, &document);
+    /// `overload` is the reason if the run failed because the broker did not keep up.
+    pub fn record_probe(&mut self, rate: f64, document: Value, overload: Option<String>) {
+        let limit = self.limits.violated(rate, &document).or(overload);
+        let (result, latencies) = (&document["result"], &document["result"]["latencies"]);
+        let end_to_end = Some(&latencies["end_to_end"]).filter(|it| it["count"] != 0).map(|it| &it["p99"]);
         self.probes.push(json!({
-            "rate": rate, "sustained": held, "records_per_second": result["records_per_second"],
-            "p99_us": result["latencies"]["latency"]["p99"], "unsent_records": result["unsent_records"],
+            "rate": rate, "sustained": limit.is_none(), "limit": limit,
+            "records_per_second": result["records_per_second"], "unsent_records": result["unsent_records"],
+            "p50_us": latencies["latency"]["p50"], "p99_us": latencies["latency"]["p99"],
+            "end_to_end_p99_us": end_to_end,
         }));
-        if held {
-            self.good = rate;
-            self.best = Some(document);
+        if limit.is_none() {
+            (self.good, self.best) = (rate, Some(document));
         } else {
-            self.bad = rate;
+            self.failed.push(rate);
             self.refused = Some(document);
         }
     }
 
-    fn is_sustained(&self, rate: f64, document: &Value) -> bool {
-        let (config, result) = (&document["config"], &document["result"]);
-        let number = |v: &Value| v.as_f64().unwrap_or(f64::NAN);
-        let p99 = number(&result["latencies"]["latency"]["p99"]);
-        // Consumers with `--replay` also read old records, so their rate is independent of the producers'.
-        let follows = config["consumers"].as_u64().is_some_and(|n| n > 0) && config["replay"] != true;
-        let consumed = number(&result["consumed_records_per_second"]) / stored::groups(config) as f64;
-        let is_read = !follows || consumed >= rate * ACKED_FRACTION_MIN;
-        is_read
-            && result["unread_consumers"].as_u64().unwrap_or(0) == 0
-            && number(&result["records_per_second"]) >= rate * ACKED_FRACTION_MIN
-            && number(&result["unsent_records"]) == 0.0
-            && self.p99_us_max.is_none_or(|max| p99 <= max)
-    }
-
-    /// The document of the highest rate that was sustained, or of the lowest tried if none was, with all probes in it;
-    /// `None` before the first.
+    /// The result of the highest rate that was sustained, or of the lowest tried if none was, with all probes
+    /// in it; `None` before the first probe.
     pub fn finish(self) -> Option<Value> {
-        let mut document = self.best.or(self.refused)?;
-        document["search"] = json!({
-            "sustained_records_per_second": self.good, "failed_records_per_second": self.bad,
-            "p99_us_max": self.p99_us_max, "probes": self.probes,
+        let search = json!({
+            "sustained_records_per_second": self.good, "failed_records_per_second": self.bound(),
+            "is_bound_confirmed": self.is_bound_confirmed(), "p99_us_max": self.limits.p99_us,
+            "end_to_end_p99_us_max": self.limits.end_to_end_p99_us, "probes": self.probes,
         });
+        let mut document = self.best.or(self.refused)?;
+        document["search"] = search;
         Some(document)
     }
 }
@@ -93,22 +166,32 @@ pub fn answer(searches: &[Value]) -> Option<String> {
     let sustained: Vec<f64> =
         searches.iter().filter_map(|s| s["sustained_records_per_second"].as_f64()).collect();
     let (low, high) = range(&sustained)?;
-    let bound = searches[0]["p99_us_max"].as_f64();
-    let bound = bound.map_or(String::new(), |us| format!(" with p99 up to {}", time(us)));
+    let limits = limits_text(&searches[0]);
     let probes = || searches.iter().filter_map(|s| s["probes"].as_array()).flatten();
-    let failed = probes().filter(|p| p["sustained"] == false).filter_map(|p| p["rate"].as_f64());
-    let tried = format!("{} rates tried", probes().count());
-    Some(match (low, high, failed.reduce(f64::min)) {
-        (_, 0.0, lowest) => format!(
-            "sustains none of the {tried}{bound}; the figures are those of the lowest, {} records/s",
-            figure(lowest.unwrap_or(0.0))
-        ),
-        (_, _, None) => format!("sustains {} records/s or more{bound}; {tried}", figure(low)),
-        (_, _, Some(failed)) if sustained.len() == 1 => {
-            format!("sustains {} records/s{bound}, but not {}; {tried}", figure(high), figure(failed))
+    let rate = |probe: &Value| probe["rate"].as_f64().unwrap_or(0.0);
+    let failed = probes().filter(|probe| probe["sustained"] == false && rate(probe) > low);
+    let bound = failed.min_by(|a, b| rate(a).total_cmp(&rate(b))).map(|probe| {
+        let why = probe["limit"].as_str().map_or(String::new(), |limit| format!(" ({limit})"));
+        format!("{} records/s{why}", figure(rate(probe)))
+    });
+    let tried = format!("{} probes", probes().count());
+    Some(match bound {
+        Some(bound) if high == 0.0 => {
+            format!("sustains none of the rates tried{limits}; the figures are those of the lowest, {bound}")
         }
-        _ => format!("sustains {} to {} records/s{bound}, by repeat; {tried}", figure(low), figure(high)),
+        None => format!("sustains {} records/s or more{limits}; {tried}", figure(low)),
+        Some(bound) if sustained.len() == 1 => {
+            format!("sustains {} records/s{limits}, but not {bound}; {tried}", figure(high))
+        }
+        _ => format!("sustains {} to {} records/s{limits}, by repeat; {tried}", figure(low), figure(high)),
     })
+}
+
+fn limits_text(search: &Value) -> String {
+    let limits = [("p99_us_max", "p99"), ("end_to_end_p99_us_max", "end-to-end p99")];
+    let text = |(field, name)| Some(format!("{name} up to {}", time(search[field].as_f64()?)));
+    let texts: Vec<String> = limits.into_iter().filter_map(text).collect();
+    if texts.is_empty() { String::new() } else { format!(" with {}", texts.join(" and ")) }
 }
 
 #[cfg(test)]
@@ -117,27 +200,58 @@ mod tests {
 
     /// Simulates a broker with a maximum rate of `limit`, whose p99 rises steeply near that rate.
     fn simulated(rate: f64, limit: f64) -> Value {
-        let acked = rate.min(limit);
         let p99 = if rate < limit { 200.0 / (1.0 - rate / limit) } else { 1e6 };
-        json!({"result": {"records_per_second": acked, "unsent_records": if rate > limit { 1000 } else { 0 },
-                          "latencies": {"latency": {"p99": p99}}}})
+        json!({"result": {"records_per_second": rate.min(limit), "unsent_records": if rate > limit { 1000 } else { 0 },
+                          "latencies": {"latency": {"p99": p99}, "end_to_end": {"p99": 2.0 * p99}}}})
     }
 
-    fn found(limit: f64, p99_us_max: Option<f64>) -> f64 {
-        let mut search = Search::new(&simulated(f64::MAX, limit)["result"], p99_us_max);
+    /// A pause spoils the run with the number `paused`. The run without a rate has the number 0.
+    fn search(limit: f64, limits: Limits, paused: Option<usize>) -> Value {
+        let run = |number, rate: f64| {
+            simulated(rate, if paused == Some(number) { rate.min(limit) / 100.0 } else { limit })
+        };
+        let mut search = Search::new(&run(0, f64::MAX)["result"], limits);
         while let Some(rate) = search.next() {
-            search.record_probe(rate, simulated(rate, limit));
+            search.record_probe(rate, run(search.probes.len() + 1, rate), None);
         }
-        let best = search.finish().unwrap();
-        best["search"]["sustained_records_per_second"].as_f64().unwrap()
+        search.finish().unwrap()["search"].take()
+    }
+
+    fn p99(us: f64) -> Limits {
+        Limits { p99_us: Some(us), ..Limits::default() }
+    }
+
+    fn sustained(search: &Value) -> f64 {
+        search["sustained_records_per_second"].as_f64().unwrap()
     }
 
     #[test]
-    fn the_limit_of_a_broker_is_found_within_a_few_percent() {
-        for limit in [1000.0, 123_456.0] {
-            let rate = found(limit, None);
-            assert!(rate <= limit * 1.02 && rate > limit * 0.95, "{rate} for {limit}");
+    fn the_limit_is_found_and_confirmed_whichever_run_a_pause_spoils() {
+        for limit in [20.0, 1000.0, 123_456.0] {
+            for paused in (0..12).map(Some).chain([None]) {
+                let found = search(limit, Limits::default(), paused);
+                assert!((limit * 0.95..=limit).contains(&sustained(&found)), "{limit}, {paused:?}: {found}");
+                assert_eq!(found["is_bound_confirmed"], true, "{limit}, {paused:?}: {found}");
+            }
         }
+    }
+
+    #[test]
+    fn a_search_without_a_failure_ends_and_claims_no_bound() {
+        let mut search = Search::new(&json!({ "records_per_second": 10.0 }), Limits::default());
+        while let Some(rate) = search.next() {
+            search.record_probe(rate, simulated(rate, f64::MAX), None);
+        }
+        let found = search.finish().unwrap()["search"].take();
+        assert!(found["failed_records_per_second"].is_null() && found["is_bound_confirmed"] == false);
+        assert!(answer(&[found]).unwrap().contains("records/s or more"));
+    }
+
+    #[test]
+    fn a_probe_that_failed_through_overload_is_not_sustained() {
+        let mut search = Search::new(&json!({ "records_per_second": 100.0 }), Limits::default());
+        search.record_probe(75.0, simulated(75.0, 100.0), Some("timeouts".into()));
+        assert_eq!((search.next(), &search.probes[0]["limit"]), (Some(37.0), &json!("timeouts")));
     }
 
     #[test]
@@ -147,7 +261,7 @@ mod tests {
             document["config"] = json!({ "consumers": 1, "replay": replay });
             document["result"]["consumed_records_per_second"] = json!(consumed);
             document["result"]["unread_consumers"] = json!(unread);
-            Search::new(&document["result"], None).is_sustained(500.0, &document)
+            Limits::default().violated(500.0, &document).is_none()
         };
         assert!(held(500.0, 0, false) && held(100.0, 0, true));
         assert!(!held(450.0, 0, false) && !held(500.0, 1, false) && !held(500.0, 1, true));
@@ -159,35 +273,32 @@ mod tests {
             let mut document = simulated(500.0, 1000.0);
             document["config"] = json!({ "consumers": 1, "groups": 3 });
             document["result"]["consumed_records_per_second"] = json!(consumed);
-            assert_eq!(Search::new(&document["result"], None).is_sustained(500.0, &document), expected);
+            assert_eq!(Limits::default().violated(500.0, &document).is_none(), expected);
         }
     }
 
     #[test]
     fn a_p99_limit_lowers_the_result_to_a_rate_that_meets_it() {
-        // 200 / (1 - x) <= 400 up to half of the limit.
-        let rate = found(100_000.0, Some(400.0));
-        assert!((45_000.0..=50_000.0).contains(&rate), "{rate}");
+        // 200 / (1 - x) <= 400 up to half of the limit, and the end-to-end latency is twice that.
+        for limits in [p99(400.0), Limits { end_to_end_p99_us: Some(800.0), ..p99(800.0) }] {
+            let rate = sustained(&search(100_000.0, limits, None));
+            assert!((45_000.0..=50_000.0).contains(&rate), "{rate}");
+        }
     }
 
     #[test]
-    fn the_result_has_a_description_even_if_no_rate_is_sustained() {
-        let found = |p99_us_max| {
-            let mut search = Search::new(&simulated(f64::MAX, 1000.0)["result"], p99_us_max);
-            while let Some(rate) = search.next() {
-                search.record_probe(rate, simulated(rate, 1000.0));
-            }
-            search.finish().unwrap()["search"].clone()
-        };
-        let words =
-            |bounds: &[Option<f64>]| answer(&bounds.iter().map(|b| found(*b)).collect::<Vec<_>>()).unwrap();
-        for (bounds, expected) in [
-            (&[None][..], " records/s, but not "),
-            (&[Some(400.0)], " records/s with p99 up to 400 us, but not "),
-            (&[Some(400.0), Some(300.0)], " records/s with p99 up to 400 us, by repeat"),
-            (&[Some(1.0)], "sustains none of the 9 rates tried with p99 up to 1 us; the figures are"),
+    fn the_answer_names_the_rate_and_the_limits_even_if_no_rate_is_sustained() {
+        let both = Limits { end_to_end_p99_us: Some(800.0), ..p99(900.0) };
+        for (limits, expected) in [
+            (&[Limits::default()][..], " records/s (the rate was not held); "),
+            (&[p99(400.0)], " records/s with p99 up to 400 us, but not "),
+            (&[both], " records/s with p99 up to 900 us and end-to-end p99 up to 800 us, but not "),
+            (&[p99(400.0), p99(300.0)], " records/s with p99 up to 400 us, by repeat"),
+            (&[p99(1.0)], "sustains none of the rates tried with p99 up to 1 us; the figures are"),
         ] {
-            assert!(words(bounds).contains(expected), "{}", words(bounds));
+            let text =
+                answer(&limits.iter().map(|it| search(1000.0, *it, None)).collect::<Vec<_>>()).unwrap();
+            assert!(text.contains(expected), "{text}");
         }
         assert_eq!(answer(&[]), None);
     }

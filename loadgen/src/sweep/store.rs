@@ -1,94 +1,177 @@
 //! A sweep's directory: `sweep.json` holds the plan, and `results/POINT-REPEAT.json` each measurement.
 //! Results are written atomically, so an interrupted sweep resumes where it stopped.
-//! `results/POINT-REPEAT.failed` marks a failure until a retry succeeds.
+//! `results/POINT-REPEAT.failed` marks a failure until a retry succeeds, and `POINT-REPEAT.failed-result`
+//! holds the figures of that run, which no report reads.
+//!
+//! The directory may hold the user's files too. A file in `results` is the sweep's only if the plan has its
+//! point, and a result must also name that point.
 
 use std::collections::BTreeSet;
-use std::fs;
+use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
+use super::out_file::{self, at};
 use super::scenario::Point;
 
 pub const PLAN_FILE: &str = "sweep.json";
+const RESULTS: &str = "results";
 const FORMAT: u32 = 1;
+const RESULT: &str = "json";
 const FAILED: &str = "failed";
+const FAILED_RESULT: &str = "failed-result";
 
+/// The directory of a running sweep, which is locked against other sweeps.
 #[derive(Debug)]
 pub struct Store {
     directory: PathBuf,
-}
-
-fn at(path: &Path) -> impl Fn(io::Error) -> String {
-    move |e| format!("{}: {e}", path.display())
+    lock: File,
 }
 
 impl Store {
-    /// Opens a new or an existing sweep. An existing one with different points or options is refused.
+    /// Opens a new or an existing sweep. One with figures from different points or options is refused.
     pub fn open(directory: &Path, points: &[Point], identity: &Value, fresh: bool) -> Result<Self, String> {
-        let plan = directory.join(PLAN_FILE);
-        let results = directory.join("results");
-        if fresh && plan.exists() {
-            fs::remove_dir_all(&results).map_err(at(&results))?;
-            fs::remove_file(&plan).map_err(at(&plan))?;
-        }
+        let store = Self::lock(directory)?;
         let wanted = json!({ "format": FORMAT, "identity": identity, "points": points });
-        fs::create_dir_all(&results).map_err(at(&results))?;
-        match fs::read(&plan) {
-            Ok(bytes) => {
-                let there: Value =
-                    serde_json::from_slice(&bytes).map_err(|e| format!("{}: {e}", plan.display()))?;
-                if there != wanted {
-                    return Err(format!(
-                        "{} contains another sweep ({} differ); use another --out, or --fresh to start over",
-                        directory.display(),
-                        differing(&there, &wanted).join(", ")
-                    ));
-                }
+        let there = store.read_plan()?;
+        store.check_owner(there.as_ref())?;
+        match there {
+            Some(there) if there != wanted && !fresh && store.has_figures() => {
+                return Err(store.mismatch(&there, &wanted));
             }
-            Err(e) if e.kind() == io::ErrorKind::NotFound => write(&plan, &wanted)?,
-            Err(e) => return Err(at(&plan)(e)),
+            Some(there) if there != wanted || fresh => store.remove_results()?,
+            _ => {}
         }
-        Ok(Self { directory: directory.to_path_buf() })
+        let results = directory.join(RESULTS);
+        fs::create_dir_all(&results).map_err(at(&results))?;
+        write(&directory.join(PLAN_FILE), &wanted)?;
+        Ok(store)
     }
 
-    /// Frees the directory for a corrected command, unless it holds a result.
+    fn lock(directory: &Path) -> Result<Self, String> {
+        let lock =
+            fs::create_dir_all(directory).and_then(|()| File::open(directory)).map_err(at(directory))?;
+        match lock.try_lock() {
+            Ok(()) => Ok(Self { directory: directory.to_path_buf(), lock }),
+            Err(TryLockError::WouldBlock) => Err(format!(
+                "another sweep is running in {}: wait for it to end, or use another --out",
+                directory.display()
+            )),
+            Err(TryLockError::Error(e)) => Err(format!("cannot lock {}: {e}", directory.display())),
+        }
+    }
+
+    fn read_plan(&self) -> Result<Option<Value>, String> {
+        let path = self.directory.join(PLAN_FILE);
+        let is_plan = |plan: &Value| {
+            plan["format"].is_u64() && plan["identity"].is_object() && plan["points"].is_array()
+        };
+        match fs::symlink_metadata(&path) {
+            Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(e) => Err(at(&path)(e)),
+            Ok(_) => read(&path).filter(is_plan).map(Some).ok_or_else(|| clash(&path)),
+        }
+    }
+
+    /// Fails if a file in `results` has a name that a sweep uses, but does not belong to `plan`. A new sweep
+    /// also refuses any other JSON file there, because `report` would read it as a result.
+    fn check_owner(&self, plan: Option<&Value>) -> Result<(), String> {
+        let points = plan.and_then(|plan| plan["points"].as_array()).into_iter().flatten();
+        let ids: BTreeSet<&str> = points.filter_map(|point| point["id"].as_str()).collect();
+        for extension in [RESULT, FAILED, FAILED_RESULT] {
+            let is_foreign = |path: &PathBuf| match point_id(path) {
+                None => plan.is_none() && extension == RESULT,
+                Some(id) if !ids.contains(id) => true,
+                Some(id) => extension == RESULT && read(path).is_none_or(|it| it["sweep"]["point"] != id),
+            };
+            if let Some(path) = files(&self.directory, extension).find(is_foreign) {
+                return Err(clash(&path));
+            }
+        }
+        Ok(())
+    }
+
+    fn mismatch(&self, there: &Value, wanted: &Value) -> String {
+        let names = differing(there, wanted);
+        let reason = match names.contains(&super::identity::METHOD_KEY) {
+            true => "another version of the load generator measured it, in another way".to_string(),
+            false => format!("{} differ", names.join(", ")),
+        };
+        let directory = self.directory.display();
+        format!("{directory} contains another sweep ({reason}); use another --out, or --fresh to start over")
+    }
+
+    fn own_files(&self, extension: &'static str) -> impl Iterator<Item = PathBuf> + use<> {
+        files(&self.directory, extension).filter(|path| point_id(path).is_some())
+    }
+
+    fn remove_results(&self) -> Result<(), String> {
+        let mut own = [RESULT, FAILED, FAILED_RESULT].into_iter().flat_map(|kind| self.own_files(kind));
+        own.try_for_each(|path| remove(&path))?;
+        out_file::remove_report(&self.directory)
+    }
+
+    fn has_figures(&self) -> bool {
+        self.own_files(RESULT).chain(self.own_files(FAILED_RESULT)).next().is_some()
+    }
+
+    /// Removes the plan of a sweep that was refused, unless the directory holds any figures.
     pub fn discard_if_empty(self) {
-        if self.has_results() {
-            return;
-        }
-        let markers = files(&self.directory, FAILED).try_for_each(fs::remove_file);
-        if markers.is_ok() && fs::remove_dir(self.directory.join("results")).is_ok() {
-            // If the removal fails, the next sweep requires --fresh.
-            let _kept = fs::remove_file(self.directory.join(PLAN_FILE));
+        if !self.has_figures() && self.remove_results().is_ok() {
+            let _has_other_files = fs::remove_dir(self.directory.join(RESULTS));
+            let _replaced_by_the_next_sweep = fs::remove_file(self.directory.join(PLAN_FILE));
         }
     }
 
-    fn path(&self, point: &Point, repeat: u32) -> PathBuf {
-        self.directory.join("results").join(format!("{}-{repeat}.json", point.id))
+    fn path(&self, point: &Point, repeat: u32, extension: &str) -> PathBuf {
+        self.directory.join(RESULTS).join(format!("{}-{repeat}.{extension}", point.id))
     }
 
     pub fn has(&self, point: &Point, repeat: u32) -> bool {
-        self.path(point, repeat).exists()
+        self.path(point, repeat, RESULT).exists()
     }
 
     pub fn put(&self, point: &Point, repeat: u32, document: &Value) -> Result<(), String> {
-        let marker = self.path(point, repeat).with_extension(FAILED);
-        if marker.exists() {
-            fs::remove_file(&marker).map_err(at(&marker))?;
-        }
-        write(&self.path(point, repeat), document)
+        write(&self.path(point, repeat, RESULT), document)?;
+        [FAILED, FAILED_RESULT].iter().try_for_each(|extension| remove(&self.path(point, repeat, extension)))
     }
 
-    pub fn put_failure(&self, point: &Point, repeat: u32, reason: &str) -> Result<(), String> {
-        let marker = self.path(point, repeat).with_extension(FAILED);
-        fs::write(&marker, format!("{reason}\n")).map_err(at(&marker))
+    /// Marks a failure. `document` holds the figures of the run, if it has any.
+    pub fn put_failure(
+        &self,
+        point: &Point,
+        repeat: u32,
+        reason: &str,
+        document: Option<&Value>,
+    ) -> Result<(), String> {
+        out_file::write_atomically(&self.path(point, repeat, FAILED), &format!("{reason}\n"))?;
+        document.map_or(Ok(()), |document| write(&self.path(point, repeat, FAILED_RESULT), document))
     }
 
-    pub fn has_results(&self) -> bool {
-        files(&self.directory, "json").next().is_some()
+    /// The files of all successful measurements, sorted.
+    pub fn results(&self) -> Vec<PathBuf> {
+        Vec::from_iter(self.own_files(RESULT).collect::<BTreeSet<_>>())
     }
+}
+
+impl Drop for Store {
+    /// Closing the file is not enough while a child process, between fork and exec, has a copy of it.
+    fn drop(&mut self) {
+        let _released_at_exit = self.lock.unlock();
+    }
+}
+
+fn clash(path: &Path) -> String {
+    format!("{} was not written by this sweep, or is damaged: move it, or use another --out", path.display())
+}
+
+/// The point of a file that is named `POINT-REPEAT.EXTENSION`.
+fn point_id(path: &Path) -> Option<&str> {
+    let (id, repeat) = path.file_stem()?.to_str()?.split_once('-')?;
+    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    (id.len() >= 3 && is_number(id) && is_number(repeat) && !repeat.starts_with('0')).then_some(id)
 }
 
 /// The facts about a sweep that its result files do not contain.
@@ -102,10 +185,8 @@ pub struct Plan {
 impl Plan {
     /// Reads the plan. It has no points if the results were copied without `sweep.json`.
     pub fn read(directory: &Path) -> Self {
-        let points = || {
-            let mut plan: Value = serde_json::from_slice(&fs::read(directory.join(PLAN_FILE)).ok()?).ok()?;
-            serde_json::from_value(plan.get_mut("points")?.take()).ok()
-        };
+        let points =
+            || serde_json::from_value(read(&directory.join(PLAN_FILE))?.get_mut("points")?.take()).ok();
         let id = |marker: PathBuf| Some(marker.file_stem()?.to_str()?.rsplit_once('-')?.0.to_string());
         Self {
             points: points().unwrap_or_default(),
@@ -116,7 +197,7 @@ impl Plan {
 
 fn files(directory: &Path, extension: &'static str) -> impl Iterator<Item = PathBuf> + use<> {
     let paths =
-        fs::read_dir(directory.join("results")).into_iter().flatten().flatten().map(|entry| entry.path());
+        fs::read_dir(directory.join(RESULTS)).into_iter().flatten().flatten().map(|entry| entry.path());
     paths.filter(move |path| path.extension().is_some_and(|found| found == extension))
 }
 
@@ -133,22 +214,40 @@ fn differing<'v>(there: &'v Value, wanted: &'v Value) -> Vec<&'v str> {
     names
 }
 
-/// Writes atomically, through a temporary file and a rename.
+fn read(path: &Path) -> Option<Value> {
+    serde_json::from_slice(&fs::read(path).ok()?).ok()
+}
+
 fn write(path: &Path, value: &Value) -> Result<(), String> {
-    let part = path.with_extension("part");
-    fs::write(&part, format!("{value:#}\n")).and_then(|()| fs::rename(&part, path)).map_err(at(path))
+    out_file::write_atomically(path, &format!("{value:#}\n"))
+}
+
+fn remove(path: &Path) -> Result<(), String> {
+    match fs::remove_file(path) {
+        Err(e) if e.kind() != io::ErrorKind::NotFound => Err(at(path)(e)),
+        _ => Ok(()),
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sweep::scenario::Scenario;
+
+    fn points() -> Vec<Point> {
+        Scenario::load("segments").unwrap().points().unwrap()
+    }
+
+    fn result(point: &Point) -> Value {
+        json!({ "sweep": { "point": point.id } })
+    }
 
     #[test]
     fn a_failure_is_remembered_until_its_retry_succeeds() {
         let directory = tempfile::tempdir().unwrap();
-        let points = super::super::scenario::Scenario::load("segments").unwrap().points().unwrap();
+        let points = points();
         let store = Store::open(directory.path(), &points, &json!({}), false).unwrap();
-        store.put_failure(&points[1], 2, "refused").unwrap();
+        store.put_failure(&points[1], 2, "refused", None).unwrap();
         store.put(&points[1], 1, &json!({})).unwrap();
         assert_eq!(Plan::read(directory.path()).failed, [points[1].id.clone()].into());
         store.put(&points[1], 2, &json!({})).unwrap();
@@ -158,20 +257,61 @@ mod tests {
     #[test]
     fn a_directory_with_only_failures_can_be_reused_by_a_corrected_command() {
         let directory = tempfile::tempdir().unwrap();
-        let points = super::super::scenario::Scenario::load("segments").unwrap().points().unwrap();
+        let points = points();
         let store = Store::open(directory.path(), &points, &json!({}), false).unwrap();
-        store.put_failure(&points[0], 1, "refused").unwrap();
-        store.discard_if_empty();
+        store.put_failure(&points[0], 1, "refused", None).unwrap();
+        drop(store);
         Store::open(directory.path(), &points[1..], &json!({}), false).unwrap();
     }
 
     #[test]
     fn a_sweep_of_another_build_or_host_is_not_resumed() {
         let directory = tempfile::tempdir().unwrap();
-        let open = |identity: Value| Store::open(directory.path(), &[], &identity, false).map(drop);
-        open(json!({ "host": "a", "server_build": "1" })).unwrap();
+        let points = points();
+        let open = |identity: Value| Store::open(directory.path(), &points, &identity, false);
+        let store = open(json!({ "host": "a", "server_build": "1" })).unwrap();
+        store.put(&points[0], 1, &result(&points[0])).unwrap();
+        drop(store);
         open(json!({ "host": "a", "server_build": "1" })).unwrap();
         let refused = open(json!({ "host": "b", "server_build": "2" })).unwrap_err();
         assert!(refused.contains("(host, server_build differ)"), "{refused}");
+    }
+
+    #[test]
+    fn fresh_removes_only_the_results_of_the_sweep() {
+        let (directory, points) = (tempfile::tempdir().unwrap(), points());
+        let results = directory.path().join(RESULTS);
+        let store = Store::open(directory.path(), &points, &json!({}), false).unwrap();
+        store.put(&points[0], 1, &result(&points[0])).unwrap();
+        store.put_failure(&points[1], 1, "refused", Some(&result(&points[1]))).unwrap();
+        assert_eq!(store.results(), [results.join("001-1.json")], "a failed run is not a result");
+        drop(store);
+        let mine = ["001-1.txt", "notes.json"];
+        mine.iter().for_each(|name| fs::write(results.join(name), "mine").unwrap());
+        Store::open(directory.path(), &points[1..], &json!({}), true).unwrap();
+        let left: BTreeSet<_> = fs::read_dir(&results).unwrap().map(|file| file.unwrap().path()).collect();
+        assert_eq!(left, mine.map(|name| results.join(name)).into());
+    }
+
+    #[test]
+    fn a_file_of_the_user_with_a_name_that_the_sweep_needs_is_refused_even_with_fresh() {
+        for name in ["sweep.json", "results/001-1.json", "results/002-3.failed", "results/mine.json"] {
+            let directory = tempfile::tempdir().unwrap();
+            fs::create_dir(directory.path().join(RESULTS)).unwrap();
+            fs::write(directory.path().join(name), "{}").unwrap();
+            let refused = Store::open(directory.path(), &points(), &json!({}), true).unwrap_err();
+            assert!(refused.contains(name) && refused.contains("another --out"), "{refused}");
+            assert_eq!(fs::read_to_string(directory.path().join(name)).unwrap(), "{}");
+        }
+    }
+
+    #[test]
+    fn a_directory_holds_one_sweep_at_a_time() {
+        let directory = tempfile::tempdir().unwrap();
+        let open = || Store::open(directory.path(), &[], &json!({}), true);
+        let first = open().unwrap();
+        assert!(open().unwrap_err().contains("another sweep is running"));
+        drop(first);
+        open().unwrap();
     }
 }

@@ -14,6 +14,7 @@ mod rate;
 mod share_group;
 mod stored;
 mod sweep;
+mod sweep_failure;
 mod timing;
 mod topics;
 mod truth;

@@ -91,16 +91,26 @@ fn a_topic_setting_that_is_both_fixed_and_varied_is_refused() {
 }
 
 #[test]
-fn a_setting_with_an_invalid_unit_or_that_the_sweep_overrides_is_refused_at_once() {
+fn a_setting_that_is_invalid_or_would_have_no_effect_is_refused_at_once() {
     let program = env!("CARGO_BIN_EXE_thalweg-loadgen");
     for (option, reason) in [
         ("--set=topic.segment.bytes=1MiB,2MiBs", "unknown size unit `MiBs`"),
         ("--set=server.log.roll.ms=1s,1MB", "unknown time unit `MB`"),
         ("--server-set=cache.bytes=1h", "unknown size unit `h`"),
         ("--set=server.log.dirs=a,b", "server.log.dirs has no effect"),
+        ("--server-set=etcd.endpoints=127.0.0.1:1", "server.etcd.endpoints has no effect"),
+        ("--data=a,b", "log.dirs cannot hold the path"),
+        ("--set=keyed=ture", "`keyed` is a switch"),
+        ("--partitions=1 --set=partitions=2", "`partitions` is given twice"),
+        ("--server-set=durability=os --server-set=durability=disk", "durability is given twice"),
+        ("--shards=1 --set=server.num.io.threads=1,2", "the broker setting num.shards overrides it"),
+        ("--brokers=2 --replication-factor=1,3", "raise --brokers"),
+        ("--server-set=min.insync.replicas=2", "raise --brokers"),
+        ("--search-max --end-to-end-p99-max=1s", "needs --consumers"),
     ] {
         let done = Command::new(program)
-            .args(["sweep", "--plan-only", "--server-bin", program, option])
+            .args(["sweep", "--plan-only", "--server-bin", program])
+            .args(option.split(' '))
             .output()
             .unwrap();
         let said = String::from_utf8_lossy(&done.stderr);

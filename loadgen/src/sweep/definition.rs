@@ -1,0 +1,283 @@
+//! A sweep as its options and scenario define it. Every mistake that needs no broker to find is refused here,
+//! before anything is started or written.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use clap::Parser;
+
+use super::isolation::{self, ServerFile};
+use super::options::SweepOptions;
+use super::properties::{self, Properties, REPLICATION_FACTOR};
+use super::scenario::{Point, Scenario};
+use super::{Settings, precedence};
+use crate::cli::{Cli, Command, RunOptions};
+
+const MEASUREMENTS_MAX: usize = 100_000;
+
+pub struct Definition<'a> {
+    pub options: &'a SweepOptions,
+    pub points: Vec<Point>,
+    pub warmup: String,
+    pub duration: String,
+    pub repeats: u32,
+    pub out: PathBuf,
+    /// The directory below which the sweep's own brokers keep their data.
+    pub data: PathBuf,
+    /// The properties file of the sweep's own brokers.
+    pub properties: Properties,
+    /// What the user should know before the sweep starts.
+    pub notes: Vec<String>,
+    fixed_server: Settings,
+    fixed_topic: Settings,
+}
+
+impl<'a> Definition<'a> {
+    pub fn of(options: &'a SweepOptions) -> Result<Self, String> {
+        options.check()?;
+        let scenario = scenario(options)?;
+        let or = |given: &Option<String>, scenario: &Option<String>, default: &str| {
+            given.as_deref().or(scenario.as_deref()).unwrap_or(default).to_string()
+        };
+        let out = std::path::absolute(options.out()).map_err(|e| format!("--out: {e}"))?;
+        let mut this = Self {
+            points: scenario.points()?,
+            warmup: or(&options.warmup, &scenario.warmup, "2s"),
+            duration: or(&options.duration, &scenario.duration, "10s"),
+            repeats: options.repeats.or(scenario.repeats).unwrap_or(3),
+            data: options.data.clone().unwrap_or_else(|| out.join("data")),
+            properties: Properties::default(),
+            notes: Vec::new(),
+            fixed_server: options.fixed_settings()?,
+            fixed_topic: options.fixed_topic_settings()?,
+            out,
+            options,
+        };
+        this.check_size()?;
+        if options.server_bin.is_some() {
+            this.check_data()?;
+            this.derive_properties()?;
+        }
+        this.check_points()?;
+        Ok(this)
+    }
+
+    fn check_size(&self) -> Result<(), String> {
+        match self.points.len() * self.repeats as usize {
+            1..=MEASUREMENTS_MAX => Ok(()),
+            count => Err(format!(
+                "the sweep has {count} measurements, but must have 1 to {MEASUREMENTS_MAX}: change its repeats or lists"
+            )),
+        }
+    }
+
+    /// A broker splits `log.dirs` at commas and expands placeholders in it, and would then write elsewhere.
+    fn check_data(&mut self) -> Result<(), String> {
+        let shown = self.data.display();
+        if self.data.to_str().is_none_or(|path| path.contains(',') || path.contains("${")) {
+            return Err(format!(
+                "log.dirs cannot hold the path {shown}: name a directory without `,` or `${{`, in UTF-8, with --data"
+            ));
+        }
+        if self.data.join("meta.properties").exists() {
+            self.notes.push(format!(
+                "warning: {shown} is a broker's log directory. The sweep leaves its files alone, but that broker \
+                 may refuse to start while the sweep's subdirectory exists"
+            ));
+        }
+        Ok(())
+    }
+
+    fn derive_properties(&mut self) -> Result<(), String> {
+        let o = self.options;
+        let file = o.server_config.as_deref().map(ServerFile::read).transpose()?.unwrap_or_default();
+        let replicas_min = self.points.iter().filter_map(|point| self.named_replicas(point)).min();
+        self.properties = Properties::derive(&file.kept, o.brokers, replicas_min);
+        if !file.reserved.is_empty() {
+            let names = file.reserved_names();
+            self.notes.push(format!(
+                "to isolate its brokers, the sweep ignores these keys of --server-config: {names}"
+            ));
+        }
+        if !self.properties.lowered.is_empty() {
+            let settings = self.properties.lowered.join(", ");
+            self.notes
+                .push(format!("to fit its replicas (--brokers {}), the sweep uses {settings}", o.brokers));
+        }
+        Ok(())
+    }
+
+    /// The replication factor of a point's topic, if the point or the command line names one.
+    fn named_replicas(&self, point: &Point) -> Option<u32> {
+        let of_broker = || self.server_settings(point).get(REPLICATION_FACTOR)?.parse().ok();
+        point.replication_factor().or_else(of_broker)
+    }
+
+    /// The replication factor of a point's topic on the sweep's own brokers.
+    pub fn replicas(&self, point: &Point) -> u32 {
+        let of_file = || self.properties.settings.get(REPLICATION_FACTOR)?.parse().ok();
+        self.named_replicas(point).or_else(of_file).unwrap_or(1)
+    }
+
+    fn check_points(&mut self) -> Result<(), String> {
+        let (mut workloads, mut notes) = (BTreeMap::new(), BTreeSet::new());
+        for point in &self.points {
+            self.check_topic_settings(point)?;
+            self.check_server_settings(point)?;
+            let refused = |e: String| format!("point {}: {}", point.name(), e.trim().replace('\n', " "));
+            let run = self.parse_run(point).map_err(refused)?;
+            self.check_run(&run).map_err(refused)?;
+            let workload = format!("{} {run:?} {:?}", point.table, point.server_settings());
+            if let (Some(same), true) = (workloads.insert(workload, point), notes.is_empty()) {
+                notes.insert(format!(
+                    "warning: the points {} and {} measure the same",
+                    same.name(),
+                    point.name()
+                ));
+            }
+        }
+        let varied: BTreeSet<String> =
+            self.points.iter().flat_map(|it| it.server_settings().into_keys()).collect();
+        let replaced = varied.iter().filter(|key| self.fixed_server.contains_key(*key));
+        notes.extend(
+            replaced.map(|key| format!("warning: the points' values of {key} replace that of --server-set")),
+        );
+        self.notes.extend(notes);
+        Ok(())
+    }
+
+    /// The options of a point's `run`, as that command parses them.
+    pub fn parse_run(&self, point: &Point) -> Result<RunOptions, String> {
+        let start = ["thalweg-loadgen", "run", "--bootstrap-server", "x:1"].map(str::to_string);
+        let line = start.into_iter().chain(self.run_options(point, ""));
+        // The rest of clap's message is the usage of `run`.
+        let first_paragraph = |e: clap::Error| e.to_string().split("\n\n").next().unwrap_or("").to_string();
+        match Cli::try_parse_from(line).map_err(first_paragraph)?.command {
+            Command::Run(run) => Ok(*run),
+            _ => unreachable!("the command line names `run`"),
+        }
+    }
+
+    fn check_run(&self, run: &RunOptions) -> Result<(), String> {
+        run.traffic()?;
+        let o = self.options;
+        let rules = [
+            (run.lag.is_some() && o.search_max, "--search-max cannot be used with a lag: remove one of them"),
+            (run.lag == Some(0), "a sweep creates empty topics, so the lag must be above 0"),
+            (
+                run.producers == 0 && run.lag.is_none(),
+                "a sweep creates empty topics, so consumers need producers; set --producers to 1 or more, or a lag",
+            ),
+            (
+                o.end_to_end_p99_max.is_some() && (run.consumers == 0 || run.replay),
+                "--end-to-end-p99-max needs --consumers above 0, without replay",
+            ),
+            (
+                o.server_bin.is_some() && i64::from(run.replication_factor) > i64::from(o.brokers),
+                "the replication factor exceeds the number of brokers: raise --brokers",
+            ),
+        ];
+        rules.into_iter().find(|(is_broken, _)| *is_broken).map_or(Ok(()), |(_, message)| Err(message.into()))
+    }
+
+    /// Rejects a key that is both in `--topic-config` and in the point: the broker would use one value, and
+    /// reports would show the other.
+    fn check_topic_settings(&self, point: &Point) -> Result<(), String> {
+        match point.topic_settings().keys().find(|key| self.fixed_topic.contains_key(*key)) {
+            Some(key) => Err(format!("{key} is both in --topic-config and in point {}", point.name())),
+            None => Ok(()),
+        }
+    }
+
+    fn check_server_settings(&self, point: &Point) -> Result<(), String> {
+        let settings = self.server_settings(point);
+        if self.options.server_bin.is_none() && !settings.is_empty() {
+            return Err(format!(
+                "point {} needs its own broker settings: use --server-bin instead of --bootstrap-server",
+                point.name()
+            ));
+        }
+        for (key, value) in &settings {
+            isolation::check(key, value)?;
+            crate::units::setting(key, value)?;
+            if properties::counts_replicas(key) && value.parse().is_ok_and(|n: u32| n > self.options.brokers)
+            {
+                return Err(format!("{key}={value} exceeds the number of brokers: raise --brokers"));
+            }
+        }
+        for key in point.varied_server_keys() {
+            if let Some(other) = self.overriding(point, key) {
+                return Err(format!(
+                    "varying {key} has no effect, because {other} overrides it: remove one of them"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// What overrides the broker's `key` at this point.
+    fn overriding(&self, point: &Point, key: &str) -> Option<String> {
+        match key {
+            "num.partitions" => Some("the parameter partitions".into()),
+            REPLICATION_FACTOR => {
+                point.replication_factor().map(|_| "the parameter replication-factor".into())
+            }
+            _ => {
+                let mut broker = self.properties.settings.clone();
+                broker.extend(self.server_settings(point));
+                precedence::overriding(key, &broker, &self.topic_settings(point))
+            }
+        }
+    }
+
+    /// The point's broker settings, including those of `--server-set`.
+    pub fn server_settings(&self, point: &Point) -> Settings {
+        self.fixed_server.clone().into_iter().chain(point.server_settings()).collect()
+    }
+
+    /// The point's topic settings, including those of `--topic-config`.
+    pub fn topic_settings(&self, point: &Point) -> Settings {
+        self.fixed_topic.clone().into_iter().chain(point.topic_settings()).collect()
+    }
+
+    /// The options of a point's `run`, except those that name the cluster and the topic. See
+    /// [`Point::run_options`] for `group_suffix`.
+    pub fn run_options(&self, point: &Point, group_suffix: &str) -> Vec<String> {
+        let o = self.options;
+        let mut out = point.run_options(group_suffix);
+        for pair in &o.topic_config {
+            out.extend(["--topic-config".into(), pair.clone()]);
+        }
+        out.extend(["--warmup".into(), self.warmup.clone(), "--duration".into(), self.duration.clone()]);
+        if let Some(cpus) = &o.cpus {
+            out.extend(["--cpus".into(), cpus.clone()]);
+        }
+        if let Some(file) = &o.command_config {
+            out.extend(["--command-config".into(), file.display().to_string()]);
+        }
+        out
+    }
+
+    pub fn label(&self) -> String {
+        let o = self.options;
+        let program =
+            o.server_bin.as_deref().and_then(Path::file_stem).map(|s| s.to_string_lossy().into_owned());
+        let named = o.label.clone().or_else(|| program.map(|p| p.trim_end_matches("-server").to_string()));
+        named.or_else(|| o.bootstrap_server.clone()).unwrap_or_default()
+    }
+}
+
+/// The scenario, with the command line's lists applied.
+fn scenario(options: &SweepOptions) -> Result<Scenario, String> {
+    let mut scenario = options.scenario.as_deref().map(Scenario::load).transpose()?.unwrap_or_default();
+    let lists = options.lists()?;
+    if options.search_max && lists.contains_key("rate") {
+        return Err("--search-max determines the rate: remove --rate".into());
+    }
+    scenario.override_lists(&lists)?;
+    scenario.remove(&options.without)?;
+    if options.search_max {
+        scenario.remove(&["rate".to_string()])?;
+    }
+    Ok(scenario)
+}

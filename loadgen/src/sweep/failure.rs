@@ -1,0 +1,154 @@
+//! Why a measurement has no result, and whether a retry can help.
+
+use std::io;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::observer::Interrupts;
+use crate::wire::error;
+
+/// Parts of error names that the same command would meet again.
+const PERMANENT_ERRORS: [&str; 7] = [
+    "INVALID_CONFIG",
+    "INVALID_PARTITIONS",
+    "INVALID_REPLICATION_FACTOR",
+    "POLICY_VIOLATION",
+    "_AUTHORIZATION_FAILED",
+    "_TOO_LARGE",
+    "UNSUPPORTED_",
+];
+/// The errors with which a healthy broker responds to more load than it can take.
+const OVERLOAD_ERRORS: [i16; 3] =
+    [error::REQUEST_TIMED_OUT, error::NOT_ENOUGH_REPLICAS, error::NOT_ENOUGH_REPLICAS_AFTER_APPEND];
+
+/// Why a step of a sweep ended early.
+#[derive(Debug)]
+pub enum Stop {
+    Interrupted,
+    Failed(Failure),
+}
+
+impl Stop {
+    /// Sleeps, unless the user asks to stop.
+    pub fn pause(interrupts: &Interrupts, time: Duration) -> Result<(), Stop> {
+        if interrupts.wait(time)? { Err(Stop::Interrupted) } else { Ok(()) }
+    }
+}
+
+impl From<Failure> for Stop {
+    fn from(failure: Failure) -> Self {
+        Stop::Failed(failure)
+    }
+}
+
+impl From<String> for Stop {
+    fn from(reason: String) -> Self {
+        Stop::Failed(Failure { reason, kind: Kind::Other, document: None })
+    }
+}
+
+impl From<io::Error> for Stop {
+    fn from(error: io::Error) -> Self {
+        error.to_string().into()
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// The same command would fail again.
+    Permanent,
+    /// The broker did not keep up with the load.
+    Overload,
+    Other,
+}
+
+#[derive(Debug, Clone)]
+pub struct Failure {
+    /// The message for the user, with the cause first.
+    pub reason: String,
+    pub kind: Kind,
+    /// The figures of a run that failed after it had measured.
+    pub document: Option<Box<Value>>,
+}
+
+impl Failure {
+    pub fn permanent(reason: String) -> Self {
+        Self { reason, kind: Kind::Permanent, document: None }
+    }
+
+    /// The failure of a `run`, from its result if it wrote one. `last_words` is its last error message.
+    pub fn of_run(document: Option<Value>, last_words: &str) -> Self {
+        let result = document.as_ref().map_or(&Value::Null, |document| &document["result"]);
+        let causes: Vec<&str> =
+            result["failures"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+        let mut reason = if causes.is_empty() { last_words.to_string() } else { causes.join("; ") };
+        let lacks_replicas = reason.contains("NOT_ENOUGH_REPLICAS") && result["acked_records"] == 0;
+        if lacks_replicas {
+            reason += ". Raise --replication-factor, or add --topic-config min.insync.replicas=1";
+        }
+        let kind = if lacks_replicas || PERMANENT_ERRORS.iter().any(|name| reason.contains(name)) {
+            Kind::Permanent
+        } else if is_overload(result) {
+            Kind::Overload
+        } else {
+            Kind::Other
+        };
+        Self { reason, kind, document: document.map(Box::new) }
+    }
+
+    /// Puts the underlying cause before the symptoms that the run saw.
+    pub fn caused_by(self, cause: &str, kind: Kind) -> Self {
+        Self { reason: format!("{cause}. The run reported: {}", self.reason), kind, ..self }
+    }
+}
+
+/// Whether a failed run shows a backlog or timeouts, and no other error.
+fn is_overload(result: &Value) -> bool {
+    let codes = |field: &str| result[field].as_object().into_iter().flat_map(|errors| errors.keys());
+    let is_overload_code = |code: &String| code.parse().is_ok_and(|code| OVERLOAD_ERRORS.contains(&code));
+    let backlog = ["unsent_records", "censored_records", "unread_consumers"];
+    let has_backlog = backlog.iter().any(|field| result[field].as_u64().is_some_and(|count| count > 0));
+    // A failed verification must never pass for a rate that was merely too high.
+    result["audit"].is_null()
+        && codes("produce_errors").chain(codes("fetch_errors")).all(is_overload_code)
+        && (has_backlog || codes("produce_errors").next().is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn failure(result: Value) -> Failure {
+        Failure::of_run(Some(json!({ "result": result })), "last words")
+    }
+
+    #[test]
+    fn the_causes_in_the_result_come_before_anything_that_the_run_printed() {
+        let failed = failure(json!({ "failures": ["first", "second"], "warnings": ["CPU"] }));
+        assert_eq!((failed.reason.as_str(), failed.kind), ("first; second", Kind::Other));
+        assert_eq!(Failure::of_run(None, "create topic t: INVALID_CONFIG (40)").kind, Kind::Permanent);
+    }
+
+    #[test]
+    fn missing_replicas_are_permanent_only_if_nothing_was_acknowledged() {
+        let with = |acked: u64| {
+            failure(
+                json!({ "failures": ["NOT_ENOUGH_REPLICAS"], "produce_errors": { "19": 5 }, "acked_records": acked }),
+            )
+        };
+        assert!(with(0).kind == Kind::Permanent && with(0).reason.contains("--replication-factor"));
+        assert_eq!(with(100).kind, Kind::Overload);
+    }
+
+    #[test]
+    fn a_backlog_is_overload_unless_the_run_has_another_error() {
+        assert_eq!(failure(json!({ "censored_records": 5 })).kind, Kind::Overload);
+        assert_eq!(
+            failure(json!({ "censored_records": 5, "produce_errors": { "56": 1 } })).kind,
+            Kind::Other
+        );
+        assert_eq!(failure(json!({ "censored_records": 5, "audit": { "missing": 1 } })).kind, Kind::Other);
+    }
+}

@@ -1,0 +1,87 @@
+//! Keeps a sweep's own brokers from filling the disk of `--data`, which other programs may need too.
+
+use std::path::{Path, PathBuf};
+
+use crate::cli::RunOptions;
+
+/// A sweep leaves this much free, or a tenth of what was free at its start if that is less.
+const RESERVE_BYTES_MAX: u64 = 1 << 30;
+const FIX: &str = "shorten --duration, lower --rate, add --topic-config retention.bytes=SIZE, or name a larger \
+                   disk with --data";
+
+/// The free space of the disk that holds a directory.
+#[derive(Debug)]
+pub struct Space {
+    directory: PathBuf,
+    free_at_start: u64,
+}
+
+impl Space {
+    /// `None` if the file system does not report its size.
+    pub fn of(directory: &Path) -> Option<Self> {
+        Some(Self { directory: directory.to_path_buf(), free_at_start: free_bytes(directory)? })
+    }
+
+    fn reserve(&self) -> u64 {
+        (self.free_at_start / 10).min(RESERVE_BYTES_MAX)
+    }
+
+    /// Fails if a measurement that writes `bytes` would not fit.
+    pub fn check_fits(&self, bytes: f64) -> Result<(), String> {
+        let usable = self.free_at_start - self.reserve();
+        if bytes <= usable as f64 {
+            return Ok(());
+        }
+        let (bytes, usable, directory) = (size(bytes), size(usable as f64), self.directory.display());
+        Err(format!(
+            "a measurement writes about {bytes}, but the disk of {directory} has room for {usable}: {FIX}"
+        ))
+    }
+
+    /// The reason to stop the load, once the disk is down to its reserve.
+    pub fn exhausted(&self) -> Option<String> {
+        let free = free_bytes(&self.directory).filter(|free| *free <= self.reserve())?;
+        let (directory, free) = (self.directory.display(), size(free as f64));
+        Some(format!(
+            "the disk of {directory} is almost full ({free} free), so the measurement was stopped: {FIX}"
+        ))
+    }
+
+    /// Whether a quarter of the space is gone. Brokers remove the files of deleted topics only after a delay.
+    pub fn is_shrinking(&self) -> bool {
+        free_bytes(&self.directory).is_some_and(|free| free < self.free_at_start / 4 * 3)
+    }
+}
+
+fn free_bytes(directory: &Path) -> Option<u64> {
+    let disk = directory.ancestors().find_map(|path| rustix::fs::statvfs(path).ok())?;
+    (disk.f_blocks > 0).then(|| disk.f_bavail.saturating_mul(disk.f_frsize))
+}
+
+/// The bytes of record values that a run writes to one replica. A closed loop counts only with its lag.
+pub fn written_bytes(run: &RunOptions) -> f64 {
+    let Ok(traffic) = run.traffic() else { return 0.0 };
+    let rate = traffic.rate.records_per_second(traffic.record_bytes).filter(|_| run.producers > 0);
+    // A measurement with a lag ends as soon as the consumers have caught up.
+    let time = if run.lag.is_some() { run.warmup } else { run.warmup + run.duration };
+    rate.unwrap_or(0.0) * traffic.record_bytes as f64 * time.as_secs_f64() + run.lag.unwrap_or(0) as f64
+}
+
+fn size(bytes: f64) -> String {
+    if bytes < 1e9 { format!("{:.0} MB", bytes / 1e6) } else { format!("{:.1} GB", bytes / 1e9) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_measurement_must_fit_beside_the_reserve() {
+        let directory = tempfile::tempdir().unwrap();
+        let space = Space::of(&directory.path().join("not/yet/there")).unwrap();
+        assert_eq!(space.exhausted(), None);
+        let small = Space { free_at_start: 1_000_000_000, ..space };
+        assert_eq!(small.check_fits(9e8), Ok(()));
+        assert!(small.check_fits(2e9).unwrap_err().contains("writes about 2.0 GB"));
+    }
+}

@@ -1,0 +1,225 @@
+//! The brokers under test: a running cluster that the user named, or the sweep's own, which restart whenever
+//! a point needs other settings.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::definition::Definition;
+use super::failure::{Failure, Kind, Stop};
+use super::review::{self, ServerReview};
+use super::scenario::Point;
+use super::space::{self, Space};
+use super::testbed::{self, ControlPlane, Recipe, Testbed};
+use super::{Settings, etcd, out_file, process, scratch};
+use crate::access::Access;
+use crate::cluster::Cluster;
+use crate::host::Disk;
+use crate::observer::Interrupts;
+
+/// The response timeout for deleting topics after a failure, which may be that the cluster is unreachable.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub enum Target {
+    Running { bootstrap: String, pids: Vec<i32>, access: Arc<Access> },
+    Own(Box<Own>),
+}
+
+/// The sweep's own brokers.
+pub struct Own {
+    recipe: Recipe,
+    version: String,
+    space: Option<Space>,
+    started: Option<Started>,
+    /// The settings with which the brokers did not start. Each further attempt could take as long again.
+    unstartable: BTreeMap<Settings, Failure>,
+    /// The messages of shutdowns that were not clean.
+    unclean_stops: Vec<String>,
+}
+
+struct Started {
+    testbed: Testbed,
+    settings: Settings,
+    review: ServerReview,
+}
+
+impl Target {
+    /// Starts nothing yet. `version` is what `--server-bin` says about itself.
+    pub fn of(sweep: &Definition<'_>, control_plane: ControlPlane, version: String) -> Result<Self, String> {
+        let o = sweep.options;
+        let Some(program) = o.server_bin.clone() else {
+            let access = Arc::new(Access::of(o.command_config.as_deref())?);
+            let bootstrap = o.bootstrap_server.clone().unwrap_or_default();
+            return Ok(Self::Running { bootstrap, pids: o.server_pid.clone(), access });
+        };
+        scratch::reclaim(&sweep.data);
+        let space = Space::of(&sweep.data);
+        space.iter().try_for_each(|space| check_space(sweep, space))?;
+        let named = o.server_cpus()?;
+        let cpus = if named.is_empty() && o.brokers > 1 { process::allowed_cpus() } else { named };
+        let recipe = Recipe {
+            program,
+            config: out_file::private(&sweep.out, "sweep-broker.properties", &sweep.properties.text())?,
+            cpus: testbed::divide_cpus(&cpus, o.brokers as usize),
+            control_plane,
+            data: sweep.data.clone(),
+            out: sweep.out.clone(),
+        };
+        let (unstartable, unclean_stops) = Default::default();
+        Ok(Self::Own(Box::new(Own { recipe, version, space, started: None, unstartable, unclean_stops })))
+    }
+
+    /// Makes sure that the brokers run with these settings.
+    pub fn prepare(&mut self, settings: Settings, interrupts: &Interrupts) -> Result<(), Stop> {
+        match self {
+            Self::Running { .. } => Ok(()),
+            Self::Own(own) => own.prepare(settings, interrupts),
+        }
+    }
+
+    fn started(&self) -> Option<&Started> {
+        let Self::Own(own) = self else { return None };
+        own.started.as_ref()
+    }
+
+    pub fn bootstrap(&self) -> String {
+        match self {
+            Self::Running { bootstrap, .. } => bootstrap.clone(),
+            Self::Own(_) => self.started().map(|started| started.testbed.bootstrap()).unwrap_or_default(),
+        }
+    }
+
+    pub fn pids(&self) -> Vec<i32> {
+        match self {
+            Self::Running { pids, .. } => pids.clone(),
+            Self::Own(_) => {
+                self.started().iter().flat_map(|it| it.testbed.brokers()).map(|it| it.pid()).collect()
+            }
+        }
+    }
+
+    pub fn connect(&self) -> Cluster<'static> {
+        let access = if let Self::Running { access, .. } = self { access.clone() } else { Arc::default() };
+        Cluster::new(&self.bootstrap(), None, access)
+    }
+
+    /// What the sweep's own brokers said about their settings when they started.
+    pub fn review(&self) -> Option<&ServerReview> {
+        self.started().map(|started| &started.review)
+    }
+
+    /// The reason to stop the load at once, if there is one.
+    pub fn emergency(&self) -> Option<String> {
+        let Self::Own(own) = self else { return None };
+        own.space.as_ref()?.exhausted()
+    }
+
+    /// Adds to a run's failure what only the sweep can see: a full disk, or a broker that has died.
+    pub fn explain(&mut self, failure: Failure) -> Failure {
+        let Self::Own(own) = self else { return failure };
+        let Some(Started { testbed, .. }) = &mut own.started else { return failure };
+        if testbed.brokers().any(|broker| broker.logged().contains("No space left on device")) {
+            let cause = format!("the disk of {} is full", own.recipe.data.display());
+            // A broker does not recover from a failed log directory.
+            own.started = None;
+            return failure.caused_by(&cause, Kind::Permanent);
+        }
+        let Err(cause) = testbed.check_running() else { return failure };
+        own.started = None;
+        failure.caused_by(&cause, Kind::Other)
+    }
+
+    /// Deletes the topics of a run that may have died before it could. The sweep's own brokers lose all
+    /// topics when they stop.
+    pub fn clean_up(&self, topics: &[String]) -> Result<(), String> {
+        let Self::Running { .. } = self else { return Ok(()) };
+        let deleted = self.connect().with_timeout(CLEANUP_TIMEOUT).delete_topics(topics);
+        deleted.map_err(|e| format!("the topic {} may be left on the cluster: {e}", topics[0]))
+    }
+
+    /// The description of the sweep's own brokers that is stored with each result.
+    pub fn describe(&self, sweep: &Definition<'_>) -> Value {
+        let (Self::Own(own), Some(Started { testbed, settings, review })) = (self, self.started()) else {
+            return Value::Null;
+        };
+        json!({
+            "command": testbed.first().0.command, "commands": testbed.commands(), "brokers": own.recipe.cpus.len(),
+            "settings": settings, "effective_settings": review.effective, "cpus": sweep.options.server_cpus,
+            "version": own.version, "disk": Disk::of(&own.recipe.data),
+        })
+    }
+
+    /// Stops the sweep's own brokers. Returns the messages of all shutdowns that were not clean.
+    pub fn stop(self) -> Vec<String> {
+        let Self::Own(mut own) = self else { return Vec::new() };
+        own.stop();
+        own.unclean_stops
+    }
+}
+
+impl Own {
+    fn prepare(&mut self, settings: Settings, interrupts: &Interrupts) -> Result<(), Stop> {
+        if let Some(started) = &mut self.started
+            && started.settings == settings
+            && started.testbed.check_running().is_ok()
+            && !self.space.as_ref().is_some_and(Space::is_shrinking)
+        {
+            return Ok(());
+        }
+        self.stop();
+        if let Some(failure) = self.unstartable.get(&settings) {
+            return Err(failure.clone().into());
+        }
+        let testbed = Testbed::start(&self.recipe, &settings, interrupts).inspect_err(|stop| {
+            if let Stop::Failed(failure) = stop {
+                self.unstartable.insert(settings.clone(), failure.clone());
+            }
+        })?;
+        let review = review::of_server(&testbed, &self.recipe.config, &settings);
+        self.started = Some(Started { testbed, settings, review });
+        Ok(())
+    }
+
+    fn stop(&mut self) {
+        if let Some(Started { mut testbed, .. }) = self.started.take() {
+            self.unclean_stops.extend(testbed.check_running().and_then(|()| testbed.stop()).err());
+        }
+    }
+}
+
+/// Finds what the brokers need to form a cluster. It may install etcd.
+pub fn control_plane(sweep: &Definition<'_>) -> Result<ControlPlane, String> {
+    let o = sweep.options;
+    Ok(match (&o.server_zookeeper, o.brokers) {
+        (Some(address), _) => ControlPlane::ZooKeeper(address.clone()),
+        (None, 1) => ControlPlane::Standalone,
+        (None, _) => ControlPlane::Etcd(o.etcd_bin.clone().map_or_else(etcd::find, Ok)?),
+    })
+}
+
+/// Refuses a point whose records cannot fit on the disk. It only warns if compression, retention or
+/// compaction may make them fit.
+fn check_space(sweep: &Definition<'_>, space: &Space) -> Result<(), String> {
+    let mut warning = None;
+    for point in &sweep.points {
+        let bytes = space::written_bytes(&sweep.parse_run(point)?) * f64::from(sweep.replicas(point));
+        let Err(why) = space.check_fits(bytes) else { continue };
+        let why = format!("point {}: {why}", point.name());
+        if !may_shrink(sweep, point) {
+            return Err(why);
+        }
+        warning = Some(why);
+    }
+    warning.iter().for_each(|warning| try_eprintln!("warning: {warning}"));
+    Ok(())
+}
+
+fn may_shrink(sweep: &Definition<'_>, point: &Point) -> bool {
+    let keys = sweep.topic_settings(point).into_keys().chain(sweep.server_settings(point).into_keys());
+    let mut keys = keys.chain(sweep.properties.settings.keys().cloned());
+    let ends = ["retention.bytes", "retention.ms", "cleanup.policy", "compression.type"];
+    point.settings.get("compression").is_some_and(|codec| codec != "none")
+        || keys.any(|key| ends.iter().any(|end| key.ends_with(end)))
+}

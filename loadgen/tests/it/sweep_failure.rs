@@ -1,0 +1,108 @@
+//! Tests of sweeps whose broker misbehaves, or whose files have changed.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::Command;
+
+use thalweg_loadgen::fake_broker::Script;
+
+const LOADGEN: &str = env!("CARGO_BIN_EXE_thalweg-loadgen");
+/// The start of a broker program, which finds the address to listen on.
+const PRELUDE: &str = r#"#!/bin/sh
+[ "$1" = --version ] && exit
+for setting; do
+  case $setting in listeners=*) address=${setting#listeners=PLAINTEXT://} ;; esac
+done
+"#;
+
+struct Ended {
+    code: Option<i32>,
+    stdout: String,
+    stderr: String,
+}
+
+/// Sweeps in `directory`, with a broker program that ends in `script`.
+fn sweep(directory: &Path, script: &str, options: &str) -> Ended {
+    let program = directory.join("broker");
+    if !program.exists() {
+        fs::write(&program, format!("{PRELUDE}{}\n", script.replace("LOADGEN", LOADGEN))).unwrap();
+        fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).unwrap();
+    }
+    let line = format!("sweep --server-bin broker --out out --warmup 0 --duration 200ms --pause 0 {options}");
+    let mut command = Command::new(LOADGEN);
+    command.args(line.split(' ')).current_dir(directory).env("KAFKA_ADVERTISED_LISTENERS", "production");
+    let output = command.output().unwrap();
+    let text = |bytes| String::from_utf8(bytes).unwrap();
+    Ended { code: output.status.code(), stdout: text(output.stdout), stderr: text(output.stderr) }
+}
+
+const HEALTHY: &str =
+    r#"[ -z "$KAFKA_ADVERTISED_LISTENERS" ] && exec LOADGEN fake-broker --listen "$address""#;
+
+#[test]
+fn an_unclean_shutdown_costs_neither_the_answer_nor_the_report() {
+    let directory = tempfile::tempdir().unwrap();
+    let script = "trap 'exit 3' TERM\nLOADGEN fake-broker --listen \"$address\" &\nwait\nexit 3";
+    let ended = sweep(directory.path(), script, "--rate 100/s --repeats 1");
+    assert_eq!(ended.code, Some(1), "{}", ended.stderr);
+    assert!(ended.stderr.contains("did not shut down cleanly"), "{}", ended.stderr);
+    let report = directory.path().join("out/report.html");
+    assert!(report.exists() && ended.stdout.ends_with("out/report.html\n"), "{}", ended.stdout);
+    assert!(!ended.stdout.contains("points x"), "the plan comes before the answer: {}", ended.stdout);
+}
+
+#[test]
+fn a_sweep_resumes_only_with_the_same_content_of_the_brokers_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let with = |text: &str, repeats: u32| {
+        fs::write(directory.path().join("tuned"), text).unwrap();
+        sweep(directory.path(), HEALTHY, &format!("--server-config tuned --rate 100/s --repeats {repeats}"))
+    };
+    assert_eq!(with("durability=disk", 1).code, Some(0));
+    assert_eq!(with("# A comment.\ndurability : disk", 2).code, Some(0));
+    let refused = with("durability=os", 3);
+    assert!(
+        refused.code == Some(2) && refused.stderr.contains("server_config_content"),
+        "{}",
+        refused.stderr
+    );
+}
+
+/// The program forwards its port to a broker that the sweep did not start, which advertises its own address.
+#[test]
+fn a_broker_that_advertises_another_address_gets_no_load() {
+    let (other, directory) = (super::broker(Script::default()), tempfile::tempdir().unwrap());
+    let address_file = directory.path().join("address");
+    let (listened, target) = (address_file.clone(), other.address);
+    std::thread::spawn(move || forward(&listened, target));
+    let script = "echo \"$address\" >address.part && mv address.part address && exec sleep 100";
+    let ended = sweep(directory.path(), script, "--repeats 2");
+    assert_eq!(ended.code, Some(1), "{}", ended.stderr);
+    assert!(ended.stdout.contains(&format!("its metadata lists {target}")), "{}", ended.stdout);
+    assert!(ended.stdout.contains("would fail again"), "{}", ended.stdout);
+    let log = fs::read_to_string(directory.path().join("out/sweep.log")).unwrap();
+    assert_eq!(log.lines().count(), 1, "a run was started: {log}");
+}
+
+fn forward(address_file: &Path, target: std::net::SocketAddr) {
+    while !address_file.exists() {
+        std::thread::sleep(super::ms(10));
+    }
+    let listener = std::net::TcpListener::bind(fs::read_to_string(address_file).unwrap().trim()).unwrap();
+    for client in listener.incoming() {
+        let (client, broker) = (client.unwrap(), std::net::TcpStream::connect(target).unwrap());
+        for (from, to) in [(&client, &broker), (&broker, &client)] {
+            let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
+            std::thread::spawn(move || std::io::copy(&mut from, &mut to));
+        }
+    }
+}
+
+#[test]
+fn a_rate_that_cannot_fit_on_the_disk_is_refused_before_a_broker_starts() {
+    let directory = tempfile::tempdir().unwrap();
+    let ended = sweep(directory.path(), ": >started", "--rate 100000TB/s");
+    assert!(ended.code == Some(2) && ended.stderr.contains("has room for"), "{}", ended.stderr);
+    assert!(!directory.path().join("started").exists());
+}
