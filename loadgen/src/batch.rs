@@ -6,10 +6,15 @@
 //! checksumming. With `--verify` every record is rewritten, and with `--keys` every key; then the whole batch
 //! is checksummed. Source: KIP-98.
 
+pub mod record;
+pub mod varied;
+
 use std::io;
 
 use crate::compress::Codec;
 use crate::payload::{self, Timed, Verifiable};
+use record::Values;
+use varied::VariedBuilder;
 
 /// Bytes of a batch before its records.
 pub const BATCH_HEAD: usize = 61;
@@ -50,6 +55,45 @@ pub struct Stamp {
     pub timed: Timed,
     /// Identity of the first record; each later record has the next `sequence`.
     pub verifiable: Verifiable,
+}
+
+/// Builds the batches of a round-robin producer, in the fastest way that its values allow.
+#[derive(Debug)]
+pub enum Batches {
+    Uniform(Builder),
+    Varied(VariedBuilder),
+}
+
+impl Batches {
+    pub fn new(shape: Shape, values: &Values) -> Self {
+        match values.is_uniform() {
+            true => Self::Uniform(Builder::new(shape)),
+            false => Self::Varied(VariedBuilder::new(shape, values.clone())),
+        }
+    }
+
+    /// The number of records that fit in a batch that begins with the producer's record `first`.
+    pub fn records_max(&self, first: u64) -> u32 {
+        match self {
+            Self::Uniform(builder) => builder.records_max(),
+            Self::Varied(builder) => builder.records_max(first),
+        }
+    }
+
+    pub fn buffer(&self) -> Vec<u8> {
+        match self {
+            Self::Uniform(builder) => builder.buffer(),
+            Self::Varied(_) => Vec::new(),
+        }
+    }
+
+    /// See [`Builder::write`].
+    pub fn write(&mut self, stamp: &Stamp, buffer: &mut Vec<u8>) -> io::Result<usize> {
+        match self {
+            Self::Uniform(builder) => builder.write(stamp, buffer),
+            Self::Varied(builder) => builder.write(stamp, buffer),
+        }
+    }
 }
 
 /// A batch under construction, with room in front for the request header.
@@ -248,17 +292,25 @@ impl Builder {
     }
 }
 
-/// Builds a batch from encoded records, the last of which is `last_delta_ms` newer than the first.
-pub fn assemble(stamp: &Stamp, codec: Codec, last_delta_ms: i64, records: &[u8]) -> io::Result<Vec<u8>> {
-    let mut batch = Vec::with_capacity(BATCH_HEAD + if codec == Codec::None { records.len() } else { 0 });
-    batch.resize(BATCH_HEAD, 0);
-    codec.compress(records, &mut batch)?;
+/// Appends a batch of encoded records, the last of which is `last_delta_ms` newer than the first.
+pub fn append(
+    stamp: &Stamp,
+    codec: Codec,
+    last_delta_ms: i64,
+    records: &[u8],
+    out: &mut Vec<u8>,
+) -> io::Result<()> {
+    let start = out.len();
+    out.reserve(BATCH_HEAD + if codec == Codec::None { records.len() } else { 0 });
+    out.resize(start + BATCH_HEAD, 0);
+    codec.compress(records, out)?;
+    let batch = &mut out[start..];
     let length = batch.len();
     write_head(&mut batch[..BATCH_HEAD], stamp, codec, length);
     batch[35..43].copy_from_slice(&(stamp.timed.first_unix_us / 1000 + last_delta_ms).to_be_bytes());
     let crc = crc32c::crc32c(&batch[CRC_FROM..]);
     batch[17..21].copy_from_slice(&crc.to_be_bytes());
-    Ok(batch)
+    Ok(())
 }
 
 /// Attribute bit of a batch in a transaction.
@@ -312,7 +364,7 @@ mod tests {
     use super::*;
     use crate::log_reader::{Checks, batches};
 
-    fn shape(codec: Codec, verifiable: bool) -> Shape {
+    pub fn shape(codec: Codec, verifiable: bool) -> Shape {
         Shape {
             record_bytes: 100,
             batch_bytes: 4096,
@@ -325,7 +377,7 @@ mod tests {
         }
     }
 
-    fn stamp(count: u32, at: i64) -> Stamp {
+    pub fn stamp(count: u32, at: i64) -> Stamp {
         Stamp {
             count,
             is_transactional: false,

@@ -1,8 +1,11 @@
-//! The command line: options, their units, and the checks that span several of them.
+//! The command line: options and their units. [`check`] has the rules that span several of them.
+
+mod check;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -11,9 +14,8 @@ use crate::compare::CompareOptions;
 use crate::compress::Codec;
 use crate::driver::DriverChoice;
 use crate::page::ReportOptions;
-use crate::payload::VERIFIABLE_HEADER_BYTES;
+use crate::payload::{Delimiter, PayloadFile, Sizes, Source};
 use crate::plan::{From, Goal, Keyed, Traffic};
-use crate::producer::keyed::single_record_batch_bytes;
 use crate::sweep::options::SweepOptions;
 use crate::units::{self, Rate};
 
@@ -100,9 +102,15 @@ pub struct RunOptions {
     #[arg(long, value_enum, default_value = "auto")]
     pub io_driver: DriverChoice,
 
-    /// Size of a record's value
-    #[arg(long, default_value = "1KiB", value_parser = units::bytes)]
-    pub record_size: u64,
+    /// Size of a record's value: one size, a range (100B..2KiB), or several with weights (200B:90+4KiB..64KiB:10)
+    #[arg(long, default_value = "1KiB")]
+    pub record_size: Sizes,
+    /// Send the lines of this file as values, unchanged and in turn
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["record_size", "compressible", "verify", "ledger"])]
+    pub payload_file: Option<PathBuf>,
+    /// What separates the values in --payload-file; none makes the file one value [default: line ends]
+    #[arg(long, value_name = "TEXT|none", requires = "payload_file", allow_hyphen_values = true)]
+    pub payload_delimiter: Option<Delimiter>,
     /// Upper bound of an uncompressed batch; a request carries one batch. With --keyed: batch.size
     #[arg(long, default_value = "16KiB", value_parser = units::bytes)]
     pub batch_bytes: u64,
@@ -298,13 +306,14 @@ impl RunOptions {
 
     /// Validates combinations of options, and returns the workload. An error names the option to change.
     pub fn traffic(&self) -> Result<Traffic, String> {
-        self.check()?;
-        Ok(Traffic {
+        let source = self.source()?;
+        let traffic = Traffic {
             driver: self.io_driver.resolve(),
             producers: self.producers,
             consumers: self.consumers,
             groups: self.groups as usize,
-            record_bytes: self.record_size as usize,
+            record_bytes: source.mean_bytes().round() as usize,
+            source,
             batch_bytes: self.batch_bytes as usize,
             linger: self.linger,
             in_flight: self.in_flight as usize,
@@ -333,6 +342,16 @@ impl RunOptions {
             abort_every: self.abort_every,
             committed: self.transaction > 0,
             shares_clock: self.start_at.is_some(),
+        };
+        self.check(&traffic).map(|()| traffic)
+    }
+
+    fn source(&self) -> Result<Source, String> {
+        Ok(match &self.payload_file {
+            Some(path) => Source::File(Arc::new(PayloadFile::read(path, self.payload_delimiter.as_ref())?)),
+            None => {
+                Source::Generated { sizes: self.record_size.clone(), compressible_percent: self.compressible }
+            }
         })
     }
 
@@ -347,113 +366,4 @@ impl RunOptions {
     pub fn is_idempotent(&self) -> bool {
         self.idempotent || self.transaction > 0
     }
-
-    fn check(&self) -> Result<(), String> {
-        let verifiable = self.verify || self.ledger.is_some();
-        let rules = [
-            (
-                self.producers + self.consumers == 0,
-                "specify --producers or --consumers (both are 0)".to_string(),
-            ),
-            (
-                self.producers > 100_000 || self.consumers > 100_000,
-                "at most 100000 producers or consumers are supported".into(),
-            ),
-            (
-                self.record_size == 0 || self.record_size > 100 << 20,
-                "--record-size must be between 1B and 100MiB".into(),
-            ),
-            (self.batch_bytes > 200 << 20, "--batch-bytes must not exceed 200MiB".into()),
-            (
-                verifiable && self.record_size < VERIFIABLE_HEADER_BYTES as u64,
-                format!("--verify and --ledger need --record-size {VERIFIABLE_HEADER_BYTES}B or more"),
-            ),
-            (
-                verifiable && self.acks == Acks::None,
-                "--verify and --ledger need --acks 1 or all: 0 acknowledges nothing".into(),
-            ),
-            (
-                self.verify && self.producers == 0,
-                "--verify needs --producers; to check a ledger use `verify --ledger FILE`".into(),
-            ),
-            (
-                self.is_idempotent() && self.acks != Acks::All,
-                "--idempotent and --transaction need --acks all (KIP-98)".into(),
-            ),
-            (
-                self.is_idempotent() && self.in_flight > 5,
-                "--idempotent and --transaction need --in-flight 5 or less (KIP-98)".into(),
-            ),
-            (self.abort_every > 0 && self.transaction == 0, "--abort-every needs --transaction".into()),
-            (self.transaction > 0 && self.producers == 0, "--transaction needs --producers above 0".into()),
-            (
-                self.share_group.is_some() && self.consumers == 0,
-                "--share-group needs --consumers above 0".into(),
-            ),
-            (
-                self.share_group.is_some() && self.transaction > 0,
-                "--share-group cannot be used with --transaction".into(),
-            ),
-            (
-                self.share_group.as_ref().is_some_and(|name| name.trim().is_empty() || name.len() > 240),
-                "--share-group must have 1 to 240 characters".into(),
-            ),
-            (self.lag.is_some() && self.consumers == 0, "--lag needs --consumers above 0".into()),
-            (self.lag.is_some() && self.transaction > 0, "--lag cannot be used with --transaction".into()),
-            (
-                self.lag == Some(0) && self.from == From::Latest,
-                "--lag 0 leaves nothing to read: give a size, or add --from earliest for the existing records".into(),
-            ),
-            (self.duration.is_zero(), "--duration must be above 0".into()),
-            (self.save_interval < Duration::from_millis(100), "--save-interval must be 100ms or more".into()),
-            (
-                self.replay && (self.from != From::Earliest || self.consumers == 0 || self.verify),
-                "--replay needs --from earliest, --consumers above 0 and no --verify".into(),
-            ),
-            (self.topic.is_empty() || self.topic.len() > 240, "--topic must have 1 to 240 characters".into()),
-        ];
-        first_broken(rules)?;
-        self.check_application_options(verifiable)
-    }
-
-    /// Checks `--keyed`, `--groups` and `--compressible`.
-    fn check_application_options(&self, verifiable: bool) -> Result<(), String> {
-        let writes = self.producers > 0 || self.lag.is_some_and(|bytes| bytes > 0);
-        let one_record = single_record_batch_bytes(self.record_size as usize) as u64;
-        let one_batch = self.batch_bytes.max(one_record);
-        first_broken([
-            (
-                (self.keyed || self.compressible.is_some()) && !writes,
-                "--keyed and --compressible need --producers above 0, or a --lag to write".to_string(),
-            ),
-            (self.keyed && self.keys > 0, "--keyed cannot be used with --keys: use --distinct-keys".into()),
-            (self.keyed && self.transaction > 0, "--keyed cannot be used with --transaction".into()),
-            (
-                self.keyed && !(one_record..=200 << 20).contains(&self.max_request_bytes),
-                format!("--max-request-bytes must be between {one_record}B (one record) and 200MiB"),
-            ),
-            (
-                self.keyed && !(one_batch..=4 << 30).contains(&self.buffer_bytes),
-                format!("--buffer-bytes must be between {one_batch}B (one batch) and 4GiB"),
-            ),
-            (
-                self.compressible.is_some() && verifiable,
-                "--compressible cannot be used with --verify or --ledger, whose values are text".into(),
-            ),
-            (self.groups > 1 && self.consumers == 0, "--groups needs --consumers above 0".into()),
-            (
-                self.groups > 1 && (self.share_group.is_some() || self.lag.is_some()),
-                "--groups cannot be used with --share-group or --lag".into(),
-            ),
-            (
-                self.consumers * self.groups as usize > 100_000,
-                "at most 100000 consumers are supported over all --groups".into(),
-            ),
-        ])
-    }
-}
-
-/// Fails with the message of the first rule that is broken.
-fn first_broken(rules: impl IntoIterator<Item = (bool, String)>) -> Result<(), String> {
-    rules.into_iter().find(|(broken, _)| *broken).map_or(Ok(()), |(_, message)| Err(message))
 }

@@ -2,8 +2,10 @@
 
 use std::borrow::Cow;
 
+use crate::batch::record::TIME_HEADER_KEY;
 use crate::batch::{BATCH_HEAD, CRC_FROM, TRANSACTIONAL};
 use crate::compress::Codec;
+use crate::payload::{Timed, read_timed};
 use crate::wire::WireError;
 use crate::wire::decode::Decoder;
 
@@ -44,6 +46,18 @@ pub struct BatchView<'a> {
 pub struct RecordView<'a> {
     pub key: &'a [u8],
     pub value: &'a [u8],
+    /// Still encoded, from their count on.
+    headers: &'a [u8],
+}
+
+impl RecordView<'_> {
+    /// The send time that a load generator has put into the record's first header, or into its value.
+    pub fn timed(&self) -> Option<Timed> {
+        let mut d = Decoder::new(self.headers);
+        let has_header =
+            d.varint("headers").ok()? > 0 && field(&mut d, "header key").ok()? == TIME_HEADER_KEY;
+        read_timed(if has_header { field(&mut d, "header value").ok()? } else { self.value })
+    }
 }
 
 /// Iterates over the whole batches in `bytes`. A truncated last batch, which brokers may send, ends the
@@ -171,5 +185,6 @@ fn record<'a>(d: &mut Decoder<'a>) -> Result<RecordView<'a>, WireError> {
     body.i8("record attributes")?;
     body.varint("timestamp delta")?;
     body.varint("offset delta")?;
-    Ok(RecordView { key: field(&mut body, "key")?, value: field(&mut body, "value")? })
+    let (key, value) = (field(&mut body, "key")?, field(&mut body, "value")?);
+    Ok(RecordView { key, value, headers: body.take(body.remaining(), "headers")? })
 }

@@ -6,9 +6,18 @@
 //! is a function of these, so a reader can check every byte. Filler is word-like text that compresses about
 //! as well as logs do, and is the same in every run.
 //!
-//! The records of a keyed batch are not evenly spaced in time, so each of them has a *timed* header.
+//! The records of a keyed batch are not evenly spaced in time, so each of them has a *timed* header. Values from a
+//! file stay unchanged, so their *timed* header is the value of a Kafka record header.
+
+mod file;
+mod sizes;
+mod source;
 
 use std::sync::LazyLock;
+
+pub use file::{Delimiter, PayloadFile};
+pub use sizes::Sizes;
+pub use source::Source;
 
 /// The size of a *timed* header. A smaller value carries no timestamp.
 pub const TIMED_HEADER_BYTES: usize = 24;

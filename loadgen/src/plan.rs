@@ -14,6 +14,7 @@ use crate::consumer::share_group::ShareGroup;
 use crate::driver::Driver;
 use crate::leaders::Leaders;
 use crate::ledger::LedgerWriter;
+use crate::payload::Source;
 use crate::producer::Transactional;
 use crate::units::Rate;
 
@@ -55,6 +56,8 @@ pub struct Traffic {
     pub consumers: usize,
     /// Sets of consumers, each of which reads every record.
     pub groups: usize,
+    pub source: Source,
+    /// The mean size of the source's values.
     pub record_bytes: usize,
     pub batch_bytes: usize,
     pub linger: Duration,
@@ -94,6 +97,12 @@ impl Traffic {
     /// The total rate of the producers; `None` in a closed loop, and without producers.
     pub fn offered_records_per_second(&self) -> Option<f64> {
         self.rate.records_per_second(self.record_bytes).filter(|_| self.producers > 0)
+    }
+
+    /// Whether a compressed batch can hold a value of the payload file twice.
+    pub fn repeats_values_in_batch(&self) -> bool {
+        let Source::File(file) = &self.source else { return false };
+        self.codec != Codec::None && (file.sizes().len() + 1) * self.record_bytes < self.batch_bytes
     }
 
     /// Whether a consumer may measure the age of the records, so that each needs its send time.

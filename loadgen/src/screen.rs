@@ -44,11 +44,14 @@ pub struct Screen {
 impl Screen {
     pub fn open(options: &RunOptions) -> io::Result<Self> {
         let title = format!(
-            "{}: {} producers, {} consumers, {} B records, {} B batches, rate {}",
+            "{}: {} producers, {} consumers, {} records, {} B batches, rate {}",
             options.bootstrap_server,
             options.producers,
             options.consumers,
-            options.record_size,
+            options
+                .payload_file
+                .as_ref()
+                .map_or(options.record_size.to_string(), |file| file.display().to_string()),
             options.batch_bytes,
             options.rate
         );

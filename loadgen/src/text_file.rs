@@ -10,7 +10,12 @@ pub fn read(path: &Path) -> io::Result<String> {
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the file is not UTF-8: save it as UTF-8"))
 }
 
-fn decode(mut bytes: Vec<u8>) -> Option<String> {
+/// Whether `bytes` begin with a byte-order mark.
+pub fn has_mark(bytes: &[u8]) -> bool {
+    matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0xef, 0xbb, 0xbf, ..])
+}
+
+pub fn decode(mut bytes: Vec<u8>) -> Option<String> {
     let utf16 = |unit: fn([u8; 2]) -> u16| {
         let (pairs, half) = bytes.as_chunks();
         let units: Vec<u16> = pairs.iter().skip(1).copied().map(unit).collect();

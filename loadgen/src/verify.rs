@@ -19,6 +19,7 @@ use crate::driver::{Driver, DriverChoice};
 use crate::leaders::Leaders;
 use crate::ledger::{self, Ledger};
 use crate::output::Output;
+use crate::payload::Source;
 use crate::plan::{From, Goal, Plan, Progress, Traffic, Window};
 use crate::report;
 use crate::run::{RunError, collect};
@@ -36,6 +37,7 @@ fn reading(driver: Driver, timeout: Duration, committed: bool) -> Traffic {
         producers: 0,
         consumers: 1,
         groups: 1,
+        source: Source::fixed(1),
         record_bytes: 1,
         batch_bytes: 1,
         linger: Duration::ZERO,

@@ -70,14 +70,14 @@ impl Share {
     ) -> Result<(), BatchError> {
         let records = batch.unpack()?;
         let Some(first) = records.iter().next().transpose()? else { return Ok(()) };
-        let Some(timed) = payload::read_timed(first.value) else { return Ok(()) };
+        let Some(timed) = first.timed() else { return Ok(()) };
         // `--replay` reads a record repeatedly, so its age is meaningless.
         if !self.plan.can_time(timed.run) || self.plan.traffic.replay {
             return Ok(());
         }
         if timed.is_per_record {
             for record in records.iter().take(wanted.end as usize).skip(wanted.start as usize) {
-                if let Some(timed) = payload::read_timed(record?.value) {
+                if let Some(timed) = record?.timed() {
                     self.time_record(timed.first_unix_us, now, window);
                 }
             }

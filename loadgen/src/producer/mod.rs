@@ -26,7 +26,8 @@ use std::sync::atomic::Ordering;
 
 use futures_util::future::join_all;
 
-use crate::batch::{Builder, REQUEST_ROOM, Shape, Stamp};
+use crate::batch::record::Values;
+use crate::batch::{Batches, REQUEST_ROOM, Shape, Stamp};
 use crate::ledger::{Acked, TransactionEntry};
 use crate::pace::{Alarm, Schedule};
 use crate::payload::{Timed, Verifiable};
@@ -96,7 +97,8 @@ impl Assignment {
 pub struct Producer {
     assignment: Assignment,
     id: ProducerId,
-    builder: Builder,
+    values: Values,
+    builder: Batches,
     buffer: Vec<u8>,
     /// Coalesced small requests, which are written before the producer next waits.
     coalesced: Vec<u8>,
@@ -119,7 +121,8 @@ enum Next {
 impl Producer {
     pub fn new(assignment: Assignment) -> io::Result<Self> {
         let traffic = &assignment.plan.traffic;
-        let builder = Builder::new(Shape {
+        let values = Values::new(traffic, assignment.plan.run, assignment.number);
+        let shape = Shape {
             record_bytes: traffic.record_bytes,
             batch_bytes: traffic.batch_bytes,
             codec: traffic.codec,
@@ -128,7 +131,8 @@ impl Producer {
             verifiable: traffic.verifiable,
             compressible_percent: traffic.compressible_percent,
             timed: traffic.is_timed(),
-        });
+        };
+        let builder = Batches::new(shape, &values);
         let id = assignment.producer_id();
         let alarm = Alarm::new(traffic.driver, assignment.plan.clock, assignment.spun_ns.clone())?;
         let cursor = assignment.partitions.len() * assignment.number as usize / assignment.of as usize;
@@ -140,6 +144,7 @@ impl Producer {
             coalesced: Vec::new(),
             coalesced_link: 0,
             router: Rc::new(assignment.router(&assignment.partitions)),
+            values,
             builder,
             alarm,
             cursor: cursor % assignment.partitions.len(),
@@ -287,7 +292,9 @@ impl Producer {
                 Next::Send(batch) => {
                     self.note_slip(&batch, now, window);
                     if let Some(transactions) = &mut self.transactions {
-                        transactions.include(batch.target, self.builder.records_max()).await?;
+                        transactions
+                            .include(batch.target, self.builder.records_max(batch.first_record))
+                            .await?;
                         transactions.note(batch.count);
                     }
                     self.flight.next_record.set(batch.first_record + u64::from(batch.count));
@@ -315,24 +322,24 @@ impl Producer {
     }
 
     fn decide(&self, now: u64, end: u64) -> Next {
-        let batch = |count, intended_ns| {
+        let first = self.flight.next_record.get();
+        let batch = |count: u32, intended_ns| {
             Next::Send(BatchSpec {
                 target: self.cursor,
-                first_record: self.flight.next_record.get(),
+                first_record: first,
                 count,
-                value_bytes: u64::from(count) * self.assignment.plan.traffic.record_bytes as u64,
+                value_bytes: self.values.total_bytes((0..count).map(|index| first + u64::from(index))),
                 base_sequence: if self.id.id < 0 { -1 } else { self.sequences[self.cursor] },
                 intended_ns,
             })
         };
         let traffic = &self.assignment.plan.traffic;
         let transaction_max = u32::try_from(traffic.transaction_records).ok().filter(|records| *records > 0);
-        let max = self.builder.records_max().min(transaction_max.unwrap_or(u32::MAX));
+        let max = self.builder.records_max(first).min(transaction_max.unwrap_or(u32::MAX));
         let Some(schedule) = self.flight.schedule.get() else {
-            let count = (self.assignment.quota() - self.flight.next_record.get()).min(max.into()) as u32;
+            let count = (self.assignment.quota() - first).min(max.into()) as u32;
             return if now >= end || count == 0 { Next::Finished } else { batch(count, now) };
         };
-        let first = self.flight.next_record.get();
         let first_due = schedule.at(first);
         if first_due >= end {
             return Next::Finished;
@@ -348,7 +355,7 @@ impl Producer {
     /// When the next batch is due: once it is full, or its first record has waited for `linger`.
     fn ready_at(&self, schedule: Schedule) -> u64 {
         let first = self.flight.next_record.get();
-        let full = schedule.at(first + u64::from(self.builder.records_max()) - 1);
+        let full = schedule.at(first + u64::from(self.builder.records_max(first)) - 1);
         full.min(schedule.at(first) + self.assignment.plan.traffic.linger.as_nanos() as u64)
     }
 

@@ -280,6 +280,9 @@ impl Repeat<'_> {
             .start_at()
             .and_then(|at| plan.clock.time_at(window.traffic_start_ns).duration_since(at).ok());
         let notes = [
+            self.traffic.repeats_values_in_batch().then(|| {
+                "--payload-file is smaller than a batch, so its values repeat and compress better than real data".to_string()
+            }),
             (server_cpu_ns.is_none() && !pids.is_empty()).then(|| {
                 "a process of --server-pid has exited, so the brokers' CPU time is unknown".to_string()
             }),

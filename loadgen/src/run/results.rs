@@ -31,7 +31,7 @@ impl Outputs {
     }
 
     pub(super) fn of(o: &RunOptions) -> Result<Self, String> {
-        let inputs = [&o.ledger, &o.command_config];
+        let inputs = [&o.ledger, &o.command_config, &o.payload_file];
         let inputs = Vec::from_iter(inputs.into_iter().flatten().map(PathBuf::as_path));
         Self::new(o.json.as_deref(), o.hdr.as_deref(), &inputs)
     }
@@ -114,7 +114,10 @@ fn config(o: &RunOptions, traffic: &Traffic, access: &Access, target: &Target) -
         "security_protocol": access.protocol().name(), "sasl_mechanism": access.mechanism(),
     });
     let of_producers = json!({
-        "producers": o.producers, "record_size": traffic.record_bytes, "batch_bytes": o.batch_bytes,
+        "producers": o.producers, "record_size": traffic.record_bytes,
+        "record_sizes": (o.record_size.min() < o.record_size.max()).then(|| o.record_size.to_string()),
+        "payload_file": o.payload_file.as_ref().map(|file| file.display().to_string()),
+        "batch_bytes": o.batch_bytes,
         "linger_us": o.linger.as_micros() as u64, "in_flight": o.in_flight, "acks": format!("{:?}", o.acks).to_lowercase(),
         "compression": o.compression, "keys": o.keys, "keyed": o.keyed_settings(), "compressible_percent": o.compressible,
         "rate": format!("{:?}", o.rate), "rate_records_per_second": traffic.offered_records_per_second(),

@@ -19,7 +19,8 @@ const RATIO_DETERIORATING_STEP: f32 = 0.05;
 /// The producer settings that decide how records are batched.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    pub value_bytes: usize,
+    /// The size of the largest value.
+    pub value_bytes_max: usize,
     /// `batch.size`.
     pub batch_bytes: usize,
     /// `max.request.size`.
@@ -31,9 +32,9 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// The size limit of a batch, and the buffer memory that it occupies however few records it has.
-    fn capacity(&self) -> usize {
-        self.batch_bytes.max(BATCH_HEAD + record_bytes_max(self.value_bytes))
+    /// The capacity of a batch whose first value has this size.
+    fn capacity(&self, value_bytes: usize) -> usize {
+        self.batch_bytes.max(BATCH_HEAD + record_bytes_max(value_bytes))
     }
 }
 
@@ -52,6 +53,8 @@ pub struct Batch {
     pub is_retry: bool,
     first_record_ns: u64,
     ready_ns: u64,
+    /// Its size limit, and the buffer memory that it occupies however few records it has.
+    capacity: usize,
     uncompressed_bytes: usize,
     /// The topic's estimated compression ratio when the batch was created.
     ratio: f32,
@@ -59,6 +62,10 @@ pub struct Batch {
 }
 
 impl Batch {
+    pub fn uncompressed_bytes(&self) -> usize {
+        self.uncompressed_bytes
+    }
+
     fn estimated_bytes(&self, limits: &Limits) -> usize {
         match (self.bytes.len(), limits.is_compressed) {
             (0, false) => BATCH_HEAD + self.uncompressed_bytes,
@@ -75,13 +82,13 @@ impl Batch {
             return false;
         }
         let delta_ns = record.scheduled_ns - self.first_record_ns;
-        let bytes = record_bytes(self.numbers.len(), delta_ns, limits.value_bytes);
-        let fits = self.numbers.is_empty() || self.estimated_bytes(limits) + bytes <= limits.capacity();
+        let bytes = record_bytes(self.numbers.len(), delta_ns, record.value_bytes);
+        let fits = self.numbers.is_empty() || self.estimated_bytes(limits) + bytes <= self.capacity;
         if fits {
             self.numbers.push(record.number);
             self.uncompressed_bytes += bytes;
         }
-        if !fits || self.estimated_bytes(limits) >= limits.capacity() {
+        if !fits || self.estimated_bytes(limits) >= self.capacity {
             self.is_closed = true;
             self.ready_ns = self.ready_ns.min(now_ns);
         }
@@ -94,6 +101,8 @@ impl Batch {
 pub struct Record {
     pub number: u64,
     pub partition: usize,
+    /// The size of its value and headers.
+    pub value_bytes: usize,
     /// Never decreases from one record to the next. It is 0 in a closed loop.
     pub scheduled_ns: u64,
 }
@@ -207,13 +216,15 @@ impl Accumulator {
                 return true;
             }
         }
-        self.is_exhausted = self.free_bytes < limits.capacity();
+        let capacity = limits.capacity(record.value_bytes);
+        self.is_exhausted = self.free_bytes < capacity;
         if self.is_exhausted {
             return false;
         }
-        self.free_bytes -= limits.capacity();
+        self.free_bytes -= capacity;
         let mut batch = Batch {
             partition: record.partition,
+            capacity,
             first_record_ns: record.scheduled_ns,
             ready_ns: appended_ns.saturating_add(limits.linger_ns),
             ratio: self.ratios[partition.topic],
@@ -246,10 +257,10 @@ impl Accumulator {
     /// A lower bound of the records that can be appended before the node has a full batch or the memory is
     /// exhausted. It lets a sender sleep through many records.
     pub fn headroom(&self, node: usize) -> u64 {
-        let capacity = self.limits.capacity();
+        let capacity = self.limits.capacity(self.limits.value_bytes_max);
         // Compression can make a small batch larger, and so raise the estimate.
         let growth =
-            record_bytes_max(self.limits.value_bytes) * if self.limits.is_compressed { 2 } else { 1 };
+            record_bytes_max(self.limits.value_bytes_max) * if self.limits.is_compressed { 2 } else { 1 };
         let room = capacity.saturating_sub(self.nodes[node].largest_bytes.max(BATCH_HEAD) + 1);
         (room / growth).min(self.free_bytes / capacity) as u64
     }
@@ -310,15 +321,15 @@ impl Accumulator {
     /// Frees the memory of a drained batch that will not be sent again.
     pub fn release(&mut self, batch: &Batch) {
         self.retries -= usize::from(batch.is_retry);
-        self.free_bytes += self.limits.capacity();
+        self.free_bytes += batch.capacity;
     }
 
     /// Drops the batches that were never drained.
     pub fn discard_unsent(&mut self) {
         for partition in &mut self.partitions {
-            let before = partition.batches.len();
+            let unsent = partition.batches.iter().filter(|batch| !batch.is_retry);
+            self.free_bytes += unsent.map(|batch| batch.capacity).sum::<usize>();
             partition.batches.retain(|batch| batch.is_retry);
-            self.free_bytes += (before - partition.batches.len()) * self.limits.capacity();
         }
         self.is_exhausted = false;
         self.assign(&Vec::from_iter(self.partitions.iter().map(|partition| partition.node)));

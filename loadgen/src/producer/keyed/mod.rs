@@ -24,16 +24,22 @@ use tokio::sync::Notify;
 use super::Assignment;
 use super::latency::{Timing, record_latency};
 use crate::batch::BATCH_HEAD;
+use crate::batch::record::Values;
 use crate::compress::Codec;
 use crate::pace::{Alarm, Schedule};
-use crate::plan::{Keyed, Window};
+use crate::plan::{Keyed, Traffic, Window};
 use crate::route::{Cause, Disruption, Route, Router};
 use accumulator::{Accumulator, Batch, Limits, Record};
 use records::Records;
 
 /// The request size and buffer memory that a batch of one record needs.
-pub fn single_record_batch_bytes(value_bytes: usize) -> usize {
-    BATCH_HEAD + records::record_bytes_max(value_bytes)
+pub fn single_record_batch_bytes(traffic: &Traffic) -> usize {
+    BATCH_HEAD + records::record_bytes_max(value_bytes_max(traffic))
+}
+
+/// The size of the largest value, with its header.
+fn value_bytes_max(traffic: &Traffic) -> usize {
+    traffic.source.bytes_max() + Values::new(traffic, 0, 0).time_bytes()
 }
 
 /// The state of one producer. The worker keeps a reference, to [settle](Self::settle) it after a timeout.
@@ -80,7 +86,7 @@ impl KeyedProducer {
     pub fn new(assignment: Assignment, keyed: Keyed) -> Rc<Self> {
         let (plan, traffic) = (&assignment.plan, &assignment.plan.traffic);
         let limits = Limits {
-            value_bytes: traffic.record_bytes,
+            value_bytes_max: value_bytes_max(traffic),
             batch_bytes: traffic.batch_bytes,
             request_bytes_max: keyed.max_request_bytes,
             buffer_bytes: keyed.buffer_bytes,
@@ -96,9 +102,7 @@ impl KeyedProducer {
             id: assignment.producer_id(),
             topics: (0..plan.topics.len()).map(|topic| start_of(topic)..start_of(topic + 1)).collect(),
             distinct_keys: keyed.distinct_keys,
-            value_bytes: traffic.record_bytes,
-            compressible_percent: traffic.compressible_percent,
-            verifiable: traffic.verifiable,
+            values: Values::new(traffic, plan.run, assignment.number),
             codec: traffic.codec,
         };
         Rc::new(Self {
@@ -160,7 +164,9 @@ impl KeyedProducer {
         };
         for number in self.next_record.get()..due.min(total) {
             let scheduled_ns = schedule.map_or(0, |schedule| schedule.at(number));
-            let record = Record { number, partition: self.records.partition(number), scheduled_ns };
+            let (partition, value_bytes) =
+                (self.records.partition(number), self.records.payload_bytes(number));
+            let record = Record { number, partition, value_bytes, scheduled_ns };
             if !accumulator.append(record, now) {
                 break;
             }
@@ -219,7 +225,7 @@ impl KeyedProducer {
             numbers: batch.numbers.iter().copied(),
             count: batch.numbers.len() as u64,
             bytes: batch.bytes.len(),
-            value_bytes: (batch.numbers.len() * self.records.value_bytes) as u64,
+            value_bytes: self.records.values.total_bytes(batch.numbers.iter().copied()),
             intended_ns: schedule.map_or(batch.sent_ns, |schedule| schedule.at(batch.numbers[0])),
             sent_ns: batch.sent_ns,
             schedule,

@@ -4,10 +4,11 @@ use std::io;
 use std::ops::Range;
 
 use super::accumulator::Batch;
-use crate::batch::{self, Stamp, put_varint};
+use crate::batch::record::{self, Record, Values};
+use crate::batch::{self, Stamp};
 use crate::clock::Clock;
 use crate::compress::Codec;
-use crate::payload::{self, SplitMix, Timed, Verifiable};
+use crate::payload::{SplitMix, Timed, Verifiable};
 use crate::plan::ProducerId;
 
 const KEY_BYTES: usize = 8;
@@ -24,9 +25,7 @@ pub struct Records {
     /// The indices of each topic's partitions among those of the run.
     pub topics: Vec<Range<usize>>,
     pub distinct_keys: Option<u64>,
-    pub value_bytes: usize,
-    pub compressible_percent: Option<u8>,
-    pub verifiable: bool,
+    pub values: Values,
     pub codec: Codec,
 }
 
@@ -47,6 +46,11 @@ impl Records {
         topic.start + (murmur2(self.key(number)) & 0x7fff_ffff) as usize % topic.len()
     }
 
+    /// The size of a record's value, and of its header if it has one.
+    pub fn payload_bytes(&self, number: u64) -> usize {
+        self.values.bytes(number) + self.values.time_bytes()
+    }
+
     /// Encodes a batch. `time_ns` returns the intended send time of a record.
     pub fn encode(&self, batch: &Batch, time_ns: impl Fn(u64) -> u64) -> io::Result<Vec<u8>> {
         let first_ns = time_ns(batch.numbers[0]);
@@ -57,38 +61,24 @@ impl Records {
             sequence: batch.first_sequence,
             unix_us: self.clock.unix_us(first_ns),
         };
-        let mut out = Vec::with_capacity(batch.numbers.len() * record_bytes_max(self.value_bytes));
-        let mut delta_ns = 0;
+        let mut out = Vec::with_capacity(batch.uncompressed_bytes() + batch.numbers.len());
+        let (stamp, mut delta_ns) = (self.stamp(batch, first), 0);
         for (index, &number) in batch.numbers.iter().enumerate() {
             delta_ns = time_ns(number) - first_ns;
-            put_varint(body_bytes(index, delta_ns, self.value_bytes) as i64, &mut out);
-            out.push(0);
-            put_varint((delta_ns / NS_PER_MS) as i64, &mut out);
-            put_varint(index as i64, &mut out);
-            put_varint(KEY_BYTES as i64, &mut out);
-            out.extend_from_slice(&self.key(number));
-            put_varint(self.value_bytes as i64, &mut out);
-            let value = out.len()..out.len() + self.value_bytes;
-            // The zero after the value is the number of headers.
-            out.resize(value.end + 1, 0);
             let unix_us = self.clock.unix_us(first_ns + delta_ns);
-            let identity = Verifiable { sequence: first.sequence + index as u64, unix_us, ..first };
-            self.write_value(number, &identity, &mut out[value]);
+            let record = Record {
+                number,
+                index,
+                delta_ms: delta_ns / NS_PER_MS,
+                key: Some(&self.key(number)),
+                identity: Verifiable { sequence: first.sequence + index as u64, unix_us, ..first },
+                timed: Some(Timed { first_unix_us: unix_us, ..stamp.timed }),
+            };
+            self.values.put(&record, &mut out);
         }
-        batch::assemble(&self.stamp(batch, first), self.codec, (delta_ns / NS_PER_MS) as i64, &out)
-    }
-
-    fn write_value(&self, number: u64, identity: &Verifiable, value: &mut [u8]) {
-        if self.verifiable {
-            return payload::write_verifiable(identity, value);
-        }
-        payload::fill_value(self.random(number), self.compressible_percent, value);
-        if value.len() >= payload::TIMED_HEADER_BYTES {
-            payload::write_timed(
-                &Timed { run: self.run, first_unix_us: identity.unix_us, step_ns: 0, is_per_record: true },
-                value,
-            );
-        }
+        let mut encoded = Vec::new();
+        batch::append(&stamp, self.codec, (delta_ns / NS_PER_MS) as i64, &out, &mut encoded)?;
+        Ok(encoded)
     }
 
     fn stamp(&self, batch: &Batch, first: Verifiable) -> Stamp {
@@ -105,28 +95,14 @@ impl Records {
     }
 }
 
-fn varint_bytes(value: u64) -> usize {
-    (value << 1 | 1).ilog2() as usize / 7 + 1
-}
-
-/// The size of the key, the value and the header count, with their length prefixes.
-fn fields_bytes(value_bytes: usize) -> usize {
-    1 + KEY_BYTES + varint_bytes(value_bytes as u64) + value_bytes + 1
-}
-
-fn body_bytes(index: usize, delta_ns: u64, value_bytes: usize) -> usize {
-    1 + varint_bytes(delta_ns / NS_PER_MS) + varint_bytes(index as u64) + fields_bytes(value_bytes)
-}
-
 /// The encoded size of record `index` of a batch, which is scheduled `delta_ns` after the first.
 pub fn record_bytes(index: usize, delta_ns: u64, value_bytes: usize) -> usize {
-    let body = body_bytes(index, delta_ns, value_bytes);
-    varint_bytes(body as u64) + body
+    record::record_bytes(index, delta_ns / NS_PER_MS, record::fields_bytes(KEY_BYTES, value_bytes))
 }
 
 /// The upper bound of a record's size that the Java producer checks against its limits.
 pub fn record_bytes_max(value_bytes: usize) -> usize {
-    RECORD_OVERHEAD_MAX + fields_bytes(value_bytes)
+    RECORD_OVERHEAD_MAX + record::fields_bytes(KEY_BYTES, value_bytes)
 }
 
 /// Kafka's `Utils.murmur2` of a key.
@@ -149,6 +125,7 @@ mod tests {
     use super::*;
     use crate::batch::BATCH_HEAD;
     use crate::log_reader::{Checks, batches};
+    use crate::payload::{self, Source};
 
     fn records() -> Records {
         Records {
@@ -158,9 +135,7 @@ mod tests {
             id: ProducerId { id: 7, epoch: 0 },
             topics: vec![0..16, 16..19],
             distinct_keys: None,
-            value_bytes: 55,
-            compressible_percent: None,
-            verifiable: false,
+            values: Values::of(Source::fixed(55), 0, false, true),
             codec: Codec::None,
         }
     }

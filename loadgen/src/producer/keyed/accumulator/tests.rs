@@ -2,7 +2,7 @@ use super::*;
 
 /// A record takes 117 bytes, so a batch holds eight: 61 + 8 * 117 = 997.
 const LIMITS: Limits = Limits {
-    value_bytes: 100,
+    value_bytes_max: 100,
     batch_bytes: 1000,
     request_bytes_max: 1 << 20,
     buffer_bytes: 1 << 20,
@@ -12,7 +12,15 @@ const LIMITS: Limits = Limits {
 
 fn append(accumulator: &mut Accumulator, partition: usize, count: u64, at_ns: u64) {
     for number in 0..count {
-        assert!(accumulator.append(Record { number, partition, scheduled_ns: at_ns }, at_ns));
+        assert!(accumulator.append(
+            Record {
+                number,
+                partition,
+                value_bytes: accumulator.limits.value_bytes_max,
+                scheduled_ns: at_ns
+            },
+            at_ns
+        ));
     }
 }
 
@@ -75,7 +83,12 @@ fn a_batch_above_the_request_size_is_sent_alone() {
 fn exhausted_memory_makes_a_node_ready_and_blocks_until_a_batch_is_released() {
     let mut accumulator = Accumulator::new(Limits { buffer_bytes: 2500, ..LIMITS }, &[0; 3]);
     (0..2).for_each(|partition| append(&mut accumulator, partition, 1, 100));
-    let third = Record { number: 0, partition: 2, scheduled_ns: 200 };
+    let third = Record {
+        number: 0,
+        partition: 2,
+        value_bytes: accumulator.limits.value_bytes_max,
+        scheduled_ns: 200,
+    };
     assert!(!accumulator.append(third, 200) && accumulator.ready_ns(0) <= Some(200));
     let sent = drain_shrunk(&mut accumulator, 0, 100);
     assert!(!accumulator.append(third, 300));
@@ -126,7 +139,8 @@ fn retries_keep_their_order_and_sequences_on_a_new_leader_and_take_no_more_recor
 #[test]
 fn no_batch_fills_within_the_headroom() {
     for (value_bytes, is_compressed) in [(1, false), (100, false), (100, true), (5000, false)] {
-        let mut accumulator = Accumulator::new(Limits { value_bytes, is_compressed, ..LIMITS }, &[0]);
+        let mut accumulator =
+            Accumulator::new(Limits { value_bytes_max: value_bytes, is_compressed, ..LIMITS }, &[0]);
         assert_eq!(accumulator.headroom(0) > 0, value_bytes < 1000);
         while accumulator.ready_ns(0) != Some(0) {
             let headroom = accumulator.headroom(0);
@@ -146,4 +160,22 @@ fn only_retries_outlast_a_closed_loop() {
     accumulator.discard_unsent();
     assert_eq!(drain(&mut accumulator, 0), [(0, 0, 8)]);
     assert!(accumulator.is_empty());
+}
+
+#[test]
+fn a_large_record_among_small_ones_gets_a_batch_of_its_own_size_and_returns_its_memory() {
+    let mut accumulator = Accumulator::new(Limits { value_bytes_max: 5000, ..LIMITS }, &[0]);
+    for (number, value_bytes) in (0..).zip([100, 100, 5000, 100]) {
+        assert!(accumulator.append(Record { number, partition: 0, value_bytes, scheduled_ns: 0 }, 0));
+    }
+    assert_eq!(
+        LIMITS.buffer_bytes - accumulator.free_bytes,
+        1000 + BATCH_HEAD + record_bytes_max(5000) + 1000
+    );
+    for records in [2, 1, 1] {
+        let batch = drain_shrunk(&mut accumulator, 0, 100).remove(0);
+        assert_eq!(batch.numbers.len(), records);
+        accumulator.release(&batch);
+    }
+    assert_eq!(accumulator.free_bytes, LIMITS.buffer_bytes);
 }
