@@ -79,7 +79,7 @@ impl Seen {
 }
 
 /// The result of the verification. Counts are in records unless stated otherwise.
-#[derive(Debug, Default, Clone, serde::Serialize)]
+#[derive(Debug, Default, Clone, serde::Serialize, serde::Deserialize)]
 pub struct Audit {
     pub acknowledged: u64,
     pub found: u64,

@@ -13,6 +13,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use crate::compare::CompareOptions;
 use crate::compress::Codec;
 use crate::driver::DriverChoice;
+use crate::merge::MergeOptions;
 use crate::page::ReportOptions;
 use crate::payload::{Delimiter, PayloadFile, Sizes, Source};
 use crate::plan::{From, Goal, Keyed, Traffic};
@@ -34,6 +35,8 @@ pub enum Command {
     Sweep(Box<SweepOptions>),
     /// Compare two stored runs or sweeps, and separate differences from noise
     Compare(CompareOptions),
+    /// Add up the results of instances that ran at the same time, histograms included
+    Merge(MergeOptions),
     /// Write stored runs and sweeps as one HTML page, and print a summary
     Report(ReportOptions),
     /// Read back the acknowledged records in a ledger, and verify every byte
@@ -89,7 +92,7 @@ pub struct RunOptions {
     /// Consumers; the partitions are divided among them
     #[arg(long, default_value_t = 0)]
     pub consumers: usize,
-    /// Groups of --consumers consumers each; every group reads all records. They commit no offsets
+    /// Groups of --consumers consumers each; every group reads all records
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub groups: u32,
     /// Threads that the producers and consumers are spread over
@@ -179,6 +182,16 @@ pub struct RunOptions {
     /// Maximum bytes of one partition in a Fetch response
     #[arg(long, default_value = "1MiB", value_parser = units::bytes)]
     pub partition_fetch_bytes: u64,
+
+    /// Consumers form a consumer group and commit their offsets. The group is deleted afterwards
+    #[arg(long, conflicts_with_all = ["replay", "lag", "share_group"])]
+    pub commit: bool,
+    /// As --commit, in a group of this name, which is kept and which other instances can share
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["replay", "lag", "share_group", "verify"])]
+    pub group: Option<String>,
+    /// How often each member commits; 0 commits after every fetch [default: 1s]
+    #[arg(long, value_parser = units::duration)]
+    pub commit_interval: Option<Duration>,
 
     /// Consumers join this share group (KIP-932), and accept every record that they acquire
     #[arg(long, value_name = "NAME", conflicts_with_all = ["replay", "partition_fetch_bytes"])]
@@ -361,6 +374,16 @@ impl RunOptions {
             max_request_bytes: self.max_request_bytes as usize,
             buffer_bytes: self.buffer_bytes as usize,
         })
+    }
+
+    /// Whether the consumers form a consumer group.
+    pub fn commits(&self) -> bool {
+        self.commit || self.group.is_some()
+    }
+
+    /// The interval between a member's commits; `None` if the consumers commit nothing.
+    pub fn effective_commit_interval(&self) -> Option<Duration> {
+        self.commits().then(|| self.commit_interval.unwrap_or(Duration::from_secs(1)))
     }
 
     pub fn is_idempotent(&self) -> bool {

@@ -1,6 +1,6 @@
 //! A load generator for any broker that implements Kafka's protocol.
 //!
-//! `run` drives producers and consumers, and reports throughput and latency; `verify` checks after a crash
+//! `run` drives producers and consumers, and reports throughput and latency; [`merge`] adds up several runs; `verify` checks after a crash
 //! that all acknowledged records exist. The crate deliberately shares no code with the server or its protocol
 //! crate, so that a protocol bug cannot hide on both sides. Only the security code is shared.
 //!
@@ -41,6 +41,7 @@ pub mod leaders;
 pub mod ledger;
 pub mod log_reader;
 pub mod measured;
+pub mod merge;
 pub mod observer;
 pub mod output;
 pub mod over_time;

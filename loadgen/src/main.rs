@@ -8,7 +8,7 @@ use clap::{CommandFactory, FromArgMatches};
 use thalweg_loadgen::cli::{Cli, Command, FakeBrokerOptions};
 use thalweg_loadgen::fake_broker::{FakeBroker, Script};
 use thalweg_loadgen::run::RunError;
-use thalweg_loadgen::{compare, page, report, run, sweep, verify};
+use thalweg_loadgen::{compare, merge, page, report, run, sweep, verify};
 
 fn main() -> ExitCode {
     let commit = report::COMMIT.get_or_init(|| thalweg_commit::commit!());
@@ -19,6 +19,7 @@ fn main() -> ExitCode {
         Command::Run(options) => run::run(&options),
         Command::Sweep(options) => sweep::sweep(&options),
         Command::Compare(options) => compare::compare(&options),
+        Command::Merge(options) => merge::merge(&options),
         Command::Report(options) => page::report(&options),
         Command::Verify(options) => verify::verify(&options),
         Command::FakeBroker(options) => fake_broker(options),

@@ -319,7 +319,7 @@ impl Measured {
     }
 
     /// `(JSON key, display name, histogram)` of each kind of latency.
-    pub fn latencies(&self) -> [(&'static str, &'static str, &Latency); 5] {
+    pub fn latencies(&self) -> [(&'static str, &'static str, &Latency); 6] {
         let s = &self.stats;
         let first = if self.is_open_loop { "latency (from intended send)" } else { "latency (closed loop)" };
         [
@@ -328,6 +328,7 @@ impl Measured {
             ("end_to_end", "end to end (to a consumer)", &s.end_to_end),
             ("slip", "slip of sends", &s.slip),
             ("commit", "end of a transaction", &s.commit),
+            ("offset_commit", "offset commit", &s.offset_commit),
         ]
     }
 }

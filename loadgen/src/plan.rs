@@ -10,6 +10,7 @@ use crate::catch_up::Lagging;
 use crate::clock::Clock;
 use crate::cluster::Placed;
 use crate::compress::Codec;
+use crate::consumer::group::ConsumerGroup;
 use crate::consumer::share_group::ShareGroup;
 use crate::driver::Driver;
 use crate::leaders::Leaders;
@@ -209,8 +210,10 @@ pub struct Plan {
     pub leaders: Leaders,
     /// Offset each consumer begins at, by partition index.
     pub begin: Vec<i64>,
-    /// The group that the consumers are members of, if they do not divide the partitions themselves.
+    /// The share group that the consumers are members of.
     pub share_group: Option<Arc<ShareGroup>>,
+    /// With `--commit`, one for each of `--groups`.
+    pub consumer_groups: Vec<Arc<ConsumerGroup>>,
     pub producer_ids: Vec<ProducerId>,
     /// One per producer when there are transactions.
     pub transactional: Vec<Transactional>,

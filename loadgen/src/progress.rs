@@ -72,6 +72,7 @@ impl Default for ProgressLine {
 pub fn phase(plan: &Plan, now: u64) -> &'static str {
     match plan.window.get() {
         Some(_) if matches!(plan.traffic.goal, Goal::Backlog { .. }) => "backlog",
+        Some(w) if now < w.traffic_start_ns => "waiting",
         Some(w) if now < w.start_ns => "warm-up",
         Some(w) if now < w.end_ns() => "measure",
         Some(_) => "drain  ",

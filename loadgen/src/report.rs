@@ -63,16 +63,14 @@ pub fn table(m: &Measured, repeats: &[Measured]) -> String {
     }
     if let Some(Segments { segment_bytes, bytes_per_partition, rolled }) = m.segments() {
         let mib = |bytes: u64| figure(bytes as f64 / 1048576.0);
-        let filled =
-            if rolled { figure(bytes_per_partition as f64 / segment_bytes as f64) } else { "none".into() };
-        row(
-            "segments",
-            format!(
-                "{filled} filled per partition ({} MiB written, {} MiB each)",
-                mib(bytes_per_partition),
-                mib(segment_bytes)
+        let filled = match rolled {
+            true => format!(
+                "{} filled in each partition",
+                figure(bytes_per_partition as f64 / segment_bytes as f64)
             ),
-        );
+            false => format!("none filled by {} MiB in each partition", mib(bytes_per_partition)),
+        };
+        row("segments", format!("{filled} (segment.bytes is {} MiB)", mib(segment_bytes)));
     }
     let transactions = s.commit.histogram().len();
     if transactions > 0 {
@@ -91,6 +89,9 @@ pub fn table(m: &Measured, repeats: &[Measured]) -> String {
     }
     if let Some(catch_up) = CatchUp::mean(&m.catch_ups) {
         row("caught up", catch_up.describe(m.record_bytes));
+    }
+    if let Some(group) = &s.group {
+        row("consumer group", group.describe());
     }
     if let Some(share) = &s.share {
         row("share group", share.describe());
@@ -247,6 +248,7 @@ pub fn measured_json(m: &Measured) -> Value {
     });
     let conditions = json!({
         "batching": m.batching(),
+        "consumer_group": s.group,
         "window_acked_value_bytes": s.window_acked_value_bytes,
         "offered_records_per_second": m.offered_records_per_second,
         "rate_held": m.is_rate_held(),
@@ -274,6 +276,7 @@ fn unix_seconds(time: SystemTime) -> f64 {
 /// One repeat as JSON. Unlike the pooled result, it includes the time series.
 fn repeat_json(m: &Measured) -> Value {
     let mut out = measured_json(m);
+    out["partial"] = json!(m.is_partial);
     out["run_ids"] = json!(m.run_ids);
     out["window_start_unix_seconds"] = json!(unix_seconds(m.started));
     out["over_time"] = json!(m.over_time);

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use hdrhistogram::Histogram;
 
+use crate::consumer::group::GroupStats;
 use crate::consumer::share_group::ShareStats;
 use crate::pause::Stop;
 
@@ -43,6 +44,15 @@ pub fn range(values: &[f64]) -> Option<(f64, f64)> {
 }
 
 impl Latency {
+    /// A copy of a stored histogram, whatever its bounds are.
+    pub fn of(stored: &Histogram<u64>) -> Self {
+        let mut copy = Self::default();
+        stored
+            .iter_recorded()
+            .for_each(|v| copy.0.saturating_record_n(v.value_iterated_to(), v.count_at_value()));
+        copy
+    }
+
     pub fn record(&mut self, ns: u64, count: u64) {
         self.0.saturating_record_n(ns / 1000, count);
     }
@@ -76,6 +86,8 @@ pub struct Stats {
     pub slip: Latency,
     /// The latency of EndTxn requests, per transaction, in the window.
     pub commit: Latency,
+    /// The latency of OffsetCommit requests, over the whole run.
+    pub offset_commit: Latency,
     pub sent_records: u64,
     pub acked_records: u64,
     pub acked_batches: u64,
@@ -106,6 +118,8 @@ pub struct Stats {
     /// Set in a run with a share group. Its consumers count a record as consumed when the broker confirms its
     /// acceptance.
     pub share: Option<ShareStats>,
+    /// Set in a run with `--commit`.
+    pub group: Option<GroupStats>,
 }
 
 impl Stats {
@@ -123,6 +137,19 @@ impl Stats {
         self.window_acked_value_bytes += o.window_acked_value_bytes;
         self.window_acked_batches += o.window_acked_batches;
         self.window_acked_requests += o.window_acked_requests;
+        self.consumed_records += o.consumed_records;
+        self.consumed_bytes += o.consumed_bytes;
+        self.window_consumed_records += o.window_consumed_records;
+        self.window_consumed_bytes += o.window_consumed_bytes;
+        self.add_incidents(o);
+    }
+
+    /// Adds what a time series does not have: failures, retries, and the work of groups.
+    pub fn add_incidents(&mut self, o: &Stats) {
+        self.offset_commit.merge(&o.offset_commit);
+        if let Some(group) = &o.group {
+            self.group.get_or_insert_default().merge(group);
+        }
         self.censored_records += o.censored_records;
         self.unsent_records += o.unsent_records;
         self.unread_consumers += o.unread_consumers;
@@ -130,10 +157,6 @@ impl Stats {
         self.resent_batches += o.resent_batches;
         self.reconnects += o.reconnects;
         self.stops.extend_from_slice(&o.stops);
-        self.consumed_records += o.consumed_records;
-        self.consumed_bytes += o.consumed_bytes;
-        self.window_consumed_records += o.window_consumed_records;
-        self.window_consumed_bytes += o.window_consumed_bytes;
         add_all(&mut self.produce_errors, &o.produce_errors);
         add_all(&mut self.fetch_errors, &o.fetch_errors);
         if let Some(share) = &o.share {

@@ -101,6 +101,7 @@ pub fn read_back(
         placed,
         begin,
         share_group: None,
+        consumer_groups: Vec::new(),
         producer_ids: Vec::new(),
         transactional: Vec::new(),
         window: OnceLock::new(),

@@ -12,6 +12,7 @@ use std::time::Duration;
 use nix::time::ClockId;
 
 use crate::audit::Seen;
+use crate::consumer::group::{self, ConsumerGroup};
 use crate::consumer::share_group::Member;
 use crate::consumer::{Consumer, Share};
 use crate::ledger::{Acked, TransactionEntry};
@@ -43,7 +44,7 @@ pub struct ConsumerJob {
 pub struct Jobs {
     pub producers: Vec<ProducerJob>,
     pub consumers: Vec<ConsumerJob>,
-    /// Numbers of members of the share group.
+    /// Numbers of members of the share group, or of the consumer groups one after the other.
     pub members: Vec<usize>,
     pub cpu: Option<usize>,
 }
@@ -106,8 +107,7 @@ struct Cells {
 
 struct Lanes {
     producers: Vec<(Writer, Route)>,
-    consumers: Vec<(Consumer, Route)>,
-    members: Vec<Member>,
+    readers: Vec<Reader>,
 }
 
 enum Writer {
@@ -117,7 +117,8 @@ enum Writer {
 
 enum Reader {
     Assigned(Box<Consumer>, Route),
-    Member(Member),
+    ShareMember(Member),
+    GroupMember(Share, Arc<ConsumerGroup>, usize),
 }
 
 async fn work(plan: Arc<Plan>, number: usize, jobs: Jobs, gates: &(Barrier, Barrier)) -> io::Result<Outcome> {
@@ -163,7 +164,7 @@ async fn work(plan: Arc<Plan>, number: usize, jobs: Jobs, gates: &(Barrier, Barr
 }
 
 async fn open_all(plan: &Arc<Plan>, number: usize, jobs: &Jobs, cells: &Cells) -> io::Result<Lanes> {
-    let mut lanes = Lanes { producers: Vec::new(), consumers: Vec::new(), members: Vec::new() };
+    let mut lanes = Lanes { producers: Vec::new(), readers: Vec::new() };
     for job in &jobs.producers {
         let assignment = Assignment {
             plan: plan.clone(),
@@ -192,16 +193,20 @@ async fn open_all(plan: &Arc<Plan>, number: usize, jobs: &Jobs, cells: &Cells) -
         worker: number,
         stats: cells.stats.clone(),
         seen: cells.seen[group].clone(),
+        lease: None,
     };
-    if let Some(group) = &plan.share_group {
-        lanes
-            .members
-            .extend(jobs.members.iter().map(|n| Member::new(share(0, Vec::new()), group.clone(), *n)));
+    for &number in &jobs.members {
+        let (group, member) = (number / plan.traffic.consumers, number % plan.traffic.consumers);
+        let share = share(group, Vec::new());
+        lanes.readers.push(match &plan.share_group {
+            Some(share_group) => Reader::ShareMember(Member::new(share, share_group.clone(), member)),
+            None => Reader::GroupMember(share, plan.consumer_groups[group].clone(), member),
+        });
     }
     for job in &jobs.consumers {
         let consumer = Consumer::new(share(job.group, job.partitions.clone()));
         let route = consumer.connect().await?;
-        lanes.consumers.push((consumer, route));
+        lanes.readers.push(Reader::Assigned(Box::new(consumer), route));
     }
     Ok(lanes)
 }
@@ -229,16 +234,17 @@ async fn run_lanes(
             plan.producers_left.fetch_sub(1, Ordering::AcqRel);
         }));
     }
-    let reading = Rc::new(Cell::new(lanes.consumers.len() + lanes.members.len()));
-    let consumers =
-        lanes.consumers.into_iter().map(|(consumer, route)| Reader::Assigned(Box::new(consumer), route));
-    for reader in consumers.chain(lanes.members.into_iter().map(Reader::Member)) {
+    let reading = Rc::new(Cell::new(lanes.readers.len()));
+    for reader in lanes.readers {
         let (plan, errors, reading) = (plan.clone(), cells.errors.clone(), reading.clone());
         tasks.push(tokio::task::spawn_local(async move {
             if let Some(window) = plan.window.get() {
                 let result = match reader {
                     Reader::Assigned(consumer, route) => consumer.run(route, window).await,
-                    Reader::Member(member) => member.run(window).await,
+                    Reader::ShareMember(member) => member.run(window).await,
+                    Reader::GroupMember(share, group, member) => {
+                        group::consume(share, group, member, window).await
+                    }
                 };
                 finish(&plan, window, &errors, "consumer", result);
             }

@@ -100,6 +100,16 @@ impl RunOptions {
                 self.compressible.is_some() && traffic.verifiable,
                 "--compressible cannot be used with --verify or --ledger, whose values are text".into(),
             ),
+            (self.commits() && self.consumers == 0, "--commit and --group need --consumers above 0".into()),
+            (self.commit_interval.is_some() && !self.commits(), "--commit-interval needs --commit or --group".into()),
+            (
+                self.commits() && self.consumers * self.groups as usize > 1000,
+                "--commit and --group support at most 1000 consumers over all --groups; use several instances".into(),
+            ),
+            (
+                self.group.as_ref().is_some_and(|name| name.trim().is_empty() || name.len() > 240),
+                "--group must have 1 to 240 characters".into(),
+            ),
             (self.groups > 1 && self.consumers == 0, "--groups needs --consumers above 0".into()),
             (
                 self.groups > 1 && (self.share_group.is_some() || self.lag.is_some()),

@@ -10,6 +10,7 @@ use std::io;
 use std::time::Duration;
 
 use super::Share;
+use super::group::Lease;
 use crate::connection::{Connection, Frames};
 use crate::log_reader::{BatchView, batches};
 use crate::plan::Window;
@@ -178,6 +179,12 @@ impl<'a> Fetcher<'a> {
                 format!("Fetch response has correlation id {correlation}, expected {}", self.correlation);
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
+        let share = self.share;
+        let held = share.lease.as_ref().map(Lease::hold);
+        if matches!(held, Some(None)) {
+            // These partitions may have another owner already, which reads the same records.
+            return Ok(false);
+        }
         let mut troubled = false;
         let outcome = response::fetch(&mut d, |fetched| {
             troubled |= self.take_partition(&fetched, now, window);
@@ -264,6 +271,9 @@ impl<'a> Fetcher<'a> {
             return;
         }
         self.positions[at].is_stale = true;
+        if let Some(lease) = &self.share.lease {
+            lease.advance(self.positions[at].index, self.positions[at].offset);
+        }
         self.share.count_consumed(count, fetched.records.len() as u64, now, window);
     }
 }

@@ -3,6 +3,7 @@
 //! offsets that it had reached.
 
 mod fetcher;
+pub mod group;
 mod records;
 pub mod share_group;
 
@@ -10,16 +11,21 @@ use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::io;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 
 use crate::audit::Seen;
 use crate::plan::{Goal, Plan, Progress, Window};
-use crate::route::{Disruption, Route, Router};
+use crate::route::{Cause, Disruption, Route, Router};
 use crate::stats::Stats;
 use fetcher::Fetcher;
+use group::Lease;
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 /// The partitions and shared state that the worker passes to each of its consumers.
 pub struct Share {
@@ -29,6 +35,8 @@ pub struct Share {
     pub worker: usize,
     pub stats: Rc<RefCell<Stats>>,
     pub seen: Rc<RefCell<Seen>>,
+    /// For a member of a consumer group, its right to `partitions`.
+    pub lease: Option<Lease>,
 }
 
 impl Share {
@@ -36,16 +44,35 @@ impl Share {
         &self.plan.progress[self.worker]
     }
 
-    /// Whether the consumer is done. With producers, it must have read all acknowledged records. Without
-    /// producers, or with `--replay` or `--lag`, the measurement window must be over and no failover pause in
-    /// progress.
+    /// The share of a group member for one assignment.
+    fn with(&self, partitions: Vec<u32>, lease: Lease) -> Self {
+        let (plan, stats, seen) = (self.plan.clone(), self.stats.clone(), self.seen.clone());
+        Self { plan, partitions, worker: self.worker, stats, seen, lease: Some(lease) }
+    }
+
+    fn is_revoked(&self) -> bool {
+        self.lease.as_ref().is_some_and(|lease| lease.hold().is_none())
+    }
+
     fn is_finished(
         &self,
         window: &Window,
         router: &Router,
+        offsets: impl Iterator<Item = (u32, i64)>,
+    ) -> bool {
+        self.is_revoked() || self.has_nothing_left(window, router.is_paused(), offsets)
+    }
+
+    /// Whether the consumer is done. With producers, it must have read all acknowledged records. Without
+    /// producers, or with `--replay` or `--lag`, the measurement window must be over and no failover pause in
+    /// progress.
+    fn has_nothing_left(
+        &self,
+        window: &Window,
+        is_paused: bool,
         mut offsets: impl Iterator<Item = (u32, i64)>,
     ) -> bool {
-        let time_is_up = self.plan.clock.now() >= window.end_ns() && !router.is_paused();
+        let time_is_up = self.plan.clock.now() >= window.end_ns() && !is_paused;
         if self.plan.traffic.replay || self.plan.traffic.goal == Goal::CatchUp {
             return time_is_up;
         }
@@ -66,8 +93,10 @@ pub struct Consumer {
 impl Consumer {
     pub fn new(share: Share) -> Self {
         let router = Router::new(share.plan.clone(), share.stats.clone(), "consumer", &share.partitions);
-        let offsets =
-            share.partitions.iter().map(|&index| (index, share.plan.begin[index as usize])).collect();
+        let begin = |index| {
+            share.lease.as_ref().map_or(share.plan.begin[index as usize], |lease| lease.position(index))
+        };
+        let offsets = share.partitions.iter().map(|&index| (index, begin(index))).collect();
         Self { share, router, offsets }
     }
 
@@ -76,20 +105,40 @@ impl Consumer {
     }
 
     /// Consumes until it is finished. `route` was connected before the run started.
-    pub async fn run(mut self, mut route: Route, window: &Window) -> io::Result<()> {
+    pub async fn run(self, route: Route, window: &Window) -> io::Result<()> {
         if self.share.plan.traffic.goal == Goal::CatchUp {
             let early_ns = window.start_ns.saturating_sub(self.share.plan.clock.now());
             tokio::time::sleep(Duration::from_nanos(early_ns)).await;
         }
-        while let Some(disruption) = self.session(route, window).await {
+        self.follow(Ok(route), window).await
+    }
+
+    /// Consumes one assignment of a group member, until it is finished or the lease is revoked.
+    async fn leased(share: Share, window: &Window) -> io::Result<()> {
+        let (partitions, since_ns) = (share.partitions.clone(), share.plan.clock.now());
+        let consumer = Self::new(share);
+        let route = consumer.connect().await.map_err(|error| Disruption {
+            cause: Cause::Disconnected(error),
+            partitions,
+            since_ns,
+        });
+        consumer.follow(route, window).await
+    }
+
+    /// Reads from each route in turn, as the leaders change.
+    async fn follow(mut self, mut route: Result<Route, Disruption>, window: &Window) -> io::Result<()> {
+        while let Some(disruption) = match route {
+            Ok(route) => self.session(route, window).await,
+            Err(disruption) => Some(disruption),
+        } {
             let has_work =
                 || !self.share.is_finished(window, &self.router, self.offsets.iter().map(|(i, o)| (*i, *o)));
             let Some(next) = self.router.reroute(disruption, has_work).await? else { break };
-            route = next;
+            route = Ok(next);
         }
         let plan = &self.share.plan;
-        if plan.targets.get().is_some() && !plan.traffic.replay {
-            // The consumer has read everything, so it need not wait for a leader.
+        if self.share.is_revoked() || (plan.targets.get().is_some() && !plan.traffic.replay) {
+            // The consumer has nothing more to read, so it need not wait for a leader.
             self.router.resume(plan.clock.now());
         }
         Ok(())

@@ -207,6 +207,9 @@ impl Measured {
             ),
             (self.interrupted, "interrupted: the window is shorter than requested".into()),
         ]));
+        for (code, n) in s.group.iter().flat_map(|group| &group.commit_errors) {
+            out.push(format!("{n} offset commits failed: {} ({code})", error::name(*code)));
+        }
         for (code, n) in s.share.iter().flat_map(|share| &share.acknowledge_errors) {
             out.push(format!("the acknowledgement of {n} records failed: {} ({code})", error::name(*code)));
         }

@@ -210,8 +210,8 @@ impl Transactions {
         let unreadable = |e| io::Error::new(io::ErrorKind::InvalidData, format!("transaction response: {e}"));
         let (_, mut decoder) = response::correlation(frame).map_err(unreadable)?;
         let code = match adds_partitions {
-            true => response::add_partitions_to_txn(&mut decoder),
-            false => response::end_txn(&mut decoder),
+            true => response::partition_error(&mut decoder),
+            false => response::error_code(&mut decoder),
         };
         code.map_err(unreadable)
     }

@@ -5,10 +5,10 @@ use crate::plan::Traffic;
 use crate::worker::{ConsumerJob, Jobs, ProducerJob};
 
 /// Distributes producers and consumers over the workers. Each gets one task (lane) per broker that leads any
-/// of its partitions; a keyed producer or a share group member gets a single task.
+/// of its partitions; a keyed producer or the member of a group gets a single task.
 pub(super) fn divide(
     traffic: &Traffic,
-    is_share_group: bool,
+    has_members: bool,
     placed: &[Placed],
     threads: usize,
     cpus: &[usize],
@@ -29,8 +29,9 @@ pub(super) fn divide(
             });
         }
     }
-    let (mut consumers, members) = (Vec::new(), if is_share_group { traffic.consumers } else { 0 });
-    for partitions in by_leader.values().filter(|_| !is_share_group) {
+    let (mut consumers, members) =
+        (Vec::new(), if has_members { traffic.consumers * traffic.groups } else { 0 });
+    for partitions in by_leader.values().filter(|_| !has_members) {
         // A consumer without a partition would have nothing to do.
         for c in 0..traffic.consumers.min(partitions.len()) {
             let share: Vec<u32> = partitions.iter().copied().skip(c).step_by(traffic.consumers).collect();

@@ -17,6 +17,7 @@ use crate::catch_up::{CatchUp, Lagging};
 use crate::cli::RunOptions;
 use crate::clock::Clock;
 use crate::cluster::{Cluster, ClusterError, Placed};
+use crate::consumer::group::{ConsumerGroup, GroupMembership};
 use crate::consumer::share_group::{Membership, ShareGroup};
 use crate::host::{self, Reading};
 use crate::leaders::Leaders;
@@ -53,6 +54,12 @@ pub(super) struct Repeat<'a> {
     pub results: &'a Results<'a>,
 }
 
+/// The groups that the consumers have joined.
+struct Groups {
+    share: Option<Arc<ShareGroup>>,
+    consumer: Vec<Arc<ConsumerGroup>>,
+}
+
 type Workers = Vec<JoinHandle<io::Result<Outcome>>>;
 
 impl Repeat<'_> {
@@ -65,10 +72,16 @@ impl Repeat<'_> {
     ) -> Result<Measured, RunError> {
         let join = |name| Membership::join(name, self.options, self.placed, cluster);
         let mut membership = self.options.share_group.as_deref().map(join).transpose()?;
-        let group = membership.as_ref().map(|membership| membership.group.clone());
+        let join = || GroupMembership::join(self.options, self.placed, &begin, cluster);
+        let mut committing = self.options.commits().then(join).transpose()?;
+        let groups = Groups {
+            share: membership.as_ref().map(|membership| membership.group.clone()),
+            consumer: committing.as_ref().map_or(Vec::new(), |membership| membership.groups.clone()),
+        };
         self.await_start(cluster)?;
         let first_ends = offsets(cluster, self.topics, &mut self.placed.to_vec(), From::Latest)?;
-        let (plan, workers) = self.start(begin, group, cluster)?;
+        let (plan, workers) = self.start(begin, groups, cluster)?;
+        committing.iter_mut().for_each(GroupMembership::start_counting);
         let window = plan.window.wait();
         let mut measured = self.follow_window(&plan, window, observer)?;
         self.drain(cluster, &plan, &workers, observer)?;
@@ -80,6 +93,7 @@ impl Repeat<'_> {
             measured.catch_ups.push(CatchUp { lag_records: growth(&plan.begin, &first_ends), seconds });
         }
         measured.errors.extend(membership.as_mut().and_then(Membership::leave));
+        committing.into_iter().for_each(|membership| membership.leave(&mut measured));
         measured.log_growth = log_growth(cluster, &plan, &first_ends, &measured.stats);
         if self.options.verify {
             match self.verify_records(&plan, outcomes) {
@@ -107,13 +121,18 @@ impl Repeat<'_> {
     fn start(
         &self,
         begin: Vec<i64>,
-        group: Option<Arc<ShareGroup>>,
+        groups: Groups,
         cluster: &mut Cluster<'_>,
     ) -> Result<(Arc<Plan>, Workers), RunError> {
-        let jobs =
-            divide(self.traffic, group.is_some(), self.placed, self.options.threads as usize, self.cpus());
+        let jobs = divide(
+            self.traffic,
+            groups.share.is_some() || self.options.commits(),
+            self.placed,
+            self.options.threads as usize,
+            self.cpus(),
+        );
         let lanes = jobs.iter().map(|j| j.producers.len()).sum();
-        let plan = Arc::new(self.plan(begin, group, cluster, lanes, jobs.len())?);
+        let plan = Arc::new(self.plan(begin, groups, cluster, lanes, jobs.len())?);
         let gates = Arc::new((Barrier::new(jobs.len() + 1), Barrier::new(jobs.len() + 1)));
         let mut workers = Vec::new();
         for (number, jobs) in jobs.into_iter().enumerate() {
@@ -187,7 +206,7 @@ impl Repeat<'_> {
     fn plan(
         &self,
         begin: Vec<i64>,
-        share_group: Option<Arc<ShareGroup>>,
+        groups: Groups,
         cluster: &mut Cluster<'_>,
         lanes: usize,
         workers: usize,
@@ -219,7 +238,8 @@ impl Repeat<'_> {
             placed: self.placed.to_vec(),
             leaders: Leaders::start(cluster, self.topics, self.placed)?,
             begin,
-            share_group,
+            share_group: groups.share,
+            consumer_groups: groups.consumer,
             producer_ids,
             transactional,
             window: OnceLock::new(),

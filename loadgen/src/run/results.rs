@@ -126,6 +126,7 @@ fn config(o: &RunOptions, traffic: &Traffic, access: &Access, target: &Target) -
     let of_consumers = json!({
         "consumers": o.consumers, "groups": o.groups, "from": o.from, "replay": o.replay, "lag_bytes": o.lag, "reread": o.reread,
         "fetch_max_bytes": o.fetch_max_bytes, "partition_fetch_bytes": o.partition_fetch_bytes,
+        "commit": o.commits(), "group": o.group, "commit_interval_us": o.effective_commit_interval().map(|time| time.as_micros() as u64),
         "share_group": o.share_group, "share_max_records": o.share_group.as_ref().map(|_| o.share_max_records),
     });
     let of_run = json!({

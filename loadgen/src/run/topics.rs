@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::{LEADER_TIMEOUT, RunError};
 use crate::cli::RunOptions;
 use crate::cluster::{Cluster, ClusterError, Placed};
-use crate::consumer::share_group;
+use crate::consumer::{group, share_group};
 use crate::measured::{Target, Warning};
 use crate::wire::request::{NewTopic, Resource};
 use crate::wire::{self, error};
@@ -53,6 +53,7 @@ fn check_apis(cluster: &mut Cluster<'_>, o: &RunOptions) -> Result<(), ClusterEr
     if o.transaction > 0 {
         needed.extend([wire::FIND_COORDINATOR, wire::ADD_PARTITIONS_TO_TXN, wire::END_TXN]);
     }
+    needed.extend(group::APIS.into_iter().filter(|_| o.commits()));
     cluster.check_versions(&needed)?;
     if o.share_group.is_some() {
         share_group::check_support(cluster)?;

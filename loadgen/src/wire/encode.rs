@@ -55,6 +55,13 @@ impl Encoder {
         self.bytes.extend_from_slice(bytes);
     }
 
+    /// A byte string with the content that `write` encodes.
+    pub fn sized(&mut self, write: impl FnOnce(&mut Self)) {
+        let mut inner = Self { bytes: Vec::new() };
+        write(&mut inner);
+        self.bytes(&inner.bytes);
+    }
+
     pub fn reserve(&mut self, additional_bytes: usize) {
         self.bytes.reserve(additional_bytes);
     }

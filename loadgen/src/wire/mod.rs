@@ -7,6 +7,7 @@
 pub mod decode;
 pub mod encode;
 pub mod error;
+pub mod group;
 pub mod request;
 pub mod response;
 pub mod share;
@@ -42,6 +43,15 @@ pub const FIND_COORDINATOR: Api = Api { name: "FindCoordinator", key: 10, versio
 pub const ADD_PARTITIONS_TO_TXN: Api = Api { name: "AddPartitionsToTxn", key: 24, version: 0 };
 pub const END_TXN: Api = Api { name: "EndTxn", key: 26, version: 1 };
 pub const INIT_PRODUCER_ID: Api = Api { name: "InitProducerId", key: 22, version: 1 };
+pub const OFFSET_COMMIT: Api = Api { name: "OffsetCommit", key: 8, version: 6 };
+pub const OFFSET_FETCH: Api = Api { name: "OffsetFetch", key: 9, version: 5 };
+pub const JOIN_GROUP: Api = Api { name: "JoinGroup", key: 11, version: 4 };
+pub const HEARTBEAT: Api = Api { name: "Heartbeat", key: 12, version: 2 };
+pub const LEAVE_GROUP: Api = Api { name: "LeaveGroup", key: 13, version: 2 };
+pub const SYNC_GROUP: Api = Api { name: "SyncGroup", key: 14, version: 2 };
+pub const DESCRIBE_GROUPS: Api = Api { name: "DescribeGroups", key: 15, version: 2 };
+pub const LIST_GROUPS: Api = Api { name: "ListGroups", key: 16, version: 2 };
+pub const DELETE_GROUPS: Api = Api { name: "DeleteGroups", key: 42, version: 1 };
 pub const INCREMENTAL_ALTER_CONFIGS: Api = Api { name: "IncrementalAlterConfigs", key: 44, version: 0 };
 pub const METADATA_WITH_IDS: Api = Api { name: "Metadata", key: 3, version: 12 };
 pub const SHARE_GROUP_HEARTBEAT: Api = Api { name: "ShareGroupHeartbeat", key: 76, version: 1 };

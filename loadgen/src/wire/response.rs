@@ -174,8 +174,8 @@ pub fn find_coordinator(d: &mut Decoder<'_>) -> Result<(i16, String, i32), WireE
     Ok((error, d.string("host")?.to_string(), d.i32("port")?))
 }
 
-/// The first error of any partition.
-pub fn add_partitions_to_txn(d: &mut Decoder<'_>) -> Result<i16, WireError> {
+/// The first error of any partition, in a response to AddPartitionsToTxn or OffsetCommit.
+pub fn partition_error(d: &mut Decoder<'_>) -> Result<i16, WireError> {
     d.i32("throttle")?;
     let mut first = 0;
     for _ in 0..d.count("topics")? {
@@ -189,7 +189,8 @@ pub fn add_partitions_to_txn(d: &mut Decoder<'_>) -> Result<i16, WireError> {
     Ok(first)
 }
 
-pub fn end_txn(d: &mut Decoder<'_>) -> Result<i16, WireError> {
+/// The error of a response that has nothing else: EndTxn, Heartbeat or LeaveGroup.
+pub fn error_code(d: &mut Decoder<'_>) -> Result<i16, WireError> {
     d.i32("throttle")?;
     d.i16("error")
 }

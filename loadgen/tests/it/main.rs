@@ -7,6 +7,7 @@ mod driver;
 mod failover;
 mod keyed;
 mod lag;
+mod merge;
 mod output;
 mod pauses;
 mod preparation;

@@ -33,6 +33,7 @@ targets! {
     group_request,
     index,
     java_properties,
+    load_payload,
     load_response,
     message_set,
     metadata_log,

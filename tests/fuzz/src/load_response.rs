@@ -2,7 +2,7 @@
 
 use thalweg_loadgen::log_reader::{Checks, batches};
 use thalweg_loadgen::wire::decode::Decoder;
-use thalweg_loadgen::wire::response;
+use thalweg_loadgen::wire::{group, response};
 
 pub fn run(bytes: &[u8]) {
     let input = || Decoder::new(bytes);
@@ -10,7 +10,12 @@ pub fn run(bytes: &[u8]) {
     let _ = response::describe_configs(&mut input());
     let _ = response::produce(&mut input());
     let _ = response::fetch(&mut input(), |_| Ok(()));
+    let _ = group::joined(&mut input());
+    let _ = group::synced(&mut input());
+    let _ = group::fetched_offsets(&mut input());
+    let _ = group::described(&mut input());
+    let _ = group::listed(&mut input());
     for records in batches(bytes, Checks::None).flatten().flat_map(|batch| batch.unpack()) {
-        records.iter().for_each(drop);
+        records.iter().flatten().for_each(|record| _ = record.timed());
     }
 }

@@ -62,7 +62,7 @@ impl Cluster<'_> {
         checked(&format!("set {key} of group {group}"), &status)
     }
 
-    pub(super) fn group_coordinator(&mut self, group: &str) -> Result<SocketAddr, ClusterError> {
+    pub(crate) fn group_coordinator(&mut self, group: &str) -> Result<SocketAddr, ClusterError> {
         let (code, host, port) = self.call_any_broker(|cluster, address| {
             let encode = |c| share::find_group_coordinator(c, group);
             cluster.call(address, wire::FIND_COORDINATOR, encode, response::find_coordinator)

@@ -12,10 +12,11 @@ mod session;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use serde_json::{Value, json};
 
+use super::locked;
 use crate::cluster::Cluster;
 use crate::wire::share::TopicPartition;
 pub use acceptances::Acceptances;
@@ -36,10 +37,6 @@ pub struct ShareGroup {
     assignments: Vec<Mutex<Vec<u32>>>,
     acceptances: Mutex<Acceptances>,
     is_drained: AtomicBool,
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl ShareGroup {
