@@ -68,6 +68,8 @@ document.addEventListener("DOMContentLoaded", () => {
   };
   const shown = (p) => !hidden.has(p.broker);
   const draw = (b) => {
+    // A folded chart has no size yet. It is drawn when its fold opens.
+    if (b.element.closest("details:not([open])")) return;
     const chart = charts[b.id] || (charts[b.id] = echarts.init(b.element, null, { renderer: "svg" }));
     b.element.style.setProperty("--grown", "0px");
     [room, own, grown] = [b.element.clientWidth, chart.getDom().clientHeight - 8, 0];
@@ -76,7 +78,8 @@ document.addEventListener("DOMContentLoaded", () => {
     chart.resize();
     chart.setOption(option, { notMerge: true });
   };
-  const drawAll = () => builders.forEach(draw);
+  const drawAll = () => { window.thalwegAnswer.fitFirstScreen($("answers")); builders.forEach(draw); };
+  for (const fold of document.querySelectorAll("details")) fold.addEventListener("toggle", () => builders.filter((b) => fold.contains(b.element)).forEach(draw));
 
   // ---- throughput and CPU against each parameter ----
   const parameters = [...new Set(data.points.flatMap((p) => Object.keys(p.varied)))]
@@ -120,9 +123,10 @@ document.addEventListener("DOMContentLoaded", () => {
     const series = [...groups].flatMap(([name, points]) => {
       const broker = points[0].broker, c = colors[(plain ? data.brokers.indexOf(broker) : [...all.keys()].indexOf(name)) % colors.length];
       const type = plain ? lines[of(broker).indexOf(name)] : "solid", at = (v) => points.filter((p) => p.varied[parameter] === v);
-      const values = (v) => at(v).flatMap((p) => p.metrics[metric]).map((n) => (metric === "p99_us" ? Math.max(n, 1) : n * factor));
+      const scaled = (n) => (metric === "p99_us" ? Math.max(n, 1) : n * factor);
+      const values = (v) => at(v).flatMap((p) => p.metrics[metric]).map(scaled);
       return [
-        { name, type: "line", color: c, lineStyle: { type, width: 2 }, symbolSize: 7, data: x.map((v) => median(values(v))), connectNulls: true },
+        { name, type: "line", color: c, lineStyle: { type, width: 2 }, symbolSize: 7, data: x.map((v) => median(at(v).map((p) => scaled(p.figures[metric])))), connectNulls: true },
         { name, type: "scatter", color: c, symbolSize: 4, itemStyle: { opacity: 0.55 }, data: x.flatMap((v, xi) => values(v).map((n) => [xi, n])) },
       ];
     });
@@ -136,13 +140,13 @@ document.addEventListener("DOMContentLoaded", () => {
       tooltip: { ...option.tooltip, valueFormatter: (v) => (metric === "p99_us" ? time : count)(Array.isArray(v) ? v[1] : v) }, series };
   };
   // With records of one size, records/s is MB/s with other numbers.
-  const sizes = data.points.filter((p) => p.metrics.records_per_second).map((p) => median(p.metrics.bytes_per_second) / median(p.metrics.records_per_second));
+  const sizes = data.points.filter((p) => p.metrics.records_per_second).map((p) => p.figures.bytes_per_second / p.figures.records_per_second);
   const oneSize = Math.max(...sizes) < 1.01 * Math.min(...sizes);
   for (const parameter of parameters) {
     for (const metric of metrics.filter(([name]) => !(oneSize && name === "records_per_second"))) {
       const [name, title] = metric;
       if (data.points.some((p) => parameter in p.varied && p.metrics[name])) {
-        add($("parameters"), `by-${parameter}-${name}`, "chart", parameterChart(parameter, [name, `${title} by ${parameter}`, metric[2]]));
+        add($("parameters"), `by-${parameter}-${name}`, "chart", parameterChart(parameter, [name, `${title}${name === "p99_us" && data.points.every((p) => !p.is_open_loop) ? " (closed loop)" : ""} by ${parameter}`, metric[2]]));
       }
     }
   }
@@ -189,7 +193,7 @@ document.addEventListener("DOMContentLoaded", () => {
       data: p.over_time.at.map((t, i) => [+t.toFixed(3), axisIndex && p.over_time[field][i] <= 0 ? null : p.over_time[field][i]]),
       markArea: field === "p99_us" || !axisIndex ? { silent: true, itemStyle: { color: color(p), opacity: 0.15 }, label: { show: !axisIndex, position: "insideTop", color: ink(), opacity: 1, fontSize: 10 }, data: p.over_time.pauses.map(([from, to]) => [{ name: "paused", xAxis: from }, { xAxis: to }]) } : undefined,
       markLine: field === "p99_us" || field === "records_per_second" ? { silent: true, symbol: "none", label: { show: false }, lineStyle: { color: dim(), type: "dotted" }, data: p.over_time.repeats_at.map((t) => ({ xAxis: t })) } : undefined });
-    const rate = (p) => (p.metrics.records_per_second && !p.has_lag ? "records_per_second" : "consumed_per_second");
+    const rate = (p) => (p.is_read_only ? "consumed_per_second" : "records_per_second");
     // Both one below the other, whatever their labels and the legend take.
     const top = points.length > 1 ? option.grid.top : 36, upper = Math.round((own + grown - top - 44 - 26) * 0.46);
     const grid = (place) => ({ left: 76, right: 22, outerBoundsMode: "none", ...place });
@@ -213,21 +217,24 @@ document.addEventListener("DOMContentLoaded", () => {
       tooltip: { ...option.tooltip, formatter: (i) => `${p.heat.columns[i.value[0]].toFixed(1)} s, from ${time(rows[i.value[1]])}: ${count(p.heat.cells[i.dataIndex][2])} records` },
       series: [{ name: "records", type: "heatmap", data: p.heat.cells.map(([x, y, n]) => [x, y - first, Math.log10(n + 1)]), progressive: 0 }] };
   };
+  const kit = { data, make, add, base, axis, ink, dim, time, count, overTime, percentiles: (p) => percentileChart("", [p], ofCard) };
+  window.thalwegAnswer.addFirstScreen(kit, $("answers"));
   data.cards.forEach(({ name }, i) => {
     const points = cards[i];
     const card = make($("points"), "div", undefined, "point");
     if (cards.length > 1 || name !== "run") make(card, "h3", name);
-    for (const p of points.filter((q) => q.search)) make(card, "p", several ? `${p.broker} ${p.search}` : p.search, "found");
+    for (const p of points.filter((q) => q.search)) make(card, "p", several ? `${p.broker} ${p.search.text}` : p.search.text, "found");
     const row = make(card, "div", undefined, "grid"), below = several ? make(card, "div", undefined, "grid") : row;
     if (points.some((p) => Object.keys(p.latencies).length)) add(row, `percentiles-${i}`, "chart", percentileChart("By percentile", points, ofCard));
+    for (const p of points.filter((q) => q.search)) add(row, `search-${i}-${data.points.indexOf(p)}`, "chart", () => window.thalwegAnswer.searchChart(kit, p.search));
     if (points.some((p) => p.over_time.at.length)) add(row, `time-${i}`, "chart", overTime(points));
     for (const p of points.filter((p) => p.heat.cells.length)) add(below, `heat-${i}-${data.points.indexOf(p)}`, "chart", heat(p, points));
   });
 
   // ---- words and tables ----
-  document.title = data.title;
-  $("title").textContent = data.title;
-  $("subtitle").textContent = `${data.points.length} point${data.points.length === 1 ? "" : "s"}, ${data.brokers.join(", ")}; latency of every record, histograms of all repeats merged`;
+  document.title = data.title || document.title;
+  $("title").textContent = document.title;
+  $("subtitle").textContent = `${data.points.length} point${data.points.length === 1 ? "" : "s"}, ${data.brokers.join(", ")}`;
   if (several) for (const broker of data.brokers) {
     const label = make($("brokers"), "label"), box = make(label, "input");
     box.type = "checkbox"; box.checked = true; box.value = broker;
@@ -241,41 +248,16 @@ document.addEventListener("DOMContentLoaded", () => {
     for (const text of data.warnings) make(list, "li", text);
   }
   const row = (table, cells, tag = "td") => { const r = make(table, "tr"); cells.forEach((c) => make(r, tag, c)); return r; };
-  const table = (parent, rows, head) => {
-    const element = make(make(parent, "div", undefined, "scroll"), "table");
-    if (head) row(element, head, "th");
-    for (const cells of rows) row(element, cells);
-  };
-  for (const answer of data.answers) {
-    const box = make($("answers"), "div", undefined, "answer");
-    make(box, "h2", answer.title);
-    for (const note of answer.notes) make(box, "p", note, "hint");
-    for (const choice of answer.choices) {
-      make(box, "h3", choice.heading);
-      make(box, "p", choice.figures);
-      for (const doubt of choice.doubts) make(box, "p", doubt, "warn");
-      const blocks = make(box, "div", undefined, "grid");
-      for (const { title, lines } of choice.blocks) {
-        const block = make(blocks, "div");
-        make(block, "h4", title);
-        make(block, "pre", lines.join("\n"));
-      }
-      make(box, "p", choice.verdict);
-      table(box, choice.equals);
-    }
-    if (!answer.effects.length) continue;
-    make(box, "h3", "How much each parameter matters (its best value against its worst)");
-    table(box, answer.effects.map((e) => [e.parameter, e.average, e.largest, e.verdict]), ["parameter", "on average", "at most", ""]);
-  }
-  const cells = [["point", "repeats", "records/s", "spread", "MB/s", "requests/s", "p50", "p99", "p99.9", "p99.99", "max", "service p99", "end to end p99", "CPU s/GB", "peak MiB", "bytes/batch", "batches/request"]];
+  const cells = [["point", "repeats", "records/s", "spread", "MB/s", "requests/s", "p50", "p99", "p99.9", "p99.99", "max", "service p99", "end to end p99", "CPU s/GB", "peak MiB", "bytes/batch", "batches/request", "consumed/s", "load"]];
   for (const p of data.points) {
-    const m = (k) => median(p.metrics[k] ?? []), l = (kind, k) => time(p.latencies[kind]?.percentiles[k]);
-    const produced = p.has_lag ? null : m("records_per_second"), rates = p.metrics[produced == null ? "consumed_records_per_second" : "records_per_second"] ?? [];
+    const m = (k) => p.figures[k], l = (kind, k) => time(p.latencies[kind]?.percentiles[k]);
+    const rates = p.metrics[p.is_read_only ? "consumed_records_per_second" : "records_per_second"] ?? [];
     const spread = rates.length > 1 ? `${count(Math.min(...rates))}..${count(Math.max(...rates))}` : "-";
-    cells.push([legendName(p), rates.length, count(median(rates)), spread, count((m(produced == null ? "consumed_bytes_per_second" : "bytes_per_second") ?? 0) / 1e6), count(m("requests_per_second")),
+    cells.push([legendName(p), rates.length, count(p.records_per_second), spread, count(p.bytes_per_second / 1e6), count(m("requests_per_second")),
       l("latency", "p50"), l("latency", "p99"), l("latency", "p99_9"), l("latency", "p99_99"), l("latency", "max"), l("service", "p99"), l("end_to_end", "p99"),
       count(m("server_cpu_seconds_per_gb")), m("server_resident_bytes_peak") == null ? "-" : count(m("server_resident_bytes_peak") / 1048576),
-      count(m("bytes_per_batch")), count(m("batches_per_request"))]);
+      count(m("bytes_per_batch")), count(m("batches_per_request")), p.is_read_only ? "-" : count(m("consumed_records_per_second")),
+      !p.latencies.latency ? "-" : p.is_open_loop ? "fixed rate" : "closed loop"]);
   }
   // Columns in which nothing stands are left out, and service time where it is the latency: in closed loops.
   const has = (column) => cells.slice(1).some((c) => c[column] !== "-" && !(cells[0][column] === "service p99" && c[column] === c[7]));
@@ -297,9 +279,10 @@ document.addEventListener("DOMContentLoaded", () => {
   addEventListener("resize", () => { Object.values(charts).forEach((c) => c.resize()); drawAll(); });
   // Paper is white, as wide as it is, and nothing on it unfolds.
   let before = false;
+  const unfolded = new Set();
   const onPaper = (is, dark) => {
     document.documentElement.classList.toggle("printing", is);
-    document.querySelectorAll("details").forEach((d) => { d.open = is; });
+    document.querySelectorAll("details").forEach((d) => { if (is && d.open) unfolded.add(d); d.open = is || unfolded.delete(d); });
     Object.values(charts).forEach((c) => c.resize());
     setTheme(dark);
     Object.values(charts).forEach((c) => c.getZr().flush());

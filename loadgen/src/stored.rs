@@ -1,8 +1,12 @@
 //! Reads stored results for `compare` and `report`: the output of `run --json`, and sweep directories. It
 //! merges the repeats of each point, from one file or several.
 
+mod condition;
+mod sample;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
@@ -12,6 +16,8 @@ use serde_json::Value;
 
 use crate::sweep::store::PLAN_FILE;
 use crate::text_file;
+pub use condition::RATE_FRACTION_MIN;
+pub use sample::Sample;
 
 /// The size limit of a result file. This program writes none that is larger.
 const FILE_BYTES_MAX: u64 = 512 << 20;
@@ -20,6 +26,8 @@ const FILE_BYTES_MAX: u64 = 512 << 20;
 pub fn groups(config: &Value) -> u64 {
     config["groups"].as_u64().unwrap_or(1)
 }
+
+const PARTIAL_WARNING: &str = "partial result: it was saved while its run had not ended";
 
 /// One point measured on one broker: all its repeats.
 #[derive(Debug, Clone, Default)]
@@ -47,6 +55,8 @@ pub struct Point {
     pub sweep_point: Option<String>,
     /// The JSON of each repeat, as `run --json` writes it.
     pub repeats: Vec<Value>,
+    /// Whether a result is an intermediate save of a run that had not ended.
+    pub is_partial: bool,
 }
 
 impl Point {
@@ -75,6 +85,11 @@ impl Point {
         self.repeats.iter().filter_map(|r| r.pointer(pointer)?.as_f64()).collect()
     }
 
+    /// The highest sustained rate of each repeat's search, in records per second.
+    pub fn sustained_rates(&self) -> Vec<f64> {
+        self.searches.iter().filter_map(|search| search["sustained_records_per_second"].as_f64()).collect()
+    }
+
     /// The load generator's I/O drivers over all repeats. A result that names none was measured with `io_uring`.
     pub fn io_driver(&self) -> String {
         let names = self.repeats.iter().map(|repeat| repeat["io_driver"].as_str().unwrap_or("uring"));
@@ -85,25 +100,30 @@ impl Point {
     pub fn warnings(&self) -> impl Iterator<Item = &str> {
         let measured =
             self.repeats.iter().filter_map(|r| r["warnings"].as_array()).flatten().filter_map(Value::as_str);
-        self.setting_warnings.iter().map(String::as_str).chain(measured)
+        let partial = self.is_partial.then_some(PARTIAL_WARNING).into_iter();
+        let settings = self.setting_warnings.iter().map(String::as_str);
+        partial.chain(settings).chain(measured)
     }
 
     /// The histograms of all repeats added up; `None` if there are none.
     pub fn histogram(&self, kind: &str) -> Result<Option<Histogram<u64>>, String> {
-        let mut sum: Option<Histogram<u64>> = None;
-        for repeat in &self.repeats {
-            let Some(text) = repeat.pointer(&format!("/latencies/{kind}/histogram_v2_base64")) else {
-                continue;
-            };
-            let failed = |e: String| format!("{}: {kind}: {e}", self.origin.display());
-            let one = decode(text.as_str().unwrap_or("")).map_err(failed)?;
-            match &mut sum {
-                None => sum = Some(one),
-                Some(sum) => sum.add(&one).map_err(|e| failed(format!("{e:?}")))?,
-            }
-        }
-        Ok(sum.filter(|h| !h.is_empty()))
+        Ok(merge(&self.histograms(kind)?))
     }
+
+    fn histograms(&self, kind: &str) -> Result<Vec<Histogram<u64>>, String> {
+        let texts = self.repeats.iter().filter_map(|r| r["latencies"][kind].get("histogram_v2_base64"));
+        let failed = |e: String| format!("{}: {kind}: {e}", self.origin.display());
+        texts.map(|text| decode(text.as_str().unwrap_or("")).map_err(failed)).collect()
+    }
+}
+
+/// The sum of `histograms`; `None` if they are empty.
+fn merge(histograms: &[Histogram<u64>]) -> Option<Histogram<u64>> {
+    let (first, others) = histograms.split_first()?;
+    let mut sum = first.clone();
+    sum.auto(true);
+    others.iter().try_for_each(|one| sum.add(one)).ok()?;
+    Some(sum).filter(|sum| !sum.is_empty())
 }
 
 fn decode(text: &str) -> Result<Histogram<u64>, String> {
@@ -133,6 +153,22 @@ pub fn load_all(paths: &[PathBuf]) -> Result<Vec<Point>, String> {
     Ok(points)
 }
 
+/// Writes what was made from the results at `inputs`. It refuses to overwrite one of them, by whatever name.
+pub fn write_output(path: &Path, text: &str, inputs: &[PathBuf]) -> Result<(), String> {
+    let identity = |file: &Path| fs::metadata(file).ok().map(|found| (found.dev(), found.ino()));
+    let output = identity(path);
+    for input in inputs.iter().filter(|_| output.is_some()) {
+        let with_plan = |file: PathBuf| [origin(&file, true).join(PLAN_FILE), file];
+        if files(input)?.into_iter().flat_map(with_plan).any(|file| identity(&file) == output) {
+            return Err(format!(
+                "{} is one of the inputs, and was not overwritten: name another file",
+                path.display()
+            ));
+        }
+    }
+    fs::write(path, text).map_err(|e| format!("cannot write {}: {e}", path.display()))
+}
+
 fn gather(files: &[PathBuf]) -> Result<Vec<Point>, String> {
     let mut points: Vec<Point> = Vec::new();
     for file in files {
@@ -155,6 +191,7 @@ impl Point {
     fn add(&mut self, repeat: Point) {
         self.repeats.extend(repeat.repeats);
         self.searches.extend(repeat.searches);
+        self.is_partial |= repeat.is_partial;
         self.measured = (self.measured.0.min(repeat.measured.0), self.measured.1.max(repeat.measured.1));
     }
 }
@@ -262,6 +299,7 @@ fn read(file: &Path) -> Result<Point, String> {
         searches: document["search"].is_object().then(|| document["search"].clone()).into_iter().collect(),
         sweep_point,
         repeats: document["repeats"].as_array().cloned().unwrap_or_default(),
+        is_partial: document["partial"] == true,
     })
 }
 

@@ -1,92 +1,77 @@
-//! How much each parameter matters. Only points that differ in nothing else are compared.
-
-use std::collections::{BTreeMap, BTreeSet};
+//! One factor's part of an answer: its sentence, and the figures of its chart.
 
 use serde::Serialize;
 
-use super::noise::{Noise, Sample};
-use super::{Candidate, Objective};
-use crate::compare::difference::SMALLEST;
+use super::noise::Estimate;
+use super::sentence::{self, Kind, Sentence};
+use super::study::{Flaw, Metric, Study};
+use super::verdict::Verdict;
 
 #[derive(Debug, Serialize)]
 pub struct Effect {
-    /// The parameter's name. Parameters that advance together count as one.
+    /// The parameter's name in the sweep. Parameters that advance together are joined by `+`.
     pub parameter: String,
-    /// The ratio between its best and its worst value, as a geometric mean over the other parameters.
-    pub average: String,
-    /// The largest such ratio for any values of the other parameters.
-    pub largest: String,
-    pub verdict: String,
+    /// Its name for users.
+    pub title: String,
+    pub sentence: Sentence,
+    pub remarks: Vec<String>,
+    pub levels: Vec<Level>,
 }
 
-/// The effect of each parameter, the strongest first.
-pub(super) fn effects(points: &[Candidate<'_>], objective: Objective, noise: Option<Noise>) -> Vec<Effect> {
-    let factors = factors(points);
-    let mut effects: Vec<_> =
-        factors.iter().map(|factor| effect(points, factor, objective, noise, factors.len())).collect();
-    effects.sort_by(|a, b| b.0.total_cmp(&a.0));
-    effects.into_iter().map(|(_, effect)| effect).collect()
+/// One value of a parameter. Its figures are geometric means over the other parameters.
+#[derive(Debug, Serialize)]
+pub struct Level {
+    pub label: String,
+    pub is_recommended: bool,
+    /// Why the value cannot be recommended, in two words.
+    pub flaw: Option<&'static str>,
+    /// In the unit of the answer's heading.
+    pub throughput: Option<Figure>,
+    pub p99_us: Option<Figure>,
+    /// The names of the points that the means are taken over.
+    pub points: Vec<String>,
 }
 
-/// The parameters that vary. Those whose values correspond one to one form a single factor.
-fn factors<'p>(points: &[Candidate<'p>]) -> Vec<Vec<&'p str>> {
-    let levels = |names: &[&str]| points.iter().map(|one| level(one, names)).collect::<BTreeSet<_>>().len();
-    let names: BTreeSet<&str> =
-        points.iter().flat_map(|one| one.point.varied.keys()).map(String::as_str).collect();
-    let mut factors: Vec<Vec<&str>> = Vec::new();
-    for name in names.into_iter().filter(|name| levels(&[name]) > 1) {
-        let is_tied = |other: &str| [levels(&[other]), levels(&[name, other])] == [levels(&[name]); 2];
-        match factors.iter_mut().find(|factor| is_tied(factor[0])) {
-            Some(factor) => factor.push(name),
-            None => factors.push(vec![name]),
+#[derive(Debug, Clone, Copy, Serialize)]
+pub struct Figure {
+    pub value: f64,
+    /// The 95 % confidence interval; `None` if no point was repeated.
+    pub interval: Option<(f64, f64)>,
+}
+
+impl Effect {
+    pub(super) fn of(study: &Study<'_>, verdict: &Verdict) -> Self {
+        let sentence = Sentence::of(study, verdict);
+        let recommended = if sentence.kind == Kind::Use { verdict.winners() } else { Vec::new() };
+        let [throughput, p99] =
+            [Metric::Throughput, Metric::P99].map(|one| study.averages(one, &study.blocks));
+        let level = |at: usize| Level {
+            label: study.factor.label(at),
+            is_recommended: recommended.contains(&at),
+            flaw: study.flaw(at).map(|flaw| match flaw {
+                Flaw::NotFilled => "not filled",
+                Flaw::RateMissed => "rate missed",
+            }),
+            throughput: throughput.as_ref().map(|all| Figure::of(all[at])),
+            p99_us: p99.as_ref().map(|all| Figure::of(all[at])),
+            points: study.points_at(at).map(|one| one.point.name()).collect(),
+        };
+        Self {
+            parameter: study.factor.names.join("+"),
+            title: study.factor.title(),
+            sentence,
+            remarks: sentence::remarks(study, verdict),
+            levels: study.levels().filter(|_| !study.blocks.is_empty()).map(level).collect(),
         }
     }
-    factors
 }
 
-fn level(one: &Candidate<'_>, factor: &[&str]) -> String {
-    let values = factor.iter().map(|name| one.point.varied.get(*name).map_or("unset", String::as_str));
-    values.collect::<Vec<_>>().join(" + ")
-}
-
-/// Returns the effect of `factor`, and its size for sorting.
-fn effect(
-    points: &[Candidate<'_>],
-    factor: &[&str],
-    objective: Objective,
-    noise: Option<Noise>,
-    factors: usize,
-) -> (f64, Effect) {
-    let levels = Vec::from_iter(points.iter().map(|one| level(one, factor)).collect::<BTreeSet<_>>());
-    let mut by_others: BTreeMap<_, BTreeMap<String, Sample>> = BTreeMap::new();
-    for one in points {
-        let others =
-            Vec::from_iter(one.point.varied.iter().filter(|(name, _)| !factor.contains(&name.as_str())));
-        by_others.entry(others).or_default().insert(level(one, factor), one.sample);
+impl Figure {
+    fn of(estimate: Estimate) -> Self {
+        let (log, margin) = (estimate.log, estimate.margin());
+        let interval = margin.is_finite().then(|| ((log - margin).exp(), (log + margin).exp()));
+        // Undo the rounding error of the logarithm, so that a single point's figure is printed as in the table.
+        let value = format!("{:.11e}", log.exp()).parse().unwrap_or(log.exp());
+        Self { value, interval }
     }
-    // A block that lacks a value would bias the average. Each block has its samples in the order of `levels`.
-    let complete = by_others.into_values().filter(|block| block.len() == levels.len());
-    let blocks: Vec<Vec<Sample>> = complete.map(|block| block.into_values().collect()).collect();
-    let parameter = factor.join(" + ");
-    if blocks.is_empty() {
-        let verdict = "cannot be separated from the other parameters".into();
-        return (0.0, Effect { parameter, average: "-".into(), largest: "-".into(), verdict });
-    }
-    let score =
-        |at: usize| blocks.iter().map(|block| objective.score(block[at])).sum::<f64>() / blocks.len() as f64;
-    let mut order: Vec<usize> = (0..levels.len()).collect();
-    order.sort_by(|a, b| score(*b).total_cmp(&score(*a)));
-    let (best, worst) = (order[0], order[order.len() - 1]);
-    let gaps =
-        blocks.iter().flat_map(|block| block.iter().flat_map(|a| block.iter().map(|b| a.mean - b.mean)));
-    let (average, largest) = (score(best) - score(worst), gaps.fold(0.0, f64::max));
-    let direction = format!("best at {}, worst at {}", levels[best], levels[worst]);
-    let verdict = match noise {
-        None => format!("{direction}; may be noise"),
-        Some(noise) if largest < SMALLEST || !noise.has_effect(&blocks, factors) => "within the noise".into(),
-        Some(_) if average < largest / 4.0 => "its best value depends on the other parameters".into(),
-        Some(_) => direction,
-    };
-    let ratio = |gap: f64| format!("{:.2}x", gap.exp());
-    (average, Effect { parameter, average: ratio(average), largest: ratio(largest), verdict })
 }

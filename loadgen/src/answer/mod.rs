@@ -1,102 +1,64 @@
-//! The answer of a sweep: its best settings, those that are as good within the noise, and the effect of each parameter.
+//! The answer of a sweep: for each parameter, one sentence and its own effect on throughput and p99. Then come
+//! the configuration lines for the parameters that mattered, and the workload.
 //!
-//! Settings are ranked only against others with the same broker, table and workload. The terminal and the HTML report
-//! show the same text, which is made here.
+//! The points of one broker and table are split into `factor`s. A `study` arranges them for one factor, `noise`
+//! estimates the uncertainty, `verdict` decides what the data supports, `sentence` says it, and `choice` selects
+//! the lines to paste. The terminal and the HTML report show the same text, which is made here.
 
+mod choice;
 mod effect;
+mod factor;
 mod noise;
 mod objective;
 mod parameter;
+mod sentence;
+mod study;
 #[cfg(test)]
 mod tests;
-mod text;
+mod verdict;
+pub mod words;
+pub mod workload;
 
 use serde::Serialize;
 
-use crate::compare::figure;
-use crate::screen::time;
 use crate::stored::Point;
 use crate::sweep::scenario;
 use crate::sweep::store::Plan;
-use effect::Effect;
-use noise::{Noise, Sample};
+use choice::Finding;
+pub use effect::{Effect, Figure, Level};
 use objective::Objective;
-use parameter::{Block, is_setting};
-pub use text::text;
+use parameter::Block;
+use study::{Candidate, Study, Table};
+use verdict::Verdict;
 
-/// The result is inconclusive if points that measured this many times worse than the best are within the noise.
-const INCONCLUSIVE_RATIO: f64 = 1.2;
-
-/// The recommendation for those points of one sweep table that have the same objective.
-#[derive(Debug, Default, Serialize)]
-pub struct Answer {
-    pub title: String,
-    /// Caveats that apply to the whole recommendation.
-    pub notes: Vec<String>,
-    pub choices: Vec<Choice>,
-    pub effects: Vec<Effect>,
-}
-
-/// The best settings for one workload.
+/// The answer for those points of one sweep table that have the same objective.
 #[derive(Debug, Serialize)]
-pub struct Choice {
-    pub heading: String,
-    pub figures: String,
-    /// Reasons not to rely on this choice.
+pub struct Answer {
+    pub broker: String,
+    /// The table's name; empty if it has none.
+    pub table: String,
+    pub objective: Objective,
+    pub throughput_heading: &'static str,
+    pub p99_heading: &'static str,
+    pub effects: Vec<Effect>,
+    /// What the figures of the charts are.
+    pub legend: String,
+    /// Reasons not to rely on the answer.
     pub doubts: Vec<String>,
     pub blocks: Vec<Block>,
-    /// The sentence that introduces `equals`, or explains why there are none.
-    pub verdict: String,
-    /// The settings that are as good within the noise, with their figures.
-    pub equals: Vec<(String, String)>,
+    pub workload: String,
+    /// The names of the points that are ranked.
+    pub points: Vec<String>,
+    /// The name of the point that represents the recommendation; `None` if no such point held its rate.
+    pub chosen: Option<String>,
 }
 
-/// A point that can be ranked.
-#[derive(Debug, Clone, Copy)]
-struct Candidate<'p> {
-    point: &'p Point,
-    sample: Sample,
-}
-
-impl Candidate<'_> {
-    /// The point's varied settings, or its varied workload parameters if `settings` is false.
-    fn parameters(&self, settings: bool) -> String {
-        let chosen = self.point.varied.iter().filter(|(name, _)| is_setting(name) == settings);
-        chosen.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
-    }
-
-    /// The point's figures as text: the objective first, then the other figures that matter to a user.
-    fn figures(&self, objective: Objective) -> String {
-        let value = self.sample.mean.exp();
-        let other = |pointer| Sample::of(&self.point.values(pointer)).map(|sample| sample.mean.exp());
-        let mut parts = vec![match objective.is_latency() {
-            true => format!("p99 {}", time(value)),
-            false => format!("{} MB/s", figure(value / 1e6)),
-        }];
-        let p99 = other("/latencies/latency/p99").filter(|_| !objective.is_latency());
-        parts.extend(p99.map(|us| format!("p99 {}", time(us))));
-        let replayed = other("/consumed_bytes_per_second").filter(|_| self.point.config["replay"] == true);
-        parts.extend(replayed.map(|rate| format!("{} MB/s replayed", figure(rate / 1e6))));
-        parts.extend(other("/server_cpu_seconds_per_gb").map(|cpu| format!("{} CPU s/GB", figure(cpu))));
-        parts.join(", ")
-    }
-
-    /// Reasons not to rely on this point. `gap` is the logarithm of its ratio to the worst point that is
-    /// within the noise.
-    fn doubts(&self, gap: f64) -> Vec<String> {
-        let inconclusive = format!(
-            "Inconclusive: a difference of {:.1}x is within the noise. Use more --repeats or a longer --duration.",
-            gap.exp()
-        );
-        let is_limited = self.point.warnings().any(|warning| warning.starts_with("load generator"));
-        let is_overloaded = self.point.values("/unsent_records").iter().any(|records| *records > 0.0);
-        let doubts = [
-            (gap.exp() > INCONCLUSIVE_RATIO, inconclusive.as_str()),
-            (is_limited, "The load generator may have been the limit: see the warnings."),
-            (is_overloaded, "It did not hold the rate: some records were due and never sent."),
-        ];
-        doubts.into_iter().filter(|(applies, _)| *applies).map(|(_, doubt)| doubt.to_string()).collect()
-    }
+/// The answers of all sweeps in some results.
+#[derive(Debug, Default)]
+pub struct Answers {
+    pub answers: Vec<Answer>,
+    /// The missing points of sweeps that have too few results for an answer.
+    pub warnings: Vec<String>,
 }
 
 /// Groups `items` by `key`. The groups are in the order of their first members.
@@ -111,117 +73,125 @@ fn grouped<T, K: PartialEq>(items: impl Iterator<Item = T>, key: impl Fn(&T) -> 
     groups
 }
 
-/// The recommendations for all sweeps in `points`; single runs have none. `plan` returns the plan of a point's sweep.
-pub fn answers(points: &[Point], plan: impl Fn(&Point) -> Plan) -> Vec<Answer> {
+/// Single runs have no answer. `plan` returns the plan of a point's sweep.
+pub fn answers(points: &[Point], plan: impl Fn(&Point) -> Plan) -> Answers {
     let swept = points.iter().filter(|point| point.sweep_point.is_some() && !point.varied.is_empty());
-    let sweeps = grouped(swept, |point| (point.origin.clone(), point.label.clone()));
-    let label = |point: &Point| if sweeps.len() > 1 { point.label.clone() } else { String::new() };
-    sweeps.iter().flat_map(|sweep| of_sweep(sweep, &label(sweep[0]), &plan(sweep[0]))).collect()
+    let mut all = Answers::default();
+    for sweep in grouped(swept, |point| (point.origin.clone(), point.label.clone())) {
+        let (mut answers, omissions) = of_sweep(&sweep, &plan(sweep[0]));
+        answers.first_mut().map_or(&mut all.warnings, |first| &mut first.doubts).extend(omissions);
+        all.answers.extend(answers);
+    }
+    all
 }
 
-fn of_sweep(points: &[&Point], label: &str, plan: &Plan) -> Vec<Answer> {
-    // Tables may be unnamed, so they are also distinguished by their varied and fixed parameters.
-    let mut tables = grouped(points.iter().copied(), |point| {
+/// The answers of a sweep, and sentences about the points that are not ranked.
+fn of_sweep(points: &[&Point], plan: &Plan) -> (Vec<Answer>, Vec<String>) {
+    let is_marked = |point: &Point| point.sweep_point.as_ref().is_some_and(|id| plan.failed.contains(id));
+    let unmarked = points.iter().copied().filter(|point| !is_marked(point));
+    let (failed, sound): (Vec<&Point>, Vec<&Point>) = unmarked.partition(|point| point.has_failures());
+    let (mut answers, mut empty) = (Vec::new(), Vec::new());
+    for table in tables(sound, plan) {
+        let (objective, mut candidates) = (Objective::of_all(&table), Vec::new());
+        for point in table {
+            match Candidate::of(point, objective) {
+                Some(candidate) => candidates.push(candidate),
+                None => empty.push(point.name()),
+            }
+        }
+        answers.extend(Answer::of(&Table::of(objective, candidates)));
+    }
+    let (marked, others): (Vec<_>, Vec<_>) =
+        plan.points.iter().partition(|one| plan.failed.contains(&one.id));
+    let failed = marked.into_iter().map(scenario::Point::name).chain(failed.into_iter().map(Point::name));
+    let is_absent = |one: &&scenario::Point| points.iter().all(|p| p.sweep_point.as_ref() != Some(&one.id));
+    let omissions = [
+        ("a measurement failed", failed.collect()),
+        ("a repeat measured nothing, or sustained no rate", empty),
+        ("there is no result", others.into_iter().filter(is_absent).map(scenario::Point::name).collect()),
+    ];
+    let sentence = |(reason, names): (&str, Vec<String>)| {
+        let is_any = !names.is_empty();
+        is_any.then(|| format!("Not ranked, because {reason}: {}.", words::some_of(names.into_iter())))
+    };
+    (answers, omissions.into_iter().filter_map(sentence).collect())
+}
+
+/// Tables may be unnamed, so they are also distinguished by their varied and fixed parameters.
+fn tables<'p>(points: Vec<&'p Point>, plan: &Plan) -> Vec<Vec<&'p Point>> {
+    grouped(points.into_iter(), |point: &&'p Point| {
         let planned = plan.points.iter().find(|one| point.sweep_point.as_ref() == Some(&one.id));
         let settings = planned.into_iter().flat_map(|one| &one.settings);
         let fixed = Vec::from_iter(settings.filter(|(name, _)| !point.varied.contains_key(*name)));
         (&point.table, Vec::from_iter(point.varied.keys()), fixed, Objective::of(point))
-    });
-    if tables.iter().any(|table| table.len() > 1) {
-        tables.retain(|table| table.len() > 1);
-    }
-    let answer = |table: &Vec<&Point>| {
-        let objective = Objective::of(table[0]);
-        let parts = [label, &table[0].table].into_iter().filter(|part| !part.is_empty());
-        let place: String = parts.map(|part| format!(" ({part})")).collect();
-        Answer {
-            title: format!("Ranked by {}{place}", objective.name()),
-            ..Answer::of(table, objective, plan)
-        }
-    };
-    let mut answers: Vec<Answer> = tables.iter().map(answer).collect();
-    let (failed, others): (Vec<_>, Vec<_>) =
-        plan.points.iter().partition(|one| plan.failed.contains(&one.id));
-    let absent = others
-        .into_iter()
-        .filter(|one| points.iter().all(|point| point.sweep_point.as_ref() != Some(&one.id)));
-    answers[0]
-        .notes
-        .extend(not_ranked("a measurement failed", failed.into_iter().map(scenario::Point::name)));
-    answers[0].notes.extend(not_ranked("there is no result", absent.map(scenario::Point::name)));
-    answers
-}
-
-fn not_ranked(reason: &str, names: impl Iterator<Item = String>) -> Option<String> {
-    const NAMES_MAX: usize = 5;
-    let mut names: Vec<String> = names.collect();
-    if names.len() > NAMES_MAX {
-        let more = names.split_off(NAMES_MAX).len();
-        names.push(format!("and {more} more"));
-    }
-    (!names.is_empty()).then(|| format!("Not ranked, because {reason}: {}.", names.join("; ")))
+    })
 }
 
 impl Answer {
-    fn of(points: &[&Point], objective: Objective, plan: &Plan) -> Self {
-        let (mut candidates, mut empty) = (Vec::new(), Vec::new());
-        let has_failed =
-            |point: &Point| point.sweep_point.as_ref().is_some_and(|id| plan.failed.contains(id));
-        for point in points.iter().filter(|point| !has_failed(point)) {
-            match Sample::of(&objective.values(point)) {
-                Some(sample) => candidates.push(Candidate { point, sample }),
-                None => empty.push(point.name()),
-            }
+    /// Returns `None` if the table has nothing to compare.
+    fn of(table: &Table<'_>) -> Option<Self> {
+        let first = table.candidates.first().filter(|_| !table.factors.is_empty())?.point;
+        let finding = |factor| {
+            let study = Study::of(table, factor);
+            let verdict = Verdict::of(&study);
+            Finding { effect: Effect::of(&study, &verdict), study, verdict }
+        };
+        let findings = Vec::from_iter(table.factors.iter().map(finding));
+        let points = Vec::from_iter(table.candidates.iter().map(|one| one.point));
+        let chosen = choice::chosen(table, &findings);
+        let mut doubts = doubts(&points);
+        if chosen.is_none() && findings.iter().any(|found| found.effect.sentence.kind == sentence::Kind::Use)
+        {
+            doubts
+                .push("No point with all of these values succeeded, so there are no lines to paste.".into());
         }
-        let noise = Noise::pooled(candidates.iter().map(|one| one.sample));
-        let workloads = grouped(candidates.iter().copied(), |one| one.parameters(false));
-        let mut notes = vec![noise.map_or_else(
-            || "One repeat gives no estimate of the noise, so any difference may be chance: use --repeats 3 or more.".into(),
-            |noise| format!("Figures are geometric means of the repeats, whose standard deviation is {:.0} %.", 100.0 * noise.deviation()),
-        )];
-        if workloads.len() > 1 {
-            notes.push(
-                "Each workload and each guarantee, such as acks or durability, is ranked separately.".into(),
-            );
-        }
-        let choices: Vec<Choice> =
-            workloads.into_iter().filter_map(|one| Choice::of(one, objective, noise)).collect();
-        if choices.is_empty() {
-            notes.push(
-                "No workload has results for two different settings, so there are none to recommend.".into(),
-            );
-        }
-        notes.extend(not_ranked("a repeat measured nothing, or sustained no rate", empty.into_iter()));
-        Self { notes, choices, effects: effect::effects(&candidates, objective, noise), ..Self::default() }
+        Some(Self {
+            broker: first.label.clone(),
+            table: first.table.clone(),
+            objective: table.objective,
+            throughput_heading: table.objective.throughput_heading(),
+            p99_heading: table.objective.p99_heading(first),
+            legend: legend(table),
+            doubts,
+            blocks: chosen.map_or(Vec::new(), |chosen| choice::blocks(chosen, &findings)),
+            workload: workload::sentence(&points),
+            points: points.iter().map(|point| point.name()).collect(),
+            chosen: chosen.map(|one| one.point.name()),
+            effects: findings.into_iter().map(|found| found.effect).collect(),
+        })
     }
 }
 
-impl Choice {
-    fn of(mut ranked: Vec<Candidate<'_>>, objective: Objective, noise: Option<Noise>) -> Option<Self> {
-        ranked.sort_by(|a, b| objective.score(b.sample).total_cmp(&objective.score(a.sample)));
-        let (best, others) = ranked.split_first().filter(|(_, others)| !others.is_empty())?;
-        let is_equal = |one: &&Candidate<'_>| {
-            noise.is_some_and(|noise| noise.may_be_best(best.sample, one.sample, ranked.len()))
-        };
-        let equals: Vec<_> = others.iter().filter(is_equal).collect();
-        let gap = equals.last().map_or(0.0, |worst| (best.sample.mean - worst.sample.mean).abs());
-        let verdict = match equals.len() {
-            _ if noise.is_none() => "It is unknown which other settings are as good.".to_string(),
-            0 => "Every other setting is worse by more than the noise.".to_string(),
-            count if count == others.len() => {
-                "No setting is measurably better than another. As good within the noise:".into()
-            }
-            count => format!("As good within the noise ({count} of the {} others):", others.len()),
-        };
-        let workload = best.parameters(false);
-        let place = if workload.is_empty() { workload } else { format!(" for {workload}") };
-        Some(Self {
-            heading: format!("Best{place}: {}", best.parameters(true)),
-            figures: best.figures(objective),
-            doubts: best.doubts(gap),
-            blocks: parameter::blocks(&best.point.varied),
-            verdict,
-            equals: equals.iter().map(|one| (one.parameters(true), one.figures(objective))).collect(),
-        })
+fn legend(table: &Table<'_>) -> String {
+    let figures = match table.factors.len() {
+        1 => "Figures are those of all repeats together",
+        _ => "Figures are averaged over the other parameters",
+    };
+    match table.noise(table.ranked_by()).deviation() {
+        Some(noise) => format!("{figures}, with 95 % intervals; repeats vary by {:.0} %.", 100.0 * noise),
+        None => format!("{figures}; one repeat gives no intervals."),
     }
+}
+
+fn doubts(points: &[&Point]) -> Vec<String> {
+    let doubt = |applies: fn(&Point) -> bool, cause: &str, consequence: &str| {
+        let place = match Vec::from_iter(points.iter().filter(|point| applies(point)))[..] {
+            [] => return None,
+            [only] => format!("at {}", only.name()),
+            ref some => format!("in {} of {} points", some.len(), points.len()),
+        };
+        Some(format!("{cause} {place}, {consequence}."))
+    };
+    let doubts = [
+        doubt(Point::has_missed_rate, "The rate was not held", "and such a point is never recommended"),
+        doubt(|p| p.has_warning("throttled"), "A quota throttled the load", "which can hide differences"),
+        doubt(|p| p.has_warning("foreign_writes"), "Other producers wrote to the topic", "which adds load"),
+        doubt(
+            Point::is_limited_by_load_generator,
+            "The load generator may have been the limit",
+            "which can hide differences",
+        ),
+        doubt(|point| point.is_partial, "A run had not ended", "so its figures are preliminary"),
+    ];
+    doubts.into_iter().flatten().collect()
 }

@@ -75,10 +75,19 @@ pub fn is_setting(parameter: &str) -> bool {
     setting(parameter).is_some()
 }
 
+pub fn is_guarantee(parameter: &str) -> bool {
+    let key = parameter.strip_prefix("topic.").or(parameter.strip_prefix("server.")).unwrap_or(parameter);
+    GUARANTEES.contains(&key) || ["acks", "replication-factor", "idempotent"].contains(&key)
+}
+
+pub fn is_segment_size(parameter: &str) -> bool {
+    matches!(parameter, "segment-bytes" | "topic.segment.bytes" | "server.log.segment.bytes")
+}
+
 /// Configuration lines for the user to copy, and where they belong.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Block {
-    pub title: &'static str,
+    pub title: String,
     pub lines: Vec<String>,
 }
 
@@ -117,7 +126,7 @@ pub fn blocks(varied: &BTreeMap<String, String>) -> Vec<Block> {
     blocks
         .into_iter()
         .filter(|(_, lines)| !lines.is_empty())
-        .map(|(title, lines)| Block { title, lines })
+        .map(|(title, lines)| Block { title: title.to_string(), lines })
         .collect()
 }
 

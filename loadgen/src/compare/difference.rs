@@ -8,6 +8,8 @@
 
 use statrs::distribution::{ContinuousCDF, StudentsT};
 
+use crate::stored::Sample;
+
 /// The significance level: the probability that a comparison of a broker with itself finds any difference.
 pub const LEVEL: f64 = 0.05;
 /// Smaller relative differences are ignored, even if they are statistically significant.
@@ -16,7 +18,7 @@ pub const SMALLEST: f64 = 0.01;
 #[derive(Debug, Clone, PartialEq)]
 pub struct Difference {
     pub name: String,
-    /// Geometric means.
+    /// The figures of all repeats together.
     pub a: f64,
     pub b: f64,
     /// b / a, and its 95 % confidence interval; infinite with a single repeat.
@@ -41,8 +43,8 @@ pub enum Verdict {
 #[derive(Debug, Clone)]
 pub struct Metric {
     pub name: String,
-    pub a: Vec<f64>,
-    pub b: Vec<f64>,
+    pub a: Sample,
+    pub b: Sample,
     pub resolution: f64,
 }
 
@@ -55,11 +57,9 @@ struct Side {
 impl Side {
     /// Computes the statistics of the logarithms. Rounding adds a variance of `resolution` squared over 12, so
     /// that values that happen to be equal are not treated as exact.
-    fn of(values: &[f64], resolution: f64) -> Self {
-        let logs: Vec<f64> = values.iter().map(|v| v.max(1e-12).ln()).collect();
-        let n = logs.len() as f64;
-        let mean = logs.iter().sum::<f64>() / n;
-        let spread = logs.iter().map(|l| (l - mean).powi(2)).sum::<f64>() / (n - 1.0).max(1.0);
+    fn of(sample: &Sample, resolution: f64) -> Self {
+        let (n, mean) = (sample.count(), sample.log);
+        let spread = sample.squares() / (n - 1.0).max(1.0);
         let step = resolution / mean.exp();
         Self { n, mean, variance: spread + step * step / 12.0 + 1e-9 }
     }
@@ -67,8 +67,7 @@ impl Side {
 
 /// Tests all metrics of one comparison together.
 pub fn test_all(metrics: &[Metric]) -> Vec<Difference> {
-    let mut out: Vec<Difference> =
-        metrics.iter().filter(|m| !m.a.is_empty() && !m.b.is_empty()).map(test).collect();
+    let mut out: Vec<Difference> = metrics.iter().map(test).collect();
     // Holm's procedure: the smallest p must pass LEVEL / m, the next LEVEL / (m - 1), and so on until one fails.
     let mut ranked: Vec<usize> =
         (0..out.len()).filter(|i| out[*i].verdict != Verdict::TooFewRepeats).collect();
@@ -143,17 +142,15 @@ mod tests {
         out
     }
 
+    fn metric(a: &[f64], b: &[f64], resolution: f64) -> Metric {
+        Metric { name: String::new(), a: Sample::of(a).unwrap(), b: Sample::of(b).unwrap(), resolution }
+    }
+
     fn compared(random: &mut SplitMix, n: usize, factor: f64) -> Vec<Difference> {
         let metrics: Vec<Metric> = (0..4)
-            .flat_map(|point| {
+            .flat_map(|_point| {
                 let (a, b) = (repeats(random, n, 1.0), repeats(random, n, factor));
-                let name = move |m| format!("point {point}, metric {m}");
-                a.into_iter().zip(b).enumerate().map(move |(m, (a, b))| Metric {
-                    name: name(m),
-                    a,
-                    b,
-                    resolution: 1.0,
-                })
+                a.into_iter().zip(b).map(|(a, b)| metric(&a, &b, 1.0))
             })
             .collect();
         test_all(&metrics)
@@ -195,17 +192,17 @@ mod tests {
 
     #[test]
     fn equal_rounded_values_are_not_treated_as_exact() {
-        let metric = |b: f64| Metric { name: "p50".into(), a: vec![31.0; 3], b: vec![b; 3], resolution: 1.0 };
-        assert_eq!(test_all(&[metric(31.0)])[0].verdict, Verdict::WithinNoise);
-        assert_eq!(test_all(&[metric(62.0)])[0].verdict, Verdict::Higher);
-        let single = Metric { name: "x".into(), a: vec![1.0], b: vec![2.0, 2.1], resolution: 0.0 };
+        let rounded = |b: f64| metric(&[31.0; 3], &[b; 3], 1.0);
+        assert_eq!(test_all(&[rounded(31.0)])[0].verdict, Verdict::WithinNoise);
+        assert_eq!(test_all(&[rounded(62.0)])[0].verdict, Verdict::Higher);
+        let single = metric(&[1.0], &[2.0, 2.1], 0.0);
         assert_eq!(test_all(&[single])[0].verdict, Verdict::TooFewRepeats);
     }
 
     #[test]
     fn tiny_differences_are_ignored_even_if_significant() {
         let exact = |centre: f64| (0..10).map(|i| centre + f64::from(i) * 0.01).collect::<Vec<_>>();
-        let close = Metric { name: "x".into(), a: exact(1000.0), b: exact(1005.0), resolution: 0.0 };
+        let close = metric(&exact(1000.0), &exact(1005.0), 0.0);
         assert_eq!(test_all(&[close])[0].verdict, Verdict::WithinNoise);
     }
 }

@@ -4,12 +4,15 @@
 //! differ. The broker, its settings and the topic settings may differ, because they are what is compared.
 
 pub mod difference;
+#[cfg(test)]
+mod tests;
 
 use std::path::PathBuf;
 
 use clap::Args;
 use serde_json::{Value, json};
 
+use crate::answer::workload;
 use crate::report::print;
 use crate::run::RunError;
 use crate::stored::{self, Point};
@@ -55,27 +58,40 @@ const WORKLOAD: [&str; 23] = [
     "transaction",
     "abort_every",
 ];
-/// `(name, JSON pointer into a repeat, resolution)`.
-const METRICS: [(&str, &str, f64); 9] = [
-    ("records/s", "/records_per_second", 0.0),
-    ("consumed records/s", "/consumed_records_per_second", 0.0),
-    ("p50 us", "/latencies/latency/p50", 1.0),
-    ("p99 us", "/latencies/latency/p99", 1.0),
-    ("p99.9 us", "/latencies/latency/p99_9", 1.0),
-    ("end to end p99 us", "/latencies/end_to_end/p99", 1.0),
-    ("server CPU s/GB", "/server_cpu_seconds_per_gb", 0.0),
-    ("server CPU us/record", "/server_cpu_us_per_record", 0.0),
-    ("server memory, peak", "/server_resident_bytes_peak", 0.0),
+/// Fields of the workload whose absence means that their option was not used.
+const OPTIONAL_WORKLOAD: [&str; 5] =
+    ["keyed", "compressible_percent", "record_sizes", "payload_file", "commit"];
+
+/// Where a metric is in a result.
+#[derive(Clone, Copy)]
+enum Source {
+    /// A JSON pointer into a repeat.
+    Mean(&'static str),
+    /// A kind of latency, and a percentile.
+    Percentile(&'static str, f64),
+}
+
+const METRICS: [(&str, Source); 9] = [
+    ("records/s", Source::Mean("/records_per_second")),
+    ("consumed records/s", Source::Mean("/consumed_records_per_second")),
+    ("p50 us", Source::Percentile("latency", 50.0)),
+    ("p99 us", Source::Percentile("latency", 99.0)),
+    ("p99.9 us", Source::Percentile("latency", 99.9)),
+    ("end to end p99 us", Source::Percentile("end_to_end", 99.0)),
+    ("server CPU s/GB", Source::Mean("/server_cpu_seconds_per_gb")),
+    ("server CPU us/record", Source::Mean("/server_cpu_us_per_record")),
+    ("server memory, peak", Source::Mean("/server_resident_bytes_peak")),
 ];
 
 pub fn compare(options: &CompareOptions) -> Result<bool, RunError> {
     let load = |path: &PathBuf| stored::load(path).map_err(RunError::Options);
     let mut compared = Comparison::of(&load(&options.a)?, &load(&options.b)?).map_err(RunError::Options)?;
     compared.name_by_source([&options.a, &options.b]);
-    if let Some(path) = &options.json {
-        std::fs::write(path, format!("{:#}\n", compared.json()))?;
-    }
+    let inputs = [options.a.clone(), options.b.clone()];
+    let write = |path: &PathBuf| stored::write_output(path, &format!("{:#}\n", compared.json()), &inputs);
+    let written = options.json.as_ref().map(write).transpose();
     print(&compared.table())?;
+    written.map_err(RunError::Options)?;
     Ok(true)
 }
 
@@ -92,11 +108,10 @@ impl Comparison {
         for (one, other) in &pairs {
             check_workload(one, other)?;
         }
-        let metrics: Vec<Metric> = pairs.iter().flat_map(|(one, other)| metrics(one, other)).collect();
-        let mut differences_left = test_all(&metrics).into_iter();
+        let metrics = pairs.iter().map(|(one, other)| metrics(one, other)).collect::<Result<Vec<_>, _>>()?;
+        let mut differences_left = test_all(&metrics.concat()).into_iter();
         let mut points = Vec::new();
-        for (one, other) in &pairs {
-            let count = self::metrics(one, other).len();
+        for ((one, other), count) in pairs.iter().zip(metrics.iter().map(Vec::len)) {
             let more_specific = if one.varied.len() < other.varied.len() { other } else { one };
             points.push((more_specific.name(), differences_left.by_ref().take(count).collect()));
         }
@@ -188,6 +203,11 @@ pub fn points_match(one: &Point, other: &Point) -> bool {
             && check_workload(one, other).is_ok()
 }
 
+/// Whether both are measurements of one point under the same workload.
+pub fn is_comparable(one: &Point, other: &Point) -> bool {
+    points_match(one, other) && check_workload(one, other).is_ok()
+}
+
 fn check_workload(a: &Point, b: &Point) -> Result<(), String> {
     // With `--search-max`, the rate is a result and not part of the workload.
     let searched = !a.searches.is_empty() && !b.searches.is_empty();
@@ -203,8 +223,9 @@ fn check_workload(a: &Point, b: &Point) -> Result<(), String> {
         };
         unlike.push(format!("A has {} and B has {}", consumers(a), consumers(b)));
     }
-    // A result that lacks these fields was measured without their options.
-    for key in ["keyed", "compressible_percent"].into_iter().filter(|key| a.config[*key] != b.config[*key]) {
+    let used =
+        |point: &Point, key: &str| Some(point.config[key].clone()).filter(|v| !v.is_null() && *v != false);
+    for key in OPTIONAL_WORKLOAD.into_iter().filter(|key| used(a, key) != used(b, key)) {
         unlike.push(format!("{key} is {} in A and {} in B", a.config[key], b.config[key]));
     }
     let groups = [a, b].map(|point| stored::groups(&point.config));
@@ -214,12 +235,10 @@ fn check_workload(a: &Point, b: &Point) -> Result<(), String> {
     if catch_up(a) != catch_up(b) {
         unlike.push(format!("A has {} and B has {}", catch_up(a), catch_up(b)));
     }
-    if searched && a.searches[0]["p99_us_max"] != b.searches[0]["p99_us_max"] {
-        let bound = |point: &Point| {
-            let us = point.searches[0]["p99_us_max"].as_f64();
-            us.map_or_else(|| "without a bound".to_string(), |us| format!("{us} us"))
-        };
-        unlike.push(format!("the p99 limit for a sustained rate is {} in A and {} in B", bound(a), bound(b)));
+    if let (Some(one), Some(other)) = (workload::limits(a), workload::limits(b))
+        && ["p99_us_max", "end_to_end_p99_us_max"].iter().any(|key| a.searches[0][key] != b.searches[0][key])
+    {
+        unlike.push(format!("a sustained rate has {one} in A and {other} in B"));
     }
     if unlike.is_empty() {
         return Ok(());
@@ -234,20 +253,30 @@ fn catch_up(point: &Point) -> String {
     lag.map_or("no lag".to_string(), |bytes| format!("{read} with a lag of {bytes} bytes"))
 }
 
-fn is_recorded_by_both(a: &Point, b: &Point, key: &str) -> bool {
-    !a.config[key].is_null() && !b.config[key].is_null()
+/// Older results have a replication factor of 0 if they used the cluster's default.
+fn is_recorded(point: &Point, key: &str) -> bool {
+    !(point.config[key].is_null()
+        || key == "replication_factor" && point.config[key].as_i64().is_some_and(|n| n <= 0))
 }
 
-fn metrics(a: &Point, b: &Point) -> Vec<Metric> {
-    let mut out = Vec::new();
-    for (name, pointer, resolution) in METRICS {
-        let positive = |p: &Point| p.values(pointer).into_iter().filter(|v| *v > 0.0).collect::<Vec<_>>();
-        let (a, b) = (positive(a), positive(b));
-        if !a.is_empty() && !b.is_empty() {
-            out.push(Metric { name: name.to_string(), a, b, resolution });
-        }
+fn is_recorded_by_both(a: &Point, b: &Point, key: &str) -> bool {
+    is_recorded(a, key) && is_recorded(b, key)
+}
+
+/// The metrics that both points have.
+fn metrics(a: &Point, b: &Point) -> Result<Vec<Metric>, String> {
+    for point in [a, b] {
+        // A damaged histogram is an error, and not a metric that the point lacks.
+        ["latency", "end_to_end"].into_iter().try_for_each(|kind| point.histogram(kind).map(drop))?;
     }
-    out
+    let metric = |(name, source): (&str, Source)| {
+        let (a, b, resolution) = match source {
+            Source::Mean(pointer) => (a.sample(pointer)?, b.sample(pointer)?, 0.0),
+            Source::Percentile(kind, p) => (a.percentile(kind, p)?, b.percentile(kind, p)?, 1.0),
+        };
+        Some(Metric { name: name.to_string(), a, b, resolution })
+    };
+    Ok(METRICS.into_iter().filter_map(metric).collect())
 }
 
 fn warnings(a: &[Point], b: &[Point], pairs: &[(&Point, &Point)]) -> Vec<String> {
@@ -275,7 +304,7 @@ fn warnings(a: &[Point], b: &[Point], pairs: &[(&Point, &Point)]) -> Vec<String>
         }
         for key in WORKLOAD.into_iter().filter(|key| !is_recorded_by_both(one, other, key)) {
             if one.config[key] != other.config[key] {
-                let silent = if one.config[key].is_null() { "A" } else { "B" };
+                let silent = if is_recorded(one, key) { "B" } else { "A" };
                 say(format!("{silent} does not record its {key}"));
             }
         }
@@ -284,7 +313,7 @@ fn warnings(a: &[Point], b: &[Point], pairs: &[(&Point, &Point)]) -> Vec<String>
                 say(format!("{key} is {} in A and {} in B", one.config[key], other.config[key]));
             }
         }
-        for key in ["security_protocol", "sasl_mechanism"]
+        for key in ["security_protocol", "sasl_mechanism", "brokers", "instances"]
             .into_iter()
             .filter(|key| is_recorded_by_both(one, other, key))
         {
@@ -349,9 +378,18 @@ fn load_failures(point: &Point) -> Vec<String> {
     ];
     let mut out: Vec<String> =
         counts.into_iter().filter(|(_, n)| *n > 0).map(|(what, n)| format!("{n} {what}")).collect();
-    if point.searches.iter().any(|search| search["sustained_records_per_second"] == 0.0) {
-        out.push("no rate was sustained; the figures are for the lowest rate tried".into());
-    }
+    let conditions = [
+        (
+            point.sustained_rates().contains(&0.0),
+            "no rate was sustained; the figures are for the lowest rate tried",
+        ),
+        (point.has_missed_rate(), "the rate was not held"),
+        (point.has_warning("throttled"), "a quota throttled the load"),
+        (point.has_warning("foreign_writes"), "other producers wrote to the topic"),
+        (point.has_failures(), "a run failed"),
+        (point.is_partial, "partial result: its run had not ended"),
+    ];
+    out.extend(conditions.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_string()));
     out
 }
 
@@ -372,121 +410,5 @@ pub fn figure(value: f64) -> String {
         v if v >= 100.0 => format!("{value:.0}"),
         v if v >= 1.0 => format!("{value:.2}"),
         _ => format!("{value:.3}"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn point(label: &str, partitions: u64, host: &str, rates: &[f64]) -> Point {
-        Point {
-            label: label.into(),
-            measured: (1.0, 2.0),
-            varied: [("partitions".to_string(), partitions.to_string())].into_iter().collect(),
-            config: json!({ "partitions": partitions, "producers": 4 }),
-            host: json!({ "name": host }),
-            repeats: rates.iter().map(|r| json!({ "records_per_second": r, "warnings": [] })).collect(),
-            ..Point::default()
-        }
-    }
-
-    #[test]
-    fn different_workloads_are_refused_and_the_error_names_the_field() {
-        let refused = Comparison::of(&[point("a", 1, "h", &[1.0])], &[point("b", 4, "h", &[1.0])]);
-        let text = refused.err().unwrap();
-        assert!(text.contains("partitions is 1 in A and 4 in B"), "{text}");
-    }
-
-    #[test]
-    fn a_share_group_is_part_of_the_workload() {
-        let mut shared = point("b", 1, "h", &[1.0]);
-        shared.config["share_max_records"] = json!(500);
-        let refused = Comparison::of(&[point("a", 1, "h", &[1.0])], &[shared]).err().unwrap();
-        assert!(refused.contains("A has no share group and B has a share group"), "{refused}");
-    }
-
-    #[test]
-    fn a_lag_is_part_of_the_workload() {
-        let mut behind = point("b", 1, "h", &[1.0]);
-        behind.config["lag_bytes"] = json!(1000);
-        let refused = Comparison::of(&[point("a", 1, "h", &[1.0])], &[behind]).err().unwrap();
-        assert!(refused.contains("A has no lag and B has a first read"), "{refused}");
-    }
-
-    #[test]
-    fn consumer_and_verification_options_are_part_of_the_workload() {
-        let with = |key: &str, value: Value| {
-            let mut point = point("p", 1, "h", &[1.0]);
-            point.config[key] = value;
-            point
-        };
-        for key in ["fetch_max_bytes", "partition_fetch_bytes", "replication_factor", "ledger"] {
-            let refused = Comparison::of(&[with(key, json!(1))], &[with(key, json!(2))]);
-            assert!(refused.err().unwrap().contains(&format!("{key} is 1 in A and 2 in B")));
-            let table =
-                Comparison::of(&[point("a", 1, "h", &[1.0])], &[with(key, json!(2))]).unwrap().table();
-            assert!(table.contains(&format!("warning: A does not record its {key}")), "{table}");
-        }
-    }
-
-    #[test]
-    fn rejected_or_unsent_records_cause_a_warning() {
-        let (a, mut b) = (point("a", 1, "h", &[1.0]), point("b", 1, "h", &[1.0]));
-        b.repeats[0]["produce_errors"] = json!({ "10": 3, "7": 1 });
-        b.repeats[0]["unsent_records"] = json!(5);
-        b.repeats[0]["censored_records"] = json!(0);
-        let table = Comparison::of(&[a], &[b]).unwrap().table();
-        assert!(table.contains("warning: B: 4 records were rejected\n"), "{table}");
-        assert!(table.contains("warning: B: 5 records were due and never sent"), "{table}");
-        assert!(!table.contains("no response") && !table.contains("warning: A"), "{table}");
-        let search = |rate: f64| Point {
-            searches: vec![json!({ "sustained_records_per_second": rate })],
-            ..point("s", 1, "h", &[1.0])
-        };
-        let table = Comparison::of(&[search(5.0)], &[search(0.0)]).unwrap().table();
-        assert!(
-            table.contains("warning: B: no rate was sustained") && !table.contains("warning: A"),
-            "{table}"
-        );
-    }
-
-    #[test]
-    fn a_broker_without_a_parameter_is_compared_with_each_of_its_values() {
-        let with = |durability: &str, partitions: u64| {
-            let mut point = point("thalweg", partitions, "h", &[2.0]);
-            point.varied.insert("durability".into(), durability.into());
-            point
-        };
-        let kafka = [point("kafka", 1, "h", &[1.0]), point("kafka", 4, "h", &[1.0])];
-        let compared =
-            Comparison::of(&kafka, &[with("disk", 1), with("os", 1), with("disk", 4), with("disk", 16)])
-                .unwrap();
-        let names: Vec<&str> = compared.points.iter().map(|(name, _)| name.as_str()).collect();
-        let expected =
-            ["durability=disk partitions=1", "durability=os partitions=1", "durability=disk partitions=4"];
-        assert_eq!(names, expected);
-        assert!(compared.table().contains("warning: 1 points are in B only"), "{}", compared.table());
-    }
-
-    #[test]
-    fn measurements_that_were_not_interleaved_cause_a_warning() {
-        let at = |from: f64| Point { measured: (from, from + 10.0), ..point("p", 1, "h", &[1.0]) };
-        let table = |a, b| Comparison::of(&[at(a)], &[at(b)]).unwrap().table();
-        assert!(table(0.0, 10.0).contains("warning: A was measured before B"));
-        assert!(table(20.0, 5.0).contains("warning: B was measured before A"));
-        assert!(!table(0.0, 9.0).contains("measured before"));
-    }
-
-    #[test]
-    fn different_hosts_cause_a_warning_and_noise_is_not_reported_as_a_difference() {
-        let a = [point("a", 1, "h", &[100.0, 103.0, 98.0]), point("a", 4, "h", &[200.0, 201.0, 203.0])];
-        let b = [point("b", 1, "i", &[99.0, 104.0, 101.0]), point("b", 4, "i", &[300.0, 301.0, 299.0])];
-        let compared = Comparison::of(&a, &b).unwrap();
-        let table = compared.table();
-        assert!(table.contains("hosts differ: name is \"h\" in A and \"i\" in B"), "{table}");
-        assert_eq!(table.matches("within the noise").count(), 1, "{table}");
-        assert_eq!(table.matches("B is higher").count(), 1, "{table}");
-        assert_eq!(compared.json()["points"][1]["differences"][0]["verdict"], "higher");
     }
 }

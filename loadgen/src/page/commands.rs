@@ -24,14 +24,19 @@ pub fn load(point: &Point) -> String {
     shell(out.into_iter())
 }
 
-/// The command of the broker that a sweep started, on the same CPUs; empty if it started none.
+/// The commands of the processes that a sweep started, one on each line, with the brokers on the same CPUs; empty if
+/// it started none. Of several, each runs in the background, so that the lines can be pasted together.
 pub fn server(point: &Point) -> String {
-    let command = point.server["command"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    let pinned = point.server["cpus"].as_str().map(|cpus| ["taskset", "-c", cpus]);
-    let mut words = command.peekable();
-    match words.peek() {
+    let broker = &point.server["command"];
+    let line = |command: &Value| {
+        let words = command.as_array().into_iter().flatten().filter_map(Value::as_str);
+        let cpus = point.server["cpus"].as_str().filter(|_| command[0] == broker[0]);
+        shell(cpus.into_iter().flat_map(|cpus| ["taskset", "-c", cpus]).chain(words))
+    };
+    match point.server["commands"].as_array().filter(|commands| commands.len() > 1) {
+        Some(commands) => Vec::from_iter(commands.iter().map(|command| line(command) + " &")).join("\n"),
+        None if broker[0].is_string() => line(broker),
         None => String::new(),
-        Some(_) => shell(pinned.into_iter().flatten().chain(words)),
     }
 }
 
@@ -56,6 +61,14 @@ mod tests {
             shell(["run", "--topic-config", "a=b c", "it's"].into_iter()),
             "run --topic-config 'a=b c' 'it'\\''s'"
         );
+    }
+
+    #[test]
+    fn a_cluster_has_a_command_for_each_process() {
+        let commands = json!([["etcd"], ["broker", "1"], ["broker", "2"]]);
+        let server_json = json!({ "command": commands[1], "commands": commands, "cpus": "0" });
+        let point = Point { server: server_json, ..Point::default() };
+        assert_eq!(server(&point), "etcd &\ntaskset -c 0 broker 1 &\ntaskset -c 0 broker 2 &");
     }
 
     #[test]

@@ -1,5 +1,5 @@
 //! The data of the HTML report, which is embedded as JSON. Percentiles come from the runs' histograms, merged
-//! over repeats and never averaged. The page's script computes only screen positions.
+//! over repeats and never averaged. Other figures are means over the measured time. The page's script computes only screen positions.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,11 +9,11 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::commands;
+use super::opening::{self, Run, Search};
 use crate::answer::{self, Answer};
 use crate::over_time::Interval;
 use crate::report::PERCENTILES;
 use crate::stored::Point;
-use crate::sweep::search;
 use crate::sweep::store::Plan;
 use crate::warnings::MergedWarnings;
 use crate::{buckets, compare};
@@ -26,7 +26,11 @@ const COLUMNS_MAX: usize = 160;
 #[derive(Debug, Serialize)]
 pub struct Page {
     pub title: String,
+    /// How each broker compares with the first, in a sentence.
+    pub comparisons: Vec<String>,
     pub answers: Vec<Answer>,
+    /// The points that are shown by themselves, because no parameter distinguishes them from others.
+    pub runs: Vec<Run>,
     pub brokers: Vec<String>,
     /// Warnings about the reliability of the figures.
     pub warnings: Vec<String>,
@@ -56,16 +60,20 @@ pub struct PointData {
     pub server_command: String,
     pub topic_config: Value,
     pub is_open_loop: bool,
-    /// Whether the consumers started behind. The point's throughput is then the consumers' rate.
-    pub has_lag: bool,
+    /// Whether the point's throughput is the consumers' rate.
+    pub is_read_only: bool,
+    pub records_per_second: f64,
+    /// Bytes of record values.
+    pub bytes_per_second: f64,
+    /// `name -> the figure of all repeats together`.
+    pub figures: BTreeMap<&'static str, f64>,
     /// `name -> one value of each repeat`.
     pub metrics: BTreeMap<&'static str, Vec<f64>>,
     /// `kind -> curve`, of latency, service and end_to_end.
     pub latencies: BTreeMap<&'static str, Curve>,
     pub over_time: OverTime,
     pub heat: Heat,
-    /// The result of `--search-max`, as text.
-    pub search: Option<String>,
+    pub search: Option<Search>,
 }
 
 #[derive(Debug, Serialize)]
@@ -132,13 +140,26 @@ impl Page {
                 hosts.push(host);
             }
         }
-        let warnings = warnings(points, &brokers);
-        let answers = answer::answers(points, |point| Plan::read(&point.origin));
-        let points = side_by_side(points);
-        let cards = Card::of(&points);
-        let mut points = points.into_iter().map(PointData::of).collect::<Result<Vec<_>, _>>()?;
+        let answer::Answers { answers, mut warnings } = answer::answers(points, |p| Plan::read(&p.origin));
+        warnings.extend(self::warnings(points, &brokers));
+        let stored = side_by_side(points);
+        let cards = Card::of(&stored);
+        let mut points = stored.iter().copied().map(PointData::of).collect::<Result<Vec<_>, _>>()?;
         let heat_rows_us = Heat::share_rows(points.iter_mut().map(|p| &mut p.heat));
-        Ok(Self { title: title.to_string(), answers, brokers, warnings, hosts, heat_rows_us, points, cards })
+        let comparisons = opening::comparisons(&stored, &points, &brokers);
+        let runs = opening::runs(&stored, &points, &answers);
+        Ok(Self {
+            title: title.to_string(),
+            comparisons,
+            answers,
+            runs,
+            brokers,
+            warnings,
+            hosts,
+            heat_rows_us,
+            points,
+            cards,
+        })
     }
 }
 
@@ -150,7 +171,8 @@ fn warnings(points: &[Point], brokers: &[String]) -> Vec<String> {
             folded.add_point(&p.name());
             p.warnings().for_each(|w| folded.add(&p.name(), w));
         }
-        folded.sentences().into_iter().map(|w| format!("{broker}: {w}")).collect::<Vec<_>>()
+        let prefix = if brokers.len() > 1 { format!("{broker}: ") } else { String::new() };
+        folded.sentences().into_iter().map(|w| format!("{prefix}{w}")).collect::<Vec<_>>()
     };
     brokers.iter().flat_map(of).collect()
 }
@@ -205,7 +227,12 @@ impl PointData {
             }
         }
         let keyed = KEYED_METRICS.iter().filter(|_| p.config["keyed"].is_object());
-        let metrics = METRICS.iter().chain(keyed).map(|(name, pointer)| (*name, p.values(pointer)));
+        let is_measured = |(_, pointer): &&(&str, &str)| p.values(pointer).iter().any(|value| *value > 0.0);
+        let metrics = Vec::from_iter(METRICS.iter().chain(keyed).filter(is_measured).copied());
+        let mut figures =
+            BTreeMap::from_iter(metrics.iter().filter_map(|(name, pointer)| Some((*name, p.mean(pointer)?))));
+        figures.extend(latencies.get("latency").map(|curve| ("p99_us", curve.percentiles["p99"] as f64)));
+        let (records_per_second, bytes_per_second) = throughput(p);
         let series = series(p);
         Ok(Self {
             broker: p.label.clone(),
@@ -215,14 +242,28 @@ impl PointData {
             command: commands::load(p),
             server_command: commands::server(p),
             topic_config: p.config["topic_config"].clone(),
-            is_open_loop: p.config["rate"].as_str().is_some_and(|r| r != "Max"),
-            has_lag: p.has_lag(),
-            metrics: metrics.filter(|(_, v)| v.iter().any(|v| *v > 0.0)).collect(),
+            is_open_loop: p.is_open_loop(),
+            is_read_only: p.is_read_only(),
+            records_per_second,
+            bytes_per_second,
+            figures,
+            metrics: metrics.iter().map(|(name, pointer)| (*name, p.values(pointer))).collect(),
             latencies,
             over_time: OverTime { pauses: pauses(p, &series), ..OverTime::of(&series) },
             heat: Heat::of(&series),
-            search: search::answer(&p.searches),
+            search: Search::of(p),
         })
+    }
+}
+
+/// Records and bytes per second.
+fn throughput(p: &Point) -> (f64, f64) {
+    let mean = |pointer: &str| p.mean(pointer).unwrap_or(0.0);
+    match p.is_read_only() {
+        true => {
+            (mean("/consumed_records_per_second"), mean("/consumed_records_per_second") * p.record_bytes())
+        }
+        false => (mean("/records_per_second"), mean("/bytes_per_second")),
     }
 }
 
@@ -317,109 +358,4 @@ impl Heat {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::payload::SplitMix;
-
-    #[test]
-    fn the_curve_and_its_percentiles_are_those_of_the_histogram() {
-        let mut random = SplitMix(3);
-        let mut h = Histogram::<u64>::new_with_bounds(1, 3_600_000_000, 3).unwrap();
-        for _ in 0..50_000 {
-            h.record(100 + random.below(1000) * random.below(30)).unwrap();
-        }
-        let curve = Curve::of(&h);
-        for (name, p) in PERCENTILES {
-            assert_eq!(curve.percentiles[name], h.value_at_percentile(p));
-        }
-        for (x, us) in &curve.points {
-            assert_eq!(*us, if *x >= 50_000.0 { h.max() } else { h.value_at_quantile(1.0 - 1.0 / x) });
-        }
-        assert!(curve.points.windows(2).all(|w| w[0].0 < w[1].0 && w[0].1 <= w[1].1));
-    }
-
-    #[test]
-    fn the_curve_passes_through_the_percentiles_of_the_table() {
-        // All samples are distinct, so that an off-by-one error is visible.
-        for samples in [20u64, 100, 1000, 100_000] {
-            let mut h = Histogram::<u64>::new_with_bounds(1, 3_600_000_000, 5).unwrap();
-            (1..=samples).for_each(|us| h.record(us).unwrap());
-            let curve = Curve::of(&h);
-            for (x, name) in [(10.0, "p90"), (100.0, "p99"), (1e3, "p99_9"), (1e4, "p99_99")] {
-                if x < samples as f64 {
-                    let drawn = curve.points.iter().find(|(at, _)| *at == x).map(|(_, us)| *us);
-                    assert_eq!(drawn, Some(curve.percentiles[name]), "{name} of {samples}");
-                }
-            }
-        }
-    }
-
-    /// The label, varied parameters and configuration of a point.
-    type Measured<'a> = (&'a str, &'a [(&'a str, &'a str)], Value);
-
-    /// Name and brokers of each card.
-    fn cards(points: &[Measured<'_>]) -> Vec<(String, String)> {
-        let point = |(label, varied, config): &Measured<'_>| Point {
-            label: label.to_string(),
-            varied: varied.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect(),
-            config: config.clone(),
-            ..Point::default()
-        };
-        let page = Page::of("", &points.iter().map(point).collect::<Vec<_>>()).unwrap();
-        let brokers =
-            |card: &Card| card.points.iter().map(|at| page.points[*at].broker.clone()).collect::<Vec<_>>();
-        page.cards.iter().map(|card| (card.name.clone(), brokers(card).join(" "))).collect()
-    }
-
-    #[test]
-    fn a_card_groups_the_points_that_compare_would_pair() {
-        let found = cards(&[
-            ("thalweg", &[("acks", "all"), ("durability", "disk")], json!({ "acks": -1 })),
-            ("thalweg", &[("acks", "1"), ("durability", "os")], json!({ "acks": 1 })),
-            ("kafka", &[("acks", "all")], json!({ "acks": -1 })),
-            // A result from an older version, which did not record its workload.
-            ("old", &[("durability", "os")], json!({})),
-        ]);
-        let expected =
-            [("acks=all durability=disk", "thalweg kafka"), ("acks=1 durability=os", "thalweg old")];
-        assert_eq!(found, expected.map(|(name, brokers)| (name.to_string(), brokers.to_string())));
-    }
-
-    #[test]
-    fn every_measurement_is_on_a_card() {
-        // `old` matches either of the other two, which do not match each other.
-        let found = cards(&[
-            ("one", &[("size", "1")], json!({ "acks": 1 })),
-            ("old", &[("size", "1"), ("shards", "2")], json!({})),
-            ("all", &[("size", "1"), ("shards", "2"), ("durability", "disk")], json!({ "acks": -1 })),
-        ]);
-        let expected = [("size=1", "one"), ("durability=disk shards=2 size=1", "old all")];
-        assert_eq!(found, expected.map(|(name, brokers)| (name.to_string(), brokers.to_string())));
-    }
-
-    #[test]
-    fn brokers_are_shown_side_by_side_and_their_heat_maps_share_rows() {
-        let point = |label: &str, varied: &[(&str, &str)], bucket: usize| Point {
-            label: label.into(),
-            varied: varied.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect(),
-            repeats: vec![
-                json!({ "over_time": [Interval { latency: vec![(bucket, 1)], ..Interval::default() }] }),
-            ],
-            ..Point::default()
-        };
-        let points = [
-            point("kafka", &[("size", "1")], 320),
-            point("kafka", &[("size", "2")], 328),
-            point("thalweg", &[("durability", "disk"), ("size", "1")], 336),
-            point("thalweg", &[("durability", "disk"), ("size", "2")], 352),
-        ];
-        let page = Page::of("", &points).unwrap();
-        let order: Vec<_> =
-            page.points.iter().map(|p| (p.broker.as_str(), p.varied["size"].as_str())).collect();
-        assert_eq!(order, [("kafka", "1"), ("thalweg", "1"), ("kafka", "2"), ("thalweg", "2")]);
-        let cells: Vec<_> = page.points.iter().flat_map(|p| p.heat.cells.clone()).collect();
-        assert_eq!(cells, [(0, 0, 1), (0, 2, 1), (0, 1, 1), (0, 4, 1)]);
-        let edges: Vec<f64> = (40..=44).map(|row| buckets::low(row * SUBS_PER_ROW) as f64 / 1000.0).collect();
-        assert_eq!(page.heat_rows_us, edges);
-    }
-}
+mod tests;

@@ -1,10 +1,11 @@
 //! `report`: writes a self-contained HTML file, and prints the same summary on the terminal.
 //!
-//! Apache ECharts draws the charts, and is embedded in the program and in every page. The page's own script
-//! (`assets/report.js`) only does the layout.
+//! Apache ECharts draws the charts, and is embedded in the program and in every page. The page's own scripts
+//! only do the layout: `assets/answer.js` that of the first screen, and `assets/report.js` that of the folded details.
 
 mod commands;
 pub mod data;
+mod opening;
 pub mod terminal;
 
 use std::path::PathBuf;
@@ -18,7 +19,7 @@ use data::Page;
 
 const TEMPLATE: &str = include_str!("../../assets/report.html");
 const STYLE: &str = include_str!("../../assets/report.css");
-const SCRIPT: &str = include_str!("../../assets/report.js");
+const SCRIPT: &str = concat!(include_str!("../../assets/answer.js"), include_str!("../../assets/report.js"));
 const ECHARTS: &str = include_str!("../../assets/echarts/echarts.min.js");
 
 #[derive(Debug, Args)]
@@ -29,6 +30,10 @@ pub struct ReportOptions {
     /// The page to write; without it, only the summary is printed
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
+    /// Also print the figures of every point, and all warnings
+    #[arg(long)]
+    pub details: bool,
+    /// The page's title
     #[arg(long, default_value = "Thalweg load generator report")]
     pub title: String,
 }
@@ -36,13 +41,13 @@ pub struct ReportOptions {
 pub fn report(options: &ReportOptions) -> Result<bool, RunError> {
     let points = stored::load_all(&options.runs).map_err(RunError::Options)?;
     let page = Page::of(&options.title, &points).map_err(RunError::Options)?;
-    let mut summary = terminal::summary(&page);
+    let write = |path: &PathBuf| stored::write_output(path, &html(&page)?, &options.runs);
+    let written = options.out.as_ref().map(write).transpose();
+    print(&if options.details { terminal::details(&page) } else { terminal::summary(&page) })?;
+    written.map_err(RunError::Options)?;
     if let Some(path) = &options.out {
-        let text = html(&page).map_err(RunError::Options)?;
-        std::fs::write(path, text).map_err(|e| RunError::Options(format!("{}: {e}", path.display())))?;
-        summary += &format!("report: {}\n", std::path::absolute(path)?.display());
+        print(&format!("report: {}\n", std::path::absolute(path)?.display()))?;
     }
-    print(&summary)?;
     Ok(true)
 }
 
@@ -69,16 +74,7 @@ mod tests {
 
     #[test]
     fn the_page_is_self_contained_and_loads_nothing_from_the_network() {
-        let page = Page {
-            title: "</script><b>".into(),
-            answers: vec![],
-            brokers: vec![],
-            warnings: vec![],
-            hosts: vec![],
-            heat_rows_us: vec![],
-            points: vec![],
-            cards: vec![],
-        };
+        let page = Page::of("</script><b>", &[]).unwrap();
         let html = html(&page).unwrap();
         assert!(html.contains("\\u003c/script>\\u003cb>"));
         assert_eq!(html.matches("</script>").count(), 3);

@@ -1,67 +1,110 @@
-//! The report for a terminal: a line of figures for each point, with a bar for its throughput and a
-//! sparkline of its p99 over time. The answer of a sweep comes last.
+//! The report for a terminal. A sweep's [`summary`] is its answer, and its [`details`] add the table of all points:
+//! a line of figures for each, with a bar for its throughput and a sparkline of its p99 over time.
+
+mod answer;
 
 use super::data::{Page, PointData};
-use crate::answer;
 use crate::compare::figure;
 use crate::screen::time;
-use crate::stats::{median, range};
+use crate::stats::range;
 
 /// Block characters, from one eighth of the height to the full height.
 pub const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 const BAR_WIDTH: usize = 16;
 const SPARK_WIDTH: usize = 24;
+/// The most warnings that a summary shows.
+const WARNINGS_MAX: usize = 6;
 
+/// The answers, the figures of the points that have none, and the warnings.
 pub fn summary(page: &Page) -> String {
-    let mut out = format!("{}\n", page.title);
-    let names = page.points.iter().map(|p| label(page, p).chars().count());
-    let width = names.max().unwrap_or(10);
-    out += &format!(
-        "{:width$}  {:>10} {:>6}  {:>8}  {:<BAR_WIDTH$}  {:>9} {:>9} {:>9}  {:>8}  p99 over time\n",
-        "point", "records/s", "spread", "MB/s", "", "p50", "p99", "p99.9", "CPU s/GB"
+    let runs = Vec::from_iter(page.runs.iter().map(|run| &page.points[run.point]));
+    let (shown, more) = page.warnings.split_at(page.warnings.len().min(WARNINGS_MAX));
+    let mut warnings = warning_lines(shown);
+    if !more.is_empty() {
+        warnings +=
+            &format!("and {} more warnings, which `thalweg-loadgen report --details` prints\n", more.len());
+    }
+    let probes = runs.iter().filter_map(|p| Some(answer::probes(&label(page, p), p.search.as_ref()?, false)));
+    let sections = answer::sections(page).into_iter().chain([table(page, &runs)]).chain(probes);
+    joined(sections.chain([workloads(page), warnings]))
+}
+
+/// The answers, and everything about every point.
+pub fn details(page: &Page) -> String {
+    let points = Vec::from_iter(&page.points);
+    let probes =
+        points.iter().filter_map(|p| Some(answer::probes(&label(page, p), p.search.as_ref()?, true)));
+    let sections = answer::sections(page).into_iter().chain([table(page, &points)]).chain(probes);
+    joined(sections.chain([workloads(page), warning_lines(&page.warnings)]))
+}
+
+/// Separates sections by empty lines.
+fn joined(sections: impl Iterator<Item = String>) -> String {
+    Vec::from_iter(sections.filter(|section| !section.is_empty())).join("\n")
+}
+
+fn warning_lines(warnings: &[String]) -> String {
+    warnings.iter().map(|warning| format!("warning: {warning}\n")).collect()
+}
+
+/// The workloads of the points that have no answer.
+fn workloads(page: &Page) -> String {
+    match &page.runs[..] {
+        [first, others @ ..]
+            if page.answers.is_empty() && others.iter().all(|run| run.workload == first.workload) =>
+        {
+            answer::paragraph(&format!("Workload: {}", first.workload), "")
+        }
+        runs => {
+            let names = runs.iter().map(|run| (label(page, &page.points[run.point]), &run.workload));
+            names.map(|(name, text)| answer::paragraph(&format!("Workload of {name}: {text}"), "")).collect()
+        }
+    }
+}
+
+fn table(page: &Page, points: &[&PointData]) -> String {
+    let Some(width) = points.iter().map(|p| label(page, p).chars().count().max(5)).max() else {
+        return String::new();
+    };
+    let mut out = format!(
+        "{:width$}  {:>10} {:>6}  {:>8}  {:<BAR_WIDTH$}  {:>9} {:>10} {:>9}  {:>8}  p99 over time\n",
+        "point", "records/s", "spread", "MB/s", "", "p50", "p99 ", "p99.9", "CPU s/GB"
     );
-    let best = page.points.iter().map(|p| throughput(p).0).fold(1e-9, f64::max);
-    for p in &page.points {
-        let (records, bytes) = throughput(p);
+    let best = points.iter().map(|p| p.records_per_second).fold(1e-9, f64::max);
+    let is_marked = |p: &PointData| !p.is_open_loop && p.latencies.contains_key("latency");
+    for p in points {
         let latency = p.latencies.get("latency").or(p.latencies.get("end_to_end"));
         let us = |name: &str| latency.map_or("-".into(), |l| time(l.percentiles[name] as f64));
-        let cpu = p.metrics.get("server_cpu_seconds_per_gb").map_or("-".into(), |v| figure(median(v)));
         out += &format!(
-            "{:width$}  {:>10} {:>6}  {:>8}  {:<BAR_WIDTH$}  {:>9} {:>9} {:>9}  {:>8}  {}\n",
+            "{:width$}  {:>10} {:>6}  {:>8}  {:<BAR_WIDTH$}  {:>9} {:>9}{} {:>9}  {:>8}  {}\n",
             label(page, p),
-            figure(records),
+            figure(p.records_per_second),
             spread(p),
-            figure(bytes / 1e6),
-            bar(records / best),
+            figure(p.bytes_per_second / 1e6),
+            bar(p.records_per_second / best),
             us("p50"),
             us("p99"),
+            if is_marked(p) { '*' } else { ' ' },
             us("p99_9"),
-            cpu,
+            p.figures.get("server_cpu_seconds_per_gb").map_or("-".into(), |cpu| figure(*cpu)),
             sparkline(&p.over_time.p99_us)
         );
     }
-    out.extend(page.points.iter().filter_map(|p| {
-        let typical = |name: &str| p.metrics.get(name).map(|values| median(values));
-        let (bytes, batches) = (typical("bytes_per_batch")?, typical("batches_per_request")?);
+    if points.iter().any(|p| is_marked(p)) {
+        out += "* closed loop: latency under full load, from the actual send. Use --rate to measure it at your load.\n";
+    }
+    out.extend(points.iter().filter_map(|p| {
+        let (bytes, batches) = (p.figures.get("bytes_per_batch")?, p.figures.get("batches_per_request")?);
         Some(format!("{}: batches of {bytes:.0} bytes, {batches:.1} per request\n", label(page, p)))
     }));
-    let searched =
-        page.points.iter().filter_map(|p| Some(format!("{}: {}\n", label(page, p), p.search.as_ref()?)));
-    let warned = page.warnings.iter().map(|w| format!("warning: {w}\n"));
-    out.extend(searched.chain(warned).chain(page.answers.iter().map(answer::text)));
     out
 }
 
-/// The range from the lowest to the highest repeat, relative to their median.
+/// The range from the lowest to the highest repeat, relative to the point's throughput.
 fn spread(p: &PointData) -> String {
-    let names = ["records_per_second", "consumed_records_per_second"];
-    let rates = names[usize::from(p.has_lag)..]
-        .iter()
-        .find_map(|name| p.metrics.get(name))
-        .filter(|rates| rates.len() > 1);
-    let spread =
-        rates.and_then(|rates| range(rates).map(|(low, high)| (high - low) / median(rates).max(1e-9)));
-    spread.map_or("-".into(), |share| format!("{:.0} %", 100.0 * share))
+    let name = if p.is_read_only { "consumed_records_per_second" } else { "records_per_second" };
+    let range = p.metrics.get(name).filter(|rates| rates.len() > 1).and_then(|rates| range(rates));
+    range.map_or("-".into(), |(low, high)| format!("{:.0} %", 100.0 * (high - low) / p.records_per_second))
 }
 
 fn label(page: &Page, p: &PointData) -> String {
@@ -69,14 +112,6 @@ fn label(page: &Page, p: &PointData) -> String {
         ("run", _) => p.broker.clone(),
         (_, 0 | 1) => p.name.clone(),
         _ => format!("{}: {}", p.broker, p.name),
-    }
-}
-
-fn throughput(p: &PointData) -> (f64, f64) {
-    let of = |name: &str| p.metrics.get(name).map_or(0.0, |v| median(v));
-    match of("records_per_second") {
-        records if records > 0.0 && !p.has_lag => (records, of("bytes_per_second")),
-        _ => (of("consumed_records_per_second"), of("consumed_bytes_per_second")),
     }
 }
 

@@ -1,6 +1,9 @@
 //! A stored result describes the run as it actually happened.
 
-use serde_json::Value;
+use std::fs;
+use std::process::Command;
+
+use serde_json::{Value, json};
 use thalweg_loadgen::fake_broker::Script;
 use thalweg_loadgen::run;
 
@@ -15,6 +18,31 @@ fn the_partitions_are_those_of_the_topic_and_not_of_the_command_line() {
     let file = directory.path().join("run.json");
     let line = format!("--warmup 0s --duration 100ms --rate 100/s --json {}", file.display());
     assert!(run::run(&options(&broker, &line)).unwrap());
-    let document: Value = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
+    let document: Value = serde_json::from_slice(&fs::read(file).unwrap()).unwrap();
     assert_eq!(document["config"]["partitions"], 3);
+}
+
+#[test]
+fn an_output_never_replaces_an_input_and_a_failure_to_write_it_still_prints_the_figures() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = |name: &str| directory.path().join(name);
+    let result = json!({
+        "format": 2, "partial": true, "sweep": { "point": "001" }, "repeats": [{ "records_per_second": 1234 }],
+    })
+    .to_string();
+    fs::create_dir_all(at("sweep/results")).unwrap();
+    let inputs = ["run.json", "sweep/results/001-1.json", "sweep/sweep.json"];
+    inputs.iter().for_each(|name| fs::write(at(name), &result).unwrap());
+    std::os::unix::fs::symlink("run.json", at("link")).unwrap();
+    for command in ["report run.json sweep --out", "compare run.json sweep --json"] {
+        for output in inputs.into_iter().chain(["link", "absent/file"]) {
+            let mut program = Command::new(env!("CARGO_BIN_EXE_thalweg-loadgen"));
+            let done = program.current_dir(&directory).args(command.split(' ')).arg(output).output().unwrap();
+            let (said, error) =
+                (String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr));
+            assert!(done.status.code() == Some(2) && error.contains(output), "{command} {output}: {error}");
+            assert!(said.contains("1234") && said.contains("partial result"), "{command} {output}: {said}");
+        }
+    }
+    assert!(inputs.iter().all(|name| fs::read_to_string(at(name)).unwrap() == result));
 }

@@ -50,7 +50,7 @@ fn a_sweep_that_is_interrupted_and_resumed_has_the_same_points_as_one_that_was_n
     let (whole, parts) = (directory.path().join("whole"), directory.path().join("parts"));
     let done = command(&broker, &whole, "").stdout(Stdio::piped()).output().unwrap();
     let said = String::from_utf8_lossy(&done.stdout);
-    assert!(done.status.success() && said.contains("Best for producers=2: batch-bytes="), "{said}");
+    assert!(done.status.success() && said.contains("Workload: 1 or 2 producers"), "{said}");
     let expected = results(&whole);
     assert_eq!(expected.len(), 8);
 

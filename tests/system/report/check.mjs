@@ -4,12 +4,14 @@
 //
 // RESULT.json are results of `run --json` (those of a sweep: DIR/results/*.json). Fails on any console message of the
 // browser, any request to anywhere, a chart that is missing or empty, and any value that is not the JSON's. Leaves
-// light.png, dark.png and print.pdf in SCREENSHOT_DIR, and with SVG=1 each chart as a file of its own.
+// first-screen.png, light.png, dark.png and print.pdf in SCREENSHOT_DIR, and with SVG=1 each chart as a file of its own.
+// The first screen's charts are effect-PARAMETER.svg and latency-by-rate.svg; first-screen.mjs checks that screen.
 import { createRequire } from "node:module";
 import { mkdtempSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { basename, dirname, join, resolve } from "node:path";
 import { pathToFileURL } from "node:url";
+import { checkFirstScreen, exportFirstScreen } from "./first-screen.mjs";
 
 const [page_file, modules, shots, ...results] = process.argv.slice(2);
 const { chromium } = createRequire(join(resolve(modules), "x.js"))("playwright-core");
@@ -33,6 +35,9 @@ try {
   page.on("request", (r) => { if (!/^(file|data):/.test(r.url())) problems.push(`request to ${r.url()}`); });
   await page.goto(pathToFileURL(resolve(page_file)).href);
   await page.waitForFunction(() => window.thalweg?.ready);
+  await checkFirstScreen(page, shots, check);
+  await page.evaluate(() => Promise.all([...document.querySelectorAll("main > details:not([hidden])")].map((fold) =>
+    new Promise((opened) => { fold.addEventListener("toggle", opened); fold.open = true; }))));
 
   // What the charts really hold, asked from the charts.
   const drawn = await page.evaluate(() => Object.fromEntries(Object.entries(window.thalweg.charts).map(([id, chart]) => {
@@ -44,13 +49,11 @@ try {
   // A color that the library does not understand is drawn, and gone when the mouse is over it.
   const colors = await page.evaluate(() => Object.values(window.thalweg.charts).flatMap((chart) => chart.getOption().series.map((s) => s.color)));
   for (const color of new Set(colors.filter(Boolean))) check(await page.evaluate((c) => Boolean(echarts.color.parse(c)), color), `the color ${color} is not understood`);
-  for (const [id, chart] of Object.entries(drawn)) check(chart.paths > 10, `chart ${id} is empty (${chart.paths} paths)`);
+  for (const id of await page.locator(".chart:visible").evaluateAll((all) => all.map((e) => e.id))) check(id in drawn, `chart ${id} is not drawn`);
+  for (const [id, chart] of Object.entries(drawn)) check(chart.paths > (id.startsWith("effect-") ? 4 : 10), `chart ${id} is empty (${chart.paths} paths)`);
 
   for (const [id, chart] of Object.entries(drawn)) check(!id.endsWith("p99_us") || chart.yType === "log", `chart ${id} has a linear latency axis`);
-  const top = await page.locator("main > :first-child").innerText();
   check(data.answers.length > 0 || data.points.every((p) => !Object.keys(p.varied).length), "the sweep has no answer");
-  const lines = data.answers.flatMap((a) => a.choices).flatMap((c) => c.blocks).flatMap((b) => b.lines);
-  for (const line of lines) check(top.includes(line), `${line} is not at the top of the page`);
 
   // Repeats of a sweep's point are files of their own, DIR/results/POINT-REPEAT.json.
   const points = new Map();
@@ -59,7 +62,8 @@ try {
     const from = d.sweep ? dirname(dirname(resolve(file))) : resolve(file);
     const key = JSON.stringify([from, d.config.label ?? "", d.sweep?.table ?? "", Object.entries(varied).sort()]);
     // Where two sweeps have the same point of the same label, the page adds their directories.
-    const labels = d.config.label === undefined ? undefined : [d.config.label, `${d.config.label} (${basename(from, ".json")})`];
+    const label = d.config.label ?? (d.sweep ? d.config.bootstrap_server : basename(file, ".json"));
+    const labels = label === undefined ? undefined : [label, `${label} (${basename(from, ".json")})`];
     const there = points.get(key) ?? { labels, table: d.sweep?.table ?? "", varied, repeats: [] };
     there.repeats.push(...d.repeats);
     points.set(key, there);
@@ -68,7 +72,7 @@ try {
 
   let compared = 0;
   const same = (a, b, what) => { compared += 1; check(near(a, b), `${what}: ${a} drawn, ${b} in the JSON`); };
-  const median = (v) => { const s = [...v].sort((a, b) => a - b), n = s.length; return n % 2 ? s[(n - 1) / 2] : (s[n / 2 - 1] + s[n / 2]) / 2; };
+  const mean = (repeats, field) => repeats.reduce((sum, r) => sum + r[field] * r.window_seconds, 0) / repeats.reduce((sum, r) => sum + r.window_seconds, 0);
   for (const p of points.values()) {
     const varied = JSON.stringify(Object.entries(p.varied).sort());
     const on_page = data.points.find((q) => (p.labels === undefined || p.labels.includes(q.broker)) && q.table === p.table && JSON.stringify(Object.entries(q.varied).sort()) === varied);
@@ -92,12 +96,15 @@ try {
     }
     for (const parameter of Object.keys(p.varied)) {
       const chart = drawn[`by-${parameter}-bytes_per_second`];
-      const values = p.repeats.map((r) => r.bytes_per_second / 1e6);
-      if (!chart || !values.some((v) => v > 0)) continue;
+      const value = mean(p.repeats, "bytes_per_second") / 1e6;
+      if (!chart || !(value > 0)) continue;
+      if (!on_page.is_read_only) same(on_page.bytes_per_second / 1e6, value, `${on_page.name} MB/s`);
+      const p99 = drawn[`by-${parameter}-p99_us`], of_table = on_page.latencies.latency?.percentiles.p99;
+      if (of_table) check(p99.series.some((s) => s.type === "line" && s.data[p99.x.indexOf(p.varied[parameter])] === of_table), `${on_page.name}: another p99 is drawn by ${parameter}`);
       const x = chart.x.indexOf(p.varied[parameter]);
       const lines = chart.series.filter((s) => s.type === "line").map((s) => s.data[x]).filter((v) => v != null);
       compared += 1;
-      check(lines.some((v) => near(v, median(values))), `${on_page.name}: MB/s ${median(values)} is not drawn by ${parameter}, only ${lines}`);
+      check(lines.some((v) => near(v, value)), `${on_page.name}: MB/s ${value} is not drawn by ${parameter}, only ${lines}`);
     }
     const course = drawn[`time-${index}`]?.series.find((s) => s.id === `${on_page.broker}/${on_page.name}/records_per_second`);
     const intervals = p.repeats.flatMap((r) => r.over_time ?? []);
@@ -122,7 +129,7 @@ try {
   await page.screenshot({ path: join(shots, "light.png"), fullPage: true });
   if (process.env.SVG) {
     const svgs = await page.evaluate(() => Object.entries(window.thalweg.charts).map(([id, c]) => [id, c.renderToSVGString()]));
-    for (const [id, svg] of svgs) writeFileSync(join(shots, `${id}.svg`), svg.replace("<svg ", `<svg style="background:#fff" `));
+    for (const [id, svg] of new Map([...svgs, ...await exportFirstScreen(page)])) writeFileSync(join(shots, `${id.replaceAll("/", "_")}.svg`), svg.replace("<svg ", `<svg style="background:#fff" `));
   }
   const rows = await page.locator("#table tr").count();
   check(rows === data.points.length + 1, `${rows} rows in the table for ${data.points.length} points`);

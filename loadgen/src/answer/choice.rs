@@ -1,0 +1,87 @@
+//! Chooses the configuration lines to paste. They set only the parameters that mattered, and to a combination
+//! of values that was measured and held its rate.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::effect::Effect;
+use super::parameter::{self, Block};
+use super::sentence::Kind;
+use super::study::{Candidate, Study, Table};
+use super::verdict::{Slice, Verdict};
+
+/// Everything that is known about one factor. A table's findings are in the order of its factors.
+pub struct Finding<'t> {
+    pub study: Study<'t>,
+    pub verdict: Verdict,
+    pub effect: Effect,
+}
+
+impl Finding<'_> {
+    /// The setting whose value decides the value of this one.
+    fn deciding_setting(&self) -> Option<usize> {
+        let Verdict::Depends { on, .. } = self.verdict else { return None };
+        (self.effect.sentence.kind == Kind::Depends && self.study.table.factors[on].is_setting())
+            .then_some(on)
+    }
+
+    /// Whether a point has a value that this finding recommends, if it recommends any.
+    fn allows(&self, candidate: &Candidate<'_>) -> bool {
+        let level = self.study.factor.level_of(candidate.point);
+        match (&self.verdict, self.effect.sentence.kind) {
+            (Verdict::Depends { on, choices }, Kind::Depends) => {
+                let place = self.study.table.factors[*on].level_of(candidate.point);
+                choices.iter().all(|(slice, choice)| slice.level != place || *choice == level)
+            }
+            (verdict, Kind::Use) => verdict.winners().contains(&level),
+            _ => true,
+        }
+    }
+}
+
+/// The best point among those that all findings allow, and that held their rate.
+pub fn chosen<'t>(table: &'t Table<'t>, findings: &[Finding<'_>]) -> Option<&'t Candidate<'t>> {
+    let is_allowed =
+        |one: &&Candidate<'_>| !one.point.has_missed_rate() && findings.iter().all(|found| found.allows(one));
+    // An average is more reliable than one point's figure, so the levels that are best on average come first.
+    let favorites = |one: &Candidate<'_>| {
+        let is_favorite = |found: &&Finding<'_>| {
+            found.verdict.winners().first() == Some(&found.study.factor.level_of(one.point))
+        };
+        findings.iter().filter(is_favorite).count()
+    };
+    let allowed = table.candidates.iter().filter(is_allowed);
+    allowed.max_by(|a, b| favorites(a).cmp(&favorites(b)).then(table.score(a).total_cmp(&table.score(b))))
+}
+
+/// The lines for the chosen point, followed by those that depend on the workload.
+pub fn blocks(chosen: &Candidate<'_>, findings: &[Finding<'_>]) -> Vec<Block> {
+    let mut mattered = BTreeSet::new();
+    for (index, found) in findings.iter().enumerate() {
+        mattered.extend((found.effect.sentence.kind == Kind::Use).then_some(index));
+        mattered.extend(found.deciding_setting().into_iter().flat_map(|other| [index, other]));
+    }
+    let mut settings = BTreeMap::new();
+    for Finding { study, effect, .. } in mattered.into_iter().map(|index| &findings[index]) {
+        let level = study.factor.level_of(chosen.point);
+        if study.flaw(level).is_none() && effect.sentence.kind != Kind::Untested {
+            settings.extend(study.factor.assignments(level));
+        }
+    }
+    parameter::blocks(&settings).into_iter().chain(findings.iter().flat_map(by_workload)).collect()
+}
+
+/// For a setting that depends on the workload, its main line for each workload.
+fn by_workload(found: &Finding<'_>) -> Vec<Block> {
+    let Verdict::Depends { on, choices } = &found.verdict else { return Vec::new() };
+    let workload = &found.study.table.factors[*on];
+    if found.effect.sentence.kind != Kind::Depends || workload.is_setting() {
+        return Vec::new();
+    }
+    let block = |same: Vec<&(Slice, usize)>| {
+        let block =
+            parameter::blocks(&found.study.factor.assignments(same[0].1).collect()).into_iter().next()?;
+        let place = workload.phrase(&Vec::from_iter(same.iter().map(|(slice, _)| slice.level)));
+        Some(Block { title: format!("{}, with {place}", block.title), ..block })
+    };
+    super::grouped(choices.iter(), |choice| choice.1).into_iter().filter_map(block).collect()
+}

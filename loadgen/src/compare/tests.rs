@@ -1,0 +1,126 @@
+use super::*;
+
+fn point(label: &str, partitions: u64, host: &str, rates: &[f64]) -> Point {
+    Point {
+        label: label.into(),
+        measured: (1.0, 2.0),
+        varied: [("partitions".to_string(), partitions.to_string())].into_iter().collect(),
+        config: json!({ "partitions": partitions, "producers": 4 }),
+        host: json!({ "name": host }),
+        repeats: rates.iter().map(|r| json!({ "records_per_second": r, "warnings": [] })).collect(),
+        ..Point::default()
+    }
+}
+
+#[test]
+fn different_workloads_are_refused_and_the_error_names_the_field() {
+    let refused = Comparison::of(&[point("a", 1, "h", &[1.0])], &[point("b", 4, "h", &[1.0])]);
+    let text = refused.err().unwrap();
+    assert!(text.contains("partitions is 1 in A and 4 in B"), "{text}");
+}
+
+#[test]
+fn payloads_and_commits_are_part_of_the_workload_and_an_unknown_replication_factor_is_a_warning() {
+    let with = |key: &str, value: Value| {
+        let mut point = point("p", 1, "h", &[1.0]);
+        point.config[key] = value;
+        [point]
+    };
+    for (key, value) in
+        [("record_sizes", json!("1..9")), ("payload_file", json!("f")), ("commit", json!(true))]
+    {
+        let refused = Comparison::of(&with(key, Value::Null), &with(key, value)).err().unwrap();
+        assert!(refused.contains(&format!("{key} is null in A")), "{refused}");
+    }
+    assert!(Comparison::of(&with("commit", Value::Null), &with("commit", json!(false))).is_ok());
+    let [unknown, three] = [0, 3].map(|factor| with("replication_factor", json!(factor)));
+    let table = Comparison::of(&unknown, &three).unwrap().table();
+    assert!(table.contains("warning: A does not record its replication_factor"), "{table}");
+}
+
+#[test]
+fn a_share_group_is_part_of_the_workload() {
+    let mut shared = point("b", 1, "h", &[1.0]);
+    shared.config["share_max_records"] = json!(500);
+    let refused = Comparison::of(&[point("a", 1, "h", &[1.0])], &[shared]).err().unwrap();
+    assert!(refused.contains("A has no share group and B has a share group"), "{refused}");
+}
+
+#[test]
+fn a_lag_is_part_of_the_workload() {
+    let mut behind = point("b", 1, "h", &[1.0]);
+    behind.config["lag_bytes"] = json!(1000);
+    let refused = Comparison::of(&[point("a", 1, "h", &[1.0])], &[behind]).err().unwrap();
+    assert!(refused.contains("A has no lag and B has a first read"), "{refused}");
+}
+
+#[test]
+fn consumer_and_verification_options_are_part_of_the_workload() {
+    let with = |key: &str, value: Value| {
+        let mut point = point("p", 1, "h", &[1.0]);
+        point.config[key] = value;
+        point
+    };
+    for key in ["fetch_max_bytes", "partition_fetch_bytes", "replication_factor", "ledger"] {
+        let refused = Comparison::of(&[with(key, json!(1))], &[with(key, json!(2))]);
+        assert!(refused.err().unwrap().contains(&format!("{key} is 1 in A and 2 in B")));
+        let table = Comparison::of(&[point("a", 1, "h", &[1.0])], &[with(key, json!(2))]).unwrap().table();
+        assert!(table.contains(&format!("warning: A does not record its {key}")), "{table}");
+    }
+}
+
+#[test]
+fn rejected_or_unsent_records_cause_a_warning() {
+    let (a, mut b) = (point("a", 1, "h", &[1.0]), point("b", 1, "h", &[1.0]));
+    b.repeats[0]["produce_errors"] = json!({ "10": 3, "7": 1 });
+    b.repeats[0]["unsent_records"] = json!(5);
+    b.repeats[0]["censored_records"] = json!(0);
+    let table = Comparison::of(&[a], &[b]).unwrap().table();
+    assert!(table.contains("warning: B: 4 records were rejected\n"), "{table}");
+    assert!(table.contains("warning: B: 5 records were due and never sent"), "{table}");
+    assert!(!table.contains("no response") && !table.contains("warning: A"), "{table}");
+    let search = |rate: f64| Point {
+        searches: vec![json!({ "sustained_records_per_second": rate })],
+        ..point("s", 1, "h", &[1.0])
+    };
+    let table = Comparison::of(&[search(5.0)], &[search(0.0)]).unwrap().table();
+    assert!(table.contains("warning: B: no rate was sustained") && !table.contains("warning: A"), "{table}");
+}
+
+#[test]
+fn a_broker_without_a_parameter_is_compared_with_each_of_its_values() {
+    let with = |durability: &str, partitions: u64| {
+        let mut point = point("thalweg", partitions, "h", &[2.0]);
+        point.varied.insert("durability".into(), durability.into());
+        point
+    };
+    let kafka = [point("kafka", 1, "h", &[1.0]), point("kafka", 4, "h", &[1.0])];
+    let compared =
+        Comparison::of(&kafka, &[with("disk", 1), with("os", 1), with("disk", 4), with("disk", 16)]).unwrap();
+    let names: Vec<&str> = compared.points.iter().map(|(name, _)| name.as_str()).collect();
+    let expected =
+        ["durability=disk partitions=1", "durability=os partitions=1", "durability=disk partitions=4"];
+    assert_eq!(names, expected);
+    assert!(compared.table().contains("warning: 1 points are in B only"), "{}", compared.table());
+}
+
+#[test]
+fn measurements_that_were_not_interleaved_cause_a_warning() {
+    let at = |from: f64| Point { measured: (from, from + 10.0), ..point("p", 1, "h", &[1.0]) };
+    let table = |a, b| Comparison::of(&[at(a)], &[at(b)]).unwrap().table();
+    assert!(table(0.0, 10.0).contains("warning: A was measured before B"));
+    assert!(table(20.0, 5.0).contains("warning: B was measured before A"));
+    assert!(!table(0.0, 9.0).contains("measured before"));
+}
+
+#[test]
+fn different_hosts_cause_a_warning_and_noise_is_not_reported_as_a_difference() {
+    let a = [point("a", 1, "h", &[100.0, 103.0, 98.0]), point("a", 4, "h", &[200.0, 201.0, 203.0])];
+    let b = [point("b", 1, "i", &[99.0, 104.0, 101.0]), point("b", 4, "i", &[300.0, 301.0, 299.0])];
+    let compared = Comparison::of(&a, &b).unwrap();
+    let table = compared.table();
+    assert!(table.contains("hosts differ: name is \"h\" in A and \"i\" in B"), "{table}");
+    assert_eq!(table.matches("within the noise").count(), 1, "{table}");
+    assert_eq!(table.matches("B is higher").count(), 1, "{table}");
+    assert_eq!(compared.json()["points"][1]["differences"][0]["verdict"], "higher");
+}

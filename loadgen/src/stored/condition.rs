@@ -1,0 +1,105 @@
+//! The conditions under which a point was measured: its kind of load, and what disturbed it. Results of older
+//! versions lack the fields that state them, so they are then derived from the other figures.
+
+use serde_json::Value;
+
+use super::Point;
+
+/// The fraction of a rate that counts as keeping up with it.
+pub const RATE_FRACTION_MIN: f64 = 0.98;
+
+impl Point {
+    /// Whether the producers sent at a fixed rate.
+    pub fn is_open_loop(&self) -> bool {
+        self.config["rate"].as_str().is_some_and(|rate| rate != "Max")
+    }
+
+    /// Whether the point's throughput is the consumers' rate: they started with a lag, or nothing was produced.
+    pub fn is_read_only(&self) -> bool {
+        self.has_lag() || self.config["producers"] == 0
+    }
+
+    /// The mean size of a record's value, in bytes.
+    pub fn record_bytes(&self) -> f64 {
+        self.config["record_size"].as_f64().unwrap_or(1.0)
+    }
+
+    /// The fixed rate in records per second; `None` in a closed loop.
+    pub fn offered_rate(&self) -> Option<f64> {
+        self.config["rate_records_per_second"].as_f64().or_else(|| {
+            let (unit, number) = self.config["rate"].as_str()?.strip_suffix(')')?.split_once('(')?;
+            Some(number.parse::<f64>().ok()? / if unit == "Bytes" { self.record_bytes() } else { 1.0 })
+        })
+    }
+
+    /// Whether a repeat fell short of the fixed rate. A search is expected to try rates that are too high.
+    pub fn has_missed_rate(&self) -> bool {
+        let is_short = |repeat: &Value| {
+            let rates = repeat["records_per_second"].as_f64().zip(self.offered_rate());
+            repeat["unsent_records"].as_u64().is_some_and(|records| records > 0)
+                || !self.has_lag() && rates.is_some_and(|(rate, offered)| rate < RATE_FRACTION_MIN * offered)
+        };
+        let is_missed =
+            |repeat: &Value| repeat["rate_held"].as_bool().map_or_else(|| is_short(repeat), |held| !held);
+        self.searches.is_empty() && self.repeats.iter().any(is_missed)
+    }
+
+    /// Whether any repeat has this entry in its `warning_codes`.
+    pub fn has_warning(&self, code: &str) -> bool {
+        let codes = self.repeats.iter().filter_map(|repeat| repeat["warning_codes"].as_array());
+        codes.flatten().any(|found| found == code)
+    }
+
+    pub fn is_limited_by_load_generator(&self) -> bool {
+        match self.repeats.iter().all(|repeat| repeat["warning_codes"].is_array()) {
+            true => self.has_warning("load_generator_limit"),
+            false => self.warnings().any(|warning| warning.starts_with("load generator")),
+        }
+    }
+
+    pub fn has_failures(&self) -> bool {
+        self.repeats.iter().any(|repeat| repeat["failures"].as_array().is_some_and(|list| !list.is_empty()))
+    }
+
+    /// The bytes that a partition received in the measured time of a repeat, on average.
+    pub fn bytes_per_partition(&self) -> f64 {
+        let count = |key: &str| self.config[key].as_f64().unwrap_or(1.0).max(1.0);
+        let written = self.mean("/window_acked_batch_bytes").unwrap_or(0.0);
+        self.mean("/segments/bytes_per_partition").unwrap_or(written / count("partitions") / count("topics"))
+    }
+
+    /// Whether a typical partition filled a segment in at least half of the repeats.
+    pub fn has_filled_segment(&self, segment_bytes: u64) -> bool {
+        let estimate = self.bytes_per_partition() >= segment_bytes as f64;
+        let has_rolled = |repeat: &&Value| repeat["segments"]["rolled"].as_bool().unwrap_or(estimate);
+        2 * self.repeats.iter().filter(has_rolled).count() >= self.repeats.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn older_results_show_a_missed_rate_and_an_unfilled_segment_by_their_figures() {
+        let point = |rate: &str, repeat: Value| Point {
+            config: json!({ "rate": rate, "record_size": 100, "partitions": 4 }),
+            repeats: vec![repeat],
+            ..Point::default()
+        };
+        let slow = json!({ "records_per_second": 900, "window_acked_batch_bytes": 4000 });
+        assert!(point("Records(1000.0)", slow.clone()).has_missed_rate());
+        assert!(point("Bytes(100000.0)", slow.clone()).has_missed_rate());
+        assert!(!point("Bytes(90000.0)", slow.clone()).has_missed_rate());
+        assert!(
+            !point("Records(1000.0)", json!({ "records_per_second": 900, "rate_held": true }))
+                .has_missed_rate()
+        );
+        let closed = point("Max", slow);
+        assert!(
+            !closed.has_missed_rate() && closed.has_filled_segment(1000) && !closed.has_filled_segment(1001)
+        );
+        assert!(point("Max", json!({ "segments": { "rolled": true } })).has_filled_segment(1001));
+    }
+}
