@@ -147,6 +147,18 @@ def killed_and_reclaimed(work: Path, cluster: Words) -> None:
     expect(result["command"].count("--server-pid") == 3, f"CPU was not read from every broker: {result['command']}")
 
 
+def loses_a_broker(work: Path, cluster: Words) -> None:
+    """After the death of a broker, a run no longer measures the cluster that its result would name."""
+    out = work / "degraded"
+    child = spawn(command(out, [*cluster, *LONG]), work / "degraded.log")
+    (run,) = await_true(f"a run has begun, see {work}/degraded.log", lambda: runs(work))
+    await_true("the run's topic exists", lambda: list(out.glob("data/*/broker-0/sweep-001-*")))
+    os.kill(int(run[run.index("--server-pid") + 1]), signal.SIGKILL)
+    expect(child.wait(TIMEOUT_S) == 1 and not results(out), f"the measurement was kept, see {work}/degraded.log")
+    reason = (out / "results/001-1.failed").read_text()
+    expect(reason.startswith("broker 0 was killed"), f"the reason does not begin with the cause: {reason}")
+
+
 def etcd() -> str:
     install: Words = [ROOT / "scripts/install-etcd", "3.4"]
     return shutil.which("etcd") or subprocess.check_output(install, text=True).strip() + "/etcd"
@@ -162,5 +174,7 @@ def check(work: Path) -> None:
         production.stop()
     finally:
         production.discard()
-    killed_and_reclaimed(work, ["--brokers", "3", "--etcd-bin", etcd(), "--server-set", "num.shards=1"])
+    cluster = ["--brokers", "3", "--etcd-bin", etcd(), "--server-set", "num.shards=1"]
+    killed_and_reclaimed(work, cluster)
+    loses_a_broker(work, cluster)
     print("sweeps touched only their own brokers, topics and files")

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::Due;
 use super::bar::minutes;
 use super::definition::Definition;
+use super::{Due, counted};
 
 /// The seconds that a measurement needs to connect, create topics, drain and delete them.
 const OVERHEAD_S: f64 = 0.2;
@@ -33,7 +33,8 @@ pub fn seconds_left(sweep: &Definition<'_>, due: &[Due]) -> Vec<f64> {
 /// The size and duration of the sweep, in a line. `due` are those of `all` measurements that are missing.
 pub fn plan(sweep: &Definition<'_>, all: &[Due], due: &[Due]) -> String {
     let Definition { points, repeats, warmup, duration, .. } = sweep;
-    let size = format!("{} points x {repeats} repeats, {warmup} warm-up and {duration} each", points.len());
+    let (points, repeats) = (counted(points.len(), "point"), counted(*repeats as usize, "repeat"));
+    let size = format!("{points} x {repeats}, {warmup} warm-up and {duration} each");
     let time = minutes(seconds_left(sweep, due)[0]);
     match all.len() - due.len() {
         0 => format!("{size}: about {time}"),

@@ -44,7 +44,7 @@ impl From<Failure> for Stop {
 
 impl From<String> for Stop {
     fn from(reason: String) -> Self {
-        Stop::Failed(Failure { reason, kind: Kind::Other, document: None })
+        Stop::Failed(Failure::new(reason))
     }
 }
 
@@ -73,6 +73,10 @@ pub struct Failure {
 }
 
 impl Failure {
+    pub fn new(reason: String) -> Self {
+        Self { reason, kind: Kind::Other, document: None }
+    }
+
     pub fn permanent(reason: String) -> Self {
         Self { reason, kind: Kind::Permanent, document: None }
     }
@@ -99,7 +103,7 @@ impl Failure {
 
     /// Puts the underlying cause before the symptoms that the run saw.
     pub fn caused_by(self, cause: &str, kind: Kind) -> Self {
-        Self { reason: format!("{cause}. The run reported: {}", self.reason), kind, ..self }
+        Self { reason: format!("{cause}. The run: {}", self.reason), kind, ..self }
     }
 }
 

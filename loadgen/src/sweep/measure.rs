@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -16,6 +16,8 @@ use super::process::tie_to_sweep;
 use crate::observer::Interrupts;
 
 const POLL: Duration = Duration::from_millis(20);
+/// How long a stopped run may take to exit. With a dead broker, deleting its topics takes half a minute.
+const GRACE: Duration = Duration::from_secs(3);
 /// How `run` begins the message of the error that ends it.
 const ERROR_PREFIX: &str = "thalweg-loadgen: ";
 
@@ -26,21 +28,26 @@ pub struct Measurement<'a> {
     pub directory: &'a Path,
     /// The log that collects the output of all runs.
     pub log: &'a Path,
-    /// The signal that ends the run if the sweep is killed. After SIGTERM it still deletes its topics.
-    pub orphan_signal: Signal,
+    /// Whether the brokers are the sweep's own. Otherwise the run is never killed, so that it deletes its topics.
+    pub is_disposable: bool,
 }
 
 impl Measurement<'_> {
     /// Runs the measurement, and returns its result. `watch` is called many times a second, and ends the run
-    /// by returning a reason.
-    pub fn run(&self, interrupts: &Interrupts, watch: impl FnMut() -> Option<String>) -> Result<Value, Stop> {
+    /// by returning a failure.
+    pub fn run(
+        &self,
+        interrupts: &Interrupts,
+        watch: impl FnMut() -> Option<Failure>,
+    ) -> Result<Value, Stop> {
         let name = self.directory.join(super::unique());
         let (json, errors) = (name.with_extension("json"), name.with_extension("stderr"));
         let mut log = File::options().append(true).open(self.log)?;
         let mut command = Command::new(std::env::current_exe()?);
         command.arg("run").args(&self.options).arg("--json").arg(&json);
-        tie_to_sweep(command.stdout(log.try_clone()?).stderr(File::create_new(&errors)?), self.orphan_signal);
-        let (status, stop) = supervise(command.spawn()?, interrupts, watch)?;
+        command.stdout(log.try_clone()?).stderr(File::create_new(&errors)?);
+        tie_to_sweep(&mut command, if self.is_disposable { Signal::SIGKILL } else { Signal::SIGTERM });
+        let (status, stop) = self.supervise(command.spawn()?, interrupts, watch)?;
         let errors = take(&errors);
         // A full disk must not cost the result.
         let _lost = log.write_all(errors.as_bytes());
@@ -49,8 +56,6 @@ impl Measurement<'_> {
             (Some(Stop::Failed(failure)), document) => {
                 Err(Failure { document: document.map(Box::new), ..failure }.into())
             }
-            // An interrupt during the drain or the deletion of the topics leaves a complete measurement, but
-            // perhaps with records that look unanswered, so it is repeated like any other.
             (Some(Stop::Interrupted), _) => Err(Stop::Interrupted),
             (None, Some(document)) if document["result"]["interrupted"] == true => {
                 let reason = "a signal from another process ended the run early".to_string();
@@ -60,27 +65,31 @@ impl Measurement<'_> {
             (None, document) => Err(Failure::of_run(document, &last_words(&errors, status)).into()),
         }
     }
-}
 
-/// Waits for the run to exit. Also returns why it was ended early, if it was.
-fn supervise(
-    mut child: Child,
-    interrupts: &Interrupts,
-    mut watch: impl FnMut() -> Option<String>,
-) -> io::Result<(ExitStatus, Option<Stop>)> {
-    let mut stop = None;
-    loop {
-        if let Some(status) = child.try_wait()? {
-            return Ok((status, stop));
-        }
-        let reason = match interrupts.wait(POLL)? {
-            true => Some(Stop::Interrupted),
-            false => watch().filter(|_| stop.is_none()).map(|reason| Failure::permanent(reason).into()),
-        };
-        if reason.is_some() {
-            stop = reason;
-            // After SIGINT the run drains, deletes its topics and exits.
-            let _exited_meanwhile = kill(Pid::from_raw(child.id() as i32), Signal::SIGINT);
+    /// Waits for the run to exit. Also returns why it was ended early, if it was.
+    fn supervise(
+        &self,
+        mut child: Child,
+        interrupts: &Interrupts,
+        mut watch: impl FnMut() -> Option<Failure>,
+    ) -> io::Result<(ExitStatus, Option<Stop>)> {
+        let (mut stop, mut stopped_at) = (None, None);
+        loop {
+            if let Some(status) = child.try_wait()? {
+                return Ok((status, stop));
+            }
+            let reason = match interrupts.wait(POLL)? {
+                true => Some(Stop::Interrupted),
+                false => watch().filter(|_| stop.is_none()).map(Stop::Failed),
+            };
+            if reason.is_some() {
+                (stop, stopped_at) = (reason, stopped_at.or(Some(Instant::now())));
+                // After SIGINT the run drains, deletes its topics and exits.
+                let _exited_meanwhile = kill(Pid::from_raw(child.id() as i32), Signal::SIGINT);
+            }
+            if self.is_disposable && stopped_at.is_some_and(|at: Instant| at.elapsed() > GRACE) {
+                child.kill()?;
+            }
         }
     }
 }

@@ -128,6 +128,10 @@ fn measure_and_publish(
     published.map(|()| !tally.is_interrupted && tally.failed == 0 && unclean_stops.is_empty())
 }
 
+fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
 /// A random part for the name of a file, topic or group, which no other sweep on any machine chooses.
 fn unique() -> String {
     format!("{:012x}", RandomState::new().hash_one(std::process::id()) >> 16)

@@ -99,6 +99,11 @@ impl Process {
     /// Fails if the process has exited.
     pub fn check_running(&mut self) -> Result<(), String> {
         match self.child.try_wait() {
+            // The last line in the log of a killed process is not the cause.
+            Ok(Some(status)) if status.signal() == Some(Signal::SIGKILL as i32) => Err(format!(
+                "{} was killed (SIGKILL), perhaps because the machine ran out of memory",
+                self.name
+            )),
             Ok(Some(status)) => Err(self.describe(&format!("exited ({status})"))),
             _ => Ok(()),
         }

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use super::bar::Bar;
@@ -106,33 +105,37 @@ impl Runner<'_> {
         Stop::pause(self.interrupts, self.sweep.options.pause)?;
         // The names of topics and groups are unique, so that no run meets those of another run or of a user.
         let suffix = format!("-{}-{repeat}-{}", point.id, super::unique());
-        let is_own = matches!(self.target, Target::Own(_));
         let measurement = Measurement {
             options: self.run_options(point, &suffix, rate),
             directory: self.directory,
             log: self.log,
-            orphan_signal: if is_own { Signal::SIGKILL } else { Signal::SIGTERM },
+            is_disposable: matches!(self.target, Target::Own(_)),
         };
         let about = self.about(point, repeat);
         let outcome = measurement.run(self.interrupts, || {
             bar.tick();
             self.target.emergency()
         });
-        match outcome {
+        if outcome.is_err() {
+            self.clean_up(point, &suffix, bar);
+        }
+        self.conclude(outcome, about)
+    }
+
+    /// Adds what the sweep knows to the outcome of a run: `about` its point, and the state of its brokers.
+    fn conclude(&mut self, outcome: Result<Value, Stop>, about: Value) -> Result<Value, Stop> {
+        let mut failure = match outcome {
             Ok(mut document) => {
                 document["sweep"] = about;
-                Ok(document)
+                return Ok(document);
             }
-            Err(Stop::Failed(mut failure)) => {
-                self.clean_up(point, &suffix, bar);
-                failure.document.iter_mut().for_each(|document| document["sweep"] = about.clone());
-                Err(self.target.explain(failure).into())
-            }
-            Err(Stop::Interrupted) => {
-                self.clean_up(point, &suffix, bar);
-                Err(Stop::Interrupted)
-            }
+            Err(Stop::Failed(failure)) => failure,
+            Err(Stop::Interrupted) => return Err(Stop::Interrupted),
+        };
+        if let Some(document) = &mut failure.document {
+            document["sweep"] = about;
         }
+        Err(self.target.explain(failure).into())
     }
 
     fn run_options(&self, point: &Point, suffix: &str, rate: Option<f64>) -> Vec<String> {

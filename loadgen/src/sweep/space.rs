@@ -14,21 +14,20 @@ const FIX: &str = "shorten --duration, lower --rate, add --topic-config retentio
 pub struct Space {
     directory: PathBuf,
     free_at_start: u64,
+    reserve: u64,
 }
 
 impl Space {
     /// `None` if the file system does not report its size.
     pub fn of(directory: &Path) -> Option<Self> {
-        Some(Self { directory: directory.to_path_buf(), free_at_start: free_bytes(directory)? })
-    }
-
-    fn reserve(&self) -> u64 {
-        (self.free_at_start / 10).min(RESERVE_BYTES_MAX)
+        let free_at_start = free_bytes(directory)?;
+        let reserve = (free_at_start / 10).min(RESERVE_BYTES_MAX);
+        Some(Self { directory: directory.to_path_buf(), free_at_start, reserve })
     }
 
     /// Fails if a measurement that writes `bytes` would not fit.
     pub fn check_fits(&self, bytes: f64) -> Result<(), String> {
-        let usable = self.free_at_start - self.reserve();
+        let usable = self.free_at_start - self.reserve;
         if bytes <= usable as f64 {
             return Ok(());
         }
@@ -40,7 +39,7 @@ impl Space {
 
     /// The reason to stop the load, once the disk is down to its reserve.
     pub fn exhausted(&self) -> Option<String> {
-        let free = free_bytes(&self.directory).filter(|free| *free <= self.reserve())?;
+        let free = free_bytes(&self.directory).filter(|free| *free <= self.reserve)?;
         let (directory, free) = (self.directory.display(), size(free as f64));
         Some(format!(
             "the disk of {directory} is almost full ({free} free), so the measurement was stopped: {FIX}"
@@ -76,11 +75,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_load_is_stopped_when_only_the_reserve_is_left() {
+        let space = Space::of(&std::env::temp_dir()).unwrap();
+        assert_eq!(space.exhausted(), None);
+        assert!(Space { reserve: u64::MAX, ..space }.exhausted().unwrap().contains("is almost full"));
+    }
+
+    #[test]
     fn a_measurement_must_fit_beside_the_reserve() {
         let directory = tempfile::tempdir().unwrap();
         let space = Space::of(&directory.path().join("not/yet/there")).unwrap();
-        assert_eq!(space.exhausted(), None);
-        let small = Space { free_at_start: 1_000_000_000, ..space };
+        let small = Space { free_at_start: 1_000_000_000, reserve: 100_000_000, ..space };
         assert_eq!(small.check_fits(9e8), Ok(()));
         assert!(small.check_fits(2e9).unwrap_err().contains("writes about 2.0 GB"));
     }

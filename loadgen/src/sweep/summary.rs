@@ -32,8 +32,7 @@ pub fn shortfall(sweep: &Definition<'_>, tally: &Tally, log: &Path) -> String {
     let mut text = String::new();
     let permanent = tally.failures.iter().find(|(_, failure)| failure.kind == Kind::Permanent);
     if let Some((index, failure)) = permanent.or(tally.failures.first_key_value()) {
-        let count =
-            if tally.failed == 1 { "1 measurement".into() } else { format!("{} measurements", tally.failed) };
+        let count = super::counted(tally.failed, "measurement");
         let advice = match permanent {
             Some(_) => {
                 "The same command would fail again. Correct the cause; changed options need --fresh or another --out"

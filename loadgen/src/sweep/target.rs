@@ -111,9 +111,13 @@ impl Target {
     }
 
     /// The reason to stop the load at once, if there is one.
-    pub fn emergency(&self) -> Option<String> {
+    pub fn emergency(&mut self) -> Option<Failure> {
         let Self::Own(own) = self else { return None };
-        own.space.as_ref()?.exhausted()
+        // A run survives the death of one of several brokers, but would then measure a failover.
+        if own.recipe.cpus.len() > 1 && own.started.as_mut()?.testbed.check_running().is_err() {
+            return Some(Failure::new("it was stopped".into()));
+        }
+        own.space.as_ref()?.exhausted().map(Failure::permanent)
     }
 
     /// Adds to a run's failure what only the sweep can see: a full disk, or a broker that has died.

@@ -145,12 +145,21 @@ impl Testbed {
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
             let is_ready = is_ready(self).map_err(Failure::permanent)?;
-            self.check_running().map_err(|why| Failure::permanent(format!("startup failed: {why}")))?;
+            self.check_running().map_err(|why| self.startup_failure(&why))?;
             if is_ready || Instant::now() > deadline {
                 return Ok(is_ready);
             }
             Stop::pause(interrupts, 2 * POLL)?;
         }
+    }
+
+    fn startup_failure(&self, why: &str) -> Failure {
+        let is_missing = |line: &str| line.contains("Missing required") && line.contains("zookeeper.connect");
+        let fix = match self.brokers().any(|broker| broker.logged().lines().any(is_missing)) {
+            true => ". This broker needs a ZooKeeper: name one with --server-zookeeper",
+            false => "",
+        };
+        Failure::permanent(format!("startup failed: {why}{fix}"))
     }
 
     /// Whether the broker lists all of the testbed's brokers. Fails if it lists any other, because clients

@@ -49,7 +49,11 @@ fn an_unclean_shutdown_costs_neither_the_answer_nor_the_report() {
     assert!(ended.stderr.contains("did not shut down cleanly"), "{}", ended.stderr);
     let report = directory.path().join("out/report.html");
     assert!(report.exists() && ended.stdout.ends_with("out/report.html\n"), "{}", ended.stdout);
-    assert!(!ended.stdout.contains("points x"), "the plan comes before the answer: {}", ended.stdout);
+    assert!(
+        !ended.stdout.contains("warm-up and 200ms each"),
+        "the plan comes before the answer: {}",
+        ended.stdout
+    );
 }
 
 #[test]
