@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::failure::{Failure, Kind, Stop};
 use super::process::tie_to_sweep;
@@ -61,7 +61,8 @@ impl Measurement<'_> {
                 let reason = "a signal from another process ended the run early".to_string();
                 Err(Failure { reason, kind: Kind::Other, document: Some(Box::new(document)) }.into())
             }
-            (None, Some(document)) if status.success() => Ok(document),
+            // A run that could not delete its topics exits with 1 too, but only warns of that in its result.
+            (None, Some(document)) if document["result"]["failures"] == json!([]) => Ok(document),
             (None, document) => Err(Failure::of_run(document, &last_words(&errors, status)).into()),
         }
     }

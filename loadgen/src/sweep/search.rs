@@ -11,13 +11,11 @@ use serde_json::{Value, json};
 
 use super::options::SweepOptions;
 use crate::compare::figure;
+use crate::measured::ACKED_FRACTION_MIN;
 use crate::screen::time;
 use crate::stats::range;
 use crate::stored;
 
-/// The fraction of the scheduled records that must be acknowledged within the measurement window. With a
-/// growing backlog, fewer are.
-const ACKED_FRACTION_MIN: f64 = 0.98;
 /// The search ends when the bounds are this close to each other.
 const PRECISION: f64 = 0.03;
 /// The first rate, as a fraction of the rate without a limit.

@@ -110,3 +110,17 @@ fn a_rate_that_cannot_fit_on_the_disk_is_refused_before_a_broker_starts() {
     assert!(ended.code == Some(2) && ended.stderr.contains("has room for"), "{}", ended.stderr);
     assert!(!directory.path().join("started").exists());
 }
+
+#[test]
+fn a_topic_that_cannot_be_deleted_is_named_and_costs_no_result() {
+    let deletion_error = thalweg_loadgen::wire::error::TOPIC_DELETION_DISABLED;
+    let broker = super::broker(Script { partitions: 1, deletion_error, ..Script::default() });
+    let directory = tempfile::tempdir().unwrap();
+    let line = format!(
+        "sweep --bootstrap-server {} --rate 100/s --warmup 0 --duration 200ms --repeats 1 --out .",
+        broker.address
+    );
+    let ended = Command::new(LOADGEN).args(line.split(' ')).current_dir(&directory).output().unwrap();
+    assert!(directory.path().join("results/001-1.json").exists(), "{ended:?}");
+    assert!(String::from_utf8_lossy(&ended.stdout).contains("could not be deleted"), "{ended:?}");
+}
