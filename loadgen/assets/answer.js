@@ -73,7 +73,7 @@ function searchChart(kit, search) {
     const limit = search[`${field}_max`], dot = (probe) => ({ value: [probe.rate, probe[field]], probe,
       itemStyle: probe.is_sustained ? { color } : { color: "transparent", borderColor: color, borderWidth: 1.5 } });
     const label = { formatter: `${name} limit ${kit.time(limit)}`, position: field === "p99_us" ? "insideStartBottom" : "insideStartTop", color: kit.ink(), fontSize: 11 };
-    return { id: field, name, type: "scatter", color, symbol, symbolSize: 9, data: search.probes.filter((probe) => probe[field]).map(dot),
+    return { id: field, name, type: "scatter", color, symbol, symbolSize: symbol === "circle" ? 13 : 8, data: search.probes.filter((probe) => probe[field]).map(dot),
       markLine: { silent: true, symbol: "none", lineStyle: { color: LIMIT, type: "dashed" }, label, data: limit ? [{ yAxis: limit }] : [] } };
   });
   const latencies = kinds.flatMap(([field]) => [search[`${field}_max`], ...search.probes.map((probe) => probe[field])]).filter(Boolean);

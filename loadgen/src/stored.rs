@@ -16,7 +16,6 @@ use serde_json::Value;
 
 use crate::sweep::store::PLAN_FILE;
 use crate::text_file;
-pub use condition::RATE_FRACTION_MIN;
 pub use sample::Sample;
 
 /// The size limit of a result file. This program writes none that is larger.

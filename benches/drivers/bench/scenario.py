@@ -89,7 +89,7 @@ def _measure_one(bench, scenario, columns, out):
         compared = out / f"{slug(column.name)}-beside-{slug(columns[0].name)}.json"
         print(_loadgen("compare", places[columns[0].name], places[column.name], "--json", compared, quiet=True), flush=True)
     title = f"{scenario}: {', '.join(places)}"
-    print(_loadgen("report", *places.values(), "--out", out / "report.html", "--title", title, quiet=True), flush=True)
+    print(_loadgen("report", *places.values(), "--out", out / "report.html", "--title", title, "--details", quiet=True), flush=True)
     for name in sorted(failed):
         print(f"{scenario}, {name}: not every point was measured, see {places[name]}/sweep.log", file=sys.stderr)
     return 1 if failed else 0

@@ -47,7 +47,7 @@ pub struct Answer {
     pub doubts: Vec<String>,
     pub blocks: Vec<Block>,
     pub workload: String,
-    /// The names of the points that are ranked.
+    /// The names of the points that are ranked, or that a doubt names as not ranked.
     pub points: Vec<String>,
     /// The name of the point that represents the recommendation; `None` if no such point held its rate.
     pub chosen: Option<String>,
@@ -79,14 +79,25 @@ pub fn answers(points: &[Point], plan: impl Fn(&Point) -> Plan) -> Answers {
     let mut all = Answers::default();
     for sweep in grouped(swept, |point| (point.origin.clone(), point.label.clone())) {
         let (mut answers, omissions) = of_sweep(&sweep, &plan(sweep[0]));
-        answers.first_mut().map_or(&mut all.warnings, |first| &mut first.doubts).extend(omissions);
+        let sentences = omissions.iter().filter(|(_, names)| !names.is_empty()).map(|(reason, names)| {
+            format!("Not ranked, because {reason}: {}.", words::some_of(names.iter().cloned()))
+        });
+        match answers.first_mut() {
+            None => all.warnings.extend(sentences),
+            Some(first) => {
+                first.doubts.extend(sentences);
+                first.points.extend(omissions.into_iter().flat_map(|(_, names)| names));
+            }
+        }
         all.answers.extend(answers);
     }
     all
 }
 
-/// The answers of a sweep, and sentences about the points that are not ranked.
-fn of_sweep(points: &[&Point], plan: &Plan) -> (Vec<Answer>, Vec<String>) {
+/// Why some points are not ranked, and their names.
+type Omission = (&'static str, Vec<String>);
+
+fn of_sweep(points: &[&Point], plan: &Plan) -> (Vec<Answer>, [Omission; 3]) {
     let is_marked = |point: &Point| point.sweep_point.as_ref().is_some_and(|id| plan.failed.contains(id));
     let unmarked = points.iter().copied().filter(|point| !is_marked(point));
     let (failed, sound): (Vec<&Point>, Vec<&Point>) = unmarked.partition(|point| point.has_failures());
@@ -110,11 +121,7 @@ fn of_sweep(points: &[&Point], plan: &Plan) -> (Vec<Answer>, Vec<String>) {
         ("a repeat measured nothing, or sustained no rate", empty),
         ("there is no result", others.into_iter().filter(is_absent).map(scenario::Point::name).collect()),
     ];
-    let sentence = |(reason, names): (&str, Vec<String>)| {
-        let is_any = !names.is_empty();
-        is_any.then(|| format!("Not ranked, because {reason}: {}.", words::some_of(names.into_iter())))
-    };
-    (answers, omissions.into_iter().filter_map(sentence).collect())
+    (answers, omissions)
 }
 
 /// Tables may be unnamed, so they are also distinguished by their varied and fixed parameters.

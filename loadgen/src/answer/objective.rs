@@ -3,7 +3,8 @@
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::stored::{self, Point, RATE_FRACTION_MIN, Sample};
+use crate::measured::ACKED_FRACTION_MIN;
+use crate::stored::{self, Point, Sample};
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -34,7 +35,7 @@ impl Objective {
     /// The objective of points with the same kind of load.
     pub fn of_all(points: &[&Point]) -> Self {
         let is_behind = |repeat: &Value, point: &Point| {
-            has_tail_readers(point) && consumed_share(point, repeat).is_some_and(|s| s < RATE_FRACTION_MIN)
+            has_tail_readers(point) && consumed_share(point, repeat).is_some_and(|s| s < ACKED_FRACTION_MIN)
         };
         let has_backlog = points.iter().any(|point| point.repeats.iter().any(|one| is_behind(one, point)));
         match Self::of(points[0]) {

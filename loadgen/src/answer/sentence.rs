@@ -57,7 +57,12 @@ impl Sentence {
                 (Kind::Matters, format!("{subject} matters"), reason)
             }
             Verdict::Depends { on, choices } => depends(study, *on, choices),
-            Verdict::NoDifference { gain, bound } => no_difference(study, *gain, *bound),
+            Verdict::HeldRate { levels, overloaded } => (
+                Kind::Use,
+                study.factor.advice(levels),
+                format!("{} did not hold the rate.", study.factor.phrase(overloaded)),
+            ),
+            Verdict::NoDifference { levels, gain, bound } => no_difference(study, levels, *gain, *bound),
             Verdict::Flawed { remaining } => flawed(study, *remaining),
             Verdict::Confounded => {
                 let reason = "no other parameters were measured with each of its values.".into();
@@ -118,7 +123,7 @@ fn depends(study: &Study<'_>, on: usize, choices: &[(Slice, usize)]) -> (Kind, S
     }
 }
 
-fn no_difference(study: &Study<'_>, gain: Gain, bound: f64) -> (Kind, String, String) {
+fn no_difference(study: &Study<'_>, levels: &[usize], gain: Gain, bound: f64) -> (Kind, String, String) {
     let (subject, metric) = (capitalized(&study.factor.subject()), study.table.objective.name());
     let inconclusive = format!("{subject} is inconclusive");
     if bound.is_infinite() {
@@ -133,7 +138,8 @@ fn no_difference(study: &Study<'_>, gain: Gain, bound: f64) -> (Kind, String, St
         format!(", but p99 is {} lower with {winner} than with {loser}", words::fall(gain.log))
     });
     let scope = if p99_gain.is_some() { format!("for {metric}") } else { "here".into() };
-    let same = format!("{metric} is the same within ±{:.0} %{but}.", (100.0 * bound.exp_m1()).ceil());
+    let (tested, percent) = (study.factor.phrase(levels), (100.0 * bound.exp_m1()).ceil());
+    let same = format!("with {tested}, {metric} is the same within ±{percent:.0} %{but}.");
     match bound.exp() {
         ratio if ratio <= EQUIVALENT_RATIO => {
             (Kind::NoEffect, format!("{subject} does not matter {scope}"), same)
@@ -161,11 +167,17 @@ fn flawed(study: &Study<'_>, remaining: Option<usize>) -> (Kind, String, String)
             format!("{subject} was not tested"),
             format!("{}.", not_filled(study, &unfilled)),
         ),
-        Some(level) => (Kind::Use, study.factor.advice(&[level]), "no other value held the rate.".into()),
+        Some(level) => {
+            let only = study.factor.phrase(&[level]);
+            let reason = format!(
+                "only {only} always held the rate, which may be chance. Use more --repeats or a lower --rate."
+            );
+            (Kind::Inconclusive, format!("{subject} is inconclusive"), reason)
+        }
         None => (
             Kind::Untested,
             format!("{subject} is undecided"),
-            "no value held the rate. Lower --rate.".into(),
+            "no value always held the rate. Lower --rate.".into(),
         ),
     }
 }
@@ -220,10 +232,10 @@ pub fn remarks(study: &Study<'_>, verdict: &Verdict) -> Vec<String> {
 fn cost_of_rolls(study: &Study<'_>, filled: usize, unfilled: &[usize]) -> Option<String> {
     let contest = Contest::of_all_levels(study).filter(|_| !unfilled.is_empty())?;
     let best = contest.best_of(unfilled);
-    let (size, cost) = (study.factor.phrase(&[filled]), advantage(study, contest.gain(best, filled)));
+    let (size, cost) = (study.factor.label(filled), advantage(study, contest.gain(best, filled)));
     Some(match contest.beats(best, filled) {
         true => format!("Rolls have a cost: never rolling gave {cost}."),
-        false => format!("The cost of the rolls at {size} is within the noise."),
+        false => format!("Rolling at {size} was not measurably worse than never rolling."),
     })
 }
 

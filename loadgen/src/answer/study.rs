@@ -130,6 +130,13 @@ impl<'t> Study<'t> {
         self.points_at(level).all(|one| one.point.has_missed_rate()).then_some(Flaw::RateMissed)
     }
 
+    /// Whether a level missed the rate too consistently for chance: in all of several repeats.
+    pub fn is_overloaded(&self, level: usize) -> bool {
+        let repeats = self.points_at(level).map(|one| one.point.repeats.len()).sum::<usize>();
+        repeats > 1
+            && self.points_at(level).map(|one| one.point.repeats_below_rate()).sum::<usize>() == repeats
+    }
+
     pub fn levels_with(&self, flaw: Option<Flaw>) -> Vec<usize> {
         self.levels().filter(|level| self.flaw(*level) == flaw).collect()
     }

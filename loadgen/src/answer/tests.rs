@@ -86,7 +86,7 @@ fn each_parameter_has_a_sentence_and_only_those_that_matter_are_pasted() {
     let found = answer(&segments_by_shards());
     let expected = [
         "Use segment.bytes=16MiB: 3.0x higher throughput than segment.bytes=1MiB.",
-        "The thread count (shards) does not matter here: throughput is the same within ±5 %.",
+        "The thread count (shards) does not matter here: with 1 or 2 threads, throughput is the same within ±5 %.",
     ];
     assert_eq!(sentences(&found), expected);
     assert_eq!(
@@ -261,6 +261,20 @@ fn at_a_fixed_rate_the_lowest_p99_wins_unless_it_missed_the_rate() {
 }
 
 #[test]
+fn a_missed_rate_decides_only_if_it_is_consistent() {
+    let with = |count: usize, misses: usize| {
+        let mut all = points(&[("shards=1", 1.0), ("shards=2", 1.0), ("shards=4", 1.0)][..count]);
+        all.iter_mut().for_each(|point| point.config = json!({ "rate": "Records(1000.0)" }));
+        all[0].repeats[..misses].iter_mut().for_each(|repeat| repeat["rate_held"] = json!(false));
+        answer(&all)
+    };
+    assert_eq!(sentences(&with(3, 3)), ["Use 2 or 4 threads (shards): 1 thread did not hold the rate."]);
+    assert_eq!(pasted(&with(2, 3)), "num.shards=2");
+    assert!(sentences(&with(2, 1))[0].contains("may be chance") && with(2, 1).blocks.is_empty());
+    assert!(sentences(&with(3, 1))[0].contains("with 2 or 4 threads, p99 is the same"));
+}
+
+#[test]
 fn disturbed_and_partial_measurements_cast_doubt() {
     let codes = [
         ("throttled", "A quota"),
@@ -307,6 +321,7 @@ fn points_that_failed_or_have_no_result_are_named_and_never_recommended() {
     for words in ["failed: shards=3; shards=5", "no rate: shards=4", "no result: shards=6"] {
         assert!(found.doubts.join(" ").contains(words), "{:?}", found.doubts);
     }
+    assert!(Page::of("", &all).unwrap().runs.is_empty());
     let single = answers(&all[..1], plan);
     assert!(single.answers.is_empty() && single.warnings[0].contains("failed: shards=3"), "{single:?}");
 }

@@ -38,8 +38,10 @@ pub enum Verdict {
     Better { levels: Vec<usize>, gain: Gain, slower: Vec<Gain> },
     /// Every level loses somewhere. Each level of the factor `on` has its own choice.
     Depends { on: usize, choices: Vec<(Slice, usize)> },
-    /// No level loses. The 95 % intervals of all differences end below the logarithm `bound`.
-    NoDifference { gain: Gain, bound: f64 },
+    /// `levels` held the rate, and are not known to differ. The levels in `overloaded` never held it.
+    HeldRate { levels: Vec<usize>, overloaded: Vec<usize> },
+    /// None of `levels` loses. The 95 % intervals of all differences end below the logarithm `bound`.
+    NoDifference { levels: Vec<usize>, gain: Gain, bound: f64 },
     /// Fewer than two levels are free of flaws.
     Flawed { remaining: Option<usize> },
     /// No two points differ only in this factor.
@@ -106,7 +108,11 @@ impl Contest {
         let differences = pairs.filter(|(a, b)| a != b).map(|(a, b)| self.scores[a].minus(self.scores[b]));
         let bound = differences.map(|one| one.log + one.margin()).fold(0.0, f64::max);
         let gains = self.levels.iter().map(|loser| self.gain(self.best(), *loser));
-        largest(gains).map_or(Verdict::Confounded, |gain| Verdict::NoDifference { gain, bound })
+        largest(gains).map_or(Verdict::Confounded, |gain| Verdict::NoDifference {
+            levels: self.levels.clone(),
+            gain,
+            bound,
+        })
     }
 }
 
@@ -147,7 +153,8 @@ impl Verdict {
             return Self::Confounded;
         };
         if average.levels.len() < 2 {
-            return Self::Flawed { remaining: average.levels.first().copied() };
+            let remaining = average.levels.first().copied();
+            return Self::held_rate(study, &average).unwrap_or(Self::Flawed { remaining });
         }
         let slices = slices(study, &average.levels);
         let is_unbeaten = |level: &usize| slices.iter().chain([&average]).all(|one| !one.is_beaten(*level));
@@ -159,20 +166,27 @@ impl Verdict {
         let in_a_slice = || largest(slices.iter().filter_map(|slice| slice.largest_gain(winner)));
         match average.largest_gain(winner).or_else(in_a_slice) {
             Some(gain) => Self::better(study, levels, gain),
-            None => average.no_difference(),
+            None => Self::held_rate(study, &average).unwrap_or_else(|| average.no_difference()),
         }
     }
 
-    /// The levels that the data favors whatever the other factors are; the one that measured best is first.
+    /// The levels that the data favors whatever the other factors are, with the favorite first.
     pub fn winners(&self) -> Vec<usize> {
         match self {
             Self::Better { levels, gain, .. } => {
                 let others = levels.iter().copied().filter(|level| *level != gain.winner);
                 [gain.winner].into_iter().chain(others).collect()
             }
-            Self::Flawed { remaining } => Vec::from_iter(*remaining),
+            Self::HeldRate { levels, .. } => levels.clone(),
             _ => Vec::new(),
         }
+    }
+
+    fn held_rate(study: &Study<'_>, average: &Contest) -> Option<Self> {
+        let mut overloaded = study.levels_with(Some(Flaw::RateMissed));
+        overloaded.retain(|level| study.factor.is_setting() && study.is_overloaded(*level));
+        let levels = average.levels.clone();
+        (!levels.is_empty() && !overloaded.is_empty()).then_some(Self::HeldRate { levels, overloaded })
     }
 
     /// Among levels with the same throughput, p99 decides.

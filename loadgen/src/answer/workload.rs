@@ -5,9 +5,9 @@ use serde_json::Value;
 use super::grouped;
 use super::words::{counted, either, size};
 use crate::compare::figure;
-use crate::screen::time;
 use crate::stats;
 use crate::stored::{self, Point};
+use crate::sweep::search;
 
 pub fn sentence(points: &[&Point]) -> String {
     let all = Points(points);
@@ -22,15 +22,6 @@ pub fn sentence(points: &[&Point]) -> String {
     };
     parts.push(duration.map_or(repeats.clone(), |duration| format!("{duration} x {repeats}")));
     parts.join("; ") + "."
-}
-
-/// The latency limits of a point's rate search: `p99 up to 10.00 ms`.
-pub fn limits(point: &Point) -> Option<String> {
-    let search = point.searches.first()?;
-    let limit = |(key, name): (&str, &str)| Some(format!("{name} up to {}", time(search[key].as_f64()?)));
-    let limits = [("p99_us_max", "p99"), ("end_to_end_p99_us_max", "end-to-end p99")].into_iter();
-    let limits = Vec::from_iter(limits.filter_map(limit));
-    Some(if limits.is_empty() { "no latency limit".into() } else { limits.join(" and ") })
 }
 
 #[derive(Clone, Copy)]
@@ -90,8 +81,8 @@ fn record_size(point: &Point) -> Option<String> {
 }
 
 fn pace(point: &Point) -> Option<String> {
-    Some(match (limits(point), point.offered_rate()) {
-        (Some(limits), _) => format!("the highest rate with {limits}"),
+    Some(match (point.searches.first(), point.offered_rate()) {
+        (Some(first), _) => format!("the highest sustained rate{}", search::limits_text(first)),
         (None, Some(rate)) => format!("{} records/s", figure(rate)),
         (None, None) => "closed loop (no rate limit)".into(),
     })

@@ -12,10 +12,10 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::answer::workload;
 use crate::report::print;
 use crate::run::RunError;
 use crate::stored::{self, Point};
+use crate::sweep::search;
 use crate::warnings::MergedWarnings;
 use difference::{Difference, Metric, Verdict, test_all};
 
@@ -235,10 +235,11 @@ fn check_workload(a: &Point, b: &Point) -> Result<(), String> {
     if catch_up(a) != catch_up(b) {
         unlike.push(format!("A has {} and B has {}", catch_up(a), catch_up(b)));
     }
-    if let (Some(one), Some(other)) = (workload::limits(a), workload::limits(b))
-        && ["p99_us_max", "end_to_end_p99_us_max"].iter().any(|key| a.searches[0][key] != b.searches[0][key])
-    {
-        unlike.push(format!("a sustained rate has {one} in A and {other} in B"));
+    let differs = |key: &&str| a.searches[0][*key] != b.searches[0][*key];
+    if searched && ["p99_us_max", "end_to_end_p99_us_max"].iter().any(differs) {
+        let [one, other] = [a, b].map(|point| search::limits_text(&point.searches[0]));
+        unlike
+            .push(format!("the latency limits differ: A searched for a rate{one}, and B for a rate{other}"));
     }
     if unlike.is_empty() {
         return Ok(());

@@ -76,13 +76,10 @@ impl Probe {
     }
 }
 
-/// The points without an answer. Those that failed within a table that has one are named by its doubts instead.
-/// `stored` and `shown` are the same points in the same order.
+/// The points without an answer. `stored` and `shown` are the same points in the same order.
 pub fn runs(stored: &[&Point], shown: &[PointData], answers: &[Answer]) -> Vec<Run> {
     let is_answered = |point: &Point| {
-        let is_of_table = |answer: &&Answer| answer.broker == point.label && answer.table == point.table;
-        let is_unranked = point.has_failures() || point.sustained_rates().contains(&0.0);
-        answers.iter().filter(is_of_table).any(|answer| is_unranked || answer.points.contains(&point.name()))
+        answers.iter().any(|answer| answer.broker == point.label && answer.points.contains(&point.name()))
     };
     let run = |(index, (point, data)): (usize, (&&Point, &PointData))| {
         let rates = format!(
@@ -129,7 +126,10 @@ pub fn comparisons(stored: &[&Point], shown: &[PointData], brokers: &[String]) -
         let ratios = |read: fn(&PointData) -> Option<f64>| {
             let ratio = |(a, b): &(usize, usize)| Some(read(&shown[*b])? / read(&shown[*a])?);
             let ratios = Vec::from_iter(pairs.iter().filter_map(ratio).filter(|ratio| ratio.is_normal()));
-            crate::stats::range(&ratios).map(|(low, high)| format!("{low:.2}x to {high:.2}x"))
+            crate::stats::range(&ratios).map(|(low, high)| match high - low < 0.005 {
+                true => format!("{low:.2}x"),
+                false => format!("{low:.2}x to {high:.2}x"),
+            })
         };
         let throughput = ratios(|point| Some(point.records_per_second))?;
         let p99 =

@@ -25,7 +25,7 @@ pub fn summary(page: &Page) -> String {
             &format!("and {} more warnings, which `thalweg-loadgen report --details` prints\n", more.len());
     }
     let probes = runs.iter().filter_map(|p| Some(answer::probes(&label(page, p), p.search.as_ref()?, false)));
-    let sections = answer::sections(page).into_iter().chain([table(page, &runs)]).chain(probes);
+    let sections = answer::sections(page).into_iter().chain(probes).chain([table(page, &runs)]);
     joined(sections.chain([workloads(page), warnings]))
 }
 

@@ -4,9 +4,7 @@
 use serde_json::Value;
 
 use super::Point;
-
-/// The fraction of a rate that counts as keeping up with it.
-pub const RATE_FRACTION_MIN: f64 = 0.98;
+use crate::measured::ACKED_FRACTION_MIN;
 
 impl Point {
     /// Whether the producers sent at a fixed rate.
@@ -32,16 +30,20 @@ impl Point {
         })
     }
 
-    /// Whether a repeat fell short of the fixed rate. A search is expected to try rates that are too high.
     pub fn has_missed_rate(&self) -> bool {
+        self.repeats_below_rate() > 0
+    }
+
+    /// How many repeats fell short of the fixed rate. A search is expected to try rates that are too high.
+    pub fn repeats_below_rate(&self) -> usize {
         let is_short = |repeat: &Value| {
             let rates = repeat["records_per_second"].as_f64().zip(self.offered_rate());
             repeat["unsent_records"].as_u64().is_some_and(|records| records > 0)
-                || !self.has_lag() && rates.is_some_and(|(rate, offered)| rate < RATE_FRACTION_MIN * offered)
+                || !self.has_lag() && rates.is_some_and(|(rate, offered)| rate < ACKED_FRACTION_MIN * offered)
         };
         let is_missed =
             |repeat: &Value| repeat["rate_held"].as_bool().map_or_else(|| is_short(repeat), |held| !held);
-        self.searches.is_empty() && self.repeats.iter().any(is_missed)
+        self.repeats.iter().filter(|repeat| self.searches.is_empty() && is_missed(repeat)).count()
     }
 
     /// Whether any repeat has this entry in its `warning_codes`.

@@ -39,7 +39,11 @@ impl Sample {
         let merged = super::merge(histograms)?;
         let repeats = || histograms.iter().filter(|one| !one.is_empty());
         let plain = Self::around(read(&merged), &Vec::from_iter(repeats().map(read)))?;
-        let without = Vec::from_iter(repeats().map(|one| read(&(merged.clone() - one))));
+        let leave_out = |one: &Histogram<u64>| {
+            let mut others = merged.clone();
+            others.subtract(one).ok().map(|()| read(&others))
+        };
+        let without = repeats().map(leave_out).collect::<Option<Vec<_>>>()?;
         let mut jackknife = Self::around(read(&merged), &without)?;
         jackknife.deviations.iter_mut().for_each(|deviation| *deviation *= 1.0 - plain.count());
         Some(if jackknife.squares() > plain.squares() { jackknife } else { plain })

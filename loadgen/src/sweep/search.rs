@@ -185,7 +185,8 @@ pub fn answer(searches: &[Value]) -> Option<String> {
     })
 }
 
-fn limits_text(search: &Value) -> String {
+/// The latency limits of a search, as the end of a phrase; empty if it has none.
+pub fn limits_text(search: &Value) -> String {
     let limits = [("p99_us_max", "p99"), ("end_to_end_p99_us_max", "end-to-end p99")];
     let text = |(field, name)| Some(format!("{name} up to {}", time(search[field].as_f64()?)));
     let texts: Vec<String> = limits.into_iter().filter_map(text).collect();

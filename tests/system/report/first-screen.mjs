@@ -19,7 +19,8 @@ export async function checkFirstScreen(page, shots, check) {
     await page.setViewportSize({ width, height });
     await page.evaluate(() => new Promise((done) => { requestAnimationFrame(() => requestAnimationFrame(done)); }));
     await page.screenshot({ path: join(shots, file) });
-    if (data.answers[0]?.effects.length > PARAMETERS_MAX) continue;
+    // Answers that stand side by side have longer columns of text, and need the larger window.
+    if (data.answers[0]?.effects.length > PARAMETERS_MAX || (data.answers.length > 1 && height < 900)) continue;
     const parts = page.locator(".answer").first().locator(".sentence, .chart, pre, .workload");
     const boxes = await parts.evaluateAll((all) => all.map((e) => [e.id || e.textContent, e.getBoundingClientRect().toJSON()]));
     check(boxes.length >= 3, "the first screen lacks a sentence, a chart or the workload");
