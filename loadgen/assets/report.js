@@ -248,19 +248,19 @@ document.addEventListener("DOMContentLoaded", () => {
     for (const text of data.warnings) make(list, "li", text);
   }
   const row = (table, cells, tag = "td") => { const r = make(table, "tr"); cells.forEach((c) => make(r, tag, c)); return r; };
-  const cells = [["point", "repeats", "records/s", "spread", "MB/s", "requests/s", "p50", "p99", "p99.9", "p99.99", "max", "service p99", "end to end p99", "CPU s/GB", "peak MiB", "bytes/batch", "batches/request", "consumed/s", "load"]];
+  const cells = [["point", "repeats", "records/s", "spread", "MB/s", "requests/s", "load", "p50", "p99", "p99.9", "p99.99", "max", "service p99", "end to end p99", "CPU s/GB", "peak MiB", "bytes/batch", "batches/request", "consumed/s"]];
   for (const p of data.points) {
     const m = (k) => p.figures[k], l = (kind, k) => time(p.latencies[kind]?.percentiles[k]);
     const rates = p.metrics[p.is_read_only ? "consumed_records_per_second" : "records_per_second"] ?? [];
     const spread = rates.length > 1 ? `${count(Math.min(...rates))}..${count(Math.max(...rates))}` : "-";
     cells.push([legendName(p), rates.length, count(p.records_per_second), spread, count(p.bytes_per_second / 1e6), count(m("requests_per_second")),
+      !p.latencies.latency ? "-" : p.is_open_loop ? "fixed rate" : "closed loop",
       l("latency", "p50"), l("latency", "p99"), l("latency", "p99_9"), l("latency", "p99_99"), l("latency", "max"), l("service", "p99"), l("end_to_end", "p99"),
       count(m("server_cpu_seconds_per_gb")), m("server_resident_bytes_peak") == null ? "-" : count(m("server_resident_bytes_peak") / 1048576),
-      count(m("bytes_per_batch")), count(m("batches_per_request")), p.is_read_only ? "-" : count(m("consumed_records_per_second")),
-      !p.latencies.latency ? "-" : p.is_open_loop ? "fixed rate" : "closed loop"]);
+      count(m("bytes_per_batch")), count(m("batches_per_request")), p.is_read_only ? "-" : count(m("consumed_records_per_second"))]);
   }
   // Columns in which nothing stands are left out, and service time where it is the latency: in closed loops.
-  const has = (column) => cells.slice(1).some((c) => c[column] !== "-" && !(cells[0][column] === "service p99" && c[column] === c[7]));
+  const has = (column) => cells.slice(1).some((c) => c[column] !== "-" && !(cells[0][column] === "service p99" && c[column] === c[8]));
   cells.forEach((line, i) => row($("table"), line.filter((_, column) => has(column)), i ? "td" : "th"));
   for (const p of data.points) {
     const details = make($("commands"), "details");
