@@ -143,6 +143,10 @@ pub struct RunOptions {
     /// With --keyed: buffer.memory of each producer
     #[arg(long, value_name = "SIZE", default_value = "32MiB", requires = "keyed", value_parser = units::bytes)]
     pub buffer_bytes: u64,
+    /// With --keyed: unacknowledged records of each producer, as in an application that waits for its
+    /// acknowledgements. Without a rate, batches then shrink as partitions are added [default: as many as fit]
+    #[arg(long, value_name = "N", requires = "keyed", value_parser = clap::value_parser!(u64).range(1..))]
+    pub buffer_records: Option<u64>,
     /// This percentage of each value is zeros, and the rest is random [default: values are text]
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(0..=100))]
     pub compressible: Option<u8>,
@@ -373,6 +377,7 @@ impl RunOptions {
             distinct_keys: self.distinct_keys,
             max_request_bytes: self.max_request_bytes as usize,
             buffer_bytes: self.buffer_bytes as usize,
+            buffer_records: self.buffer_records,
         })
     }
 

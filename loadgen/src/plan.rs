@@ -46,6 +46,9 @@ pub struct Keyed {
     pub distinct_keys: Option<u64>,
     pub max_request_bytes: usize,
     pub buffer_bytes: usize,
+    /// Left out if it is unset, so that `compare` pairs the result with those of earlier versions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub buffer_records: Option<u64>,
 }
 
 /// The workload options; sizes are in bytes.

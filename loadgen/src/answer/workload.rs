@@ -64,6 +64,9 @@ fn producers(all: Points<'_>) -> Option<String> {
     parts.extend(all.each(record_size).map(|sizes| format!("records of {sizes}")));
     parts.extend(all.each(|point| Some(format!("payloads from {}", point.config["payload_file"].as_str()?))));
     parts.extend(all.each(pace));
+    let unacknowledged =
+        all.each(|point| Some(point.config["keyed"]["buffer_records"].as_u64()?.to_string()));
+    parts.extend(unacknowledged.map(|records| format!("up to {records} unacknowledged records each")));
     let acks = |point: &Point| match point.config["acks"].as_str()? {
         "none" => Some("0".into()),
         "leader" => Some("1".into()),

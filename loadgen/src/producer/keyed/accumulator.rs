@@ -27,6 +27,8 @@ pub struct Limits {
     pub request_bytes_max: usize,
     /// `buffer.memory`.
     pub buffer_bytes: usize,
+    /// The application's own limit of unacknowledged records. It flushes when it reaches that.
+    pub buffer_records: u64,
     pub linger_ns: u64,
     pub is_compressed: bool,
 }
@@ -159,6 +161,7 @@ pub struct Accumulator {
     /// The estimated compression ratio of each topic.
     ratios: Vec<f32>,
     free_bytes: usize,
+    free_records: u64,
     is_exhausted: bool,
     /// When an append last succeeded after it had to wait for memory.
     unblocked_ns: u64,
@@ -175,6 +178,7 @@ impl Accumulator {
             nodes: Vec::new(),
             ratios: vec![1.0; topics.iter().max().map_or(0, |last| last + 1)],
             free_bytes: limits.buffer_bytes,
+            free_records: limits.buffer_records,
             is_exhausted: false,
             unblocked_ns: 0,
             retries: 0,
@@ -198,12 +202,19 @@ impl Accumulator {
         }
     }
 
-    /// Returns false if the record needs a new batch and the buffer memory is exhausted. Java's `send` blocks
-    /// then, so the caller must try the same record again after a [`release`](Self::release).
+    /// Returns false if the buffer has no room for the record. Java's `send` blocks then, so the caller must try
+    /// the same record again after a [`release`](Self::release).
     pub fn append(&mut self, record: Record, now_ns: u64) -> bool {
         if self.is_exhausted {
             self.unblocked_ns = now_ns;
         }
+        self.is_exhausted = self.free_records == 0 || !self.place(record);
+        self.free_records -= u64::from(!self.is_exhausted);
+        !self.is_exhausted
+    }
+
+    /// Returns false if the record needs a new batch and the buffer memory is exhausted.
+    fn place(&mut self, record: Record) -> bool {
         // The caller appends lazily, but an application would have done so on schedule.
         let appended_ns = record.scheduled_ns.max(self.unblocked_ns);
         let (limits, partition) = (&self.limits, &mut self.partitions[record.partition]);
@@ -212,13 +223,11 @@ impl Accumulator {
             let fits = last.try_append(record, appended_ns, limits);
             node.note(last, limits);
             if fits {
-                self.is_exhausted = false;
                 return true;
             }
         }
         let capacity = limits.capacity(record.value_bytes);
-        self.is_exhausted = self.free_bytes < capacity;
-        if self.is_exhausted {
+        if self.free_bytes < capacity {
             return false;
         }
         self.free_bytes -= capacity;
@@ -262,7 +271,7 @@ impl Accumulator {
         let growth =
             record_bytes_max(self.limits.value_bytes_max) * if self.limits.is_compressed { 2 } else { 1 };
         let room = capacity.saturating_sub(self.nodes[node].largest_bytes.max(BATCH_HEAD) + 1);
-        (room / growth).min(self.free_bytes / capacity) as u64
+        self.free_records.min((room / growth).min(self.free_bytes / capacity) as u64)
     }
 
     /// Takes the batches of one request. `encode` is called for each that was not drained before.
@@ -322,13 +331,16 @@ impl Accumulator {
     pub fn release(&mut self, batch: &Batch) {
         self.retries -= usize::from(batch.is_retry);
         self.free_bytes += batch.capacity;
+        self.free_records += batch.numbers.len() as u64;
     }
 
     /// Drops the batches that were never drained.
     pub fn discard_unsent(&mut self) {
         for partition in &mut self.partitions {
-            let unsent = partition.batches.iter().filter(|batch| !batch.is_retry);
-            self.free_bytes += unsent.map(|batch| batch.capacity).sum::<usize>();
+            for unsent in partition.batches.iter().filter(|batch| !batch.is_retry) {
+                self.free_bytes += unsent.capacity;
+                self.free_records += unsent.numbers.len() as u64;
+            }
             partition.batches.retain(|batch| batch.is_retry);
         }
         self.is_exhausted = false;

@@ -2,7 +2,7 @@
 //!
 //! It writes to all partitions of the run. Its [`records`] wait in the [`accumulator`], and each connection
 //! has a [`sender`] and a [`receiver`]. In a closed loop, it imitates an application that calls `send` as fast
-//! as it can, so the buffer memory is always full.
+//! as it can, so the buffer is always full, in bytes or in records.
 //!
 //! Failures are handled as in the parent module. Unlike the Java producer, it therefore pauses all partitions
 //! while one has no leader. It does not expire batches, split those that are too large, or use transactions.
@@ -90,6 +90,7 @@ impl KeyedProducer {
             batch_bytes: traffic.batch_bytes,
             request_bytes_max: keyed.max_request_bytes,
             buffer_bytes: keyed.buffer_bytes,
+            buffer_records: keyed.buffer_records.unwrap_or(u64::MAX),
             linger_ns: traffic.linger.as_nanos() as u64,
             is_compressed: traffic.codec != Codec::None,
         };

@@ -6,6 +6,7 @@ const LIMITS: Limits = Limits {
     batch_bytes: 1000,
     request_bytes_max: 1 << 20,
     buffer_bytes: 1 << 20,
+    buffer_records: u64::MAX,
     linger_ns: 5000,
     is_compressed: false,
 };
@@ -178,4 +179,17 @@ fn a_large_record_among_small_ones_gets_a_batch_of_its_own_size_and_returns_its_
         accumulator.release(&batch);
     }
     assert_eq!(accumulator.free_bytes, LIMITS.buffer_bytes);
+}
+
+#[test]
+fn the_limit_of_records_flushes_and_blocks_until_some_are_acknowledged() {
+    let mut accumulator = Accumulator::new(Limits { buffer_records: 5, ..LIMITS }, &[0, 0]);
+    append(&mut accumulator, 0, 3, 100);
+    append(&mut accumulator, 1, 2, 100);
+    let next = Record { number: 5, partition: 0, value_bytes: 100, scheduled_ns: 200 };
+    assert!(!accumulator.append(next, 200) && accumulator.ready_ns(0) <= Some(200));
+    let batches = drain_shrunk(&mut accumulator, 0, 100);
+    assert!(!accumulator.append(next, 300));
+    accumulator.release(&batches[1]);
+    assert_eq!([(); 3].map(|()| accumulator.append(next, 400)), [true, true, false]);
 }
