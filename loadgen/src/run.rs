@@ -2,6 +2,7 @@
 //!
 //! Whatever can be refused is refused before the load begins. Once a repeat is measured, no error discards it.
 
+mod end_offsets;
 mod jobs;
 mod lag;
 mod repeat;

@@ -9,9 +9,9 @@ use std::sync::{Arc, Barrier, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 
+use super::end_offsets::{growth, log_growth, targets};
 use super::jobs::divide;
 use super::{Results, RunError, collect, offsets};
-use crate::access::REPLY_TIMEOUT;
 use crate::audit::{Audit, Seen, audit};
 use crate::catch_up::{CatchUp, Lagging};
 use crate::cli::RunOptions;
@@ -22,22 +22,16 @@ use crate::consumer::share_group::{Membership, ShareGroup};
 use crate::host::{self, Reading};
 use crate::leaders::Leaders;
 use crate::ledger::{Acked, LedgerWriter, RunEntry, TransactionEntry};
-use crate::measured::{LogGrowth, Measured, Throttle, Warning};
+use crate::measured::{Measured, Throttle, Warning};
 use crate::observer::Observer;
 use crate::over_time::{self, Interval};
 use crate::pause::Pauses;
 use crate::payload::SplitMix;
 use crate::plan::{From, Goal, Plan, ProducerId, Progress, Traffic, Window};
 use crate::producer::Transactional;
-use crate::stats::Stats;
 use crate::verify;
-use crate::wire::request::OffsetSpec;
 use crate::worker::{self, Outcome};
 
-/// During a measurement, a leader that takes longer to report its offsets may have been replaced.
-const HUNG_LEADER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the high watermarks may take to cover records that were acknowledged with `acks=0` or `acks=1`.
-const REPLICATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// The interval between checks of whether a share group has accepted all records.
 const SHARE_DRAIN_INTERVAL: Duration = Duration::from_millis(100);
 /// The delay between the last client connecting and the first scheduled record.
@@ -267,11 +261,7 @@ impl Repeat<'_> {
             if done
                 && both
                 && plan.targets.get().is_none()
-                && let Ok(ends) = end_offsets(
-                    cluster,
-                    plan,
-                    if plan.leaders.has_peers() { HUNG_LEADER_TIMEOUT } else { REPLY_TIMEOUT },
-                )
+                && let Ok(ends) = targets(cluster, plan)
             {
                 plan.targets.get_or_init(|| ends);
             }
@@ -387,14 +377,6 @@ fn window_end<'p>(plan: &'p Plan, window: &'p Window) -> impl Fn() -> u64 + 'p {
     }
 }
 
-/// Requests the end offsets from the current leaders, without waiting for an election.
-fn end_offsets(cluster: &mut Cluster<'_>, plan: &Plan, timeout: Duration) -> Result<Vec<i64>, ClusterError> {
-    let mut placed = plan.leaders.locate(&plan.placed);
-    cluster.within(timeout, |cluster| {
-        cluster.offsets_with_retries(&plan.topics, &mut placed, OffsetSpec::Latest, Duration::ZERO)
-    })
-}
-
 fn add_outcomes(measured: &mut Measured, plan: &Plan, window: &Window, outcomes: &[Outcome]) {
     for outcome in outcomes {
         measured.stats.merge(&outcome.stats);
@@ -417,40 +399,4 @@ fn throttle(plan: &Plan) -> Throttle {
         responses: workers().map(|p| p.throttled_responses.load(Ordering::Relaxed)).sum(),
         ms_max: workers().map(|p| p.throttle_ms_max.load(Ordering::Relaxed)).max().unwrap_or(0),
     }
-}
-
-/// Checks the run's own count against the growth of the end offsets since `first_ends`.
-fn log_growth(
-    cluster: &mut Cluster<'_>,
-    plan: &Plan,
-    first_ends: &[i64],
-    stats: &Stats,
-) -> Option<LogGrowth> {
-    if plan.traffic.producers == 0 {
-        return None;
-    }
-    // Each partition of a transaction gets a marker, and a transaction may add one partition more than it writes to.
-    let markers = if plan.traffic.transaction_records > 0 {
-        2 * stats.acked_batches + first_ends.len() as u64 * plan.transactional.len() as u64
-    } else {
-        0
-    };
-    let deadline = Instant::now() + REPLICATION_TIMEOUT;
-    loop {
-        let grown = growth(first_ends, &end_offsets(cluster, plan, HUNG_LEADER_TIMEOUT).ok()?);
-        if grown >= stats.acked_records
-            || Instant::now() >= deadline
-            || cluster.pause(Duration::from_millis(20)).is_err()
-        {
-            return Some(LogGrowth {
-                foreign_records: grown.saturating_sub(stats.sent_records + markers),
-                missing_records: stats.acked_records.saturating_sub(grown),
-            });
-        }
-    }
-}
-
-/// The total number of records between the two offsets of each partition.
-fn growth(before: &[i64], after: &[i64]) -> u64 {
-    before.iter().zip(after).map(|(before, after)| after.saturating_sub(*before).max(0) as u64).sum()
 }

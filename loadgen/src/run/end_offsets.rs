@@ -1,0 +1,64 @@
+//! The end offsets after a run: where its consumers stop, and a check of what it has counted.
+
+use std::time::{Duration, Instant};
+
+use crate::access::REPLY_TIMEOUT;
+use crate::cluster::{Cluster, ClusterError};
+use crate::measured::LogGrowth;
+use crate::plan::Plan;
+use crate::stats::Stats;
+use crate::wire::request::OffsetSpec;
+
+/// During a measurement, a leader that takes longer to report its offsets may have been replaced.
+const HUNG_LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the high watermarks may take to cover records that were acknowledged with `acks=0` or `acks=1`.
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The offsets up to which consumers must read. A single broker is waited for, because no other can take over.
+pub(super) fn targets(cluster: &mut Cluster<'_>, plan: &Plan) -> Result<Vec<i64>, ClusterError> {
+    end_offsets(cluster, plan, if plan.leaders.has_peers() { HUNG_LEADER_TIMEOUT } else { REPLY_TIMEOUT })
+}
+
+/// Requests the end offsets from the current leaders, without waiting for an election.
+fn end_offsets(cluster: &mut Cluster<'_>, plan: &Plan, timeout: Duration) -> Result<Vec<i64>, ClusterError> {
+    let mut placed = plan.leaders.locate(&plan.placed);
+    cluster.within(timeout, |cluster| {
+        cluster.offsets_with_retries(&plan.topics, &mut placed, OffsetSpec::Latest, Duration::ZERO)
+    })
+}
+
+/// Checks the run's own count against the growth of the end offsets since `first_ends`.
+pub(super) fn log_growth(
+    cluster: &mut Cluster<'_>,
+    plan: &Plan,
+    first_ends: &[i64],
+    stats: &Stats,
+) -> Option<LogGrowth> {
+    if plan.traffic.producers == 0 {
+        return None;
+    }
+    // Each partition of a transaction gets a marker, and a transaction may add one partition more than it writes to.
+    let markers = if plan.traffic.transaction_records > 0 {
+        2 * stats.acked_batches + first_ends.len() as u64 * plan.transactional.len() as u64
+    } else {
+        0
+    };
+    let deadline = Instant::now() + REPLICATION_TIMEOUT;
+    loop {
+        let grown = growth(first_ends, &end_offsets(cluster, plan, HUNG_LEADER_TIMEOUT).ok()?);
+        if grown >= stats.acked_records
+            || Instant::now() >= deadline
+            || cluster.pause(Duration::from_millis(20)).is_err()
+        {
+            return Some(LogGrowth {
+                foreign_records: grown.saturating_sub(stats.sent_records + markers),
+                missing_records: stats.acked_records.saturating_sub(grown),
+            });
+        }
+    }
+}
+
+/// The total number of records between the two offsets of each partition.
+pub(super) fn growth(before: &[i64], after: &[i64]) -> u64 {
+    before.iter().zip(after).map(|(before, after)| after.saturating_sub(*before).max(0) as u64).sum()
+}
