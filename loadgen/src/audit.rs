@@ -30,7 +30,7 @@ pub struct Seen {
     pub corrupt: u64,
     /// Records that carry another partition's index.
     pub misplaced: u64,
-    /// Records that no `--verify` run wrote.
+    /// Records that none of the verified runs wrote.
     pub foreign: u64,
     pub examples: Vec<String>,
 }
@@ -66,6 +66,12 @@ impl Seen {
             first_sequence: p.sequence,
             count: 1,
         });
+    }
+
+    /// Counts the records of all but these `runs` as foreign.
+    pub fn keep_runs(&mut self, runs: &[u32]) {
+        let others = self.ranges.extract_if(.., |range| !runs.contains(&range.run));
+        self.foreign += others.map(|range| u64::from(range.count)).sum::<u64>();
     }
 
     pub fn merge(&mut self, other: Seen) {

@@ -51,8 +51,8 @@ impl CatchUp {
         })
     }
 
-    pub fn describe(&self, record_bytes: usize) -> String {
-        let megabytes = figure(self.lag_records as f64 * record_bytes as f64 / 1e6);
+    pub fn describe(&self, record_bytes: f64) -> String {
+        let megabytes = figure(self.lag_records as f64 * record_bytes / 1e6);
         let lag = format!("from a lag of {} records ({megabytes} MB)", self.lag_records);
         match self.seconds {
             Some(seconds) => format!("in {} s, {lag}", figure(seconds)),

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 
 /// CPU nanoseconds that a process has used in all its threads, including exited threads and `io_uring` kernel
@@ -17,6 +18,14 @@ pub fn resident_bytes(pid: i32) -> Option<u64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let line = status.lines().find_map(|l| l.strip_prefix("VmRSS:"))?;
     line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok().map(|kb| kb * 1024)
+}
+
+/// Whether this process ignores the signal (`SigIgn` in proc_pid_status(5)); true if that is unknown.
+pub fn ignores(signal: Signal) -> bool {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask =
+        status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    mask.is_none_or(|mask| mask >> (signal as u32 - 1) & 1 == 1)
 }
 
 /// The sum of a `reading` over the processes; `None` if there are none, or one has exited.

@@ -54,8 +54,8 @@ pub struct Measured {
     pub errors: Vec<String>,
     /// Warnings that do not follow from the other fields.
     pub notes: Vec<Warning>,
-    /// The mean size of a value, as configured.
-    pub record_bytes: usize,
+    /// The mean size of a value: as configured, or in a run without producers as its consumers found it.
+    pub record_bytes: f64,
     pub is_open_loop: bool,
     /// The number of repeats that are pooled in this one.
     pub windows: u32,
@@ -111,6 +111,15 @@ pub struct LogGrowth {
     pub missing_records: u64,
 }
 
+impl LogGrowth {
+    pub fn plus(self, other: Self) -> Self {
+        Self {
+            foreign_records: self.foreign_records + other.foreign_records,
+            missing_records: self.missing_records + other.missing_records,
+        }
+    }
+}
+
 /// How far the window filled the partitions' segments.
 #[derive(Debug, Clone, Copy, serde::Serialize)]
 pub struct Segments {
@@ -155,7 +164,7 @@ impl Measured {
             catch_ups: Vec::new(),
             errors: Vec::new(),
             notes: Vec::new(),
-            record_bytes: 0,
+            record_bytes: 0.0,
             is_open_loop: false,
             windows: 1,
             run_ids: Vec::new(),
@@ -179,10 +188,10 @@ impl Measured {
         self.records_per_second() * self.value_bytes()
     }
 
-    /// The mean size of the values that were acknowledged in the window.
-    fn value_bytes(&self) -> f64 {
+    /// The mean size of the values that were acknowledged in the window, or else of those consumed.
+    pub fn value_bytes(&self) -> f64 {
         match self.stats.window_acked_records {
-            0 => self.record_bytes as f64,
+            0 => self.record_bytes,
             records => self.stats.window_acked_value_bytes as f64 / records as f64,
         }
     }
@@ -276,10 +285,7 @@ impl Measured {
             out.add(m);
             out.window_seconds += m.window_seconds;
             out.windows += m.windows;
-            out.log_growth = out.log_growth.zip(m.log_growth).map(|(a, b)| LogGrowth {
-                foreign_records: a.foreign_records + b.foreign_records,
-                missing_records: a.missing_records + b.missing_records,
-            });
+            out.log_growth = out.log_growth.zip(m.log_growth).map(|(a, b)| a.plus(b));
             out.server_cpu_ns = out.server_cpu_ns.zip(m.server_cpu_ns).map(|(a, b)| a + b);
             out.server_resident_bytes = out.server_resident_bytes.max(m.server_resident_bytes);
             out.server_resident_bytes_peak = out.server_resident_bytes_peak.max(m.server_resident_bytes_peak);

@@ -11,6 +11,7 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 
 use crate::cli::RunOptions;
+use crate::host;
 use crate::over_time::{Interval, Sampler};
 use crate::plan::{Goal, Plan, Window};
 use crate::progress::ProgressLine;
@@ -22,7 +23,7 @@ const STEP_NS_MAX: u64 = 100_000_000;
 /// readings are prompt.
 const GOAL_STEP_NS_MAX: u64 = 5_000_000;
 
-/// SIGINT and SIGTERM as readable events; blocked in every thread started after this.
+/// SIGINT, SIGTERM and SIGHUP as readable events; blocked in every thread started after this.
 #[derive(Debug)]
 pub struct Interrupts {
     fd: SignalFd,
@@ -33,6 +34,10 @@ impl Interrupts {
         let mut set = SigSet::empty();
         set.add(Signal::SIGINT);
         set.add(Signal::SIGTERM);
+        // A blocked signal is delivered even if it is ignored, which would defeat `nohup`.
+        if !host::ignores(Signal::SIGHUP) {
+            set.add(Signal::SIGHUP);
+        }
         set.thread_block()?;
         Ok(Self { fd: SignalFd::with_flags(&set, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)? })
     }

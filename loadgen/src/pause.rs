@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 /// Stops that are closer than this are one pause.
@@ -33,13 +33,13 @@ impl Stop {
     }
 }
 
-#[derive(Debug, Clone, Default, Serialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Pause {
     /// Seconds since the start of the measurement; negative during the warm-up.
     pub at_seconds: f64,
     pub seconds: f64,
-    pub clients: BTreeSet<&'static str>,
-    pub causes: BTreeSet<&'static str>,
+    pub clients: BTreeSet<String>,
+    pub causes: BTreeSet<String>,
     pub partitions: BTreeSet<String>,
     /// Those of `partitions` that got another leader.
     pub moved_partitions: BTreeSet<String>,
@@ -49,8 +49,8 @@ pub struct Pause {
 
 impl Pause {
     fn add(&mut self, stop: &Stop, name: impl Fn(&u32) -> String) {
-        self.clients.insert(stop.client);
-        self.causes.extend(&stop.causes);
+        self.clients.insert(stop.client.to_string());
+        self.causes.extend(stop.causes.iter().map(ToString::to_string));
         self.partitions.extend(stop.partitions.union(&stop.moved).map(&name));
         self.moved_partitions.extend(stop.moved.iter().map(&name));
         if stop.end_ns.is_none() {
@@ -65,7 +65,7 @@ impl Pause {
             names.push(format!("{} more", self.partitions.len() - NAMES_MAX));
         }
         let subject = if names.is_empty() { "transaction coordinator".to_string() } else { names.join(", ") };
-        let causes = Vec::from_iter(self.causes.iter().copied()).join(", ");
+        let causes = Vec::from_iter(self.causes.iter().cloned()).join(", ");
         format!("{:.2} s from {:.2} s: {subject} ({causes})", self.seconds, self.at_seconds)
     }
 }
@@ -93,6 +93,24 @@ impl Pauses {
             }
         }
         Self(pauses)
+    }
+
+    /// Joins the pauses of instances that ran side by side, on one time axis.
+    pub fn joined(mut all: Vec<Pause>) -> Self {
+        all.sort_by(|a, b| a.at_seconds.total_cmp(&b.at_seconds));
+        all.dedup_by(|next, pause| {
+            let overlaps = next.at_seconds <= pause.at_seconds + pause.seconds + GAP_NS as f64 / 1e9;
+            if overlaps {
+                pause.seconds = pause.seconds.max(next.at_seconds + next.seconds - pause.at_seconds);
+                pause.clients.append(&mut next.clients);
+                pause.causes.append(&mut next.causes);
+                pause.partitions.append(&mut next.partitions);
+                pause.moved_partitions.append(&mut next.moved_partitions);
+                pause.unresolved = pause.unresolved.take().or(next.unresolved.take());
+            }
+            overlaps
+        });
+        Self(all)
     }
 
     pub fn longest_seconds(&self) -> f64 {

@@ -166,6 +166,10 @@ pub struct Progress {
     pub acked_requests: AtomicU64,
     pub consumed_records: AtomicU64,
     pub consumed_bytes: AtomicU64,
+    /// In a run without producers: the batches read, and the records and value bytes of a sample of them.
+    pub read_batches: AtomicU64,
+    pub sampled_records: AtomicU64,
+    pub sampled_value_bytes: AtomicU64,
     pub errors: AtomicU64,
     pub throttled_responses: AtomicU64,
     pub throttle_ms_max: AtomicU64,
@@ -232,6 +236,17 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// The mean size of the values: as configured, or in a run without producers as its consumers found them.
+    pub fn value_bytes(&self) -> f64 {
+        let sum = |counter: fn(&Progress) -> &AtomicU64| {
+            self.progress.iter().map(|p| counter(p).load(Ordering::Relaxed)).sum::<u64>()
+        };
+        match sum(|p| &p.sampled_records) {
+            0 => self.traffic.source.mean_bytes(),
+            records => sum(|p| &p.sampled_value_bytes) as f64 / records as f64,
+        }
+    }
+
     /// Whether the send times in the records of `run` can be compared with this run's clock.
     pub fn can_time(&self, run: u32) -> bool {
         run == self.run || self.traffic.shares_clock

@@ -72,7 +72,7 @@ pub fn table(m: &Measured, repeats: &[Measured]) -> String {
         };
         row("segments", format!("{filled} (segment.bytes is {} MiB)", mib(segment_bytes)));
     }
-    let transactions = s.commit.histogram().len();
+    let transactions = s.window_transactions;
     if transactions > 0 {
         row("transactions", format!("{:.0}/s", transactions as f64 / m.window_seconds.max(1e-9)));
     }
@@ -209,7 +209,7 @@ pub fn measured_json(m: &Measured) -> Value {
         "bytes_per_second": m.bytes_per_second(),
         "throughput_source": "acknowledgements",
         "requests_per_second": m.requests_per_second(),
-        "transactions_per_second": s.commit.histogram().len() as f64 / m.window_seconds.max(1e-9),
+        "transactions_per_second": s.window_transactions as f64 / m.window_seconds.max(1e-9),
         "consumed_records_per_second": s.window_consumed_records as f64 / m.window_seconds.max(1e-9),
         "consumed_bytes_per_second": s.window_consumed_bytes as f64 / m.window_seconds.max(1e-9),
         "window_seconds": m.window_seconds,
@@ -248,6 +248,7 @@ pub fn measured_json(m: &Measured) -> Value {
     });
     let conditions = json!({
         "batching": m.batching(),
+        "mean_value_bytes": m.value_bytes(),
         "consumer_group": s.group,
         "window_acked_value_bytes": s.window_acked_value_bytes,
         "offered_records_per_second": m.offered_records_per_second,
@@ -310,6 +311,11 @@ pub fn hdr(repeats: &[Measured]) -> io::Result<Vec<u8>> {
     let started = repeats.first().map_or(SystemTime::UNIX_EPOCH, |m| m.started);
     let mut log = IntervalLogWriterBuilder::new()
         .add_comment(concat!("thalweg-loadgen ", env!("CARGO_PKG_VERSION"), ", microseconds"))
+        .add_comment(if repeats.iter().any(|m| m.is_partial) {
+            "partial: the run had not ended"
+        } else {
+            "complete"
+        })
         .with_start_time(started)
         .with_base_time(started)
         .with_max_value_divisor(1.0)

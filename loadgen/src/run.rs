@@ -82,8 +82,9 @@ fn measure_into<'o>(
         repeat(options, &traffic, placed, &mut cluster, interrupts, &mut results).map(|()| results)
     });
     // Topics that a failed preparation created are deleted too, so that they do not affect the next measurement.
+    let repeats = outcome.as_ref().map_or(&[][..], |results| &results.repeats);
     let deleted =
-        if options.delete_topics { topics::delete_created(&mut cluster, &topics) } else { Ok(None) };
+        if options.delete_topics { topics::delete_created(&mut cluster, &topics, repeats) } else { Ok(None) };
     let warning = deleted.unwrap_or_else(|e| {
         Some(Warning::new(Code::CleanupFailed, format!("topic {} could not be deleted: {e}", options.topic)))
     });

@@ -191,7 +191,8 @@ pub fn verify(options: &VerifyOptions) -> Result<bool, RunError> {
     let committed = !ledger.transactions.is_empty();
     let driver = DriverChoice::Auto.resolve();
     let written = Written { topics: &topics, placed, begin, run: 0, committed, driver };
-    let seen = read_back(written, options.timeout, &options.bootstrap_server, &access)?;
+    let mut seen = read_back(written, options.timeout, &options.bootstrap_server, &access)?;
+    seen.keep_runs(&Vec::from_iter(ledger.runs.iter().map(|r| r.run)));
     let abandoning: Vec<u32> = ledger.runs.iter().filter(|r| r.may_abandon_batches).map(|r| r.run).collect();
     let verdict = audit(&ledger.acked, &ledger.transactions, &abandoning, seen);
     let document = format!("{:#}\n", json!({ "audit": verdict, "clean": verdict.is_clean() }));

@@ -14,7 +14,7 @@ pub fn sentence(points: &[&Point]) -> String {
     let mut parts = Vec::from_iter(producers(all));
     parts.extend(consumers(all));
     parts.extend(cluster(all));
-    let duration = all.each(|point| Some(format!("{} s", point.config["duration_seconds"].as_f64()?)));
+    let duration = all.each(|point| Some(format!("{} s", (window_seconds(point)? * 100.0).round() / 100.0)));
     let counts = Vec::from_iter(points.iter().map(|point| point.repeats.len() as f64));
     let repeats = match stats::range(&counts).unwrap_or_default() {
         (fewest, most) if fewest < most => format!("{fewest} to {most} repeats"),
@@ -22,6 +22,13 @@ pub fn sentence(points: &[&Point]) -> String {
     };
     parts.push(duration.map_or(repeats.clone(), |duration| format!("{duration} x {repeats}")));
     parts.join("; ") + "."
+}
+
+/// The length of a window: as configured, unless the run was cut short.
+fn window_seconds(point: &Point) -> Option<f64> {
+    let is_short = point.is_partial || point.repeats.iter().any(|repeat| repeat["interrupted"] == true);
+    let longest = point.values("/window_seconds").into_iter().reduce(f64::max);
+    longest.filter(|_| is_short).or(point.config["duration_seconds"].as_f64())
 }
 
 #[derive(Clone, Copy)]

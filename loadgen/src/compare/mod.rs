@@ -60,7 +60,7 @@ const WORKLOAD: [&str; 23] = [
 ];
 /// Fields of the workload whose absence means that their option was not used.
 const OPTIONAL_WORKLOAD: [&str; 5] =
-    ["keyed", "compressible_percent", "record_sizes", "payload_file", "commit"];
+    ["keyed", "compressible_percent", "record_sizes", "payload_content", "commit"];
 
 /// Where a metric is in a result.
 #[derive(Clone, Copy)]
@@ -388,6 +388,7 @@ fn load_failures(point: &Point) -> Vec<String> {
         (point.has_warning("throttled"), "a quota throttled the load"),
         (point.has_warning("foreign_writes"), "other producers wrote to the topic"),
         (point.has_failures(), "a run failed"),
+        (point.repeats.iter().any(|repeat| repeat["interrupted"] == true), "a run was interrupted"),
         (point.is_partial, "partial result: its run had not ended"),
     ];
     out.extend(conditions.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_string()));

@@ -27,7 +27,7 @@ fn payloads_and_commits_are_part_of_the_workload_and_an_unknown_replication_fact
         [point]
     };
     for (key, value) in
-        [("record_sizes", json!("1..9")), ("payload_file", json!("f")), ("commit", json!(true))]
+        [("record_sizes", json!("1..9")), ("payload_content", json!("f")), ("commit", json!(true))]
     {
         let refused = Comparison::of(&with(key, Value::Null), &with(key, value)).err().unwrap();
         assert!(refused.contains(&format!("{key} is null in A")), "{refused}");

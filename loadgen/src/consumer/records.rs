@@ -8,6 +8,10 @@ use crate::log_reader::{BatchError, BatchView, Checks};
 use crate::payload::{self, PayloadError};
 use crate::plan::Window;
 
+/// Decoding every record would slow consumers down. After this many batches, one in each interval is decoded.
+const SAMPLE_ALL_BATCHES: u64 = 1000;
+const SAMPLE_INTERVAL: u64 = 61;
+
 impl Share {
     pub(super) fn checks(&self) -> Checks {
         if self.plan.traffic.verifiable { Checks::Crc } else { Checks::None }
@@ -51,12 +55,30 @@ impl Share {
         let position =
             |offset: i64| offset.saturating_sub(batch.base_offset).clamp(0, batch.count.max(0).into()) as u64;
         let wanted = position(offsets.start)..position(offsets.end);
+        if self.plan.traffic.producers == 0 {
+            self.sample_sizes(batch);
+        }
         if self.plan.traffic.verifiable {
             self.verify_records(index, batch, &wanted, now, window);
         } else if let Err(e) = self.time(batch, &wanted, now, window) {
             self.corrupt(&e);
         }
         wanted.end - wanted.start
+    }
+
+    /// Notes the size of values that the run has not written itself.
+    fn sample_sizes(&self, batch: &BatchView<'_>) {
+        let number = self.progress().read_batches.fetch_add(1, Ordering::Relaxed);
+        if (number < SAMPLE_ALL_BATCHES || number.is_multiple_of(SAMPLE_INTERVAL))
+            && let Ok(records) = batch.unpack()
+        {
+            let (count, bytes) = records
+                .iter()
+                .flatten()
+                .fold((0, 0), |(count, bytes), r| (count + 1, bytes + r.value.len() as u64));
+            self.progress().sampled_records.fetch_add(count, Ordering::Relaxed);
+            self.progress().sampled_value_bytes.fetch_add(bytes, Ordering::Relaxed);
+        }
     }
 
     /// Records the end-to-end latency of a batch whose first record carries the send times of all its records,

@@ -10,6 +10,8 @@ use crate::wire::error;
 const BUSY_MAX: f64 = 0.9;
 const SLIP_US_MAX: u64 = 1000;
 const STARVED_MAX: f64 = 0.05;
+/// How far the mean size of the window's values may be from that of their source.
+const SIZE_DEVIATION_MAX: f64 = 0.1;
 
 /// Identifies a warning for programs, which must not depend on its wording.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -122,7 +124,14 @@ impl Measured {
         ];
         let mut out = self.target.warnings.clone();
         out.extend(coded.into_iter().filter_map(|(code, text)| Some(Warning::new(code, text?))));
-        out.extend(self.pauses.warning().into_iter().chain(self.gaps()).map(Warning::plain));
+        out.extend(
+            self.pauses
+                .warning()
+                .into_iter()
+                .chain(self.atypical_sizes())
+                .chain(self.gaps())
+                .map(Warning::plain),
+        );
         out.extend(self.own_limits().map(|text| Warning::new(Code::LoadGeneratorLimit, text)));
         out.extend(self.notes.iter().cloned());
         out
@@ -147,6 +156,17 @@ impl Measured {
         Some(match self.pauses.0.is_empty() {
             true => format!("the rate was not reached: {counts}"),
             false => format!("{counts} in a run that was paused for {:.2} s", self.pauses.total_seconds()),
+        })
+    }
+
+    /// A short run may meet too few of the large values of a distribution, or only one part of a file.
+    fn atypical_sizes(&self) -> Option<String> {
+        let (sent, expected) = (self.value_bytes(), self.record_bytes);
+        (expected > 0.0 && (sent / expected - 1.0).abs() > SIZE_DEVIATION_MAX).then(|| {
+            format!(
+                "the window's values had a mean size of {sent:.0} bytes instead of {expected:.0}, and a rate in MB/s is off by \
+                 as much; run longer, or shuffle a sorted --payload-file"
+            )
         })
     }
 

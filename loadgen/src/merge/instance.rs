@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use crate::driver::Driver;
 use crate::measured::{Code, LogGrowth, Measured, Throttle, Warning};
+use crate::pause::Pauses;
 use crate::stats::{Latency, Stats};
 use crate::stored::{self, Point};
 
@@ -74,25 +75,19 @@ fn measured(name: &str, point: &Point, repeat: &Value) -> Result<Measured, Strin
             .iter()
             .map(|failure| format!("{name}: {failure}"))
             .collect(),
-        notes: notes(name, repeat),
-        record_bytes: field(&point.config, "record_size"),
+        // The sum can hold its rate although one instance does not.
+        notes: Vec::from_iter(
+            (repeat["rate_held"] == false)
+                .then(|| Warning::new(Code::RateNotHeld, format!("{name} did not reach its rate"))),
+        ),
+        pauses: Pauses(field(&repeat["pauses"], "list")),
+        record_bytes: field(repeat, "mean_value_bytes"),
         run_ids: field(repeat, "run_ids"),
         over_time: field(repeat, "over_time"),
         drain_over_time: field(repeat, "drain_over_time"),
         audit: field(repeat, "audit"),
         ..Measured::new(Default::default(), driver, started)
     })
-}
-
-/// What the sum would hide about one instance.
-fn notes(name: &str, repeat: &Value) -> Vec<Warning> {
-    let pauses = field::<u64>(&repeat["pauses"], "count");
-    let notes = [
-        (repeat["rate_held"] == false)
-            .then(|| Warning::new(Code::RateNotHeld, format!("{name} did not reach its rate"))),
-        (pauses > 0).then(|| Warning::plain(format!("{name} paused {pauses} times for a leader or a retry"))),
-    ];
-    notes.into_iter().flatten().collect()
 }
 
 fn stats(point: &Point, repeat: &Value) -> Result<Stats, String> {
@@ -119,6 +114,7 @@ fn stats(point: &Point, repeat: &Value) -> Result<Stats, String> {
         window_acked_value_bytes: count("window_acked_value_bytes"),
         window_acked_batches: batches.round() as u64,
         window_acked_requests: in_window("requests_per_second"),
+        window_transactions: in_window("transactions_per_second"),
         censored_records: count("censored_records"),
         unsent_records: count("unsent_records"),
         unread_consumers: count("unread_consumers"),

@@ -13,16 +13,17 @@ use std::sync::Arc;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::measured::{Measured, Target, Warning};
+use crate::measured::{LogGrowth, Measured, Target, Warning};
 use crate::run::{Outputs, RunError};
 use crate::units::Rate;
 use instance::{Instance, field};
 use window::CommonWindow;
 
 /// The options of producers that a merged result can record only once.
-const WORKLOAD: [&str; 10] = [
+const WORKLOAD: [&str; 11] = [
     "record_size",
     "record_sizes",
+    "payload_content",
     "batch_bytes",
     "linger_us",
     "in_flight",
@@ -166,13 +167,24 @@ fn repeats(instances: &[Instance], target: &Arc<Target>) -> Result<Vec<Measured>
         let all = Vec::from_iter(instances.iter().map(|one| &one.repeats[repeat]));
         let window = CommonWindow::of(&all).ok_or_else(|| {
             let which = if count > 1 { format!(" of repeat {}", repeat + 1) } else { String::new() };
-            format!("the windows{which} do not overlap; give all instances the same --start-at, and synchronize their clocks")
+            format!("the windows{which} do not overlap; give all instances the same --start-at, --warmup, --duration and --drain, and synchronize their clocks")
         })?;
         let mut sum = window::sum(&Vec::from_iter(all.iter().map(|m| window.cut(m))), &is_counted);
+        let is_cut = !all.iter().all(|m| window.is_all_of(m));
+        if is_cut {
+            // A time series does not have these, so they would cover only the instances that were not cut.
+            (sum.stats.service, sum.stats.slip, sum.stats.commit) = Default::default();
+        }
+        let mut writers: BTreeMap<String, Vec<&Measured>> = BTreeMap::new();
+        for one in instances.iter().filter(|one| one.has_producers()) {
+            writers.entry(field(&one.config, "topic")).or_default().push(&one.repeats[repeat]);
+        }
+        let foreign = writers.values().filter_map(|parts| window::foreign_records(parts));
+        sum.log_growth = foreign.reduce(LogGrowth::plus);
         let notes = [
-            (!all.iter().all(|m| window.is_all_of(m))).then(|| {
-                "the windows differ, so they were cut to the time that all measured, and latencies are within 2 %; \
-                 with --start-at they are exact".to_string()
+            is_cut.then(|| {
+                "the windows differ in start or length, so they were cut to the time that all measured, and latencies \
+                 are within 2 %".to_string()
             }),
             (counts().max() > Some(count)).then(|| format!("only {count} repeats were measured by all instances")),
             sum.is_partial.then(|| "a result is an intermediate save of a run that had not ended".to_string()),

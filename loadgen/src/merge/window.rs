@@ -5,8 +5,9 @@
 use std::ops::Range;
 use std::time::{Duration, SystemTime};
 
-use crate::measured::Measured;
+use crate::measured::{LogGrowth, Measured};
 use crate::over_time::{self, Interval};
+use crate::pause::Pauses;
 use crate::stats::Stats;
 
 /// A window that exceeds the common one by no more than this many seconds is not cut.
@@ -47,6 +48,8 @@ impl CommonWindow {
             let Stats { sent_records, acked_records, acked_batches, consumed_records, .. } = m.stats;
             part.stats = Stats { sent_records, acked_records, acked_batches, consumed_records, ..inside };
             part.stats.add_incidents(&m.stats);
+            part.stats.window_transactions =
+                (m.stats.window_transactions as f64 * self.seconds / m.window_seconds) as u64;
             part.own_cpu_ns = (m.own_cpu_ns as f64 * self.seconds / m.window_seconds) as u64;
             let cpu = m
                 .over_time
@@ -58,6 +61,7 @@ impl CommonWindow {
             .iter_mut()
             .chain(&mut part.drain_over_time)
             .for_each(|interval| interval.at_seconds -= span.start);
+        part.pauses.0.iter_mut().for_each(|pause| pause.at_seconds -= span.start);
         let finished = self.start + Duration::try_from_secs_f64(self.seconds).unwrap_or_default();
         Measured { started: self.start, finished, window_seconds: self.seconds, ..part }
     }
@@ -76,19 +80,14 @@ pub fn sum(parts: &[Measured], is_counted: &[bool]) -> Measured {
         sum.worker_starved.extend(&part.worker_starved);
         sum.linger = sum.linger.max(part.linger);
     }
-    let producing = || parts.iter().filter(|part| part.stats.sent_records > 0);
     sum.offered_records_per_second =
         parts.iter().filter_map(|part| part.offered_records_per_second).reduce(|a, b| a + b);
     sum.is_open_loop = sum.offered_records_per_second.is_some();
-    sum.record_bytes = producing().next().unwrap_or(&parts[0]).record_bytes;
-    // To each instance the others are foreign, so only what exceeds all of them together is.
-    let foreign = |part: &Measured| {
-        let mut growth = part.log_growth?;
-        growth.foreign_records =
-            (growth.foreign_records + part.stats.sent_records).saturating_sub(sum.stats.sent_records);
-        Some(growth)
-    };
-    sum.log_growth = producing().filter_map(foreign).max_by_key(|growth| growth.foreign_records);
+    let (records, bytes) = (sum.stats.window_acked_records, sum.stats.window_acked_value_bytes);
+    if records > 0 {
+        sum.record_bytes = bytes as f64 / records as f64;
+    }
+    sum.pauses = Pauses::joined(parts.iter().flat_map(|part| part.pauses.0.clone()).collect());
     let servers =
         || parts.iter().zip(is_counted).filter(|(_, is_counted)| **is_counted).map(|(part, _)| part);
     let total = |figure: fn(&Measured) -> Option<u64>| {
@@ -99,6 +98,18 @@ pub fn sum(parts: &[Measured], is_counted: &[bool]) -> Measured {
     sum.server_resident_bytes_peak = total(|part| part.server_resident_bytes_peak);
     (sum.over_time, sum.drain_over_time) = series(parts, sum.window_seconds);
     sum
+}
+
+/// The records that none of `parts`, which wrote to the same topics, accounts for. To each, the others are foreign.
+pub fn foreign_records(parts: &[&Measured]) -> Option<LogGrowth> {
+    let sent: u64 = parts.iter().map(|part| part.stats.sent_records).sum();
+    let grown = parts
+        .iter()
+        .filter_map(|part| Some(part.log_growth?.foreign_records + part.stats.sent_records))
+        .max()?;
+    // An intermediate save does not say how much its run wrote afterwards.
+    let is_known = !parts.iter().any(|part| part.is_partial);
+    is_known.then(|| LogGrowth { foreign_records: grown.saturating_sub(sent), missing_records: 0 })
 }
 
 /// The sum of the time series, in the window and after it, on the intervals of the instance that has the longest ones.

@@ -83,6 +83,14 @@ impl PayloadFile {
         &self.bytes[range.start as usize..range.end as usize]
     }
 
+    /// Identifies the values, wherever their file is and however it separates them.
+    pub fn checksum(&self) -> String {
+        let values = (0..self.values.len() as u64).map(|number| self.value(number));
+        let crc =
+            values.fold(0, |crc, value| crc32c::crc32c_append(crc32c::crc32c_append(crc, value), b"\n"));
+        format!("{} values, CRC-32C {crc:08x}", self.values.len())
+    }
+
     pub fn sizes(&self) -> impl ExactSizeIterator<Item = usize> {
         self.values.iter().map(Range::len)
     }

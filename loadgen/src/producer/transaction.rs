@@ -133,7 +133,9 @@ impl Transactions {
             ledger.end_transaction(&transaction)?;
         }
         if self.assignment.plan.window.get().is_some_and(|window| window.contains(asked)) {
-            self.assignment.stats.borrow_mut().commit.record(took, 1);
+            let mut stats = self.assignment.stats.borrow_mut();
+            stats.commit.record(took, 1);
+            stats.window_transactions += 1;
         }
         self.assignment.transacted.borrow_mut().push(transaction);
         self.included.clear();

@@ -98,9 +98,10 @@ impl Repeat<'_> {
         Ok(measured)
     }
 
-    /// Only the first repeat has a given start.
+    /// With `--start-at`, each repeat has a fixed slot, so that those of all instances coincide.
     fn start_at(&self) -> Option<SystemTime> {
-        self.options.start_at.filter(|_| self.results.repeats.is_empty())
+        let slot = self.traffic.warmup + self.traffic.duration + self.traffic.drain + CONNECT_LEAD;
+        self.options.start_at?.checked_add(slot.checked_mul(self.results.repeats.len() as u32)?)
     }
 
     fn await_start(&self, cluster: &Cluster<'_>) -> Result<(), ClusterError> {
@@ -312,7 +313,7 @@ impl Repeat<'_> {
             server_resident_bytes: host::sum_over(&pids, host::resident_bytes),
             core_busy: cores.map(|(a, b)| b.saturating_sub(*a) as f64 / ticks).collect(),
             notes: notes.into_iter().flatten().map(Warning::plain).collect(),
-            record_bytes: self.traffic.record_bytes,
+            record_bytes: plan.value_bytes(),
             is_open_loop: self.traffic.rate.records_per_second(self.traffic.record_bytes).is_some(),
             run_ids: vec![plan.run],
             ..Measured::new(
@@ -346,6 +347,7 @@ impl Repeat<'_> {
             seen[0] =
                 verify::read_back(log, verify::READ_TIMEOUT, &self.options.bootstrap_server, &plan.access)?;
         }
+        seen.iter_mut().for_each(|of_group| of_group.keep_runs(&[plan.run]));
         let abandoning = self.traffic.may_abandon_batches(plan.leaders.has_peers()).then_some(plan.run);
         let run_audit = |seen| audit(&acked, &transacted, abandoning.as_slice(), seen);
         let Some(group) = &plan.share_group else {

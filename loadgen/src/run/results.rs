@@ -10,6 +10,7 @@ use crate::access::Access;
 use crate::cli::RunOptions;
 use crate::measured::{Measured, Target};
 use crate::output::Output;
+use crate::payload::Source;
 use crate::plan::Traffic;
 use crate::report;
 
@@ -116,6 +117,7 @@ fn config(o: &RunOptions, traffic: &Traffic, access: &Access, target: &Target) -
     let of_producers = json!({
         "producers": o.producers, "record_size": traffic.record_bytes,
         "record_sizes": (o.record_size.min() < o.record_size.max()).then(|| o.record_size.to_string()),
+        "payload_content": if let Source::File(file) = &traffic.source { Some(file.checksum()) } else { None },
         "payload_file": o.payload_file.as_ref().map(|file| file.display().to_string()),
         "batch_bytes": o.batch_bytes,
         "linger_us": o.linger.as_micros() as u64, "in_flight": o.in_flight, "acks": format!("{:?}", o.acks).to_lowercase(),

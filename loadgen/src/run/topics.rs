@@ -7,7 +7,7 @@ use super::{LEADER_TIMEOUT, RunError};
 use crate::cli::RunOptions;
 use crate::cluster::{Cluster, ClusterError, Placed};
 use crate::consumer::{group, share_group};
-use crate::measured::{Target, Warning};
+use crate::measured::{LogGrowth, Measured, Target, Warning};
 use crate::wire::request::{NewTopic, Resource};
 use crate::wire::{self, error};
 
@@ -162,20 +162,30 @@ fn is_same_value(a: &str, b: &str) -> bool {
     items(a) == items(b) || fraction(a).is_some_and(|number| Some(number) == fraction(b))
 }
 
-/// Deletes those of `topics` that this run created. Returns a warning if it keeps any other.
+/// Deletes those of `topics` that this run created, unless its `repeats` met the records of others in them. Returns a
+/// warning if it leaves any.
 pub(super) fn delete_created(
     cluster: &mut Cluster<'_>,
     topics: &[String],
+    repeats: &[Measured],
 ) -> Result<Option<Warning>, ClusterError> {
-    let (created, kept): (Vec<_>, Vec<_>) =
-        topics.iter().cloned().partition(|topic| cluster.has_created(topic));
-    if !created.is_empty() {
-        cluster.delete_topics(&created)?;
+    let growth = repeats.iter().filter_map(|m| m.log_growth).fold(LogGrowth::default(), LogGrowth::plus);
+    // Records that one repeat missed may have become visible in the next.
+    let is_shared = growth.foreign_records > growth.missing_records;
+    let (own, kept): (Vec<_>, Vec<_>) =
+        topics.iter().cloned().partition(|topic| cluster.has_created(topic) && !is_shared);
+    if !own.is_empty() {
+        cluster.delete_topics(&own)?;
     }
     let more = if kept.len() > 1 { format!(" and {} more", kept.len() - 1) } else { String::new() };
     Ok(kept.first().map(|topic| {
+        let reason = if cluster.has_created(topic) {
+            "other producers use it too"
+        } else {
+            "this run did not create it"
+        };
         Warning::plain(format!(
-            "--delete-topics kept topic {topic}{more}, which this run did not create; `thalweg topics --delete` deletes a topic"
+            "topic {topic}{more} was not deleted, because {reason}; `thalweg topics --delete` deletes a topic"
         ))
     }))
 }

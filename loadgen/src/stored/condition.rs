@@ -19,7 +19,11 @@ impl Point {
 
     /// The mean size of a record's value, in bytes.
     pub fn record_bytes(&self) -> f64 {
-        self.config["record_size"].as_f64().unwrap_or(1.0)
+        let measured = self.values("/mean_value_bytes");
+        match measured.len() {
+            0 => self.config["record_size"].as_f64().unwrap_or(1.0),
+            count => measured.iter().sum::<f64>() / count as f64,
+        }
     }
 
     /// The fixed rate in records per second; `None` in a closed loop.

@@ -8,8 +8,9 @@ use serde_json::{Value, json};
 use thalweg_loadgen::buckets;
 use thalweg_loadgen::driver::Driver;
 use thalweg_loadgen::fake_broker::Script;
-use thalweg_loadgen::measured::Measured;
+use thalweg_loadgen::measured::{LogGrowth, Measured};
 use thalweg_loadgen::over_time::Interval;
+use thalweg_loadgen::pause::Pause;
 use thalweg_loadgen::report;
 
 fn loadgen(directory: &Path, line: &str) -> Command {
@@ -36,6 +37,14 @@ fn construct(directory: &Path, name: &str, start_seconds: u64, config: Value, us
     (m.window_seconds, m.server_cpu_ns, m.run_ids) =
         (10.0, Some(5_000_000_000), vec![name.as_bytes()[0].into()]);
     (m.stats.sent_records, m.stats.acked_records, m.stats.window_acked_records) = (10_000, 10_000, 10_000);
+    m.stats.service.record(1000, 10_000);
+    m.log_growth =
+        config["foreign"].as_u64().map(|foreign_records| LogGrowth { foreign_records, missing_records: 0 });
+    m.pauses.0.extend(config["pause_at"].as_f64().map(|at_seconds| Pause {
+        at_seconds,
+        seconds: 2.0,
+        ..Pause::default()
+    }));
     for second in 0..10 {
         m.stats.latency.record(us(second) * 1000, 1000);
         m.over_time.push(Interval {
@@ -88,6 +97,34 @@ fn what_happened_outside_the_common_window_is_left_out() {
     );
     let latency = |name: &str| result["latencies"]["latency"][name].as_u64().unwrap();
     assert!(latency("count").abs_diff(12_000) <= 2 && latency("max").abs_diff(200) <= 4, "{result}");
+}
+
+#[test]
+fn the_sum_keeps_pauses_and_foreign_writers_and_no_histogram_of_only_some_instances() {
+    let directory = tempfile::tempdir().unwrap();
+    construct(
+        directory.path(),
+        "a",
+        100,
+        json!({ "topic": "one", "foreign": 10_300, "pause_at": 3.0 }),
+        |_| 1,
+    );
+    construct(
+        directory.path(),
+        "b",
+        101,
+        json!({ "topic": "one", "foreign": 10_300, "pause_at": 3.0 }),
+        |_| 1,
+    );
+    construct(directory.path(), "c", 101, json!({ "topic": "two", "foreign": 5 }), |_| 1);
+    assert!(merge(directory.path(), "a b c").status.success());
+    let result = &read(directory.path().join("all.json"))["result"];
+    let pause = &result["pauses"]["list"][0];
+    assert_eq!(
+        [&result["foreign_records"], &result["pauses"]["count"], &result["latencies"]["service"]["count"]],
+        [305, 1, 0]
+    );
+    assert_eq!([&pause["at_seconds"], &pause["seconds"]], [2.0, 3.0]);
 }
 
 #[test]

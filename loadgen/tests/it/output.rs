@@ -3,6 +3,8 @@
 use std::fs::{self, File};
 use std::process::{Command, Stdio};
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use thalweg_loadgen::fake_broker::{FakeBroker, Script};
 use thalweg_loadgen::stored;
 
@@ -91,4 +93,27 @@ fn a_run_that_is_killed_leaves_what_it_had_measured() {
         samples > 0 && samples.abs_diff(document["result"]["acked_records"].as_u64().unwrap()) < samples / 2
     );
     assert!(fs::read_to_string(directory.path().join("run.hdr")).unwrap().contains("Tag=latency"));
+}
+
+#[test]
+fn a_hangup_ends_a_run_with_its_figures_unless_it_is_ignored() {
+    let broker = broker(Script { partitions: 1, ..Script::default() });
+    for (start, is_interrupted) in [("env --default-signal=HUP", true), ("nohup", false)] {
+        let (program, before) = (env!("CARGO_BIN_EXE_thalweg-loadgen"), broker.produced());
+        let line = format!(
+            "exec {start} \"$0\" run --bootstrap-server {} --rate 100/s --warmup 0s --duration 3s",
+            broker.address
+        );
+        let child = Command::new("sh").args(["-c", &line, program]).stdout(Stdio::piped()).spawn().unwrap();
+        while broker.produced() == before {
+            std::thread::sleep(super::ms(5));
+        }
+        kill(Pid::from_raw(child.id() as i32), Signal::SIGHUP).unwrap();
+        let table = String::from_utf8(child.wait_with_output().unwrap().stdout).unwrap();
+        assert_eq!(
+            (table.contains("produced"), table.contains("interrupted")),
+            (true, is_interrupted),
+            "{table}"
+        );
+    }
 }

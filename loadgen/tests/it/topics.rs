@@ -33,8 +33,38 @@ fn a_topic_that_the_run_did_not_create_is_never_deleted() {
         let broker = broker(Script { creation_error, ..with_existing_topics() });
         let m = measure(&broker, &format!("--topic orders {create} --delete-topics {BRIEF}"));
         assert_eq!(broker.deleted(), 0);
-        assert!(m.warnings().iter().any(|w| w.contains("kept topic orders")), "{:?}", m.warnings());
+        assert!(
+            m.warnings().iter().any(|w| w.contains("topic orders was not deleted")),
+            "{:?}",
+            m.warnings()
+        );
     }
+}
+
+#[test]
+fn a_topic_that_others_have_written_to_is_not_deleted() {
+    let broker = broker(Script { partitions: 1, foreign_records: 1, ..Script::default() });
+    let m = measure(&broker, &format!("--create-topics --delete-topics {BRIEF}"));
+    assert_eq!(broker.deleted(), 0);
+    assert!(m.warnings().iter().any(|w| w.contains("other producers use it too")), "{:?}", m.warnings());
+}
+
+#[test]
+fn consumers_alone_measure_the_size_of_the_values_that_they_read() {
+    let broker = broker(Script { partitions: 1, store: true, ..Script::default() });
+    let written = measure(&broker, &format!("--record-size 20..300 {BRIEF}"));
+    let read = measure(&broker, "--producers 0 --consumers 1 --from earliest --warmup 0s --duration 2s");
+    assert_eq!(read.stats.consumed_records, written.stats.acked_records);
+    assert!((20.0..=300.0).contains(&read.value_bytes()), "{}", read.value_bytes());
+}
+
+#[test]
+fn a_window_that_meets_only_the_small_values_of_its_source_says_so() {
+    let m = measure(
+        &broker(Script { partitions: 1, ..Script::default() }),
+        "--record-size 100:1000000+100MiB:1 --rate 100/s --warmup 0s --duration 1s",
+    );
+    assert!(m.warnings().iter().any(|w| w.contains("100 bytes instead of 205")), "{:?}", m.warnings());
 }
 
 #[test]

@@ -108,3 +108,12 @@ fn without_idempotence_nothing_is_sent_twice() {
         assert!(a.is_clean() && a.unacknowledged_present == m.stats.unknown_records, "{a:?}");
     });
 }
+
+#[test]
+fn the_records_of_another_run_are_foreign_and_not_unacknowledged() {
+    let broker = broker(Script { partitions: 1, store: true, ..Script::default() });
+    let line = "--verify --from earliest --record-size 100 --rate 100/s --warmup 0s --duration 200ms";
+    let earlier = measure(&broker, line).stats.acked_records;
+    let audit = measure(&broker, line).audit.unwrap();
+    assert_eq!((audit.foreign, audit.unacknowledged_present, audit.is_clean()), (earlier, 0, true));
+}

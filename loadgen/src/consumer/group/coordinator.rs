@@ -80,7 +80,7 @@ impl Coordinator {
         }
         let foreign = self.committed()?.into_iter().find(|(_, is_own)| !is_own);
         Ok(foreign.map(|(offset, _)| {
-            format!("has offsets for topic {} that another program committed", offset.topic)
+            format!("has offsets for topic {} that another program committed or reset", offset.topic)
         }))
     }
 

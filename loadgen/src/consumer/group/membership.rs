@@ -174,7 +174,7 @@ fn check_unused(coordinator: &mut Coordinator, name: &str, cluster: &Cluster<'_>
             Ok(None) => return Ok(()),
             Ok(Some(reason)) => {
                 break format!(
-                    "group {name} {reason}, and the run would disturb it; use another --group, or only --commit"
+                    "group {name} {reason}, and the run would disturb it; use a new --group, with --from earliest for existing records"
                 );
             }
             Err(e) if !is_transient(&e) => return Err(e.into()),
