@@ -4,7 +4,7 @@
 //! atomically: a crash or a full disk leaves its previous content.
 
 use std::fs::{self, File, Permissions};
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
@@ -12,6 +12,41 @@ use tempfile::NamedTempFile;
 
 /// Paths that stand for a file descriptor. The file behind one belongs to the shell, and must not be replaced.
 const DESCRIPTORS: [&str; 4] = ["/dev/stdout", "/dev/stderr", "/dev/fd", "/proc"];
+
+/// The mark of a file's kind is within this many bytes of its start.
+const HEAD_BYTES: u64 = 1 << 20;
+
+/// What a file holds. Only an empty file, or one of the same kind, is replaced.
+#[derive(Debug, Clone, Copy)]
+pub enum Kind {
+    Result,
+    /// Stricter than [`Kind::Result`]: in `merge --json *.json`, the first input takes the place of the output.
+    MergedResult,
+    Histograms,
+    Verification,
+    Comparison,
+    Report,
+}
+
+impl Kind {
+    /// The option that names the file, the file's name in messages, and a text that all versions write into it.
+    fn facts(self) -> (&'static str, &'static str, &'static str) {
+        match self {
+            Self::Result => ("--json", "result", "\"bootstrap_server\":"),
+            Self::MergedResult => ("--json", "merged result", "\"instances\":"),
+            Self::Histograms => ("--hdr", "histogram log", "#thalweg-loadgen "),
+            Self::Verification => ("--json", "verification result", "\"unacknowledged_present\":"),
+            Self::Comparison => ("--json", "comparison", "\"differences\":"),
+            Self::Report => ("--out", "report", "<title>Thalweg load generator"),
+        }
+    }
+
+    fn may_replace(self, path: &Path) -> bool {
+        let mut head = Vec::new();
+        File::open(path).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head)).is_ok()
+            && (head.trim_ascii().is_empty() || String::from_utf8_lossy(&head).contains(self.facts().2))
+    }
+}
 
 #[derive(Debug, Clone)]
 pub struct Output {
@@ -21,8 +56,9 @@ pub struct Output {
 }
 
 impl Output {
-    /// Checks that `path`, the value of `option`, can be written, and is none of the command's `other` files.
-    pub fn new(option: &'static str, path: &Path, others: &[&Path]) -> Result<Self, String> {
+    /// Checks that `path` can be written, holds nothing of another kind, and is none of the command's `other` files.
+    pub fn new(kind: Kind, path: &Path, others: &[&Path]) -> Result<Self, String> {
+        let (option, noun, _) = kind.facts();
         let found = fs::metadata(path).ok();
         let is_stream = DESCRIPTORS.iter().any(|name| path.starts_with(name))
             || found.as_ref().is_some_and(|file| !file.is_file());
@@ -34,6 +70,11 @@ impl Output {
         }
         if !is_stream && others.iter().any(|other| is_same_file(path, other)) {
             return refuse(&"this command uses the file for something else too; name another file");
+        }
+        if !is_stream && found.is_some() && !kind.may_replace(path) {
+            return refuse(&format_args!(
+                "the file exists and is no earlier {noun}; name another file, or remove it"
+            ));
         }
         let probe = match found {
             _ if is_stream => Ok(()),
@@ -131,18 +172,20 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let at = |name: &str| directory.path().join(name);
         fs::write(at("ledger"), "records").unwrap();
+        fs::write(at("server.properties"), "broker.id=1").unwrap();
         std::os::unix::fs::symlink("ledger", at("link")).unwrap();
         for (name, reason) in [
             ("missing/run.json", "directory does not exist"),
             ("", "is a directory"),
             ("link", "something else"),
+            ("server.properties", "no earlier result"),
             ("./run.hdr", "something else"),
         ] {
-            let refused = Output::new("--json", &at(name), &[&at("ledger"), &at("run.hdr")]).unwrap_err();
+            let refused = Output::new(Kind::Result, &at(name), &[&at("ledger"), &at("run.hdr")]).unwrap_err();
             assert!(refused.starts_with("--json") && refused.contains(reason), "{refused}");
         }
-        Output::new("--json", &at("run.json"), &[]).unwrap();
-        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 2);
+        Output::new(Kind::Result, &at("run.json"), &[]).unwrap();
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 3);
     }
 
     #[test]
@@ -150,7 +193,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let (file, link) = (directory.path().join("run.json"), directory.path().join("latest.json"));
         std::os::unix::fs::symlink("run.json", &link).unwrap();
-        let output = Output::new("--json", &link, &[]).unwrap();
+        let output = Output::new(Kind::Result, &link, &[]).unwrap();
         output.write(b"first").unwrap();
         fs::set_permissions(&file, Permissions::from_mode(0o640)).unwrap();
         output.write(b"second").unwrap();
@@ -164,7 +207,7 @@ mod tests {
     #[test]
     fn a_result_whose_directory_has_vanished_is_kept_elsewhere() {
         let directory = tempfile::tempdir().unwrap();
-        let output = Output::new("--json", &directory.path().join("run.json"), &[]).unwrap();
+        let output = Output::new(Kind::Result, &directory.path().join("run.json"), &[]).unwrap();
         drop(directory);
         let failure = output.write_or_keep(b"figures").unwrap_err();
         let copy = failure.split_once("the result is in ").unwrap().1.trim_end_matches(" instead");

@@ -6,7 +6,6 @@ mod sample;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
@@ -150,22 +149,6 @@ pub fn load_all(paths: &[PathBuf]) -> Result<Vec<Point>, String> {
     let mut points = gather(&all)?;
     disambiguate_labels(&mut points);
     Ok(points)
-}
-
-/// Writes what was made from the results at `inputs`. It refuses to overwrite one of them, by whatever name.
-pub fn write_output(path: &Path, text: &str, inputs: &[PathBuf]) -> Result<(), String> {
-    let identity = |file: &Path| fs::metadata(file).ok().map(|found| (found.dev(), found.ino()));
-    let output = identity(path);
-    for input in inputs.iter().filter(|_| output.is_some()) {
-        let with_plan = |file: PathBuf| [origin(&file, true).join(PLAN_FILE), file];
-        if files(input)?.into_iter().flat_map(with_plan).any(|file| identity(&file) == output) {
-            return Err(format!(
-                "{} is one of the inputs, and was not overwritten: name another file",
-                path.display()
-            ));
-        }
-    }
-    fs::write(path, text).map_err(|e| format!("cannot write {}: {e}", path.display()))
 }
 
 fn gather(files: &[PathBuf]) -> Result<Vec<Point>, String> {

@@ -18,7 +18,7 @@ use crate::compress::Codec;
 use crate::driver::{Driver, DriverChoice};
 use crate::leaders::Leaders;
 use crate::ledger::{self, Ledger};
-use crate::output::Output;
+use crate::output::{Kind, Output};
 use crate::payload::Source;
 use crate::plan::{From, Goal, Plan, Progress, Traffic, Window};
 use crate::report;
@@ -176,7 +176,7 @@ fn place(
 /// Returns true if every acknowledged record in the ledger is present and intact.
 pub fn verify(options: &VerifyOptions) -> Result<bool, RunError> {
     let inputs = Vec::from_iter(options.command_config.as_deref().into_iter().chain([&*options.ledger]));
-    let output = options.json.as_deref().map(|path| Output::new("--json", path, &inputs));
+    let output = options.json.as_deref().map(|path| Output::new(Kind::Verification, path, &inputs));
     let output = output.transpose().map_err(RunError::Options)?;
     let mut ledger = ledger::read(&options.ledger)?;
     if ledger.runs.is_empty() {

@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::{Value, json};
 
+use crate::output::{Kind, Output};
 use crate::report::print;
 use crate::run::RunError;
 use crate::stored::{self, Point};
@@ -87,8 +88,9 @@ pub fn compare(options: &CompareOptions) -> Result<bool, RunError> {
     let load = |path: &PathBuf| stored::load(path).map_err(RunError::Options);
     let mut compared = Comparison::of(&load(&options.a)?, &load(&options.b)?).map_err(RunError::Options)?;
     compared.name_by_source([&options.a, &options.b]);
-    let inputs = [options.a.clone(), options.b.clone()];
-    let write = |path: &PathBuf| stored::write_output(path, &format!("{:#}\n", compared.json()), &inputs);
+    let write = |path: &PathBuf| {
+        Output::new(Kind::Comparison, path, &[])?.write(format!("{:#}\n", compared.json()).as_bytes())
+    };
     let written = options.json.as_ref().map(write).transpose();
     print(&compared.table())?;
     written.map_err(RunError::Options)?;

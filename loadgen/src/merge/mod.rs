@@ -14,6 +14,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use crate::measured::{LogGrowth, Measured, Target, Warning};
+use crate::output::Kind;
 use crate::run::{Outputs, RunError};
 use crate::units::Rate;
 use instance::{Instance, field};
@@ -51,7 +52,8 @@ pub struct MergeOptions {
 pub fn merge(options: &MergeOptions) -> Result<bool, RunError> {
     let merge = || {
         let inputs = Vec::from_iter(options.results.iter().map(PathBuf::as_path));
-        let outputs = Outputs::new(options.json.as_deref(), options.hdr.as_deref(), &inputs)?;
+        let outputs =
+            Outputs::new(Kind::MergedResult, options.json.as_deref(), options.hdr.as_deref(), &inputs)?;
         let instances = inputs.into_iter().map(Instance::read).collect::<Result<Vec<_>, _>>()?;
         check(&instances)?;
         let mut config = config(&instances);

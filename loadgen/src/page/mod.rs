@@ -12,6 +12,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use crate::output::{Kind, Output};
 use crate::report::print;
 use crate::run::RunError;
 use crate::stored;
@@ -41,7 +42,7 @@ pub struct ReportOptions {
 pub fn report(options: &ReportOptions) -> Result<bool, RunError> {
     let points = stored::load_all(&options.runs).map_err(RunError::Options)?;
     let page = Page::of(&options.title, &points).map_err(RunError::Options)?;
-    let write = |path: &PathBuf| stored::write_output(path, &html(&page)?, &options.runs);
+    let write = |path: &PathBuf| Output::new(Kind::Report, path, &[])?.write(html(&page)?.as_bytes());
     let written = options.out.as_ref().map(write).transpose();
     print(&if options.details { terminal::details(&page) } else { terminal::summary(&page) })?;
     written.map_err(RunError::Options)?;

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::access::Access;
 use crate::cli::RunOptions;
 use crate::measured::{Measured, Target};
-use crate::output::Output;
+use crate::output::{Kind, Output};
 use crate::payload::Source;
 use crate::plan::Traffic;
 use crate::report;
@@ -22,19 +22,24 @@ pub struct Outputs {
 }
 
 impl Outputs {
-    /// `inputs` are the command's other files, which must not be overwritten.
-    pub fn new(json: Option<&Path>, hdr: Option<&Path>, inputs: &[&Path]) -> Result<Self, String> {
+    /// `kind` is that of `json`. `inputs` are the command's other files, which must not be overwritten.
+    pub fn new(
+        kind: Kind,
+        json: Option<&Path>,
+        hdr: Option<&Path>,
+        inputs: &[&Path],
+    ) -> Result<Self, String> {
         let others = Vec::from_iter(inputs.iter().copied().chain(json));
         Ok(Self {
-            json: json.map(|path| Output::new("--json", path, inputs)).transpose()?,
-            hdr: hdr.map(|path| Output::new("--hdr", path, &others)).transpose()?,
+            json: json.map(|path| Output::new(kind, path, inputs)).transpose()?,
+            hdr: hdr.map(|path| Output::new(Kind::Histograms, path, &others)).transpose()?,
         })
     }
 
     pub(super) fn of(o: &RunOptions) -> Result<Self, String> {
         let inputs = [&o.ledger, &o.command_config, &o.payload_file];
         let inputs = Vec::from_iter(inputs.into_iter().flatten().map(PathBuf::as_path));
-        Self::new(o.json.as_deref(), o.hdr.as_deref(), &inputs)
+        Self::new(Kind::Result, o.json.as_deref(), o.hdr.as_deref(), &inputs)
     }
 
     /// Writes the files, and prints the table whatever happens to them. Returns true if nothing has failed.

@@ -175,3 +175,22 @@ fn instances_with_one_start_time_count_their_own_records_and_merge_into_the_sum(
             && all["offered_records_per_second"] == 1000.0
     );
 }
+
+#[test]
+fn a_forgotten_output_name_overwrites_no_result() {
+    let directory = tempfile::tempdir().unwrap();
+    ["a", "b", "c"]
+        .iter()
+        .for_each(|name| construct(directory.path(), name, 100, json!({ "bootstrap_server": "h:1" }), |_| 1));
+    let before = read(directory.path().join("a"));
+    for line in ["merge --json a b c", "merge --hdr a b c", "report --out a b c", "compare --json a b c"] {
+        assert_eq!(loadgen(directory.path(), line).output().unwrap().status.code(), Some(2), "{line}");
+        assert_eq!(read(directory.path().join("a")), before, "{line}");
+    }
+    for line in
+        ["merge --json all --hdr all.hdr b c", "report --out page b c", "compare --json ratios b c"].repeat(2)
+    {
+        let ran = loadgen(directory.path(), line).output().unwrap();
+        assert!(ran.status.success(), "{line}: {ran:?}");
+    }
+}
