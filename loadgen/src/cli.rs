@@ -200,6 +200,9 @@ pub struct RunOptions {
     /// Consumers join this share group (KIP-932), and accept every record that they acquire
     #[arg(long, value_name = "NAME", conflicts_with_all = ["replay", "partition_fetch_bytes"])]
     pub share_group: Option<String>,
+    /// Join --share-group although it exists already. An application that uses it loses the records that the run accepts
+    #[arg(long, requires = "share_group")]
+    pub reuse_share_group: bool,
     /// Records that one ShareFetch asks for; the broker rounds up to whole batches
     #[arg(long, value_name = "RECORDS", default_value_t = 500, requires = "share_group",
           value_parser = clap::value_parser!(i32).range(1..))]

@@ -53,8 +53,9 @@ pub struct Placed {
     pub topic: usize,
     pub partition: i32,
     pub leader: SocketAddr,
-    /// The number of its replicas.
+    /// The number of its replicas, and of those that are in sync.
     pub replicas: usize,
+    pub in_sync: usize,
 }
 
 /// Groups the indices of `placed` by leader.
@@ -218,6 +219,9 @@ impl<'a> Cluster<'a> {
     /// Adds a hint about `security.protocol`: a TLS or SASL listener closes a mismatched connection without
     /// an error response.
     fn with_protocol_hint(&self, source: io::Error) -> io::Error {
+        if source.kind() == io::ErrorKind::WouldBlock {
+            return io::Error::new(io::ErrorKind::TimedOut, format!("no response within {:?}", self.timeout));
+        }
         let closed = matches!(source.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset);
         if !closed || self.has_responded {
             return source;
@@ -416,13 +420,14 @@ impl<'a> Cluster<'a> {
 
     /// The transaction coordinator of the transactional id `id`.
     pub fn find_coordinator(&mut self, id: &str) -> Result<SocketAddr, ClusterError> {
-        let (host, port) = self.retry_until_coordinator("FindCoordinator", |cluster| {
-            let encode = |correlation| request::find_coordinator(correlation, id);
-            let answer = cluster.call_any_broker(|cluster, address| {
-                cluster.call(address, wire::FIND_COORDINATOR, encode, response::find_coordinator)
+        let (host, port) =
+            self.retry_until_coordinator(&format!("FindCoordinator of transactional id {id}"), |cluster| {
+                let encode = |correlation| request::find_coordinator(correlation, id);
+                let answer = cluster.call_any_broker(|cluster, address| {
+                    cluster.call(address, wire::FIND_COORDINATOR, encode, response::find_coordinator)
+                })?;
+                Ok((answer.0, (answer.1, answer.2)))
             })?;
-            Ok((answer.0, (answer.1, answer.2)))
-        })?;
         Ok(self.resolve(&format!("{host}:{port}"))?[0])
     }
 

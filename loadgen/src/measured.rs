@@ -12,6 +12,7 @@ use crate::driver::Driver;
 use crate::over_time::Interval;
 use crate::pause::Pauses;
 use crate::stats::{Latency, Stats};
+use crate::wire::share::TopicId;
 pub use warning::{Code, Warning};
 
 /// A rate is held if this fraction of the scheduled records is acknowledged within the window. With a growing
@@ -81,6 +82,8 @@ pub struct Target {
     pub partitions: usize,
     /// The lowest of any partition; 0 if the broker lists no replicas.
     pub replication_factor: usize,
+    /// In the order of the topics; empty if the broker has none.
+    pub topic_ids: Vec<TopicId>,
     /// All settings of the first topic; `None` if they could not be read.
     pub settings: Option<BTreeMap<String, String>>,
     /// The keys of `--topic-config`, with their effective values.

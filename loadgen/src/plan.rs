@@ -171,6 +171,8 @@ pub struct Progress {
     pub sampled_records: AtomicU64,
     pub sampled_value_bytes: AtomicU64,
     pub errors: AtomicU64,
+    /// Whether a fetch has failed with OFFSET_OUT_OF_RANGE.
+    pub is_out_of_range: AtomicBool,
     pub throttled_responses: AtomicU64,
     pub throttle_ms_max: AtomicU64,
     /// Requests sent, and requests finished: acknowledged, rejected or lost with their connection.

@@ -2,6 +2,7 @@
 //!
 //! Whatever can be refused is refused before the load begins. Once a repeat is measured, no error discards it.
 
+mod changes;
 mod end_offsets;
 mod jobs;
 mod lag;
@@ -81,10 +82,15 @@ fn measure_into<'o>(
         let mut results = Results::new(outputs, options, &traffic, access, target);
         repeat(options, &traffic, placed, &mut cluster, interrupts, &mut results).map(|()| results)
     });
+    let last = outcome.as_mut().ok().and_then(|results| results.repeats.last_mut());
+    let is_replaced = last.is_some_and(|last| changes::note(&mut cluster, &topics, last));
     // Topics that a failed preparation created are deleted too, so that they do not affect the next measurement.
     let repeats = outcome.as_ref().map_or(&[][..], |results| &results.repeats);
-    let deleted =
-        if options.delete_topics { topics::delete_created(&mut cluster, &topics, repeats) } else { Ok(None) };
+    let deleted = if options.delete_topics && !is_replaced {
+        topics::delete_created(&mut cluster, &topics, repeats)
+    } else {
+        Ok(None)
+    };
     let warning = deleted.unwrap_or_else(|e| {
         Some(Warning::new(Code::CleanupFailed, format!("topic {} could not be deleted: {e}", options.topic)))
     });

@@ -2,7 +2,7 @@
 //! to their end, and audits them.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Barrier, OnceLock};
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::cluster::{Cluster, Placed, by_leader};
 use crate::compress::Codec;
 use crate::driver::{Driver, DriverChoice};
 use crate::leaders::Leaders;
-use crate::ledger::{self, Ledger};
+use crate::ledger::{self, Acked, Ledger};
 use crate::output::{Kind, Output};
 use crate::payload::Source;
 use crate::plan::{From, Goal, Plan, Progress, Traffic, Window};
@@ -27,6 +27,8 @@ use crate::units::Rate;
 use crate::wire::request::OffsetSpec;
 use crate::worker::{self, ConsumerJob, Jobs};
 
+/// How often reading begins again because retention has removed the records that it was about to read.
+const READ_ATTEMPTS: usize = 5;
 pub const READ_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long to wait for a leader. It exceeds a ZooKeeper session timeout, after which a killed broker is replaced.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -67,6 +69,7 @@ fn reading(driver: Driver, timeout: Duration, committed: bool) -> Traffic {
 }
 
 /// The partitions and records to read back.
+#[derive(Clone)]
 pub struct Written<'a> {
     pub topics: &'a [String],
     pub placed: Vec<Placed>,
@@ -79,25 +82,60 @@ pub struct Written<'a> {
     pub driver: Driver,
 }
 
-/// Reads the partitions up to their current end offsets.
+/// Adds a likely cause to the audit of `acked`, if lost records lie before the `starts` of their logs.
+pub fn explain_losses(starts: &[i64], acked: &[(u32, Acked)], audit: &mut Audit) {
+    let below = |(_, a): &(u32, Acked)| {
+        let start = starts.get(a.partition as usize).filter(|_| a.base_offset >= 0)?;
+        Some((start - a.base_offset).clamp(0, a.count.into()) as u64)
+    };
+    let removed: u64 = acked.iter().filter_map(below).sum();
+    if removed > 0 && audit.lost > 0 {
+        let text =
+            format!("{removed} records are below the log start offset, as after retention or DeleteRecords");
+        audit.examples.insert(0, text);
+    }
+}
+
+/// Reads the partitions up to their current end offsets. Returns what they hold, and their log start offsets.
 pub fn read_back(
+    mut written: Written<'_>,
+    timeout: Duration,
+    cluster: &mut Cluster<'_>,
+) -> Result<(Seen, Vec<i64>), RunError> {
+    cluster.expect_failover();
+    cluster.relocate(written.topics, &mut written.placed)?;
+    for _ in 0..READ_ATTEMPTS {
+        let starts = cluster.offsets_with_retries(
+            written.topics,
+            &mut written.placed,
+            OffsetSpec::Earliest,
+            LEADER_TIMEOUT,
+        )?;
+        written.begin.iter_mut().zip(&starts).for_each(|(begin, start)| *begin = *start.max(begin));
+        if let Some(seen) = read_once(written.clone(), timeout, cluster)? {
+            return Ok((seen, starts));
+        }
+    }
+    Err(RunError::Worker(
+        "the broker removes records faster than they are read back; raise the topic's retention".into(),
+    ))
+}
+
+/// Returns `None` if the start of a log overtook the reader.
+fn read_once(
     written: Written<'_>,
     timeout: Duration,
-    bootstrap: &str,
-    access: &Arc<Access>,
-) -> Result<Seen, RunError> {
+    cluster: &mut Cluster<'_>,
+) -> Result<Option<Seen>, RunError> {
     let Written { topics, mut placed, begin, run, committed, driver } = written;
-    let mut cluster = Cluster::new(bootstrap, None, access.clone());
-    cluster.expect_failover();
-    cluster.relocate(topics, &mut placed)?;
     let ends = cluster.offsets_with_retries(topics, &mut placed, OffsetSpec::Latest, LEADER_TIMEOUT)?;
     let plan = Arc::new(Plan {
-        access: access.clone(),
+        access: cluster.access().clone(),
         clock: Clock::start(),
         run,
         traffic: reading(driver, timeout, committed),
         topics: topics.to_vec(),
-        leaders: Leaders::start(&cluster, topics, &placed)?,
+        leaders: Leaders::start(cluster, topics, &placed)?,
         placed,
         begin,
         share_group: None,
@@ -119,9 +157,21 @@ pub fn read_back(
     let jobs = Jobs { consumers: consumers.collect(), ..Jobs::default() };
     let worker = worker::spawn(plan.clone(), 0, jobs, gates.clone())?;
     gates.0.wait();
-    plan.window.get_or_init(|| Window::new(plan.clock.now(), &plan.traffic));
+    let window = plan.window.get_or_init(|| Window::new(plan.clock.now(), &plan.traffic));
     gates.1.wait();
+    let is_overtaken = || plan.progress[0].is_out_of_range.load(Ordering::Relaxed);
+    let mut waited = Ok(());
+    while !worker.is_finished() && !is_overtaken() && waited.is_ok() {
+        waited = cluster.pause(Duration::from_millis(5));
+    }
+    window.cut(plan.clock.now());
     let outcomes = collect(vec![worker])?;
+    if waited.is_err() {
+        return Err(RunError::Options("interrupted while they were read back".into()));
+    }
+    if is_overtaken() {
+        return Ok(None);
+    }
     if plan.clock.now() >= timeout.as_nanos() as u64 {
         return Err(RunError::Worker(format!(
             "reading the records back did not finish within {timeout:?}; raise --timeout"
@@ -134,7 +184,7 @@ pub fn read_back(
         }
         outcome.seen.into_iter().for_each(|of_group| seen.merge(of_group));
     }
-    Ok(seen)
+    Ok(Some(seen))
 }
 
 /// Replaces each run's partition indices with indices into the list of all runs' partitions, and returns that list.
@@ -184,17 +234,18 @@ pub fn verify(options: &VerifyOptions) -> Result<bool, RunError> {
     }
     let wanted = unify(&mut ledger)?;
     let access = Arc::new(Access::of(options.command_config.as_deref()).map_err(RunError::Options)?);
-    let mut cluster = Cluster::new(&options.bootstrap_server, None, access.clone());
+    let mut cluster = Cluster::new(&options.bootstrap_server, None, access);
     cluster.expect_failover();
-    let (topics, mut placed) = place(&mut cluster, &wanted)?;
-    let begin = cluster.offsets_with_retries(&topics, &mut placed, OffsetSpec::Earliest, LEADER_TIMEOUT)?;
+    let (topics, placed) = place(&mut cluster, &wanted)?;
+    let begin = vec![0; placed.len()];
     let committed = !ledger.transactions.is_empty();
     let driver = DriverChoice::Auto.resolve();
     let written = Written { topics: &topics, placed, begin, run: 0, committed, driver };
-    let mut seen = read_back(written, options.timeout, &options.bootstrap_server, &access)?;
+    let (mut seen, starts) = read_back(written, options.timeout, &mut cluster)?;
     seen.keep_runs(&Vec::from_iter(ledger.runs.iter().map(|r| r.run)));
     let abandoning: Vec<u32> = ledger.runs.iter().filter(|r| r.may_abandon_batches).map(|r| r.run).collect();
-    let verdict = audit(&ledger.acked, &ledger.transactions, &abandoning, seen);
+    let mut verdict = audit(&ledger.acked, &ledger.transactions, &abandoning, seen);
+    explain_losses(&starts, &ledger.acked, &mut verdict);
     let document = format!("{:#}\n", json!({ "audit": verdict, "clean": verdict.is_clean() }));
     let written = output.map(|output| output.write_or_keep(document.as_bytes())).transpose();
     report::print(&described(&verdict, &ledger))?;

@@ -9,17 +9,14 @@ import json
 import subprocess
 import sys
 import tempfile
-import time
+from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
-from system.harness.broker import HarnessError, Load, Server, measure, program
+from system.harness.broker import HarnessError, Load, Server, measure, program, spawn
+from system.harness.expectation import await_true, expect
 
 BRIEF = ("--warmup", "0s", "--duration", "500ms", "--drain", "60s")
-
-
-def require(holds: object, text: str) -> None:
-    if not holds:
-        raise HarnessError(text)
 
 
 def tool(server: Server, name: str, *arguments: str) -> str:
@@ -36,7 +33,7 @@ def committed(server: Server, group: str) -> int:
 def refusal(server: Server, *arguments: str) -> str:
     command = [program("thalweg-loadgen"), "run", "--bootstrap-server", server.bootstrap, *BRIEF, *arguments]
     done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=120, check=False)
-    require(done.returncode == 2, f"`{' '.join(arguments)}` was not refused: {done.stdout}{done.stderr}")
+    expect(done.returncode == 2, f"`{' '.join(arguments)}` was not refused: {done.stdout}{done.stderr}")
     return done.stderr
 
 
@@ -44,8 +41,8 @@ def temporary_groups_read_everything_and_are_deleted(work: Path, server: Server)
     load = ("--topic", "brief", "--create-topics", "--partitions", 3, "--consumers", 4, "--groups", 2, "--commit", "--verify",
             "--keyed", "--record-size", "50B:9+1KiB..20KiB:1", "--rate", "400/s", *BRIEF)
     result = measure(server.bootstrap, work / "brief.log", work / "brief.json", *load, timeout_s=180)["result"]
-    require(result["consumed_records"] == 2 * result["acked_records"] and result["consumer_group"]["commits"] >= 6, f"{result}")
-    require(not tool(server, "consumer-groups", "--list").strip(), "a temporary group was left behind")
+    expect(result["consumed_records"] == 2 * result["acked_records"] and result["consumer_group"]["commits"] >= 6, f"{result}")
+    expect(not tool(server, "consumer-groups", "--list").strip(), "a temporary group was left behind")
 
 
 def a_rebalance_between_instances_skips_and_repeats_nothing(work: Path, server: Server) -> None:
@@ -53,23 +50,20 @@ def a_rebalance_between_instances_skips_and_repeats_nothing(work: Path, server: 
               "--warmup", "0s", "--drain", "60s")
     first = Load(server.bootstrap, work / "first.log", *shared, "--rate", "500/s", "--duration", "10m", "--json", work / "first.json")
     try:
-        deadline = time.monotonic() + 120
-        while "read " not in first.log.read_text() and time.monotonic() < deadline:
-            time.sleep(0.1)
+        await_true("the first instance reads", lambda: "read " in first.log.read_text(), first.log.read_text)
         second = measure(server.bootstrap, work / "second.log", work / "second.json", *shared, "--producers", 0, "--from", "earliest",
                          "--duration", "2s", timeout_s=180)["result"]
         # The first instance has all partitions again once it commits the ones that the second has left.
         left = committed(server, "both")
-        while committed(server, "both") < left + 1500 and time.monotonic() < deadline:
-            time.sleep(0.2)
+        await_true("the first instance has taken over", lambda: committed(server, "both") >= left + 1500)
         first.interrupt()
-        require(first.wait(120) == 0, f"the first instance failed, see {first.log}")
+        expect(first.wait(120) == 0, f"the first instance failed, see {first.log}")
     finally:
         first.discard()
     result = json.loads((work / "first.json").read_text())["result"]
     counts = [result["acked_records"], result["consumed_records"] + second["consumed_records"], committed(server, "both")]
-    require(len(set(counts)) == 1 and second["consumed_records"] > 0, f"acknowledged, consumed and committed: {counts}")
-    require(result["consumer_group"]["rebalances"] >= 2, f"{result['consumer_group']}")
+    expect(len(set(counts)) == 1 and second["consumed_records"] > 0, f"acknowledged, consumed and committed: {counts}")
+    expect(result["consumer_group"]["rebalances"] >= 2, f"{result['consumer_group']}")
 
 
 def a_file_is_sent_unchanged_and_an_applications_group_is_left_alone(work: Path, server: Server) -> None:
@@ -79,14 +73,59 @@ def a_file_is_sent_unchanged_and_an_applications_group_is_left_alone(work: Path,
             "--consumers", 1, "--rate", "80/s", *BRIEF)
     result = measure(server.bootstrap, work / "orders.log", work / "orders.json", *load, timeout_s=180)["result"]
     # A send time is rounded down to a microsecond, which can put the first record before the window.
-    require(result["latencies"]["end_to_end"]["count"] in (39, 40), f"{result['latencies']['end_to_end']}")
+    expect(result["latencies"]["end_to_end"]["count"] in (39, 40), f"{result['latencies']['end_to_end']}")
     for protocol in ("classic", "consumer"):
         group = f"billing-{protocol}"
         read = tool(server, "console-consumer", "--topic", "orders", "--group", group, "--from-beginning", "--max-messages", "40",
                     "--consumer-property", f"group.protocol={protocol}")
-        require(sorted(read.splitlines()) == sorted(lines), f"the topic has other values than the file: {read}")
+        expect(sorted(read.splitlines()) == sorted(lines), f"the topic has other values than the file: {read}")
         said = refusal(server, "--topic", "orders", "--consumers", "1", "--group", group)
-        require("would disturb it" in said and committed(server, group) == 40, said)
+        expect("would disturb it" in said and committed(server, group) == 40, said)
+
+
+def an_applications_share_group_keeps_its_records(work: Path, server: Server) -> None:
+    tool(server, "topics", "--create", "--topic", "jobs")
+    application = spawn([program("thalweg"), "console-share-consumer", "--bootstrap-server", server.bootstrap, "--topic", "jobs",
+                         "--group", "workers"], work / "workers.log")
+    consume = ("--topic", "jobs", "--consumers", "1", "--share-group")
+    try:
+        await_true("the application has joined", lambda: "workers" in tool(server, "share-groups", "--list"))
+        expect("has a member" in refusal(server, *consume, "workers", "--reuse-share-group"), "a live group was not named")
+    finally:
+        application.terminate()
+        application.wait(60)
+    expect("--reuse-share-group" in refusal(server, *consume, "workers"), "an idle group was not named")
+    expect("not a share group" in refusal(server, *consume, "billing-classic"), "a consumer group was not named")
+    for reuse in ((), ("--reuse-share-group",)):
+        measure(server.bootstrap, work / "own.log", work / "own.json", *consume, "own", *reuse, "--rate", "100/s", *BRIEF, timeout_s=180)
+
+
+def disturbed(work: Path, server: Server, topic: str, disturb: Callable[[], object], *options: str) -> tuple[int, dict[str, Any]]:
+    """The exit status and the result of a run that creates `topic`, and is interrupted once `disturb` has returned."""
+    result = work / f"{topic}.json"
+    load = Load(server.bootstrap, work / f"{topic}.log", "--topic", topic, "--create-topics", "--delete-topics", "--rate", "100/s",
+                "--warmup", "0s", "--duration", "10m", "--json", result, *options)
+    try:
+        await_true("the run measures", lambda: "measure " in load.log.read_text(), load.log.read_text)
+        disturb()
+        load.interrupt()
+        return load.wait(120), json.loads(result.read_text())["result"]
+    finally:
+        load.discard()
+
+
+def changes_that_others_make_during_a_run_are_reported(work: Path, server: Server) -> None:
+    code, result = disturbed(work, server, "altered", lambda: tool(server, "configs", "--alter", "--topic", "altered", "--add-config", "durability=os"))
+    expect(code == 0 and any("durability (disk, now os)" in text for text in result["warnings"]), f"{result['warnings']}")
+
+    code, result = disturbed(work, server, "replaced", lambda: [tool(server, "topics", verb, "--topic", "replaced") for verb in ("--delete", "--create")])
+    expect(code == 1 and any("created again" in text for text in result["failures"]), f"{result['failures']}")
+    expect("replaced" in tool(server, "topics", "--list"), "another program's topic was deleted")
+
+    offsets = work / "offsets.json"
+    offsets.write_text(json.dumps({"version": 1, "partitions": [{"topic": "trimmed", "partition": 0, "offset": 1}]}))
+    code, result = disturbed(work, server, "trimmed", lambda: tool(server, "delete-records", "--offset-json-file", str(offsets)), "--verify")
+    expect(code == 1 and result["audit"]["lost"] == 1 and "log start offset" in result["audit"]["examples"][0], f"{result['audit']}")
 
 
 def a_broker_that_advertises_another_cluster_is_refused(work: Path, server: Server) -> None:
@@ -96,7 +135,7 @@ def a_broker_that_advertises_another_cluster_is_refused(work: Path, server: Serv
         said = refusal(copy, "--topic", "stray", "--create-topics")
     finally:
         copy.discard()
-    require("advertised.listeners" in said and "stray" not in tool(server, "topics", "--list"), said)
+    expect("advertised.listeners" in said and "stray" not in tool(server, "topics", "--list"), said)
 
 
 def main() -> None:
@@ -104,12 +143,14 @@ def main() -> None:
         sys.exit(__doc__)
     Path(sys.argv[1]).mkdir(parents=True, exist_ok=True)
     work = Path(tempfile.mkdtemp(prefix="runs-", dir=sys.argv[1]))
-    settings = {"num.shards": "1", "offsets.topic.num.partitions": "2", "group.initial.rebalance.delay.ms": "0"}
+    settings = {"num.shards": "1", "offsets.topic.num.partitions": "2", "group.initial.rebalance.delay.ms": "0",
+                "share.coordinator.state.topic.num.partitions": "2"}
     server = Server(work / "data", work / "server.log", settings)
     try:
         server.start()
         for check in (temporary_groups_read_everything_and_are_deleted, a_rebalance_between_instances_skips_and_repeats_nothing,
-                      a_file_is_sent_unchanged_and_an_applications_group_is_left_alone, a_broker_that_advertises_another_cluster_is_refused):
+                      a_file_is_sent_unchanged_and_an_applications_group_is_left_alone, an_applications_share_group_keeps_its_records,
+                      changes_that_others_make_during_a_run_are_reported, a_broker_that_advertises_another_cluster_is_refused):
             check(work, server)
             print(f"ok {check.__name__}", flush=True)
         server.stop()

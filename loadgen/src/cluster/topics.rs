@@ -18,16 +18,20 @@ impl Cluster<'_> {
         let was_absent = |name: &str| {
             before.iter().any(|t| t.name == name && t.error == error::UNKNOWN_TOPIC_OR_PARTITION)
         };
-        let address = self.controller()?;
+        let (address, sent) = (self.controller()?, Instant::now());
         let results = self.call(
             address,
             wire::CREATE_TOPICS,
             |c| request::create_topics(c, topics, 30_000),
             response::create_topics,
         )?;
-        // A request that has timed out does not tell whether the topic existed.
-        let is_created =
-            |name, code| code == error::NONE || (code == error::REQUEST_TIMED_OUT && was_absent(name));
+        // After a timeout, only the earlier metadata tells whether the topic existed: the retry finds it in any case.
+        let was_retried = sent.elapsed() >= self.timeout;
+        let is_created = |name, code| match code {
+            error::REQUEST_TIMED_OUT => was_absent(name),
+            error::TOPIC_ALREADY_EXISTS => was_retried && was_absent(name),
+            code => code == error::NONE,
+        };
         self.created
             .extend(results.iter().filter(|(name, code, _)| is_created(name, *code)).map(|t| t.0.clone()));
         let is_fine =
@@ -102,8 +106,13 @@ impl Cluster<'_> {
             let found = meta.topics.iter().find(|t| &t.name == name);
             let usable = found.filter(|t| t.error == 0 && !t.partitions.is_empty()).ok_or_else(|| {
                 let code = found.map_or(error::UNKNOWN_TOPIC_OR_PARTITION, |t| t.error);
-                let why = error::name(code);
-                ClusterError::Topic(format!("topic {name}: {why}; use --create-topics to create it"))
+                match code {
+                    error::UNKNOWN_TOPIC_OR_PARTITION => ClusterError::Topic(format!(
+                        "topic {name} does not exist (UNKNOWN_TOPIC_OR_PARTITION); `run --create-topics` creates a topic"
+                    )),
+                    error::TOPIC_AUTHORIZATION_FAILED => refused(format!("topic {name}"), code, "the user needs ACLs for it"),
+                    _ => ClusterError::Topic(format!("topic {name} is not available: {}", error::name(code))),
+                }
             })?;
             let mut partitions = usable.partitions.clone();
             partitions.sort_by_key(|p| p.index);
@@ -111,7 +120,13 @@ impl Cluster<'_> {
                 let leader = addresses.get(&p.leader).copied().ok_or_else(|| {
                     ClusterError::Topic(format!("partition {name}-{} has no leader", p.index))
                 })?;
-                out.push(Placed { topic: index, partition: p.index, leader, replicas: p.replicas });
+                out.push(Placed {
+                    topic: index,
+                    partition: p.index,
+                    leader,
+                    replicas: p.replicas,
+                    in_sync: p.in_sync,
+                });
             }
         }
         Ok(out)

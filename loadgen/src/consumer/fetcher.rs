@@ -7,6 +7,7 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Share;
@@ -211,6 +212,7 @@ impl<'a> Fetcher<'a> {
         self.route.suspect();
         *self.share.stats.borrow_mut().fetch_errors.entry(code).or_default() += 1;
         self.share.count_error();
+        self.share.progress().is_out_of_range.fetch_or(code == error::OFFSET_OUT_OF_RANGE, Ordering::Relaxed);
     }
 
     fn take_partition(&mut self, f: &Fetched<'_>, now: u64, window: &Window) -> bool {

@@ -206,10 +206,12 @@ fn metadata(shared: &Shared, d: &mut Decoder<'_>, r: &mut Reply) -> Result<(), W
             r.i32(index);
             r.i32(node(topology.leader(index)));
             r.i32(0);
-            r.i32(shared.script.replicas);
-            (1..=shared.script.replicas).for_each(|replica| r.i32(replica));
-            // The in-sync and the offline replicas are not listed.
-            (0..2).for_each(|_| r.i32(0));
+            let replicas = shared.script.replicas;
+            // The replicas, those in sync, and those that are offline.
+            for count in [replicas, replicas - shared.script.lagging_replicas, 0] {
+                r.i32(count);
+                (1..=count).for_each(|replica| r.i32(replica));
+            }
         }
     }
     topology.advance_elections();

@@ -50,8 +50,9 @@ pub struct Script {
     pub throttle: Option<(u64, i32)>,
     /// The records that another producer appends before each batch.
     pub foreign_records: u64,
-    /// The replicas that Metadata lists for every partition.
+    /// The replicas that Metadata lists for every partition, and how many of them are not in sync.
     pub replicas: i32,
+    pub lagging_replicas: i32,
     /// The settings of every topic; `None` for a broker without DescribeConfigs.
     pub topic_settings: Option<Vec<(&'static str, &'static str)>>,
     /// The error code of DeleteTopics responses.

@@ -90,6 +90,9 @@ impl Measured {
     fn explained(&self, code: i16) -> String {
         let setting = |key| self.target.setting(key).map_or(String::new(), |value| format!("={value}"));
         let advice = match code {
+            error::OFFSET_OUT_OF_RANGE => {
+                "; retention or DeleteRecords removed records before they were read".into()
+            }
             error::KAFKA_STORAGE_ERROR => "; the broker's disk is full or has failed: see its log".into(),
             error::MESSAGE_TOO_LARGE => {
                 format!(
@@ -221,7 +224,7 @@ impl Measured {
             (
                 s.unknown_records > 0,
                 format!(
-                    "{} records were in flight when a connection was lost or a leader changed, and may or may not be stored",
+                    "{} records were in flight when a connection was lost, a leader changed or the run ended, and may or may not be stored",
                     s.unknown_records
                 ),
             ),

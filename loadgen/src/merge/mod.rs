@@ -139,6 +139,7 @@ fn target(config: &Value, instances: &[Instance]) -> Target {
         }),
         replication_factor: field(config, "replication_factor"),
         settings: field(config, "topic_settings"),
+        topic_ids: Vec::new(),
         named_settings: field(config, "topic_config"),
         warnings: Vec::from_iter((!differing.is_empty()).then(|| Warning::plain(warning))),
     }

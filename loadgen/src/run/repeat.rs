@@ -90,7 +90,9 @@ impl Repeat<'_> {
         committing.into_iter().for_each(|membership| membership.leave(&mut measured));
         measured.log_growth = log_growth(cluster, &plan, &first_ends, &measured.stats);
         if self.options.verify {
-            match self.verify_records(&plan, outcomes) {
+            // Reading the records back can take longer than the run.
+            self.results.save_partial(|| Some(measured.clone()));
+            match self.verify_records(&plan, outcomes, cluster) {
                 Ok(audit) => measured.audit = Some(audit),
                 Err(e) => measured.errors.push(format!("the records could not be verified: {e}")),
             }
@@ -326,7 +328,12 @@ impl Repeat<'_> {
 
     /// Compares acknowledgements with what the consumers saw; without consumers, with what the log now holds.
     /// Each group is verified separately, and the result is that of the group with the most faults.
-    fn verify_records(&self, plan: &Plan, outcomes: Vec<Outcome>) -> Result<Audit, RunError> {
+    fn verify_records(
+        &self,
+        plan: &Plan,
+        outcomes: Vec<Outcome>,
+        cluster: &mut Cluster<'_>,
+    ) -> Result<Audit, RunError> {
         let mut acked: Vec<(u32, Acked)> = Vec::new();
         let mut transacted: Vec<(u32, TransactionEntry)> = Vec::new();
         let mut seen = vec![Seen::default(); self.traffic.groups];
@@ -335,6 +342,7 @@ impl Repeat<'_> {
             acked.extend(o.acked.iter().map(|a| (plan.run, *a)));
             seen.iter_mut().zip(o.seen).for_each(|(all, of_worker)| all.merge(of_worker));
         }
+        let mut starts = Vec::new();
         if self.traffic.consumers == 0 {
             let log = verify::Written {
                 topics: &plan.topics,
@@ -344,12 +352,15 @@ impl Repeat<'_> {
                 committed: self.traffic.committed,
                 driver: self.traffic.driver,
             };
-            seen[0] =
-                verify::read_back(log, verify::READ_TIMEOUT, &self.options.bootstrap_server, &plan.access)?;
+            (seen[0], starts) = verify::read_back(log, verify::READ_TIMEOUT, cluster)?;
         }
         seen.iter_mut().for_each(|of_group| of_group.keep_runs(&[plan.run]));
         let abandoning = self.traffic.may_abandon_batches(plan.leaders.has_peers()).then_some(plan.run);
-        let run_audit = |seen| audit(&acked, &transacted, abandoning.as_slice(), seen);
+        let run_audit = |seen| {
+            let mut found = audit(&acked, &transacted, abandoning.as_slice(), seen);
+            verify::explain_losses(&starts, &acked, &mut found);
+            found
+        };
         let Some(group) = &plan.share_group else {
             return Ok(seen.into_iter().map(run_audit).max_by_key(Audit::faults).unwrap_or_default());
         };

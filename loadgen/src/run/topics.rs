@@ -9,6 +9,7 @@ use crate::cluster::{Cluster, ClusterError, Placed};
 use crate::consumer::{group, share_group};
 use crate::measured::{LogGrowth, Measured, Target, Warning};
 use crate::wire::request::{NewTopic, Resource};
+use crate::wire::share::TopicId;
 use crate::wire::{self, error};
 
 /// How long to wait for a topic to appear. A broker that has just joined its cluster receives the topic
@@ -25,24 +26,55 @@ pub(super) fn prepare(
 ) -> Result<(Vec<Placed>, Target), RunError> {
     check_apis(cluster, o)?;
     cluster.check_advertised_addresses()?;
+    if let Some(name) = &o.share_group {
+        share_group::check_unused(cluster, name, o.reuse_share_group)?;
+    }
     if o.create_topics {
         create(cluster, o, topics)?;
     }
     let placed =
         cluster.placement(topics, if o.create_topics { LEADER_TIMEOUT } else { TOPIC_METADATA_TIMEOUT })?;
-    let mut target = Target {
-        cluster_id: cluster.id().map(str::to_string),
-        brokers: cluster.broker_count(),
-        topics: topics.len(),
-        partitions: placed.len(),
-        replication_factor: placed.iter().map(|p| p.replicas).min().unwrap_or(0),
-        ..Target::default()
-    };
+    let mut target = Target { topic_ids: ids(cluster, topics), ..describe(cluster, topics, &placed) };
     if o.create_topics {
         check_layout(o, topics, &placed, &mut target)?;
     }
     read_settings(cluster, o, topics, &mut target)?;
     Ok((placed, target))
+}
+
+/// What the metadata says about the topics.
+pub(super) fn describe(cluster: &Cluster<'_>, topics: &[String], placed: &[Placed]) -> Target {
+    let replicas = || placed.iter().map(|p| p.replicas);
+    let (fewest, most) = (replicas().min().unwrap_or(0), replicas().max().unwrap_or(0));
+    let lagging = placed.iter().filter(|p| p.in_sync < p.replicas).count();
+    let warnings = [
+        (fewest < most).then(|| {
+            format!("the partitions have {fewest} to {most} replicas, and the result records {fewest}")
+        }),
+        (lagging > 0).then(|| {
+            format!(
+                "{lagging} of {} partitions were under-replicated, so fewer replicas were measured",
+                placed.len()
+            )
+        }),
+    ];
+    Target {
+        cluster_id: cluster.id().map(str::to_string),
+        brokers: cluster.broker_count(),
+        topics: topics.len(),
+        partitions: placed.len(),
+        replication_factor: fewest,
+        warnings: warnings.into_iter().flatten().map(Warning::plain).collect(),
+        ..Target::default()
+    }
+}
+
+/// The ids of the topics, which tell each from a later one of the same name; empty if they cannot be read.
+pub(super) fn ids(cluster: &mut Cluster<'_>, topics: &[String]) -> Vec<TopicId> {
+    cluster
+        .check_versions(&[wire::METADATA_WITH_IDS])
+        .and_then(|()| cluster.topic_ids(topics))
+        .unwrap_or_default()
 }
 
 fn check_apis(cluster: &mut Cluster<'_>, o: &RunOptions) -> Result<(), ClusterError> {
@@ -111,32 +143,57 @@ fn read_settings(
     target: &mut Target,
 ) -> Result<(), RunError> {
     let requested: Settings = o.topic_config.iter().cloned().collect();
-    let mut existing = topics.to_vec();
-    existing.retain(|topic| !requested.is_empty() && !cluster.has_created(topic));
-    let first = settings_of(cluster, &topics[0]);
-    if let (Err(e), Some(topic)) = (&first, existing.first()) {
-        target.warnings.push(Warning::plain(format!(
-            "topic {topic} already exists, so --topic-config was not applied, and its settings could not be read: {e}"
-        )));
-        return Ok(());
-    }
-    for topic in &existing {
-        let effective = settings_of(cluster, topic)?;
+    let existing = Vec::from_iter(topics.iter().filter(|topic| !cluster.has_created(topic)));
+    let first = match (settings_of(cluster, &topics[0]), existing.first().filter(|_| !requested.is_empty())) {
+        (Ok(first), _) => Some(first),
+        (Err(_), None) => None,
+        (Err(e), Some(topic)) => {
+            target.warnings.push(Warning::plain(format!(
+                "topic {topic} already exists, so --topic-config was not applied, and its settings could not be read: {e}"
+            )));
+            return Ok(());
+        }
+    };
+    // All topics that the run has created are alike, so one stands for them.
+    let created = topics.iter().find(|topic| cluster.has_created(topic));
+    let mut unlike = None;
+    for (topic, first) in existing.iter().copied().chain(created).zip(first.iter().cycle()) {
+        let Ok(effective) = settings_of(cluster, topic) else { continue };
         let is_applied =
             |key: &String, value| effective.get(key).is_some_and(|found| is_same_value(found, value));
-        if let Some((key, value)) = requested.iter().find(|(key, value)| !is_applied(key, value)) {
+        if let Some((key, value)) =
+            requested.iter().find(|(key, value)| Some(topic) != created && !is_applied(key, value))
+        {
             let has = effective.get(key).map_or(format!("no {key}"), |found| format!("{key}={found}"));
             return Err(existing_topic(topic, &has, &format!("--topic-config {key}={value}")));
         }
+        let keys = Vec::from_iter(differing_settings(first, &effective).map(|(key, ..)| key.as_str()));
+        let text = || {
+            format!(
+                "topics {} and {topic} differ in {}, and the result records the first",
+                topics[0],
+                keys.join(", ")
+            )
+        };
+        unlike = unlike.or_else(|| (!keys.is_empty()).then(text));
     }
-    target.settings = first.ok();
+    target.warnings.extend(unlike.map(Warning::plain));
+    target.settings = first;
     let effective = |key: &String| target.settings.as_ref()?.get(key);
     let read_back = |(key, value): &(String, String)| (key.clone(), effective(key).unwrap_or(value).clone());
     target.named_settings = o.topic_config.iter().map(read_back).collect();
     Ok(())
 }
 
-fn settings_of(cluster: &mut Cluster<'_>, topic: &str) -> Result<Settings, ClusterError> {
+/// Each key with its two values, where those differ.
+pub(super) fn differing_settings<'s>(
+    a: &'s Settings,
+    b: &'s Settings,
+) -> impl Iterator<Item = (&'s String, &'s String, &'s String)> {
+    a.iter().filter_map(|(key, value)| Some((key, value, b.get(key).filter(|other| *other != value)?)))
+}
+
+pub(super) fn settings_of(cluster: &mut Cluster<'_>, topic: &str) -> Result<Settings, ClusterError> {
     cluster.check_versions(&[wire::DESCRIBE_CONFIGS])?;
     let deadline = Instant::now() + TOPIC_METADATA_TIMEOUT;
     loop {

@@ -140,6 +140,10 @@ impl<'a> Decoder<'a> {
         (0..self.compact_count(field)?).map(|_| self.i32(field)).collect()
     }
 
+    pub fn strings(&mut self, field: &'static str) -> Result<Vec<&'a str>, WireError> {
+        (0..self.compact_count(field)?).map(|_| self.compact_string(field)).collect()
+    }
+
     /// An array of structures; `read` reads the fields of one, without its tagged fields.
     pub fn structs<T>(
         &mut self,

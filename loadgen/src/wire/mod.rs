@@ -55,6 +55,7 @@ pub const DELETE_GROUPS: Api = Api { name: "DeleteGroups", key: 42, version: 1 }
 pub const INCREMENTAL_ALTER_CONFIGS: Api = Api { name: "IncrementalAlterConfigs", key: 44, version: 0 };
 pub const METADATA_WITH_IDS: Api = Api { name: "Metadata", key: 3, version: 12 };
 pub const SHARE_GROUP_HEARTBEAT: Api = Api { name: "ShareGroupHeartbeat", key: 76, version: 1 };
+pub const SHARE_GROUP_DESCRIBE: Api = Api { name: "ShareGroupDescribe", key: 77, version: 1 };
 pub const SHARE_FETCH: Api = Api { name: "ShareFetch", key: 78, version: 2 };
 pub const SHARE_ACKNOWLEDGE: Api = Api { name: "ShareAcknowledge", key: 79, version: 2 };
 pub const DESCRIBE_SHARE_GROUP_OFFSETS: Api = Api { name: "DescribeShareGroupOffsets", key: 90, version: 1 };

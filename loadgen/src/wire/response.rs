@@ -34,8 +34,9 @@ pub struct PartitionMeta {
     pub error: i16,
     pub index: i32,
     pub leader: i32,
-    /// The number of replicas.
+    /// The number of replicas, and of those that are in sync.
     pub replicas: usize,
+    pub in_sync: usize,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,9 +79,9 @@ fn topic(d: &mut Decoder<'_>) -> Result<TopicMeta, WireError> {
         let leader = d.i32("leader")?;
         d.i32("leader epoch")?;
         let replicas = skip_nodes(d, "replicas")?;
-        skip_nodes(d, "isr")?;
+        let in_sync = skip_nodes(d, "isr")?;
         skip_nodes(d, "offline replicas")?;
-        partitions.push(PartitionMeta { error, index, leader, replicas });
+        partitions.push(PartitionMeta { error, index, leader, replicas, in_sync });
     }
     Ok(TopicMeta { error, name, partitions })
 }

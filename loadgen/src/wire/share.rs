@@ -270,6 +270,44 @@ fn acquired(d: &mut Decoder<'_>) -> Result<Acquired, WireError> {
     Ok(Acquired { offsets: first..last + 1, delivery_count: d.i16("delivery count")? })
 }
 
+pub fn describe(correlation: i32, group: &str) -> Vec<u8> {
+    let mut e = Encoder::flexible_request(super::SHARE_GROUP_DESCRIBE, correlation);
+    e.compact_count(1);
+    e.compact_string(group);
+    e.i8(0);
+    e.finish_flexible()
+}
+
+/// The status of the one group that was asked for, and the client ids of its members.
+pub fn described(d: &mut Decoder<'_>) -> Result<(Status, Vec<String>), WireError> {
+    head(d)?;
+    let groups = d.structs("groups", |d| {
+        let status = status(d)?;
+        d.compact_string("group id")?;
+        d.compact_string("state")?;
+        d.take(4 + 4, "group and assignment epoch")?;
+        d.compact_string("assignor")?;
+        let clients = d.structs("members", client_id)?;
+        d.i32("authorized operations").map(|_| (status, clients))
+    })?;
+    groups.into_iter().next().ok_or(WireError::Truncated("groups"))
+}
+
+fn client_id(d: &mut Decoder<'_>) -> Result<String, WireError> {
+    d.compact_string("member id")?;
+    d.compact_string("rack")?;
+    d.i32("member epoch")?;
+    let client = d.compact_string("client id")?.to_string();
+    d.compact_string("client host")?;
+    d.strings("subscribed topics")?;
+    d.structs("assignment", |d| {
+        d.uuid("topic id")?;
+        d.compact_string("topic name")?;
+        d.i32s("partitions")
+    })?;
+    d.tags().map(|()| client)
+}
+
 /// Requests the offsets of all of the group's partitions.
 pub fn describe_offsets(correlation: i32, group: &str) -> Vec<u8> {
     let mut e = Encoder::flexible_request(DESCRIBE_SHARE_GROUP_OFFSETS, correlation);

@@ -117,3 +117,12 @@ fn a_failure_after_a_measurement_does_not_discard_it() {
     let m = measure(&broker(script), &format!("--create-topics --delete-topics {BRIEF}"));
     assert!(m.stats.acked_records > 0 && m.has_leftovers() && !m.has_failed());
 }
+
+#[test]
+fn replicas_that_are_not_in_sync_are_mentioned_once() {
+    let m = measure(&broker(Script { lagging_replicas: 1, ..with_existing_topics() }), BRIEF);
+    assert_eq!(
+        m.warnings().iter().filter(|w| w.contains("2 of 2 partitions were under-replicated")).count(),
+        1
+    );
+}

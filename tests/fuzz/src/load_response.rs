@@ -2,7 +2,7 @@
 
 use thalweg_loadgen::log_reader::{Checks, batches};
 use thalweg_loadgen::wire::decode::Decoder;
-use thalweg_loadgen::wire::{group, response};
+use thalweg_loadgen::wire::{group, response, share};
 
 pub fn run(bytes: &[u8]) {
     let input = || Decoder::new(bytes);
@@ -15,6 +15,7 @@ pub fn run(bytes: &[u8]) {
     let _ = group::fetched_offsets(&mut input());
     let _ = group::described(&mut input());
     let _ = group::listed(&mut input());
+    let _ = share::described(&mut input());
     for records in batches(bytes, Checks::None).flatten().flat_map(|batch| batch.unpack()) {
         records.iter().flatten().for_each(|record| _ = record.timed());
     }

@@ -4,8 +4,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::cluster::{Cluster, ClusterError, refused};
+use crate::wire::encode::CLIENT_ID;
 use crate::wire::share::{self, Acceptance, FetchLimits, GroupOffset, Heartbeat, Sender, Status, TopicId};
-use crate::wire::{self, error, response};
+use crate::wire::{self, error, group, response};
 
 const OFFSETS_TIMEOUT: Duration = Duration::from_secs(2);
 /// The limits of the fetch before the run. Its wait gives a leader time to load its share partitions.
@@ -31,13 +32,25 @@ pub fn check_support(cluster: &mut Cluster<'_>) -> Result<(), ClusterError> {
         .map_err(|e| if matches!(e, ClusterError::Version { .. }) { unsupported(&e) } else { e })
 }
 
+/// Refuses a group that may be an application's, because every record that the run accepts is lost to it. Offsets do
+/// not show who has advanced them, so an idle group is joined only if the user says that it `is_reused`.
+pub fn check_unused(cluster: &mut Cluster<'_>, name: &str, is_reused: bool) -> Result<(), ClusterError> {
+    if cluster.check_versions(&[wire::SHARE_GROUP_DESCRIBE, wire::LIST_GROUPS]).is_err() {
+        return Ok(());
+    }
+    let reason = super::membership::with_retries(cluster, |cluster| {
+        cluster.foreign_use_of_share_group(name, is_reused)
+    })?;
+    reason.map_or(Ok(()), |reason| Err(ClusterError::Topic(format!("group {name} {reason}"))))
+}
+
 pub(super) fn checked(what: &str, status: &Status) -> Result<(), ClusterError> {
     if status.code == error::NONE { Ok(()) } else { Err(refused(what.into(), status.code, &status.message)) }
 }
 
 impl Cluster<'_> {
     /// Returns the topic ids, in the order of `topics`.
-    pub(super) fn topic_ids(&mut self, topics: &[String]) -> Result<Vec<TopicId>, ClusterError> {
+    pub(crate) fn topic_ids(&mut self, topics: &[String]) -> Result<Vec<TopicId>, ClusterError> {
         let found = self.call_any_broker(|cluster, address| {
             cluster.call(address, wire::METADATA_WITH_IDS, |c| share::metadata(c, topics), share::topic_ids)
         })?;
@@ -67,8 +80,41 @@ impl Cluster<'_> {
             let encode = |c| share::find_group_coordinator(c, group);
             cluster.call(address, wire::FIND_COORDINATOR, encode, response::find_coordinator)
         })?;
-        checked("FindCoordinator", &Status { code, ..Status::default() })?;
+        checked(&format!("FindCoordinator of group {group}"), &Status { code, ..Status::default() })?;
         Ok(self.resolve(&format!("{host}:{port}"))?[0])
+    }
+
+    fn foreign_use_of_share_group(
+        &mut self,
+        name: &str,
+        is_reused: bool,
+    ) -> Result<Option<String>, ClusterError> {
+        const FIX: &str = "use another --share-group";
+        let coordinator = self.group_coordinator(name)?;
+        let (status, clients) = self.call(
+            coordinator,
+            wire::SHARE_GROUP_DESCRIBE,
+            |c| share::describe(c, name),
+            share::described,
+        )?;
+        if status.code == error::GROUP_ID_NOT_FOUND {
+            let (_, listed) = self.call(coordinator, wire::LIST_GROUPS, group::list_groups, group::listed)?;
+            return Ok(listed
+                .iter()
+                .any(|other| other == name)
+                .then(|| format!("is not a share group; {FIX}")));
+        }
+        checked(&format!("ShareGroupDescribe of group {name}"), &status)?;
+        let foreign = clients.iter().find(|client| *client != CLIENT_ID);
+        Ok(match foreign {
+            Some(client) => Some(format!(
+                "has a member with client id {client:?}, whose records the run would take; {FIX}"
+            )),
+            None if clients.is_empty() && !is_reused => Some(format!(
+                "exists already, and the run would take its records; {FIX}, or add --reuse-share-group if no application needs them"
+            )),
+            None => None,
+        })
     }
 
     pub(super) fn share_heartbeat(

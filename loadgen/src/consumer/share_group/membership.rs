@@ -119,7 +119,7 @@ fn is_transient(failure: &ClusterError) -> bool {
     matches!(failure, ClusterError::Refused { code, .. } if error::is_transient_for_share_group(*code))
 }
 
-fn with_retries<T>(
+pub(super) fn with_retries<T>(
     cluster: &mut Cluster<'_>,
     mut ask: impl FnMut(&mut Cluster<'_>) -> Result<T, ClusterError>,
 ) -> Result<T, ClusterError> {

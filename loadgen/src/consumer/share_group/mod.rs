@@ -20,7 +20,7 @@ use super::locked;
 use crate::cluster::Cluster;
 use crate::wire::share::TopicPartition;
 pub use acceptances::Acceptances;
-pub use control::check_support;
+pub use control::{check_support, check_unused};
 pub use member::Member;
 pub use membership::Membership;
 
