@@ -188,7 +188,10 @@ document.addEventListener("DOMContentLoaded", () => {
 
   const overTime = (points) => () => {
     const ours = points.filter(shown), option = base("Over time (p50 dotted, p99, max dashed)", points.length > 1 ? [...new Set(ours.map(curveName))] : []);
-    const curve = (p, field, axisIndex, style, title) => ({ id: `${p.broker}/${p.name}/${field}`, name: curveName(p), type: "line", showSymbol: false, color: color(p), yAxisIndex: axisIndex, xAxisIndex: axisIndex,
+    // An interval without acknowledgements has no latency. A value between two such gaps has no line, so it gets a dot.
+    const isAlone = (values) => (_, i) => values[i] > 0 && !(values[i - 1] > 0) && !(values[i + 1] > 0);
+    const dots = (values) => ({ showSymbol: values.some(isAlone(values)), symbol: "circle", symbolSize: (_, { dataIndex }) => (isAlone(values)(_, dataIndex) ? 5 : 0) });
+    const curve = (p, field, axisIndex, style, title) => ({ id: `${p.broker}/${p.name}/${field}`, name: curveName(p), type: "line", ...(axisIndex ? dots(p.over_time[field]) : { showSymbol: false }), color: color(p), yAxisIndex: axisIndex, xAxisIndex: axisIndex,
       lineStyle: { width: 1.5, type: style }, tooltip: { valueFormatter: (v) => `${axisIndex ? time(v) : count(v)} (${title})` },
       data: p.over_time.at.map((t, i) => [+t.toFixed(3), axisIndex && p.over_time[field][i] <= 0 ? null : p.over_time[field][i]]),
       markArea: field === "p99_us" || !axisIndex ? { silent: true, itemStyle: { color: color(p), opacity: 0.15 }, label: { show: !axisIndex, position: "insideTop", color: ink(), opacity: 1, fontSize: 10 }, data: p.over_time.pauses.map(([from, to]) => [{ name: "paused", xAxis: from }, { xAxis: to }]) } : undefined,

@@ -3,6 +3,7 @@
 
 mod condition;
 mod sample;
+pub mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -55,6 +56,10 @@ pub struct Point {
     pub repeats: Vec<Value>,
     /// Whether a result is an intermediate save of a run that had not ended.
     pub is_partial: bool,
+    /// The effective settings of the results after the first, which `config` and `server` do not describe.
+    pub later_settings: settings::Settings,
+    /// The `--repeats` of its sweep, at its latest measurement. Older results lack it.
+    pub planned_repeats: Option<usize>,
 }
 
 impl Point {
@@ -171,6 +176,10 @@ impl Point {
     }
 
     fn add(&mut self, repeat: Point) {
+        settings::add(&mut self.later_settings, repeat.settings());
+        if repeat.measured.1 >= self.measured.1 {
+            self.planned_repeats = repeat.planned_repeats;
+        }
         self.repeats.extend(repeat.repeats);
         self.searches.extend(repeat.searches);
         self.is_partial |= repeat.is_partial;
@@ -282,6 +291,8 @@ fn read(file: &Path) -> Result<Point, String> {
         sweep_point,
         repeats: document["repeats"].as_array().cloned().unwrap_or_default(),
         is_partial: document["partial"] == true,
+        later_settings: settings::Settings::new(),
+        planned_repeats: document["sweep"]["repeats"].as_u64().map(|count| count as usize),
     })
 }
 
@@ -320,6 +331,20 @@ mod tests {
         let files = ["before/results/001-1.json", "before/results/001-2.json", "before"];
         assert_eq!(of(&files), [("thalweg".to_string(), 2)]);
         assert_eq!(distinct(&at(&["x/run.json", "y/run.json"])), ["x/run", "y/run"]);
+    }
+
+    #[test]
+    fn a_point_has_the_effective_settings_of_all_its_repeats() {
+        let directory = tempfile::tempdir().unwrap();
+        for value in ["disk", "os"] {
+            let config = json!({ "topic_settings": { "durability": value } });
+            let sweep = json!({ "point": "001", "repeats": 3 });
+            let document = json!({ "format": 2, "config": config, "sweep": sweep, "repeats": [{}] });
+            fs::write(directory.path().join(format!("{value}.json")), document.to_string()).unwrap();
+        }
+        let point = load(directory.path()).unwrap().remove(0);
+        assert_eq!(Vec::from_iter(&point.settings()["topic.durability"]), ["disk", "os"]);
+        assert_eq!(point.planned_repeats, Some(3));
     }
 
     #[test]

@@ -4,10 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::effect::Effect;
+use super::interaction;
 use super::parameter::{self, Block};
-use super::sentence::Kind;
+use super::sentence::{Kind, Sentence};
 use super::study::{Candidate, Study, Table};
-use super::verdict::{Slice, Verdict};
+use super::verdict::{Gain, Slice, Verdict};
+use crate::stored::Point;
 
 /// Everything that is known about one factor. A table's findings are in the order of its factors.
 pub struct Finding<'t> {
@@ -40,8 +42,9 @@ impl Finding<'_> {
 
 /// The best point among those that all findings allow, and that held their rate.
 pub fn chosen<'t>(table: &'t Table<'t>, findings: &[Finding<'_>]) -> Option<&'t Candidate<'t>> {
-    let is_allowed =
-        |one: &&Candidate<'_>| !one.point.has_missed_rate() && findings.iter().all(|found| found.allows(one));
+    let is_allowed = |one: &&Candidate<'_>| {
+        one.has_figures() && !one.point.has_missed_rate() && findings.iter().all(|found| found.allows(one))
+    };
     // An average is more reliable than one point's figure, so the levels that are best on average come first.
     let favorites = |one: &Candidate<'_>| {
         let is_favorite = |found: &&Finding<'_>| {
@@ -53,17 +56,48 @@ pub fn chosen<'t>(table: &'t Table<'t>, findings: &[Finding<'_>]) -> Option<&'t 
     allowed.max_by(|a, b| favorites(a).cmp(&favorites(b)).then(table.score(a).total_cmp(&table.score(b))))
 }
 
-/// The lines for the chosen point, followed by those that depend on the workload.
-pub fn blocks(chosen: &Candidate<'_>, findings: &[Finding<'_>]) -> Vec<Block> {
+/// The indices of the factors that are pasted.
+fn mattered(findings: &[Finding<'_>]) -> BTreeSet<usize> {
     let mut mattered = BTreeSet::new();
     for (index, found) in findings.iter().enumerate() {
         mattered.extend((found.effect.sentence.kind == Kind::Use).then_some(index));
         mattered.extend(found.deciding_setting().into_iter().flat_map(|other| [index, other]));
     }
+    mattered
+}
+
+/// Withdraws each recommendation that gains nothing beside the others. Of two that cure the same problem, the one with
+/// the larger gain stays.
+pub fn withdraw_redundant(chosen: &Candidate<'_>, findings: &mut [Finding<'_>]) {
+    let is_deciding = |index: usize| findings.iter().any(|found| found.deciding_setting() == Some(index));
+    let gain = |(index, found): (usize, &Finding<'_>)| match found.verdict {
+        Verdict::Better { gain, .. } if found.effect.sentence.kind == Kind::Use && !is_deciding(index) => {
+            Some((index, gain))
+        }
+        _ => None,
+    };
+    let mut gains: Vec<(usize, Gain)> = findings.iter().enumerate().filter_map(gain).collect();
+    gains.sort_by(|a, b| a.1.log.total_cmp(&b.1.log));
+    for (index, gain) in gains {
+        let others = mattered(findings).into_iter().filter(|other| *other != index);
+        let others = others.map(|other| findings[other].study.factor);
+        let others = Vec::from_iter(others.map(|other| (other, other.level_of(chosen.point))));
+        let Finding { study, effect, .. } = &mut findings[index];
+        let is_beside = |point: &Point| others.iter().all(|(other, level)| other.level_of(point) == *level);
+        if interaction::gains_nothing(study, gain, |block| is_beside(block[0].point)) {
+            let others = Vec::from_iter(others.iter().map(|(other, level)| other.phrase(&[*level])));
+            effect.sentence = Sentence::redundant(study, gain, &others.join(" and "));
+            effect.levels.iter_mut().for_each(|level| level.is_recommended = false);
+        }
+    }
+}
+
+/// The lines for the chosen point, followed by those that depend on the workload.
+pub fn blocks(chosen: &Candidate<'_>, findings: &[Finding<'_>]) -> Vec<Block> {
     let mut settings = BTreeMap::new();
-    for Finding { study, effect, .. } in mattered.into_iter().map(|index| &findings[index]) {
+    for Finding { study, effect, .. } in mattered(findings).into_iter().map(|index| &findings[index]) {
         let level = study.factor.level_of(chosen.point);
-        if study.flaw(level).is_none() && effect.sentence.kind != Kind::Untested {
+        if study.flaw(level).is_none() && !matches!(effect.sentence.kind, Kind::Untested | Kind::Avoid) {
             settings.extend(study.factor.assignments(level));
         }
     }

@@ -49,11 +49,13 @@ impl Effect {
             label: study.factor.label(at),
             is_recommended: recommended.contains(&at),
             flaw: study.flaw(at).map(|flaw| match flaw {
+                Flaw::NotApplied => "not applied",
+                Flaw::NotSustained => "none sustained",
                 Flaw::NotFilled => "not filled",
                 Flaw::RateMissed => "rate missed",
             }),
-            throughput: throughput.as_ref().map(|all| Figure::of(all[at])),
-            p99_us: p99.as_ref().map(|all| Figure::of(all[at])),
+            throughput: throughput.as_ref().and_then(|all| all.get(&at).copied()).map(Figure::of),
+            p99_us: p99.as_ref().and_then(|all| all.get(&at).copied()).map(Figure::of),
             points: study.points_at(at).map(|one| one.point.name()).collect(),
         };
         Self {

@@ -3,14 +3,18 @@
 //!
 //! The points of one broker and table are split into `factor`s. A `study` arranges them for one factor, `noise`
 //! estimates the uncertainty, `verdict` decides what the data supports, `sentence` says it, and `choice` selects
-//! the lines to paste. The terminal and the HTML report show the same text, which is made here.
+//! the lines to paste. `segments` and `interaction` qualify a verdict, and `consistency` the whole sweep.
+//! The terminal and the HTML report show the same text, which is made here.
 
 mod choice;
+pub mod consistency;
 mod effect;
 mod factor;
+mod interaction;
 mod noise;
 mod objective;
-mod parameter;
+pub mod parameter;
+mod segments;
 mod sentence;
 mod study;
 #[cfg(test)]
@@ -51,13 +55,16 @@ pub struct Answer {
     pub points: Vec<String>,
     /// The name of the point that represents the recommendation; `None` if no such point held its rate.
     pub chosen: Option<String>,
+    /// Whether it says which segment sizes were filled, which makes the runs' warnings about that redundant.
+    #[serde(skip)]
+    pub covers_segments: bool,
 }
 
 /// The answers of all sweeps in some results.
 #[derive(Debug, Default)]
 pub struct Answers {
     pub answers: Vec<Answer>,
-    /// The missing points of sweeps that have too few results for an answer.
+    /// The doubts about sweeps that have too few results for an answer.
     pub warnings: Vec<String>,
 }
 
@@ -75,16 +82,22 @@ fn grouped<T, K: PartialEq>(items: impl Iterator<Item = T>, key: impl Fn(&T) -> 
 
 /// Single runs have no answer. `plan` returns the plan of a point's sweep.
 pub fn answers(points: &[Point], plan: impl Fn(&Point) -> Plan) -> Answers {
-    let swept = points.iter().filter(|point| point.sweep_point.is_some() && !point.varied.is_empty());
+    let swept = points.iter().filter(|point| point.sweep_point.is_some());
     let mut all = Answers::default();
     for sweep in grouped(swept, |point| (point.origin.clone(), point.label.clone())) {
-        let (mut answers, omissions) = of_sweep(&sweep, &plan(sweep[0]));
+        let plan = plan(sweep[0]);
+        let unfinished = consistency::unfinished(&sweep, &plan);
+        let (mut answers, omissions) = of_sweep(&sweep, &plan, unfinished.is_some());
+        let changed =
+            tables(sweep, &plan).into_iter().filter_map(|table| consistency::changed_settings(&table));
+        let flaws = unfinished.into_iter().chain(changed);
         let sentences = omissions.iter().filter(|(_, names)| !names.is_empty()).map(|(reason, names)| {
             format!("Not ranked, because {reason}: {}.", words::some_of(names.iter().cloned()))
         });
         match answers.first_mut() {
-            None => all.warnings.extend(sentences),
+            None => all.warnings.extend(flaws.chain(sentences)),
             Some(first) => {
+                first.doubts.splice(..0, flaws);
                 first.doubts.extend(sentences);
                 first.points.extend(omissions.into_iter().flat_map(|(_, names)| names));
             }
@@ -97,20 +110,19 @@ pub fn answers(points: &[Point], plan: impl Fn(&Point) -> Plan) -> Answers {
 /// Why some points are not ranked, and their names.
 type Omission = (&'static str, Vec<String>);
 
-fn of_sweep(points: &[&Point], plan: &Plan) -> (Vec<Answer>, [Omission; 3]) {
+fn of_sweep(points: &[&Point], plan: &Plan, is_unfinished: bool) -> (Vec<Answer>, [Omission; 3]) {
     let is_marked = |point: &Point| point.sweep_point.as_ref().is_some_and(|id| plan.failed.contains(id));
-    let unmarked = points.iter().copied().filter(|point| !is_marked(point));
+    let unmarked = points.iter().copied().filter(|point| !is_marked(point) && !point.varied.is_empty());
     let (failed, sound): (Vec<&Point>, Vec<&Point>) = unmarked.partition(|point| point.has_failures());
     let (mut answers, mut empty) = (Vec::new(), Vec::new());
     for table in tables(sound, plan) {
         let (objective, mut candidates) = (Objective::of_all(&table), Vec::new());
         for point in table {
-            match Candidate::of(point, objective) {
-                Some(candidate) => candidates.push(candidate),
-                None => empty.push(point.name()),
-            }
+            let candidate = Candidate::of(point, objective);
+            empty.extend((!candidate.as_ref().is_some_and(Candidate::has_figures)).then(|| point.name()));
+            candidates.extend(candidate);
         }
-        answers.extend(Answer::of(&Table::of(objective, candidates)));
+        answers.extend(Answer::of(&Table::of(objective, candidates, is_unfinished)));
     }
     let (marked, others): (Vec<_>, Vec<_>) =
         plan.points.iter().partition(|one| plan.failed.contains(&one.id));
@@ -137,15 +149,23 @@ fn tables<'p>(points: Vec<&'p Point>, plan: &Plan) -> Vec<Vec<&'p Point>> {
 impl Answer {
     /// Returns `None` if the table has nothing to compare.
     fn of(table: &Table<'_>) -> Option<Self> {
-        let first = table.candidates.first().filter(|_| !table.factors.is_empty())?.point;
+        let first = table
+            .candidates
+            .iter()
+            .find(|one| one.has_figures())
+            .filter(|_| !table.factors.is_empty())?
+            .point;
         let finding = |factor| {
             let study = Study::of(table, factor);
             let verdict = Verdict::of(&study);
             Finding { effect: Effect::of(&study, &verdict), study, verdict }
         };
-        let findings = Vec::from_iter(table.factors.iter().map(finding));
+        let mut findings = Vec::from_iter(table.factors.iter().map(finding));
         let points = Vec::from_iter(table.candidates.iter().map(|one| one.point));
         let chosen = choice::chosen(table, &findings);
+        if let Some(chosen) = chosen {
+            choice::withdraw_redundant(chosen, &mut findings);
+        }
         let mut doubts = doubts(&points);
         if chosen.is_none() && findings.iter().any(|found| found.effect.sentence.kind == sentence::Kind::Use)
         {
@@ -164,6 +184,9 @@ impl Answer {
             workload: workload::sentence(&points),
             points: points.iter().map(|point| point.name()).collect(),
             chosen: chosen.map(|one| one.point.name()),
+            covers_segments: findings
+                .iter()
+                .any(|found| found.study.factor.segment_bytes(0).is_some() && !found.study.blocks.is_empty()),
             effects: findings.into_iter().map(|found| found.effect).collect(),
         })
     }
@@ -175,7 +198,9 @@ fn legend(table: &Table<'_>) -> String {
         _ => "Figures are averaged over the other parameters",
     };
     match table.noise(table.ranked_by()).deviation() {
-        Some(noise) => format!("{figures}, with 95 % intervals; repeats vary by {:.0} %.", 100.0 * noise),
+        Some(noise) => {
+            format!("{figures}, with 95 % intervals; repeats vary by {}.", words::rise(noise.ln_1p()))
+        }
         None => format!("{figures}; one repeat gives no intervals."),
     }
 }

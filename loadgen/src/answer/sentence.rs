@@ -2,15 +2,19 @@
 
 use serde::Serialize;
 
-use super::study::{Flaw, Study};
+use super::interaction::Confined;
+use super::objective::Objective;
+use super::study::{Candidate, Flaw, Study};
 use super::verdict::{Contest, Gain, Slice, Verdict};
-use super::words::{self, capitalized, either};
-use super::{grouped, parameter};
+use super::words::{self, capitalized};
+use super::{grouped, parameter, segments};
 
 /// Levels that are known to be within this ratio of each other are equivalent in practice.
 const EQUIVALENT_RATIO: f64 = 1.1;
 /// If a larger ratio is within the noise, the sweep is inconclusive.
-const INCONCLUSIVE_RATIO: f64 = 1.2;
+pub const INCONCLUSIVE_RATIO: f64 = 1.2;
+/// A larger bound only says that the repeats disagree, so it is not printed.
+const BOUND_RATIO_MAX: f64 = 10.0;
 /// A smaller change in the size of batches is not worth a remark.
 const BATCH_RATIO_MIN: f64 = 1.25;
 
@@ -19,6 +23,8 @@ const BATCH_RATIO_MIN: f64 = 1.25;
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
     Use,
+    /// Some values are worse, but the best one is unknown.
+    Avoid,
     Depends,
     /// A workload parameter or a guarantee has an effect.
     Matters,
@@ -48,20 +54,28 @@ impl Sentence {
         let (kind, headline, reason) = match verdict {
             Verdict::Better { levels, gain, .. } if study.factor.is_setting() => {
                 let most = if levels.len() > 1 { "up to " } else { "" };
-                let reason = format!("{most}{}{}.", advantage(study, *gain), p99_price(study, *gain));
+                let reason = format!("{most}{}{}.", located_advantage(study, *gain), p99_price(study, *gain));
                 (Kind::Use, study.factor.advice(levels), reason)
             }
             Verdict::Better { gain, .. } => {
-                let (winner, advantage) = (study.factor.phrase(&[gain.winner]), advantage(study, *gain));
+                let (winner, advantage) =
+                    (study.factor.phrase(&[gain.winner]), located_advantage(study, *gain));
                 let reason = format!("{winner} gives {advantage}{}.", p99_price(study, *gain));
                 (Kind::Matters, format!("{subject} matters"), reason)
             }
             Verdict::Depends { on, choices } => depends(study, *on, choices),
-            Verdict::HeldRate { levels, overloaded } => (
-                Kind::Use,
-                study.factor.advice(levels),
-                format!("{} did not hold the rate.", study.factor.phrase(overloaded)),
-            ),
+            Verdict::HeldRate { levels, overloaded } => {
+                let failure = if is_search(study) { "sustained no rate" } else { "did not hold the rate" };
+                let reason = format!("{} {failure}.", study.factor.phrase(overloaded));
+                match study.factor.is_setting() {
+                    true => (Kind::Use, study.factor.advice(levels), reason),
+                    false => (Kind::Matters, format!("{subject} matters"), reason),
+                }
+            }
+            Verdict::Avoid { levels, gain } => {
+                let (headline, reason) = segments::avoid(study, levels, *gain);
+                (Kind::Avoid, headline, reason)
+            }
             Verdict::NoDifference { levels, gain, bound } => no_difference(study, levels, *gain, *bound),
             Verdict::Flawed { remaining } => flawed(study, *remaining),
             Verdict::Confounded => {
@@ -71,19 +85,54 @@ impl Sentence {
         };
         Self { kind, headline, reason }
     }
+
+    /// For a setting whose `gain` disappears with the `others` that are recommended.
+    pub fn redundant(study: &Study<'_>, gain: Gain, others: &str) -> Self {
+        let (subject, winner) = (capitalized(&study.factor.subject()), study.factor.phrase(&[gain.winner]));
+        let reason = match Confined::of(study, gain) {
+            Some(Confined { factor, with, gain, .. }) => {
+                format!("{} only with {}", advantage(study, gain), study.table.factors[factor].phrase(&with))
+            }
+            None if gain.slice.is_some() => advantage(study, gain),
+            None => format!("{} on average, but not in that combination", advantage(study, gain)),
+        };
+        let headline = format!("{subject} gains nothing with {others}");
+        Self { kind: Kind::NoEffect, headline, reason: format!("{winner} gives {reason}.") }
+    }
+}
+
+fn is_search(study: &Study<'_>) -> bool {
+    study.table.objective == Objective::SustainedRate
+}
+
+/// The advice for an inconclusive result. More repeats are no advice for a sweep that has some left.
+fn more_data(study: &Study<'_>, advice: &'static str) -> &'static str {
+    if study.table.is_unfinished { "Resume the sweep" } else { advice }
+}
+
+/// `35 % higher throughput`.
+pub fn change(study: &Study<'_>, log: f64) -> String {
+    let objective = study.table.objective;
+    match objective.is_latency() {
+        true => format!("{} lower {}", words::fall(log), objective.name()),
+        false => format!("{} higher {}", words::rise(log), objective.name()),
+    }
+}
+
+/// The [`advantage`] where it exists, if that is not everywhere.
+fn located_advantage(study: &Study<'_>, gain: Gain) -> String {
+    let Some(confined) = Confined::of(study, gain) else { return advantage(study, gain) };
+    let [with, without] =
+        [&confined.with, &confined.without].map(|levels| study.table.factors[confined.factor].phrase(levels));
+    format!("{} if you use {with}, and no gain with {without}", advantage(study, confined.gain))
 }
 
 /// `35 % higher throughput than 1 partition`.
-fn advantage(study: &Study<'_>, gain: Gain) -> String {
-    let objective = study.table.objective;
-    let change = match objective.is_latency() {
-        true => format!("{} lower", words::fall(gain.log)),
-        false => format!("{} higher", words::rise(gain.log)),
-    };
+pub fn advantage(study: &Study<'_>, gain: Gain) -> String {
     let place = gain.slice.map_or(String::new(), |slice| {
         format!(" if you use {}", study.table.factors[slice.factor].phrase(&[slice.level]))
     });
-    format!("{change} {} than {}{place}", objective.name(), study.factor.phrase(&[gain.loser]))
+    format!("{} than {}{place}", change(study, gain.log), study.factor.phrase(&[gain.loser]))
 }
 
 /// The end of a sentence if the winner by throughput has a significantly higher p99 than another level.
@@ -128,8 +177,9 @@ fn no_difference(study: &Study<'_>, levels: &[usize], gain: Gain, bound: f64) ->
     let inconclusive = format!("{subject} is inconclusive");
     if bound.is_infinite() {
         let measured = format!("{} measured {}", study.factor.phrase(&[gain.winner]), advantage(study, gain));
-        let advice = "but one repeat cannot tell that from noise. Use --repeats 3 or more";
-        return (Kind::Inconclusive, inconclusive, format!("{measured}, {advice}."));
+        let advice = more_data(study, "Use --repeats 3 or more");
+        let reason = format!("{measured}, but one repeat cannot tell that from noise. {advice}.");
+        return (Kind::Inconclusive, inconclusive, reason);
     }
     let p99 = Contest::of_p99(study, false);
     let p99_gain = p99.and_then(|contest| contest.largest_gain(contest.best()));
@@ -148,63 +198,91 @@ fn no_difference(study: &Study<'_>, levels: &[usize], gain: Gain, bound: f64) ->
             (Kind::NoEffect, format!("{subject} matters little {scope}"), same)
         }
         _ => {
-            let hidden = format!("the noise could hide a difference of {} in {metric}", words::rise(bound));
-            (
-                Kind::Inconclusive,
-                inconclusive,
-                format!("{hidden}{but}. Use more --repeats or a longer --duration."),
-            )
+            let advice = more_data(study, "Use more --repeats or a longer --duration");
+            (Kind::Inconclusive, inconclusive, format!("{}{but}. {advice}.", hidden(study, bound)))
         }
     }
+}
+
+/// What the noise could hide. A huge bound comes from an outlier, so its point is named instead.
+fn hidden(study: &Study<'_>, bound: f64) -> String {
+    let metric = study.table.objective.name();
+    let squares = |one: &Candidate<'_>| one.sample(study.table.ranked_by()).map_or(0.0, |all| all.squares());
+    match study.table.candidates.iter().max_by(|a, b| squares(a).total_cmp(&squares(b))) {
+        Some(noisiest) if bound.exp() > BOUND_RATIO_MAX => {
+            format!("{metric} varies too much between repeats, most of all at {}", noisiest.point.name())
+        }
+        _ => format!("the noise could hide a difference of {} in {metric}", words::rise(bound)),
+    }
+}
+
+/// What happened instead of the levels that did not take effect; `None` if all did.
+fn unapplied(study: &Study<'_>) -> Option<String> {
+    let reasons = study.levels().filter_map(|level| study.unapplied(level));
+    let distinct = grouped(reasons, Clone::clone).into_iter().map(|mut same| same.remove(0));
+    Some(words::some_of(distinct)).filter(|text| !text.is_empty())
 }
 
 fn flawed(study: &Study<'_>, remaining: Option<usize>) -> (Kind, String, String) {
     let subject = capitalized(&study.factor.subject());
     let unfilled = study.levels_with(Some(Flaw::NotFilled));
+    let not_filled = (!unfilled.is_empty()).then(|| segments::not_filled(study, &unfilled));
+    if let Some(reason) = not_filled.or_else(|| unapplied(study)) {
+        return (Kind::Untested, format!("{subject} was not tested"), format!("{reason}."));
+    }
+    let (success, advice) = match is_search(study) {
+        true => ("sustained a rate", "Use more --repeats or a higher latency limit"),
+        false => ("held the rate", "Use more --repeats or a lower --rate"),
+    };
     match remaining {
-        _ if !unfilled.is_empty() => (
-            Kind::Untested,
-            format!("{subject} was not tested"),
-            format!("{}.", not_filled(study, &unfilled)),
-        ),
         Some(level) => {
-            let only = study.factor.phrase(&[level]);
-            let reason = format!(
-                "only {only} always held the rate, which may be chance. Use more --repeats or a lower --rate."
-            );
+            let (only, advice) = (study.factor.phrase(&[level]), more_data(study, advice));
+            let reason = format!("only {only} always {success}, which may be chance. {advice}.");
             (Kind::Inconclusive, format!("{subject} is inconclusive"), reason)
         }
-        None => (
-            Kind::Untested,
-            format!("{subject} is undecided"),
-            "no value always held the rate. Lower --rate.".into(),
-        ),
+        None => {
+            let advice = if is_search(study) { "Raise the latency limit" } else { "Lower --rate" };
+            (
+                Kind::Untested,
+                format!("{subject} is undecided"),
+                format!("no value always {success}. {advice}."),
+            )
+        }
     }
 }
 
-fn not_filled(study: &Study<'_>, levels: &[usize]) -> String {
-    let points = levels.iter().flat_map(|level| study.points_at(*level));
-    let most = points.map(|one| one.point.bytes_per_partition()).fold(0.0, f64::max);
-    format!(
-        "no segment was filled at {} (a partition received at most {}). Use a longer --duration, a higher rate or \
-         smaller sizes",
-        either(levels.iter().map(|level| study.factor.label(*level))),
-        words::size(most.round())
-    )
+/// Says how the points that missed a fixed rate count in the averages.
+fn overloads(study: &Study<'_>) -> impl Iterator<Item = String> {
+    let is_mixed = |level: &usize| {
+        study.flaw(*level) != Some(Flaw::RateMissed)
+            && study.points_at(*level).any(|one| one.point.has_missed_rate())
+    };
+    let mixed = Vec::from_iter(study.levels().filter(is_mixed));
+    let remarks = [
+        (study.overloaded_blocks > 0)
+            .then(|| "Combinations in which no value held the rate are left out.".into()),
+        (!mixed.is_empty())
+            .then(|| format!("The p99 with {} includes a missed rate.", study.factor.phrase(&mixed))),
+    ];
+    remarks.into_iter().flatten()
 }
 
 /// The sentences that qualify a verdict.
 pub fn remarks(study: &Study<'_>, verdict: &Verdict) -> Vec<String> {
     let unfilled = study.levels_with(Some(Flaw::NotFilled));
+    let not_ranked = |reason: String| format!("Not ranked: {reason}.");
     let mut remarks = Vec::new();
     match verdict {
         Verdict::Confounded => return remarks,
-        Verdict::Flawed { remaining } => {
-            remarks.extend(remaining.and_then(|one| cost_of_rolls(study, one, &unfilled)))
+        // The sentence has the first of these reasons.
+        Verdict::Flawed { .. } if unfilled.is_empty() => {}
+        Verdict::Flawed { .. } => remarks.extend(unapplied(study).map(not_ranked)),
+        _ => {
+            let not_filled = (!unfilled.is_empty()).then(|| segments::not_filled(study, &unfilled));
+            remarks.extend(not_filled.into_iter().chain(unapplied(study)).map(not_ranked));
         }
-        _ if !unfilled.is_empty() => remarks.push(format!("Not ranked: {}.", not_filled(study, &unfilled))),
-        _ => {}
     }
+    remarks.extend(segments::cost_of_rolls(study, &unfilled));
     if let Verdict::Better { slower, .. } = verdict {
         let remark = |gain: &Gain| {
             let (level, rise) = (study.factor.phrase(&[gain.loser]), words::rise(gain.log));
@@ -215,49 +293,17 @@ pub fn remarks(study: &Study<'_>, verdict: &Verdict) -> Vec<String> {
         };
         remarks.extend(slower.iter().map(remark));
     }
-    remarks.extend(study.levels().filter_map(|level| partly_filled(study, level)));
+    remarks.extend(study.levels().filter_map(|level| segments::partly_filled(study, level)));
     if study.idle_blocks > 0 {
         remarks.push("Combinations in which no size was filled are left out.".into());
     }
-    remarks.extend(batches(study));
+    remarks.extend(overloads(study).chain(batches(study)));
     if !study.factor.is_setting() && matches!(verdict, Verdict::Better { .. } | Verdict::Depends { .. }) {
         let is_guarantee = study.factor.names.iter().any(|name| parameter::is_guarantee(name));
         let what = if is_guarantee { "a guarantee" } else { "part of the workload" };
         remarks.push(format!("It is {what}, so no value is recommended."));
     }
     remarks
-}
-
-/// What the only size that was filled shows: the cost of its rolls, against sizes that never rolled.
-fn cost_of_rolls(study: &Study<'_>, filled: usize, unfilled: &[usize]) -> Option<String> {
-    let contest = Contest::of_all_levels(study).filter(|_| !unfilled.is_empty())?;
-    let best = contest.best_of(unfilled);
-    let (size, cost) = (study.factor.label(filled), advantage(study, contest.gain(best, filled)));
-    Some(match contest.beats(best, filled) {
-        true => format!("Rolls have a cost: never rolling gave {cost}."),
-        false => format!("Rolling at {size} was not measurably worse than never rolling."),
-    })
-}
-
-/// Says where a size was filled, if that was not everywhere. The partition count usually decides it.
-fn partly_filled(study: &Study<'_>, level: usize) -> Option<String> {
-    let at_level = study.table.candidates.iter().filter(|one| study.factor.level_of(one.point) == level);
-    let (filled, unfilled): (Vec<_>, Vec<_>) = at_level.partition(|one| study.is_filled(one));
-    if filled.is_empty() || unfilled.is_empty() {
-        return None;
-    }
-    let explained = study.table.factors.iter().find_map(|other| {
-        let is_never_filled = |at: &usize| filled.iter().all(|one| other.level_of(one.point) != *at);
-        let never = Vec::from_iter((0..other.levels.len()).filter(is_never_filled));
-        let explains_all = unfilled.iter().all(|one| never.contains(&other.level_of(one.point)));
-        explains_all.then(|| format!("with {}", other.phrase(&never)))
-    });
-    let counted = || format!("in {} of its {} points", unfilled.len(), filled.len() + unfilled.len());
-    Some(format!(
-        "No {} segment was filled {}.",
-        study.factor.label(level),
-        explained.unwrap_or_else(counted)
-    ))
 }
 
 /// How the batches of keyed producers change from the first level to the last.

@@ -1,5 +1,6 @@
 //! Answers for synthetic sweeps whose true effects are known.
 
+mod limits;
 mod statistics;
 
 use std::collections::BTreeMap;
@@ -221,12 +222,11 @@ fn a_segment_size_that_was_never_filled_is_never_recommended() {
             all[count..].iter_mut().for_each(|point| set(point, "segments", &unfilled));
             answer(&all)
         };
-        let two = with_filled(2);
-        assert!(pasted(&two).contains("log.segment.bytes=16777216"));
+        let [none, one, two] = [0, 1, 2].map(with_filled);
         assert!(two.effects[0].remarks[0].contains("no segment was filled at 1GiB"));
-        assert!(with_filled(1).effects[0].remarks[0].starts_with("Rolls have a cost"));
-        for found in [with_filled(0), with_filled(1)] {
-            assert!(sentences(&found)[0].contains("16MiB or 1GiB (a partition received at most 500 KB)"));
+        assert!(sentences(&one)[0].contains("1MiB and below: never rolling gave 4.0x higher throughput"));
+        assert!(sentences(&none)[0].contains("16MiB or 1GiB (at most 488.3 KiB per partition)"));
+        for found in [none, one, two] {
             assert!(
                 found.blocks.is_empty() && found.effects[0].levels.iter().all(|level| !level.is_recommended)
             );
@@ -245,7 +245,10 @@ fn partition_counts_at_which_no_segment_was_filled_do_not_dilute_the_effect_of_i
     all[2..].iter_mut().for_each(|point| set(point, "segments", &json!({ "rolled": false })));
     let effect = answer(&all).effects.remove(1);
     assert!(effect.sentence.reason.starts_with("50 % higher"), "{effect:?}");
-    assert!(effect.remarks.join(" ").contains("segment was filled with 256 partitions."), "{effect:?}");
+    assert!(
+        effect.remarks.join(" ").contains("With 256 partitions, no 1MiB segment was filled."),
+        "{effect:?}"
+    );
 }
 
 #[test]
@@ -323,7 +326,7 @@ fn points_that_failed_or_have_no_result_are_named_and_never_recommended() {
     }
     assert!(Page::of("", &all).unwrap().runs.is_empty());
     let single = answers(&all[..1], plan);
-    assert!(single.answers.is_empty() && single.warnings[0].contains("failed: shards=3"), "{single:?}");
+    assert!(single.answers.is_empty() && single.warnings[1].contains("failed: shards=3"), "{single:?}");
 }
 
 #[test]

@@ -4,9 +4,11 @@
 //! level that loses a comparison is ruled out. Bonferroni's bound divides [`LEVEL`] among all comparisons of a table,
 //! so that at most one in twenty sweeps of equivalent settings claims any difference.
 
-use super::grouped;
+use std::collections::BTreeMap;
+
 use super::noise::Estimate;
 use super::study::{Flaw, Metric, Study};
+use super::{grouped, segments};
 use crate::compare::difference::LEVEL;
 
 /// The shares of a factor's false positive rate: for its averages, for its slices, and for a remark on its p99.
@@ -40,6 +42,9 @@ pub enum Verdict {
     Depends { on: usize, choices: Vec<(Slice, usize)> },
     /// `levels` held the rate, and are not known to differ. The levels in `overloaded` never held it.
     HeldRate { levels: Vec<usize>, overloaded: Vec<usize> },
+    /// The segment sizes `levels` are worse, by `gain` or else by missing the rate. No size is recommended, because
+    /// one that was not filled was as good as any.
+    Avoid { levels: Vec<usize>, gain: Option<Gain> },
     /// None of `levels` loses. The 95 % intervals of all differences end below the logarithm `bound`.
     NoDifference { levels: Vec<usize>, gain: Gain, bound: f64 },
     /// Fewer than two levels are free of flaws.
@@ -50,22 +55,23 @@ pub enum Verdict {
 
 /// The pairwise comparisons of some levels.
 pub struct Contest {
-    scores: Vec<Estimate>,
+    scores: BTreeMap<usize, Estimate>,
     levels: Vec<usize>,
-    /// The false positive rate of all comparisons together.
+    /// The false positive rate of each comparison.
     risk: f64,
     slice: Option<Slice>,
 }
 
 impl Contest {
     fn of(study: &Study<'_>, metric: Metric, levels: Vec<usize>, share: f64) -> Option<Self> {
-        let risk = share * LEVEL / study.table.factors.len() as f64;
+        let risk = share * LEVEL / (study.table.factors.len() * pairs(study)) as f64;
         Some(Self { scores: study.scores(metric, &study.blocks)?, levels, risk, slice: None })
     }
 
-    /// The contest of all levels by the objective, whatever their flaws.
-    pub fn of_all_levels(study: &Study<'_>) -> Option<Self> {
-        Self::of(study, study.table.ranked_by(), study.levels().collect(), SHARE_OF_AVERAGES)
+    /// The contest by the objective in which the segment sizes that were not filled also take part.
+    pub fn of_all_sizes(study: &Study<'_>) -> Option<Self> {
+        let levels = [contenders(study), study.levels_with(Some(Flaw::NotFilled))].concat();
+        Self::of(study, study.table.ranked_by(), levels, SHARE_OF_AVERAGES)
     }
 
     /// The contest by p99; `None` if that is the objective. Once the factor is known to matter, this contest adds no
@@ -77,7 +83,7 @@ impl Contest {
     }
 
     pub fn best_of(&self, levels: &[usize]) -> usize {
-        levels.iter().copied().max_by(|a, b| self.scores[*a].log.total_cmp(&self.scores[*b].log)).unwrap_or(0)
+        levels.iter().copied().max_by(|a, b| self.scores[a].log.total_cmp(&self.scores[b].log)).unwrap_or(0)
     }
 
     pub fn best(&self) -> usize {
@@ -85,15 +91,20 @@ impl Contest {
     }
 
     pub fn gain(&self, winner: usize, loser: usize) -> Gain {
-        Gain { winner, loser, log: self.scores[winner].log - self.scores[loser].log, slice: self.slice }
+        Gain { winner, loser, log: self.scores[&winner].log - self.scores[&loser].log, slice: self.slice }
     }
 
     pub fn beats(&self, winner: usize, loser: usize) -> bool {
-        let pairs = self.levels.len() * self.levels.len().saturating_sub(1) / 2;
-        self.scores[winner].minus(self.scores[loser]).is_gain(self.risk / pairs.max(1) as f64)
+        self.scores[&winner].minus(self.scores[&loser]).is_gain(self.risk)
     }
 
-    fn is_beaten(&self, level: usize) -> bool {
+    /// The upper end of the 95 % interval of the advantage of `one` over `other`.
+    pub fn bound(&self, one: usize, other: usize) -> f64 {
+        let difference = self.scores[&one].minus(self.scores[&other]);
+        difference.log + difference.margin()
+    }
+
+    pub fn is_beaten(&self, level: usize) -> bool {
         self.levels.iter().any(|other| self.beats(*other, level))
     }
 
@@ -105,8 +116,7 @@ impl Contest {
 
     fn no_difference(&self) -> Verdict {
         let pairs = self.levels.iter().flat_map(|a| self.levels.iter().map(move |b| (*a, *b)));
-        let differences = pairs.filter(|(a, b)| a != b).map(|(a, b)| self.scores[a].minus(self.scores[b]));
-        let bound = differences.map(|one| one.log + one.margin()).fold(0.0, f64::max);
+        let bound = pairs.filter(|(a, b)| a != b).map(|(a, b)| self.bound(a, b)).fold(0.0, f64::max);
         let gains = self.levels.iter().map(|loser| self.gain(self.best(), *loser));
         largest(gains).map_or(Verdict::Confounded, |gain| Verdict::NoDifference {
             levels: self.levels.clone(),
@@ -121,13 +131,19 @@ fn largest(gains: impl Iterator<Item = Gain>) -> Option<Gain> {
 }
 
 /// The levels that take part. A workload is never recommended, so a missed rate does not exclude it.
-fn contenders(study: &Study<'_>) -> Vec<usize> {
+pub fn contenders(study: &Study<'_>) -> Vec<usize> {
     let takes_part = |level: &usize| match study.flaw(*level) {
-        Some(Flaw::NotFilled) => false,
+        Some(Flaw::NotApplied | Flaw::NotSustained | Flaw::NotFilled) => false,
         Some(Flaw::RateMissed) => !study.factor.is_setting(),
         None => true,
     };
     study.levels().filter(takes_part).collect()
+}
+
+/// The number of pairs of levels that are compared, which includes the segment sizes that were not filled.
+fn pairs(study: &Study<'_>) -> usize {
+    let count = contenders(study).len() + study.levels_with(Some(Flaw::NotFilled)).len();
+    (count * count.saturating_sub(1) / 2).max(1)
 }
 
 /// A contest within each level of each other factor.
@@ -141,13 +157,18 @@ fn slices(study: &Study<'_>, levels: &[usize]) -> Vec<Contest> {
             slices.extend(study.scores(study.table.ranked_by(), blocks).map(|scores| (slice, scores)));
         }
     }
-    let risk = SHARE_OF_SLICES * LEVEL / (study.table.factors.len() * slices.len().max(1)) as f64;
+    let risk =
+        SHARE_OF_SLICES * LEVEL / (study.table.factors.len() * slices.len().max(1) * pairs(study)) as f64;
     let contest = |(slice, scores)| Contest { scores, levels: levels.to_vec(), risk, slice: Some(slice) };
     slices.into_iter().map(contest).collect()
 }
 
 impl Verdict {
     pub fn of(study: &Study<'_>) -> Self {
+        segments::against_never_rolling(study, Self::of_contenders(study))
+    }
+
+    fn of_contenders(study: &Study<'_>) -> Self {
         let contenders = contenders(study);
         let Some(average) = Contest::of(study, study.table.ranked_by(), contenders, SHARE_OF_AVERAGES) else {
             return Self::Confounded;
@@ -183,8 +204,10 @@ impl Verdict {
     }
 
     fn held_rate(study: &Study<'_>, average: &Contest) -> Option<Self> {
-        let mut overloaded = study.levels_with(Some(Flaw::RateMissed));
-        overloaded.retain(|level| study.factor.is_setting() && study.is_overloaded(*level));
+        let is_out = |level: &usize| !average.levels.contains(level) && study.is_overloaded(*level);
+        let is_tested =
+            |level: &usize| matches!(study.flaw(*level), Some(Flaw::RateMissed | Flaw::NotSustained));
+        let overloaded = Vec::from_iter(study.levels().filter(is_out).filter(is_tested));
         let levels = average.levels.clone();
         (!levels.is_empty() && !overloaded.is_empty()).then_some(Self::HeldRate { levels, overloaded })
     }

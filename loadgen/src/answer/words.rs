@@ -71,7 +71,8 @@ pub fn some_of(names: impl Iterator<Item = String>) -> String {
 pub fn rise(log: f64) -> String {
     match log.exp() {
         ratio if ratio < 1.995 => format!("{:.0} %", 100.0 * (ratio - 1.0)),
-        ratio => format!("{ratio:.1}x"),
+        ratio if ratio < 99.95 => format!("{ratio:.1}x"),
+        ratio => format!("{ratio:.0}x"),
     }
 }
 
@@ -81,6 +82,13 @@ pub fn fall(log: f64) -> String {
         ratio if ratio < 1.995 => format!("{:.0} %", 100.0 * (1.0 - 1.0 / ratio)),
         _ => rise(log),
     }
+}
+
+/// A size in the binary units in which segment sizes are given, rounded up.
+pub fn binary_size(bytes: f64) -> String {
+    let units = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)].map(|(name, n)| (name, f64::from(n)));
+    let (name, unit) = units.into_iter().find(|(_, unit)| bytes >= *unit).unwrap_or(("B", 1.0));
+    format!("{} {name}", (10.0 * bytes / unit).ceil() / 10.0)
 }
 
 /// A size with three significant digits, or exactly if it is a multiple of 1,024.

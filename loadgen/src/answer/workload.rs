@@ -31,14 +31,18 @@ fn window_seconds(point: &Point) -> Option<f64> {
     longest.filter(|_| is_short).or(point.config["duration_seconds"].as_f64())
 }
 
+fn alternatives(texts: impl Iterator<Item = String>) -> Option<String> {
+    let distinct = grouped(texts, Clone::clone);
+    (!distinct.is_empty()).then(|| either(distinct.into_iter().map(|mut same| same.remove(0))))
+}
+
 #[derive(Clone, Copy)]
 struct Points<'a>(&'a [&'a Point]);
 
 impl Points<'_> {
     /// The distinct descriptions of the points; `None` if there are none.
     fn each(self, describe: impl Fn(&Point) -> Option<String>) -> Option<String> {
-        let distinct = grouped(self.0.iter().filter_map(|point| describe(point)), Clone::clone);
-        (!distinct.is_empty()).then(|| either(distinct.into_iter().map(|mut same| same.remove(0))))
+        alternatives(self.0.iter().filter_map(|point| describe(point)))
     }
 
     /// A number in the points' configurations, unless it is 0 or unknown for all of them.
@@ -48,12 +52,13 @@ impl Points<'_> {
 
     /// `key=value` of a topic setting: as read back from the broker, or else as requested.
     fn setting(self, key: &str) -> Option<String> {
-        let value = |point: &Point| {
+        let values = |point: &&Point| {
             let mut pairs = point.config["topic_config"].as_array().into_iter().flatten();
             let requested = pairs.find(|pair| pair[0] == key).and_then(|pair| pair[1].as_str());
-            point.config["topic_settings"][key].as_str().or(requested).map(str::to_string)
+            let effective = point.settings().remove(&format!("topic.{key}"));
+            effective.unwrap_or_else(|| requested.map(str::to_string).into_iter().collect())
         };
-        self.each(value).map(|values| format!("{key}={values}"))
+        alternatives(self.0.iter().flat_map(values)).map(|values| format!("{key}={values}"))
     }
 
     fn any(self, key: &str, is_set: impl Fn(&Value) -> bool) -> bool {

@@ -4,6 +4,7 @@
 //! differ. The broker, its settings and the topic settings may differ, because they are what is compared.
 
 pub mod difference;
+mod settings;
 #[cfg(test)]
 mod tests;
 
@@ -12,6 +13,7 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::{Value, json};
 
+use crate::answer::consistency;
 use crate::output::{Kind, Output};
 use crate::report::print;
 use crate::run::RunError;
@@ -216,8 +218,7 @@ fn check_workload(a: &Point, b: &Point) -> Result<(), String> {
     let asked = WORKLOAD.iter().filter(|key| !(searched && **key == "rate"));
     // A field that an older result lacks causes only a warning.
     let differs = asked.filter(|key| is_recorded_by_both(a, b, key) && a.config[**key] != b.config[**key]);
-    let mut unlike: Vec<String> =
-        differs.map(|key| format!("{key} is {} in A and {} in B", a.config[*key], b.config[*key])).collect();
+    let mut unlike: Vec<String> = differs.map(|key| contrast(a, b, key)).collect();
     if a.config["share_max_records"] != b.config["share_max_records"] {
         let consumers = |point: &Point| match point.config["share_max_records"].as_i64() {
             Some(records) => format!("a share group with {records} records per fetch"),
@@ -228,7 +229,7 @@ fn check_workload(a: &Point, b: &Point) -> Result<(), String> {
     let used =
         |point: &Point, key: &str| Some(point.config[key].clone()).filter(|v| !v.is_null() && *v != false);
     for key in OPTIONAL_WORKLOAD.into_iter().filter(|key| used(a, key) != used(b, key)) {
-        unlike.push(format!("{key} is {} in A and {} in B", a.config[key], b.config[key]));
+        unlike.push(contrast(a, b, key));
     }
     let groups = [a, b].map(|point| stored::groups(&point.config));
     if groups[0] != groups[1] {
@@ -247,6 +248,19 @@ fn check_workload(a: &Point, b: &Point) -> Result<(), String> {
         return Ok(());
     }
     Err(format!("cannot compare different workloads: {} ({})", unlike.join(", "), a.name()))
+}
+
+/// Says what a field of the configuration is on each side.
+fn contrast(a: &Point, b: &Point, key: &str) -> String {
+    let [a, b] = [a, b].map(|point| match &point.config[key] {
+        _ if key == "rate" => point
+            .offered_rate()
+            .map_or("unlimited".into(), |rate| format!("{} records/s", (rate * 100.0).round() / 100.0)),
+        Value::Null => "not set".into(),
+        Value::String(text) => text.clone(),
+        value => value.to_string(),
+    });
+    format!("{key} is {a} in A and {b} in B")
 }
 
 /// Describes the point's lag. A result without a lag field was measured without lag.
@@ -283,7 +297,7 @@ fn metrics(a: &Point, b: &Point) -> Result<Vec<Metric>, String> {
 }
 
 fn warnings(a: &[Point], b: &[Point], pairs: &[(&Point, &Point)]) -> Vec<String> {
-    let mut out = Vec::new();
+    let mut out = settings::warnings(pairs);
     let mut say = |text: String| {
         if !out.contains(&text) {
             out.push(text);
@@ -313,7 +327,7 @@ fn warnings(a: &[Point], b: &[Point], pairs: &[(&Point, &Point)]) -> Vec<String>
         }
         for key in ["warmup_seconds", "duration_seconds"] {
             if one.config[key] != other.config[key] {
-                say(format!("{key} is {} in A and {} in B", one.config[key], other.config[key]));
+                say(contrast(one, other, key));
             }
         }
         for key in ["security_protocol", "sasl_mechanism", "brokers", "instances"]
@@ -321,10 +335,12 @@ fn warnings(a: &[Point], b: &[Point], pairs: &[(&Point, &Point)]) -> Vec<String>
             .filter(|key| is_recorded_by_both(one, other, key))
         {
             if one.config[key] != other.config[key] {
-                say(format!("{key} is {} in A and {} in B", one.config[key], other.config[key]));
+                say(contrast(one, other, key));
             }
         }
-        if one.config["topic_config"] != other.config["topic_config"] {
+        if !is_recorded_by_both(one, other, "topic_settings")
+            && one.config["topic_config"] != other.config["topic_config"]
+        {
             let (a, b) = (&one.config["topic_config"], &other.config["topic_config"]);
             say(format!("topic configs differ: {a} in A, {b} in B"));
         }
@@ -336,13 +352,15 @@ fn warnings(a: &[Point], b: &[Point], pairs: &[(&Point, &Point)]) -> Vec<String>
         let is_paired = |p: &&Point| pairs.iter().any(|(a, b)| std::ptr::eq(*a, *p) || std::ptr::eq(*b, *p));
         match points.len() - points.iter().filter(is_paired).count() {
             0 => {}
+            1 => say(format!("1 point is in {side} only")),
             alone => say(format!("{alone} points are in {side} only")),
         }
         let mut folded = MergedWarnings::default();
         for point in points {
             let name = point.name();
             folded.add_point(&name);
-            load_failures(point).iter().for_each(|text| folded.add(&name, text));
+            let changed = consistency::changed_settings(&[point]);
+            load_failures(point).iter().chain(&changed).for_each(|text| folded.add(&name, text));
             point.warnings().filter(|w| w.contains("load generator")).for_each(|w| folded.add(&name, w));
         }
         folded.sentences().into_iter().for_each(|text| say(format!("{side}: {text}")));
@@ -382,10 +400,7 @@ fn load_failures(point: &Point) -> Vec<String> {
     let mut out: Vec<String> =
         counts.into_iter().filter(|(_, n)| *n > 0).map(|(what, n)| format!("{n} {what}")).collect();
     let conditions = [
-        (
-            point.sustained_rates().contains(&0.0),
-            "no rate was sustained; the figures are for the lowest rate tried",
-        ),
+        (point.failed_searches() > 0, "no rate was sustained; the figures are for the lowest rate tried"),
         (point.has_missed_rate(), "the rate was not held"),
         (point.has_warning("throttled"), "a quota throttled the load"),
         (point.has_warning("foreign_writes"), "other producers wrote to the topic"),
@@ -413,6 +428,7 @@ pub fn figure(value: f64) -> String {
         v if v >= 1e6 => format!("{:.2}M", value / 1e6),
         v if v >= 100.0 => format!("{value:.0}"),
         v if v >= 1.0 => format!("{value:.2}"),
+        0.0 => "0".into(),
         _ => format!("{value:.3}"),
     }
 }

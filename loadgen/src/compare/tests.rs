@@ -30,7 +30,7 @@ fn payloads_and_commits_are_part_of_the_workload_and_an_unknown_replication_fact
         [("record_sizes", json!("1..9")), ("payload_content", json!("f")), ("commit", json!(true))]
     {
         let refused = Comparison::of(&with(key, Value::Null), &with(key, value)).err().unwrap();
-        assert!(refused.contains(&format!("{key} is null in A")), "{refused}");
+        assert!(refused.contains(&format!("{key} is not set in A")), "{refused}");
     }
     assert!(Comparison::of(&with("commit", Value::Null), &with("commit", json!(false))).is_ok());
     let [unknown, three] = [0, 3].map(|factor| with("replication_factor", json!(factor)));
@@ -101,7 +101,7 @@ fn a_broker_without_a_parameter_is_compared_with_each_of_its_values() {
     let expected =
         ["durability=disk partitions=1", "durability=os partitions=1", "durability=disk partitions=4"];
     assert_eq!(names, expected);
-    assert!(compared.table().contains("warning: 1 points are in B only"), "{}", compared.table());
+    assert!(compared.table().contains("warning: 1 point is in B only"), "{}", compared.table());
 }
 
 #[test]
@@ -123,4 +123,27 @@ fn different_hosts_cause_a_warning_and_noise_is_not_reported_as_a_difference() {
     assert_eq!(table.matches("within the noise").count(), 1, "{table}");
     assert_eq!(table.matches("B is higher").count(), 1, "{table}");
     assert_eq!(compared.json()["points"][1]["differences"][0]["verdict"], "higher");
+}
+
+#[test]
+fn effective_settings_that_differ_are_named_briefly_with_guarantees_first() {
+    let with = |value: &str, own_key: &str, server: Value| {
+        let mut point = point("p", 1, "h", &[1.0]);
+        point.config["topic_settings"] =
+            json!({ "a": value, "b": value, "durability": value, "same": "1", own_key: "1" });
+        point.server = json!({ "effective_settings": server });
+        [point]
+    };
+    let (a, b) = (with("x", "only.a", json!({ "num.shards": "2" })), with("y", "only.b", json!({})));
+    let expected = "the effective settings differ: durability is x in A and y in B; num.shards is 2 in A and not \
+                    overridden in B; a is x in A and y in B; and 1 more";
+    assert_eq!(Comparison::of(&a, &b).unwrap().warnings, [expected]);
+    assert!(Comparison::of(&a, &a).unwrap().warnings.is_empty());
+}
+
+#[test]
+fn different_rates_are_named_in_records_per_second() {
+    let with = |rate: &str| [Point { config: json!({ "rate": rate }), ..point("p", 1, "h", &[1.0]) }];
+    let refused = Comparison::of(&with("Records(142.0)"), &with("Max")).err().unwrap();
+    assert!(refused.contains("rate is 142 records/s in A and unlimited in B"), "{refused}");
 }

@@ -141,7 +141,7 @@ impl Page {
             }
         }
         let answer::Answers { answers, mut warnings } = answer::answers(points, |p| Plan::read(&p.origin));
-        warnings.extend(self::warnings(points, &brokers));
+        warnings.extend(self::warnings(points, &brokers, &answers));
         let stored = side_by_side(points);
         let cards = Card::of(&stored);
         let mut points = stored.iter().copied().map(PointData::of).collect::<Result<Vec<_>, _>>()?;
@@ -163,13 +163,16 @@ impl Page {
     }
 }
 
-/// The warnings of all points, grouped by broker.
-fn warnings(points: &[Point], brokers: &[String]) -> Vec<String> {
+/// The warnings of all points, grouped by broker, without those on segments that an answer has stated.
+fn warnings(points: &[Point], brokers: &[String], answers: &[Answer]) -> Vec<String> {
     let of = |broker: &String| {
         let mut folded = MergedWarnings::default();
         for p in points.iter().filter(|p| p.label == *broker) {
             folded.add_point(&p.name());
-            p.warnings().for_each(|w| folded.add(&p.name(), w));
+            let covers =
+                |one: &Answer| one.covers_segments && one.broker == *broker && one.points.contains(&p.name());
+            let is_stated = |warning: &str| warning.contains("fill a segment") && answers.iter().any(covers);
+            p.warnings().filter(|w| !is_stated(w)).for_each(|w| folded.add(&p.name(), w));
         }
         let prefix = if brokers.len() > 1 { format!("{broker}: ") } else { String::new() };
         folded.sentences().into_iter().map(|w| format!("{prefix}{w}")).collect::<Vec<_>>()
@@ -228,7 +231,8 @@ impl PointData {
         }
         let keyed = KEYED_METRICS.iter().filter(|_| p.config["keyed"].is_object());
         let is_measured = |(_, pointer): &&(&str, &str)| p.values(pointer).iter().any(|value| *value > 0.0);
-        let metrics = Vec::from_iter(METRICS.iter().chain(keyed).filter(is_measured).copied());
+        let mut metrics = Vec::from_iter(METRICS.iter().chain(keyed).filter(is_measured).copied());
+        metrics.retain(|(name, _)| !(has_sustained_nothing(p) && name.ends_with("_per_second")));
         let mut figures =
             BTreeMap::from_iter(metrics.iter().filter_map(|(name, pointer)| Some((*name, p.mean(pointer)?))));
         figures.extend(latencies.get("latency").map(|curve| ("p99_us", curve.percentiles["p99"] as f64)));
@@ -256,10 +260,16 @@ impl PointData {
     }
 }
 
+/// The rates of such a point are those of a probe that failed, and no result.
+fn has_sustained_nothing(p: &Point) -> bool {
+    !p.searches.is_empty() && p.failed_searches() == p.searches.len()
+}
+
 /// Records and bytes per second.
 fn throughput(p: &Point) -> (f64, f64) {
     let mean = |pointer: &str| p.mean(pointer).unwrap_or(0.0);
     match p.is_read_only() {
+        _ if has_sustained_nothing(p) => (0.0, 0.0),
         true => {
             (mean("/consumed_records_per_second"), mean("/consumed_records_per_second") * p.record_bytes())
         }

@@ -126,8 +126,8 @@ fn check_layout(
     let asked = topics.len() * o.partitions as usize;
     if placed.len() != asked {
         let text = format!(
-            "using {} partitions instead of {asked}, because a topic already exists; use another --topic to change that",
-            placed.len()
+            "using {} instead of {asked}, because a topic already exists; use another --topic to change that",
+            crate::answer::words::counted(&placed.len().to_string(), "partition")
         );
         try_eprintln!("thalweg-loadgen: {text}");
         target.warnings.push(Warning::plain(text));

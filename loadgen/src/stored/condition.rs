@@ -67,18 +67,27 @@ impl Point {
         self.repeats.iter().any(|repeat| repeat["failures"].as_array().is_some_and(|list| !list.is_empty()))
     }
 
-    /// The bytes that a partition received in the measured time of a repeat, on average.
-    pub fn bytes_per_partition(&self) -> f64 {
+    /// The bytes that an average partition received in the measured time of each repeat.
+    pub fn bytes_per_partition(&self) -> impl Iterator<Item = f64> {
         let count = |key: &str| self.config[key].as_f64().unwrap_or(1.0).max(1.0);
-        let written = self.mean("/window_acked_batch_bytes").unwrap_or(0.0);
-        self.mean("/segments/bytes_per_partition").unwrap_or(written / count("partitions") / count("topics"))
+        let partitions = count("partitions") * count("topics");
+        self.repeats.iter().map(move |repeat| {
+            let written = repeat["window_acked_batch_bytes"].as_f64().unwrap_or(0.0);
+            repeat["segments"]["bytes_per_partition"].as_f64().unwrap_or(written / partitions)
+        })
     }
 
-    /// Whether a typical partition filled a segment in at least half of the repeats.
-    pub fn has_filled_segment(&self, segment_bytes: u64) -> bool {
-        let estimate = self.bytes_per_partition() >= segment_bytes as f64;
-        let has_rolled = |repeat: &&Value| repeat["segments"]["rolled"].as_bool().unwrap_or(estimate);
-        2 * self.repeats.iter().filter(has_rolled).count() >= self.repeats.len()
+    /// In how many repeats a typical partition filled a segment.
+    pub fn filled_repeats(&self, segment_bytes: u64) -> usize {
+        let has_rolled = |(repeat, bytes): &(&Value, f64)| {
+            repeat["segments"]["rolled"].as_bool().unwrap_or(*bytes >= segment_bytes as f64)
+        };
+        self.repeats.iter().zip(self.bytes_per_partition()).filter(has_rolled).count()
+    }
+
+    /// How many of the point's searches sustained no rate at all.
+    pub fn failed_searches(&self) -> usize {
+        self.sustained_rates().into_iter().filter(|rate| *rate == 0.0).count()
     }
 }
 
@@ -104,8 +113,8 @@ mod tests {
         );
         let closed = point("Max", slow);
         assert!(
-            !closed.has_missed_rate() && closed.has_filled_segment(1000) && !closed.has_filled_segment(1001)
+            !closed.has_missed_rate() && closed.filled_repeats(1000) == 1 && closed.filled_repeats(1001) == 0
         );
-        assert!(point("Max", json!({ "segments": { "rolled": true } })).has_filled_segment(1001));
+        assert!(point("Max", json!({ "segments": { "rolled": true } })).filled_repeats(1001) > 0);
     }
 }

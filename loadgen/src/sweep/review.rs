@@ -89,7 +89,7 @@ fn clamped_value(finding: &Finding) -> Option<&str> {
 }
 
 /// Brokers report values in a canonical form, such as `1.0` for `1`, and `a,b` for `A, b`.
-fn is_same_value(one: &str, other: &str) -> bool {
+pub fn is_same_value(one: &str, other: &str) -> bool {
     let plain = |text: &str| text.replace(' ', "").to_lowercase();
     plain(one) == plain(other) || one.parse::<f64>().is_ok_and(|number| other.parse() == Ok(number))
 }

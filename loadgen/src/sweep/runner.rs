@@ -175,7 +175,7 @@ impl Runner<'_> {
         json!({
             "scenario": self.sweep.options.scenario, "point": point.id, "table": point.table, "varied": point.varied,
             "settings": point.settings, "repeat": repeat, "server": self.target.describe(self.sweep),
-            "warnings": self.warnings(point),
+            "repeats": self.sweep.repeats, "warnings": self.warnings(point),
         })
     }
 

@@ -181,6 +181,9 @@ pub fn answer(searches: &[Value]) -> Option<String> {
         Some(bound) if sustained.len() == 1 => {
             format!("sustains {} records/s{limits}, but not {bound}; {tried}", figure(high))
         }
+        _ if figure(low) == figure(high) => {
+            format!("sustains {} records/s{limits} in each repeat; {tried}", figure(low))
+        }
         _ => format!("sustains {} to {} records/s{limits}, by repeat; {tried}", figure(low), figure(high)),
     })
 }
