@@ -10,11 +10,13 @@ function heading(kit, text, top) {
 
 /** Draws a confidence interval, given as [category, low, high, value], with the value's label above it. */
 function intervalSeries(kit, { id, axisIndex, figures, format }) {
-  const renderItem = (_, api) => {
-    const [[x, low], [, high]] = [1, 2].map((column) => api.coord([api.value(0), api.value(column)]));
+  const renderItem = ({ coordSys }, api) => {
+    const [[x, low], [, end]] = [1, 2].map((column) => api.coord([api.value(0), api.value(column)]));
+    const high = Math.max(end, coordSys.y);
     const top = api.coord([api.value(0), api.value(3)])[1] - 5;
     const stroke = (x1, y1, x2, y2) => ({ type: "line", shape: { x1, y1, x2, y2 }, style: { stroke: kit.ink(), lineWidth: 1.2 } });
-    const whiskers = low === high ? [] : [stroke(x, low, x, high), stroke(x - 4, low, x + 4, low), stroke(x - 4, high, x + 4, high)];
+    const cap = (y) => stroke(x - 4, y, x + 4, y);
+    const whiskers = low === high ? [] : [stroke(x, low, x, high), cap(low), ...(high - end > 1 ? [] : [cap(high)])];
     const font = `${api.size([1, 0])[0] < 52 ? 10 : 12}px system-ui, sans-serif`;
     const label = { text: format(api.value(3)), x, y: Math.min(high, top) - 2, align: "center", verticalAlign: "bottom", fill: kit.ink(), font };
     return { type: "group", children: [...whiskers, { type: "text", style: label }] };
@@ -30,8 +32,10 @@ function drawnInterval(figure) {
 /** The range of a metric in all charts of the same table. With one scale, the effects can be compared by eye. */
 function sharedRange(data, answer, metric) {
   const peers = data.answers.filter((other) => other.table === answer.table && other.objective === answer.objective);
-  const ends = peers.flatMap((other) => other.effects).flatMap((effect) => effect.levels).flatMap((level) => (level[metric] ? drawnInterval(level[metric]) : []));
-  return ends.length ? { low: Math.min(...ends), high: Math.max(...ends) } : null;
+  const figures = peers.flatMap((other) => other.effects).flatMap((effect) => effect.levels).flatMap((level) => level[metric] ?? []);
+  const ends = figures.flatMap(drawnInterval), largest = Math.max(...figures.map((figure) => figure.value));
+  // On the linear scale of throughput, a very wide interval would flatten all bars, so it is cut off.
+  return ends.length ? { low: Math.min(...ends), high: Math.min(Math.max(...ends), metric === "throughput" ? 3 * largest : Infinity) } : null;
 }
 
 /** One parameter's effect: throughput as bars from zero, and below it p99 on a logarithmic scale. */

@@ -256,7 +256,7 @@ document.addEventListener("DOMContentLoaded", () => {
     const m = (k) => p.figures[k], l = (kind, k) => time(p.latencies[kind]?.percentiles[k]);
     const rates = p.metrics[p.is_read_only ? "consumed_records_per_second" : "records_per_second"] ?? [];
     const spread = rates.length > 1 ? `${count(Math.min(...rates))}..${count(Math.max(...rates))}` : "-";
-    cells.push([legendName(p), rates.length, count(p.records_per_second), spread, count(p.bytes_per_second / 1e6), count(m("requests_per_second")),
+    cells.push([legendName(p), p.repeats, count(p.records_per_second), spread, count(p.bytes_per_second / 1e6), count(m("requests_per_second")),
       !p.latencies.latency ? "-" : p.is_open_loop ? "fixed rate" : "closed loop",
       l("latency", "p50"), l("latency", "p99"), l("latency", "p99_9"), l("latency", "p99_99"), l("latency", "max"), l("service", "p99"), l("end_to_end", "p99"),
       count(m("server_cpu_seconds_per_gb")), m("server_resident_bytes_peak") == null ? "-" : count(m("server_resident_bytes_peak") / 1048576),

@@ -59,6 +59,7 @@ pub struct PointData {
     pub command: String,
     pub server_command: String,
     pub topic_config: Value,
+    pub repeats: usize,
     pub is_open_loop: bool,
     /// Whether the point's throughput is the consumers' rate.
     pub is_read_only: bool,
@@ -246,6 +247,7 @@ impl PointData {
             command: commands::load(p),
             server_command: commands::server(p),
             topic_config: p.config["topic_config"].clone(),
+            repeats: p.repeats.len(),
             is_open_loop: p.is_open_loop(),
             is_read_only: p.is_read_only(),
             records_per_second,

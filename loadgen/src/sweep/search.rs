@@ -219,6 +219,12 @@ mod tests {
         search.finish().unwrap()["search"].take()
     }
 
+    #[test]
+    fn repeats_that_found_the_same_rate_are_not_described_as_a_range() {
+        let text = answer(&vec![search(1000.0, Limits::default(), None); 2]).unwrap();
+        assert!(text.contains("records/s in each repeat") && !text.contains(" to "), "{text}");
+    }
+
     fn p99(us: f64) -> Limits {
         Limits { p99_us: Some(us), ..Limits::default() }
     }
