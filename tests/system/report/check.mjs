@@ -43,7 +43,7 @@ try {
   const drawn = await page.evaluate(() => Object.fromEntries(Object.entries(window.thalweg.charts).map(([id, chart]) => {
     const option = chart.getOption();
     const paths = chart.getDom().querySelectorAll("svg path").length;
-    return [id, { paths, yType: option.yAxis?.[0]?.type, x: option.xAxis?.[0]?.data, series: option.series.map((s) => ({ id: s.id, name: s.name, type: s.type, data: s.data })) }];
+    return [id, { paths, yType: option.yAxis?.[0]?.type, x: option.xAxis?.[0]?.data, series: option.series.map((s) => ({ id: s.id, name: s.name, type: s.type, showSymbol: s.showSymbol, data: s.data })) }];
   })));
   const data = await page.evaluate(() => window.thalweg.data);
   // A color that the library does not understand is drawn, and gone when the mouse is over it.
@@ -64,8 +64,9 @@ try {
     // Where two sweeps have the same point of the same label, the page adds their directories.
     const label = d.config.label ?? (d.sweep ? d.config.bootstrap_server : basename(file, ".json"));
     const labels = label === undefined ? undefined : [label, `${label} (${basename(from, ".json")})`];
-    const there = points.get(key) ?? { labels, table: d.sweep?.table ?? "", varied, repeats: [] };
+    const there = points.get(key) ?? { labels, table: d.sweep?.table ?? "", varied, repeats: [], has_rate: false };
     there.repeats.push(...d.repeats);
+    there.has_rate ||= d.search?.sustained_records_per_second !== 0;
     points.set(key, there);
   }
   check(points.size === data.points.length, `${data.points.length} points on the page, ${points.size} in the results`);
@@ -94,7 +95,9 @@ try {
         if (at) same(at[1], Math.max(1, p.repeats[0].latencies[kind].p90), `${on_page.name} ${kind} p90 on the curve`);
       }
     }
-    for (const parameter of Object.keys(p.varied)) {
+    // The figures of a search that sustained nothing are those of a failed probe, and no throughput.
+    if (!p.has_rate) same(on_page.bytes_per_second, 0, `${on_page.name} bytes/s without a sustained rate`);
+    for (const parameter of p.has_rate ? Object.keys(p.varied) : []) {
       const chart = drawn[`by-${parameter}-bytes_per_second`];
       const value = mean(p.repeats, "bytes_per_second") / 1e6;
       if (!chart || !(value > 0)) continue;
@@ -106,6 +109,9 @@ try {
       compared += 1;
       check(lines.some((v) => near(v, value)), `${on_page.name}: MB/s ${value} is not drawn by ${parameter}, only ${lines}`);
     }
+    const latency = drawn[`time-${index}`]?.series.find((s) => s.id === `${on_page.broker}/${on_page.name}/p99_us`);
+    const hasValue = (i) => latency.data[i]?.[1] != null;
+    if (latency?.data.some((_, i) => hasValue(i) && !hasValue(i - 1) && !hasValue(i + 1))) check(latency.showSymbol, `${on_page.name}: a latency between two gaps is invisible`);
     const course = drawn[`time-${index}`]?.series.find((s) => s.id === `${on_page.broker}/${on_page.name}/records_per_second`);
     const intervals = p.repeats.flatMap((r) => r.over_time ?? []);
     if (course && intervals.length) {
