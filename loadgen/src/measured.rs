@@ -1,5 +1,6 @@
 //! One measurement: its counters, and the figures derived from them. Rates count this run's own acknowledgements.
 
+mod rate;
 mod warning;
 
 use std::collections::BTreeMap;
@@ -13,11 +14,8 @@ use crate::over_time::Interval;
 use crate::pause::Pauses;
 use crate::stats::{Latency, Stats};
 use crate::wire::share::TopicId;
+pub use rate::{ACKED_FRACTION_MIN, open_batches};
 pub use warning::{Code, Warning};
-
-/// A rate is held if this fraction of the scheduled records is acknowledged within the window. With a growing
-/// backlog, fewer are.
-pub const ACKED_FRACTION_MIN: f64 = 0.98;
 
 /// One measurement. Rates are per second; CPU figures cover the window.
 #[derive(Debug, Clone)]
@@ -28,6 +26,8 @@ pub struct Measured {
     /// The rate of `--rate`; `None` in a closed loop and without producers.
     pub offered_records_per_second: Option<f64>,
     pub linger: Duration,
+    /// The most batches that the producers fill at the same time.
+    pub open_batches: usize,
     pub throttle: Throttle,
     /// `None` without producers, or if the end offsets could not be read.
     pub log_growth: Option<LogGrowth>,
@@ -151,6 +151,7 @@ impl Measured {
             window_seconds: 0.0,
             offered_records_per_second: None,
             linger: Duration::ZERO,
+            open_batches: 1,
             throttle: Throttle::default(),
             log_growth: None,
             own_cpu_ns: 0,
@@ -197,29 +198,6 @@ impl Measured {
             0 => self.record_bytes,
             records => self.stats.window_acked_value_bytes as f64 / records as f64,
         }
-    }
-
-    /// The records acknowledged in the window less those scheduled in it, and the difference that is normal.
-    fn surplus(&self) -> Option<(f64, f64)> {
-        let offered = self.offered_records_per_second?;
-        let due = offered * self.window_seconds;
-        // However fast the broker is, the last records of each window are still on their way at its end.
-        let transit_seconds = self.linger.as_secs_f64() + self.stats.service.histogram().min() as f64 / 1e6;
-        let in_transit = (offered * transit_seconds + 1.0) * f64::from(self.windows);
-        Some((
-            self.stats.window_acked_records as f64 - due,
-            (due * (1.0 - ACKED_FRACTION_MIN)).max(in_transit.min(due / 2.0)),
-        ))
-    }
-
-    /// Whether the broker kept up with `--rate`; `None` without one.
-    pub fn is_rate_held(&self) -> Option<bool> {
-        self.surplus().map(|(surplus, normal)| -surplus <= normal && self.stats.unsent_records == 0)
-    }
-
-    /// Records of the warm-up that a pause pushed into the window.
-    fn warmup_backlog(&self) -> u64 {
-        self.surplus().filter(|(surplus, normal)| surplus > normal).map_or(0, |(surplus, _)| surplus as u64)
     }
 
     /// `None` without producers, or if `segment.bytes` is unknown.

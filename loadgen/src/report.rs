@@ -248,11 +248,13 @@ pub fn measured_json(m: &Measured) -> Value {
     });
     let conditions = json!({
         "batching": m.batching(),
+        "open_batches": m.open_batches,
         "mean_value_bytes": m.value_bytes(),
         "consumer_group": s.group,
         "window_acked_value_bytes": s.window_acked_value_bytes,
         "offered_records_per_second": m.offered_records_per_second,
         "rate_held": m.is_rate_held(),
+        "rate_tolerance": m.rate_tolerance(),
         "throttled_responses": m.throttle.responses,
         "throttle_ms_max": m.throttle.ms_max,
         "foreign_records": m.log_growth.map(|growth| growth.foreign_records),

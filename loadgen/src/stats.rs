@@ -94,6 +94,10 @@ pub struct Stats {
     /// Bytes of the batches acknowledged in the window, as they went over the wire.
     pub acked_bytes: u64,
     pub window_acked_records: u64,
+    /// Those of `window_acked_records` that were acknowledged in the second half of the window.
+    pub late_acked_records: u64,
+    /// The shortest service time, including the warm-up, in which no queue has formed yet.
+    pub service_ns_min: Option<u64>,
     pub window_acked_value_bytes: u64,
     pub window_acked_batches: u64,
     pub window_acked_requests: u64,
@@ -135,6 +139,8 @@ impl Stats {
         self.acked_batches += o.acked_batches;
         self.acked_bytes += o.acked_bytes;
         self.window_acked_records += o.window_acked_records;
+        self.late_acked_records += o.late_acked_records;
+        self.service_ns_min = self.service_ns_min.into_iter().chain(o.service_ns_min).min();
         self.window_acked_value_bytes += o.window_acked_value_bytes;
         self.window_acked_batches += o.window_acked_batches;
         self.window_acked_requests += o.window_acked_requests;

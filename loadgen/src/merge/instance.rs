@@ -61,6 +61,7 @@ fn measured(name: &str, point: &Point, repeat: &Value) -> Result<Measured, Strin
         window_seconds: field(repeat, "window_seconds"),
         offered_records_per_second: field(repeat, "offered_records_per_second"),
         linger: Duration::from_micros(field(&point.config, "linger_us")),
+        open_batches: field(repeat, "open_batches"),
         throttle: Throttle { responses: count("throttled_responses"), ms_max: count("throttle_ms_max") },
         log_growth: foreign_records.map(|foreign_records| LogGrowth { foreign_records, missing_records: 0 }),
         own_cpu_ns: ns("own_cpu_seconds").unwrap_or(0),

@@ -79,6 +79,7 @@ pub fn sum(parts: &[Measured], is_counted: &[bool]) -> Measured {
         sum.worker_busy.extend(&part.worker_busy);
         sum.worker_starved.extend(&part.worker_starved);
         sum.linger = sum.linger.max(part.linger);
+        sum.open_batches += part.open_batches;
     }
     sum.offered_records_per_second =
         parts.iter().filter_map(|part| part.offered_records_per_second).reduce(|a, b| a + b);

@@ -73,6 +73,8 @@ pub fn record_batch_ack(
     let mut stats = assignment.stats.borrow_mut();
     stats.acked_records += batch.count;
     stats.acked_batches += 1;
+    stats.service_ns_min =
+        Some(now.saturating_sub(batch.sent_ns).min(stats.service_ns_min.unwrap_or(u64::MAX)));
     let live = assignment.progress();
     live.acked_records.fetch_add(batch.count, Ordering::Relaxed);
     live.acked_bytes.fetch_add(batch.bytes as u64, Ordering::Relaxed);
@@ -83,6 +85,9 @@ pub fn record_batch_ack(
     let Some(window) = assignment.plan.window.get() else { return };
     if window.contains(now) {
         stats.window_acked_records += batch.count;
+        if now >= window.start_ns.midpoint(window.end_ns()) {
+            stats.late_acked_records += batch.count;
+        }
         stats.window_acked_value_bytes += batch.value_bytes;
         stats.window_acked_batches += 1;
         stats.acked_bytes += batch.bytes as u64;

@@ -22,7 +22,7 @@ use crate::consumer::share_group::{Membership, ShareGroup};
 use crate::host::{self, Reading};
 use crate::leaders::Leaders;
 use crate::ledger::{Acked, LedgerWriter, RunEntry, TransactionEntry};
-use crate::measured::{Measured, Throttle, Warning};
+use crate::measured::{self, Measured, Throttle, Warning};
 use crate::observer::Observer;
 use crate::over_time::{self, Interval};
 use crate::pause::Pauses;
@@ -310,6 +310,11 @@ impl Repeat<'_> {
             window_seconds: seconds,
             offered_records_per_second: self.traffic.offered_records_per_second(),
             linger: self.traffic.linger,
+            open_batches: measured::open_batches(
+                self.traffic.producers,
+                self.traffic.keyed.is_some(),
+                &self.results.target,
+            ),
             own_cpu_ns: after.own_cpu_ns.saturating_sub(before.own_cpu_ns),
             server_cpu_ns,
             server_resident_bytes: host::sum_over(&pids, host::resident_bytes),

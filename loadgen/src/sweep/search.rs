@@ -3,6 +3,7 @@
 //!
 //! A rate is sustained if p99, measured from each record's scheduled time, stays under the limits, and no
 //! backlog grows: acknowledgements keep up with the schedule, and consumers keep up with the producers.
+//! The run judges that, with its tolerance for the records that are in transit when the window ends.
 //!
 //! A pause can make any rate fail, but nothing makes a broker faster than it is. So one success proves a
 //! rate, while the upper bound must fail twice. If it holds the second time, the search continues above it.
@@ -11,7 +12,6 @@ use serde_json::{Value, json};
 
 use super::options::SweepOptions;
 use crate::compare::figure;
-use crate::measured::ACKED_FRACTION_MIN;
 use crate::screen::time;
 use crate::stats::range;
 use crate::stored;
@@ -50,10 +50,10 @@ impl Limits {
         // Consumers with `--replay` also read old records, so their rate is independent of the producers'.
         let follows = config["consumers"].as_u64().is_some_and(|n| n > 0) && config["replay"] != true;
         let consumed = number(&result["consumed_records_per_second"]) / stored::groups(config) as f64;
-        let needed = rate * ACKED_FRACTION_MIN;
-        if number(&result["records_per_second"]) < needed || number(&result["unsent_records"]) > 0.0 {
+        if result["rate_held"] != true {
             return Some("the rate was not held".into());
         }
+        let needed = number(&result["records_per_second"]) - rate * number(&result["rate_tolerance"]);
         if (follows && consumed < needed) || number(&result["unread_consumers"]) > 0.0 {
             return Some("consumers fell behind".into());
         }
@@ -159,6 +159,20 @@ impl Search {
     }
 }
 
+/// A warning if the window of a search's result is so short that the tolerance for records in transit exceeds
+/// the precision.
+pub fn imprecision(document: &Value) -> Option<String> {
+    let result = &document["result"];
+    let has_rate = document["search"]["sustained_records_per_second"].as_f64()? > 0.0;
+    let tolerance = result["rate_tolerance"].as_f64().filter(|it| has_rate && *it > PRECISION)?;
+    Some(format!(
+        "--duration is too short for a precision of {:.0} %: the sustained rate may be about {:.0} % too high; use {:.0}s or more",
+        PRECISION * 100.0,
+        (tolerance / (1.0 - tolerance) * 100.0).ceil(),
+        (result["window_seconds"].as_f64()? * tolerance / PRECISION).ceil()
+    ))
+}
+
 /// The result as text, from the `search` field of each repeat; `None` if there was no search.
 pub fn answer(searches: &[Value]) -> Option<String> {
     let sustained: Vec<f64> =
@@ -204,6 +218,7 @@ mod tests {
     fn simulated(rate: f64, limit: f64) -> Value {
         let p99 = if rate < limit { 200.0 / (1.0 - rate / limit) } else { 1e6 };
         json!({"result": {"records_per_second": rate.min(limit), "unsent_records": if rate > limit { 1000 } else { 0 },
+                          "rate_held": rate <= limit, "rate_tolerance": 0.02,
                           "latencies": {"latency": {"p99": p99}, "end_to_end": {"p99": 2.0 * p99}}}})
     }
 
@@ -273,6 +288,20 @@ mod tests {
         };
         assert!(held(500.0, 0, false) && held(100.0, 0, true));
         assert!(!held(450.0, 0, false) && !held(500.0, 1, false) && !held(500.0, 1, true));
+    }
+
+    #[test]
+    fn records_in_transit_fail_no_probe_but_a_short_window_is_a_warning() {
+        let document = json!({
+            "config": { "consumers": 1 }, "search": { "sustained_records_per_second": 563 },
+            "result": { "records_per_second": 530, "consumed_records_per_second": 500, "window_seconds": 0.5,
+                        "rate_held": true, "rate_tolerance": 0.07 },
+        });
+        assert_eq!(Limits::default().violated(563.0, &document), None);
+        assert!(imprecision(&document).unwrap().ends_with("about 8 % too high; use 2s or more"));
+        let mut long = document;
+        long["result"]["rate_tolerance"] = json!(0.02);
+        assert_eq!(imprecision(&long), None);
     }
 
     #[test]
