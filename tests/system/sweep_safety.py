@@ -126,6 +126,15 @@ def leaves_no_topics(work: Path, running: Server) -> None:
         await_true(f"the topic and the run are gone after {ending.name}", lambda: not partitions() and not runs(work), partitions)
 
 
+def leaves_no_groups(work: Path, running: Server) -> None:
+    """A group that the sweep is told to name is deleted like its topics."""
+    options = ["--bootstrap-server", running.bootstrap, "--consumers", "1", "--set", "group=mine", "--set", "groups=2", *SHORT]
+    sweep(work / "groups", options)
+    listing = [program("thalweg"), "consumer-groups", "--bootstrap-server", running.bootstrap, "--list"]
+    left = subprocess.run(listing, capture_output=True, text=True, timeout=TIMEOUT_S, check=True).stdout
+    expect("mine" not in left, f"groups were left: {left}")
+
+
 def killed_and_reclaimed(work: Path, cluster: Words) -> None:
     """No process survives kill -9. The next sweep on that disk removes the data, and measures with replication."""
     disk = work / "shared"
@@ -171,6 +180,7 @@ def check(work: Path) -> None:
         production.start()
         beside_production(work, production)
         leaves_no_topics(work, production)
+        leaves_no_groups(work, production)
         production.stop()
     finally:
         production.discard()

@@ -67,6 +67,16 @@ impl Cluster<'_> {
         name: &str,
     ) -> Result<Vec<Described>, ClusterError> {
         let address = self.any_broker()?;
+        self.describe_configs_at(address, resource, name)
+    }
+
+    /// Asks the broker at `address`, because a broker describes only itself.
+    pub fn describe_configs_at(
+        &mut self,
+        address: SocketAddr,
+        resource: Resource,
+        name: &str,
+    ) -> Result<Vec<Described>, ClusterError> {
         let encode = |correlation| request::describe_configs(correlation, resource, name);
         match self.call(address, wire::DESCRIBE_CONFIGS, encode, response::describe_configs)? {
             (error::NONE, settings) => Ok(settings),

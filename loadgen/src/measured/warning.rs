@@ -100,6 +100,12 @@ impl Measured {
                     setting("max.message.bytes")
                 )
             }
+            error::INVALID_RECORD
+                if self.target.setting("cleanup.policy").is_some_and(|it| it.contains("compact")) =>
+            {
+                "; a compacted topic needs records with keys: add --keyed, or in a sweep --set keyed=true"
+                    .into()
+            }
             error::RECORD_LIST_TOO_LARGE => {
                 format!("; a batch is larger than segment.bytes{}", setting("segment.bytes"))
             }

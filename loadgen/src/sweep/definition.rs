@@ -26,6 +26,8 @@ pub struct Definition<'a> {
     pub data: PathBuf,
     /// The properties file of the sweep's own brokers.
     pub properties: Properties,
+    /// The settings of `--server-config`.
+    pub server_file: ServerFile,
     /// What the user should know before the sweep starts.
     pub notes: Vec<String>,
     fixed_server: Settings,
@@ -47,6 +49,7 @@ impl<'a> Definition<'a> {
             repeats: options.repeats.or(scenario.repeats).unwrap_or(3),
             data: options.data.clone().unwrap_or_else(|| out.join("data")),
             properties: Properties::default(),
+            server_file: ServerFile::default(),
             notes: Vec::new(),
             fixed_server: options.fixed_settings()?,
             fixed_topic: options.fixed_topic_settings()?,
@@ -93,12 +96,13 @@ impl<'a> Definition<'a> {
         let file = o.server_config.as_deref().map(ServerFile::read).transpose()?.unwrap_or_default();
         let replicas_min = self.points.iter().filter_map(|point| self.named_replicas(point)).min();
         self.properties = Properties::derive(&file.kept, o.brokers, replicas_min);
-        if !file.reserved.is_empty() {
-            let names = file.reserved_names();
+        let names = file.withheld_names();
+        if !names.is_empty() {
             self.notes.push(format!(
-                "to isolate its brokers, the sweep ignores these keys of --server-config: {names}"
+                "the sweep's brokers get only known tuning settings, and not these of --server-config: {names}"
             ));
         }
+        self.server_file = file;
         if !self.properties.lowered.is_empty() {
             let settings = self.properties.lowered.join(", ");
             self.notes

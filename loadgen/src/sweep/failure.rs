@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use crate::audit::Audit;
 use crate::observer::Interrupts;
 use crate::wire::error;
 
 /// Parts of error names that the same command would meet again.
-const PERMANENT_ERRORS: [&str; 7] = [
+const PERMANENT_ERRORS: [&str; 8] = [
     "INVALID_CONFIG",
     "INVALID_PARTITIONS",
+    "INVALID_RECORD (",
     "INVALID_REPLICATION_FACTOR",
     "POLICY_VIOLATION",
     "_AUTHORIZATION_FAILED",
@@ -113,10 +115,24 @@ fn is_overload(result: &Value) -> bool {
     let is_overload_code = |code: &String| code.parse().is_ok_and(|code| OVERLOAD_ERRORS.contains(&code));
     let backlog = ["unsent_records", "censored_records", "unread_consumers"];
     let has_backlog = backlog.iter().any(|field| result[field].as_u64().is_some_and(|count| count > 0));
-    // A failed verification must never pass for a rate that was merely too high.
-    result["audit"].is_null()
+    !has_proven_fault(result)
         && codes("produce_errors").chain(codes("fetch_errors")).all(is_overload_code)
         && (has_backlog || codes("produce_errors").next().is_some())
+}
+
+/// A failed verification must never pass for a rate that was merely too high. But it counts the records that
+/// lagging consumers did not reach as lost, which proves nothing.
+fn has_proven_fault(result: &Value) -> bool {
+    let is_unread = result["unread_consumers"].as_u64().is_some_and(|count| count > 0);
+    let unproven = |audit: &Audit| if is_unread { audit.lost + audit.split_transactions } else { 0 };
+    let audit = serde_json::from_value::<Option<Audit>>(result["audit"].clone());
+    audit.map_or(true, |audit| audit.is_some_and(|audit| audit.faults() > unproven(&audit)))
+}
+
+/// Whether two reasons differ only in words with digits, such as counts, ports and the names of topics.
+pub fn is_same_reason(one: &str, other: &str) -> bool {
+    let is_fixed = |word: &&str| !word.contains(|letter: char| letter.is_ascii_digit());
+    one.split_whitespace().filter(is_fixed).eq(other.split_whitespace().filter(is_fixed))
 }
 
 #[cfg(test)]
@@ -153,6 +169,15 @@ mod tests {
             failure(json!({ "censored_records": 5, "produce_errors": { "56": 1 } })).kind,
             Kind::Other
         );
-        assert_eq!(failure(json!({ "censored_records": 5, "audit": { "missing": 1 } })).kind, Kind::Other);
+    }
+
+    #[test]
+    fn a_verified_run_is_overloaded_unless_it_proves_a_fault() {
+        let kind = |unread: u64, lost, duplicated| {
+            let audit = Audit { lost, duplicated, ..Audit::default() };
+            failure(json!({ "censored_records": 5, "unread_consumers": unread, "audit": audit })).kind
+        };
+        assert_eq!([kind(0, 0, 0), kind(1, 9, 0)], [Kind::Overload; 2]);
+        assert_eq!([kind(0, 9, 0), kind(1, 9, 1)], [Kind::Other; 2]);
     }
 }

@@ -13,7 +13,7 @@ use super::definition::Definition;
 use super::out_file::at;
 use crate::host::Host;
 
-pub const METHOD_KEY: &str = "method";
+const METHOD_KEY: &str = "method";
 /// Raise this when the same options give figures that are not comparable with earlier ones. Sweeps of 0.3.0
 /// lack it: they took throughput from end offsets, and used one replica by default.
 const METHOD: u32 = 2;
@@ -42,6 +42,22 @@ pub fn identity(sweep: &Definition<'_>, server_version: &str) -> Result<Value, S
         "payload_file_content": payloads, "search_max": o.search_max, "p99_max_us": micros(o.p99_max),
         "end_to_end_p99_max_us": micros(o.end_to_end_p99_max),
     }))
+}
+
+/// Says in the user's terms that these keys of the identity, or parts of the plan, have changed.
+pub fn describe_changes(keys: &[&str]) -> String {
+    if keys.contains(&METHOD_KEY) || keys.contains(&"format") {
+        return "another version of the load generator measured it, in another way".into();
+    }
+    let option = |key: &str| format!("--{}", key.trim_end_matches("_us").replace('_', "-"));
+    let name = |key: &&str| match (*key, key.strip_suffix("_content")) {
+        ("host", _) => "the host".into(),
+        ("points", _) => "the parameters or their values".into(),
+        ("server_build", _) => "the build of --server-bin".into(),
+        (_, Some(file)) => format!("the content of {}", option(file)),
+        _ => option(key),
+    };
+    format!("changed: {}", keys.iter().map(name).collect::<Vec<String>>().join(", "))
 }
 
 /// Identifies a build of a program by its version, file size and modification time.
@@ -79,6 +95,14 @@ fn without_secrets<'v>(key: &str, value: &'v str) -> &'v str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn changes_are_named_after_options() {
+        assert_eq!(
+            describe_changes(&["p99_max_us", "points", "server_config_content", "server_set"]),
+            "changed: --p99-max, the parameters or their values, the content of --server-config, --server-set"
+        );
+    }
 
     #[test]
     fn the_checksum_of_client_settings_depends_on_the_protocol_and_user_but_on_no_secret() {

@@ -3,13 +3,14 @@
 //! A user tunes a copy of production's `server.properties`. Its tuning keys are the point of the sweep. Its
 //! other keys would make the broker join production's cluster, advertise its addresses, write to its
 //! directories or object store, or demand credentials. Those keys are *reserved*: they never reach the broker.
+//! Nor do the unknown keys of that file, whose values may be secrets.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use thalweg_security::placeholder;
 
-use super::Settings;
+use super::{Settings, tuning};
 
 /// A key is reserved if it begins with one of these.
 const RESERVED_PREFIXES: [&str; 33] = [
@@ -61,6 +62,9 @@ const RESERVED_ENDINGS: &str = "dir dirs directory path root file location url u
 /// Keys that match the rules above, but only tune the broker.
 const TUNING_KEYS: [&str; 2] = ["etcd.session.timeout.ms", "replica.selector.class"];
 
+/// All connections of a sweep come from one address, so this limit would apply to all of its clients together.
+const PER_ADDRESS_LIMIT: &str = "max.connections.per.ip";
+
 /// Variables that give a broker, or its start script, credentials, agents, ports or a cluster.
 const RESERVED_VARIABLES: [&str; 9] = [
     "CLUSTER_ID",
@@ -95,6 +99,12 @@ pub fn check(key: &str, value: &str) -> Result<(), String> {
     if !is_well_formed(key) || value.contains(char::is_control) {
         return Err(format!("`{}` is not a valid broker setting", format!("{key}={value}").escape_debug()));
     }
+    if !is_reserved(key) && tuning::suggests_secret(key) {
+        return Err(format!(
+            "server.{key} may be a secret, and a sweep stores its brokers' settings in its results. Remove it, \
+             or start the broker yourself and use --bootstrap-server"
+        ));
+    }
     if !is_reserved(key) || (key, value) == ("metrics.listener", "") {
         return Ok(());
     }
@@ -119,7 +129,10 @@ fn is_well_formed(key: &str) -> bool {
 pub struct ServerFile {
     /// The tuning keys, with the placeholders of config providers resolved.
     pub kept: Settings,
-    pub reserved: Vec<String>,
+    /// The keys that are reserved or unknown.
+    pub withheld: Vec<String>,
+    /// The number of other lines. Each may be the rest of a line with a secret, so nothing names them.
+    pub stray_lines: usize,
 }
 
 impl ServerFile {
@@ -133,28 +146,32 @@ impl ServerFile {
     fn parse(bytes: &[u8]) -> Result<Self, String> {
         let properties = thalweg_properties::decode(bytes).map_err(|e| e.to_string())?;
         let all: Settings = properties.into_iter().map(|it| (it.key, it.value.trim().to_string())).collect();
-        // A malformed key may be the rest of a line with a password, so no message names it.
-        let (reserved, mut kept): (Settings, Settings) =
-            all.into_iter().filter(|(key, _)| is_well_formed(key)).partition(|(key, _)| is_reserved(key));
+        let is_kept = |key: &str| tuning::is_tuning(key) && key != PER_ADDRESS_LIMIT;
+        let (mut kept, others): (Settings, Settings) = all.into_iter().partition(|(key, _)| is_kept(key));
         if kept.values().any(|value| value.contains("${")) {
-            kept.extend(reserved.clone().into_iter().filter(|(key, _)| placeholder::is_key(key)));
+            kept.extend(others.clone().into_iter().filter(|(key, _)| placeholder::is_key(key)));
             placeholder::resolve(&mut kept).map_err(|e| e.to_string())?;
             kept.retain(|key, _| !placeholder::is_key(key));
         }
-        Ok(Self { kept, reserved: reserved.into_keys().collect() })
+        let is_setting = |(key, value): &(String, String)| {
+            is_well_formed(key) && (is_reserved(key) || key.contains('.') && !value.is_empty())
+        };
+        let (withheld, stray): (Settings, Settings) = others.into_iter().partition(is_setting);
+        Ok(Self { kept, withheld: withheld.into_keys().collect(), stray_lines: stray.len() })
     }
 
-    /// Names the reserved keys. Several with the same first word appear as `ssl.*`.
-    pub fn reserved_names(&self) -> String {
+    /// Names the withheld keys. Several with the same first word appear as `ssl.*`.
+    pub fn withheld_names(&self) -> String {
         let mut groups: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        for key in &self.reserved {
+        for key in &self.withheld {
             groups.entry(key.split('.').next().unwrap_or(key)).or_default().push(key);
         }
         let name = |(word, keys): (&str, Vec<&str>)| {
             let is_whole = !self.kept.keys().any(|key| key.split('.').next() == Some(word));
             if keys.len() > 1 && is_whole { format!("{word}.*") } else { keys.join(", ") }
         };
-        groups.into_iter().map(name).collect::<Vec<_>>().join(", ")
+        let stray = (self.stray_lines > 0).then(|| super::counted(self.stray_lines, "unrecognized line"));
+        groups.into_iter().map(name).chain(stray).collect::<Vec<_>>().join(", ")
     }
 }
 
@@ -199,8 +216,8 @@ mod tests {
         let kept = [("log.segment.bytes", "1024"), ("num.shards", "2")];
         assert_eq!(file.kept, kept.map(|(key, value)| (key.to_string(), value.to_string())).into());
         assert_eq!(
-            file.reserved_names(),
-            "advertised.listeners, etcd.endpoints, my.plugin.url, ssl.*, zookeeper.connect"
+            file.withheld_names(),
+            "advertised.listeners, etcd.endpoints, my.plugin.url, ssl.*, zookeeper.connect, 1 unrecognized line"
         );
     }
 
@@ -217,6 +234,14 @@ mod tests {
         );
         let kept = ServerFile::parse(text.as_bytes()).unwrap().kept;
         assert_eq!(kept, [("num.shards".to_string(), "3".to_string())].into());
+    }
+
+    #[test]
+    fn an_explicit_setting_that_may_be_a_secret_is_refused_without_its_value() {
+        for key in ["my.plugin.token", "ldap.security.credentials", "my.apiKey"] {
+            assert!(!check(key, "hunter2").unwrap_err().contains("hunter2"), "{key}");
+        }
+        assert_eq!(check("my.plugin.threads", "2"), Ok(()));
     }
 
     #[test]

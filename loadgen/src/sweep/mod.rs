@@ -4,7 +4,8 @@
 //!
 //! - What to measure: [`options`] and [`scenario`] give the points of a `definition`, in an [`order`].
 //! - On what: the `target` is a running cluster, or a `testbed` of the sweep's own brokers, which `isolation`
-//!   keeps apart from all others. `preflight` has it `review` the settings.
+//!   keeps apart from all others. `preflight` has it `review` the settings. A running cluster must keep its
+//!   `fingerprint`.
 //! - How: the `runner` makes each measurement with `measure`, or a [`search`] for the highest rate.
 //! - Files: [`store`] keeps the results, `out_file` the logs and the report, and `scratch` all temporary data.
 
@@ -13,6 +14,7 @@ mod definition;
 mod estimate;
 mod etcd;
 mod failure;
+mod fingerprint;
 mod identity;
 mod isolation;
 mod measure;
@@ -36,6 +38,7 @@ pub mod store;
 mod summary;
 mod target;
 mod testbed;
+mod tuning;
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -47,8 +50,9 @@ use crate::run::RunError;
 use definition::Definition;
 use failure::Stop;
 use options::SweepOptions;
+use review::Findings;
 pub(crate) use review::is_same_value;
-use runner::{Runner, Tally};
+use runner::Runner;
 use scenario::{SHIPPED, Scenario};
 use scratch::Scratch;
 use store::Store;
@@ -94,15 +98,34 @@ fn run(sweep: &Definition<'_>, all: &[Due]) -> Result<bool, RunError> {
     let identity = identity::identity(sweep, &version).map_err(RunError::Options)?;
     let store =
         Store::open(&sweep.out, &sweep.points, &identity, sweep.options.fresh).map_err(RunError::Options)?;
-    let due: Vec<Due> = all.iter().copied().filter(|d| !store.has(&sweep.points[d.1], d.0)).collect();
+    let is_due = |(repeat, index): &Due| store.would_discard() || !store.has(&sweep.points[*index], *repeat);
+    let due: Vec<Due> = all.iter().copied().filter(is_due).collect();
     try_eprintln!("{}", estimate::plan(sweep, all, &due));
-    let outcome = Target::of(sweep, control_plane, version)
-        .map_err(RunError::Options)
-        .and_then(|target| measure_and_publish(sweep, &due, &store, target, scratch.path(), &interrupts));
-    if outcome.is_err() {
-        store.discard_if_empty();
+    let target = Target::of(sweep, control_plane, version).map_err(RunError::Options)?;
+    measure_and_publish(sweep, &due, &store, target, scratch.path(), &interrupts)
+}
+
+/// Makes every check that can refuse the sweep, and only then replaces the results of an earlier one. Returns the
+/// findings for the topic settings.
+fn begin(
+    sweep: &Definition<'_>,
+    due: &[Due],
+    store: &Store,
+    target: &mut Target,
+    interrupts: &Interrupts,
+) -> Result<Findings, Stop> {
+    let cluster = match target.identify() {
+        // The report of a complete sweep needs no cluster.
+        Err(_) if due.is_empty() => None,
+        identified => identified?,
+    };
+    store.check_cluster(cluster.as_ref())?;
+    let findings = preflight::check(sweep, target, due, interrupts)?;
+    if store.would_discard() {
+        preflight::check_start(sweep, target, due, interrupts)?;
     }
-    outcome
+    store.begin(cluster.as_ref())?;
+    Ok(findings)
 }
 
 fn measure_and_publish(
@@ -114,14 +137,18 @@ fn measure_and_publish(
     interrupts: &Interrupts,
 ) -> Result<bool, RunError> {
     let log = &out_file::log(&sweep.out, "sweep.log").map_err(RunError::Options)?;
-    let tally = match preflight::check(sweep, &mut target, due, interrupts) {
-        Ok(topic_findings) => {
-            Runner { sweep, store, target: &mut target, interrupts, topic_findings, directory, log }
-                .measure_all(due)
+    out_file::append(log, &sweep.notes).map_err(RunError::Options)?;
+    let kept = if store.would_discard() { ". The earlier results are kept" } else { "" };
+    let topic_findings = match begin(sweep, due, store, &mut target, interrupts) {
+        Ok(findings) => findings,
+        Err(Stop::Interrupted) => {
+            report::print(&format!("interrupted before anything was measured{kept}\n"))?;
+            return Ok(false);
         }
-        Err(Stop::Interrupted) => Tally { is_interrupted: true, ..Tally::default() },
-        Err(Stop::Failed(failure)) => return Err(RunError::Options(failure.reason)),
+        Err(Stop::Failed(failure)) => return Err(RunError::Options(format!("{}{kept}", failure.reason))),
     };
+    let tally = Runner { sweep, store, target: &mut target, interrupts, topic_findings, directory, log }
+        .measure_all(due);
     let unclean_stops = target.stop();
     unclean_stops.iter().for_each(|message| try_eprintln!("warning: {message}"));
     let published = summary::publish(store, &sweep.out);

@@ -43,6 +43,12 @@ pub fn log(out: &Path, name: &str) -> Result<PathBuf, String> {
     Ok(path)
 }
 
+/// Appends lines to a [`log`].
+pub fn append(log: &Path, lines: &[String]) -> Result<(), String> {
+    let mut file = File::options().append(true).open(log).map_err(at(log))?;
+    lines.iter().try_for_each(|line| writeln!(file, "{line}")).map_err(at(log))
+}
+
 /// Returns the path of a file with this text, which only its owner can read. Such a file is never changed,
 /// because the commands in earlier reports refer to it.
 pub fn private(out: &Path, name: &str, text: &str) -> Result<PathBuf, String> {

@@ -45,6 +45,23 @@ pub fn check(
     Ok(findings)
 }
 
+/// Fails unless the brokers start with the settings of at least one point.
+pub fn check_start(
+    sweep: &Definition<'_>,
+    target: &mut Target,
+    due: &[Due],
+    interrupts: &Interrupts,
+) -> Result<(), Stop> {
+    let mut outcome = Ok(());
+    for (_, index) in due {
+        outcome = target.prepare(sweep.server_settings(&sweep.points[*index]), interrupts);
+        if !matches!(outcome, Err(Stop::Failed(_))) {
+            break;
+        }
+    }
+    outcome
+}
+
 /// Fails if the point has an unknown key. A key of `--server-set` belongs to no point, and a plug-in may
 /// read it, so it is only a warning.
 fn refuse_unknown(

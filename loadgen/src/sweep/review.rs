@@ -158,7 +158,8 @@ fn is_rejected(cluster: &mut Cluster<'_>, key: &str, value: &str, replicas: i16)
     matches!(described, Err(ClusterError::Refused { code: error::INVALID_CONFIG, .. }))
 }
 
-fn describe_new_topic(
+/// The settings of a temporary topic.
+pub fn describe_new_topic(
     cluster: &mut Cluster<'_>,
     settings: &Settings,
     replicas: i16,

@@ -7,11 +7,11 @@ use serde_json::{Value, json};
 
 use super::bar::Bar;
 use super::definition::Definition;
-use super::failure::{Failure, Kind, Stop};
+use super::failure::{self, Failure, Kind, Stop};
 use super::measure::Measurement;
 use super::review::Findings;
 use super::scenario::Point;
-use super::search::{Limits, Search};
+use super::search::{self, Limits, Search};
 use super::store::Store;
 use super::target::Target;
 use super::{Due, estimate, out_file};
@@ -37,6 +37,8 @@ pub struct Tally {
     pub failed: usize,
     /// The latest failure of each point, by its index.
     pub failures: BTreeMap<usize, Failure>,
+    /// The points without any result that have failed more than once, and always in the same way.
+    pub recurring: BTreeSet<usize>,
 }
 
 impl Runner<'_> {
@@ -44,6 +46,8 @@ impl Runner<'_> {
         let left = estimate::seconds_left(self.sweep, due);
         let (mut bar, mut tally, mut warned) =
             (Bar::new(left[0], due.len()), Tally::default(), BTreeSet::new());
+        // The reasons of each point's failures, including those of the attempt that is being resumed.
+        let mut reasons: BTreeMap<usize, Vec<String>> = BTreeMap::new();
         for (done, &(repeat, index)) in due.iter().enumerate() {
             let point = &self.sweep.points[index];
             if tally.failures.get(&index).is_some_and(|failure| failure.kind == Kind::Permanent) {
@@ -67,12 +71,25 @@ impl Runner<'_> {
                 }
                 Err(Stop::Failed(failure)) => {
                     tally.failed += 1;
+                    let earlier = self.store.failure_reason(point, repeat);
+                    reasons
+                        .entry(index)
+                        .or_default()
+                        .extend(earlier.into_iter().chain([failure.reason.clone()]));
                     tally.failures.insert(index, self.keep_failure(point, repeat, failure, &bar));
                 }
             }
         }
         bar.finish();
+        let is_recurring = |index: &usize| self.is_recurring(&self.sweep.points[*index], &reasons[index]);
+        tally.recurring = tally.failures.keys().copied().filter(is_recurring).collect();
         tally
+    }
+
+    fn is_recurring(&self, point: &Point, reasons: &[String]) -> bool {
+        reasons.len() > 1
+            && reasons.iter().all(|reason| failure::is_same_reason(reason, &reasons[0]))
+            && !(1..=self.sweep.repeats).any(|repeat| self.store.has(point, repeat))
     }
 
     fn measure(&mut self, point: &Point, repeat: u32, bar: &Bar) -> Result<Value, Stop> {
@@ -95,12 +112,18 @@ impl Runner<'_> {
                 Err(Stop::Interrupted) => return Err(Stop::Interrupted),
             }
         }
-        search.finish().ok_or_else(|| "no rate was tried".to_string().into())
+        let mut document = search.finish().ok_or_else(|| "no rate was tried".to_string())?;
+        if let Some(warning) = search::imprecision(&document) {
+            bar.say(&format!("warning: {}: {warning}", point.name()));
+            document["sweep"]["warnings"] = self.warnings(point).into_iter().chain([warning]).collect();
+        }
+        Ok(document)
     }
 
     /// One `run` on a new topic. Its result includes the description of the point.
     fn run(&mut self, point: &Point, repeat: u32, rate: Option<f64>, bar: &Bar) -> Result<Value, Stop> {
         self.target.prepare(self.sweep.server_settings(point), self.interrupts)?;
+        self.target.check_unchanged()?;
         // Background work from the previous run must not affect this one.
         Stop::pause(self.interrupts, self.sweep.options.pause)?;
         // The names of topics and groups are unique, so that no run meets those of another run or of a user.
@@ -116,8 +139,8 @@ impl Runner<'_> {
             bar.tick();
             self.target.emergency()
         });
-        if outcome.is_err() {
-            self.clean_up(point, &suffix, bar);
+        for leftover in self.clean_up(point, &suffix, outcome.is_err()) {
+            bar.say(&format!("warning: {leftover}"));
         }
         self.conclude(outcome, about)
     }
@@ -154,12 +177,16 @@ impl Runner<'_> {
         options
     }
 
-    fn clean_up(&self, point: &Point, suffix: &str, bar: &Bar) {
-        let cleaned = self.sweep.parse_run(point).and_then(|mut run| {
-            run.topic = topic(suffix);
-            self.target.clean_up(&run.topic_names())
-        });
-        cleaned.unwrap_or_else(|why| bar.say(&format!("warning: {why}")));
+    /// Deletes what a run has left on the cluster. Returns a message for each thing that may still be there.
+    fn clean_up(&self, point: &Point, suffix: &str, has_failed: bool) -> Vec<String> {
+        let mut run = match self.sweep.parse_run(point) {
+            Ok(run) => run,
+            Err(why) => return vec![why],
+        };
+        run.topic = topic(suffix);
+        run.group.iter_mut().chain(&mut run.share_group).for_each(|name| name.push_str(suffix));
+        let topics = has_failed.then(|| self.target.clean_up(&run.topic_names()).err()).flatten();
+        topics.into_iter().chain(self.target.delete_groups(&run)).collect()
     }
 
     /// The settings of a point that the broker does not know, ignores or changes.

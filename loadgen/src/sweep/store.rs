@@ -13,11 +13,15 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
+use super::fingerprint::Fingerprint;
+use super::identity;
 use super::out_file::{self, at};
 use super::scenario::Point;
 
 pub const PLAN_FILE: &str = "sweep.json";
 const RESULTS: &str = "results";
+/// The key of a running cluster's fingerprint in the plan.
+const CLUSTER: &str = "cluster";
 const FORMAT: u32 = 1;
 const RESULT: &str = "json";
 const FAILED: &str = "failed";
@@ -28,33 +32,67 @@ const FAILED_RESULT: &str = "failed-result";
 pub struct Store {
     directory: PathBuf,
     lock: File,
+    plan: Value,
+    /// Whether the stored results are those of `plan`, and are kept.
+    is_resumed: bool,
+    /// The running cluster on which the stored figures were measured.
+    cluster: Option<Fingerprint>,
 }
 
 impl Store {
-    /// Opens a new or an existing sweep. One with figures from different points or options is refused.
+    /// Opens a new or an existing sweep, and changes no file. One with figures from different points or options
+    /// is refused.
     pub fn open(directory: &Path, points: &[Point], identity: &Value, fresh: bool) -> Result<Self, String> {
-        let store = Self::lock(directory)?;
-        let wanted = json!({ "format": FORMAT, "identity": identity, "points": points });
+        let mut store = Self::lock(directory)?;
+        store.plan = json!({ "format": FORMAT, "identity": identity, "points": points });
         let there = store.read_plan()?;
         store.check_owner(there.as_ref())?;
-        match there {
-            Some(there) if there != wanted && !fresh && store.has_figures() => {
-                return Err(store.mismatch(&there, &wanted));
+        let Some(there) = there.filter(|_| !fresh) else { return Ok(store) };
+        let names = differing(&there, &store.plan);
+        store.is_resumed = names.is_empty();
+        if store.has_figures() {
+            if !store.is_resumed {
+                return Err(store.refusal(&identity::describe_changes(&names)));
             }
-            Some(there) if there != wanted || fresh => store.remove_results()?,
-            _ => {}
+            store.cluster = serde_json::from_value(there[CLUSTER].clone()).ok();
         }
-        let results = directory.join(RESULTS);
-        fs::create_dir_all(&results).map_err(at(&results))?;
-        write(&directory.join(PLAN_FILE), &wanted)?;
         Ok(store)
+    }
+
+    /// Fails if the stored figures are from another running cluster, or from other settings of it.
+    pub fn check_cluster(&self, cluster: Option<&Fingerprint>) -> Result<(), String> {
+        let changes = cluster.zip(self.cluster.as_ref()).and_then(|(now, then)| now.changes_since(then));
+        changes.map_or(Ok(()), |changes| Err(self.refusal(&format!("the cluster has changed: {changes}"))))
+    }
+
+    /// Whether [`Store::begin`] would remove figures.
+    pub fn would_discard(&self) -> bool {
+        !self.is_resumed && self.has_figures()
+    }
+
+    /// Removes the results of the sweep that this one replaces, and writes the plan.
+    pub fn begin(&self, cluster: Option<&Fingerprint>) -> Result<(), String> {
+        let (results, plan_file) = (self.directory.join(RESULTS), self.directory.join(PLAN_FILE));
+        if !self.is_resumed && plan_file.exists() {
+            self.remove_results()?;
+        }
+        fs::create_dir_all(&results).map_err(at(&results))?;
+        let mut plan = self.plan.clone();
+        plan[CLUSTER] = json!(self.cluster.as_ref().or(cluster));
+        write(&plan_file, &plan)
     }
 
     fn lock(directory: &Path) -> Result<Self, String> {
         let lock =
             fs::create_dir_all(directory).and_then(|()| File::open(directory)).map_err(at(directory))?;
         match lock.try_lock() {
-            Ok(()) => Ok(Self { directory: directory.to_path_buf(), lock }),
+            Ok(()) => Ok(Self {
+                directory: directory.to_path_buf(),
+                lock,
+                plan: Value::Null,
+                is_resumed: false,
+                cluster: None,
+            }),
             Err(TryLockError::WouldBlock) => Err(format!(
                 "another sweep is running in {}: wait for it to end, or use another --out",
                 directory.display()
@@ -93,12 +131,7 @@ impl Store {
         Ok(())
     }
 
-    fn mismatch(&self, there: &Value, wanted: &Value) -> String {
-        let names = differing(there, wanted);
-        let reason = match names.contains(&super::identity::METHOD_KEY) {
-            true => "another version of the load generator measured it, in another way".to_string(),
-            false => format!("{} differ", names.join(", ")),
-        };
+    fn refusal(&self, reason: &str) -> String {
         let directory = self.directory.display();
         format!("{directory} contains another sweep ({reason}); use another --out, or --fresh to start over")
     }
@@ -117,20 +150,17 @@ impl Store {
         self.own_files(RESULT).chain(self.own_files(FAILED_RESULT)).next().is_some()
     }
 
-    /// Removes the plan of a sweep that was refused, unless the directory holds any figures.
-    pub fn discard_if_empty(self) {
-        if !self.has_figures() && self.remove_results().is_ok() {
-            let _has_other_files = fs::remove_dir(self.directory.join(RESULTS));
-            let _replaced_by_the_next_sweep = fs::remove_file(self.directory.join(PLAN_FILE));
-        }
-    }
-
     fn path(&self, point: &Point, repeat: u32, extension: &str) -> PathBuf {
         self.directory.join(RESULTS).join(format!("{}-{repeat}.{extension}", point.id))
     }
 
     pub fn has(&self, point: &Point, repeat: u32) -> bool {
         self.path(point, repeat, RESULT).exists()
+    }
+
+    /// The reason of an earlier attempt's failure.
+    pub fn failure_reason(&self, point: &Point, repeat: u32) -> Option<String> {
+        fs::read_to_string(self.path(point, repeat, FAILED)).ok()
     }
 
     pub fn put(&self, point: &Point, repeat: u32, document: &Value) -> Result<(), String> {
@@ -238,6 +268,11 @@ mod tests {
         Scenario::load("segments").unwrap().points().unwrap()
     }
 
+    fn begun(directory: &Path, points: &[Point], identity: &Value, fresh: bool) -> Result<Store, String> {
+        let store = Store::open(directory, points, identity, fresh)?;
+        store.begin(None).map(|()| store)
+    }
+
     fn result(point: &Point) -> Value {
         json!({ "sweep": { "point": point.id } })
     }
@@ -246,7 +281,7 @@ mod tests {
     fn a_failure_is_remembered_until_its_retry_succeeds() {
         let directory = tempfile::tempdir().unwrap();
         let points = points();
-        let store = Store::open(directory.path(), &points, &json!({}), false).unwrap();
+        let store = begun(directory.path(), &points, &json!({}), false).unwrap();
         store.put_failure(&points[1], 2, "refused", None).unwrap();
         store.put(&points[1], 1, &json!({})).unwrap();
         assert_eq!(Plan::read(directory.path()).failed, [points[1].id.clone()].into());
@@ -258,37 +293,37 @@ mod tests {
     fn a_directory_with_only_failures_can_be_reused_by_a_corrected_command() {
         let directory = tempfile::tempdir().unwrap();
         let points = points();
-        let store = Store::open(directory.path(), &points, &json!({}), false).unwrap();
+        let store = begun(directory.path(), &points, &json!({}), false).unwrap();
         store.put_failure(&points[0], 1, "refused", None).unwrap();
         drop(store);
-        Store::open(directory.path(), &points[1..], &json!({}), false).unwrap();
+        begun(directory.path(), &points[1..], &json!({}), false).unwrap();
     }
 
     #[test]
     fn a_sweep_of_another_build_or_host_is_not_resumed() {
         let directory = tempfile::tempdir().unwrap();
         let points = points();
-        let open = |identity: Value| Store::open(directory.path(), &points, &identity, false);
+        let open = |identity: Value| begun(directory.path(), &points, &identity, false);
         let store = open(json!({ "host": "a", "server_build": "1" })).unwrap();
         store.put(&points[0], 1, &result(&points[0])).unwrap();
         drop(store);
         open(json!({ "host": "a", "server_build": "1" })).unwrap();
         let refused = open(json!({ "host": "b", "server_build": "2" })).unwrap_err();
-        assert!(refused.contains("(host, server_build differ)"), "{refused}");
+        assert!(refused.contains("(changed: the host, the build of --server-bin)"), "{refused}");
     }
 
     #[test]
     fn fresh_removes_only_the_results_of_the_sweep() {
         let (directory, points) = (tempfile::tempdir().unwrap(), points());
         let results = directory.path().join(RESULTS);
-        let store = Store::open(directory.path(), &points, &json!({}), false).unwrap();
+        let store = begun(directory.path(), &points, &json!({}), false).unwrap();
         store.put(&points[0], 1, &result(&points[0])).unwrap();
         store.put_failure(&points[1], 1, "refused", Some(&result(&points[1]))).unwrap();
         assert_eq!(store.results(), [results.join("001-1.json")], "a failed run is not a result");
         drop(store);
         let mine = ["001-1.txt", "notes.json"];
         mine.iter().for_each(|name| fs::write(results.join(name), "mine").unwrap());
-        Store::open(directory.path(), &points[1..], &json!({}), true).unwrap();
+        begun(directory.path(), &points[1..], &json!({}), true).unwrap();
         let left: BTreeSet<_> = fs::read_dir(&results).unwrap().map(|file| file.unwrap().path()).collect();
         assert_eq!(left, mine.map(|name| results.join(name)).into());
     }
@@ -299,7 +334,7 @@ mod tests {
             let directory = tempfile::tempdir().unwrap();
             fs::create_dir(directory.path().join(RESULTS)).unwrap();
             fs::write(directory.path().join(name), "{}").unwrap();
-            let refused = Store::open(directory.path(), &points(), &json!({}), true).unwrap_err();
+            let refused = begun(directory.path(), &points(), &json!({}), true).unwrap_err();
             assert!(refused.contains(name) && refused.contains("another --out"), "{refused}");
             assert_eq!(fs::read_to_string(directory.path().join(name)).unwrap(), "{}");
         }
@@ -308,7 +343,7 @@ mod tests {
     #[test]
     fn a_directory_holds_one_sweep_at_a_time() {
         let directory = tempfile::tempdir().unwrap();
-        let open = || Store::open(directory.path(), &[], &json!({}), true);
+        let open = || begun(directory.path(), &[], &json!({}), true);
         let first = open().unwrap();
         assert!(open().unwrap_err().contains("another sweep is running"));
         drop(first);

@@ -12,6 +12,7 @@ use crate::run::RunError;
 use crate::{report, stored};
 
 const TITLE: &str = "Thalweg load generator report";
+const CORRECTION: &str = "Correct the cause; changed options need --fresh or another --out";
 
 /// Prints the answer from the results that exist, and writes their report. Neither depends on the other.
 pub fn publish(store: &Store, out: &Path) -> Result<(), RunError> {
@@ -31,13 +32,13 @@ pub fn publish(store: &Store, out: &Path) -> Result<(), RunError> {
 pub fn shortfall(sweep: &Definition<'_>, tally: &Tally, log: &Path) -> String {
     let mut text = String::new();
     let permanent = tally.failures.iter().find(|(_, failure)| failure.kind == Kind::Permanent);
-    if let Some((index, failure)) = permanent.or(tally.failures.first_key_value()) {
+    let recurring = tally.recurring.first().and_then(|index| tally.failures.get_key_value(index));
+    if let Some((index, failure)) = permanent.or(recurring).or(tally.failures.first_key_value()) {
         let count = super::counted(tally.failed, "measurement");
-        let advice = match permanent {
-            Some(_) => {
-                "The same command would fail again. Correct the cause; changed options need --fresh or another --out"
-            }
-            None => "Run the same command to retry what failed",
+        let advice = match (permanent, recurring) {
+            (Some(_), _) => format!("The same command would fail again. {CORRECTION}"),
+            (_, Some(_)) => format!("Every attempt at this point failed in that way. {CORRECTION}"),
+            _ => "Run the same command to retry what failed".to_string(),
         };
         let name = sweep.points[*index].name();
         text += &format!("{count} failed. At {name}: {}\n{advice}. Log: {}\n", failure.reason, log.display());

@@ -9,21 +9,26 @@ use serde_json::{Value, json};
 
 use super::definition::Definition;
 use super::failure::{Failure, Kind, Stop};
+use super::fingerprint::Fingerprint;
 use super::review::{self, ServerReview};
 use super::scenario::Point;
 use super::space::{self, Space};
 use super::testbed::{self, ControlPlane, Recipe, Testbed};
 use super::{Settings, etcd, out_file, process, scratch};
 use crate::access::Access;
+use crate::cli::RunOptions;
 use crate::cluster::Cluster;
+use crate::consumer::group;
 use crate::host::Disk;
 use crate::observer::Interrupts;
 
 /// The response timeout for deleting topics after a failure, which may be that the cluster is unreachable.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// The response timeout for reading a running cluster's fingerprint. Ctrl-C waits for the response.
+const FINGERPRINT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub enum Target {
-    Running { bootstrap: String, pids: Vec<i32>, access: Arc<Access> },
+    Running { bootstrap: String, pids: Vec<i32>, access: Arc<Access>, first_seen: Option<Fingerprint> },
     Own(Box<Own>),
 }
 
@@ -52,7 +57,7 @@ impl Target {
         let Some(program) = o.server_bin.clone() else {
             let access = Arc::new(Access::of(o.command_config.as_deref())?);
             let bootstrap = o.bootstrap_server.clone().unwrap_or_default();
-            return Ok(Self::Running { bootstrap, pids: o.server_pid.clone(), access });
+            return Ok(Self::Running { bootstrap, pids: o.server_pid.clone(), access, first_seen: None });
         };
         scratch::reclaim(&sweep.data);
         let space = Space::of(&sweep.data);
@@ -69,6 +74,25 @@ impl Target {
         };
         let (unstartable, unclean_stops) = Default::default();
         Ok(Self::Own(Box::new(Own { recipe, version, space, started: None, unstartable, unclean_stops })))
+    }
+
+    /// Reads the fingerprint of a running cluster, which must match from now on; `None` for the sweep's own.
+    pub fn identify(&mut self) -> Result<Option<Fingerprint>, String> {
+        let mut cluster = self.connect().with_timeout(FINGERPRINT_TIMEOUT);
+        let Self::Running { first_seen, .. } = self else { return Ok(None) };
+        let fingerprint = Fingerprint::read(&mut cluster).map_err(|e| e.to_string())?;
+        *first_seen = Some(fingerprint.or_topic_defaults(&mut cluster));
+        Ok(first_seen.clone())
+    }
+
+    /// Fails if a running cluster cannot be reached, or has changed since the sweep began.
+    pub fn check_unchanged(&self) -> Result<(), String> {
+        let Self::Running { first_seen: Some(first), .. } = self else { return Ok(()) };
+        let now = Fingerprint::read(&mut self.connect().with_timeout(FINGERPRINT_TIMEOUT));
+        match now.map_err(|e| e.to_string())?.changes_since(first) {
+            Some(changes) => Err(format!("the cluster has changed during the sweep: {changes}")),
+            None => Ok(()),
+        }
     }
 
     /// Makes sure that the brokers run with these settings.
@@ -143,6 +167,17 @@ impl Target {
         deleted.map_err(|e| format!("the topic {} may be left on the cluster: {e}", topics[0]))
     }
 
+    /// Deletes the groups that a run was told to name, and therefore keeps. Returns what could not be deleted.
+    pub fn delete_groups(&self, run: &RunOptions) -> Vec<String> {
+        let Self::Running { .. } = self else { return Vec::new() };
+        let consumer_groups = run.group.iter().flat_map(|name| group::numbered(name, run.groups));
+        let delete = |name: String| {
+            let e = group::delete(&mut self.connect().with_timeout(CLEANUP_TIMEOUT), &name).err()?;
+            Some(format!("the group {name} may be left on the cluster: {e}"))
+        };
+        consumer_groups.chain(run.share_group.clone()).filter_map(delete).collect()
+    }
+
     /// The description of the sweep's own brokers that is stored with each result.
     pub fn describe(&self, sweep: &Definition<'_>) -> Value {
         let (Self::Own(own), Some(Started { testbed, settings, review })) = (self, self.started()) else {
@@ -152,6 +187,7 @@ impl Target {
             "command": testbed.first().0.command, "commands": testbed.commands(), "brokers": own.recipe.cpus.len(),
             "settings": settings, "effective_settings": review.effective, "cpus": sweep.options.server_cpus,
             "version": own.version, "disk": Disk::of(&own.recipe.data),
+            "file_settings": sweep.properties.settings, "withheld_keys": sweep.server_file.withheld,
         })
     }
 

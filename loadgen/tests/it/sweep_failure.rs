@@ -67,9 +67,50 @@ fn a_sweep_resumes_only_with_the_same_content_of_the_brokers_file() {
     assert_eq!(with("# A comment.\ndurability : disk", 2).code, Some(0));
     let refused = with("durability=os", 3);
     assert!(
-        refused.code == Some(2) && refused.stderr.contains("server_config_content"),
+        refused.code == Some(2) && refused.stderr.contains("the content of --server-config"),
         "{}",
         refused.stderr
+    );
+}
+
+#[test]
+fn only_tuning_values_of_the_brokers_file_are_stored_and_the_other_keys_are_recorded() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = "ldap.java.naming.security.credentials=hunter1\nlog.plugin.pin=hunter2\nssl.key.password=\nhunter3\n\
+                max.connections.per.ip=2\nnum.shards=1\ndefault.replication.factor=3\n";
+    fs::write(directory.path().join("production"), file).unwrap();
+    let ended = sweep(directory.path(), HEALTHY, "--server-config production --rate 100/s --repeats 1");
+    assert_eq!(ended.code, Some(0), "{}", ended.stderr);
+    let out = directory.path().join("out");
+    let entries = [out.clone(), out.join("results")].into_iter().flat_map(|it| fs::read_dir(it).unwrap());
+    for path in entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_file()) {
+        assert!(!fs::read_to_string(&path).unwrap().contains("hunter"), "{}", path.display());
+    }
+    let read = |name| fs::read_to_string(out.join(name)).unwrap();
+    let result: serde_json::Value = serde_json::from_str(&read("results/001-1.json")).unwrap();
+    let server = &result["sweep"]["server"];
+    let withheld = [
+        "ldap.java.naming.security.credentials",
+        "log.plugin.pin",
+        "max.connections.per.ip",
+        "ssl.key.password",
+    ];
+    assert_eq!(server["withheld_keys"], serde_json::json!(withheld));
+    assert_eq!(server["file_settings"]["num.shards"], "1");
+    let log = read("sweep.log");
+    assert!(log.contains("log.plugin.pin") && log.contains("default.replication.factor=1"), "{log}");
+}
+
+#[test]
+fn fresh_keeps_the_earlier_results_if_the_broker_does_not_start() {
+    let directory = tempfile::tempdir().unwrap();
+    let script = format!("[ -e broken ] && exit 1\n{HEALTHY}");
+    assert_eq!(sweep(directory.path(), &script, "--rate 100/s --repeats 1").code, Some(0));
+    fs::write(directory.path().join("broken"), "").unwrap();
+    let ended = sweep(directory.path(), &script, "--rate 200/s --repeats 1 --fresh");
+    assert!(ended.code == Some(2) && ended.stderr.contains("results are kept"), "{}", ended.stderr);
+    assert!(
+        ["out/results/001-1.json", "out/report.html"].iter().all(|it| directory.path().join(it).exists())
     );
 }
 

@@ -125,22 +125,17 @@ impl GroupMembership {
     }
 
     fn delete_temporary(&mut self) -> Vec<Warning> {
-        let delete = |mut coordinator: Coordinator| {
-            let deadline = Instant::now() + DELETE_TIMEOUT;
-            loop {
-                match coordinator.delete_group() {
-                    Err(e) if is_transient(&e) && Instant::now() < deadline => thread::sleep(BACKOFF),
-                    outcome => return outcome.err(),
-                }
-            }
-        };
         let warning = |e| {
             Warning::new(
                 Code::CleanupFailed,
                 format!("the temporary consumer group could not be deleted: {e}"),
             )
         };
-        self.temporary.drain(..).filter_map(delete).map(warning).collect()
+        self.temporary
+            .drain(..)
+            .filter_map(|coordinator| delete_with_retries(coordinator).err())
+            .map(warning)
+            .collect()
     }
 
     /// Dissolves the groups, and adds what they did to the measurement.
@@ -163,8 +158,28 @@ impl Drop for GroupMembership {
 
 fn names(o: &RunOptions) -> Vec<String> {
     let generated = || format!("thalweg-loadgen-{:x}-{}", Clock::start().unix_us(0), std::process::id());
-    let name = o.group.clone().unwrap_or_else(generated);
-    if o.groups == 1 { vec![name] } else { (0..o.groups).map(|number| format!("{name}-{number}")).collect() }
+    numbered(&o.group.clone().unwrap_or_else(generated), o.groups)
+}
+
+/// The names of the groups of `--group name --groups count`.
+pub fn numbered(name: &str, count: u32) -> Vec<String> {
+    if count == 1 { vec![name.into()] } else { (0..count).map(|number| format!("{name}-{number}")).collect() }
+}
+
+/// Deletes a group of any type. One that does not exist is not an error.
+pub fn delete(cluster: &mut Cluster<'_>, name: &str) -> Result<(), ClusterError> {
+    cluster.check_versions(&[wire::DELETE_GROUPS])?;
+    delete_with_retries(Coordinator::new(cluster, name))
+}
+
+fn delete_with_retries(mut coordinator: Coordinator) -> Result<(), ClusterError> {
+    let deadline = Instant::now() + DELETE_TIMEOUT;
+    loop {
+        match coordinator.delete_group() {
+            Err(e) if is_transient(&e) && Instant::now() < deadline => thread::sleep(BACKOFF),
+            outcome => return outcome,
+        }
+    }
 }
 
 fn check_unused(coordinator: &mut Coordinator, name: &str, cluster: &Cluster<'_>) -> Result<(), RunError> {
