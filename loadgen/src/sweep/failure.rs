@@ -9,8 +9,9 @@ use crate::audit::Audit;
 use crate::observer::Interrupts;
 use crate::wire::error;
 
-/// Parts of error names that the same command would meet again.
-const PERMANENT_ERRORS: [&str; 8] = [
+/// Parts of the errors that the same command would meet again.
+const PERMANENT_ERRORS: [&str; 9] = [
+    "no such process",
     "INVALID_CONFIG",
     "INVALID_PARTITIONS",
     "INVALID_RECORD (",
