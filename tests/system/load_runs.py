@@ -46,13 +46,14 @@ def temporary_groups_read_everything_and_are_deleted(work: Path, server: Server)
 
 
 def a_rebalance_between_instances_skips_and_repeats_nothing(work: Path, server: Server) -> None:
-    shared = ("--topic", "shared", "--create-topics", "--partitions", 4, "--consumers", 1, "--group", "both", "--commit-interval", "50ms",
-              "--warmup", "0s", "--drain", "60s")
-    first = Load(server.bootstrap, work / "first.log", *shared, "--rate", "500/s", "--duration", "10m", "--json", work / "first.json")
+    shared = ("--topic", "shared", "--create-topics", "--partitions", 4, "--consumers", 1, "--group", "both",
+              "--commit-interval", "50ms", "--warmup", "0s", "--drain", "60s")
+    first = Load(server.bootstrap, work / "first.log", *shared, "--rate", "500/s", "--duration", "10m",
+                 "--json", work / "first.json")
     try:
         await_true("the first instance reads", lambda: "read " in first.log.read_text(), first.log.read_text)
-        second = measure(server.bootstrap, work / "second.log", work / "second.json", *shared, "--producers", 0, "--from", "earliest",
-                         "--duration", "2s", timeout_s=180)["result"]
+        second = measure(server.bootstrap, work / "second.log", work / "second.json", *shared, "--producers", 0,
+                         "--from", "earliest", "--duration", "2s", timeout_s=180)["result"]
         # The first instance has all partitions again once it commits the ones that the second has left.
         left = committed(server, "both")
         await_true("the first instance has taken over", lambda: committed(server, "both") >= left + 1500)
@@ -97,14 +98,15 @@ def an_applications_share_group_keeps_its_records(work: Path, server: Server) ->
     expect("--reuse-share-group" in refusal(server, *consume, "workers"), "an idle group was not named")
     expect("not a share group" in refusal(server, *consume, "billing-classic"), "a consumer group was not named")
     for reuse in ((), ("--reuse-share-group",)):
-        measure(server.bootstrap, work / "own.log", work / "own.json", *consume, "own", *reuse, "--rate", "100/s", *BRIEF, timeout_s=180)
+        measure(server.bootstrap, work / "own.log", work / "own.json", *consume, "own", *reuse, "--rate", "100/s", *BRIEF,
+                timeout_s=180)
 
 
 def disturbed(work: Path, server: Server, topic: str, disturb: Callable[[], object], *options: str) -> tuple[int, dict[str, Any]]:
     """The exit status and the result of a run that creates `topic`, and is interrupted once `disturb` has returned."""
     result = work / f"{topic}.json"
-    load = Load(server.bootstrap, work / f"{topic}.log", "--topic", topic, "--create-topics", "--delete-topics", "--rate", "100/s",
-                "--warmup", "0s", "--duration", "10m", "--json", result, *options)
+    load = Load(server.bootstrap, work / f"{topic}.log", "--topic", topic, "--create-topics", "--delete-topics",
+                "--rate", "100/s", "--warmup", "0s", "--duration", "10m", "--json", result, *options)
     try:
         await_true("the run measures", lambda: "measure " in load.log.read_text(), load.log.read_text)
         disturb()
@@ -115,17 +117,20 @@ def disturbed(work: Path, server: Server, topic: str, disturb: Callable[[], obje
 
 
 def changes_that_others_make_during_a_run_are_reported(work: Path, server: Server) -> None:
-    code, result = disturbed(work, server, "altered", lambda: tool(server, "configs", "--alter", "--topic", "altered", "--add-config", "durability=os"))
+    alter = ("configs", "--alter", "--topic", "altered", "--add-config", "durability=os")
+    code, result = disturbed(work, server, "altered", lambda: tool(server, *alter))
     expect(code == 0 and any("durability (disk, now os)" in text for text in result["warnings"]), f"{result['warnings']}")
 
-    code, result = disturbed(work, server, "replaced", lambda: [tool(server, "topics", verb, "--topic", "replaced") for verb in ("--delete", "--create")])
+    replace = [("topics", verb, "--topic", "replaced") for verb in ("--delete", "--create")]
+    code, result = disturbed(work, server, "replaced", lambda: [tool(server, *step) for step in replace])
     expect(code == 1 and any("created again" in text for text in result["failures"]), f"{result['failures']}")
     expect("replaced" in tool(server, "topics", "--list"), "another program's topic was deleted")
 
     offsets = work / "offsets.json"
     offsets.write_text(json.dumps({"version": 1, "partitions": [{"topic": "trimmed", "partition": 0, "offset": 1}]}))
-    code, result = disturbed(work, server, "trimmed", lambda: tool(server, "delete-records", "--offset-json-file", str(offsets)), "--verify")
-    expect(code == 1 and result["audit"]["lost"] == 1 and "log start offset" in result["audit"]["examples"][0], f"{result['audit']}")
+    trim = ("delete-records", "--offset-json-file", str(offsets))
+    code, result = disturbed(work, server, "trimmed", lambda: tool(server, *trim), "--verify")
+    expect(code == 1 and result["audit"]["lost"] == 1 and "log start offset" in result["audit"]["examples"][0], result["audit"])
 
 
 def a_broker_that_advertises_another_cluster_is_refused(work: Path, server: Server) -> None:
@@ -149,8 +154,9 @@ def main() -> None:
     try:
         server.start()
         for check in (temporary_groups_read_everything_and_are_deleted, a_rebalance_between_instances_skips_and_repeats_nothing,
-                      a_file_is_sent_unchanged_and_an_applications_group_is_left_alone, an_applications_share_group_keeps_its_records,
-                      changes_that_others_make_during_a_run_are_reported, a_broker_that_advertises_another_cluster_is_refused):
+                      a_file_is_sent_unchanged_and_an_applications_group_is_left_alone,
+                      an_applications_share_group_keeps_its_records, changes_that_others_make_during_a_run_are_reported,
+                      a_broker_that_advertises_another_cluster_is_refused):
             check(work, server)
             print(f"ok {check.__name__}", flush=True)
         server.stop()

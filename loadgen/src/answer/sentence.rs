@@ -76,7 +76,9 @@ impl Sentence {
                 let (headline, reason) = segments::avoid(study, levels, *gain);
                 (Kind::Avoid, headline, reason)
             }
-            Verdict::NoDifference { levels, gain, bound } => no_difference(study, levels, *gain, *bound),
+            Verdict::NoDifference { levels, gain, bound, regret } => {
+                no_difference(study, levels, *gain, *bound, *regret)
+            }
             Verdict::Flawed { remaining } => flawed(study, *remaining),
             Verdict::Confounded => {
                 let reason = "no other parameters were measured with each of its values.".into();
@@ -172,7 +174,13 @@ fn depends(study: &Study<'_>, on: usize, choices: &[(Slice, usize)]) -> (Kind, S
     }
 }
 
-fn no_difference(study: &Study<'_>, levels: &[usize], gain: Gain, bound: f64) -> (Kind, String, String) {
+fn no_difference(
+    study: &Study<'_>,
+    levels: &[usize],
+    gain: Gain,
+    bound: f64,
+    regret: f64,
+) -> (Kind, String, String) {
     let (subject, metric) = (capitalized(&study.factor.subject()), study.table.objective.name());
     let inconclusive = format!("{subject} is inconclusive");
     if bound.is_infinite() {
@@ -196,6 +204,16 @@ fn no_difference(study: &Study<'_>, levels: &[usize], gain: Gain, bound: f64) ->
         }
         ratio if ratio <= INCONCLUSIVE_RATIO => {
             (Kind::NoEffect, format!("{subject} matters little {scope}"), same)
+        }
+        // Other levels may be much worse, but the user needs to know only that none is much better.
+        _ if regret.exp() <= INCONCLUSIVE_RATIO && study.factor.is_setting() => {
+            let most = (100.0 * regret.exp_m1()).ceil().max(1.0);
+            let headline = format!("{} is a safe choice", study.factor.phrase(&[gain.winner]));
+            (
+                Kind::NoEffect,
+                headline,
+                format!("no other value is more than {most:.0} % better in {metric}{but}."),
+            )
         }
         _ => {
             let advice = more_data(study, "Use more --repeats or a longer --duration");

@@ -212,6 +212,17 @@ fn noise_is_inconclusive_and_not_the_absence_of_an_effect() {
 }
 
 #[test]
+fn a_value_that_no_other_can_beat_by_much_is_a_safe_choice_but_is_not_pasted() {
+    let factors = [0.93, 1.0, 1.07];
+    let found =
+        answer(&[point("shards=1", (100.0, 1.0), &factors), point("shards=2", (90.0, 1.0), &factors)]);
+    assert!(
+        sentences(&found)[0].starts_with("1 thread is a safe choice") && found.blocks.is_empty(),
+        "{found:?}"
+    );
+}
+
+#[test]
 fn a_segment_size_that_was_never_filled_is_never_recommended() {
     for name in ["segment-bytes", "topic.segment.bytes", "server.log.segment.bytes"] {
         let with_filled = |count: usize| {

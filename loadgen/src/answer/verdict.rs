@@ -46,7 +46,8 @@ pub enum Verdict {
     /// one that was not filled was as good as any.
     Avoid { levels: Vec<usize>, gain: Option<Gain> },
     /// None of `levels` loses. The 95 % intervals of all differences end below the logarithm `bound`.
-    NoDifference { levels: Vec<usize>, gain: Gain, bound: f64 },
+    /// Those of any level's advantage over the gain's winner end below `regret`.
+    NoDifference { levels: Vec<usize>, gain: Gain, bound: f64, regret: f64 },
     /// Fewer than two levels are free of flaws.
     Flawed { remaining: Option<usize> },
     /// No two points differ only in this factor.
@@ -117,11 +118,14 @@ impl Contest {
     fn no_difference(&self) -> Verdict {
         let pairs = self.levels.iter().flat_map(|a| self.levels.iter().map(move |b| (*a, *b)));
         let bound = pairs.filter(|(a, b)| a != b).map(|(a, b)| self.bound(a, b)).fold(0.0, f64::max);
+        let others = self.levels.iter().filter(|level| **level != self.best());
+        let regret = others.map(|other| self.bound(*other, self.best())).fold(0.0, f64::max);
         let gains = self.levels.iter().map(|loser| self.gain(self.best(), *loser));
         largest(gains).map_or(Verdict::Confounded, |gain| Verdict::NoDifference {
             levels: self.levels.clone(),
             gain,
             bound,
+            regret,
         })
     }
 }
