@@ -6,6 +6,9 @@ use super::study::{Candidate, Flaw, Study};
 use super::verdict::{Contest, Gain, Verdict};
 use super::words::{self, either};
 
+/// The default of `segment.bytes`, in Kafka and in Thalweg.
+const DEFAULT_BYTES: u64 = 1 << 30;
+
 /// Replaces the verdict on the filled sizes, unless they beat never rolling: a larger size may be better than all of them.
 pub fn against_never_rolling(study: &Study<'_>, verdict: Verdict) -> Verdict {
     let unfilled = study.levels_with(Some(Flaw::NotFilled));
@@ -85,6 +88,13 @@ pub fn cost_of_rolls(study: &Study<'_>, unfilled: &[usize]) -> Option<String> {
     } else {
         format!("The cost of rolling at {size} is inconclusive: the noise could hide it.")
     })
+}
+
+/// Keeps a user from taking the largest size of a sweep for better than the default, which it did not measure.
+pub fn larger_untested(study: &Study<'_>, verdict: &Verdict) -> Option<String> {
+    let largest = study.levels().last().filter(|last| verdict.winners().contains(last))?;
+    (study.factor.segment_bytes(largest)? < DEFAULT_BYTES)
+        .then(|| "Larger sizes, such as the default of 1GiB, were not measured.".into())
 }
 
 /// Says where a size was not filled, if it was elsewhere. The partition count usually decides it.

@@ -312,6 +312,7 @@ pub fn remarks(study: &Study<'_>, verdict: &Verdict) -> Vec<String> {
         remarks.extend(slower.iter().map(remark));
     }
     remarks.extend(study.levels().filter_map(|level| segments::partly_filled(study, level)));
+    remarks.extend(segments::larger_untested(study, verdict));
     if study.idle_blocks > 0 {
         remarks.push("Combinations in which no size was filled are left out.".into());
     }

@@ -417,3 +417,17 @@ fn the_workload_is_one_sentence_that_lists_what_varies() {
                     brokers, 4 partitions, replication factor 3, min.insync.replicas=2; 10 s x 3 repeats.";
     assert_eq!(workload::sentence(&[&point(1), &point(2)]), expected);
 }
+
+#[test]
+fn a_winning_segment_size_below_the_default_is_not_passed_off_as_better_than_the_default() {
+    for (largest, is_mentioned) in [("segment-bytes=16MiB", true), ("segment-bytes=1GiB", false)] {
+        let mut all = points(&[("segment-bytes=1MiB", 100.0), (largest, 200.0)]);
+        all.iter_mut().for_each(|point| set(point, "segments", &json!({ "rolled": true })));
+        let remarks = answer(&all).effects.remove(0).remarks;
+        assert_eq!(
+            remarks.iter().any(|remark| remark.starts_with("Larger sizes")),
+            is_mentioned,
+            "{remarks:?}"
+        );
+    }
+}
