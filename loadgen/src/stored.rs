@@ -182,6 +182,7 @@ impl Point {
         }
         self.repeats.extend(repeat.repeats);
         self.searches.extend(repeat.searches);
+        self.setting_warnings.extend(repeat.setting_warnings);
         self.is_partial |= repeat.is_partial;
         self.measured = (self.measured.0.min(repeat.measured.0), self.measured.1.max(repeat.measured.1));
     }
@@ -334,17 +335,18 @@ mod tests {
     }
 
     #[test]
-    fn a_point_has_the_effective_settings_of_all_its_repeats() {
+    fn a_point_has_the_effective_settings_and_warnings_of_all_its_repeats() {
         let directory = tempfile::tempdir().unwrap();
         for value in ["disk", "os"] {
             let config = json!({ "topic_settings": { "durability": value } });
-            let sweep = json!({ "point": "001", "repeats": 3 });
+            let sweep = json!({ "point": "001", "repeats": 3, "warnings": [value] });
             let document = json!({ "format": 2, "config": config, "sweep": sweep, "repeats": [{}] });
             fs::write(directory.path().join(format!("{value}.json")), document.to_string()).unwrap();
         }
         let point = load(directory.path()).unwrap().remove(0);
         assert_eq!(Vec::from_iter(&point.settings()["topic.durability"]), ["disk", "os"]);
         assert_eq!(point.planned_repeats, Some(3));
+        assert_eq!(Vec::from_iter(point.warnings()), ["disk", "os"]);
     }
 
     #[test]

@@ -8,9 +8,9 @@ use clap::Parser;
 
 use super::isolation::{self, ServerFile};
 use super::options::SweepOptions;
-use super::properties::{self, Properties, REPLICATION_FACTOR};
+use super::properties::{self, MIN_IN_SYNC, Properties, REPLICATION_FACTOR};
 use super::scenario::{Point, Scenario};
-use super::{Settings, precedence};
+use super::{Settings, precedence, relevance, tuning};
 use crate::cli::{Cli, Command, RunOptions};
 
 const MEASUREMENTS_MAX: usize = 100_000;
@@ -62,6 +62,7 @@ impl<'a> Definition<'a> {
             this.derive_properties()?;
         }
         this.check_points()?;
+        relevance::check(&this)?;
         Ok(this)
     }
 
@@ -108,7 +109,27 @@ impl<'a> Definition<'a> {
             self.notes
                 .push(format!("to fit its replicas (--brokers {}), the sweep uses {settings}", o.brokers));
         }
+        self.notes.extend(self.lowered_in_sync_default());
         Ok(())
+    }
+
+    /// A notice if the point with the fewest replicas lowers the default `min.insync.replicas` of the others.
+    fn lowered_in_sync_default(&self) -> Option<String> {
+        let kept = &self.server_file.kept;
+        let is_named = |point: &Point| {
+            [&self.server_settings(point), &self.topic_settings(point), kept]
+                .iter()
+                .any(|it| it.contains_key(MIN_IN_SYNC))
+        };
+        let replicas = self.points.iter().filter(|it| !is_named(it)).map(|it| self.replicas(it)).max()?;
+        let alone = Properties::derive(kept, self.options.brokers, Some(replicas));
+        let (usual, used) = (&alone.settings[MIN_IN_SYNC], &self.properties.settings[MIN_IN_SYNC]);
+        (usual != used).then(|| {
+            format!(
+                "to fit its lowest replication factor, the sweep uses {MIN_IN_SYNC}={used} at every point. For the \
+                 usual {usual} with {replicas} replicas, measure that replication factor in a sweep of its own"
+            )
+        })
     }
 
     /// The replication factor of a point's topic, if the point or the command line names one.
@@ -125,9 +146,12 @@ impl<'a> Definition<'a> {
 
     fn check_points(&mut self) -> Result<(), String> {
         let (mut workloads, mut notes) = (BTreeMap::new(), BTreeSet::new());
+        let mut notes_of_settings = BTreeSet::new();
         for point in &self.points {
             self.check_topic_settings(point)?;
             self.check_server_settings(point)?;
+            notes_of_settings.extend(self.check_sizes(point)?);
+            notes_of_settings.extend(self.check_durability(point)?);
             let refused = |e: String| format!("point {}: {}", point.name(), e.trim().replace('\n', " "));
             let run = self.parse_run(point).map_err(refused)?;
             self.check_run(&run).map_err(refused)?;
@@ -146,7 +170,7 @@ impl<'a> Definition<'a> {
         notes.extend(
             replaced.map(|key| format!("warning: the points' values of {key} replace that of --server-set")),
         );
-        self.notes.extend(notes);
+        self.notes.extend(notes.into_iter().chain(notes_of_settings));
         Ok(())
     }
 
@@ -187,6 +211,9 @@ impl<'a> Definition<'a> {
     /// Rejects a key that is both in `--topic-config` and in the point: the broker would use one value, and
     /// reports would show the other.
     fn check_topic_settings(&self, point: &Point) -> Result<(), String> {
+        for key in point.varied_topic_keys() {
+            refuse_overridden(key, precedence::overriding_in_topic(key, &self.topic_settings(point)))?;
+        }
         match point.topic_settings().keys().find(|key| self.fixed_topic.contains_key(*key)) {
             Some(key) => Err(format!("{key} is both in --topic-config and in point {}", point.name())),
             None => Ok(()),
@@ -209,14 +236,22 @@ impl<'a> Definition<'a> {
                 return Err(format!("{key}={value} exceeds the number of brokers: raise --brokers"));
             }
         }
-        for key in point.varied_server_keys() {
-            if let Some(other) = self.overriding(point, key) {
-                return Err(format!(
-                    "varying {key} has no effect, because {other} overrides it: remove one of them"
-                ));
-            }
-        }
-        Ok(())
+        point.varied_server_keys().try_for_each(|key| refuse_overridden(key, self.overriding(point, key)))
+    }
+
+    /// Refuses a value that is too large for the sweep's own brokers. For a running cluster it returns a warning.
+    fn check_sizes(&self, point: &Point) -> Result<Option<String>, String> {
+        let mut named = self.topic_settings(point).into_iter().chain(self.server_settings(point));
+        let checked = named.try_for_each(|(key, value)| tuning::check_fits(&key, &value));
+        refuse_or_warn(checked, self.options.server_bin.is_some())
+    }
+
+    /// Refuses a durability that a flush setting overrides. If both are from `--server-config`, the sweep measures
+    /// what that file does, so it returns a warning.
+    fn check_durability(&self, point: &Point) -> Result<Option<String>, String> {
+        let (topic, server) = (self.topic_settings(point), self.server_settings(point));
+        let is_named = topic.keys().chain(server.keys()).any(|key| precedence::decides_durability(key));
+        refuse_or_warn(precedence::check_durability(&topic, &self.broker_settings(point)), is_named)
     }
 
     /// What overrides the broker's `key` at this point.
@@ -226,12 +261,13 @@ impl<'a> Definition<'a> {
             REPLICATION_FACTOR => {
                 point.replication_factor().map(|_| "the parameter replication-factor".into())
             }
-            _ => {
-                let mut broker = self.properties.settings.clone();
-                broker.extend(self.server_settings(point));
-                precedence::overriding(key, &broker, &self.topic_settings(point))
-            }
+            _ => precedence::overriding(key, &self.broker_settings(point), &self.topic_settings(point)),
         }
+    }
+
+    /// All settings of the sweep's own brokers at this point, including those of their properties file.
+    pub fn broker_settings(&self, point: &Point) -> Settings {
+        self.properties.settings.clone().into_iter().chain(self.server_settings(point)).collect()
     }
 
     /// The point's broker settings, including those of `--server-set`.
@@ -268,6 +304,18 @@ impl<'a> Definition<'a> {
             o.server_bin.as_deref().and_then(Path::file_stem).map(|s| s.to_string_lossy().into_owned());
         let named = o.label.clone().or_else(|| program.map(|p| p.trim_end_matches("-server").to_string()));
         named.or_else(|| o.bootstrap_server.clone()).unwrap_or_default()
+    }
+}
+
+fn refuse_overridden(key: &str, overriding: Option<String>) -> Result<(), String> {
+    let Some(other) = overriding else { return Ok(()) };
+    Err(format!("varying {key} has no effect, because {other} overrides it: remove one of them"))
+}
+
+fn refuse_or_warn(checked: Result<(), String>, refuses: bool) -> Result<Option<String>, String> {
+    match checked {
+        Err(why) if refuses => Err(why),
+        _ => Ok(checked.err().map(|why| format!("warning: {why}"))),
     }
 }
 

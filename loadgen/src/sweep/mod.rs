@@ -28,6 +28,7 @@ mod precedence;
 mod preflight;
 mod process;
 mod properties;
+mod relevance;
 mod review;
 mod runner;
 pub mod scenario;

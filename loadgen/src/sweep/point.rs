@@ -50,6 +50,14 @@ impl Point {
         })
     }
 
+    /// The keys of the topic settings that vary over the sweep.
+    pub fn varied_topic_keys(&self) -> impl Iterator<Item = &str> {
+        self.varied.keys().filter_map(|name| match Parameter::named(name) {
+            Ok(Parameter::Topic(key)) => Some(key),
+            _ => None,
+        })
+    }
+
     /// Settings of the topic, by the broker's names for them.
     pub fn topic_settings(&self) -> BTreeMap<String, String> {
         let own = |(parameter, value)| match parameter {

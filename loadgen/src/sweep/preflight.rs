@@ -8,7 +8,7 @@ use super::failure::Stop;
 use super::review::{self, Finding, Findings};
 use super::scenario::Point;
 use super::target::Target;
-use super::{Due, Settings};
+use super::{Due, Settings, precedence, tuning};
 use crate::observer::Interrupts;
 
 /// Reviews each key at the first point that has it, and returns the findings for the topic settings. A failure
@@ -19,6 +19,10 @@ pub fn check(
     due: &[Due],
     interrupts: &Interrupts,
 ) -> Result<Findings, Stop> {
+    if matches!(target, Target::Running { .. }) && !due.is_empty() {
+        refuse_too_large(sweep, target)?;
+        refuse_overridden_durability(sweep, target)?;
+    }
     let mut findings = Findings::new();
     let (mut server_keys, mut topic_keys) = (BTreeSet::new(), BTreeSet::new());
     for point in due.iter().map(|(_, index)| &sweep.points[*index]) {
@@ -43,6 +47,33 @@ pub fn check(
         refuse_unknown(sweep, target, &findings, point)?;
     }
     Ok(findings)
+}
+
+/// A running cluster may be of another make, with higher limits, so it decides.
+fn refuse_too_large(sweep: &Definition<'_>, target: &Target) -> Result<(), String> {
+    let settings: BTreeSet<_> = sweep.points.iter().flat_map(|point| sweep.topic_settings(point)).collect();
+    for (key, value) in &settings {
+        if let Err(why) = tuning::check_fits(key, value)
+            && review::is_rejected(&mut target.connect(), key, value, 0)
+        {
+            return Err(why);
+        }
+    }
+    Ok(())
+}
+
+/// Only a new topic shows the flush settings and the durability that a running cluster gives to topics.
+fn refuse_overridden_durability(sweep: &Definition<'_>, target: &Target) -> Result<(), String> {
+    let topics = sweep.points.iter().map(|point| sweep.topic_settings(point));
+    let topics: BTreeSet<Settings> =
+        topics.filter(|topic| topic.keys().any(|key| precedence::decides_durability(key))).collect();
+    if topics.is_empty() {
+        return Ok(());
+    }
+    // The review of the topic settings warns if the cluster cannot be asked.
+    let Ok(described) = review::topic_defaults(&mut target.connect()) else { return Ok(()) };
+    let checked = topics.iter().try_for_each(|topic| precedence::check_durability(topic, &described));
+    checked.map_err(|why| format!("with the cluster's defaults for topics, {why}"))
 }
 
 /// Fails unless the brokers start with the settings of at least one point.

@@ -153,9 +153,16 @@ pub fn of_topic(
 
 /// Whether the broker rejects a topic with only this setting. Brokers list some keys only where they are set,
 /// so an unlisted key may be valid.
-fn is_rejected(cluster: &mut Cluster<'_>, key: &str, value: &str, replicas: i16) -> bool {
+pub fn is_rejected(cluster: &mut Cluster<'_>, key: &str, value: &str, replicas: i16) -> bool {
     let described = describe_new_topic(cluster, &[(key.to_string(), value.to_string())].into(), replicas);
     matches!(described, Err(ClusterError::Refused { code: error::INVALID_CONFIG, .. }))
+}
+
+/// The settings that a topic gets if it names none.
+pub fn topic_defaults(cluster: &mut Cluster<'_>) -> Result<Settings, ClusterError> {
+    cluster.check_versions(&[wire::DESCRIBE_CONFIGS])?;
+    let described = describe_new_topic(cluster, &Settings::new(), 0)?;
+    Ok(described.into_iter().filter_map(|it| Some((it.name, it.value?))).collect())
 }
 
 /// The settings of a temporary topic.

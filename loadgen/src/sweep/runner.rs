@@ -113,10 +113,9 @@ impl Runner<'_> {
             }
         }
         let mut document = search.finish().ok_or_else(|| "no rate was tried".to_string())?;
-        if let Some(warning) = search::imprecision(&document) {
-            bar.say(&format!("warning: {}: {warning}", point.name()));
-            document["sweep"]["warnings"] = self.warnings(point).into_iter().chain([warning]).collect();
-        }
+        let doubts = search::warnings(&document);
+        doubts.iter().for_each(|warning| bar.say(&format!("warning: {}: {warning}", point.name())));
+        document["sweep"]["warnings"] = self.warnings(point).into_iter().chain(doubts).collect();
         Ok(document)
     }
 

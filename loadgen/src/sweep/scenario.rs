@@ -142,12 +142,12 @@ impl Scenario {
         for (name, values) in lists {
             let values = values.iter().map(|value| parameter::normalize(name, value.clone()));
             let values = &values.collect::<Result<Vec<_>, _>>()?;
-            let mut taken = BTreeSet::new();
+            let mut taken = Vec::new();
             for axes in &mut self.sweeps {
                 taken.extend(axes.replace(name, values)?);
             }
-            if let Some(value) = values.iter().find(|value| !taken.contains(*value)) {
-                return Err(format!("the scenario has no row with `{name}` = {value}"));
+            if let Some(value) = values.iter().find(|value| !taken.contains(value)) {
+                return Err(no_row(name, std::slice::from_ref(value), &taken));
             }
         }
         Ok(())
@@ -199,6 +199,18 @@ impl Scenario {
     }
 }
 
+/// The error for `wanted` values that are not in the `column` of a `together` list.
+fn no_row(name: &str, wanted: &[String], column: &[String]) -> String {
+    let mut seen = BTreeSet::new();
+    let valid: Vec<&str> = column.iter().map(String::as_str).filter(|value| seen.insert(*value)).collect();
+    format!(
+        "the scenario has no row with `{name}` = {}: it pairs each value with other parameters, so choose from {}, \
+         or omit --scenario",
+        wanted.join(" or "),
+        valid.join(", ")
+    )
+}
+
 /// Removes parameters with a single value from the points' names.
 fn name_by_what_varies(points: &mut [Point]) {
     let mut values: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
@@ -222,7 +234,7 @@ impl Axes {
         let column = column.iter().map(|value| normalized(name, value)).collect::<Result<Vec<_>, _>>()?;
         let keep: Vec<bool> = column.iter().map(|value| values.contains(value)).collect();
         if !keep.contains(&true) {
-            return Err(format!("none of {values:?} is among the scenario's values of `{name}`"));
+            return Err(no_row(name, values, &column));
         }
         for list in self.together.values_mut() {
             let mut row = keep.iter();

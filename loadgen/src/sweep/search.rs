@@ -26,6 +26,8 @@ const GROWTH: [f64; 4] = [1.5, 1.5, 2.0, 4.0];
 /// A search gives up if this many probes have all failed.
 const FAILED_PROBES_MAX: usize = 9;
 const PROBES_MAX: usize = 24;
+const GAVE_UP: &str = "the search gave up at its limit of probes, so the highest rate may be higher: \
+    use a longer --duration or a quieter machine";
 
 /// The latency limits of a sustained rate.
 #[derive(Debug, Clone, Copy, Default)]
@@ -117,10 +119,9 @@ impl Search {
             return (probes < PROBES_MAX).then_some(rate.ceil());
         };
         let middle = ((self.good + bound) / 2.0).floor();
-        let is_open = (bound - self.good) / bound > PRECISION && middle > self.good;
         // The last probe is kept for the confirmation.
         let probes_max = if self.best.is_some() { PROBES_MAX } else { FAILED_PROBES_MAX };
-        match is_open && probes + 1 < probes_max {
+        match is_open(self.good, bound) && probes + 1 < probes_max {
             true => Some(middle),
             false => (!self.is_bound_confirmed() && probes < PROBES_MAX).then_some(bound),
         }
@@ -159,9 +160,29 @@ impl Search {
     }
 }
 
+/// Whether a probe between a sustained rate and a failed one is still needed, and possible.
+fn is_open(good: f64, bound: f64) -> bool {
+    (bound - good) / bound > PRECISION && ((good + bound) / 2.0).floor() > good
+}
+
+/// Whether a search found a rate, but ran out of probes before it reached its precision.
+fn has_given_up(search: &Value) -> bool {
+    let good = search["sustained_records_per_second"].as_f64().unwrap_or(0.0);
+    // The last probe is not made if the bound is already confirmed.
+    search["probes"].as_array().is_some_and(|probes| probes.len() + 1 >= PROBES_MAX)
+        && good > 0.0
+        && search["failed_records_per_second"].as_f64().is_none_or(|bound| is_open(good, bound))
+}
+
+/// The doubts about the rate in a search's result.
+pub fn warnings(document: &Value) -> Vec<String> {
+    let given_up = has_given_up(&document["search"]).then(|| GAVE_UP.to_string());
+    given_up.into_iter().chain(imprecision(document)).collect()
+}
+
 /// A warning if the window of a search's result is so short that the tolerance for records in transit exceeds
 /// the precision.
-pub fn imprecision(document: &Value) -> Option<String> {
+fn imprecision(document: &Value) -> Option<String> {
     let result = &document["result"];
     let has_rate = document["search"]["sustained_records_per_second"].as_f64()? > 0.0;
     let tolerance = result["rate_tolerance"].as_f64().filter(|it| has_rate && *it > PRECISION)?;
@@ -186,7 +207,11 @@ pub fn answer(searches: &[Value]) -> Option<String> {
         let why = probe["limit"].as_str().map_or(String::new(), |limit| format!(" ({limit})"));
         format!("{} records/s{why}", figure(rate(probe)))
     });
-    let tried = format!("{} probes", probes().count());
+    let tried = match searches.iter().filter(|search| has_given_up(search)).count() {
+        0 => format!("{} probes", probes().count()),
+        n if n == searches.len() => format!("{} probes; {GAVE_UP}", probes().count()),
+        n => format!("{} probes; in {n} of {} repeats, {GAVE_UP}", probes().count(), searches.len()),
+    };
     Some(match bound {
         Some(bound) if high == 0.0 => {
             format!("sustains none of the rates tried{limits}; the figures are those of the lowest, {bound}")
@@ -268,6 +293,22 @@ mod tests {
         let found = search.finish().unwrap()["search"].take();
         assert!(found["failed_records_per_second"].is_null() && found["is_bound_confirmed"] == false);
         assert!(answer(&[found]).unwrap().contains("records/s or more"));
+    }
+
+    #[test]
+    fn a_search_that_runs_out_of_probes_says_that_it_gave_up() {
+        // Every rate but the first fails once, and holds when it is probed again.
+        let mut noisy = Search::new(&json!({ "records_per_second": 1000.0 }), Limits::default());
+        while let Some(rate) = noisy.next() {
+            let holds = noisy.probes.is_empty() || noisy.failed.contains(&rate);
+            noisy.record_probe(rate, simulated(rate, if holds { f64::MAX } else { 1.0 }), None);
+        }
+        let document = noisy.finish().unwrap();
+        assert_eq!(warnings(&document), [GAVE_UP], "{document}");
+        let (noisy, quiet) = (document["search"].clone(), search(1000.0, Limits::default(), None));
+        assert!(answer(std::slice::from_ref(&noisy)).unwrap().ends_with(GAVE_UP));
+        assert!(!answer(std::slice::from_ref(&quiet)).unwrap().contains("gave up"));
+        assert!(answer(&[noisy, quiet]).unwrap().contains("in 1 of 2 repeats, the search gave up"));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Which broker settings a sweep may write down.
+//! Which broker settings a sweep may write down, and which values are too large for them.
 //!
 //! People archive and share a sweep's directory. No rule can tell whether the value of an unknown key is a
 //! secret, so values are copied from a file or a broker only for the keys of the configuration reference.
@@ -22,6 +22,26 @@ static DEFINED: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
     let rows = rows.filter(|(_, rest)| !rest.starts_with("password"));
     rows.flat_map(|(keys, _)| keys.split('`').skip(1).step_by(2)).collect()
 });
+
+/// The broker and topic keys of the reference that have the type `int`.
+static INTS: LazyLock<BTreeSet<&str>> = LazyLock::new(|| {
+    let rows =
+        REFERENCE.lines().filter(|line| line.starts_with("| `")).filter_map(|row| row.split_once(" | "));
+    let rows = rows.filter(|(_, rest)| rest.split([' ', ',', ';']).next() == Some("int"));
+    rows.flat_map(|(keys, _)| keys.split('`').skip(1).step_by(2)).collect()
+});
+
+/// Fails if the value exceeds the 32 bits that Thalweg and Kafka have for this setting.
+pub fn check_fits(key: &str, value: &str) -> Result<(), String> {
+    match INTS.contains(key) && value.parse().is_ok_and(|number: u64| number > i32::MAX as u64) {
+        true => Err(format!(
+            "{key}={value} is too large for Thalweg and Kafka: use at most {}{}",
+            i32::MAX,
+            if key.ends_with("bytes") { " (one byte less than 2GiB)" } else { "" }
+        )),
+        false => Ok(()),
+    }
+}
 
 /// Whether the key is known to tune a broker and to hold no secret.
 pub fn is_tuning(key: &str) -> bool {

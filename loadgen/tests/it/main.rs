@@ -16,6 +16,7 @@ mod share_group;
 mod stored;
 mod sweep;
 mod sweep_failure;
+mod sweep_plan;
 mod sweep_running;
 mod timing;
 mod topics;
