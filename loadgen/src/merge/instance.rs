@@ -1,13 +1,15 @@
 //! Reads the result of one instance back into measurements.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::consumer::share_group::ShareStats;
 use crate::driver::Driver;
-use crate::measured::{Code, LogGrowth, Measured, Throttle, Warning};
+use crate::measured::{Code, LogGrowth, Measured, Target, Throttle, Warning};
 use crate::pause::Pauses;
 use crate::stats::{Latency, Stats};
 use crate::stored::{self, Point};
@@ -40,6 +42,19 @@ impl Instance {
         Ok(Self { name, host: field(&point.host, "name"), config: point.config, repeats })
     }
 
+    /// The warnings about a repeat's late sends, which a cut window cannot recompute.
+    pub fn slip_warnings(&self, repeat: usize) -> Vec<Warning> {
+        let mut without = self.repeats[repeat].clone();
+        without.stats.slip = Latency::default();
+        let remaining = without.doubts();
+        let lost = self.repeats[repeat].doubts().into_iter().filter(|doubt| !remaining.contains(doubt));
+        lost.map(|doubt| Warning { text: format!("{}: {}", self.name, doubt.text), ..doubt }).collect()
+    }
+
+    pub fn has_consumers(&self) -> bool {
+        field::<u64>(&self.config, "consumers") > 0
+    }
+
     pub fn has_producers(&self) -> bool {
         field::<u64>(&self.config, "producers") > 0
     }
@@ -56,7 +71,7 @@ fn measured(name: &str, point: &Point, repeat: &Value) -> Result<Measured, Strin
     let ns = |name| repeat[name].as_f64().map(|seconds| (seconds * 1e9) as u64);
     let driver = if repeat["io_driver"] == "epoll" { Driver::Epoll } else { Driver::Uring };
     let foreign_records: Option<u64> = field(repeat, "foreign_records");
-    Ok(Measured {
+    let read = Measured {
         stats: stats(point, repeat)?,
         window_seconds: field(repeat, "window_seconds"),
         offered_records_per_second: field(repeat, "offered_records_per_second"),
@@ -76,19 +91,44 @@ fn measured(name: &str, point: &Point, repeat: &Value) -> Result<Measured, Strin
             .iter()
             .map(|failure| format!("{name}: {failure}"))
             .collect(),
-        // The sum can hold its rate although one instance does not.
-        notes: Vec::from_iter(
-            (repeat["rate_held"] == false)
-                .then(|| Warning::new(Code::RateNotHeld, format!("{name} did not reach its rate"))),
-        ),
         pauses: Pauses(field(&repeat["pauses"], "list")),
         record_bytes: field(repeat, "mean_value_bytes"),
         run_ids: field(repeat, "run_ids"),
         over_time: field(repeat, "over_time"),
         drain_over_time: field(repeat, "drain_over_time"),
         audit: field(repeat, "audit"),
-        ..Measured::new(Default::default(), driver, started)
-    })
+        ..Measured::new(Arc::new(target(&point.config)), driver, started)
+    };
+    Ok(Measured { notes: notes(name, repeat, &read), ..read })
+}
+
+/// The cluster and the topics that a configuration records.
+pub fn target(config: &Value) -> Target {
+    Target {
+        cluster_id: field(config, "cluster_id"),
+        brokers: field(config, "brokers"),
+        topics: field(config, "topics"),
+        partitions: field::<usize>(config, "topics") * field::<usize>(config, "partitions"),
+        replication_factor: field(config, "replication_factor"),
+        settings: field(config, "topic_settings"),
+        named_settings: field(config, "topic_config"),
+        ..Target::default()
+    }
+}
+
+/// The warnings of a repeat that do not follow from the figures that were `read`, so that the sum cannot recompute them.
+fn notes(name: &str, repeat: &Value, read: &Measured) -> Vec<Warning> {
+    let known = [read.warnings(), field(repeat, "failures")].concat();
+    let others = field::<Vec<String>>(repeat, "warnings").into_iter().filter(|text| !known.contains(text));
+    let has_leftovers = field::<Vec<Code>>(repeat, "warning_codes").contains(&Code::CleanupFailed);
+    let coded = [
+        // The sum can hold its rate although one instance does not.
+        (repeat["rate_held"] == false)
+            .then(|| Warning::new(Code::RateNotHeld, format!("{name} did not reach its rate"))),
+        has_leftovers
+            .then(|| Warning::new(Code::CleanupFailed, format!("{name} left topics or groups behind"))),
+    ];
+    coded.into_iter().flatten().chain(others.map(|text| Warning::plain(format!("{name}: {text}")))).collect()
 }
 
 fn stats(point: &Point, repeat: &Value) -> Result<Stats, String> {
@@ -128,6 +168,13 @@ fn stats(point: &Point, repeat: &Value) -> Result<Stats, String> {
         produce_errors: field(repeat, "produce_errors"),
         fetch_errors: field(repeat, "fetch_errors"),
         group: field(repeat, "consumer_group"),
+        share: Some(&repeat["share_group"]).filter(|share| share.is_object()).map(|share| ShareStats {
+            redelivered: field(share, "redelivered_records"),
+            unconfirmed: field(share, "unconfirmed_records"),
+            acknowledge_errors: field(share, "acknowledge_errors"),
+            // A failure is among the instance's errors.
+            has_failed: false,
+        }),
         ..Stats::default()
     })
 }

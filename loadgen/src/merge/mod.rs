@@ -13,7 +13,7 @@ use std::sync::Arc;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::measured::{LogGrowth, Measured, Target, Warning};
+use crate::measured::{Code, LogGrowth, Measured, Target, Warning};
 use crate::output::Kind;
 use crate::run::{Outputs, RunError};
 use crate::units::Rate;
@@ -33,6 +33,17 @@ const WORKLOAD: [&str; 11] = [
     "keyed",
     "idempotent",
     "transaction",
+];
+
+/// The options of consumers, which the result takes from the first instance that has any.
+const CONSUMER_OPTIONS: [&str; 7] = [
+    "group",
+    "share_group",
+    "share_max_records",
+    "from",
+    "replay",
+    "fetch_max_bytes",
+    "partition_fetch_bytes",
 ];
 
 #[derive(Debug, Args)]
@@ -89,6 +100,9 @@ fn check(instances: &[Instance]) -> Result<(), String> {
 /// The configuration of the first instance with producers, with the clients and rates of all.
 fn config(instances: &[Instance]) -> Value {
     let mut config = instances.iter().find(|one| one.has_producers()).unwrap_or(&instances[0]).config.clone();
+    if let Some(consuming) = instances.iter().find(|one| one.has_consumers()) {
+        CONSUMER_OPTIONS.into_iter().for_each(|name| config[name] = consuming.config[name].clone());
+    }
     let all = || instances.iter().map(|one| &one.config);
     let total = |name| all().map(|config| field::<u64>(config, name)).sum::<u64>();
     for name in ["producers", "consumers", "threads"] {
@@ -131,17 +145,9 @@ fn target(config: &Value, instances: &[Instance]) -> Target {
         differing.join(", ")
     );
     Target {
-        cluster_id: field(config, "cluster_id"),
-        brokers: field(config, "brokers"),
-        topics: field(config, "topics"),
-        partitions: by_topic(instances, |config| {
-            field::<usize>(config, "topics") * field::<usize>(config, "partitions")
-        }),
-        replication_factor: field(config, "replication_factor"),
-        settings: field(config, "topic_settings"),
-        topic_ids: Vec::new(),
-        named_settings: field(config, "topic_config"),
+        partitions: by_topic(instances, |config| instance::target(config).partitions),
         warnings: Vec::from_iter((!differing.is_empty()).then(|| Warning::plain(warning))),
+        ..instance::target(config)
     }
 }
 
@@ -177,6 +183,10 @@ fn repeats(instances: &[Instance], target: &Arc<Target>) -> Result<Vec<Measured>
         if is_cut {
             // A time series does not have these, so they would cover only the instances that were not cut.
             (sum.stats.service, sum.stats.slip, sum.stats.commit) = Default::default();
+            sum.notes.extend(instances.iter().flat_map(|one| one.slip_warnings(repeat)));
+        }
+        if repeat + 1 == count {
+            instances.iter().flat_map(|one| &one.repeats[count..]).for_each(|m| add_remarks(&mut sum, m));
         }
         let mut writers: BTreeMap<String, Vec<&Measured>> = BTreeMap::new();
         for one in instances.iter().filter(|one| one.has_producers()) {
@@ -196,4 +206,12 @@ fn repeats(instances: &[Instance], target: &Arc<Target>) -> Result<Vec<Measured>
         Ok(Measured { target: target.clone(), ..sum })
     };
     (0..count).map(merged).collect()
+}
+
+/// Keeps the failures and warnings of a repeat that is left out, because the last one has those of its whole run.
+fn add_remarks(sum: &mut Measured, surplus: &Measured) {
+    sum.errors.extend_from_slice(&surplus.errors);
+    let is_new = |note: &&Warning| note.code != Some(Code::RateNotHeld) && !sum.notes.contains(note);
+    let notes = Vec::from_iter(surplus.notes.iter().filter(is_new).cloned());
+    sum.notes.extend(notes);
 }

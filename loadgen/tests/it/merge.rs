@@ -38,6 +38,7 @@ fn construct(directory: &Path, name: &str, start_seconds: u64, config: Value, us
         (10.0, Some(5_000_000_000), vec![name.as_bytes()[0].into()]);
     (m.stats.sent_records, m.stats.acked_records, m.stats.window_acked_records) = (10_000, 10_000, 10_000);
     m.stats.service.record(1000, 10_000);
+    m.stats.slip.record(config["slip_ns"].as_u64().unwrap_or(0), 1);
     m.log_growth =
         config["foreign"].as_u64().map(|foreign_records| LogGrowth { foreign_records, missing_records: 0 });
     m.pauses.0.extend(config["pause_at"].as_f64().map(|at_seconds| Pause {
@@ -192,5 +193,52 @@ fn a_forgotten_output_name_overwrites_no_result() {
     {
         let ran = loadgen(directory.path(), line).output().unwrap();
         assert!(ran.status.success(), "{line}: {ran:?}");
+    }
+}
+
+/// Changes the stored repeats of a constructed result.
+fn edit_repeats(file: PathBuf, edit: impl Fn(&mut Vec<Value>)) {
+    let mut document = read(file.clone());
+    edit(document["repeats"].as_array_mut().unwrap());
+    std::fs::write(file, document.to_string()).unwrap();
+}
+
+#[test]
+fn a_share_group_survives_a_cut_and_an_instance_without_consumers() {
+    let directory = tempfile::tempdir().unwrap();
+    let counts = |n: u64| json!({ "redelivered_records": n, "unconfirmed_records": 2 * n, "acknowledge_errors": { "121": n } });
+    construct(directory.path(), "a", 100, json!({}), |_| 1);
+    for (name, start) in [("b", 101), ("c", 102)] {
+        construct(directory.path(), name, start, json!({ "consumers": 1, "share_group": "s" }), |_| 1);
+        edit_repeats(directory.path().join(name), |repeats| repeats[0]["share_group"] = counts(3));
+    }
+    let printed = String::from_utf8(merge(directory.path(), "a b c").stdout).unwrap();
+    assert!(printed.contains("6 records redelivered"), "{printed}");
+    let merged = read(directory.path().join("all.json"));
+    assert_eq!(
+        [&merged["result"]["share_group"], &merged["config"]["share_group"]],
+        [&counts(6), &json!("s")]
+    );
+}
+
+#[test]
+fn warnings_that_the_sum_cannot_recompute_survive_with_their_codes() {
+    let directory = tempfile::tempdir().unwrap();
+    construct(directory.path(), "a", 100, json!({ "slip_ns": 2_000_000, "pause_at": 3.0 }), |_| 1);
+    construct(directory.path(), "b", 101, json!({}), |_| 1);
+    edit_repeats(directory.path().join("b"), |repeats| {
+        repeats.push(repeats[0].clone());
+        repeats[0]["warnings"] = json!(["the run began late"]);
+        repeats[1]["warnings"] = json!(["topic t could not be deleted"]);
+        repeats[1]["warning_codes"] = json!(["cleanup_failed"]);
+    });
+    merge(directory.path(), "a b");
+    let result = &read(directory.path().join("all.json"))["result"];
+    assert_eq!(result["warning_codes"], json!(["load_generator_limit", "cleanup_failed"]));
+    let warnings = result["warnings"].to_string();
+    for words in
+        ["b: the run began late", "b: topic t could", "a: load generator saturated", "the load paused"]
+    {
+        assert_eq!(warnings.matches(words).count(), 1, "{warnings}");
     }
 }
