@@ -8,7 +8,7 @@ use super::interaction;
 use super::parameter::{self, Block};
 use super::sentence::{Kind, Sentence};
 use super::study::{Candidate, Study, Table};
-use super::verdict::{Gain, Slice, Verdict};
+use super::verdict::{Gain, Slice, Verdict, contenders};
 use crate::stored::Point;
 
 /// Everything that is known about one factor. A table's findings are in the order of its factors.
@@ -66,7 +66,7 @@ fn mattered(findings: &[Finding<'_>]) -> BTreeSet<usize> {
     mattered
 }
 
-/// Withdraws each recommendation that gains nothing beside the others. Of two that cure the same problem, the one with
+/// Withdraws each recommendation that showed no gain beside the others. Of two that cure the same problem, the one with
 /// the larger gain stays.
 pub fn withdraw_redundant(chosen: &Candidate<'_>, findings: &mut [Finding<'_>]) {
     let is_deciding = |index: usize| findings.iter().any(|found| found.deciding_setting() == Some(index));
@@ -84,9 +84,11 @@ pub fn withdraw_redundant(chosen: &Candidate<'_>, findings: &mut [Finding<'_>]) 
         let others = Vec::from_iter(others.map(|other| (other, other.level_of(chosen.point))));
         let Finding { study, effect, .. } = &mut findings[index];
         let is_beside = |point: &Point| others.iter().all(|(other, level)| other.level_of(point) == *level);
-        if interaction::gains_nothing(study, gain, |block| is_beside(block[0].point)) {
+        if interaction::shows_no_gain(study, gain, |block| is_beside(block[0].point)) {
+            let all = contenders(study);
+            let is_certain = interaction::excludes_gain(study, &all, &all, |block| is_beside(block[0].point));
             let others = Vec::from_iter(others.iter().map(|(other, level)| other.phrase(&[*level])));
-            effect.sentence = Sentence::redundant(study, gain, &others.join(" and "));
+            effect.sentence = Sentence::redundant(study, gain, &others.join(" and "), is_certain);
             effect.levels.iter_mut().for_each(|level| level.is_recommended = false);
         }
     }

@@ -1,6 +1,7 @@
 //! Finds the combinations in which a value that is better on average gains nothing.
 
 use super::noise::Estimate;
+use super::sentence::INCONCLUSIVE_RATIO;
 use super::study::{Block, Study};
 use super::verdict::{Gain, contenders};
 use crate::compare::difference::LEVEL;
@@ -12,14 +13,11 @@ const GAIN_RATIO_MIN: f64 = 1.1;
 pub struct Confined {
     pub factor: usize,
     pub with: Vec<usize>,
-    pub without: Vec<usize>,
-    /// The gain at the levels `with`.
-    pub gain: Gain,
 }
 
-/// Whether the gain's winner has no advantage in the selected blocks. Noise alone can hide an advantage, so one that
+/// Whether the gain's winner showed no advantage in the selected blocks. Noise alone can hide an advantage, so one that
 /// exists on average must also be significantly larger in the other blocks.
-pub fn gains_nothing(study: &Study<'_>, gain: Gain, is_selected: impl Fn(&Block<'_>) -> bool) -> bool {
+pub fn shows_no_gain(study: &Study<'_>, gain: Gain, is_selected: impl Fn(&Block<'_>) -> bool) -> bool {
     let (selected, others): (Vec<_>, Vec<_>) = study.blocks.iter().cloned().partition(|one| is_selected(one));
     let scores = |blocks| study.scores(study.table.ranked_by(), blocks);
     let (Some(here), Some(elsewhere)) = (scores(&selected), scores(&others)) else { return false };
@@ -31,21 +29,40 @@ pub fn gains_nothing(study: &Study<'_>, gain: Gain, is_selected: impl Fn(&Block<
     (is_absent || loses) && (gain.slice.is_some() || contrast.is_gain(LEVEL))
 }
 
+/// Whether the 95 % intervals in the selected blocks exclude a relevant advantage of `winners` over `losers`.
+pub fn excludes_gain(
+    study: &Study<'_>,
+    winners: &[usize],
+    losers: &[usize],
+    is_selected: impl Fn(&Block<'_>) -> bool,
+) -> bool {
+    let selected = Vec::from_iter(study.blocks.iter().filter(|one| is_selected(one)).cloned());
+    let Some(scores) = study.scores(study.table.ranked_by(), &selected) else { return false };
+    let pairs = winners.iter().flat_map(|a| losers.iter().map(move |b| (a, b))).filter(|(a, b)| a != b);
+    pairs
+        .map(|(a, b)| scores[a].minus(scores[b]))
+        .all(|lead| lead.log + lead.margin() <= INCONCLUSIVE_RATIO.ln())
+}
+
 impl Confined {
     /// Where an average gain comes from, if that is not everywhere. The factor that concentrates it most counts.
     pub fn of(study: &Study<'_>, gain: Gain) -> Option<Self> {
         let by = |factor: usize| {
             let place = |block: &Block<'_>| study.table.factors[factor].level_of(block[0].point);
             let measured = std::collections::BTreeSet::from_iter(study.blocks.iter().map(place));
-            let (without, with): (Vec<usize>, Vec<usize>) =
-                measured.iter().partition(|level| gains_nothing(study, gain, |one| place(one) == **level));
+            let has_no_gain = |level: &usize| {
+                let is_here = |one: &Block<'_>| place(one) == *level;
+                shows_no_gain(study, gain, is_here)
+                    && excludes_gain(study, &[gain.winner], &[gain.loser], is_here)
+            };
+            let (without, with): (Vec<usize>, Vec<usize>) = measured.into_iter().partition(has_no_gain);
             let blocks =
                 Vec::from_iter(study.blocks.iter().filter(|one| with.contains(&place(one))).cloned());
             let scores = study.scores(study.table.ranked_by(), &blocks).filter(|_| !without.is_empty())?;
             let log = scores[&gain.winner].log - scores[&gain.loser].log;
-            Some(Self { factor, with, without, gain: Gain { log, ..gain } })
+            Some((Self { factor, with }, log))
         };
         let all = (0..study.table.factors.len()).filter(|_| gain.slice.is_none()).filter_map(by);
-        all.max_by(|a, b| a.gain.log.total_cmp(&b.gain.log))
+        all.max_by(|a, b| a.1.total_cmp(&b.1)).map(|(confined, _)| confined)
     }
 }

@@ -5,6 +5,7 @@ use super::sentence::{self, INCONCLUSIVE_RATIO};
 use super::study::{Candidate, Flaw, Study};
 use super::verdict::{Contest, Gain, Verdict};
 use super::words::{self, either};
+use crate::compare::difference::SMALLEST;
 
 /// The default of `segment.bytes`, in Kafka and in Thalweg.
 const DEFAULT_BYTES: u64 = 1 << 30;
@@ -80,7 +81,7 @@ pub fn cost_of_rolls(study: &Study<'_>, unfilled: &[usize]) -> Option<String> {
     Some(if bound.exp() <= INCONCLUSIVE_RATIO {
         let percent = (100.0 * bound.exp_m1()).ceil().max(1.0);
         format!("Rolling at {size} costs at most {percent:.0} % in {}.", study.table.objective.name())
-    } else if gain.log > 0.0 {
+    } else if gain.log >= SMALLEST {
         let measured = sentence::change(study, gain.log);
         format!(
             "The cost of rolling at {size} is inconclusive: never rolling measured {measured}, which may be noise."

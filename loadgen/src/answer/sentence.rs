@@ -8,6 +8,7 @@ use super::study::{Candidate, Flaw, Study};
 use super::verdict::{Contest, Gain, Slice, Verdict};
 use super::words::{self, capitalized};
 use super::{grouped, parameter, segments};
+use crate::compare::difference::SMALLEST;
 
 /// Levels that are known to be within this ratio of each other are equivalent in practice.
 const EQUIVALENT_RATIO: f64 = 1.1;
@@ -17,6 +18,7 @@ pub const INCONCLUSIVE_RATIO: f64 = 1.2;
 const BOUND_RATIO_MAX: f64 = 10.0;
 /// A smaller change in the size of batches is not worth a remark.
 const BATCH_RATIO_MIN: f64 = 1.25;
+const MORE_DATA: &str = "Use more --repeats or a longer --duration";
 
 /// What a sentence says, for programs.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize)]
@@ -53,7 +55,7 @@ impl Sentence {
         let subject = capitalized(&study.factor.subject());
         let (kind, headline, reason) = match verdict {
             Verdict::Better { levels, gain, .. } if study.factor.is_setting() => {
-                let most = if levels.len() > 1 { "up to " } else { "" };
+                let most = if levels.len() > 1 && charted(study, *gain) >= SMALLEST { "up to " } else { "" };
                 let reason = format!("{most}{}{}.", located_advantage(study, *gain), p99_price(study, *gain));
                 (Kind::Use, study.factor.advice(levels), reason)
             }
@@ -88,18 +90,30 @@ impl Sentence {
         Self { kind, headline, reason }
     }
 
-    /// For a setting whose `gain` disappears with the `others` that are recommended.
-    pub fn redundant(study: &Study<'_>, gain: Gain, others: &str) -> Self {
+    /// For a setting whose `gain` did not show with the `others` that are recommended. `is_certain` says that the
+    /// intervals exclude a relevant gain of any of its values there.
+    pub fn redundant(study: &Study<'_>, gain: Gain, others: &str, is_certain: bool) -> Self {
         let (subject, winner) = (capitalized(&study.factor.subject()), study.factor.phrase(&[gain.winner]));
-        let reason = match Confined::of(study, gain) {
-            Some(Confined { factor, with, gain, .. }) => {
-                format!("{} only with {}", advantage(study, gain), study.table.factors[factor].phrase(&with))
-            }
-            None if gain.slice.is_some() => advantage(study, gain),
-            None => format!("{} on average, but not in that combination", advantage(study, gain)),
+        let gives = match gain.slice.is_some() || Confined::of(study, gain).is_some() {
+            true => format!("{winner} gives {}.", located_advantage(study, gain)),
+            false => format!(
+                "{winner} gives {} on average, but showed no gain in that combination.",
+                advantage(study, gain)
+            ),
         };
-        let headline = format!("{subject} gains nothing with {others}");
-        Self { kind: Kind::NoEffect, headline, reason: format!("{winner} gives {reason}.") }
+        if is_certain {
+            return Self {
+                kind: Kind::NoEffect,
+                headline: format!("{subject} gains nothing with {others}"),
+                reason: gives,
+            };
+        }
+        let reason = format!("{gives} {}.", more_data(study, MORE_DATA));
+        Self {
+            kind: Kind::Inconclusive,
+            headline: format!("{subject} is inconclusive with {others}"),
+            reason,
+        }
     }
 }
 
@@ -121,20 +135,35 @@ pub fn change(study: &Study<'_>, log: f64) -> String {
     }
 }
 
-/// The [`advantage`] where it exists, if that is not everywhere.
-fn located_advantage(study: &Study<'_>, gain: Gain) -> String {
-    let Some(confined) = Confined::of(study, gain) else { return advantage(study, gain) };
-    let [with, without] =
-        [&confined.with, &confined.without].map(|levels| study.table.factors[confined.factor].phrase(levels));
-    format!("{} if you use {with}, and no gain with {without}", advantage(study, confined.gain))
+/// The logarithm of the ratio between the gain's levels in the chart, which averages over all slices.
+fn charted(study: &Study<'_>, gain: Gain) -> f64 {
+    let scores = study.scores(study.table.ranked_by(), &study.blocks);
+    scores.map_or(gain.log, |scores| scores[&gain.winner].log - scores[&gain.loser].log)
 }
 
-/// `35 % higher throughput than 1 partition`.
+/// The [`advantage`], and where it exists if that is not everywhere.
+fn located_advantage(study: &Study<'_>, gain: Gain) -> String {
+    let Some(confined) = Confined::of(study, gain) else { return advantage(study, gain) };
+    let with = study.table.factors[confined.factor].phrase(&confined.with);
+    format!("{} on average, with a gain only if you use {with}", advantage(study, gain))
+}
+
+/// `35 % higher throughput than 1 partition`. The figure is always that of the chart.
 pub fn advantage(study: &Study<'_>, gain: Gain) -> String {
-    let place = gain.slice.map_or(String::new(), |slice| {
-        format!(" if you use {}", study.table.factors[slice.factor].phrase(&[slice.level]))
-    });
-    format!("{} than {}{place}", change(study, gain.log), study.factor.phrase(&[gain.loser]))
+    let (log, loser, objective) =
+        (charted(study, gain), study.factor.phrase(&[gain.loser]), study.table.objective);
+    let place = gain.slice.map(|slice| study.table.factors[slice.factor].phrase(&[slice.level]));
+    match (place, log >= SMALLEST) {
+        (None, true) => format!("{} than {loser}", change(study, log)),
+        (None, false) => format!("about the same {} as {loser}", objective.name()),
+        (Some(place), true) => {
+            format!("{} than {loser} on average, most clearly with {place}", change(study, log))
+        }
+        (Some(place), false) => {
+            let better = if objective.is_latency() { "lower" } else { "higher" };
+            format!("{better} {} than {loser} if you use {place}, though not on average", objective.name())
+        }
+    }
 }
 
 /// The end of a sentence if the winner by throughput has a significantly higher p99 than another level.
@@ -186,7 +215,8 @@ fn no_difference(
     if bound.is_infinite() {
         let measured = format!("{} measured {}", study.factor.phrase(&[gain.winner]), advantage(study, gain));
         let advice = more_data(study, "Use --repeats 3 or more");
-        let reason = format!("{measured}, but one repeat cannot tell that from noise. {advice}.");
+        let doubt = if gain.log < SMALLEST { "how much the noise hides" } else { "that from noise" };
+        let reason = format!("{measured}, but one repeat cannot tell {doubt}. {advice}.");
         return (Kind::Inconclusive, inconclusive, reason);
     }
     let p99 = Contest::of_p99(study, false);
@@ -216,7 +246,7 @@ fn no_difference(
             )
         }
         _ => {
-            let advice = more_data(study, "Use more --repeats or a longer --duration");
+            let advice = more_data(study, MORE_DATA);
             (Kind::Inconclusive, inconclusive, format!("{}{but}. {advice}.", hidden(study, bound)))
         }
     }
@@ -334,6 +364,13 @@ fn batches(study: &Study<'_>) -> Option<String> {
         Some((logs.sum::<Option<f64>>()? / study.blocks.len() as f64).exp())
     };
     let last = study.levels().last()?;
+    // Batches also follow the rate, which differs between searches, and falls short in an overload.
+    let is_disturbed = |level: usize| {
+        study.unapplied(level).is_some() || study.points_at(level).any(|one| one.point.has_missed_rate())
+    };
+    if is_search(study) || is_disturbed(0) || is_disturbed(last) {
+        return None;
+    }
     let (from, to) = (size(0)?, size(last)?);
     let verb = if to < from { "shrink" } else { "grow" };
     (from.max(to) / from.min(to) >= BATCH_RATIO_MIN).then(|| {

@@ -119,8 +119,8 @@ impl Contest {
         let pairs = self.levels.iter().flat_map(|a| self.levels.iter().map(move |b| (*a, *b)));
         let bound = pairs.filter(|(a, b)| a != b).map(|(a, b)| self.bound(a, b)).fold(0.0, f64::max);
         let others = self.levels.iter().filter(|level| **level != self.best());
-        let regret = others.map(|other| self.bound(*other, self.best())).fold(0.0, f64::max);
-        let gains = self.levels.iter().map(|loser| self.gain(self.best(), *loser));
+        let regret = others.clone().map(|other| self.bound(*other, self.best())).fold(0.0, f64::max);
+        let gains = others.map(|loser| self.gain(self.best(), *loser));
         largest(gains).map_or(Verdict::Confounded, |gain| Verdict::NoDifference {
             levels: self.levels.clone(),
             gain,

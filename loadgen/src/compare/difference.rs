@@ -29,11 +29,25 @@ pub struct Difference {
     pub verdict: Verdict,
 }
 
+impl Difference {
+    pub fn excludes_equality(&self) -> bool {
+        self.low > 1.0 || self.high < 1.0
+    }
+
+    /// Whether it would be significant as the only metric, but is not among all.
+    pub fn is_unconfirmed(&self) -> bool {
+        self.verdict == Verdict::WithinNoise
+            && self.excludes_equality()
+            && (self.ratio - 1.0).abs() >= SMALLEST
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
     Higher,
     Lower,
+    /// Not significant among all metrics, or negligible.
     WithinNoise,
     /// One side has a single repeat, so its variance is unknown.
     TooFewRepeats,

@@ -150,6 +150,9 @@ impl Comparison {
                 let verdict = match d.verdict {
                     Verdict::Higher => "B is higher",
                     Verdict::Lower => "B is lower",
+                    Verdict::WithinNoise if d.is_unconfirmed() && d.ratio > 1.0 => "B may be higher",
+                    Verdict::WithinNoise if d.is_unconfirmed() => "B may be lower",
+                    Verdict::WithinNoise if d.excludes_equality() => "less than 1 % apart",
                     Verdict::WithinNoise => "within the noise",
                     Verdict::TooFewRepeats => "one repeat",
                 };
@@ -165,6 +168,10 @@ impl Comparison {
         if self.points.iter().flat_map(|(_, d)| d).any(|d| d.verdict == Verdict::TooFewRepeats) {
             out += "\none repeat is not enough to estimate the noise: measure with --repeats 3 or more\n";
         }
+        if self.points.iter().flat_map(|(_, d)| d).any(Difference::is_unconfirmed) {
+            out += "\n\"may be\": the interval excludes 1, but among so many figures that can be chance: \
+                    measure with more --repeats\n";
+        }
         let tested = self.points.iter().map(|(_, d)| d.len()).sum::<usize>();
         out += &format!("\n{} of {tested} figures differ", self.differences().count());
         out + " (for identical brokers measured alternately, at most 1 comparison in 20 reports a difference)\n"
@@ -174,7 +181,7 @@ impl Comparison {
         let one = |d: &Difference| {
             json!({ "metric": d.name, "a": d.a, "b": d.b, "ratio": d.ratio, "ratio_low": d.low,
                     "ratio_high": if d.high.is_finite() { json!(d.high) } else { Value::Null }, "p": d.p,
-                    "verdict": d.verdict })
+                    "verdict": d.verdict, "unconfirmed": d.is_unconfirmed() })
         };
         let point = |(name, all): &(String, Vec<Difference>)| json!({ "point": name, "differences": all.iter().map(one).collect::<Vec<_>>() });
         json!({ "a": self.a, "b": self.b, "warnings": self.warnings, "level": difference::LEVEL,
@@ -207,12 +214,13 @@ pub fn points_match(one: &Point, other: &Point) -> bool {
             && check_workload(one, other).is_ok()
 }
 
-/// Whether both are measurements of one point under the same workload.
-pub fn is_comparable(one: &Point, other: &Point) -> bool {
-    points_match(one, other) && check_workload(one, other).is_ok()
+fn check_workload(a: &Point, b: &Point) -> Result<(), String> {
+    let refusal = |unlike| Err(format!("cannot compare different workloads: {unlike} ({})", a.name()));
+    workload_difference(a, b).map_or(Ok(()), refusal)
 }
 
-fn check_workload(a: &Point, b: &Point) -> Result<(), String> {
+/// How the workloads of A and B differ, if they do.
+pub fn workload_difference(a: &Point, b: &Point) -> Option<String> {
     // With `--search-max`, the rate is a result and not part of the workload.
     let searched = !a.searches.is_empty() && !b.searches.is_empty();
     let asked = WORKLOAD.iter().filter(|key| !(searched && **key == "rate"));
@@ -244,10 +252,7 @@ fn check_workload(a: &Point, b: &Point) -> Result<(), String> {
         unlike
             .push(format!("the latency limits differ: A searched for a rate{one}, and B for a rate{other}"));
     }
-    if unlike.is_empty() {
-        return Ok(());
-    }
-    Err(format!("cannot compare different workloads: {} ({})", unlike.join(", "), a.name()))
+    (!unlike.is_empty()).then(|| unlike.join(", "))
 }
 
 /// Says what a field of the configuration is on each side.

@@ -147,3 +147,16 @@ fn different_rates_are_named_in_records_per_second() {
     let refused = Comparison::of(&with("Records(142.0)"), &with("Max")).err().unwrap();
     assert!(refused.contains("rate is 142 records/s in A and unlimited in B"), "{refused}");
 }
+
+#[test]
+fn an_interval_that_excludes_equality_is_not_called_noise() {
+    let side = |rates: [[f64; 2]; 3]| [0, 1, 2].map(|at| point("p", at as u64 + 1, "h", &rates[at]));
+    let a = side([[400.0, 500.0], [1000.0, 1000.1], [100.0, 110.0]]);
+    let b = side([[160.0, 200.0], [1005.0, 1005.1], [101.0, 111.0]]);
+    let compared = Comparison::of(&a, &b).unwrap();
+    let table = compared.table();
+    for words in ["B may be lower", "less than 1 % apart", "within the noise", "0 of 3 figures differ"] {
+        assert_eq!(table.matches(words).count(), 1, "{table}");
+    }
+    assert_eq!(compared.json()["points"][0]["differences"][0]["unconfirmed"], true);
+}

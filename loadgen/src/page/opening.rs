@@ -112,7 +112,8 @@ fn p99(point: &PointData, kind: &str) -> Option<f64> {
     point.latencies.get(kind).map(|curve| curve.percentiles["p99"].max(1) as f64)
 }
 
-/// For each later broker, the ratios of its figures to those of the first, over the swept points that both have.
+/// For each later broker, the ratios of its figures to those of the first, over the swept points that both have,
+/// or the reason why there are none.
 pub fn comparisons(stored: &[&Point], shown: &[PointData], brokers: &[String]) -> Vec<String> {
     let of = |broker: &str| {
         Vec::from_iter(
@@ -122,7 +123,16 @@ pub fn comparisons(stored: &[&Point], shown: &[PointData], brokers: &[String]) -
     let sentence = |broker: &String| {
         let (firsts, others) = (of(&brokers[0]), of(broker));
         let all = firsts.iter().flat_map(|a| others.iter().map(move |b| (*a, *b)));
-        let pairs = Vec::from_iter(all.filter(|(a, b)| compare::is_comparable(stored[*a], stored[*b])));
+        let matching = Vec::from_iter(all.filter(|(a, b)| compare::points_match(stored[*a], stored[*b])));
+        let unlike = |(a, b): &(usize, usize)| compare::workload_difference(stored[*a], stored[*b]);
+        let pairs = Vec::from_iter(matching.iter().copied().filter(|pair| unlike(pair).is_none()));
+        if pairs.is_empty() && !firsts.is_empty() && !others.is_empty() {
+            let reason = match matching.iter().find_map(unlike) {
+                Some(difference) => format!("their workloads differ: {difference}"),
+                None => "they share no parameter combination".into(),
+            };
+            return Some(format!("A = {} and B = {broker} are not compared, because {reason}.", brokers[0]));
+        }
         let ratios = |read: fn(&PointData) -> Option<f64>| {
             let ratio = |(a, b): &(usize, usize)| Some(read(&shown[*b])? / read(&shown[*a])?);
             let ratios = Vec::from_iter(pairs.iter().filter_map(ratio).filter(|ratio| ratio.is_normal()));

@@ -64,9 +64,9 @@ fn of_two_cures_for_one_slow_combination_only_one_is_pasted() {
         ("in-flight=5 linger=20ms", 40.0),
     ]));
     let expected = [
-        "in-flight gains nothing with linger=20ms: in-flight=1 gives 2.9x lower p99 than in-flight=5 only with \
-         linger=0ms.",
-        "Use linger=20ms: 3.0x lower p99 than linger=0ms if you use in-flight=5, and no gain with in-flight=1.",
+        "in-flight gains nothing with linger=20ms: in-flight=1 gives 42 % lower p99 than in-flight=5 on average, \
+         with a gain only if you use linger=0ms.",
+        "Use linger=20ms: 43 % lower p99 than linger=0ms on average, with a gain only if you use in-flight=5.",
     ];
     assert_eq!(sentences(&found), expected);
     assert_eq!(pasted(&found), "linger.ms=20");
@@ -181,4 +181,79 @@ fn an_unfinished_sweep_is_to_be_resumed() {
     assert!(with(3).doubts[0].starts_with("The sweep is unfinished after 2 of 6 measurements."));
     assert!(sentences(&with(3))[0].ends_with("Resume the sweep."));
     assert!(with(1).doubts.is_empty() && sentences(&with(1))[0].contains("--repeats"));
+}
+
+#[test]
+fn a_gain_in_one_slice_is_quoted_with_the_figure_of_the_chart() {
+    let with = |elsewhere: f64| {
+        let found = answer(&points(&[
+            ("producers=1 shards=1", 112.0),
+            ("producers=1 shards=2", 100.0),
+            ("producers=2 shards=1", elsewhere),
+            ("producers=2 shards=2", 100.0),
+            ("producers=3 shards=1", elsewhere),
+            ("producers=3 shards=2", 100.0),
+        ]));
+        found.effects[1].sentence.reason.clone()
+    };
+    assert_eq!(with(97.0), "2 % higher throughput than 2 threads on average, most clearly with producers=1.");
+    assert_eq!(with(95.0), "higher throughput than 2 threads if you use producers=1, though not on average.");
+}
+
+#[test]
+fn a_setting_gains_nothing_only_if_the_intervals_exclude_a_gain() {
+    let with = |middle: f64, factors: &[f64]| {
+        let rates =
+            [(1, 1, 400.0), (8, 1, middle), (64, 1, 400.0), (1, 2, 200.0), (8, 2, 50.0), (64, 2, 20.0)];
+        let of = |(partitions, shards, mb)| {
+            point(&format!("partitions={partitions} shards={shards}"), (mb, 1.0), factors)
+        };
+        let found = answer(&rates.map(of));
+        assert_eq!(pasted(&found), "num.shards=1");
+        sentences(&found).remove(0)
+    };
+    assert!(with(400.0, &QUIET).starts_with("The partition count gains nothing with 1 thread"));
+    for noisy in [with(400.0, &[0.85, 1.15]), with(600.0, &[0.85, 1.15])] {
+        assert!(
+            noisy.starts_with("The partition count is inconclusive with 1 thread") && !noisy.contains("only"),
+            "{noisy}"
+        );
+    }
+}
+
+#[test]
+fn a_difference_that_rounds_to_nothing_is_not_quoted() {
+    for other in [100.0, 100.2] {
+        let found =
+            answer(&[point("shards=1", (100.0, 1.0), &[1.0]), point("shards=2", (other, 1.0), &[1.0])]);
+        assert!(
+            sentences(&found)[0].contains("2 threads measured about the same throughput as 1 thread"),
+            "{found:?}"
+        );
+    }
+}
+
+#[test]
+fn batches_at_different_rates_are_not_compared() {
+    let mut all = points(&[("shards=1", 1.0), ("shards=2", 1.0)]);
+    for (point, size) in all.iter_mut().zip([9000, 1000]) {
+        point.config = json!({ "keyed": {} });
+        point.searches = vec![json!({ "sustained_records_per_second": size }); 3];
+        set(point, "batching", &json!({ "bytes_per_batch": size }));
+    }
+    assert!(answer(&all).effects[0].remarks.is_empty());
+}
+
+#[test]
+fn a_report_says_why_it_does_not_compare_two_sweeps() {
+    let with = |varied: &str, factor: u32| {
+        let of = |label: &str, varied: &str, factor: u32| Point {
+            label: label.into(),
+            config: json!({ "replication_factor": factor }),
+            ..point(varied, (1.0, 1.0), &QUIET)
+        };
+        Page::of("", &[of("one", "shards=1", 1), of("two", varied, factor)]).unwrap().comparisons.remove(0)
+    };
+    assert!(with("shards=1", 3).ends_with("workloads differ: replication_factor is 1 in A and 3 in B."));
+    assert!(with("shards=2", 1).ends_with("share no parameter combination."));
 }
