@@ -16,7 +16,7 @@ use crate::consumer::group::{self, ConsumerGroup};
 use crate::consumer::share_group::Member;
 use crate::consumer::{Consumer, Share};
 use crate::ledger::{Acked, TransactionEntry};
-use crate::plan::{Plan, Window};
+use crate::plan::{From, Goal, Plan, Window};
 use crate::producer::keyed::KeyedProducer;
 use crate::producer::{Assignment, Producer};
 use crate::route::Route;
@@ -239,6 +239,7 @@ async fn run_lanes(
         let (plan, errors, reading) = (plan.clone(), cells.errors.clone(), reading.clone());
         tasks.push(tokio::task::spawn_local(async move {
             if let Some(window) = plan.window.get() {
+                await_traffic(&plan, window).await;
                 let result = match reader {
                     Reader::Assigned(consumer, route) => consumer.run(route, window).await,
                     Reader::ShareMember(member) => member.run(window).await,
@@ -268,6 +269,14 @@ async fn run_lanes(
     }
     tokio::task::yield_now().await;
     meter.get().shares()
+}
+
+/// A consumer that has records waiting would otherwise read them before anything counts them.
+async fn await_traffic(plan: &Plan, window: &Window) {
+    if plan.traffic.goal == Goal::CatchUp || plan.traffic.from == From::Earliest {
+        let early_ns = window.traffic_start_ns.saturating_sub(plan.clock.now());
+        tokio::time::sleep(Duration::from_nanos(early_ns)).await;
+    }
 }
 
 fn finish(plan: &Plan, window: &Window, errors: &RefCell<Vec<String>>, who: &str, result: io::Result<()>) {

@@ -12,7 +12,6 @@ use std::collections::HashMap;
 use std::io;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use futures_util::future::join_all;
 
@@ -106,10 +105,6 @@ impl Consumer {
 
     /// Consumes until it is finished. `route` was connected before the run started.
     pub async fn run(self, route: Route, window: &Window) -> io::Result<()> {
-        if self.share.plan.traffic.goal == Goal::CatchUp {
-            let early_ns = window.start_ns.saturating_sub(self.share.plan.clock.now());
-            tokio::time::sleep(Duration::from_nanos(early_ns)).await;
-        }
         self.follow(Ok(route), window).await
     }
 

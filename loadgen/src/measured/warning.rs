@@ -214,6 +214,13 @@ impl Measured {
                     self.warmup_backlog()
                 ),
             ),
+            (
+                s.sent_records == 0 && s.consumed_records > 0 && s.window_consumed_records == 0,
+                format!(
+                    "the consumers read all {} records outside the measured window; use --warmup 0s, or --lag 0 without a group",
+                    s.consumed_records
+                ),
+            ),
             (s.unread_consumers > 0 && self.is_open_loop, self.unread()),
             (
                 !self.is_caught_up() && !self.interrupted,

@@ -34,7 +34,10 @@ fn each_repeat_reads_exactly_its_own_backlog_and_ends_then() {
 
 #[test]
 fn consumers_catch_up_with_producers_that_keep_writing() {
-    let m = measure(&store(), &format!("{LAG} --producers 3 --rate 5000/s --linger 0ms --lag 1MB"));
+    // With large fetches, the catch-up can end before the first acknowledgement.
+    let line =
+        format!("{LAG} --producers 3 --rate 5000/s --linger 0ms --lag 1MB --partition-fetch-bytes 4KiB");
+    let m = measure(&store(), &line);
     assert_eq!(m.catch_ups[0].lag_records, 10_000);
     assert!(m.is_caught_up() && !m.has_failed(), "{:?}", m.warnings());
     assert!(m.stats.window_consumed_records >= 10_000 && m.stats.window_acked_records > 0);
