@@ -203,7 +203,13 @@ mod tests {
     use super::*;
 
     fn described(name: &str, has_type: bool, documentation: &str) -> Described {
-        Described { name: name.into(), value: None, has_type, documentation: documentation.into() }
+        Described {
+            name: name.into(),
+            value: None,
+            has_type,
+            is_set_for_group: false,
+            documentation: documentation.into(),
+        }
     }
 
     #[test]

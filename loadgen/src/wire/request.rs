@@ -60,6 +60,7 @@ pub fn delete_topics(correlation: i32, topics: &[String], timeout_ms: i32) -> Ve
 pub enum Resource {
     Topic = 2,
     Broker = 4,
+    Group = 32,
 }
 
 /// All settings of one resource, with their documentation and without synonyms.

@@ -113,6 +113,8 @@ pub fn delete_topics(d: &mut Decoder<'_>) -> Result<Vec<(String, i16)>, WireErro
     Ok(out)
 }
 
+const DYNAMIC_GROUP_CONFIG: i8 = 8;
+
 /// A broker's description of a setting.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Described {
@@ -121,6 +123,8 @@ pub struct Described {
     pub value: Option<String>,
     /// False for the type UNKNOWN (KIP-569), which a broker reports for a key that it does not define.
     pub has_type: bool,
+    /// Whether the value is a group's own, and not a default.
+    pub is_set_for_group: bool,
     pub documentation: String,
 }
 
@@ -145,7 +149,9 @@ pub fn describe_configs(d: &mut Decoder<'_>) -> Result<(i16, Vec<Described>), Wi
 fn described(d: &mut Decoder<'_>) -> Result<Described, WireError> {
     let name = d.string("config name")?.to_string();
     let value = d.nullable_string("config value")?.map(str::to_string);
-    d.take(3, "read only, source and sensitive")?;
+    d.i8("read only")?;
+    let is_set_for_group = d.i8("config source")? == DYNAMIC_GROUP_CONFIG;
+    d.i8("sensitive")?;
     for _ in 0..d.count("synonyms")? {
         d.string("synonym name")?;
         d.nullable_string("synonym value")?;
@@ -156,6 +162,7 @@ fn described(d: &mut Decoder<'_>) -> Result<Described, WireError> {
         name,
         value,
         has_type,
+        is_set_for_group,
         documentation: d.nullable_string("documentation")?.unwrap_or("").to_string(),
     })
 }
@@ -299,8 +306,13 @@ mod tests {
     fn describe_configs_responses_are_decoded_and_corrupt_ones_never_panic() {
         let head: &[u8] = b"\0\0\0\0\0\0\0\x01\0\0\xff\xff\x04\0\x011\0\0\0\x01";
         let whole = [head, b"\0\x01k\xff\xff\0\x04\0\0\0\0\x01\0\x01s\0\x01v\x04\x03\0\x03doc"].concat();
-        let expected =
-            Described { name: "k".into(), value: None, has_type: true, documentation: "doc".into() };
+        let expected = Described {
+            name: "k".into(),
+            value: None,
+            has_type: true,
+            is_set_for_group: false,
+            documentation: "doc".into(),
+        };
         assert_eq!(describe_configs(&mut Decoder::new(&whole)), Ok((0, vec![expected])));
         assert!((0..whole.len()).all(|end| describe_configs(&mut Decoder::new(&whole[..end])).is_err()));
         let mut random = SplitMix(7);

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::cluster::{Cluster, ClusterError, refused};
 use crate::wire::encode::CLIENT_ID;
+use crate::wire::request::Resource;
 use crate::wire::share::{self, Acceptance, FetchLimits, GroupOffset, Heartbeat, Sender, Status, TopicId};
 use crate::wire::{self, error, group, response};
 
@@ -90,6 +91,8 @@ impl Cluster<'_> {
         is_reused: bool,
     ) -> Result<Option<String>, ClusterError> {
         const FIX: &str = "use another --share-group";
+        const REUSE: &str = "the run would take its records; use another --share-group, or add --reuse-share-group \
+                             if no application needs them";
         let coordinator = self.group_coordinator(name)?;
         let (status, clients) = self.call(
             coordinator,
@@ -99,10 +102,13 @@ impl Cluster<'_> {
         )?;
         if status.code == error::GROUP_ID_NOT_FOUND {
             let (_, listed) = self.call(coordinator, wire::LIST_GROUPS, group::list_groups, group::listed)?;
-            return Ok(listed
-                .iter()
-                .any(|other| other == name)
-                .then(|| format!("is not a share group; {FIX}")));
+            if listed.iter().any(|other| other == name) {
+                return Ok(Some(format!("is not a share group; {FIX}")));
+            }
+            // A group is configured before its first member joins. Not every user may read its settings.
+            let settings = self.describe_configs(Resource::Group, name).unwrap_or_default();
+            let own = settings.into_iter().find(|setting| setting.is_set_for_group && !is_reused);
+            return Ok(own.map(|own| format!("is configured already ({}), and {REUSE}", own.name)));
         }
         checked(&format!("ShareGroupDescribe of group {name}"), &status)?;
         let foreign = clients.iter().find(|client| *client != CLIENT_ID);
@@ -110,9 +116,7 @@ impl Cluster<'_> {
             Some(client) => Some(format!(
                 "has a member with client id {client:?}, whose records the run would take; {FIX}"
             )),
-            None if clients.is_empty() && !is_reused => Some(format!(
-                "exists already, and the run would take its records; {FIX}, or add --reuse-share-group if no application needs them"
-            )),
+            None if clients.is_empty() && !is_reused => Some(format!("exists already, and {REUSE}")),
             None => None,
         })
     }
