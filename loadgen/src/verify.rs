@@ -24,6 +24,7 @@ use crate::plan::{From, Goal, Plan, Progress, Traffic, Window};
 use crate::report;
 use crate::run::{RunError, collect};
 use crate::units::Rate;
+use crate::wire::error;
 use crate::wire::request::OffsetSpec;
 use crate::worker::{self, ConsumerJob, Jobs};
 
@@ -213,7 +214,16 @@ fn place(
 ) -> Result<(Vec<String>, Vec<Placed>), RunError> {
     let mut topics: Vec<String> = wanted.iter().map(|w| w.0.clone()).collect();
     topics.dedup();
-    let found = cluster.placement(&topics, LEADER_TIMEOUT)?;
+    let found = cluster.placement(&topics, LEADER_TIMEOUT).map_err(|e| {
+        let listed = cluster.metadata(&topics).map_or(Vec::new(), |metadata| metadata.topics);
+        match listed.iter().find(|topic| topic.error == error::UNKNOWN_TOPIC_OR_PARTITION) {
+            Some(topic) => RunError::Options(format!(
+                "topic {} of the ledger does not exist: its records are gone, or --bootstrap-server names another cluster",
+                topic.name
+            )),
+            None => e.into(),
+        }
+    })?;
     let mut placed = Vec::new();
     for (topic, partition) in wanted {
         let here = found.iter().find(|p| &topics[p.topic] == topic && p.partition == *partition);

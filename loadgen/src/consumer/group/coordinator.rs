@@ -30,7 +30,7 @@ pub fn is_transient(failure: &ClusterError) -> bool {
 
 pub struct Coordinator {
     pub cluster: Cluster<'static>,
-    group: String,
+    pub group: String,
     address: Option<SocketAddr>,
 }
 

@@ -125,17 +125,15 @@ impl GroupMembership {
     }
 
     fn delete_temporary(&mut self) -> Vec<Warning> {
-        let warning = |e| {
-            Warning::new(
+        let delete = |coordinator: Coordinator| {
+            let name = coordinator.group.clone();
+            let e = delete_with_retries(coordinator).err()?;
+            Some(Warning::new(
                 Code::CleanupFailed,
-                format!("the temporary consumer group could not be deleted: {e}"),
-            )
+                format!("the temporary group {name} could not be deleted: {e}"),
+            ))
         };
-        self.temporary
-            .drain(..)
-            .filter_map(|coordinator| delete_with_retries(coordinator).err())
-            .map(warning)
-            .collect()
+        self.temporary.drain(..).filter_map(delete).collect()
     }
 
     /// Dissolves the groups, and adds what they did to the measurement.
