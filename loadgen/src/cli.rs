@@ -79,6 +79,9 @@ pub struct RunOptions {
     /// Afterwards, delete the topics that this run has created
     #[arg(long)]
     pub delete_topics: bool,
+    /// No other program knows the names of the topics, so they are deleted even with unacknowledged records
+    #[arg(long, hide = true, requires = "delete_topics")]
+    pub unique_topics: bool,
     /// Topic configuration for --create-topics; sizes and times take units; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub topic_config: Vec<(String, String)>,

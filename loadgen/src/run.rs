@@ -3,6 +3,7 @@
 //! Whatever can be refused is refused before the load begins. Once a repeat is measured, no error discards it.
 
 mod changes;
+mod deletion;
 mod end_offsets;
 mod jobs;
 mod lag;
@@ -11,6 +12,7 @@ mod results;
 mod topics;
 
 use std::io;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
@@ -25,6 +27,7 @@ use crate::observer::{Interrupts, Observer};
 use crate::plan::{From, Traffic};
 use crate::wire::request::OffsetSpec;
 use crate::worker::Outcome;
+use deletion::OwnOffsets;
 use repeat::Repeat;
 pub use results::Outputs;
 use results::Results;
@@ -76,18 +79,18 @@ fn measure_into<'o>(
     let traffic = options.traffic().map_err(RunError::Options)?;
     check_machine(options).map_err(RunError::Options)?;
     let mut cluster = Cluster::new(&options.bootstrap_server, interrupts, access.clone());
-    let topics = options.topic_names();
+    let (topics, own) = (options.topic_names(), Rc::new(OwnOffsets::default()));
     let mut outcome = topics::prepare(&mut cluster, options, &topics).and_then(|(placed, target)| {
         check_lifetime(access, &traffic)?;
-        let mut results = Results::new(outputs, options, &traffic, access, target);
+        own.begin(&mut cluster, &topics)?;
+        let mut results = Results::new(outputs, options, &traffic, access, target, own.clone());
         repeat(options, &traffic, placed, &mut cluster, interrupts, &mut results).map(|()| results)
     });
     let last = outcome.as_mut().ok().and_then(|results| results.repeats.last_mut());
     let is_replaced = last.is_some_and(|last| changes::note(&mut cluster, &topics, last));
     // Topics that a failed preparation created are deleted too, so that they do not affect the next measurement.
-    let repeats = outcome.as_ref().map_or(&[][..], |results| &results.repeats);
     let deleted = if options.delete_topics && !is_replaced {
-        topics::delete_created(&mut cluster, &topics, repeats)
+        deletion::delete_created(&mut cluster, &topics, &own, options.unique_topics)
     } else {
         Ok(None)
     };
@@ -98,7 +101,7 @@ fn measure_into<'o>(
         Some(last) => last.notes.extend(warning),
         None => warning
             .iter()
-            .filter(|w| w.code.is_some())
+            .filter(|_| topics.iter().any(|topic| cluster.has_created(topic)))
             .for_each(|w| try_eprintln!("thalweg-loadgen: {}", w.text)),
     }
     outcome

@@ -102,6 +102,8 @@ pub struct Stats {
     pub window_acked_batches: u64,
     pub window_acked_requests: u64,
     pub window_transactions: u64,
+    /// One for each partition of each transaction. Each takes an offset.
+    pub transaction_markers: u64,
     /// Records in the window that were never acknowledged. The histograms include their age at the end of the run.
     pub censored_records: u64,
     /// Records of the window that were due and never sent.
@@ -145,6 +147,7 @@ impl Stats {
         self.window_acked_batches += o.window_acked_batches;
         self.window_acked_requests += o.window_acked_requests;
         self.window_transactions += o.window_transactions;
+        self.transaction_markers += o.transaction_markers;
         self.consumed_records += o.consumed_records;
         self.consumed_bytes += o.consumed_bytes;
         self.window_consumed_records += o.window_consumed_records;

@@ -9,6 +9,7 @@ import json
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -97,6 +98,8 @@ def an_applications_share_group_keeps_its_records(work: Path, server: Server) ->
         application.wait(60)
     expect("--reuse-share-group" in refusal(server, *consume, "workers"), "an idle group was not named")
     expect("not a share group" in refusal(server, *consume, "billing-classic"), "a consumer group was not named")
+    tool(server, "configs", "--alter", "--group", "planned", "--add-config", "share.auto.offset.reset=latest")
+    expect("is configured already" in refusal(server, *consume, "planned"), "a group that awaits its application was not named")
     for reuse in ((), ("--reuse-share-group",)):
         measure(server.bootstrap, work / "own.log", work / "own.json", *consume, "own", *reuse, "--rate", "100/s", *BRIEF,
                 timeout_s=180)
@@ -133,6 +136,31 @@ def changes_that_others_make_during_a_run_are_reported(work: Path, server: Serve
     expect(code == 1 and result["audit"]["lost"] == 1 and "log start offset" in result["audit"]["examples"][0], result["audit"])
 
 
+def a_topic_stays_if_anyone_else_wrote_to_it_at_any_time(work: Path, server: Server) -> None:
+    def write(topic: str, *options: str) -> int:
+        load = ("--topic", topic, "--rate", "40/s", *options, *BRIEF)
+        result = measure(server.bootstrap, work / "other.log", work / "other.json", *load, timeout_s=180)["result"]
+        return int(result["acked_records"])
+
+    written: list[int] = []
+    _, result = disturbed(work, server, "transacted", lambda: written.append(write("transacted")), "--transaction", "5")
+    expect([result["foreign_records"]] == written, f"{result['foreign_records']} foreign records instead of {written}")
+    disturbed(work, server, "only-read", lambda: write("only-read"), "--producers", "0", "--consumers", "1")
+
+    waiting = Load(server.bootstrap, work / "waiting.log", "--topic", "awaited", "--create-topics", "--delete-topics",
+                   "--start-at", int(time.time()) + 3600)
+    try:
+        await_true("the run waits", lambda: "begins in" in waiting.log.read_text(), waiting.log.read_text)
+        write("awaited")
+        waiting.interrupt()
+        waiting.wait(120)
+    finally:
+        waiting.discard()
+    write("alone", "--create-topics", "--delete-topics", "--partitions", "3", "--transaction", "5", "--abort-every", "2")
+    topics = set(tool(server, "topics", "--list").split())
+    expect({"transacted", "only-read", "awaited"} <= topics and "alone" not in topics, f"{topics}")
+
+
 def a_broker_that_advertises_another_cluster_is_refused(work: Path, server: Server) -> None:
     copy = Server(work / "copy", work / "copy.log", {"num.shards": "1", "advertised.listeners": f"PLAINTEXT://{server.bootstrap}"})
     try:
@@ -149,14 +177,14 @@ def main() -> None:
     Path(sys.argv[1]).mkdir(parents=True, exist_ok=True)
     work = Path(tempfile.mkdtemp(prefix="runs-", dir=sys.argv[1]))
     settings = {"num.shards": "1", "offsets.topic.num.partitions": "2", "group.initial.rebalance.delay.ms": "0",
-                "share.coordinator.state.topic.num.partitions": "2"}
+                "share.coordinator.state.topic.num.partitions": "2", "transaction.state.log.num.partitions": "2"}
     server = Server(work / "data", work / "server.log", settings)
     try:
         server.start()
         for check in (temporary_groups_read_everything_and_are_deleted, a_rebalance_between_instances_skips_and_repeats_nothing,
                       a_file_is_sent_unchanged_and_an_applications_group_is_left_alone,
                       an_applications_share_group_keeps_its_records, changes_that_others_make_during_a_run_are_reported,
-                      a_broker_that_advertises_another_cluster_is_refused):
+                      a_topic_stays_if_anyone_else_wrote_to_it_at_any_time, a_broker_that_advertises_another_cluster_is_refused):
             check(work, server)
             print(f"ok {check.__name__}", flush=True)
         server.stop()

@@ -110,6 +110,7 @@ impl Transactions {
             true,
         )
         .await?;
+        self.assignment.stats.borrow_mut().transaction_markers += fresh.len() as u64;
         fresh.into_iter().for_each(|at| self.included[at] = true);
         Ok(())
     }

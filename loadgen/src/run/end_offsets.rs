@@ -11,7 +11,8 @@ use crate::wire::request::OffsetSpec;
 
 /// During a measurement, a leader that takes longer to report its offsets may have been replaced.
 const HUNG_LEADER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the high watermarks may take to cover records that were acknowledged with `acks=0` or `acks=1`.
+/// How long the high watermarks may take to cover records that were acknowledged with `acks=0` or `acks=1`, and
+/// the markers of the last transactions.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The offsets up to which consumers must read. A single broker is waited for, because no other can take over.
@@ -37,21 +38,16 @@ pub(super) fn log_growth(
     if plan.traffic.producers == 0 {
         return None;
     }
-    // Each partition of a transaction gets a marker, and a transaction may add one partition more than it writes to.
-    let markers = if plan.traffic.transaction_records > 0 {
-        2 * stats.acked_batches + first_ends.len() as u64 * plan.transactional.len() as u64
-    } else {
-        0
-    };
+    let own = stats.acked_records + stats.transaction_markers;
+    // A coordinator that takes over writes the markers of an unfinished commit again.
+    let repeated_markers = (stats.stops.len() * first_ends.len() * plan.transactional.len()) as u64;
     let deadline = Instant::now() + REPLICATION_TIMEOUT;
     loop {
         let grown = growth(first_ends, &end_offsets(cluster, plan, HUNG_LEADER_TIMEOUT).ok()?);
-        if grown >= stats.acked_records
-            || Instant::now() >= deadline
-            || cluster.pause(Duration::from_millis(20)).is_err()
-        {
+        if grown >= own || Instant::now() >= deadline || cluster.pause(Duration::from_millis(20)).is_err() {
             return Some(LogGrowth {
-                foreign_records: grown.saturating_sub(stats.sent_records + markers),
+                foreign_records: grown
+                    .saturating_sub(stats.sent_records + stats.transaction_markers + repeated_markers),
                 missing_records: stats.acked_records.saturating_sub(grown),
             });
         }

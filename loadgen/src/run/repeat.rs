@@ -82,6 +82,7 @@ impl Repeat<'_> {
         measured.drain_over_time = observer.close_drain(&plan);
         let outcomes = collect(workers)?;
         add_outcomes(&mut measured, &plan, window, &outcomes);
+        self.results.own_offsets.add(&measured.stats);
         if self.traffic.goal == Goal::CatchUp {
             let seconds = plan.lagging.is_empty().then_some(measured.window_seconds);
             measured.catch_ups.push(CatchUp { lag_records: growth(&plan.begin, &first_ends), seconds });

@@ -2,10 +2,12 @@
 //! crash loses only the last `--save-interval`.
 
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
 
+use super::deletion::OwnOffsets;
 use crate::access::Access;
 use crate::cli::RunOptions;
 use crate::measured::{Measured, Target};
@@ -74,6 +76,8 @@ pub(super) struct Results<'a> {
     pub target: Arc<Target>,
     pub config: Value,
     pub repeats: Vec<Measured>,
+    /// Includes the phases that are not reported, and outlives a run that fails.
+    pub own_offsets: Rc<OwnOffsets>,
 }
 
 impl<'a> Results<'a> {
@@ -83,12 +87,14 @@ impl<'a> Results<'a> {
         traffic: &Traffic,
         access: &Access,
         target: Target,
+        own_offsets: Rc<OwnOffsets>,
     ) -> Self {
         Self {
             outputs,
             config: config(o, traffic, access, &target),
             target: Arc::new(target),
             repeats: Vec::new(),
+            own_offsets,
         }
     }
 

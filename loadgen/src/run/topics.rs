@@ -1,4 +1,4 @@
-//! Prepares the topics of a run, reads back what the broker applied, and deletes the topics that the run created.
+//! Prepares the topics of a run, and reads back what the broker applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use super::{LEADER_TIMEOUT, RunError};
 use crate::cli::RunOptions;
 use crate::cluster::{Cluster, ClusterError, Placed};
 use crate::consumer::{group, share_group};
-use crate::measured::{LogGrowth, Measured, Target, Warning};
+use crate::measured::{Target, Warning};
 use crate::wire::request::{NewTopic, Resource};
 use crate::wire::share::TopicId;
 use crate::wire::{self, error};
@@ -15,6 +15,10 @@ use crate::wire::{self, error};
 /// How long to wait for a topic to appear. A broker that has just joined its cluster receives the topic
 /// metadata with a delay.
 const TOPIC_METADATA_TIMEOUT: Duration = Duration::from_secs(3);
+/// The followers of a new partition count as in sync before they fetch it. They begin once their pending fetch has
+/// returned (`replica.fetch.wait.max.ms`), and back off if the leader is not ready (`replica.fetch.backoff.ms`).
+/// This is the sum of the two defaults.
+const FOLLOWER_START_TIME: Duration = Duration::from_millis(1500);
 
 type Settings = BTreeMap<String, String>;
 
@@ -39,6 +43,9 @@ pub(super) fn prepare(
         check_layout(o, topics, &placed, &mut target)?;
     }
     read_settings(cluster, o, topics, &mut target)?;
+    if target.replication_factor > 1 && topics.iter().any(|topic| cluster.has_created(topic)) {
+        cluster.pause(FOLLOWER_START_TIME)?;
+    }
     Ok((placed, target))
 }
 
@@ -217,34 +224,6 @@ fn is_same_value(a: &str, b: &str) -> bool {
     let fraction =
         |text: &str| text.trim().parse::<f64>().ok().filter(|_| a.contains('.') || b.contains('.'));
     items(a) == items(b) || fraction(a).is_some_and(|number| Some(number) == fraction(b))
-}
-
-/// Deletes those of `topics` that this run created, unless its `repeats` met the records of others in them. Returns a
-/// warning if it leaves any.
-pub(super) fn delete_created(
-    cluster: &mut Cluster<'_>,
-    topics: &[String],
-    repeats: &[Measured],
-) -> Result<Option<Warning>, ClusterError> {
-    let growth = repeats.iter().filter_map(|m| m.log_growth).fold(LogGrowth::default(), LogGrowth::plus);
-    // Records that one repeat missed may have become visible in the next.
-    let is_shared = growth.foreign_records > growth.missing_records;
-    let (own, kept): (Vec<_>, Vec<_>) =
-        topics.iter().cloned().partition(|topic| cluster.has_created(topic) && !is_shared);
-    if !own.is_empty() {
-        cluster.delete_topics(&own)?;
-    }
-    let more = if kept.len() > 1 { format!(" and {} more", kept.len() - 1) } else { String::new() };
-    Ok(kept.first().map(|topic| {
-        let reason = if cluster.has_created(topic) {
-            "other producers use it too"
-        } else {
-            "this run did not create it"
-        };
-        Warning::plain(format!(
-            "topic {topic}{more} was not deleted, because {reason}; `thalweg topics --delete` deletes a topic"
-        ))
-    }))
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use clap::{Args, Command};
 use crate::cli::RunOptions;
 
 /// The options of `run` that are the same at every point, or that the sweep sets itself.
-const SWEEP_OPTIONS: &str = "bootstrap-server command-config topic create-topics delete-topics topic-config \
+const SWEEP_OPTIONS: &str = "bootstrap-server command-config topic create-topics delete-topics unique-topics topic-config \
     cpus warmup duration repeats ledger live prometheus label server-pid json hdr start-at save-interval";
 /// Short names of settings.
 const ALIASES: [(&str, &str); 3] = [

@@ -166,6 +166,7 @@ impl Runner<'_> {
         options.extend([
             "--create-topics".into(),
             "--delete-topics".into(),
+            "--unique-topics".into(),
             "--label".into(),
             self.sweep.label(),
         ]);

@@ -1,9 +1,10 @@
 //! Tests of what a run does to topics, and of what it records about them.
 
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use thalweg_loadgen::fake_broker::Script;
-use thalweg_loadgen::measured::Code;
+use thalweg_loadgen::measured::{Code, Measured};
 use thalweg_loadgen::run;
 use thalweg_loadgen::wire::error;
 
@@ -50,11 +51,29 @@ fn a_topic_that_others_have_written_to_is_not_deleted() {
 }
 
 #[test]
+fn the_load_waits_for_the_followers_of_a_new_topic() {
+    let began = SystemTime::now();
+    let script = Script { creation_error: error::NONE, ..with_existing_topics() };
+    let m = measure(&broker(script), &format!("--create-topics {BRIEF}"));
+    assert!(m.started >= began + Duration::from_millis(1500));
+}
+
+#[test]
+fn consumers_that_read_everything_in_the_warm_up_say_so() {
+    let broker = broker(Script { partitions: 1, store: true, ..Script::default() });
+    let mut m = measure(&broker, "--producers 0 --consumers 1 --from earliest --warmup 0s --duration 100ms");
+    let is_said = |m: &Measured| m.warnings().iter().any(|w| w.contains("outside the measured window"));
+    assert!(!is_said(&m));
+    m.stats.consumed_records = 7;
+    assert!(is_said(&m));
+}
+
+#[test]
 fn consumers_alone_measure_the_size_of_the_values_that_they_read() {
     let broker = broker(Script { partitions: 1, store: true, ..Script::default() });
     let written = measure(&broker, &format!("--record-size 20..300 {BRIEF}"));
     let read = measure(&broker, "--producers 0 --consumers 1 --from earliest --warmup 0s --duration 2s");
-    assert_eq!(read.stats.consumed_records, written.stats.acked_records);
+    assert_eq!(read.stats.window_consumed_records, written.stats.acked_records);
     assert!((20.0..=300.0).contains(&read.value_bytes()), "{}", read.value_bytes());
 }
 
