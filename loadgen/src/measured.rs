@@ -1,6 +1,7 @@
 //! One measurement: its counters, and the figures derived from them. Rates count this run's own acknowledgements.
 
 mod rate;
+mod segments;
 mod warning;
 
 use std::collections::BTreeMap;
@@ -15,6 +16,7 @@ use crate::pause::Pauses;
 use crate::stats::{Latency, Stats};
 use crate::wire::share::TopicId;
 pub use rate::{ACKED_FRACTION_MIN, open_batches};
+pub use segments::Segments;
 pub use warning::{Code, Warning};
 
 /// One measurement. Rates are per second; CPU figures cover the window.
@@ -88,6 +90,8 @@ pub struct Target {
     pub settings: Option<BTreeMap<String, String>>,
     /// The keys of `--topic-config`, with their effective values.
     pub named_settings: Vec<(String, String)>,
+    /// The producers' codec, by its name in `compression.type`.
+    pub compression: String,
     /// Where the topics differ from the options.
     pub warnings: Vec<Warning>,
 }
@@ -121,16 +125,6 @@ impl LogGrowth {
             missing_records: self.missing_records + other.missing_records,
         }
     }
-}
-
-/// How far the window filled the partitions' segments.
-#[derive(Debug, Clone, Copy, serde::Serialize)]
-pub struct Segments {
-    pub segment_bytes: u64,
-    /// The mean, in bytes of batches.
-    pub bytes_per_partition: u64,
-    /// Whether that is at least one segment.
-    pub rolled: bool,
 }
 
 /// How the records were packed into batches and requests.
@@ -198,14 +192,6 @@ impl Measured {
             0 => self.record_bytes,
             records => self.stats.window_acked_value_bytes as f64 / records as f64,
         }
-    }
-
-    /// `None` without producers, or if `segment.bytes` is unknown.
-    pub fn segments(&self) -> Option<Segments> {
-        let segment_bytes = self.target.setting("segment.bytes")?.parse().ok()?;
-        let bytes_per_partition = self.stats.acked_bytes / self.target.partitions.max(1) as u64;
-        let rolled = bytes_per_partition >= segment_bytes;
-        (self.stats.sent_records > 0).then_some(Segments { segment_bytes, bytes_per_partition, rolled })
     }
 
     pub fn requests_per_second(&self) -> f64 {

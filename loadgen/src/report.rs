@@ -61,13 +61,14 @@ pub fn table(m: &Measured, repeats: &[Measured]) -> String {
         let size = format!("{bytes_per_batch:.0} bytes and {records_per_batch:.1} records each");
         row("batches", format!("{size}, {batches_per_request:.1} per request"));
     }
-    if let Some(Segments { segment_bytes, bytes_per_partition, rolled }) = m.segments() {
+    if let Some(Segments { segment_bytes, bytes_per_partition, rolled, obstacle }) = m.segments() {
         let mib = |bytes: u64| figure(bytes as f64 / 1048576.0);
         let filled = match rolled {
             true => format!(
                 "{} filled in each partition",
                 figure(bytes_per_partition as f64 / segment_bytes as f64)
             ),
+            false if obstacle.is_some() => "none known to be filled".into(),
             false => format!("none filled by {} MiB in each partition", mib(bytes_per_partition)),
         };
         row("segments", format!("{filled} (segment.bytes is {} MiB)", mib(segment_bytes)));

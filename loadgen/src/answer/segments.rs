@@ -63,11 +63,15 @@ fn shortfall(study: &Study<'_>, points: &[&Candidate<'_>], size: &str) -> String
 
 pub fn not_filled(study: &Study<'_>, levels: &[usize]) -> String {
     let points = Vec::from_iter(levels.iter().flat_map(|level| study.points_at(*level)));
+    let sizes = either(levels.iter().map(|level| study.factor.label(*level)));
+    let mut repeats = points.iter().flat_map(|one| &one.point.repeats);
+    if let Some(obstacle) = repeats.find_map(|repeat| repeat["segments"]["obstacle"].as_str()) {
+        return format!("at {sizes}, {obstacle}");
+    }
     let most = points.iter().flat_map(|one| one.point.bytes_per_partition()).fold(0.0, f64::max);
     format!(
-        "{} at {} (at most {} per partition). Use a longer --duration, a higher rate or smaller sizes",
+        "{} at {sizes} (at most {} per partition). Use a longer --duration, a higher rate or smaller sizes",
         shortfall(study, &points, ""),
-        either(levels.iter().map(|level| study.factor.label(*level))),
         words::binary_size(most)
     )
 }

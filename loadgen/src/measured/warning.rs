@@ -189,6 +189,9 @@ impl Measured {
     fn unfilled_segments(&self) -> Option<String> {
         let is_named = self.target.named_settings.iter().any(|(key, _)| key == "segment.bytes");
         let segments = self.segments().filter(|segments| is_named && !segments.rolled)?;
+        if let Some(obstacle) = segments.obstacle {
+            return Some(format!("segment.bytes was not tested: {obstacle}"));
+        }
         let mib = |bytes: u64| figure(bytes as f64 / 1048576.0);
         Some(format!(
             "a partition got {} MiB, too little to fill a segment of {} MiB; to measure segment.bytes, run longer or \

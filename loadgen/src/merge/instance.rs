@@ -105,6 +105,7 @@ fn measured(name: &str, point: &Point, repeat: &Value) -> Result<Measured, Strin
 /// The cluster and the topics that a configuration records.
 pub fn target(config: &Value) -> Target {
     Target {
+        compression: field(config, "compression"),
         cluster_id: field(config, "cluster_id"),
         brokers: field(config, "brokers"),
         topics: field(config, "topics"),

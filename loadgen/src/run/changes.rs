@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::topics::{describe, differing_settings, ids, settings_of};
+use super::topics::{apply_flush_limit, describe, differing_settings, ids, settings_of};
 use crate::cluster::Cluster;
 use crate::measured::{Measured, Warning};
 
@@ -33,7 +33,8 @@ pub(super) fn note(cluster: &mut Cluster<'_>, topics: &[String], last: &mut Meas
         let changed = counts.into_iter().filter(|(_, before, after)| before != after);
         let mut changes =
             Vec::from_iter(changed.map(|(name, before, after)| format!("{name} ({before}, now {after})")));
-        if let (Some(before), Ok(after)) = (&before.settings, settings_of(cluster, &topics[0])) {
+        if let (Some(before), Ok(mut after)) = (&before.settings, settings_of(cluster, &topics[0])) {
+            apply_flush_limit(&mut after);
             changes.extend(
                 differing_settings(before, &after)
                     .map(|(key, before, after)| format!("{key} ({before}, now {after})")),

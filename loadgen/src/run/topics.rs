@@ -8,6 +8,7 @@ use crate::cli::RunOptions;
 use crate::cluster::{Cluster, ClusterError, Placed};
 use crate::consumer::{group, share_group};
 use crate::measured::{Target, Warning};
+use crate::sweep::precedence;
 use crate::wire::request::{NewTopic, Resource};
 use crate::wire::share::TopicId;
 use crate::wire::{self, error};
@@ -38,7 +39,9 @@ pub(super) fn prepare(
     }
     let placed =
         cluster.placement(topics, if o.create_topics { LEADER_TIMEOUT } else { TOPIC_METADATA_TIMEOUT })?;
-    let mut target = Target { topic_ids: ids(cluster, topics), ..describe(cluster, topics, &placed) };
+    let compression = format!("{:?}", o.compression).to_lowercase();
+    let mut target =
+        Target { topic_ids: ids(cluster, topics), compression, ..describe(cluster, topics, &placed) };
     if o.create_topics {
         check_layout(o, topics, &placed, &mut target)?;
     }
@@ -186,10 +189,18 @@ fn read_settings(
     }
     target.warnings.extend(unlike.map(Warning::plain));
     target.settings = first;
+    target.warnings.extend(target.settings.as_mut().and_then(apply_flush_limit).map(Warning::plain));
     let effective = |key: &String| target.settings.as_ref()?.get(key);
     let read_back = |(key, value): &(String, String)| (key.clone(), effective(key).unwrap_or(value).clone());
     target.named_settings = o.topic_config.iter().map(read_back).collect();
     Ok(())
+}
+
+/// Sets the durability that a flush limit implies, which DescribeConfigs does not show. Returns a warning if it did.
+pub(super) fn apply_flush_limit(settings: &mut Settings) -> Option<String> {
+    let warning = precedence::check_durability(settings, &Settings::new()).err()?;
+    settings.insert("durability".into(), "disk".into());
+    Some(warning)
 }
 
 /// Each key with its two values, where those differ.

@@ -24,7 +24,7 @@ mod out_file;
 pub mod parameter;
 mod point;
 mod port;
-mod precedence;
+pub(crate) mod precedence;
 mod preflight;
 mod process;
 mod properties;

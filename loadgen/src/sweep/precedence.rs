@@ -74,8 +74,8 @@ pub fn check_durability(topic: &Settings, defaults: &Settings) -> Result<(), Str
     let limits: Vec<String> = limits.map(|(key, value)| format!("{key}={value}")).collect();
     match weaker {
         Some((_, durability)) if !limits.is_empty() => Err(format!(
-            "durability={durability} has no effect, because a flush limit implies durability=disk: remove {}, or use \
-             --durability disk",
+            "durability={durability} has no effect, because a flush limit implies durability=disk: remove {}, or set \
+             durability=disk",
             limits.join(" and ")
         )),
         _ => Ok(()),

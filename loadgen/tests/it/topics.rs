@@ -130,6 +130,38 @@ fn a_segment_counts_as_filled_once_each_partition_has_got_its_size() {
 }
 
 #[test]
+fn a_segment_is_not_filled_if_the_broker_compresses_or_rolls_by_time_first() {
+    for (setting, option, obstacle) in [
+        (("compression.type", "zstd"), "", Some("use --compression zstd")),
+        (("compression.type", "zstd"), "--compression zstd", None),
+        (("compression.type", "producer"), "--compression lz4", None),
+        (("segment.ms", "20"), "", Some("segment.ms=20 rolls")),
+        (("segment.ms", "30"), "", None),
+    ] {
+        let topic_settings = Some(vec![("segment.bytes", "1048576"), setting]);
+        let line = format!("--topic-config segment.bytes=1MiB {option} {BRIEF}");
+        let mut m = measure(&broker(Script { topic_settings, ..with_existing_topics() }), &line);
+        // Each of the two partitions fills a segment in 25 ms.
+        m.stats.acked_bytes = 8 << 20;
+        assert_eq!(m.segments().unwrap().rolled, obstacle.is_none(), "{setting:?} {option}");
+        assert!(
+            obstacle.is_none_or(|text| m.warnings().iter().any(|w| w.contains(text))),
+            "{:?}",
+            m.warnings()
+        );
+    }
+}
+
+#[test]
+fn a_result_has_the_durability_that_a_flush_limit_implies() {
+    let topic_settings = Some(vec![("durability", "os"), ("flush.messages", "10000")]);
+    let m = measure(&broker(Script { topic_settings, ..with_existing_topics() }), BRIEF);
+    assert_eq!(m.target.setting("durability"), Some("disk"));
+    let about = Vec::from_iter(m.warnings().into_iter().filter(|w| w.contains("durability")));
+    assert!(about.len() == 1 && about[0].contains("flush.messages=10000"), "{about:?}");
+}
+
+#[test]
 fn a_failure_after_a_measurement_does_not_discard_it() {
     let script =
         Script { partitions: 1, deletion_error: error::TOPIC_AUTHORIZATION_FAILED, ..Script::default() };
