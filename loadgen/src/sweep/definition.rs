@@ -103,6 +103,13 @@ impl<'a> Definition<'a> {
                 "the sweep's brokers get only known tuning settings, and not these of --server-config: {names}"
             ));
         }
+        let unknown = file.unknown_names();
+        if !unknown.is_empty() {
+            self.notes.push(format!(
+                "warning: the sweep's brokers do not get these keys of --server-config, which are not in the \
+                 configuration reference: {unknown}. Check their spelling"
+            ));
+        }
         self.server_file = file;
         if !self.properties.lowered.is_empty() {
             let settings = self.properties.lowered.join(", ");

@@ -124,6 +124,10 @@ fn is_well_formed(key: &str) -> bool {
     !key.is_empty() && key.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter))
 }
 
+fn is_unknown(key: &str) -> bool {
+    !is_reserved(key) && !tuning::is_documented(key)
+}
+
 /// The settings of `--server-config`, split by whether the sweep's brokers get them.
 #[derive(Debug, Default)]
 pub struct ServerFile {
@@ -160,14 +164,20 @@ impl ServerFile {
         Ok(Self { kept, withheld: withheld.into_keys().collect(), stray_lines: stray.len() })
     }
 
-    /// Names the withheld keys. Several with the same first word appear as `ssl.*`.
+    /// Names the keys that are withheld only because the configuration reference lacks them, as it does a typo.
+    pub fn unknown_names(&self) -> String {
+        Vec::from_iter(self.withheld.iter().map(String::as_str).filter(|key| is_unknown(key))).join(", ")
+    }
+
+    /// Names the keys that are withheld on purpose. Several with the same first word appear as `ssl.*`.
     pub fn withheld_names(&self) -> String {
         let mut groups: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-        for key in &self.withheld {
+        for key in self.withheld.iter().filter(|key| !is_unknown(key)) {
             groups.entry(key.split('.').next().unwrap_or(key)).or_default().push(key);
         }
         let name = |(word, keys): (&str, Vec<&str>)| {
-            let is_whole = !self.kept.keys().any(|key| key.split('.').next() == Some(word));
+            let unknown = self.withheld.iter().filter(|key| is_unknown(key));
+            let is_whole = !self.kept.keys().chain(unknown).any(|key| key.split('.').next() == Some(word));
             if keys.len() > 1 && is_whole { format!("{word}.*") } else { keys.join(", ") }
         };
         let stray = (self.stray_lines > 0).then(|| super::counted(self.stray_lines, "unrecognized line"));
@@ -219,6 +229,15 @@ mod tests {
             file.withheld_names(),
             "advertised.listeners, etcd.endpoints, my.plugin.url, ssl.*, zookeeper.connect, 1 unrecognized line"
         );
+    }
+
+    #[test]
+    fn a_mistyped_key_is_named_apart_from_those_withheld_on_purpose() {
+        let text =
+            "log.dirs=/d\nnum.shard=1\nmax.connections.per.ip=9\nssl.keystore.password=p\nnum.shards=2\n";
+        let file = ServerFile::parse(text.as_bytes()).unwrap();
+        assert_eq!(file.unknown_names(), "num.shard");
+        assert_eq!(file.withheld_names(), "log.dirs, max.connections.per.ip, ssl.keystore.password");
     }
 
     #[test]

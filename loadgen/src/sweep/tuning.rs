@@ -48,6 +48,13 @@ pub fn is_tuning(key: &str) -> bool {
     DEFINED.contains(key) && !isolation::is_reserved(key)
 }
 
+/// Whether any table of the reference has the key.
+pub fn is_documented(key: &str) -> bool {
+    let rows =
+        REFERENCE.lines().filter(|line| line.starts_with("| `")).filter_map(|row| row.split_once(" | "));
+    rows.flat_map(|(keys, _)| keys.split('`').skip(1).step_by(2)).any(|known| known == key)
+}
+
 /// Whether the name of a key suggests a secret. This is for keys that the user names one by one.
 pub fn suggests_secret(key: &str) -> bool {
     let name = key.to_lowercase();
