@@ -8,6 +8,7 @@ mod settings;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -64,6 +65,10 @@ const WORKLOAD: [&str; 23] = [
 /// Fields of the workload whose absence means that their option was not used.
 const OPTIONAL_WORKLOAD: [&str; 5] =
     ["keyed", "compressible_percent", "record_sizes", "payload_content", "commit"];
+
+/// The next step after a refusal.
+const SIDE_BY_SIDE: &str = "Measure both with the same workload and parameters, or show them side by side with \
+                            `thalweg-loadgen report A B`";
 
 /// Where a metric is in a result.
 #[derive(Clone, Copy)]
@@ -201,9 +206,28 @@ fn pairs<'p>(a: &'p [Point], b: &'p [Point]) -> Result<Vec<(&'p Point, &'p Point
         .flat_map(|one| b.iter().filter(move |other| points_match(one, other)).map(move |other| (one, other)))
         .collect();
     if found.is_empty() {
-        return Err("the result sets A and B share no parameter combination".into());
+        let cause = mismatch(&Vec::from_iter(a), &Vec::from_iter(b));
+        return Err(format!("cannot compare A and B, because {cause}. {SIDE_BY_SIDE}"));
     }
     Ok(found)
+}
+
+/// Why no point of A can be compared with one of B. A parameter that only one side varies is no obstacle by itself.
+pub fn mismatch(a: &[&Point], b: &[&Point]) -> String {
+    let names = |side: &[&Point]| BTreeSet::from_iter(side.iter().flat_map(|p| p.varied.keys().cloned()));
+    let (in_a, in_b) = (names(a), names(b));
+    let only_a = in_a.difference(&in_b).map(|name| format!("{name} is swept in A only"));
+    let only_b = in_b.difference(&in_a).map(|name| format!("{name} is swept in B only"));
+    let one_sided = Vec::from_iter(only_a.chain(only_b)).join(", ");
+    let all = a.iter().flat_map(|one| b.iter().map(move |other| (*one, *other)));
+    let unlike = all
+        .filter(|(one, other)| one.table == other.table && (one.is_part_of(other) || other.is_part_of(one)))
+        .filter_map(|(one, other)| workload_difference(one, other))
+        .min_by_key(String::len);
+    let cause = unlike.map_or("they share no parameter combination".into(), |text| {
+        format!("their workloads differ: {text}")
+    });
+    if one_sided.is_empty() { cause } else { format!("{cause} ({one_sided})") }
 }
 
 /// Whether both are measurements of one point, where one may lack a parameter that the other has.
@@ -215,7 +239,8 @@ pub fn points_match(one: &Point, other: &Point) -> bool {
 }
 
 fn check_workload(a: &Point, b: &Point) -> Result<(), String> {
-    let refusal = |unlike| Err(format!("cannot compare different workloads: {unlike} ({})", a.name()));
+    let refusal =
+        |unlike| Err(format!("cannot compare different workloads: {unlike} ({}). {SIDE_BY_SIDE}", a.name()));
     workload_difference(a, b).map_or(Ok(()), refusal)
 }
 

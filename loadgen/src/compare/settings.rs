@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use crate::answer::{parameter, words};
 use crate::stored::{Point, settings};
+use crate::sweep::properties::counts_replicas;
 use crate::sweep::store::PLAN_FILE;
 
 /// One warning for the settings that were read back, with guarantees first, and one for the brokers' files.
@@ -30,12 +31,30 @@ pub fn warnings(pairs: &[(&Point, &Point)]) -> Vec<String> {
         let [a, b] = values.map(|values| words::either(values.into_iter()));
         format!("{} is {a} in A and {b} in B", settings::key(&name))
     }));
-    let files = pairs.first().and_then(|(a, b)| properties_checksum(a).zip(properties_checksum(b)));
     let warnings = [
         (!list.is_empty()).then(|| format!("the effective settings differ: {list}")),
-        files.filter(|(a, b)| a != b).map(|_| "the brokers' --server-config settings differ".to_string()),
+        pairs.first().and_then(|(a, b)| file_warning(a, b)),
     ];
     warnings.into_iter().flatten().collect()
+}
+
+/// How the properties files differ that the sweeps wrote for their brokers. A sweep fits the replication settings
+/// to its cluster, so the same `--server-config` can give different files. Older results have only a checksum.
+fn file_warning(a: &Point, b: &Point) -> Option<String> {
+    let [Some(in_a), Some(in_b)] = [a, b].map(|point| point.server["file_settings"].as_object()) else {
+        let differ = properties_checksum(a)? != properties_checksum(b)?;
+        return differ.then(|| "the brokers' --server-config settings differ".to_string());
+    };
+    let keys = BTreeSet::from_iter(in_a.keys().chain(in_b.keys()));
+    let (replication, tuning): (Vec<_>, Vec<_>) =
+        keys.into_iter().filter(|key| in_a.get(*key) != in_b.get(*key)).partition(|key| counts_replicas(key));
+    let contrast = |key: &&String| {
+        let [a, b] = [in_a, in_b].map(|all| all.get(*key).and_then(Value::as_str).unwrap_or("not set"));
+        format!("{key} is {a} in A and {b} in B")
+    };
+    let list = Vec::from_iter(tuning.iter().chain(&replication).map(contrast)).join("; ");
+    let note = if replication.is_empty() { "" } else { " (a sweep fits replication settings to --brokers)" };
+    (!list.is_empty()).then(|| format!("the brokers' properties differ: {list}{note}"))
 }
 
 /// What it means that a point lacks a setting; `None` if it is unknown, or only shows that brokers have different keys.

@@ -160,3 +160,38 @@ fn an_interval_that_excludes_equality_is_not_called_noise() {
     }
     assert_eq!(compared.json()["points"][0]["differences"][0]["unconfirmed"], true);
 }
+
+#[test]
+fn a_refusal_names_its_cause_and_the_next_step() {
+    let side = |factor: u32| {
+        [1, 4].map(|partitions| {
+            let mut point = point("p", partitions, "h", &[1.0]);
+            point.config["replication_factor"] = json!(factor);
+            point
+        })
+    };
+    let mut sharded = side(1);
+    for point in &mut sharded {
+        point.varied.insert("shards".into(), "2".into());
+    }
+    let refused = [side(1), sharded].map(|a| Comparison::of(&a, &side(3)).err().unwrap());
+    for text in &refused {
+        assert!(
+            text.contains("replication_factor is 1 in A and 3 in B") && text.contains("report A B"),
+            "{text}"
+        );
+    }
+    assert!(refused[1].contains("shards is swept in A only"), "{}", refused[1]);
+}
+
+#[test]
+fn the_keys_in_which_the_brokers_properties_differ_are_named() {
+    let with =
+        |file: Value| [Point { server: json!({ "file_settings": file }), ..point("p", 1, "h", &[1.0]) }];
+    let a = with(json!({ "min.insync.replicas": "1", "num.shards": "2", "same": "1" }));
+    let b = with(json!({ "min.insync.replicas": "2", "same": "1" }));
+    let expected = "the brokers' properties differ: num.shards is 2 in A and not set in B; min.insync.replicas is 1 \
+                    in A and 2 in B (a sweep fits replication settings to --brokers)";
+    assert_eq!(Comparison::of(&a, &b).unwrap().warnings, [expected]);
+    assert!(Comparison::of(&a, &a).unwrap().warnings.is_empty());
+}

@@ -127,10 +127,8 @@ pub fn comparisons(stored: &[&Point], shown: &[PointData], brokers: &[String]) -
         let unlike = |(a, b): &(usize, usize)| compare::workload_difference(stored[*a], stored[*b]);
         let pairs = Vec::from_iter(matching.iter().copied().filter(|pair| unlike(pair).is_none()));
         if pairs.is_empty() && !firsts.is_empty() && !others.is_empty() {
-            let reason = match matching.iter().find_map(unlike) {
-                Some(difference) => format!("their workloads differ: {difference}"),
-                None => "they share no parameter combination".into(),
-            };
+            let points = |side: &[usize]| Vec::from_iter(side.iter().map(|at| stored[*at]));
+            let reason = compare::mismatch(&points(&firsts), &points(&others));
             return Some(format!("A = {} and B = {broker} are not compared, because {reason}.", brokers[0]));
         }
         let ratios = |read: fn(&PointData) -> Option<f64>| {

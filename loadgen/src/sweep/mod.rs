@@ -27,7 +27,7 @@ mod port;
 pub(crate) mod precedence;
 mod preflight;
 mod process;
-mod properties;
+pub(crate) mod properties;
 mod relevance;
 mod review;
 mod runner;
