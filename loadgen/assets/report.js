@@ -268,7 +268,7 @@ document.addEventListener("DOMContentLoaded", () => {
   for (const p of data.points) {
     const details = make($("commands"), "details");
     make(details, "summary", legendName(p));
-    make(details, "pre", [p.server_command, p.command].filter(Boolean).join("\n"));
+    make(details, "pre", p.script);
   }
   const gib = (b) => `${(b / 1073741824).toFixed(1)} GiB`, disk = (d) => (d && d.filesystem ? `${d.filesystem} on ${d.device} ${d.model} ${gib(d.size_bytes)}` : "-");
   row($("hosts"), ["broker", "broker version", "broker CPUs", "host", "kernel", "CPU", "cores", "memory", "disk", "load generator", "its I/O driver"], "th").querySelectorAll("th").forEach((t) => t.classList.add("text"));

@@ -9,7 +9,12 @@ const PER_RUN_OPTIONS: [&str; 2] = ["--server-pid", "--json"];
 
 /// The load generator's command. `--server-pid` and `--json` are left out.
 pub fn load(point: &Point) -> String {
-    let mut words = point.command.iter().map(String::as_str);
+    load_without(point, &[])
+}
+
+/// Like [`load`], and without `switches`.
+pub fn load_without(point: &Point, switches: &[&str]) -> String {
+    let mut words = point.command.iter().map(String::as_str).filter(|word| !switches.contains(word));
     let mut out = Vec::new();
     while let Some(word) = words.next() {
         if PER_RUN_OPTIONS.contains(&word) {
@@ -24,24 +29,33 @@ pub fn load(point: &Point) -> String {
     shell(out.into_iter())
 }
 
-/// The commands of the processes that a sweep started, one on each line, with the brokers on the same CPUs; empty if
-/// it started none. Of several, each runs in the background, so that the lines can be pasted together.
+/// The commands of the processes that a sweep started, one on each line; empty if it started none. Of several, each
+/// runs in the background.
 pub fn server(point: &Point) -> String {
-    let broker = &point.server["command"];
-    let line = |command: &Value| {
-        let words = command.as_array().into_iter().flatten().filter_map(Value::as_str);
-        let cpus = point.server["cpus"].as_str().filter(|_| command[0] == broker[0]);
-        shell(cpus.into_iter().flat_map(|cpus| ["taskset", "-c", cpus]).chain(words))
-    };
-    match point.server["commands"].as_array().filter(|commands| commands.len() > 1) {
-        Some(commands) => Vec::from_iter(commands.iter().map(|command| line(command) + " &")).join("\n"),
-        None if broker[0].is_string() => line(broker),
-        None => String::new(),
+    let lines = processes(point).into_iter().map(|command| process(point, command));
+    match &Vec::from_iter(lines)[..] {
+        [only] => only.clone(),
+        lines => Vec::from_iter(lines.iter().map(|line| format!("{line} &"))).join("\n"),
     }
 }
 
+/// The words of each process that a sweep started, in start order.
+pub fn processes(point: &Point) -> Vec<&Value> {
+    match point.server["commands"].as_array().filter(|commands| commands.len() > 1) {
+        Some(commands) => commands.iter().collect(),
+        None => Vec::from_iter(Some(&point.server["command"]).filter(|broker| broker[0].is_string())),
+    }
+}
+
+/// The command line of one of the point's [`processes`]. A broker gets the CPUs that it had.
+pub fn process(point: &Point, command: &Value) -> String {
+    let words = command.as_array().into_iter().flatten().filter_map(Value::as_str);
+    let cpus = point.server["cpus"].as_str().filter(|_| command[0] == point.server["command"][0]);
+    shell(cpus.into_iter().flat_map(|cpus| ["taskset", "-c", cpus]).chain(words))
+}
+
 /// Joins `words` into a command line, quoted for a shell.
-fn shell<'a>(words: impl Iterator<Item = &'a str>) -> String {
+pub fn shell<'a>(words: impl Iterator<Item = &'a str>) -> String {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@%+".contains(c);
     let quoted = words.map(|w| match !w.is_empty() && w.chars().all(plain) {
         true => w.to_string(),

@@ -8,8 +8,8 @@ use hdrhistogram::Histogram;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::commands;
 use super::opening::{self, Run, Search};
+use super::{commands, script};
 use crate::answer::{self, Answer};
 use crate::over_time::Interval;
 use crate::report::PERCENTILES;
@@ -58,6 +58,8 @@ pub struct PointData {
     pub varied: BTreeMap<String, String>,
     pub command: String,
     pub server_command: String,
+    /// Both commands as one block for a shell, which also waits for the brokers and stops them.
+    pub script: String,
     pub topic_config: Value,
     pub repeats: usize,
     pub is_open_loop: bool,
@@ -246,6 +248,7 @@ impl PointData {
             varied: p.varied.clone(),
             command: commands::load(p),
             server_command: commands::server(p),
+            script: script::block(p),
             topic_config: p.config["topic_config"].clone(),
             repeats: p.repeats.len(),
             is_open_loop: p.is_open_loop(),

@@ -6,8 +6,10 @@
 mod commands;
 pub mod data;
 mod opening;
+mod script;
 pub mod terminal;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::Args;
@@ -15,7 +17,7 @@ use clap::Args;
 use crate::output::{Kind, Output};
 use crate::report::print;
 use crate::run::RunError;
-use crate::stored;
+use crate::stored::{self, Point};
 use data::Page;
 
 const TEMPLATE: &str = include_str!("../../assets/report.html");
@@ -40,7 +42,8 @@ pub struct ReportOptions {
 }
 
 pub fn report(options: &ReportOptions) -> Result<bool, RunError> {
-    let points = stored::load_all(&options.runs).map_err(RunError::Options)?;
+    let mut points = stored::load_all(&options.runs).map_err(RunError::Options)?;
+    label_sweeps(&mut points);
     let page = Page::of(&options.title, &points).map_err(RunError::Options)?;
     let write = |path: &PathBuf| Output::new(Kind::Report, path, &[])?.write(html(&page)?.as_bytes());
     let written = options.out.as_ref().map(write).transpose();
@@ -50,6 +53,22 @@ pub fn report(options: &ReportOptions) -> Result<bool, RunError> {
         print(&format!("report: {}\n", std::path::absolute(path)?.display()))?;
     }
     Ok(true)
+}
+
+/// Adds the directory to the labels of sweeps that share one. Headings and warnings name a sweep by its label.
+fn label_sweeps(points: &mut [Point]) {
+    let mut origins: BTreeMap<String, BTreeSet<PathBuf>> = BTreeMap::new();
+    for point in points.iter().filter(|point| point.sweep_point.is_some()) {
+        origins.entry(point.label.clone()).or_default().insert(point.origin.clone());
+    }
+    for (label, origins) in origins.into_iter().filter(|(_, origins)| origins.len() > 1) {
+        let origins = Vec::from_iter(origins);
+        for (origin, name) in origins.iter().zip(stored::distinct(&origins)) {
+            for point in points.iter_mut().filter(|point| point.label == label && point.origin == *origin) {
+                point.label = format!("{label} ({name})");
+            }
+        }
+    }
 }
 
 /// Renders the complete HTML page.

@@ -46,3 +46,22 @@ fn an_output_never_replaces_an_input_and_a_failure_to_write_it_still_prints_the_
     }
     assert!(inputs.iter().all(|name| fs::read_to_string(at(name)).unwrap() == result));
 }
+
+#[test]
+fn sweeps_with_one_label_and_different_parameters_are_told_apart() {
+    let directory = tempfile::tempdir().unwrap();
+    for parameter in ["shards", "partitions"] {
+        let result = json!({
+            "format": 2, "config": { "label": "thalweg" }, "sweep": { "point": "001", "varied": { parameter: "1" } },
+            "repeats": [{ "records_per_second": 1234, "warnings": [format!("about {parameter}")] }],
+        });
+        fs::create_dir(directory.path().join(parameter)).unwrap();
+        fs::write(directory.path().join(parameter).join("001-1.json"), result.to_string()).unwrap();
+    }
+    let mut program = Command::new(env!("CARGO_BIN_EXE_thalweg-loadgen"));
+    let done = program.current_dir(&directory).args(["report", "shards", "partitions"]).output().unwrap();
+    let said = String::from_utf8_lossy(&done.stdout);
+    for name in ["shards", "partitions"] {
+        assert!(said.contains(&format!("warning: thalweg ({name}): about {name}")), "{said}");
+    }
+}
