@@ -35,7 +35,7 @@ impl Kind {
             Self::Result => ("--json", "result", "\"bootstrap_server\":"),
             Self::MergedResult => ("--json", "merged result", "\"instances\":"),
             Self::Histograms => ("--hdr", "histogram log", "#thalweg-loadgen "),
-            Self::Verification => ("--json", "verification result", "\"unacknowledged_present\":"),
+            Self::Verification => ("--json", "verification result", "\n  \"clean\":"),
             Self::Comparison => ("--json", "comparison", "\"differences\":"),
             Self::Report => ("--out", "report", "<title>Thalweg load generator"),
         }
@@ -43,8 +43,12 @@ impl Kind {
 
     fn may_replace(self, path: &Path) -> bool {
         let mut head = Vec::new();
+        let (option, _, mark) = self.facts();
+        // A report contains results.
+        let is_same_kind =
+            |head: &str| head.contains(mark) && (option != "--json" || head.trim_start().starts_with('{'));
         File::open(path).and_then(|file| file.take(HEAD_BYTES).read_to_end(&mut head)).is_ok()
-            && (head.trim_ascii().is_empty() || String::from_utf8_lossy(&head).contains(self.facts().2))
+            && (head.trim_ascii().is_empty() || is_same_kind(&String::from_utf8_lossy(&head)))
     }
 }
 
@@ -186,6 +190,21 @@ mod tests {
         }
         Output::new(Kind::Result, &at("run.json"), &[]).unwrap();
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 3);
+    }
+
+    #[test]
+    fn an_output_that_contains_one_of_another_kind_is_not_taken_for_it() {
+        let file = NamedTempFile::new().unwrap();
+        let audit = serde_json::json!({ "unacknowledged_present": 0, "clean": true });
+        let result = serde_json::json!({ "bootstrap_server": "", "result": { "audit": audit } });
+        for (content, own, other) in [
+            (format!("{audit:#}"), Kind::Verification, Kind::Result),
+            (format!("{result:#}"), Kind::Result, Kind::Verification),
+            (format!("<title>Thalweg load generator</title>{result}"), Kind::Report, Kind::Result),
+        ] {
+            fs::write(&file, &content).unwrap();
+            assert!(own.may_replace(file.path()) && !other.may_replace(file.path()), "{content}");
+        }
     }
 
     #[test]
