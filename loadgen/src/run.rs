@@ -56,6 +56,9 @@ pub enum RunError {
 pub fn run(options: &RunOptions) -> Result<bool, RunError> {
     let outputs = Outputs::of(options).map_err(RunError::Options)?;
     let access = Arc::new(Access::of(options.command_config.as_deref()).map_err(RunError::Options)?);
+    if options.delete_topics && options.ledger.is_some() {
+        try_eprintln!("thalweg-loadgen: --delete-topics leaves `verify` nothing to check --ledger against");
+    }
     let interrupts = Interrupts::catch()?;
     let results = measure_into(&outputs, options, &access, Some(&interrupts))?;
     outputs.publish(&results.repeats, &results.config).map_err(RunError::Options)

@@ -33,6 +33,8 @@ const READ_ATTEMPTS: usize = 5;
 pub const READ_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long to wait for a leader. It exceeds a ZooKeeper session timeout, after which a killed broker is replaced.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The other reason why a `read_committed` consumer does not reach the end.
+pub const OPEN_TRANSACTION: &str = ", or wait until no transaction is open in the topic";
 
 fn reading(driver: Driver, timeout: Duration, committed: bool) -> Traffic {
     Traffic {
@@ -175,7 +177,8 @@ fn read_once(
     }
     if plan.clock.now() >= timeout.as_nanos() as u64 {
         return Err(RunError::Worker(format!(
-            "reading the records back did not finish within {timeout:?}; raise --timeout"
+            "reading the records back did not finish within {timeout:?}; raise --timeout{}",
+            if committed { OPEN_TRANSACTION } else { "" }
         )));
     }
     let mut seen = Seen::default();
@@ -256,6 +259,10 @@ pub fn verify(options: &VerifyOptions) -> Result<bool, RunError> {
     let abandoning: Vec<u32> = ledger.runs.iter().filter(|r| r.may_abandon_batches).map(|r| r.run).collect();
     let mut verdict = audit(&ledger.acked, &ledger.transactions, &abandoning, seen);
     explain_losses(&starts, &ledger.acked, &mut verdict);
+    if verdict.found == 0 && verdict.lost > 0 {
+        let hint = "no record was found at all: check that --bootstrap-server names the cluster of the run";
+        verdict.examples.push(hint.into());
+    }
     let document = format!("{:#}\n", json!({ "audit": verdict, "clean": verdict.is_clean() }));
     let written = output.map(|output| output.write_or_keep(document.as_bytes())).transpose();
     report::print(&described(&verdict, &ledger))?;

@@ -70,17 +70,15 @@ pub(super) fn delete_created(
     let (created, existing): (Vec<_>, Vec<_>) = topics.iter().cloned().partition(|t| cluster.has_created(t));
     if !created.is_empty() {
         if let Some(reason) = own.objection(cluster, topics, are_unique)? {
-            return Ok(not_deleted(topics, reason));
+            return Ok(not_deleted(topics, &format!("{reason}; `thalweg topics --delete` deletes a topic")));
         }
         cluster.delete_topics(&created)?;
     }
-    Ok(not_deleted(&existing, "this run did not create it"))
+    Ok(not_deleted(&existing, "this run did not create it; it keeps the records that the run wrote"))
 }
 
 fn not_deleted(topics: &[String], reason: &str) -> Option<Warning> {
     let (topic, others) = topics.split_first()?;
     let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
-    Some(Warning::plain(format!(
-        "topic {topic}{more} was not deleted, because {reason}; `thalweg topics --delete` deletes a topic"
-    )))
+    Some(Warning::plain(format!("topic {topic}{more} was not deleted, because {reason}")))
 }

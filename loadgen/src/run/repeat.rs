@@ -94,6 +94,18 @@ impl Repeat<'_> {
             // Reading the records back can take longer than the run.
             self.results.save_partial(|| Some(measured.clone()));
             match self.verify_records(&plan, outcomes, cluster) {
+                // A record that was not read is not known to be lost.
+                Ok(audit)
+                    if measured.stats.unread_consumers > 0
+                        && audit.lost > 0
+                        && audit.lost == audit.faults() =>
+                {
+                    measured.errors.push(format!(
+                        "{} records could not be verified, because the consumers did not reach the end; raise --drain{}",
+                        audit.lost,
+                        if self.traffic.committed { verify::OPEN_TRANSACTION } else { "" }
+                    ));
+                }
                 Ok(audit) => measured.audit = Some(audit),
                 Err(e) => measured.errors.push(format!("the records could not be verified: {e}")),
             }

@@ -44,6 +44,18 @@ fn each_injected_fault_is_found_and_named() {
     }
 }
 
+#[test]
+fn records_that_the_consumers_did_not_reach_fail_the_run_but_are_not_called_lost() {
+    // This broker keeps no records, so its consumers never advance.
+    let broker = broker(Script { store: false, ..script(None) });
+    let m = measure(&broker, &format!("{VERIFIED} --consumers 1 --drain 1s"));
+    assert!(
+        m.audit.is_none() && m.failures().iter().any(|f| f.contains("could not be verified")),
+        "{:?}",
+        m.warnings()
+    );
+}
+
 /// A fault in the first of several repeats must show in the final result.
 #[test]
 fn the_verification_results_of_all_repeats_are_summed() {
