@@ -29,6 +29,8 @@ const MOVED: &[(&str, &str)] = &[
     ("thalweg_engine::", "thalweg_engine_core::"),
     ("thalweg_server::backup", "thalweg_lifecycle::backup"),
     ("thalweg_server::metrics", "thalweg_metrics"),
+    ("thalweg_zookeeper", "thalweg_controller"),
+    ("thalweg_zookeeper::client", "thalweg_zookeeper"),
 ];
 
 /// Kafka's levels in the order of its error message, each with the equivalent filter.
@@ -176,6 +178,9 @@ mod tests {
         assert!(!shows("info,thalweg_server=debug", "thalweg_engine_log::log"));
         assert!(shows("info,thalweg_engine::journal=debug", "thalweg_engine_journal::journal::writer"));
         assert!(!shows("info,thalweg_engine::journal=debug", "thalweg_engine_journal::disk"));
+        assert!(shows("info,thalweg_zookeeper=debug", "thalweg_controller::plane::run"));
+        assert!(shows("info,thalweg_zookeeper::client=debug", "thalweg_zookeeper::connection"));
+        assert!(!shows("info,thalweg_zookeeper::client=debug", "thalweg_controller::plane::run"));
         assert!(!shows("thalweg_server=debug", "thalweg_security"));
         assert!(!shows("debug,thalweg_server=warn", "thalweg_net::peer"));
         assert!(shows("debug,thalweg_server=warn", "thalweg_engine_log::log"));

@@ -8,6 +8,6 @@ use thalweg_lifecycle::Selector;
 pub const CONTROL_PLANES: &[Selector] = &[
     thalweg_kraft::SELECTOR,
     thalweg_kraft::DIRECTORY_GUARD,
-    thalweg_zookeeper::SELECTOR,
+    thalweg_controller::SELECTOR,
     thalweg_standalone::SELECTOR,
 ];

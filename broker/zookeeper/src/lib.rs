@@ -1,49 +1,38 @@
-//! The control plane of Kafka 3.2's ZooKeeper mode, in which one broker is the controller. Its store is ZooKeeper, where Thalweg and
-//! Kafka brokers can be mixed, or etcd. Comments that say ZooKeeper hold for both, except in `client`.
+//! A ZooKeeper client that runs on a shard's reactor.
 //!
 //! ```text
-//! selection -> factory -> plane      what the server sees: admin requests, the controller's requests, readiness
-//!                         cluster    this broker's session, registration, and watches of settings, ACLs and tokens
-//!                         controller active on one broker at a time: elections, ISR changes, reassignments
-//!                         node       the nodes' formats
-//!                         address    starts a session: with `client`, the ZooKeeper protocol, or with `thalweg-etcd`
+//! ZooKeeper (znode operations: create, get, set, children, multi) -> session (one connection at a time) -> wire (jute)
+//!                                                         events <- session
 //! ```
+//! A session outlives its connections: when one breaks, the client connects to the next server with the session's id and password,
+//! and sets the watches again. With both it can also resume a session that a killed process has left behind, and close it, so that
+//! its ephemeral nodes disappear at once.
 //!
-//! Invariants: every znode is as Kafka 3.2.0 writes it. The session and the controller live on the controller shard. A broker
-//! takes partition roles only from the controller's requests, and serves no client from partial metadata.
+//! Invariants: requests are sent in the order of the calls, and responses arrive in that order. A call whose connection broke after
+//! it was sent fails with `ConnectionLoss`: the write may have happened. An expired session fails every pending call,
+//! and a new session is created. Where SASL is configured, nothing else is sent on a connection before it has authenticated.
+//!
+//! Deliberately absent: Kerberos authentication, persistent watches, read-only servers.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
 
-mod access;
-mod address;
 mod bounds;
-mod client;
-mod cluster;
-mod config_check;
-mod controller;
-mod custody;
+mod connection;
 mod error;
-mod export;
-mod factory;
-mod import;
-mod node;
-mod plane;
-mod sanitizer;
-mod selection;
-mod stale;
-pub mod testing;
+mod jute;
+mod login;
+mod reply;
+mod request;
+mod requirement;
+mod session;
+pub mod simulated;
+#[cfg(test)]
+mod tests;
+mod transport;
+pub mod tree;
+mod watches;
 
-pub use selection::SELECTOR;
-
-/// What the command-line tools share with the control plane.
-pub mod tools {
-    pub use crate::address::StoreAddress;
-    pub use crate::cluster::{ConfigSession, ConfigSessionError, Settings};
-    pub use crate::config_check::store_address;
-    pub use crate::controller::placement::{BrokerRack, Origin, place};
-    pub use crate::custody::{Custody, Transfer};
-    pub use crate::export::{Export, ExportedPartition, ExportedTopic};
-    pub use crate::import::Import;
-    pub use crate::sanitizer::{plain, sanitized};
-}
+pub use bounds::ZOOKEEPER_REQUEST_BYTES_MAX;
+pub use request::Access;
+pub use session::{Options, ZooKeeper};

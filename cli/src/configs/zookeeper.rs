@@ -7,9 +7,9 @@ use std::io::Write;
 use std::time::Duration;
 
 use thalweg_config::{ClusterConfig, ConnectString, Properties};
+use thalweg_controller::tools::{ConfigSession, ConfigSessionError, StoreAddress, plain, sanitized};
 use thalweg_engine_core::io::DriverChoice;
 use thalweg_engine_core::reactor::Io;
-use thalweg_zookeeper::tools::{ConfigSession, ConfigSessionError, StoreAddress, plain, sanitized};
 
 use super::changes::Changes;
 use super::entity::{Entities, Kind};

@@ -3,8 +3,8 @@
 //! Invariant: no difference between them deletes data, opens access, or stops producers.
 
 use thalweg_config::{BrokerConfig, DynamicConfig, StoredListeners, describe_topic, topic_key};
+use thalweg_controller::tools::{Export, ExportedTopic};
 use thalweg_startup::Setup;
-use thalweg_zookeeper::tools::{Export, ExportedTopic};
 
 use super::place::Place;
 use crate::finding::Finding::{self, Advice, Fault};

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use thalweg_config::{PasswordEncoder, is_password, topic_key};
+use thalweg_controller::tools::{Export, ExportedTopic, Settings};
 use thalweg_messages::Float64;
 use thalweg_messages::metadata::client_quota_record::EntityData;
 use thalweg_messages::metadata::{
@@ -14,7 +15,6 @@ use thalweg_metadata::acl::Binding;
 use thalweg_metadata::durability_key;
 use thalweg_metadata::quota::{Entity, Name, is_quota};
 use thalweg_security::scram::{self, Credential};
-use thalweg_zookeeper::tools::{Export, ExportedTopic, Settings};
 use uuid::Uuid;
 
 use crate::admin::str_bytes;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use thalweg_config::{is_listener_setting, split_prefix, topic_key};
+use thalweg_controller::tools::{Export, Settings};
 use thalweg_metadata::acl::{self, ResourceKind};
-use thalweg_zookeeper::tools::{Export, Settings};
 
 use crate::finding::{Finding, listed};
 

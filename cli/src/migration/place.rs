@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use thalweg_config::{BrokerConfig, resolve_file};
+use thalweg_controller::tools::store_address;
 use thalweg_startup::Sources;
-use thalweg_zookeeper::tools::store_address;
 
 use super::about;
 use super::store::Store;

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use thalweg_config::{BrokerConfig, is_password};
+use thalweg_controller::tools::Export;
 use thalweg_engine_core::format::topic_id;
 use thalweg_lifecycle::backup::COPY_MARKS;
 use thalweg_metadata::InternalTopic;
-use thalweg_zookeeper::tools::Export;
 
 use super::continuity::{self, TIERED_KEY, is_tiered};
 use super::place::Place;

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use thalweg_config::{BrokerConfig, broker_key};
+use thalweg_controller::tools::Export;
 use thalweg_metadata::{TRANSACTIONS_TOPIC, acl, feature};
-use thalweg_zookeeper::tools::Export;
 
 use super::bootstrap::Bootstrap;
 use super::continuity::is_tiered;

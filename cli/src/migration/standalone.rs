@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use thalweg_config::{BrokerConfig, TopicConfig};
+use thalweg_controller::tools::{Export, ExportedPartition, ExportedTopic, Settings};
 use thalweg_engine_core::format::metadata_record::{
     ConfigRecord, MetadataRecord, ProducerIdsRecord, TopicRecord,
 };
@@ -16,7 +17,6 @@ use thalweg_metadata::{
 };
 use thalweg_protocol::batch::BatchHeaderWalker;
 use thalweg_standalone::offline::{MetadataReader, first_block_start, first_segment};
-use thalweg_zookeeper::tools::{Export, ExportedPartition, ExportedTopic, Settings};
 use uuid::Uuid;
 
 use crate::backup::standalone::StoredBroker;

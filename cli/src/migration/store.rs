@@ -4,12 +4,12 @@ use std::fmt;
 use std::time::Duration;
 
 use thalweg_config::{BrokerConfig, ClusterConfig};
+use thalweg_controller::tools::{
+    ConfigSession, ConfigSessionError, Custody, Export, Import, StoreAddress, Transfer,
+};
 use thalweg_engine_core::io::DriverChoice;
 use thalweg_engine_core::reactor::Io;
 use thalweg_lifecycle::identity;
-use thalweg_zookeeper::tools::{
-    ConfigSession, ConfigSessionError, Custody, Export, Import, StoreAddress, Transfer,
-};
 
 use super::{about, verification};
 use crate::bounds::{EXPORT_MS_MAX, ZOOKEEPER_MS_MAX};

@@ -7,12 +7,12 @@ use std::path::Path;
 
 use proptest::prelude::*;
 use thalweg_config::{BrokerConfig, resolve_file};
+use thalweg_controller::tools::{Export, ExportedPartition, ExportedTopic, Settings};
 use thalweg_messages::metadata::{FeatureLevelRecord, Record};
 use thalweg_metadata::acl::{Binding, Entry, Operation, PatternKind, Permission, Resource, ResourceKind};
 use thalweg_metadata::quota::{Entity, Name};
 use thalweg_metadata::{durability_key, feature};
 use thalweg_protocol::batch::{BatchBuilder, BatchHeaderWalker};
-use thalweg_zookeeper::tools::{Export, ExportedPartition, ExportedTopic, Settings};
 use uuid::Uuid;
 
 use super::bootstrap::Bootstrap;

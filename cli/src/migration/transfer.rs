@@ -7,9 +7,9 @@
 use std::io::Write;
 
 use thalweg_config::BrokerConfig;
+use thalweg_controller::tools::{Custody, Export, Import, Transfer};
 use thalweg_lifecycle::identity;
 use thalweg_startup::migration::{COMMITTED, FINISHED, marks};
-use thalweg_zookeeper::tools::{Custody, Export, Import, Transfer};
 use uuid::Uuid;
 
 use super::place::Place;

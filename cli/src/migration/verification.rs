@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
 use thalweg_config::{broker_key, is_password, topic_key};
+use thalweg_controller::tools::{Export, Settings};
 use thalweg_messages::metadata::{AccessControlEntryRecord, Record};
 use thalweg_metadata::quota::{is_quota, text_of};
 use thalweg_protocol::batch::BatchHeaderWalker;
-use thalweg_zookeeper::tools::{Export, Settings};
 use uuid::Uuid;
 
 use super::bootstrap::values;

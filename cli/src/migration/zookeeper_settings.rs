@@ -3,7 +3,7 @@
 
 use std::io::Write;
 
-use thalweg_zookeeper::tools::{Export, Settings};
+use thalweg_controller::tools::{Export, Settings};
 
 use super::{continuity, kafka_versions, standalone};
 use crate::failure::Failure;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 use serde::Deserialize;
-use thalweg_zookeeper::tools::{Origin, place};
+use thalweg_controller::tools::{Origin, place};
 use uuid::Uuid;
 
 use super::{existing_replicas, plan, rollback_plan};

@@ -16,6 +16,7 @@ use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
 use kafka_protocol::protocol::{Request, StrBytes};
 use thalweg_config::resolve;
+use thalweg_controller::testing::{SessionStore, SimulatedZooKeeper};
 use thalweg_controller_model::{CLUSTER_ID, Settings, SimulatedEtcd, SimulatedNodeStore, SimulatedQuorum};
 use thalweg_engine_core::format::meta_properties::{self, MetaProperties, MetaVersion};
 use thalweg_engine_core::id::ShardId;
@@ -29,7 +30,6 @@ use thalweg_metadata::Endpoint;
 use thalweg_net::Peer;
 use thalweg_runtime::Shard;
 use thalweg_standalone::StandaloneFactory;
-use thalweg_zookeeper::testing::{SessionStore, SimulatedZooKeeper};
 use uuid::Uuid;
 
 use super::services::ShardServices;
@@ -145,7 +145,7 @@ impl Rig {
         let control_plane = match mode {
             Mode::Standalone => Box::new(StandaloneFactory::default()),
             Mode::ZooKeeper | Mode::Etcd => {
-                thalweg_zookeeper::testing::factory(&config, SessionStore::Memory(Arc::default()))
+                thalweg_controller::testing::factory(&config, SessionStore::Memory(Arc::default()))
             }
             Mode::KRaft => thalweg_kraft::testing::factory(&config, &identity),
         };

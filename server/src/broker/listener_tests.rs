@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use thalweg_config::{describe_broker, resolve};
+use thalweg_controller::testing::cluster;
+use thalweg_controller::testing::node::{self, BrokerNode, path};
 use thalweg_engine_core::reactor::Socket;
 use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_metadata::{Alteration, ConfigEdit, ConfigResource, EditKind};
-use thalweg_zookeeper::testing::cluster;
-use thalweg_zookeeper::testing::node::{self, BrokerNode, path};
 
 use super::rig::{Rig, run_on};
 use crate::api::ConfigWriter;
@@ -127,7 +127,7 @@ impl Rig {
         self.pause(1).await;
     }
 
-    async fn stored(&self) -> thalweg_zookeeper::testing::Settings {
+    async fn stored(&self) -> thalweg_controller::testing::Settings {
         cluster(&self.shard.lifecycle).settings("brokers/1").await.unwrap()
     }
 

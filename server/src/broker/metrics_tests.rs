@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use kafka_protocol::protocol::StrBytes;
 use thalweg_config::Protocol;
+use thalweg_controller::testing::readiness;
 use thalweg_coordinator::group::{CommittedOffset, Identity, commit};
 use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_metadata::{AdvertisedListener, TopicSpec};
@@ -14,7 +15,6 @@ use thalweg_metrics::Source;
 use thalweg_metrics::testing::{busiest_topics, deliver_sample, lags, parse, respond, value};
 use thalweg_protocol::batch::BatchBuilder;
 use thalweg_statistics::Counters;
-use thalweg_zookeeper::testing::readiness;
 
 use crate::api::{APIS, k00_produce, table};
 use crate::coordinator_tests::Rig;

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thalweg_config::resolve;
+use thalweg_controller::testing::node::{self, TopicNode, path};
+use thalweg_controller::testing::{Op, SessionStore, SimulatedZooKeeper, cluster, factory};
 use thalweg_engine_core::id::ShardId;
 use thalweg_engine_core::reactor::{Io, MeshEnd};
 use thalweg_engine_core::recovery::{RecoveryOptions, recover_with};
@@ -20,8 +22,6 @@ use thalweg_protocol::control::{
     UpdateMetadataEndpoint, UpdateMetadataPartition, UpdateMetadataRequest, UpdateMetadataTopic,
 };
 use thalweg_runtime::Shard;
-use thalweg_zookeeper::testing::node::{self, TopicNode, path};
-use thalweg_zookeeper::testing::{Op, SessionStore, SimulatedZooKeeper, cluster, factory};
 use uuid::Uuid;
 
 use super::BrokerInstance;

@@ -14,7 +14,7 @@ use thalweg_runtime::budget::MemoryBudget;
 
 /// The selectors that claim nothing.
 const BUILT_IN: [Selector; 3] =
-    [thalweg_kraft::DIRECTORY_GUARD, thalweg_zookeeper::SELECTOR, thalweg_standalone::SELECTOR];
+    [thalweg_kraft::DIRECTORY_GUARD, thalweg_controller::SELECTOR, thalweg_standalone::SELECTOR];
 
 const ROLES: &str = "process.roles";
 const VOTERS: &str = "controller.quorum.voters";

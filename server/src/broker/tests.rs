@@ -6,12 +6,12 @@ use std::rc::Rc;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_controller::testing::node::path;
+use thalweg_controller::testing::{Op, cluster, readiness};
 use thalweg_coordinator::transaction::deliver;
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::log::TransactionMarker;
 use thalweg_metadata::{Alteration, AlterationError, ConfigEdit, ConfigResource, EditKind};
-use thalweg_zookeeper::testing::node::path;
-use thalweg_zookeeper::testing::{Op, cluster, readiness};
 use uuid::Uuid;
 
 use super::rig::{Rig, Topic, run};

@@ -3,8 +3,8 @@
 use std::ops::Bound;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
+use thalweg_controller::testing::SimulatedZooKeeper;
 use thalweg_node_store::{CreateMode, Op, Stat};
-use thalweg_zookeeper::testing::SimulatedZooKeeper;
 
 use crate::etcd::SimulatedEtcd;
 

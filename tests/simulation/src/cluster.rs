@@ -9,12 +9,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use thalweg_controller::testing::SessionStore;
 use thalweg_controller_model::{EtcdSnapshot, SimulatedEtcd, SimulatedQuorum};
 use thalweg_engine::io::sim::{Prng, SimOptions, SimWorld};
 use thalweg_engine::io::{Driver, Monotonic};
 use thalweg_engine::log::{Isolation, Log};
 use thalweg_engine::reactor::Io;
-use thalweg_zookeeper::testing::SessionStore;
 
 use crate::check;
 use crate::control::{Control, Nodes, Observer};

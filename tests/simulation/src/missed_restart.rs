@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
+use thalweg_controller::testing::Op;
+use thalweg_controller::testing::node::{self, ControllerNode, StateNode, path};
 use thalweg_engine::io::sim::{Fault, OpKind};
-use thalweg_zookeeper::testing::Op;
-use thalweg_zookeeper::testing::node::{self, ControllerNode, StateNode, path};
 
 use crate::cluster::Cluster;
 use crate::history::Partition;

@@ -3,12 +3,9 @@
 use thalweg_config::EtcdConfig;
 use thalweg_engine_sim::Prng;
 use thalweg_node_store::Stat;
+use thalweg_zookeeper::tree;
 
 use crate::harness::*;
-
-// By its path, because its crate depends on this one.
-#[path = "../../../zookeeper/src/client/tree.rs"]
-mod tree;
 
 /// Names that sort next to the separator, or look like the client's own keys.
 const PATHS: [&str; 10] =

@@ -1,7 +1,7 @@
 //! The plan for each target. `tests/run migration-recipes` carries plans out.
 
+use thalweg_controller::tools::Import;
 use thalweg_engine_core::format::topic_id;
-use thalweg_zookeeper::tools::Import;
 
 use super::*;
 use crate::backup::standalone::StoredBroker;

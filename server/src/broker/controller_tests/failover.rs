@@ -2,9 +2,9 @@
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::DeleteTopicsRequest;
+use thalweg_controller::testing::node::{self, BrokerNode, TopicNode, path};
+use thalweg_controller::testing::{Op, TopicError, cluster};
 use thalweg_metadata::Election;
-use thalweg_zookeeper::testing::node::{self, BrokerNode, TopicNode, path};
-use thalweg_zookeeper::testing::{Op, TopicError, cluster};
 
 use super::admin::by_name;
 use super::store::{led_by, old_topic, plan};

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use nix::errno::Errno;
+use thalweg_controller::testing::Op;
+use thalweg_controller::testing::node::path;
 use thalweg_engine_core::error::IoFailure;
 use thalweg_metrics::testing::{KAFKA_NAMES, Scraped};
-use thalweg_zookeeper::testing::Op;
-use thalweg_zookeeper::testing::node::path;
 
 use super::store::{led_by, old_topic};
 use super::*;

@@ -8,10 +8,10 @@ use kafka_protocol::messages::create_topics_request::CreatableTopicConfig;
 use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, CreatePartitionsRequest, DeleteTopicsRequest,
 };
+use thalweg_controller::testing::node::{self, PlanNode, StateNode, TopicNode, path};
+use thalweg_controller::testing::{Op, TOPIC_NODES_BYTES_MAX, cluster};
 use thalweg_engine_core::format::topic_id;
 use thalweg_metadata::bounds::CONFIG_TEXT_BYTES_MAX;
-use thalweg_zookeeper::testing::node::{self, PlanNode, StateNode, TopicNode, path};
-use thalweg_zookeeper::testing::{Op, TOPIC_NODES_BYTES_MAX, cluster};
 use uuid::Uuid;
 
 use super::admin::{by_name, more};

@@ -1,8 +1,8 @@
 //! Test helpers that read and change the nodes in ZooKeeper or etcd.
 
+use thalweg_controller::testing::node::{self, StateNode, TopicNode, path};
+use thalweg_controller::testing::{Op, cluster};
 use thalweg_protocol::control::{AlterPartitionRequest, PartitionAlteration, TopicAlteration};
-use thalweg_zookeeper::testing::node::{self, StateNode, TopicNode, path};
-use thalweg_zookeeper::testing::{Op, cluster};
 
 use super::*;
 

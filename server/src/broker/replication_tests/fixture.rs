@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
+use thalweg_controller::testing::node::path;
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::log::Log;
 use thalweg_engine_core::reactor::{Io, Task};
@@ -13,7 +14,6 @@ use thalweg_protocol::control::{
     LeaderAndIsrPartition, LeaderAndIsrRequest, LiveLeader, StopReplicaPartition, StopReplicaRequest,
     StopReplicaTopic, UpdateMetadataRequest,
 };
-use thalweg_zookeeper::testing::node::path;
 use uuid::Uuid;
 
 use super::mock::{MockController, MockLeader, port};

@@ -9,12 +9,12 @@ use kafka_protocol::messages::list_partition_reassignments_response::{
 use kafka_protocol::messages::{BrokerId, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use serde_json::{Value, json};
+use thalweg_controller::testing::readiness;
 use thalweg_coordinator::group::{self, CommittedOffset, Identity};
 use thalweg_metadata::OFFSETS_TOPIC;
 use thalweg_metrics::bounds::{SURVEY_AGE_MAX, SURVEY_IDLE_AFTER, SURVEY_INTERVAL};
 use thalweg_metrics::testing::scrape;
 use thalweg_protocol::control::LeaderAndIsrPartition;
-use thalweg_zookeeper::testing::readiness;
 
 use super::fixture::{Fixture, TOPIC, follower, leader, run};
 use crate::broker::rig::Topic;

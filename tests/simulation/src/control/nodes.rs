@@ -5,8 +5,8 @@ use std::ops::Deref;
 use std::rc::Rc;
 
 use serde_json::Value;
+use thalweg_controller::testing::node::{StateNode, TopicNode, path};
 use thalweg_controller_model::SimulatedNodeStore;
-use thalweg_zookeeper::testing::node::{StateNode, TopicNode, path};
 use uuid::Uuid;
 
 use super::observer::{Revision, State, View};

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use thalweg_config::resolve;
+use thalweg_controller::testing::SessionStore;
 use thalweg_controller_model::CLUSTER_ID;
 use thalweg_engine::format::meta_properties::{self, MetaProperties, MetaVersion};
 use thalweg_engine::io::sim::SimWorld;
@@ -24,7 +25,6 @@ use thalweg_runtime::Shard;
 use thalweg_server::broker::BrokerInstance;
 use thalweg_server::broker::ShardServices;
 use thalweg_tiered::store::Store;
-use thalweg_zookeeper::testing::SessionStore;
 use uuid::Uuid;
 
 use super::process::Process;
@@ -82,7 +82,7 @@ impl BrokerProcess {
             identity::read_with(&config, &config.log_dirs, read_file).expect("a broker keeps its identity");
         let control_plane = match plan.control_plane {
             ControlPlane::Zookeeper | ControlPlane::Etcd => {
-                thalweg_zookeeper::testing::factory(&config, session)
+                thalweg_controller::testing::factory(&config, session)
             }
             ControlPlane::Kraft => thalweg_kraft::testing::factory(&config, &identity),
         };

@@ -1,7 +1,7 @@
 //! Restarts, failovers and an operator's requests.
 
 use kafka_protocol::error::ResponseError;
-use thalweg_zookeeper::testing::Op;
+use thalweg_controller::testing::Op;
 
 use super::Stage;
 use crate::check;

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use thalweg_zookeeper::testing::Op;
+use thalweg_controller::testing::Op;
 
 use super::{KEPT, Workload, random_replicas};
 use crate::check;

@@ -10,9 +10,9 @@ use thalweg_etcd::Etcd;
 use thalweg_node_store::{Credentials, Session, StoreKind};
 use thalweg_security::client::{TlsOptions, zookeeper_login};
 use thalweg_security::digest_md5::Login;
+use thalweg_zookeeper::{Options, ZooKeeper};
 
 use crate::access;
-use crate::client::{Options, ZooKeeper};
 use crate::error::{ClusterError, StoreSettings};
 
 /// The store of a cluster's metadata.

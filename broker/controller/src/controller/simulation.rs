@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use thalweg_engine_sim::Prng;
 use thalweg_node_store::{Op, OpReply};
 use thalweg_protocol::control::{AlterPartitionRequest, LeaderAndIsrRequest, PartitionAlteration};
+use thalweg_zookeeper::tree::Tree;
 use uuid::Uuid;
 
 use super::super::node::{self, BrokerNode, StateNode, TopicNode, path};
@@ -17,7 +18,6 @@ use super::assignment::Assignment;
 use super::outbox::{Message, Name};
 use super::partition::{Leadership, Partition};
 use super::state::{Change, ReassignmentStep, State};
-use crate::client::tree::Tree;
 
 const TOPIC: &str = "t";
 const BROKERS: i32 = 4;

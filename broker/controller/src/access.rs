@@ -1,7 +1,7 @@
 //! The ZooKeeper ACLs of the cluster's nodes with `zookeeper.set.acl=true`. They are those of Kafka 3.2.0
 //! (`ZkData.defaultAcls`), whose brokers share the nodes.
 
-use crate::client::Access;
+use thalweg_zookeeper::Access;
 
 /// The paths whose child nodes hold secrets.
 const PRIVATE: [&str; 3] = ["/config/users", "/config/brokers", "/delegation_token/tokens"];

@@ -10,7 +10,7 @@ use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use thalweg_config::{BrokerConfig, ConfigError};
+use thalweg_config::{BrokerConfig, ConfigError, ConnectString};
 use thalweg_lifecycle::identity::SESSION_FILE;
 use thalweg_lifecycle::{FatalError, Selection, SelectionInput, Selector};
 use thalweg_metadata::METADATA_LOG;
@@ -18,7 +18,6 @@ use thalweg_node_store::RETRY_BACKOFF;
 
 use crate::address::StoreAddress;
 use crate::bounds::LOCAL_ZOOKEEPER_WAIT;
-use crate::client::ConnectString;
 use crate::cluster::SessionStore;
 use crate::config_check::{self, ETCD_MODE, MODE};
 use crate::factory::ZooKeeperFactory;

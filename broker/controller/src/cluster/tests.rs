@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thalweg_config::{ClusterConfig, Protocol, resolve};
+use thalweg_config::{ClusterConfig, ConnectString, Protocol, resolve};
 use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
 use thalweg_metadata::AdvertisedListener;
 use thalweg_metadata::acl::{Entry, Operation, PatternKind, Permission, Resource, ResourceKind};
@@ -14,11 +14,11 @@ use thalweg_net::Connector;
 use thalweg_node_store::{Credentials, Op};
 use thalweg_security::Secret;
 use thalweg_security::digest_md5::Login;
+use thalweg_zookeeper::Access;
+use thalweg_zookeeper::simulated::SimulatedZooKeeper;
 
 use super::session_store::SessionStore;
 use super::*;
-use crate::client::simulated::SimulatedZooKeeper;
-use crate::client::{Access, ConnectString};
 use crate::error::ClusterError;
 use crate::node;
 use crate::node::{BrokerNode, ConfigNode, path};
@@ -219,7 +219,7 @@ fn a_killed_broker_registers_again_at_once_but_another_broker_with_its_id_waits(
     let (io, server) = (rig.runner.io(0).clone(), Rc::clone(&rig.server));
     rig.run(async move {
         // A killed broker leaves an unused session behind.
-        let options = crate::client::Options {
+        let options = thalweg_zookeeper::Options {
             servers: ConnectString::parse("127.0.0.1:2181/k").unwrap(),
             session_timeout: Duration::from_secs(60),
             tls: None,
@@ -228,7 +228,7 @@ fn a_killed_broker_registers_again_at_once_but_another_broker_with_its_id_waits(
             in_flight_max: 10,
             resume: None,
         };
-        let killed = crate::client::ZooKeeper::start(&io, options);
+        let killed = thalweg_zookeeper::ZooKeeper::start(&io, options);
         killed.ensure_chroot().await.unwrap();
         killed.ensure(&[path::BROKERS]).await.unwrap();
         killed.create(Op::ephemeral(path::broker(3), "")).await.unwrap();

@@ -9,8 +9,8 @@ use thalweg_lifecycle::{ControlPlaneFactory, Lifecycle};
 
 pub use crate::bounds::TOPIC_NODES_BYTES_MAX;
 pub use thalweg_node_store::Op;
+pub use thalweg_zookeeper::simulated::SimulatedZooKeeper;
 
-pub use crate::client::simulated::SimulatedZooKeeper;
 pub use crate::cluster::{Cluster, SessionStore, Settings};
 pub use crate::controller::TopicError;
 use crate::factory::ZooKeeperFactory;

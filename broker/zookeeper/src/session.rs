@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rustls::ClientConfig;
+use thalweg_config::ConnectString;
 use thalweg_engine_core::io::Monotonic;
 use thalweg_engine_core::reactor::sync::{Notify, OneshotReceiver, OneshotSender, oneshot};
 use thalweg_engine_core::reactor::{Io, Task};
@@ -18,15 +19,15 @@ use thalweg_node_store::{
 };
 use thalweg_security::digest_md5::Login;
 
+use super::connection;
 use super::jute::Reader;
 use super::reply::{self};
 use super::request::{self, Access, kind};
 use super::watches::{Watched, Watches};
-use super::{ConnectString, connection};
 
 /// The settings of a session.
 #[derive(Clone, Debug)]
-pub(crate) struct Options {
+pub struct Options {
     pub servers: ConnectString,
     /// The requested session timeout. The servers limit it to between 2 and 20 ticks.
     pub session_timeout: Duration,
@@ -87,18 +88,18 @@ impl Shared {
 }
 
 /// ZooKeeper as a node store.
-pub(crate) struct ZooKeeper {
+pub struct ZooKeeper {
     shared: Rc<Shared>,
     _connection: Task<()>,
 }
 
 impl ZooKeeper {
     /// A multi of this size stays below ZooKeeper's 1 MiB.
-    pub(crate) const KIND: StoreKind =
+    pub const KIND: StoreKind =
         StoreKind { name: "ZooKeeper", admits_kafka: true, sets_at_once: 500, nodes_at_once: 1000 };
 
     /// Begins to connect.
-    pub(crate) fn start(io: &Io, options: Options) -> Session {
+    pub fn start(io: &Io, options: Options) -> Session {
         let shared = Rc::new(Shared {
             state: SessionState::new(io, options.session_timeout, options.resume.clone()),
             options,

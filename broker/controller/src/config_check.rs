@@ -1,10 +1,9 @@
 //! Validates a configuration that may make this broker a member of a ZooKeeper or etcd cluster.
 
-use thalweg_config::{BrokerConfig, ConfigError, Protocol};
+use thalweg_config::{BrokerConfig, ConfigError, ConnectString, Protocol};
 use thalweg_lifecycle::{AUTO_MODE, FormatItem};
 
 use crate::address::StoreAddress;
-use crate::client::ConnectString;
 
 /// The values of `cluster.mode` for this control plane.
 pub(crate) const MODE: &str = "zookeeper";

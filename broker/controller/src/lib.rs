@@ -1,0 +1,48 @@
+//! The control plane in which one broker is the controller. Its store is etcd, or ZooKeeper, where Thalweg and Kafka 3.2 brokers can be
+//! mixed. Comments that say ZooKeeper hold for both.
+//!
+//! ```text
+//! selection -> factory -> plane      what the server sees: admin requests, the controller's requests, readiness
+//!                         cluster    this broker's session, registration, and watches of settings, ACLs and tokens
+//!                         controller active on one broker at a time: elections, ISR changes, reassignments
+//!                         node       the nodes' formats
+//!                         address    starts a session: with `thalweg-zookeeper` or `thalweg-etcd`
+//! ```
+//!
+//! Invariants: every znode is as Kafka 3.2.0 writes it. The session and the controller live on the controller shard. A broker
+//! takes partition roles only from the controller's requests, and serves no client from partial metadata.
+
+#![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
+
+mod access;
+mod address;
+mod bounds;
+mod cluster;
+mod config_check;
+mod controller;
+mod custody;
+mod error;
+mod export;
+mod factory;
+mod import;
+mod node;
+mod plane;
+mod sanitizer;
+mod selection;
+mod stale;
+pub mod testing;
+
+pub use selection::SELECTOR;
+
+/// What the command-line tools share with the control plane.
+pub mod tools {
+    pub use crate::address::StoreAddress;
+    pub use crate::cluster::{ConfigSession, ConfigSessionError, Settings};
+    pub use crate::config_check::store_address;
+    pub use crate::controller::placement::{BrokerRack, Origin, place};
+    pub use crate::custody::{Custody, Transfer};
+    pub use crate::export::{Export, ExportedPartition, ExportedTopic};
+    pub use crate::import::Import;
+    pub use crate::sanitizer::{plain, sanitized};
+}
