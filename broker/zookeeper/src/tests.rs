@@ -4,6 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use thalweg_config::ConnectString;
 use thalweg_engine_core::io::DriverChoice;
 use thalweg_engine_core::reactor::Io;
 use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
