@@ -101,6 +101,7 @@ impl Import {
                 isr: partition.isr.clone(),
                 leader_recovery_state: 0,
                 thalweg_broker_epoch: None,
+                thalweg_new_replicas: Vec::new(),
             };
             self.put(path::state(&topic.name, index), node::write(&state))?;
         }

@@ -271,6 +271,10 @@ pub struct StateNode {
     /// The latest broker registration that the leader epoch accounts for. Kafka ignores it, and drops it when it writes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub thalweg_broker_epoch: Option<i64>,
+    /// The replicas that may not have created their logs yet, and whose brokers had not restarted up to
+    /// `thalweg_broker_epoch`. Leader epoch 0 implies the ISR. Kafka ignores it, and drops it when it writes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub thalweg_new_replicas: Vec<i32>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks so")]

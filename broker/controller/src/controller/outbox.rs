@@ -26,8 +26,7 @@ pub(super) enum Message {
 /// The partitions that a request is about.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Subject {
-    /// The partitions of a LeaderAndIsr, each with whether the replica is new.
-    Roles(Vec<(Name, bool)>),
+    Roles(Vec<Name>),
     Metadata(Vec<Name>),
     /// The partitions of a StopReplica, each with whether to delete the log.
     Stops(Vec<(Name, bool)>),
@@ -36,7 +35,7 @@ pub(super) enum Subject {
 /// The pending updates for one broker.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Outbox {
-    roles: BTreeMap<Name, bool>,
+    roles: BTreeSet<Name>,
     metadata: BTreeSet<Name>,
     /// The topics of the UpdateMetadata that is in flight.
     in_flight_topics: BTreeSet<Rc<str>>,
@@ -48,8 +47,8 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
-    pub(super) fn role(&mut self, name: &Name, is_new: bool) {
-        *self.roles.entry(name.clone()).or_default() |= is_new;
+    pub(super) fn role(&mut self, name: &Name) {
+        self.roles.insert(name.clone());
         self.stops.remove(name);
     }
 
@@ -76,7 +75,7 @@ impl Outbox {
             return Some(Subject::Metadata(Vec::new()));
         }
         if !self.roles.is_empty() {
-            let rest = self.roles.keys().nth(PARTITIONS_PER_REQUEST_MAX).cloned();
+            let rest = self.roles.iter().nth(PARTITIONS_PER_REQUEST_MAX).cloned();
             let rest = rest.map(|first| self.roles.split_off(&first)).unwrap_or_default();
             return Some(Subject::Roles(std::mem::replace(&mut self.roles, rest).into_iter().collect()));
         }
@@ -117,10 +116,10 @@ impl Outbox {
         self.in_flight_topics.clear();
         match subject {
             Subject::Roles(roles) => {
-                for (name, is_new) in roles {
+                for name in roles {
                     // A later decision takes precedence.
                     if !self.stops.contains_key(&name) {
-                        self.role(&name, is_new);
+                        self.role(&name);
                     }
                 }
             }
@@ -130,7 +129,7 @@ impl Outbox {
             }
             Subject::Stops(stops) => {
                 for (name, delete) in stops {
-                    if !self.roles.contains_key(&name) {
+                    if !self.roles.contains(&name) {
                         self.stop(&name, delete);
                     }
                 }
@@ -155,7 +154,7 @@ mod tests {
     fn the_first_update_metadata_has_all_partitions_until_it_succeeds() {
         let mut outbox = Outbox::default();
         outbox.brokers();
-        outbox.role(&name(0), false);
+        outbox.role(&name(0));
         let all: Vec<Name> = (0..=PARTITIONS_PER_REQUEST_MAX as i32).map(name).collect();
         all.iter().for_each(|name| outbox.metadata(name));
         let first = outbox.take().unwrap();
@@ -163,7 +162,7 @@ mod tests {
         outbox.requeue(first.clone());
         assert!(outbox.take() == Some(first));
         outbox.note_success();
-        assert_eq!(outbox.take(), Some(Subject::Roles(vec![(name(0), false)])));
+        assert_eq!(outbox.take(), Some(Subject::Roles(vec![name(0)])));
     }
 
     #[test]
@@ -171,10 +170,9 @@ mod tests {
         let mut outbox = informed();
         outbox.stop(&name(3), true);
         outbox.metadata(&name(1));
-        outbox.role(&name(1), true);
-        outbox.role(&name(1), false);
+        outbox.role(&name(1));
         let roles = outbox.take().unwrap();
-        assert_eq!(roles, Subject::Roles(vec![(name(1), true)]));
+        assert_eq!(roles, Subject::Roles(vec![name(1)]));
         outbox.requeue(roles.clone());
         assert_eq!(outbox.take(), Some(roles));
         assert!(!outbox.is_propagated(&Rc::from("t")) && outbox.is_propagated(&Rc::from("s")));
@@ -184,9 +182,9 @@ mod tests {
         assert!(outbox.is_propagated(&Rc::from("t")));
         let stops = outbox.take().unwrap();
         // The replica gets a role again before the StopReplica has been delivered.
-        outbox.role(&name(3), false);
+        outbox.role(&name(3));
         outbox.requeue(stops);
-        assert_eq!(outbox.take(), Some(Subject::Roles(vec![(name(3), false)])));
+        assert_eq!(outbox.take(), Some(Subject::Roles(vec![name(3)])));
         assert_eq!(outbox.take(), None);
     }
 
@@ -194,19 +192,19 @@ mod tests {
     #[test]
     fn the_live_brokers_come_before_any_role() {
         let mut outbox = informed();
-        outbox.role(&name(1), false);
+        outbox.role(&name(1));
         outbox.brokers();
         let live = outbox.take().unwrap();
         assert_eq!(live, Subject::Metadata(Vec::new()));
         outbox.requeue(live.clone());
         assert_eq!(outbox.take(), Some(live));
-        assert_eq!(outbox.take(), Some(Subject::Roles(vec![(name(1), false)])));
+        assert_eq!(outbox.take(), Some(Subject::Roles(vec![name(1)])));
     }
 
     #[test]
     fn a_request_has_a_bounded_number_of_partitions() {
         let mut outbox = informed();
-        (0..PARTITIONS_PER_REQUEST_MAX as i32 + 1).for_each(|index| outbox.role(&name(index), false));
+        (0..PARTITIONS_PER_REQUEST_MAX as i32 + 1).for_each(|index| outbox.role(&name(index)));
         let Some(Subject::Roles(first)) = outbox.take() else { panic!("roles") };
         let Some(Subject::Roles(rest)) = outbox.take() else { panic!("more roles") };
         assert_eq!((first.len(), rest.len()), (PARTITIONS_PER_REQUEST_MAX, 1));

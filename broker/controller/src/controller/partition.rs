@@ -33,6 +33,9 @@ pub(super) struct Leadership {
     /// The leader epoch accounts for the broker registrations up to this zxid. A broker with a later epoch
     /// has restarted since.
     pub as_of: i64,
+    /// The replicas that may not have created their logs yet. Each one's broker has kept its registration from the
+    /// replica's assignment up to `as_of`, so it cannot have lost a log meanwhile.
+    pub new_replicas: Vec<i32>,
 }
 
 impl Leadership {
@@ -41,6 +44,11 @@ impl Leadership {
     /// was copied from a ZooKeeper with higher zxids.
     pub(super) fn read(node: &StateNode, version: i32, written: i64) -> Leadership {
         let as_of = node.thalweg_broker_epoch.map_or(written, |known| known.min(written));
+        let new_replicas = match node.thalweg_broker_epoch {
+            None => Vec::new(),
+            Some(_) if node.leader_epoch == 0 => node.isr.clone(),
+            Some(_) => node.thalweg_new_replicas.clone(),
+        };
         Leadership {
             leader: node.leader,
             leader_epoch: node.leader_epoch,
@@ -49,13 +57,8 @@ impl Leadership {
             controller_epoch: node.controller_epoch,
             version,
             as_of,
+            new_replicas,
         }
-    }
-
-    /// The same leader and ISR in the next leader epoch, which accounts for these brokers' registrations.
-    fn next(&self, brokers: &Brokers, controller_epoch: i32) -> Leadership {
-        let as_of = self.as_of.max(latest_registration(brokers));
-        Leadership { leader_epoch: self.leader_epoch + 1, controller_epoch, as_of, ..self.clone() }
     }
 
     pub(super) fn node(&self) -> StateNode {
@@ -67,6 +70,7 @@ impl Leadership {
             isr: self.isr.clone(),
             leader_recovery_state: self.recovery,
             thalweg_broker_epoch: Some(self.as_of),
+            thalweg_new_replicas: if self.leader_epoch == 0 { Vec::new() } else { self.new_replicas.clone() },
         }
     }
 }
@@ -117,6 +121,25 @@ impl Partition {
         epochs.is_some_and(|(now, broker)| broker.epoch > now.as_of)
     }
 
+    /// Whether a replica that has no log has never had one, and so may create it even as a member of the ISR. A broker
+    /// loses a log only with a restart, after which it has to compare with the other replicas.
+    pub(super) fn is_new_replica(&self, id: i32, brokers: &Brokers) -> bool {
+        self.leadership.as_ref().is_some_and(|now| now.new_replicas.contains(&id))
+            && self.assigned.replicas.contains(&id)
+            && !self.confirmed.contains(&id)
+            && brokers.contains_key(&id)
+            && !self.has_restarted(id, brokers)
+    }
+
+    /// The leader and ISR of `now` in the next leader epoch, which accounts for these brokers' registrations.
+    fn next(&self, now: &Leadership, brokers: &Brokers, controller_epoch: i32) -> Leadership {
+        let as_of = now.as_of.max(latest_registration(brokers));
+        let mut next =
+            Leadership { leader_epoch: now.leader_epoch + 1, controller_epoch, as_of, ..now.clone() };
+        next.new_replicas.retain(|id| self.is_new_replica(*id, brokers));
+        next
+    }
+
     /// Whether the leader epoch must be bumped, to fence requests about an earlier incarnation of a replica
     /// (KAFKA-14139).
     pub(super) fn needs_fencing(&self, brokers: &Brokers) -> bool {
@@ -129,7 +152,7 @@ impl Partition {
         let Some(now) = &self.leadership else { return self.first(brokers, controller_epoch) };
         let (leader, isr) = self.elected(now, brokers)?;
         let is_same = leader == now.leader && isr == now.isr && !self.needs_fencing(brokers);
-        (!is_same).then(|| Leadership { leader, isr, ..now.next(brokers, controller_epoch) })
+        (!is_same).then(|| Leadership { leader, isr, ..self.next(now, brokers, controller_epoch) })
     }
 
     fn first(&self, brokers: &Brokers, controller_epoch: i32) -> Option<Leadership> {
@@ -137,7 +160,17 @@ impl Partition {
         let isr: Vec<i32> = replicas.filter(|id| self.is_available(*id, brokers)).collect();
         let leader = *isr.iter().find(|id| self.can_read(**id, brokers)).filter(|_| !self.is_unreadable)?;
         let as_of = latest_registration(brokers);
-        Some(Leadership { leader, leader_epoch: 0, isr, recovery: 0, controller_epoch, version: 0, as_of })
+        let new_replicas = isr.clone();
+        Some(Leadership {
+            leader,
+            leader_epoch: 0,
+            isr,
+            recovery: 0,
+            controller_epoch,
+            version: 0,
+            as_of,
+            new_replicas,
+        })
     }
 
     /// Leader and ISR after a clean election. None: the decision waits for the candidate's LeaderAndIsr response.
@@ -188,7 +221,7 @@ impl Partition {
         let may_lead =
             now.isr.contains(&first) && self.is_available(first, brokers) && !self.needs_fencing(brokers);
         (may_lead && self.can_read(first, brokers) && now.leader != first && now.leader != -1)
-            .then(|| Leadership { leader: first, ..now.next(brokers, controller_epoch) })
+            .then(|| Leadership { leader: first, ..self.next(now, brokers, controller_epoch) })
     }
 
     /// An unclean election, if no ISR member can lead. Records that the new leader lacks are lost.
@@ -204,7 +237,12 @@ impl Partition {
         let can_read = |id: &&i32| self.can_read(**id, brokers);
         let without_log = || now.isr.iter().filter(can_read).find(is_running).filter(|_| now.isr.len() > 1);
         let leader = *self.assigned.replicas.iter().filter(can_read).find(available).or_else(without_log)?;
-        Some(Leadership { leader, isr: vec![leader], recovery: 1, ..now.next(brokers, controller_epoch) })
+        Some(Leadership {
+            leader,
+            isr: vec![leader],
+            recovery: 1,
+            ..self.next(now, brokers, controller_epoch)
+        })
     }
 
     /// The leader and ISR in a new epoch, once `members` are the only replicas. None while none of them can lead.
@@ -225,7 +263,11 @@ impl Partition {
         } else {
             *members.iter().filter(|id| self.can_read(**id, brokers)).find(can_lead)?
         };
-        let next = now.next(brokers, controller_epoch);
+        let mut next = self.next(now, brokers, controller_epoch);
+        let added =
+            members.iter().filter(|id| !self.assigned.replicas.contains(id) && brokers.contains_key(id));
+        next.new_replicas.retain(|id| members.contains(id));
+        next.new_replicas.extend(added);
         // Keep the old `as_of` if a restart is still unhandled, so that the next election detects it.
         let as_of = if self.needs_fencing(brokers) { now.as_of } else { next.as_of };
         Some(Leadership { leader, isr, as_of, ..next })
@@ -259,6 +301,7 @@ mod tests {
             controller_epoch: 1,
             version: 9,
             as_of: 10,
+            new_replicas: Vec::new(),
         };
         let assigned = Assignment::of(replicas.to_vec());
         let confirmed = replicas.iter().copied().collect();

@@ -348,6 +348,11 @@ impl World {
         for requested in request.topics.iter().flat_map(|topic| &topic.partitions) {
             let index = requested.index as usize;
             let replica = &mut node.replicas[index];
+            assert!(
+                !(replica.is_lost && requested.is_new && requested.isr.contains(&id)),
+                "seed {}: a lost log counts as new",
+                self.seed
+            );
             replica.is_lost &= requested.isr.contains(&id) && requested.isr.len() > 1;
             if replica.is_lost
                 || replica.role.as_ref().is_some_and(|role| role.epoch >= requested.leader_epoch)

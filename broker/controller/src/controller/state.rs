@@ -174,7 +174,7 @@ impl State {
                 let Some(outbox) = self.outboxes.get_mut(id).filter(|_| has_had_leader) else { continue };
                 outbox.metadata(&name);
                 if replicas.contains(id) {
-                    outbox.role(&name, false);
+                    outbox.role(&name);
                 }
             }
             if replicas.iter().any(|replica| changed.contains(replica)) {
@@ -212,7 +212,7 @@ impl State {
             }
         }
         for name in new {
-            self.queue_roles(&name, None, false);
+            self.queue_roles(&name, None);
             self.unsettled.insert(name);
         }
         moved.iter().for_each(|(name, before)| self.queue_reassignment(name, before, None));
@@ -286,7 +286,7 @@ impl State {
     /// Applies a change that was written to ZooKeeper, where its node now has `version`.
     pub(super) fn written(&mut self, change: Change, version: i32) {
         self.count_unclean_election(&change);
-        let Change { name, new, is_first, by_leader } = change;
+        let Change { name, new, by_leader, .. } = change;
         let Some(partition) = self.partition_mut(&name) else { return };
         if !by_leader {
             // An unclean election may choose a failed replica, which then reports its state again.
@@ -297,7 +297,7 @@ impl State {
             self.queue_metadata(&name);
             self.retry_failed(&name);
         } else {
-            self.queue_roles(&name, before.map(|before| before.leader), is_first);
+            self.queue_roles(&name, before.map(|before| before.leader));
         }
         // Check the partition again, because brokers may have registered or failed during the write.
         self.unsettled.insert(name);
@@ -314,7 +314,7 @@ impl State {
         let is_known = partition.leadership == found;
         (partition.leadership, partition.is_unreadable) = (found, false);
         if !is_known {
-            self.queue_roles(name, None, false);
+            self.queue_roles(name, None);
         }
         self.unsettled.insert(name.clone());
     }
@@ -332,7 +332,7 @@ impl State {
 
     /// Queues the role for every replica, and the metadata for every broker. A broker in controlled shutdown
     /// gets a StopReplica instead, unless it was the leader: then it needs the role that names its successor.
-    fn queue_roles(&mut self, name: &Name, leader_before: Option<i32>, is_new: bool) {
+    fn queue_roles(&mut self, name: &Name, leader_before: Option<i32>) {
         self.queue_metadata(name);
         // Queue no role for a topic that is being deleted: it would cancel the StopReplica that deletes the log.
         let Some(partition) = self.partition(name).filter(|_| !self.is_deleting(&name.0)) else { return };
@@ -343,7 +343,7 @@ impl State {
             if is_stopping && id != leader && leader_before != Some(id) {
                 outbox.stop(name, false);
             } else {
-                outbox.role(name, is_new);
+                outbox.role(name);
             }
         }
     }

@@ -25,7 +25,7 @@ impl State {
             let about = self.outboxes.get_mut(&id)?.take()?;
             let (message, is_empty) = match &about {
                 Subject::Roles(roles) => {
-                    let request = self.leader_and_isr(broker_epoch, roles);
+                    let request = self.leader_and_isr(id, broker_epoch, roles);
                     let is_empty = request.topics.is_empty();
                     (Message::LeaderAndIsr(request), is_empty)
                 }
@@ -88,7 +88,7 @@ impl State {
     /// Queues a role again, unless its topic is being deleted: a role would cancel the pending StopReplica.
     fn repeat_role(&mut self, id: i32, name: &Name) {
         if !self.is_deleting(&name.0) {
-            self.outboxes.get_mut(&id).into_iter().for_each(|outbox| outbox.role(name, false));
+            self.outboxes.get_mut(&id).into_iter().for_each(|outbox| outbox.role(name));
         }
     }
 
@@ -164,12 +164,12 @@ impl State {
         topics
     }
 
-    fn leader_and_isr(&self, broker_epoch: i64, roles: &[(Name, bool)]) -> LeaderAndIsrRequest {
+    fn leader_and_isr(&self, id: i32, broker_epoch: i64, roles: &[Name]) -> LeaderAndIsrRequest {
         let mut leaders = BTreeSet::new();
         let topics = self.by_topic(
             roles,
-            |(name, _)| name,
-            |(_, is_new), topic, index, partition| {
+            |name| name,
+            |_, topic, index, partition| {
                 let now = partition.leadership.as_ref().filter(|_| topic.deletion.is_none())?;
                 // Do not send a restarted broker a role from before its restart. It gets its role after the next write.
                 if broker_epoch > now.as_of {
@@ -186,7 +186,7 @@ impl State {
                     replicas: partition.assigned.replicas.clone(),
                     adding_replicas: partition.assigned.adding.clone(),
                     removing_replicas: partition.assigned.removing.clone(),
-                    is_new: *is_new,
+                    is_new: partition.is_new_replica(id, &self.brokers),
                     leader_recovery_state: now.recovery,
                 })
             },

@@ -125,13 +125,13 @@ impl State {
         before: &Assignment,
         leader_before: Option<i32>,
     ) {
-        self.queue_roles(name, leader_before, false);
+        self.queue_roles(name, leader_before);
         let Some(now) = self.partition(name).map(|partition| partition.assigned.replicas.clone()) else {
             return;
         };
         for (id, outbox) in &mut self.outboxes {
             match (before.replicas.contains(id), now.contains(id)) {
-                (false, true) => outbox.role(name, true),
+                (false, true) => outbox.role(name),
                 (true, false) => outbox.stop(name, true),
                 _ => (),
             }

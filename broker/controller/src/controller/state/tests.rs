@@ -6,6 +6,7 @@ mod election;
 mod group_records;
 mod isr;
 mod messages;
+mod new_replicas;
 mod reassignment;
 mod restart;
 
@@ -79,7 +80,8 @@ impl Rig {
         next.set_brokers(self.live.clone());
         for (name, topic) in self.state.topics() {
             let stored = |(index, there): (&i32, &Partition)| {
-                let (assigned, leadership) = (there.assigned.clone(), there.leadership.clone());
+                let read = |now: &Leadership| Leadership::read(&now.node(), now.version, self.zxid);
+                let (assigned, leadership) = (there.assigned.clone(), there.leadership.as_ref().map(read));
                 (*index, Partition { assigned, leadership, ..Partition::default() })
             };
             next.set_topic(name, topic.id, topic.partitions.iter().map(stored).collect());

@@ -71,6 +71,7 @@ pub(super) fn state(stored: Option<&StateNode>, logs: &[LogReport]) -> StateNode
         isr: logs.iter().filter(|log| Some(completeness(log)) == best).map(|log| log.broker).collect(),
         leader_recovery_state: 0,
         thalweg_broker_epoch: None,
+        thalweg_new_replicas: Vec::new(),
     }
 }
 

@@ -37,7 +37,8 @@ fn no_request_is_sent_until_all_topics_are_read() {
 fn a_new_controller_resends_all_roles_and_writes_nothing() {
     let mut rig = Rig::new(&[1, 2]);
     assert_eq!(rig.fail_over(), 0);
-    assert_eq!(lines(&rig.deliver(2)), ["metadata t-0 leader 1 offline []", "role t-0 leader 1"]);
+    // The first state does not tell whether the replicas have created their logs.
+    assert_eq!(lines(&rig.deliver(2)), ["metadata t-0 leader 1 offline []", "role t-0 leader 1 new"]);
     assert_eq!(rig.run(), 0);
 }
 
