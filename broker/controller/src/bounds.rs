@@ -90,6 +90,25 @@ pub(crate) const GROUP_SUPPORT_RETRY_INTERVAL: Duration = Duration::from_secs(1)
 /// The oldest are evicted first.
 pub(crate) const DELETED_TOPICS_KEPT: usize = 20_000;
 
+/// How long the record of a deletion that a broker has missed is kept for it.
+pub(crate) const MISSED_DELETION_RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// How long after its election a controller first looks for expired records of missed deletions, and how often after that.
+pub(crate) const FIRST_MISSED_DELETION_CHECK_AFTER: Duration = Duration::from_secs(60);
+pub(crate) const MISSED_DELETION_CHECK_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// How long a broker waits for StopReplica before it looks up in the store a log that the metadata has taken from it.
+pub(crate) const RECONCILIATION_DELAY: Duration = Duration::from_secs(2);
+
+/// The backoff before a log is looked at again that could not be deleted or set aside.
+pub(crate) const RECONCILIATION_BACKOFF: Duration = Duration::from_secs(10);
+
+/// How long the first roles after a registration wait for stray logs to be set aside.
+pub(crate) const RECONCILIATION_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// How many topics a broker reconciles at a time, and how many logs of each.
+pub(crate) const LOGS_RECONCILED_AT_ONCE: usize = 16;
+
 /// The least and the most time between two records of a broker's progress in etcd.
 pub(crate) const PROGRESS_INTERVAL_MIN: Duration = Duration::from_secs(1);
 pub(crate) const PROGRESS_INTERVAL_MAX: Duration = Duration::from_secs(60);

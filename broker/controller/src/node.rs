@@ -144,6 +144,9 @@ pub struct BrokerNode {
     /// The broker has tiered storage. Kafka ignores this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub thalweg_tiered: bool,
+    /// The broker compares its logs with the metadata, so a deletion need not wait for it. Kafka ignores this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub thalweg_reconciles_logs: bool,
 }
 
 fn unknown_port() -> i32 {
@@ -180,6 +183,7 @@ impl BrokerNode {
             features: Features::ALL.levels().map(supported).into(),
             thalweg_cordoned: false,
             thalweg_tiered: false,
+            thalweg_reconciles_logs: false,
         }
     }
 

@@ -10,31 +10,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_engine_core::canary::Canary;
-use thalweg_engine_core::format::topic_id;
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
 use thalweg_engine_core::log::Log;
 use thalweg_engine_core::reactor::sync::OwnedPermit;
 use thalweg_metadata::MetadataImage;
-use thalweg_replication::ReplicaManager;
+use thalweg_replication::{ReplicaManager, StrayReason as Reason};
 use thalweg_runtime::{join_in_batches, on_all_shards};
 
 use crate::bounds::directory::{CONCURRENT_STRAY_RENAMES, STRAY_RENAME_BACKOFF};
 use crate::member::Member;
-
-/// Why a log is a stray.
-#[derive(Debug, PartialEq, Eq, thiserror::Error)]
-enum Reason {
-    #[error("it has no topic id")]
-    NoTopicId,
-    #[error("the topic id {_0} does not exist in the metadata image")]
-    UnknownTopic(String),
-    #[error("its topic id is that of topic {_0}")]
-    OtherTopic(String),
-    #[error("the topic has no such partition")]
-    UnknownPartition,
-    #[error("the current replica assignment {_0:?} does not contain this broker")]
-    NotAssigned(Vec<i32>),
-}
 
 /// A stray that could not be renamed.
 struct Failure {
@@ -91,13 +75,7 @@ pub(crate) async fn retry(
 /// Why a log is a stray, or None if it is one of this broker's replicas.
 fn reason(image: &MetadataImage, id: PartitionId, name: &TopicPartition) -> Option<Reason> {
     let Some(topic) = image.topic_by_id(id.topic) else {
-        // The engine derives an id from the name if the log has none (KAFKA-16814).
-        let has_id = id.topic != topic_id::from_name(&name.topic);
-        return Some(if has_id {
-            Reason::UnknownTopic(topic_id::format(id.topic))
-        } else {
-            Reason::NoTopicId
-        });
+        return Some(Reason::of_unknown_id(id.topic, &name.topic));
     };
     if topic.name != name.topic {
         return Some(Reason::OtherTopic(topic.name.clone()));
@@ -117,22 +95,13 @@ async fn rename_all(replicas: &ReplicaManager, logs: Vec<Rc<Log>>, image: &Metad
 
 async fn rename(replicas: &ReplicaManager, log: Rc<Log>, reason: Reason) -> Result<(), Failure> {
     let (id, directory) = (log.id(), log.directory());
-    match replicas.mark_stray(id).await {
-        Ok(None) => (),
-        Ok(Some(stray)) => tracing::warn!(
-            event = "stray_log",
-            "Log in {} marked stray and renamed to {}: {reason}. It may be the only copy of its records; see \"marked stray\" in \
-             docs/troubleshooting.md before you delete it",
-            directory.display(),
-            stray.display()
-        ),
-        Err(error) => return Err(Failure { id, directory, reason, error: error.to_string() }),
-    }
-    Ok(())
+    let renamed = replicas.mark_stray(id, &reason).await;
+    renamed.map_err(|error| Failure { id, directory, reason, error: error.to_string() })
 }
 
 #[cfg(test)]
 mod tests {
+    use thalweg_engine_core::format::topic_id;
     use thalweg_messages::metadata::{PartitionRecord, TopicRecord};
     use uuid::Uuid;
 

@@ -113,6 +113,30 @@ impl Cluster {
         Ok(names)
     }
 
+    /// The names of the topics whose deletion has begun and not ended.
+    ///
+    /// # Errors
+    /// As [`topic_names`](Self::topic_names).
+    pub(crate) async fn topics_being_deleted(&self) -> Result<Vec<String>, StoreError> {
+        if !self.candidate.config.deletes_topics {
+            return Ok(Vec::new());
+        }
+        self.zk.with_retries(|zk| zk.sync()).await?;
+        let names = self.zk.with_retries(|zk| zk.children(path::DELETE_TOPICS, false)).await?;
+        let stats = |name: &String| {
+            (self.zk.exists(&path::topic(name), false), self.zk.exists(&path::delete_topic(name), false))
+        };
+        let (in_flight, mut deleted) = (Vec::from_iter(names.iter().map(stats)), Vec::new());
+        for (name, (topic, mark)) in names.into_iter().zip(in_flight) {
+            // A mark that is older than its topic is left over from an earlier one.
+            let (topic, mark) = (topic.await?, mark.await?);
+            if topic.is_none_or(|topic| mark.is_some_and(|mark| topic.czxid <= mark.czxid)) {
+                deleted.push(name);
+            }
+        }
+        Ok(deleted)
+    }
+
     /// Whether a controller sends metadata for this partition: it has had a leader, and its topic is not being deleted.
     ///
     /// # Errors

@@ -31,7 +31,10 @@ use super::super::error::ClusterError;
 use super::super::node::path;
 use super::fence::{Fence, WriteError};
 use super::state::State;
-use crate::bounds::{CONTROLLER_BACKOFF, FIRST_REBALANCE_AFTER, OFFLINE_REPLICA_RETRY_INTERVAL};
+use crate::bounds::{
+    CONTROLLER_BACKOFF, FIRST_MISSED_DELETION_CHECK_AFTER, FIRST_REBALANCE_AFTER,
+    MISSED_DELETION_CHECK_INTERVAL, OFFLINE_REPLICA_RETRY_INTERVAL,
+};
 
 /// This controller has resigned, because another broker is or may be the controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -53,6 +56,8 @@ struct PendingReads {
     /// The two nodes in which tools request reassignments and preferred leader elections.
     reassignment_plan: Cell<bool>,
     election_plan: Cell<bool>,
+    /// The records of missed deletions, to remove the expired ones.
+    missed_deletions: Cell<bool>,
     /// Topics whose node has changed, or that have a changed `state` node which could not be parsed before.
     changed: RefCell<BTreeSet<String>>,
 }
@@ -187,6 +192,7 @@ impl ActiveController {
         let mut next_rebalance =
             self.config.rebalance_interval.map(|interval| self.io.now().after(first_wait(interval)));
         let mut next_retry = self.io.now().after(OFFLINE_REPLICA_RETRY_INTERVAL);
+        let mut next_expiry = self.io.now().after(FIRST_MISSED_DELETION_CHECK_AFTER);
         while !self.has_resigned.get() {
             let (work, now) = (self.work.notified(), self.io.now());
             let rebalances = next_rebalance.is_some_and(|at| at <= now);
@@ -196,6 +202,10 @@ impl ActiveController {
             if next_retry <= now {
                 next_retry = now.after(OFFLINE_REPLICA_RETRY_INTERVAL);
                 self.state.borrow_mut().retry_failed_replicas();
+            }
+            if next_expiry <= now {
+                next_expiry = now.after(MISSED_DELETION_CHECK_INTERVAL);
+                self.unread.missed_deletions.set(true);
             }
             match self.run_round(rebalances).await {
                 Ok(()) => {}
@@ -212,7 +222,7 @@ impl ActiveController {
             }
             self.connect(&mut channels);
             self.outbox_changed.notify_all();
-            let next = next_rebalance.map_or(next_retry, |at| at.min(next_retry));
+            let next = next_rebalance.map_or(next_retry, |at| at.min(next_retry)).min(next_expiry);
             let _elapsed = self.io.timeout(next.since(self.io.now()), work).await;
         }
         self.has_resigned.set(true);
@@ -236,8 +246,12 @@ impl ActiveController {
         let completed_reassignments = self.state.borrow().completed_reassignments();
         self.write_reassignments(completed_reassignments).await?;
         self.follow_plans().await?;
+        if self.unread.missed_deletions.replace(false) {
+            self.expire_missed_deletions().await?;
+        }
+        let excused = self.excused_brokers().await?;
         self.settle().await?;
-        let deleted = self.state.borrow().deleted();
+        let deleted = self.state.borrow().deleted(&excused);
         for name in deleted {
             self.remove_topic(&name).await?;
             // Elections and requests do not wait for thousands of topics. Both have triggered the next round.

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use thalweg_metadata::OFFSETS_TOPIC;
 use thalweg_protocol::control::{LeaderAndIsrRequest, StopReplicaRequest, UpdateMetadataRequest};
 
 /// A topic name and a partition index.
@@ -39,6 +40,8 @@ pub(super) struct Outbox {
     metadata: BTreeSet<Name>,
     /// The topics of the UpdateMetadata that is in flight.
     in_flight_topics: BTreeSet<Rc<str>>,
+    /// The LeaderAndIsr that is in flight may have partitions of `__consumer_offsets`.
+    in_flight_coordinator_roles: bool,
     /// The set of live brokers has changed. That is sent as a separate UpdateMetadata without partitions.
     brokers: bool,
     stops: BTreeMap<Name, bool>,
@@ -75,6 +78,7 @@ impl Outbox {
             return Some(Subject::Metadata(Vec::new()));
         }
         if !self.roles.is_empty() {
+            self.in_flight_coordinator_roles = self.has_coordinator_roles();
             let rest = self.roles.iter().nth(PARTITIONS_PER_REQUEST_MAX).cloned();
             let rest = rest.map(|first| self.roles.split_off(&first)).unwrap_or_default();
             return Some(Subject::Roles(std::mem::replace(&mut self.roles, rest).into_iter().collect()));
@@ -98,6 +102,7 @@ impl Outbox {
     pub(super) fn note_success(&mut self) {
         self.has_full_metadata = true;
         self.in_flight_topics.clear();
+        self.in_flight_coordinator_roles = false;
     }
 
     /// Whether the broker has the latest metadata of a topic.
@@ -107,6 +112,12 @@ impl Outbox {
         !is_waiting && !self.in_flight_topics.contains(topic)
     }
 
+    /// Whether the broker has still to take a role in `__consumer_offsets`.
+    pub(super) fn has_coordinator_roles(&self) -> bool {
+        let next = || self.roles.range((Rc::from(OFFSETS_TOPIC), i32::MIN)..).next();
+        self.in_flight_coordinator_roles || next().is_some_and(|(topic, _)| **topic == *OFFSETS_TOPIC)
+    }
+
     pub(super) fn is_all_propagated(&self) -> bool {
         self.roles.is_empty() && self.metadata.is_empty() && self.in_flight_topics.is_empty()
     }
@@ -114,6 +125,7 @@ impl Outbox {
     /// Queues the partitions of a failed request again.
     pub(super) fn requeue(&mut self, subject: Subject) {
         self.in_flight_topics.clear();
+        self.in_flight_coordinator_roles = false;
         match subject {
             Subject::Roles(roles) => {
                 for name in roles {

@@ -60,6 +60,8 @@ pub(super) struct State {
     unsettled: BTreeSet<Name>,
     /// Partitions that are being reassigned.
     reassigning: BTreeSet<Name>,
+    /// Topics that are being deleted.
+    deleting: BTreeSet<Rc<str>>,
     /// `__consumer_offsets` has records of consumer groups (KIP-848) or share groups.
     has_group_records: bool,
     /// All topics have been read. Until then no request is sent to any broker.
@@ -79,6 +81,7 @@ impl State {
             outboxes: BTreeMap::new(),
             unsettled: BTreeSet::new(),
             reassigning: BTreeSet::new(),
+            deleting: BTreeSet::new(),
             has_group_records: false,
             is_loaded: false,
             unclean_elections: 0,
@@ -233,6 +236,7 @@ impl State {
     /// Removes a topic whose nodes are gone.
     pub(super) fn forget_topic(&mut self, name: &str) {
         self.topics.remove(name);
+        self.deleting.remove(name);
         self.unsettled.retain(|(topic, _)| **topic != *name);
         self.reassigning.retain(|(topic, _)| **topic != *name);
     }

@@ -17,8 +17,8 @@ use thalweg_replication::{Assignment, Reassigning, RoleAssignment, RoleChange};
 use thalweg_runtime::bounds::USUAL_NAME_BYTES_MAX;
 use thalweg_runtime::join_in_batches;
 
-use super::fencing;
 use super::member::ClusterMember;
+use super::{fencing, orphaned_offsets, reconciliation};
 
 /// Resolves when this broker has taken all roles of the request.
 pub(super) async fn handle(
@@ -43,6 +43,7 @@ pub(super) async fn handle(
         LeaderAndIsrTopicErrors { id: topic.id, partitions: partitions.collect() }
     });
     let topics = topics.collect();
+    orphaned_offsets::remove(&member, &request).await;
     fencing::note_roles(&member, request.controller_epoch, request.broker_epoch).await;
     Ok(topics)
 }
@@ -53,6 +54,7 @@ async fn log_options(
     request: &LeaderAndIsrRequest,
 ) -> Result<Vec<Arc<LogOptions>>, ResponseError> {
     fencing::check(member, request.controller_epoch, request.broker_epoch).await?;
+    reconciliation::await_first(member).await;
     let options =
         request.topics.iter().map(|topic| super::settings::log_options(member, &topic.name, topic.id));
     let options = join_in_batches(options, LOG_CHANGES_MAX).await;

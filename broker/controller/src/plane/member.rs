@@ -18,6 +18,7 @@ use thalweg_runtime::budget::MemoryBudget;
 use super::alter_partition::ProposalQueue;
 use super::fencing::ControllerEpochs;
 use super::late::Announced;
+use super::reconciliation::Reconciliation;
 use super::tiering::Tiering;
 use super::to_controller::ProducerIds;
 use crate::address::StoreAddress;
@@ -94,6 +95,7 @@ pub(super) struct ClusterMember {
     /// The cluster membership. Set before the listeners open.
     pub cluster: OnceCell<Rc<Cluster>>,
     pub proposals: ProposalQueue,
+    pub reconciliation: Reconciliation,
     pub producer_ids: ProducerIds,
     /// This shard's lease on a part of the producer id block.
     pub producer_id_lease: ProducerIdLease,
@@ -131,6 +133,7 @@ impl ClusterMember {
             host: OnceCell::new(),
             cluster: OnceCell::new(),
             proposals: ProposalQueue::default(),
+            reconciliation: Reconciliation::default(),
             producer_ids: ProducerIds::default(),
             producer_id_lease: ProducerIdLease::default(),
             settings_lock: Semaphore::new(1),
@@ -142,7 +145,11 @@ impl ClusterMember {
     /// This broker's registration with these listeners.
     pub(super) fn registration(&self, listeners: &[AdvertisedListener]) -> BrokerNode {
         let node = BrokerNode::new(listeners, self.config.rack.clone(), self.io.wall_clock_ms());
-        BrokerNode { thalweg_tiered: self.config.tiered.config().is_some(), ..node }
+        BrokerNode {
+            thalweg_tiered: self.config.tiered.config().is_some(),
+            thalweg_reconciles_logs: true,
+            ..node
+        }
     }
 
     /// This shard's replica manager.

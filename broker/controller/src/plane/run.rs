@@ -9,7 +9,10 @@ use std::rc::Rc;
 use thalweg_lifecycle::{FatalError, Host, Identity, describe_logs};
 
 use super::member::ClusterMember;
-use super::{acls, alter_partition, features, readiness, restore, settings, tiering, to_controller, tokens};
+use super::{
+    acls, alter_partition, features, readiness, reconciliation, restore, settings, tiering, to_controller,
+    tokens,
+};
 use crate::cluster::Cluster;
 
 /// Serves until the stop request, or until no log directory is left.
@@ -41,6 +44,10 @@ async fn serve(
 ) -> Result<(), FatalError> {
     let (io, stop) = (&member.io, &member.context.stop);
     let replicas = member.replicas().map_err(FatalError::new)?;
+    // What fails here is repeated after the registration.
+    let Some(_) = stop.unless_requested(reconciliation::finish_missed_deletions(member)).await else {
+        return Ok(());
+    };
     let Some(()) = stop.unless_requested(restore::start(member, identity)).await.transpose()? else {
         return Ok(());
     };
@@ -52,6 +59,7 @@ async fn serve(
     let partitions = describe_logs(member).await;
     host.start_services().await;
     io.spawn("in-sync replicas", alter_partition::run(Rc::clone(member))).detach();
+    io.spawn("log reconciliation", reconciliation::run(Rc::clone(member))).detach();
     io.spawn("configurations", settings::follow(Rc::clone(member))).detach();
     io.spawn("delegation tokens", tokens::follow(Rc::clone(member))).detach();
     io.spawn("upload permit", tiering::permit_uploads(Rc::clone(member))).detach();

@@ -29,9 +29,14 @@ pub(super) struct Tiering {
 
 /// Remembers the deletions of `request`. Call it before they reach the image.
 pub(super) fn note_deletions(member: &ClusterMember, request: &UpdateMetadataRequest) {
+    note_deleted(member, request.topics.iter().filter(|topic| is_deletion(topic)).map(|topic| topic.id));
+}
+
+/// Remembers that a controller has deleted these topics.
+pub(super) fn note_deleted(member: &ClusterMember, topics: impl IntoIterator<Item = Uuid>) {
     if member.config.tiered.config().is_some() {
         let deleted = &mut member.ensemble.tiering().deleted;
-        deleted.extend(request.topics.iter().filter(|topic| is_deletion(topic)).map(|topic| topic.id));
+        deleted.extend(topics);
         deleted.drain(..deleted.len().saturating_sub(DELETED_TOPICS_KEPT));
     }
 }

@@ -67,6 +67,7 @@ async fn update(member: &Rc<ClusterMember>, mut request: UpdateMetadataRequest) 
             cluster.note_metadata(epochs);
         }
         if there.ensemble.epochs.begins_metadata(epochs) {
+            there.reconciliation.check_all();
             let named: HashSet<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
             let absent = there
                 .metadata
@@ -175,6 +176,7 @@ async fn follow_up(member: &Rc<ClusterMember>, change: MetadataDelta) {
     {
         host.topics_deleted(removed).await;
     }
+    super::reconciliation::note_change(member, &change).await;
     let image = member.metadata.snapshot();
     let created = change.created.iter().filter_map(|id| Some(image.topic_by_id(*id)?.name.clone()));
     let created: Vec<String> = created.collect();

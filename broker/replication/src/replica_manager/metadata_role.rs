@@ -6,13 +6,11 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashSet};
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use thalweg_engine_core::canary::Canary;
-use thalweg_engine_core::error::StorageError;
 use thalweg_engine_core::id::{ByPartition, PartitionId, TopicPartition};
 use thalweg_metadata::{MetadataImage, directory};
 use thalweg_net::Endpoint;
@@ -89,16 +87,6 @@ impl ReplicaManager {
             interim.map(|(id, _)| *id).filter(|id| !must_not_change(&there, *id)).collect::<Vec<_>>()
         });
         found.await.concat()
-    }
-
-    /// [Renames](thalweg_engine_core::storage::Storage::mark_stray) a log that the image does not assign to this broker, unless
-    /// a later image has given it a role.
-    ///
-    /// # Errors
-    /// If the log cannot be renamed. It stays open then.
-    pub async fn mark_stray(&self, id: PartitionId) -> Result<Option<PathBuf>, StorageError> {
-        let _role_lock = self.role_locks.lock(id).await;
-        if self.table.get(id).is_some() { Ok(None) } else { self.storage.mark_stray(id).await }
     }
 
     /// Notifies all shards that these brokers have registered, been fenced, unfenced or unregistered, or

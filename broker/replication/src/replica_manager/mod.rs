@@ -10,6 +10,7 @@ mod lost_log;
 mod metadata_role;
 mod role;
 mod status;
+mod stray;
 mod subscription;
 
 use std::cell::{Cell, RefCell};
@@ -39,6 +40,7 @@ pub use lookup::check_leader_epoch;
 pub use lost_log::{DELETED_END, LogStart};
 pub use metadata_role::UpdateReason;
 pub use role::{RoleAssignment, RoleChange};
+pub use stray::{FoundLog, StrayReason};
 
 /// The replica id with which ListOffsets queries the local log of any replica, leader or not.
 pub const DEBUGGING_REPLICA: i32 = -2;

@@ -371,6 +371,25 @@ impl ReplicaManager {
         self.storage.remove(id).await.map_err(|error| error.to_string())
     }
 
+    /// Ends a replica and leaves its log, to which nothing is appended afterwards. The caller holds the partition's role lock.
+    pub(super) async fn give_up_role(&self, id: PartitionId) {
+        let Some(last_epoch) = self.role_epoch(id) else { return };
+        if let Some(replica) = self.table.get(id) {
+            replica.stop(replica.leader_epoch());
+            self.announce(&replica).await;
+            // A fetcher may be appending or truncating.
+            drop(replica.lock.acquire(1).await);
+        }
+        self.table.remove(id);
+        self.offline.borrow_mut().remove(&id);
+        self.deleted.borrow_mut().insert(id, last_epoch, self.io.now());
+    }
+
+    /// The leader epoch of the last role that the replica has taken or refused.
+    pub(super) fn role_epoch(&self, id: PartitionId) -> Option<i32> {
+        self.table.get(id).map(|replica| replica.leader_epoch()).max(self.offline_epoch(id))
+    }
+
     /// The leader epoch of the role that an offline replica has not taken.
     fn offline_epoch(&self, id: PartitionId) -> Option<i32> {
         self.offline.borrow().get(&id).map(|offline| offline.assignment.leader_epoch)

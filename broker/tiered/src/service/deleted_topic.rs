@@ -35,9 +35,13 @@ impl RemoteLogs {
         if self.control_plane.image_may_be_partial() && !self.control_plane.has_announced_deletion(topic.id) {
             return;
         }
-        // A broker that is down misses the deletion, so the others step in if no replica is alive.
+        // A broker that is down misses the deletion, so the others step in if no replica is alive. One that has just
+        // failed still counts as alive, and may never return, so the controller always does.
+        let is_controller = self.control_plane.is_controller();
         let is_responsible = |replicas: &[i32]| {
-            replicas.contains(&image.broker.id) || replicas.iter().all(|id| image.live_broker(*id).is_none())
+            is_controller
+                || replicas.contains(&image.broker.id)
+                || replicas.iter().all(|id| image.live_broker(*id).is_none())
         };
         let partitions = topic.partition_ids().zip(&topic.partitions);
         let own = partitions.filter(|(id, state)| {

@@ -230,6 +230,7 @@ fn a_topic_that_is_being_deleted_does_not_count_as_offline() {
         let rig = Rig::new(mode);
         rig.write(&old_topic("t", &[2], Some(&led_by(2))));
         assert_eq!(rig.leader("t"), Some(-1));
+        rig.register_older_broker(7);
         rig.write(&[Op::create(path::delete_topic("t"), "")]);
         rig.fail_over();
         assert_eq!((rig.topics(), rig.data(&path::topic("t")).is_some()), (vec![], true));

@@ -67,10 +67,22 @@ fn a_deletion_mark_deletes_only_a_topic_that_is_older() {
     });
 }
 
+/// Broker 2 has never been seen, so in ZooKeeper it may be Kafka's.
+#[test]
+fn a_deletion_waits_for_an_unknown_broker_only_in_a_store_that_admits_kafka() {
+    on_each_store(|mode| {
+        let rig = Rig::new(mode);
+        rig.write(&old_topic("t", &[1, 2], None));
+        rig.write(&[Op::create(path::delete_topic("t"), "")]);
+        assert_eq!(rig.data(&path::topic("t")).is_some(), matches!(mode, Mode::ZooKeeper));
+    });
+}
+
 #[test]
 fn a_topic_whose_deletion_waits_for_a_broker_is_neither_created_nor_expanded() {
     on_each_store(|mode| {
         let rig = Rig::new(mode);
+        rig.register_older_broker(2);
         rig.write(&old_topic("t", &[1, 2], None));
         assert_eq!(
             rig.call(6, DeleteTopicsRequest::default().with_topics(vec![by_name("t")])).responses[0]

@@ -1,6 +1,6 @@
 //! Test helpers that read and change the nodes in ZooKeeper or etcd.
 
-use thalweg_controller::testing::node::{self, StateNode, TopicNode, path};
+use thalweg_controller::testing::node::{self, BrokerNode, StateNode, TopicNode, path};
 use thalweg_controller::testing::{Op, cluster};
 use thalweg_protocol::control::{AlterPartitionRequest, PartitionAlteration, TopicAlteration};
 
@@ -68,6 +68,11 @@ impl Rig {
 
     pub(super) fn broker_epoch(&self) -> i64 {
         cluster(&self.brokers[0].lifecycle).broker_epoch().unwrap()
+    }
+
+    /// Registers a broker that runs Kafka or Thalweg 0.3.0, and never responds.
+    pub(super) fn register_older_broker(&self, id: i32) {
+        self.write(&[Op::create(path::broker(id), node::write(&BrokerNode::new(&[], None, 0)))]);
     }
 
     pub(super) fn fail_over(&self) {

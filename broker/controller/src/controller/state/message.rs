@@ -42,6 +42,7 @@ impl State {
             if !is_empty {
                 return Some((broker_epoch, about, message));
             }
+            self.note_success(id);
         }
     }
 

@@ -171,6 +171,11 @@ impl Rig {
         }
     }
 
+    /// The topics whose nodes can be removed, in a store that admits no Kafka broker.
+    fn deleted(&self) -> Vec<Rc<str>> {
+        self.state.deleted(&self.state.absent_from_deletions())
+    }
+
     /// Leader and ISR of `t-0`.
     fn led(&self) -> (i32, Vec<i32>) {
         let now = self.state.altered(&name());

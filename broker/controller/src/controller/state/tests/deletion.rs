@@ -13,24 +13,56 @@ fn the_nodes_are_removed_once_all_logs_are_deleted_and_all_brokers_are_notified(
     let mut rig = deleting(&[1, 2]);
     assert_eq!(lines(&rig.deliver(1)), ["metadata t-0 leader -2 offline []", "delete t-0 epoch -2"]);
     for id in 2..=4 {
-        assert_eq!(rig.state.deleted(), []);
+        assert_eq!(rig.deleted(), []);
         rig.deliver(id);
     }
-    assert_eq!(rig.state.deleted(), [Rc::from("t")]);
+    assert_eq!(rig.deleted(), [Rc::from("t")]);
 }
 
 #[test]
-fn a_deletion_waits_for_a_broker_that_is_down_also_across_a_failover() {
+fn a_deletion_ends_without_a_broker_that_is_down_once_all_live_brokers_reconcile_their_logs() {
+    let mut rig = deleting(&[1, 2]);
+    rig.kill(&[1]);
+    for id in 2..=4 {
+        rig.run();
+        assert_eq!(rig.deleted(), [], "broker {id} runs an older version");
+        rig.live.get_mut(&id).unwrap().1.thalweg_reconciles_logs = true;
+        rig.notice();
+    }
+    assert_eq!(
+        (rig.deleted(), rig.state.undeleted_by_broker("t")),
+        (vec![Rc::from("t")], [(1, vec![0])].into())
+    );
+}
+
+#[test]
+fn a_deletion_ends_only_after_a_new_group_coordinator_has_taken_its_role() {
+    let mut rig = Rig::new(&[1]);
+    rig.create(OFFSETS_TOPIC, &[&[2, 3]]);
+    rig.state.delete_topic("t");
+    rig.run();
+    rig.kill(&[2]);
+    let (_, _, live_brokers) = rig.state.next_message(3).unwrap();
+    rig.respond(3, &live_brokers);
+    assert_eq!(rig.deleted(), []);
+    let (_, _, role) = rig.state.next_message(3).unwrap();
+    assert_eq!(rig.deleted(), []);
+    rig.respond(3, &role);
+    assert_eq!(rig.deleted(), [Rc::from("t")]);
+}
+
+#[test]
+fn beside_kafka_a_deletion_waits_for_a_broker_that_is_down_also_across_a_failover() {
     let mut rig = deleting(&[1, 2]);
     assert_eq!(rig.kill(&[1]), 0, "no election");
     rig.run();
     rig.fail_over();
     rig.run();
-    assert_eq!(rig.state.deleted(), []);
+    assert_eq!(rig.deleted(), []);
     rig.start(&[1]);
     assert_eq!(lines(&rig.deliver(1)), ["metadata t-0 leader -2 offline []", "delete t-0 epoch -2"]);
     rig.run();
-    assert_eq!(rig.state.deleted(), [Rc::from("t")]);
+    assert_eq!(rig.deleted(), [Rc::from("t")]);
 }
 
 #[test]
@@ -84,6 +116,6 @@ fn resending_a_role_never_cancels_a_deletion() {
         rig.state.set_served(2, &name(), false);
         cause(&mut rig);
         rig.run();
-        assert_eq!(rig.state.deleted(), [Rc::from("t")], "row {row}");
+        assert_eq!(rig.deleted(), [Rc::from("t")], "row {row}");
     }
 }

@@ -69,7 +69,7 @@ fn a_stop_replica_that_fails_or_whose_broker_dies_is_sent_again() {
         rig.respond(1, &metadata);
         let (epoch, about, _) = rig.state.next_message(1).unwrap();
         rig.run();
-        assert_eq!(rig.state.deleted(), []);
+        assert_eq!(rig.deleted(), []);
         if dies {
             rig.kill(&[1]);
             rig.start(&[1]);
@@ -77,7 +77,7 @@ fn a_stop_replica_that_fails_or_whose_broker_dies_is_sent_again() {
             rig.state.failed(1, epoch, about);
         }
         rig.run();
-        assert_eq!(rig.state.deleted(), [Rc::from("t")]);
+        assert_eq!(rig.deleted(), [Rc::from("t")]);
     }
 }
 
