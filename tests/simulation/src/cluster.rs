@@ -22,6 +22,7 @@ use crate::history::{History, Partition};
 use crate::machine::{BrokerProcess, Exit, Host, Network, Process};
 use crate::plan::{Plan, disk_options};
 use crate::store::SimulatedStore;
+use crate::tripwire::Tripwire;
 
 /// No run takes this much virtual time unless it hangs.
 const RUN_TIME_MAX: Duration = Duration::from_secs(1_800);
@@ -54,6 +55,7 @@ pub struct Cluster {
     pub history: RefCell<History>,
     pub observer: Observer,
     pub early: EarlyCounts,
+    pub tripwire: RefCell<Option<Tripwire>>,
     control: Control,
     prng: RefCell<Prng>,
     machines: Vec<RefCell<Machine>>,
@@ -94,6 +96,7 @@ impl Cluster {
             history: RefCell::new(History::new(plan.loses_records)),
             observer: control.observer(),
             early: EarlyCounts::default(),
+            tripwire: RefCell::default(),
             prng: RefCell::new(prng),
             plan,
             network,
@@ -136,6 +139,8 @@ impl Cluster {
         if is_due(&self.control_process) {
             self.control_process.run(now);
             self.observer.observe(self);
+            let tripped = self.tripwire.borrow_mut().take_if(Tripwire::is_tripped);
+            tripped.into_iter().for_each(|tripwire| self.cut_power(tripwire.broker));
         }
         if is_due(&self.client_process) {
             self.client_process.run(now);
@@ -253,6 +258,11 @@ impl Cluster {
     pub fn cut_power(&self, id: i32) {
         self.network.borrow_mut().set_power(Host::broker(id), false);
         self.crash(id, SimWorld::power_loss);
+    }
+
+    /// Cuts a broker's power as soon as the store has applied this many more writes of admin operations.
+    pub fn cut_power_after_writes(&self, id: i32, writes: usize) {
+        self.tripwire.replace(Some(Tripwire::new(self.nodes(), id, writes)));
     }
 
     fn crash(&self, id: i32, how: fn(&SimWorld) -> SimWorld) {

@@ -24,6 +24,7 @@ mod plan;
 mod run;
 mod scenario;
 mod store;
+mod tripwire;
 mod workload;
 
 use std::process::ExitCode;

@@ -37,6 +37,21 @@ pub async fn settle(cluster: &Cluster) {
     assert!(is_settled, "the cluster does not recover: {}", unsettled().unwrap_or_default());
 }
 
+/// Waits until the running brokers have no open log that the control plane does not assign to them.
+pub async fn no_leftover_logs(cluster: &Cluster) {
+    let leftover = || {
+        let mut logs =
+            cluster.brokers().flat_map(|id| cluster.logs(id).into_iter().map(move |log| (id, log)));
+        let found = logs.find(|(id, log)| {
+            cluster.observer.topic_id(&log.name().topic) != Some(log.id().topic)
+                || !cluster.observer.replicas(log.name()).contains(id)
+        });
+        found.map(|(id, log)| format!("broker {id} keeps a log of {}", log.name()))
+    };
+    let is_clean = cluster.within_ms(RECOVERY_TIME_MAX.as_millis() as u64, || leftover().is_none()).await;
+    assert!(is_clean, "{}, which is not assigned to it", leftover().unwrap_or_default());
+}
+
 /// Checks a cluster whose faults are repaired and whose clients have stopped.
 pub async fn audit(cluster: &Rc<Cluster>) {
     let client = &mut Client::new(cluster);
@@ -68,6 +83,7 @@ pub async fn audit(cluster: &Rc<Cluster>) {
     transactional_offsets(client, &transactions).await;
     settings(client).await;
     topics(client).await;
+    no_leftover_logs(cluster).await;
     idle_traffic(cluster).await;
 }
 

@@ -13,7 +13,7 @@ mod tiered;
 
 use std::time::Duration;
 
-pub use audit::{audit, settle};
+pub use audit::{audit, no_leftover_logs, settle};
 pub use error_code::response;
 pub use invariant::{hands_over, settings, state_change, watch_range, watch_replicas};
 pub use tiered::remote_records;

@@ -4,14 +4,17 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
+use kafka_protocol::messages::create_partitions_request::{
+    CreatePartitionsAssignment, CreatePartitionsTopic,
+};
 use kafka_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::{
-    AlterPartitionReassignmentsRequest, BrokerId, CreateTopicsRequest, DeleteTopicsRequest,
-    DescribeConfigsRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest,
+    AlterPartitionReassignmentsRequest, BrokerId, CreatePartitionsRequest, CreateTopicsRequest,
+    DeleteTopicsRequest, DescribeConfigsRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest,
 };
 
 use super::{BROKER_TIMEOUT_MS, Client, Reply, check, text, topic_name};
@@ -71,6 +74,19 @@ impl Client {
         let request =
             CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(BROKER_TIMEOUT_MS);
         check(self.call(self.controller()?, 7, &request).await?.topics[0].error_code)
+    }
+
+    /// Grows a topic to `count` partitions. `assignments`: the replicas of each new one.
+    pub async fn add_partitions(&mut self, name: &str, count: i32, assignments: &[Vec<i32>]) -> Reply<()> {
+        let assignment =
+            |replicas: &Vec<i32>| CreatePartitionsAssignment::default().with_broker_ids(broker_ids(replicas));
+        let topic = CreatePartitionsTopic::default()
+            .with_name(topic_name(name))
+            .with_count(count)
+            .with_assignments(Some(assignments.iter().map(assignment).collect()));
+        let request =
+            CreatePartitionsRequest::default().with_topics(vec![topic]).with_timeout_ms(BROKER_TIMEOUT_MS);
+        check(self.call(self.controller()?, 3, &request).await?.results[0].error_code)
     }
 
     pub async fn delete_topic(&mut self, name: &str) -> Reply<()> {

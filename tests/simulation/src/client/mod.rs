@@ -2,6 +2,7 @@
 //!
 //! It retries nothing and checks nothing: the workload does both.
 
+mod acl;
 mod admin;
 mod controller;
 mod coordinator;

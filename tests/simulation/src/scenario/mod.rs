@@ -5,9 +5,11 @@
 mod disk;
 mod early;
 mod etcd;
+mod failover;
 mod group;
 mod kraft;
 mod late;
+mod leftover;
 mod older_copy;
 mod replication;
 mod segment;
@@ -38,6 +40,8 @@ pub struct Scenario {
     name: &'static str,
     pub control_plane: ControlPlane,
     is_tiered: bool,
+    /// Broker settings in addition to those of a calm plan.
+    settings: &'static [(&'static str, &'static str)],
     pub canary: Option<canary::Canary>,
     script: fn(Stage) -> Pin<Box<dyn Future<Output = ()>>>,
 }
@@ -52,6 +56,7 @@ macro_rules! scenarios {
                     name: stringify!($name),
                     control_plane,
                     is_tiered: stringify!($module) == "tiered",
+                    settings: if stringify!($module) == "failover" { &failover::SETTINGS } else { &[] },
                     canary: [$(canary::Canary::from($canary))?].first().copied(),
                     script: |stage| Box::pin($module::$name(stage)),
                 },)*]);
@@ -103,6 +108,24 @@ scenarios! {
         late::late_metadata_does_not_delete_a_recreated_topic => Some(Canary::LateRequestApplied),
         late::a_late_stop_does_not_delete_the_log_of_a_recreated_topic => Some(Canary::LateRequestApplied),
         late::late_metadata_restores_no_old_leader_and_hides_no_broker => Some(Canary::LateRequestApplied),
+        failover::a_topic_is_created_whenever_the_controller_fails => None,
+        failover::partitions_are_added_whenever_the_controller_fails => None,
+        failover::a_topic_is_deleted_whenever_the_controller_fails => None,
+        failover::a_topic_is_deleted_without_a_broker_whenever_the_controller_fails => None,
+        failover::a_reassignment_ends_whenever_the_controller_fails => None,
+        failover::a_reassignment_is_cancelled_whenever_the_controller_fails => None,
+        failover::a_leader_is_elected_whenever_the_controller_fails => None,
+        failover::a_setting_is_altered_whenever_the_controller_fails => None,
+        failover::an_acl_is_created_whenever_the_controller_fails => None,
+        failover::an_acl_is_deleted_whenever_the_controller_fails => None,
+        leftover::a_broker_deletes_the_logs_of_a_topic_that_was_deleted_while_it_was_down => None,
+        leftover::a_leader_deletes_the_log_of_a_topic_that_was_deleted_while_it_was_paused => None,
+        leftover::a_log_that_was_moved_away_does_not_block_the_next_topic_of_its_name => None,
+        leftover::a_replica_that_was_moved_away_during_a_pause_is_set_aside_and_can_return => None,
+        leftover::a_log_stays_while_its_topic_node_cannot_be_parsed => None,
+        leftover::offsets_are_deleted_with_their_topic_although_the_coordinator_has_just_failed => None,
+        leftover::the_record_of_a_missed_deletion_expires => None,
+        tiered::the_objects_of_a_deleted_topic_go_although_its_only_broker_has_just_failed => None,
         transaction::a_replaced_coordinator_confirms_no_commit => Some(Canary::RetryConfirmedFromMemory),
         transaction::a_replaced_coordinator_lets_a_commit_be_retried => Some(Canary::RetryConfirmedFromMemory),
         transaction::a_late_marker_does_not_commit_the_next_transaction => Some(Canary::LateMarkerAccepted),
@@ -203,7 +226,8 @@ impl Scenario {
     /// # Panics
     /// If the scenario fails.
     pub fn run(&'static self, seed: u64) {
-        let plan = Plan::calm(seed, self.control_plane);
+        let mut plan = Plan::calm(seed, self.control_plane);
+        plan.settings.extend(self.settings.iter().map(|(key, value)| (*key, (*value).to_owned())));
         Cluster::run(if self.is_tiered { plan.tiered() } else { plan }, async |cluster| {
             let mut stage = Stage { client: Client::new(&cluster), cluster: Rc::clone(&cluster) };
             cluster.start(3);

@@ -78,3 +78,20 @@ pub async fn a_topic_that_is_deleted_during_an_outage_leaves_no_objects(mut stag
     };
     assert!(cluster.within_ms(60_000, is_gone).await, "the restarted brokers leave the objects");
 }
+
+/// Broker 1 still counts as alive when the others hear of the deletion, which then ends without it.
+pub async fn the_objects_of_a_deleted_topic_go_although_its_only_broker_has_just_failed(mut stage: Stage) {
+    let cluster = Rc::clone(&stage.cluster);
+    let settings = [&SETTINGS[..], &[("min.insync.replicas", "1")]].concat();
+    let partition = create_topic(&cluster, "t", &[vec![1]], &settings).await.remove(0);
+    for _ in 0..20 {
+        stage.write(&partition).await;
+    }
+    let is_remote = || cluster.log(1, &partition).is_some_and(|log| log.is_remote(log.end() - 1));
+    assert!(cluster.within_ms(30_000, is_remote).await, "{partition} is not uploaded");
+    let id = cluster.observer.topic_id("t").expect("a topic");
+    cluster.cut_power(1);
+    stage.delete_topic("t").await;
+    let is_gone = || cluster.store.state().bucket.never_deleted("t", id).is_none();
+    assert!(cluster.within_ms(60_000, is_gone).await, "the objects stay while broker 1 is down");
+}

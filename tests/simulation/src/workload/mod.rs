@@ -172,7 +172,8 @@ pub async fn create_topic(
     partitions.collect()
 }
 
-async fn wait_for_metadata(client: &mut Client, topic: &str) {
+/// Waits until every running broker knows the topic.
+pub async fn wait_for_metadata(client: &mut Client, topic: &str) {
     let cluster = Rc::clone(&client.cluster);
     for broker in cluster.brokers().filter(|id| cluster.is_running(*id)) {
         let is_known = async |client: &mut Client| {
