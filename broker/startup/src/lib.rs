@@ -20,6 +20,7 @@ mod listeners;
 mod log_dirs;
 mod memory;
 pub mod migration;
+pub mod retention;
 
 pub use check::{Checked, Start, check, context};
 pub use configuration::{Configuration, Sources};

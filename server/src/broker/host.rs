@@ -102,6 +102,9 @@ impl Host for ServerHost {
         let (image, config) = (self.services.metadata.image(), &self.services.config);
         let listeners = self.listeners.take().inspect(Started::announce);
         self.services.metrics.set_serving(true);
+        for warning in thalweg_startup::retention::overridden(&image.config) {
+            tracing::warn!(event = "retention_overridden", "{warning}");
+        }
         let dirs: Vec<_> = config.log_dirs.iter().map(|dir| dir.display().to_string()).collect();
         tracing::info!(
             "[KafkaServer id={}] started: cluster {}, {} shards, log.dirs {}, {partitions}, durability {}",

@@ -1,0 +1,107 @@
+//! The topic defaults that decide which records are deleted, and which of two values keeps more. Does no I/O.
+
+use thalweg_config::{BrokerConfig, DynamicConfig, Key, topic_key};
+
+const POLICY: &str = "cleanup.policy";
+
+const KEYS: [&str; 8] = [
+    "retention.ms",
+    "retention.bytes",
+    "local.retention.ms",
+    "local.retention.bytes",
+    "delete.retention.ms",
+    "min.compaction.lag.ms",
+    "max.compaction.lag.ms",
+    POLICY,
+];
+
+/// A topic setting that decides which records are deleted.
+#[derive(Clone, Copy)]
+pub struct RetentionKey {
+    topic: &'static Key,
+    /// The broker setting that holds its default.
+    pub name: &'static str,
+}
+
+impl RetentionKey {
+    pub fn all() -> impl Iterator<Item = RetentionKey> {
+        let keys = KEYS.into_iter().filter_map(topic_key);
+        keys.filter_map(|topic| Some(RetentionKey { topic, name: topic.synonym? }))
+    }
+
+    /// Whether it only moves records from the disk to tiered storage.
+    pub fn is_local(self) -> bool {
+        self.topic.name.starts_with("local.")
+    }
+
+    /// The default that topics have with `config`.
+    pub fn value(self, config: &BrokerConfig) -> String {
+        config.topic_defaults.value(self.topic).unwrap_or_default()
+    }
+
+    /// The default of a broker that does not set it.
+    pub fn unconfigured(self) -> &'static str {
+        self.topic.default.unwrap_or_default()
+    }
+
+    /// Whether `one` deletes a record that `other` keeps. Of the policies `compact` and `delete`, that is true both ways.
+    pub fn deletes_more(self, one: &str, other: &str) -> bool {
+        if self.topic.name == POLICY {
+            return ["compact", "delete"].iter().any(|rule| one.contains(rule) && !other.contains(rule));
+        }
+        // A negative value is no limit. For the local retention, -2 is the total retention, which caps any other value too.
+        let limit = |text: &str| text.trim().parse().unwrap_or(u64::MAX);
+        limit(one) < limit(other)
+    }
+
+    /// Whether the file sets it, in any unit.
+    fn is_set_in(self, file: &BrokerConfig) -> bool {
+        let in_unit = |unit| Some(format!("{}.{unit}", self.name.strip_suffix(".ms")?));
+        let mut names = ["minutes", "hours"].into_iter().filter_map(in_unit).chain([self.name.to_owned()]);
+        names.any(|name| file.properties.get(&name).is_some())
+    }
+}
+
+/// A warning for each setting of the broker's file that would keep records which a dynamic setting deletes.
+pub fn overridden(config: &BrokerConfig) -> Vec<String> {
+    let Ok(file) = config.with_dynamic(DynamicConfig::default()) else { return Vec::new() };
+    let warning = |key: RetentionKey| {
+        let (name, applied, wanted) = (key.name, key.value(config), key.value(&file));
+        let (scope, entity) = match config.dynamic.broker.contains_key(name) {
+            true => ("this broker's dynamic setting", "--broker ID"),
+            false => ("the cluster-wide default", "--broker-defaults"),
+        };
+        key.deletes_more(&applied, &wanted).then(|| {
+            format!(
+                "{name} is {wanted} in the broker's file, but {scope} {name}={applied} overrides it, and deletes records that the \
+                 file would keep. To keep them, run: kafka-configs.sh --alter {entity} --add-config '{name}={wanted}'"
+            )
+        })
+    };
+    RetentionKey::all().filter(|key| key.is_set_in(&file)).filter_map(warning).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_default_that_deletes_more_than_the_file_is_reported() {
+        assert_eq!(RetentionKey::all().count(), KEYS.len());
+        for (file, stored, is_reported) in [
+            (("log.retention.hours", "-1"), ("log.retention.ms", "864000000"), true),
+            (("log.retention.minutes", "2"), ("log.retention.ms", "60000"), true),
+            (("log.retention.hours", "1"), ("log.retention.ms", "-1"), false),
+            (("num.partitions", "2"), ("log.retention.ms", "5"), false),
+            (("log.retention.bytes", "-1"), ("log.retention.bytes", "5"), true),
+            (("log.cleanup.policy", "compact"), ("log.cleanup.policy", "delete"), true),
+            (("log.cleanup.policy", "compact,delete"), ("log.cleanup.policy", "delete"), false),
+            (("log.cleaner.delete.retention.ms", "9"), ("log.cleaner.delete.retention.ms", "8"), true),
+        ] {
+            let config = thalweg_config::resolve([file].into_iter().collect(), 1).unwrap().0;
+            let cluster = [(stored.0.to_owned(), stored.1.to_owned())].into();
+            let config = config.with_dynamic(DynamicConfig { cluster, ..DynamicConfig::default() }).unwrap();
+            assert_eq!(overridden(&config).len(), usize::from(is_reported), "{file:?}; {stored:?}");
+        }
+    }
+}
