@@ -45,6 +45,11 @@ impl ControllerConfig {
         self.get("process.roles") != Some("controller")
     }
 
+    /// Whether the file lists the voters. Otherwise they are chosen when the first controller is formatted (KIP-853).
+    pub fn has_static_quorum(&self) -> bool {
+        self.get("controller.quorum.voters").is_some()
+    }
+
     /// The value of a setting, unless it is empty.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.properties.get(key).map(|value| value.trim()).filter(|value| !value.is_empty())

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use thalweg_engine_core::format::metadata_record::DelegationTokenRecord;
+use thalweg_engine_core::format::topic_id;
 use thalweg_lifecycle::identity::Identity;
 use thalweg_metadata::acl::Binding;
 use thalweg_metadata::quota::Entity;
@@ -168,10 +169,8 @@ async fn topic(
 ) -> Result<ExportedTopic, ClusterError> {
     let path = path::topic(&name);
     let topic: TopicNode = node::read(&path, data)?;
-    let id = topic.id().filter(|id| !id.is_nil());
-    let id = id.ok_or_else(|| {
-        malformed(&path, "it has no topic id; the active controller adds one when a broker starts")
-    })?;
+    // Kafka stores no id with an inter.broker.protocol.version below 2.8. A broker knows such logs by the hash of their name.
+    let id = topic.id().filter(|id| !id.is_nil()).unwrap_or_else(|| topic_id::from_name(&name));
     let states: Vec<String> =
         (0..).take(topic.partitions.len()).map(|index| path::state(&name, index)).collect();
     let mut partitions = Vec::new();

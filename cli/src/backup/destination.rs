@@ -78,6 +78,11 @@ impl Destination {
         Ok(Destination { dir, staging, retired, previous, overwrites, access, file_access })
     }
 
+    /// Whether there is no previous backup.
+    pub fn is_new(&self) -> bool {
+        self.previous.is_none()
+    }
+
     /// Writes a backup of `source`, and replaces the previous backup with it. Returns whether a restore will find faults in it, which
     /// is a failure unless the copier ignores damage.
     pub fn replace(self, source: Source, copier: &mut Copier) -> Result<bool> {
@@ -156,6 +161,13 @@ impl Destination {
         let is_needed = |name: &str| !source.offline.is_empty() || name == thalweg_metadata::METADATA_LOG;
         match before.find(|name| !names.contains(*name) && is_needed(name)) {
             None => Ok(()),
+            Some(name) if source.is_member && name == thalweg_metadata::METADATA_LOG => {
+                Err(Status::WouldLoseRecords.because(format!(
+                    "The backup in {} has {name}, which the new one would lack, because the broker has become a cluster member. Keep \
+                     it, and back up to another directory. A member's backup can salvage records, but cannot restore the member.",
+                    self.dir.display()
+                )))
+            }
             Some(name) => Err(Status::WouldLoseRecords.because(format!(
                 "The backup in {} has {name}, which the new one would lack. Keep it, and back up to another directory.",
                 self.dir.display()

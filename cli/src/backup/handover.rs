@@ -35,7 +35,7 @@ const PLACEHOLDER: &str = "This file keeps Kafka's KRaft mode out, because the m
 /// The prefix of the files of a retired metadata log. Kafka would not start beside a directory with them.
 const RETIRED: &str = "thalweg.retired.";
 
-/// The locked directories of a stopped broker.
+/// The directories of a broker. Only [`lock`](Self::lock) allows changes.
 pub(crate) struct Handover {
     dirs: LogDirs,
     /// The directory of a KRaft controller that is not among them.
@@ -45,12 +45,9 @@ pub(crate) struct Handover {
 }
 
 impl Handover {
-    /// `controller` is the directory of the source's KRaft controller, if it has one.
-    pub fn lock(paths: &[PathBuf], controller: Option<&Path>) -> Result<Handover> {
+    /// Opens the directories to [`read`](Self::read) them, whether the broker runs or not.
+    pub fn inspect(paths: &[PathBuf]) -> Result<Handover> {
         let dirs = LogDirs::open(paths)?;
-        if dirs.is_running {
-            return Err(Failure::message("The broker is running. Shut it down cleanly first."));
-        }
         if let Some(why) = dirs.offline.first() {
             return Err(Failure::message(format!("Cannot use {why}. Mount it, or remove it from log.dirs.")));
         }
@@ -59,8 +56,15 @@ impl Handover {
                 "log.dirs is a backup ({MANIFEST_NAME}). Restore it first."
             )));
         }
-        let dirs = dirs.exclusive()?;
         let private = Access { mode: 0o600, ..Access::at(&dirs.dirs[0].join(meta_properties::FILE_NAME))? };
+        Ok(Handover { dirs, controller: None, private })
+    }
+
+    /// Locks the directories of a stopped broker. `controller` is the directory of the source's KRaft controller, if it has one.
+    pub fn lock(paths: &[PathBuf], controller: Option<&Path>) -> Result<Handover> {
+        let Handover { dirs, private, .. } = Handover::inspect(paths)?;
+        dirs.check_stopped()?;
+        let dirs = dirs.exclusive()?;
         let controller = controller.map(files::resolve).transpose()?.filter(|dir| !dirs.dirs.contains(dir));
         if let Some(dir) = &controller
             && Lock::shared(dir)?.is_none()
@@ -205,4 +209,23 @@ fn downgrade_identity(dir: &Path) -> Result<()> {
     let new = meta_properties::encode(&MetaProperties { version: MetaVersion::ZooKeeper, ..old });
     let path = dir.join(meta_properties::FILE_NAME);
     Access::at(&path)?.replace(&path, &[comment, &new].concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_migration_is_not_taken_for_a_broker_and_plans_run_side_by_side() {
+        let home = tempfile::tempdir().unwrap();
+        let dirs = [home.path().to_owned()];
+        std::fs::write(dirs[0].join(meta_properties::FILE_NAME), "version=0\nbroker.id=1\ncluster.id=c\n")
+            .unwrap();
+        let refusal = || Handover::lock(&dirs, None).err().unwrap().text();
+        let executing = Handover::lock(&dirs, None).unwrap();
+        assert!(refusal().contains("another thalweg migrate"), "{}", refusal());
+        drop(executing);
+        let _plans = [Handover::inspect(&dirs).unwrap(), Handover::inspect(&dirs).unwrap()];
+        assert!(refusal().contains("migration"), "{}", refusal());
+    }
 }

@@ -29,6 +29,9 @@ use crate::failure::Failure;
 
 pub(super) const LOCK_NAME: &str = ".lock";
 
+/// A tool locks only this many bytes. That conflicts with a broker's lock on the whole file, and can be told from it.
+const TOOL_LOCK_BYTES: libc::off_t = 1;
+
 /// An exclusive or shared lock on a log directory, which keeps brokers out. It is released on drop.
 pub(super) struct Lock {
     _file: Option<File>,
@@ -57,9 +60,7 @@ impl Lock {
     }
 
     fn take(file: File, kind: libc::c_int, path: &Path) -> Result<Option<Lock>> {
-        let (l_type, l_whence) = (kind as libc::c_short, libc::SEEK_SET as libc::c_short);
-        let whole_file = libc::flock { l_type, l_whence, l_start: 0, l_len: 0, l_pid: 0 };
-        match fcntl(&file, FcntlArg::F_OFD_SETLK(&whole_file)) {
+        match fcntl(&file, FcntlArg::F_OFD_SETLK(&tools_range(kind))) {
             Ok(_) => Ok(Some(Lock { _file: Some(file) })),
             Err(Errno::EAGAIN | Errno::EACCES) => Ok(None),
             Err(errno) => Err(failed("lock", path)(errno)),
@@ -67,9 +68,22 @@ impl Lock {
     }
 }
 
+fn tools_range(kind: libc::c_int) -> libc::flock {
+    let (l_type, l_whence) = (kind as libc::c_short, libc::SEEK_SET as libc::c_short);
+    libc::flock { l_type, l_whence, l_start: 0, l_len: TOOL_LOCK_BYTES, l_pid: 0 }
+}
+
+/// Whether a tool has the exclusive lock.
+fn is_locked_by_tool(dir: &Path) -> bool {
+    let mut holder = tools_range(libc::F_RDLCK);
+    File::open(dir.join(LOCK_NAME)).is_ok_and(|file| fcntl(&file, FcntlArg::F_OFD_GETLK(&mut holder)).is_ok())
+        && libc::c_int::from(holder.l_type) == libc::F_WRLCK
+        && holder.l_len == TOOL_LOCK_BYTES
+}
+
 pub(super) fn in_use(dir: &Path) -> Failure {
     Status::Busy.because(format!(
-        "{} is in use by a broker, or by another backup or restore. Stop the broker, or wait for that tool.",
+        "{} is in use by a broker, or by another backup, restore or migration. Stop the broker, or wait for that tool.",
         dir.display()
     ))
 }
@@ -117,6 +131,25 @@ impl LogDirs {
         let identity = MetaProperties { directory_id: None, ..identity.clone() };
         let (locks, dirs): (Vec<_>, _) = found.into_iter().map(|(lock, _, dir)| (lock, dir)).unzip();
         Ok(LogDirs { dirs, identity, is_running, offline, _locks: locks.into_iter().flatten().collect() })
+    }
+
+    pub fn check_stopped(&self) -> Result<()> {
+        self.check_no_tool()?;
+        match self.is_running {
+            true => Err(Failure::message("The broker is running. Shut it down cleanly first.")),
+            false => Ok(()),
+        }
+    }
+
+    /// Fails if what [runs](Self::is_running) on the directories is another tool.
+    pub fn check_no_tool(&self) -> Result<()> {
+        match self.dirs.iter().find(|dir| self.is_running && is_locked_by_tool(dir)) {
+            Some(dir) => Err(Failure::message(format!(
+                "{} is in use by another thalweg migrate, restore or recover. Wait until that has ended.",
+                dir.display()
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Exchanges the shared locks for the broker's, which keep other tools out too.
@@ -187,7 +220,7 @@ pub(super) fn is_unused_backup(dir: &Path) -> Result<bool> {
     Ok(dir.join(MANIFEST_NAME).exists() && !is_used(dir)?)
 }
 
-fn is_guarded(dir: &Path) -> bool {
+pub(super) fn is_guarded(dir: &Path) -> bool {
     GUARD_NAMES.iter().any(|name| dir.join(name).exists())
 }
 

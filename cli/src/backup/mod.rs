@@ -124,7 +124,8 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
         source.topic_defaults.extend(broker_config(options).ok().flatten().iter().flat_map(topic_defaults));
     }
     let is_quiet = options.has("quiet");
-    if !is_quiet {
+    // A scheduled job is told once that its broker has become a cluster member.
+    if !is_quiet || source.is_member && destination.is_new() {
         explain_limits(&source);
     }
     let (count, bytes, is_partial) = (source.partitions.len(), source.bytes(), !source.offline.is_empty());

@@ -1,4 +1,4 @@
-//! Reads what a stopped broker or a backup has stored, for the tools that move its metadata.
+//! Reads what a broker or a backup has stored, for the tools that move its metadata.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -9,8 +9,8 @@ use thalweg_metadata::internal_topic::OFFSETS_TOPIC;
 use thalweg_metadata::{METADATA_TOPIC, MetadataImage, TRANSACTIONS_TOPIC};
 
 use super::log_dir::{self, LogDirs};
-use super::source::Partition;
-use super::{Result, batches, files, stopped};
+use super::source::{Partition, Source};
+use super::{Result, batches, files, running, stopped};
 use crate::failure::Failure;
 
 /// The last record type of `__consumer_offsets` that Kafka 3.2.0 knows.
@@ -19,9 +19,19 @@ const CLASSIC_RECORD_TYPE_MAX: i16 = 2;
 const CLASSIC_VALUE_VERSION_MAX: i16 = 3;
 const TRANSACTION_VALUE_VERSION_MAX: i16 = 0;
 
+/// The broker that has the log directories.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Runner {
+    Thalweg,
+    /// It hands out no cut, so nothing is known about its logs.
+    Kafka,
+}
+
 /// What a broker has stored.
 pub(crate) struct StoredBroker {
     pub cluster_id: String,
+    /// None if the broker is stopped.
+    pub runner: Option<Runner>,
     /// A standalone broker's metadata, resolved without its file. Empty for a cluster member.
     pub image: MetadataImage,
     /// The topic id of each log.
@@ -45,15 +55,34 @@ pub(crate) fn is_in(dirs: &[PathBuf]) -> bool {
 
 pub(crate) fn read(paths: &[PathBuf]) -> Result<StoredBroker> {
     let dirs = LogDirs::open(paths)?;
+    dirs.check_stopped()?;
     read_opened(&dirs, true)
 }
 
 pub(super) fn read_opened(dirs: &LogDirs, is_standalone: bool) -> Result<StoredBroker> {
-    if dirs.is_running {
-        return Err(Failure::message("The broker is running. Shut it down cleanly first."));
+    if !dirs.is_running {
+        dirs.dirs.iter().try_for_each(|dir| log_dir::check_clean(dir, "Then run this command again."))?;
+        return of_source(dirs, &stopped::read(dirs, |_| true)?, is_standalone);
     }
-    dirs.dirs.iter().try_for_each(|dir| log_dir::check_clean(dir, "Then run this command again."))?;
-    let source = stopped::read(dirs, |_| true)?;
+    dirs.check_no_tool()?;
+    if is_standalone || log_dir::is_guarded(&dirs.dirs[0]) {
+        let stored = of_source(dirs, &running::read(dirs)?, is_standalone)?;
+        return Ok(StoredBroker { runner: Some(Runner::Thalweg), ..stored });
+    }
+    Ok(StoredBroker {
+        cluster_id: dirs.identity.cluster_id.clone().unwrap_or_default(),
+        runner: Some(Runner::Kafka),
+        image: batches::metadata(None, &dirs.identity)?,
+        logs: BTreeMap::new(),
+        leader_epoch: 0,
+        has_group_records: false,
+        has_newer_values: false,
+        remote_topics: BTreeSet::new(),
+        offline: Vec::new(),
+    })
+}
+
+fn of_source(dirs: &LogDirs, source: &Source, is_standalone: bool) -> Result<StoredBroker> {
     let of = |topic: &'static str| source.partitions.iter().filter(move |one| one.cut.topic == topic);
     let log = of(METADATA_TOPIC).next();
     if is_standalone && log.is_none() {
@@ -75,6 +104,7 @@ pub(super) fn read_opened(dirs: &LogDirs, is_standalone: bool) -> Result<StoredB
     let remote = source.partitions.iter().filter(|partition| partition.cut.remote_start.is_some());
     Ok(StoredBroker {
         cluster_id: source.identity.cluster_id.clone().unwrap_or_default(),
+        runner: None,
         image,
         logs: logs.map(|cut| ((cut.topic.clone(), cut.partition), cut.topic_id.clone())).collect(),
         leader_epoch,

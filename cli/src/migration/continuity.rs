@@ -2,21 +2,17 @@
 //!
 //! Invariant: no difference between them deletes data, opens access, or stops producers.
 
-use thalweg_config::{BrokerConfig, DynamicConfig, StoredListeners, describe_topic, topic_key};
+use thalweg_config::{BrokerConfig, DynamicConfig, describe_topic, topic_key};
 use thalweg_controller::tools::{Export, ExportedTopic};
-use thalweg_startup::Setup;
 
 use super::place::Place;
 use crate::finding::Finding::{self, Advice, Fault};
 use crate::finding::listed;
 
 pub(super) const TIERED_KEY: &str = "remote.storage.enable";
-const POLICY: &str = "cleanup.policy";
 const MIN_ISR: &str = "min.insync.replicas";
 
-/// The topic keys with which a greater or negative value keeps more records.
-const LIMITS: [&str; 4] = ["retention.ms", "retention.bytes", "delete.retention.ms", "min.compaction.lag.ms"];
-/// The same for the coordinators' state. Only a file can set them.
+/// How long the coordinators keep their state. Only a file can set them.
 const EXPIRIES: [&str; 2] = ["offsets.retention.minutes", "transactional.id.expiration.ms"];
 /// The settings that locate remote segments.
 const OBJECT_STORE: [&str; 4] = [
@@ -44,32 +40,10 @@ fn limit(text: &str) -> u64 {
 }
 
 /// The file with the cluster's dynamic settings, and those of `broker`.
-fn effective(export: &Export, file: &BrokerConfig, broker: Option<i32>) -> BrokerConfig {
+pub(super) fn effective(export: &Export, file: &BrokerConfig, broker: Option<i32>) -> BrokerConfig {
     let scope = |id: &str| export.brokers.get(id).cloned().unwrap_or_default();
     let broker = broker.map(|id| scope(&id.to_string())).unwrap_or_default();
     file.with_stored_dynamic(DynamicConfig { broker, cluster: scope("") }, |_, _| {})
-}
-
-/// Loads the new file's key stores and logins now, because the old file no longer starts when a broker would.
-pub(super) fn check_listeners(
-    export: &Export,
-    to: &BrokerConfig,
-    broker: Option<i32>,
-    target: &Place,
-) -> Option<Finding> {
-    let stored = match to.applies_stored_listeners && !matches!(target, Place::Kraft(_)) {
-        true => StoredListeners::of(to, &effective(export, to, broker).stored()),
-        false => StoredListeners::default(),
-    };
-    let error = Setup::build(to, stored, !matches!(target, Place::Standalone), None).err()?;
-    let may_run_kafka = match target {
-        Place::Standalone => false,
-        Place::Store(store) => store.address.kind().admits_kafka,
-        Place::Kraft(_) => true,
-    };
-    Some(if may_run_kafka { Advice } else { Fault }(format!(
-        "Thalweg would not start with the new file: {error}"
-    )))
 }
 
 /// Whoever can write to a store can grant themselves any access.
@@ -87,32 +61,6 @@ pub(super) fn check_protection(export: &Export, source: &Place, target: &Place) 
     has_secrets.then(|| {
         Advice(format!("anybody who can reach the target can change its ACLs and users. Set {remedy}"))
     })
-}
-
-/// Makes each old default that keeps more records than a new one a cluster-wide default. If a single broker's cluster `may_grow`,
-/// that includes the defaults of brokers whose files are not written yet, because each replica applies its own.
-pub(super) fn keep_retention(
-    export: &mut Export,
-    from: &BrokerConfig,
-    to: &BrokerConfig,
-    broker: Option<i32>,
-    may_grow: bool,
-) -> Vec<Finding> {
-    let (old, new) = (effective(export, from, broker), effective(export, to, broker.filter(|_| !may_grow)));
-    let defaults = export.brokers.entry(String::new()).or_default();
-    let keep = |name: &str| {
-        let key = topic_key(name)?;
-        let (kept, synonym) = (old.topic_defaults.value(key)?, key.synonym?);
-        let unconfigured = key.default.filter(|_| may_grow && !defaults.contains_key(synonym));
-        let loses = |other: &str| if name == POLICY { other != kept } else { limit(other) < limit(&kept) };
-        (loses(&new.topic_defaults.value(key)?) || unconfigured.is_some_and(loses)).then(|| {
-            defaults.insert(synonym.to_owned(), kept.clone());
-            Advice(format!(
-                "{synonym}={kept} becomes a cluster-wide default, which overrides the brokers' files"
-            ))
-        })
-    };
-    LIMITS.into_iter().chain([POLICY]).filter_map(keep).collect()
 }
 
 pub(super) fn compare(

@@ -16,6 +16,7 @@ use super::{about, readiness, verification};
 use crate::backup::handover;
 use crate::backup::standalone::StoredBroker;
 use crate::client::Client;
+use crate::controller_config::ControllerConfig;
 use crate::failure::Failure;
 use crate::finding::{self, Finding};
 use crate::options::Parsed;
@@ -66,19 +67,11 @@ pub(super) fn stage(
     };
     findings.extend(conversion.findings);
     findings.extend(readiness::of_settings(export, broker, config));
-    let format = match config.is_combined() {
-        true => {
-            format!("Kafka's kafka-storage.sh format --ignore-formatted --cluster-id {id} --config {file}")
-        }
-        false => format!("CLUSTER_ID={id} kafka-controller-start.sh -format {file}"),
-    };
     // An outstanding step is only advice in a dry run.
     let pending = if executes { Finding::Fault } else { Finding::Advice };
     match &bootstrap {
         Ok(Some(bootstrap)) => findings.extend(readiness::of_features(export, bootstrap)),
-        Ok(None) => {
-            findings.push(pending(format!("{} is not formatted. Run: {format}", config.directory.display())))
-        }
+        Ok(None) => findings.push(pending(format_advice(config, file, id))),
         Err(why) => findings.push(Finding::Fault(why.clone())),
     }
     finding::report(findings, out)?;
@@ -86,6 +79,24 @@ pub(super) fn stage(
     bootstrap.write(&conversion.records).map_err(Failure::message)?;
     writeln!(out, "Wrote {} records to {}.", conversion.records.len(), bootstrap.path.display())?;
     Ok(true)
+}
+
+/// How to format the controller of `file`.
+pub(super) fn format_advice(config: &ControllerConfig, file: &str, id: &str) -> String {
+    let command = match config.is_combined() {
+        true => {
+            format!("Kafka's kafka-storage.sh format --ignore-formatted --cluster-id {id} --config {file}")
+        }
+        false => format!("CLUSTER_ID={id} kafka-controller-start.sh -format {file}"),
+    };
+    let directory = config.directory.display();
+    match config.has_static_quorum() {
+        true => format!("{directory} is not formatted. Run: {command}"),
+        // A second controller with --standalone would found a second quorum.
+        false => format!(
+            "{directory} is not formatted. Format only this controller, and add any others after the migration. Run: {command} --standalone"
+        ),
+    }
 }
 
 /// Compares the running controllers with the plan, and adds the plan's faults. See [`verification::compare`] for `outdated`.

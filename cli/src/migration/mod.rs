@@ -1,46 +1,52 @@
 //! `thalweg migrate`: moves the metadata of stopped brokers between a standalone broker's log, ZooKeeper, etcd and KRaft controllers.
 //!
 //! ```text
-//! standalone, store, kraft -> plan (continuity, kafka_versions) -> standalone, store, kraft (conversion, bootstrap)
-//!         readers                     one Export                          writers
+//! standalone, store, kraft -> plan -> standalone, store, kraft (conversion, bootstrap)
+//!         readers          one Export        writers
+//!
+//! plan: adapts (topic_defaults, kafka_versions) and checks (continuity, creation, start, admission)
 //!
 //! transfer: stage the target -> verify it -> retire the source (the commit point) -> activate the target
 //! ```
 //!
 //! Invariants: nothing is written while a broker runs, or after a fault. No secret is printed.
 
+mod admission;
 mod bootstrap;
 mod continuity;
 mod conversion;
+pub(crate) mod creation;
 mod kafka_versions;
 mod kraft;
+mod new_settings;
 mod place;
 mod plan;
 mod readiness;
 mod standalone;
+mod start;
 mod store;
 #[cfg(test)]
 mod tests;
 pub mod to_kraft;
+mod topic_defaults;
 mod transfer;
 mod verification;
 pub mod zookeeper_settings;
 
 use std::io::Write;
 
-use thalweg_control_planes::CONTROL_PLANES;
-use thalweg_startup::{Configuration, Sources};
+use thalweg_startup::Sources;
 
 use self::place::Place;
 use self::transfer::Migration;
-use crate::broker_config;
 use crate::failure::Failure;
 use crate::options::{HELP, Parsed, Spec, VERSION, flag, text};
 use crate::tool::Tool;
+use crate::{broker_config, finding};
 
 pub const TOOL: Tool = Tool {
     name: "migrate",
-    summary: "Moves topics, settings, ACLs and users between a standalone broker, etcd, ZooKeeper and KRaft. Without --execute, it only shows its plan.",
+    summary: "Moves topics, settings, ACLs and users between a standalone broker, etcd, ZooKeeper and KRaft. Without --execute, it only shows its plan, also while the brokers run.",
     on_nothing: None,
     spec: &SPEC,
     run,
@@ -49,9 +55,21 @@ pub const TOOL: Tool = Tool {
 const SPEC: Spec = Spec {
     options: &[
         text("from", "FILE", "REQUIRED: the properties file with which a broker has run so far."),
-        text("to", "FILE", "REQUIRED: the file with which that broker will run, on the same log.dirs."),
+        text(
+            "to",
+            "FILE",
+            "The file with which that broker will run, on the same log.dirs. REQUIRED without --to-override.",
+        ),
+        text(
+            "to-override",
+            "property=value",
+            "A setting that only the new broker has, such as a new variable of its container. May be repeated.",
+        ),
         flag("execute", "Move the metadata. All brokers must be stopped. Repeat it after an interruption."),
-        flag("from-env", "Add the KAFKA_* variables to both files, as a broker with --from-env does."),
+        flag(
+            "from-env",
+            "Add the KAFKA_* variables to both files, as a broker with --from-env does. A store that --to names wins.",
+        ),
         text("override", "property=value", "Add a setting to both files. May be repeated."),
         text(
             "controller-config",
@@ -71,7 +89,7 @@ const SPEC: Spec = Spec {
 };
 
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
-    options.require(&["from", "to"])?;
+    options.require(&["from", if options.has("to-override") { "to-override" } else { "to" }])?;
     options.exclude("controller-config", &["bootstrap-controller"])?;
     if options.has("command-config") {
         options.require(&["bootstrap-controller"])?;
@@ -81,9 +99,10 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
         let (file, overrides) = (options.value(name)?.map(Into::into), options.values("override").to_vec());
         Ok(Sources { file, from_env: options.has("from-env"), overrides })
     };
-    let from = place::settings(&sources("from")?)?;
-    let to =
-        Configuration::load(&sources("to")?, CONTROL_PLANES).map_err(|error| about("--to", error))?.config;
+    let (old, new) = (sources("from")?, sources(if options.has("to") { "to" } else { "from" })?);
+    let from = place::settings(&old)?;
+    let (to, advice) = new_settings::load(&old, &new, options.values("to-override"))?;
+    finding::report(&advice, out)?;
     let (source, target) = Place::pair(&from, &to, options)?;
     Migration::open(options, (&from, source), (&to, target))?.run(out)
 }

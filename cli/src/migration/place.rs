@@ -102,9 +102,18 @@ impl Place {
     pub(super) fn is_single(&self) -> bool {
         matches!(self, Place::Standalone) || matches!(self, Place::Kraft(Some(it)) if it.config.is_combined())
     }
+
+    /// Whether a broker with this file may be Kafka.
+    pub(super) fn may_run_kafka(&self, file: &BrokerConfig) -> bool {
+        match self {
+            Place::Standalone => false,
+            Place::Store(store) => store.address.kind().admits_kafka && file.cluster.mode != "zookeeper",
+            Place::Kraft(_) => true,
+        }
+    }
 }
 
-fn is_only_broker(config: &BrokerConfig) -> bool {
+pub(super) fn is_only_broker(config: &BrokerConfig) -> bool {
     config.properties.list("process.roles") == ["broker"] && config.cluster.mode != "standalone"
 }
 

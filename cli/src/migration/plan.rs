@@ -4,18 +4,19 @@ use std::collections::BTreeSet;
 
 use thalweg_config::{BrokerConfig, is_password};
 use thalweg_controller::tools::Export;
-use thalweg_engine_core::format::topic_id;
+use thalweg_engine_core::format::{partition_metadata, topic_id};
 use thalweg_lifecycle::backup::COPY_MARKS;
 use thalweg_metadata::InternalTopic;
 
 use super::continuity::{self, TIERED_KEY, is_tiered};
 use super::place::Place;
-use super::{kafka_versions, kraft, standalone, verification};
-use crate::backup::standalone::StoredBroker;
+use super::{creation, kafka_versions, kraft, standalone, start, topic_defaults, verification};
+use crate::backup::standalone::{Runner, StoredBroker};
 use crate::bounds::GENERATED_BROKER_IDS_MAX;
 use crate::failure::Failure;
 use crate::finding::Finding::{self, Advice, Fault};
 use crate::finding::listed;
+use crate::java;
 
 #[derive(Default)]
 pub(super) struct Plan {
@@ -52,19 +53,12 @@ impl Plan {
         plan.findings.insert(0, Finding::Good(format!("cluster {} has {summary}", plan.export.cluster_id)));
         let mut tiered = BTreeSet::new();
         if let Some(stored) = stored {
-            replicas.extend(plan.replicas());
-            replicas.remove(&stored.image.broker.id);
-            plan.list(
-                Fault,
-                "other brokers have replicas. Move them here with `thalweg decommission`",
-                replicas,
-            );
+            plan.check_broker(&stored, replicas);
             plan.list(
                 Advice,
                 "subscriptions to client metrics are not copied",
                 stored.image.client_metrics().keys(),
             );
-            plan.check_logs(&stored);
             plan.has_newer_values = stored.has_newer_values;
             tiered = stored.remote_topics;
         }
@@ -90,8 +84,25 @@ impl Plan {
         self.findings.extend((!items.is_empty()).then(|| kind(format!("{what}: {}", listed(&items)))));
     }
 
+    /// Checks that the broker has all replicas. `brokers` have replicas that the export does not show.
+    pub(super) fn check_broker(&mut self, stored: &StoredBroker, mut brokers: BTreeSet<i32>) {
+        brokers.extend(self.replicas());
+        brokers.remove(&stored.image.broker.id);
+        if brokers.is_empty() {
+            return self.check_logs(stored);
+        }
+        self.findings.push(Fault(format!(
+            "other brokers have replicas. While the brokers run, move them here with `thalweg decommission {} --shrink`",
+            java::join(&brokers, " ")
+        )));
+    }
+
     /// The metadata must describe exactly these logs. A cluster would not serve any other, and would create a missing one empty.
     fn check_logs(&mut self, stored: &StoredBroker) {
+        if stored.runner == Some(Runner::Kafka) {
+            self.findings.push(Advice("the logs are checked only once Kafka has stopped".to_owned()));
+            return;
+        }
         let (mut unknown, mut missing) = (stored.logs.clone(), Vec::new());
         for topic in &self.export.topics {
             for index in (0..).take(topic.partitions.len()) {
@@ -150,16 +161,19 @@ impl Plan {
             );
         }
         let (export, id) = (&mut self.export, self.broker.or(from.broker_id));
-        let may_grow = self.broker.is_some() && !matches!(target, Place::Standalone);
-        self.findings.extend(continuity::keep_retention(export, from, to, id, may_grow));
+        let may_grow = self.broker.is_some() && !target.is_single();
+        self.findings.extend(topic_defaults::carry(export, from, to, id, may_grow));
         self.findings.extend(continuity::compare(export, from, to, id, !self.tiered.is_empty()));
+        let has_passwords = matches!(target, Place::Kraft(_)) || self.encode_passwords(from, to);
         match target {
-            Place::Kraft(_) => self.findings.extend(kafka_versions::adapt_to_kafka_4(export)),
-            Place::Standalone => self.encode_passwords(from, to),
-            Place::Store(store) => {
-                self.encode_passwords(from, to);
+            Place::Kraft(_) => {
+                self.findings.extend(kafka_versions::adapt_to_kafka_4(&mut self.export));
+                self.check_topic_ids(from, target);
+            }
+            Place::Standalone => {}
+            Place::Store(_) => {
                 self.adapt_to_store(to);
-                if store.address.kind().admits_kafka && to.cluster.mode != "zookeeper" {
+                if target.may_run_kafka(to) {
                     self.findings.extend(kafka_versions::adapt_to_kafka_3(
                         &mut self.export,
                         &self.tiered,
@@ -173,10 +187,35 @@ impl Plan {
                 }
             }
         }
+        let brokers = BTreeSet::from_iter(
+            self.replicas().chain(self.export.running_brokers.clone()).chain(self.broker),
+        );
+        let brokers = if target.is_single() { 1 } else { brokers.len().max(1) };
+        let new = continuity::effective(&self.export, to, id);
+        self.findings.extend(creation::check(&self.export, &new, target, brokers));
         // A password that could not be copied would be reported twice.
-        if self.broker.is_some() && !self.findings.iter().any(|finding| matches!(finding, Fault(_))) {
-            self.findings.extend(continuity::check_listeners(&self.export, to, id, target));
+        if has_passwords {
+            let broker = start::Broker { from, to, id, is_only: self.broker.is_some() };
+            self.findings.extend(start::check(&self.export, &broker, target));
         }
+    }
+
+    /// Under KRaft, Kafka takes a log without `partition.metadata` for a stray (KAFKA-16814). Thalweg knows it by its name.
+    fn check_topic_ids(&mut self, from: &BrokerConfig, target: &Place) {
+        let is_stored = |topic: &str| {
+            from.log_dirs
+                .iter()
+                .any(|dir| dir.join(format!("{topic}-0")).join(partition_metadata::FILE_NAME).exists())
+        };
+        let derived = self.export.topics.iter().filter(|topic| topic.id == topic_id::from_name(&topic.name));
+        let names =
+            Vec::from_iter(derived.filter(|topic| !is_stored(&topic.name)).map(|topic| topic.name.clone()));
+        self.list(
+            if target.is_single() { Fault } else { Advice },
+            "a Kafka broker under KRaft would discard the logs of topics without ids. Before one starts, run these once on Kafka 3.2 \
+             with ZooKeeper and inter.broker.protocol.version=3.2, which stores their ids",
+            names,
+        );
     }
 
     fn adapt_to_store(&mut self, to: &BrokerConfig) {
@@ -202,13 +241,14 @@ impl Plan {
         }
     }
 
-    /// Gives the dynamic passwords the form in which the new broker would store them.
-    fn encode_passwords(&mut self, from: &BrokerConfig, to: &BrokerConfig) {
+    /// Gives the dynamic passwords the form in which the new broker would store them. Returns whether all have it.
+    fn encode_passwords(&mut self, from: &BrokerConfig, to: &BrokerConfig) -> bool {
         const SECRET: &str = "password.encoder.secret";
         // Each broker of a cluster may have a secret of its own.
         if self.broker.is_none() && from.properties.get(SECRET) == to.properties.get(SECRET) {
-            return;
+            return true;
         }
+        let before = self.findings.len();
         let is_plain = to.is_kraft_node && !to.password_encoder.has_secret();
         for (key, value) in self.export.brokers.values_mut().flatten().filter(|(key, _)| is_password(key)) {
             let plain = from.password_encoder.decode(value).map(|secret| secret.0);
@@ -221,5 +261,6 @@ impl Plan {
                     .push(Fault(format!("{key} cannot be copied: {error}. Check {SECRET} in both files"))),
             }
         }
+        self.findings.len() == before
     }
 }

@@ -209,6 +209,7 @@ pub(super) mod tests {
         }
         StoredBroker {
             cluster_id: "c".to_owned(),
+            runner: None,
             image: builder.finish().0,
             logs: BTreeMap::new(),
             leader_epoch: 0,

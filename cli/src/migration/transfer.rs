@@ -5,6 +5,7 @@
 //! So brokers never accept both places. The exception is KRaft: Kafka's controllers admit a broker as soon as they run.
 
 use std::io::Write;
+use std::path::Path;
 
 use thalweg_config::BrokerConfig;
 use thalweg_controller::tools::{Custody, Export, Import, Transfer};
@@ -39,6 +40,18 @@ pub(super) struct Migration<'a> {
     custody: Option<(Custody, i32)>,
 }
 
+/// A plan only reads, so it works beside a running broker and beside another plan.
+fn open_dirs(
+    options: &Parsed,
+    broker: &BrokerConfig,
+    controller: Option<&Path>,
+) -> Result<Handover, Failure> {
+    match options.has("execute") {
+        true => Handover::lock(&broker.log_dirs, controller),
+        false => Handover::inspect(&broker.log_dirs),
+    }
+}
+
 impl<'a> Migration<'a> {
     pub(super) fn open(
         options: &'a Parsed,
@@ -54,7 +67,7 @@ impl<'a> Migration<'a> {
         let is_local = !matches!(source, Place::Store(_))
             || target.is_single()
             || !marks(&to.log_dirs, COMMITTED).is_empty();
-        let dirs = is_local.then(|| Handover::lock(&to.log_dirs, controller)).transpose()?;
+        let dirs = is_local.then(|| open_dirs(options, to, controller)).transpose()?;
         Ok(Migration { options, from, to, source, target, dirs, custody: None })
     }
 
@@ -87,7 +100,7 @@ impl<'a> Migration<'a> {
         };
         let Some(token) = token else { return Ok(()) };
         self.activate(&token)?;
-        let file = self.options.value("to")?.unwrap_or_default();
+        let file = self.options.value("to")?.unwrap_or("its new settings");
         let is_alone = self.target.is_single() || !matches!(self.source, Place::Store(_));
         let others = if is_alone { "" } else { ", and any others with the same changes" };
         Ok(writeln!(out, "The metadata has moved to {}. Start the broker with {file}{others}.", self.target)?)
@@ -144,7 +157,7 @@ impl<'a> Migration<'a> {
         if is_over || !source.has_only(own.broker_id)? {
             return Ok(());
         }
-        let dirs = self.dirs.insert(Handover::lock(&self.to.log_dirs, None)?);
+        let dirs = self.dirs.insert(open_dirs(self.options, self.to, None)?);
         if is_retired {
             // A run on another machine has not checked that the shutdown was clean.
             dirs.read(false)?;
@@ -163,6 +176,7 @@ impl<'a> Migration<'a> {
         let is_standalone = matches!(self.source, Place::Standalone);
         writeln!(out, "From {} to {}:", self.source, self.target)?;
         let stored = self.dirs.as_ref().map(|dirs| dirs.read(is_standalone)).transpose()?;
+        let is_running = stored.as_ref().is_some_and(|stored| stored.runner.is_some());
         let mut plan = Plan::read(&self.source, self.from, stored)?;
         // The directories of a cluster's broker may be on another machine.
         let own = identity::read(self.from, &self.from.log_dirs).ok().filter(|own| !own.is_new.cluster_id);
@@ -176,7 +190,9 @@ impl<'a> Migration<'a> {
         plan.adapt(self.from, self.to, &self.target);
         plan.findings.extend(continuity::check_protection(&plan.export, &self.source, &self.target));
         let pending = if self.options.has("execute") { Finding::Fault } else { Finding::Advice };
-        plan.findings.extend(readiness::running_brokers(&plan.export).map(pending));
+        let running =
+            is_running.then(|| "the broker is running. Shut it down cleanly before --execute".to_owned());
+        plan.findings.extend(readiness::running_brokers(&plan.export).or(running).map(pending));
         let token = match self.target {
             Place::Kraft(_) => KRAFT_TOKEN.to_owned(),
             _ => Uuid::new_v4().simple().to_string(),
@@ -215,7 +231,7 @@ impl<'a> Migration<'a> {
             |what: String| Failure::message(format!("The target cannot hold {what}. Delete that first."));
         let written: Export = match (&self.target, self.dirs.as_ref().zip(plan.broker)) {
             (Place::Kraft(Some(controller)), _) => {
-                let next = "Do the same for every other initial controller, and start them. To finish, run this command with \
+                let next = "Do the same for any other controller of controller.quorum.voters, and start them. To finish, run this command with \
                     --bootstrap-controller in place of --controller-config. Until then, the brokers still start as before.";
                 return Ok(match kraft::stage(&mut plan, self.from, controller, executes, out)? {
                     true => (!controller.config.is_combined()).then_some(next),

@@ -5,7 +5,7 @@ use std::io::Write;
 
 use thalweg_controller::tools::{Export, Settings};
 
-use super::{continuity, kafka_versions, standalone};
+use super::{kafka_versions, standalone, topic_defaults};
 use crate::failure::Failure;
 use crate::finding::Finding::{self, Advice};
 use crate::finding::{listed, report};
@@ -65,13 +65,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     }
     let (mut export, advice) = standalone::export(&stored, &file);
     findings.extend(advice);
-    findings.extend(continuity::keep_retention(
-        &mut export,
-        &file,
-        &file,
-        Some(stored.image.broker.id),
-        true,
-    ));
+    findings.extend(topic_defaults::carry(&mut export, &file, &file, Some(stored.image.broker.id), true));
     findings.extend(stored.offline.iter().map(|what| Advice(format!("Kafka may not serve {what}"))));
     let (commands, advice) = commands(export);
     findings.extend(advice);

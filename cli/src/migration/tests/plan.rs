@@ -1,16 +1,23 @@
 //! The plan for each target. `tests/run migration-recipes` carries plans out.
 
+use std::collections::BTreeSet;
+
+use thalweg_config::Mechanism;
 use thalweg_controller::tools::Import;
 use thalweg_engine_core::format::topic_id;
+use thalweg_metadata::acl::CLUSTER;
+use thalweg_security::scram::{self, Credential};
 
 use super::*;
 use crate::backup::standalone::StoredBroker;
-use crate::migration::place::Place;
+use crate::migration::kraft;
+use crate::migration::place::{Controller, Place};
 use crate::migration::plan::Plan;
 use crate::migration::standalone::tests::text;
 use crate::migration::standalone::{self, decode, encode};
 
 const ETCD: &str = "etcd.endpoints=localhost:1";
+const AUTHORIZER: &str = "authorizer.class.name=kafka.security.authorizer.AclAuthorizer";
 const TIERED: &str = "remote.log.storage.system.enable=true rsm.config.storage.root=/store";
 
 pub(super) fn of_cluster(export: Export) -> Plan {
@@ -35,15 +42,30 @@ fn plan(stored: StoredBroker, from: &str, to: &str) -> Plan {
 }
 
 #[test]
-fn only_defaults_that_keep_more_override_the_new_files() {
+fn a_migration_keeps_no_less_than_either_file() {
+    let lags = "log.cleaner.max.compaction.lag.ms=20 log.cleaner.min.compaction.lag.ms=10";
+    let local = |ms| format!("{TIERED} log.local.retention.ms={ms}");
     for (from, to, defaults, expected) in [
         ("log.retention.hours=168", "", "", ""),
         ("log.retention.hours=1 log.retention.bytes=5", "", "", ""),
         ("log.retention.hours=-1", "log.retention.hours=-1", "", "log.retention.ms=-1"),
         ("log.retention.hours=1000", "", "", "log.retention.ms=3600000000"),
+        ("log.retention.hours=240", "log.retention.hours=-1", "", "log.retention.ms=-1"),
         ("log.retention.hours=-1", "", "log.retention.ms=5", "log.retention.ms=5"),
-        ("log.cleanup.policy=compact", "", "", "log.cleanup.policy=compact"),
-        ("", "log.cleanup.policy=compact", "", "log.cleanup.policy=delete"),
+        ("", "log.retention.hours=-1", "log.retention.ms=5", "log.retention.ms=-1"),
+        ("", "log.retention.hours=1000", "log.retention.ms=-1", "log.retention.ms=-1"),
+        ("log.cleanup.policy=compact", "log.cleanup.policy=compact,delete", "", "log.cleanup.policy=compact"),
+        ("log.cleanup.policy=compact,delete", "log.cleanup.policy=compact", "", "log.cleanup.policy=compact"),
+        ("log.cleanup.policy=compact,delete", "", "", ""),
+        (lags, "log.cleaner.max.compaction.lag.ms=5", "", lags),
+        (
+            "log.cleaner.delete.retention.ms=90000000",
+            "log.cleaner.delete.retention.ms=99000000",
+            "",
+            "log.cleaner.delete.retention.ms=99000000",
+        ),
+        (local(9).as_str(), local(5).as_str(), "", "log.local.retention.ms=9"),
+        (local(5).as_str(), local(9).as_str(), "", ""),
         (
             "",
             "log.retention.hours=1 log.retention.bytes=5",
@@ -51,7 +73,162 @@ fn only_defaults_that_keep_more_override_the_new_files() {
             "log.retention.bytes=-1 log.retention.ms=604800000",
         ),
     ] {
-        assert_eq!(text(&plan(stored("", defaults), from, to).export.brokers[""]), expected, "{from}; {to}");
+        let plan = plan(stored("", defaults), from, to);
+        assert_eq!(
+            (&*text(&plan.export.brokers[""]), faults(&plan.findings).len()),
+            (expected, 0),
+            "{from}; {to}"
+        );
+    }
+}
+
+#[test]
+fn two_policies_that_each_delete_what_the_other_keeps_are_a_fault() {
+    for (from, to) in [("log.cleanup.policy=compact", ""), ("", "log.cleanup.policy=compact")] {
+        assert!(faults(&plan(stored("", ""), from, to).findings)[0].starts_with("log.cleanup.policy"));
+    }
+}
+
+/// The plan for broker 1 with this metadata. The target is one combined KRaft node, unless `to` names a store.
+fn plan_of(export: Export, from: &BrokerConfig, to: &BrokerConfig) -> Plan {
+    let config = controller(Path::new("/d"), "process.roles=broker,controller");
+    let combined = Place::Kraft(Some(Controller { config, file: String::new() }));
+    let mut plan = Plan { export, broker: Some(1), ..Plan::default() };
+    plan.adapt(from, to, &Place::store(to).unwrap().unwrap_or(combined));
+    plan
+}
+
+#[test]
+fn a_single_kafka_gets_no_default_that_overrides_its_file() {
+    let file = broker("log.retention.hours=240");
+    assert_eq!(text(&plan_of(Export::default(), &file, &file).export.brokers[""]), "");
+}
+
+#[test]
+fn the_only_brokers_own_topic_defaults_become_cluster_wide() {
+    let own = settings("max.connections=9 message.max.bytes=5000000 log.roll.ms=7");
+    let export = Export {
+        brokers: [("1".into(), own), ("".into(), settings("log.roll.ms=8"))].into(),
+        ..Export::default()
+    };
+    let brokers = plan_of(export, &broker(""), &broker(ETCD)).export.brokers;
+    assert_eq!(
+        [text(&brokers[""]), text(&brokers["1"])],
+        ["log.roll.ms=7 message.max.bytes=5000000", "max.connections=9"]
+    );
+}
+
+#[test]
+fn the_plan_names_the_topics_that_the_target_has_too_few_brokers_for() {
+    let said = |to: &str| format!("{:?}", plan_of(Export::default(), &broker(""), &broker(to)).findings);
+    for kafka in ["", "zookeeper.connect=localhost:1"] {
+        assert!(
+            said(kafka)
+                .contains("transaction.state.log.replication.factor=1 and transaction.state.log.min.isr=1")
+        );
+        assert!(said(kafka).contains("offsets.topic.replication.factor=1"));
+        assert!(!said(&format!("{kafka} offsets.topic.replication.factor=1")).contains("offsets.topic"));
+    }
+    assert!(!said(ETCD).contains("replication.factor"));
+    for key in ["offsets.topic.replication.factor", "default.replication.factor"] {
+        assert!(said(&format!("{ETCD} {key}=3")).contains(key));
+    }
+}
+
+#[test]
+fn a_kafka_under_kraft_gets_no_log_without_a_topic_id() {
+    let mut export = cluster(1, "");
+    export.topics[0].id = topic_id::from_name("t");
+    assert!(faults(&plan_of(export, &broker(""), &broker("")).findings)[0].ends_with("their ids: t"));
+}
+
+#[test]
+fn a_broker_that_could_not_log_in_to_itself_is_a_fault() {
+    let mechanism = Mechanism::ScramSha256;
+    let salted = scram::salted_password(mechanism, b"secret", b"salt", 2.try_into().unwrap());
+    let credential = Credential::new(mechanism, b"salt".to_vec(), &salted, 2).write();
+    let said = |(mechanism, options): (&str, &str)| {
+        let module = if mechanism == "PLAIN" { "plain.Plain" } else { "scram.Scram" };
+        let key = format!("listener.name.sasl_plaintext.{}.sasl.jaas.config", mechanism.to_lowercase());
+        let mut file = settings(&format!(
+            "{ETCD} listeners=SASL_PLAINTEXT://127.0.0.1:1 security.inter.broker.protocol=SASL_PLAINTEXT \
+             sasl.enabled.mechanisms={mechanism} sasl.mechanism.inter.broker.protocol={mechanism}"
+        ));
+        file.insert(key, format!("org.apache.kafka.common.security.{module}LoginModule required {options};"));
+        let to = resolve_file(file.iter().map(|(key, value)| (&**key, &**value)).collect(), 1).unwrap().0;
+        let user =
+            (Entity::User(Name::Is("alice".into())), [("SCRAM-SHA-256".into(), credential.clone())].into());
+        faults(&plan_of(Export { clients: vec![user], ..Export::default() }, &to, &to).findings).concat()
+    };
+    for (login, fault) in [
+        (("SCRAM-SHA-256", r#"username="alice" password="secret""#), ""),
+        (("SCRAM-SHA-256", r#"username="bob" password="secret""#), "bob has no"),
+        (("SCRAM-SHA-512", r#"username="alice" password="secret""#), "alice has no"),
+        (("SCRAM-SHA-256", r#"username="alice" password="hunter2""#), "another SCRAM-SHA-256 password"),
+        (("PLAIN", r#"username="bob" password="hunter2" user_bob="hunter2""#), ""),
+        (("PLAIN", r#"username="bob" password="hunter2" user_bob="other""#), "user_bob"),
+    ] {
+        let said = said(login);
+        assert!(
+            said.contains(fault) && said.is_empty() == fault.is_empty() && !said.contains("hunter2"),
+            "{login:?}: {said}"
+        );
+    }
+}
+
+#[test]
+fn acls_that_deny_the_brokers_own_requests_are_a_fault() {
+    let count = |more: &str, entries: &[(Permission, &str)]| {
+        let binding = |(permission, host): &(Permission, &str)| Binding {
+            resource: Resource {
+                kind: ResourceKind::Cluster,
+                pattern: PatternKind::Literal,
+                name: CLUSTER.into(),
+            },
+            entry: Entry {
+                principal: "User:*".into(),
+                host: (*host).into(),
+                operation: Operation::All,
+                permission: *permission,
+            },
+        };
+        let export = Export { acls: entries.iter().map(binding).collect(), ..Export::default() };
+        let to = broker(&format!("{ETCD} {AUTHORIZER} listeners=PLAINTEXT://127.0.0.1:1 {more}"));
+        faults(&plan_of(export, &to, &to).findings).len()
+    };
+    let (allow, deny, open) = (Permission::Allow, Permission::Deny, "allow.everyone.if.no.acl.found=true");
+    assert_eq!(
+        [count("", &[]), count(open, &[]), count("super.users=User:ANONYMOUS", &[(deny, "*")])],
+        [1, 0, 0]
+    );
+    assert_eq!([count("", &[(allow, "127.0.0.1")]), count(open, &[(allow, "10.0.0.1")])], [0, 1]);
+    assert_eq!(count("", &[(allow, "*"), (deny, "127.0.0.0/8")]), 1);
+}
+
+#[test]
+fn an_only_broker_that_cannot_be_the_controller_is_a_fault() {
+    let to = format!("{ETCD} cluster.controller.enable=false");
+    assert_eq!(faults(&plan(stored("", ""), "", &to).findings).len(), 1);
+}
+
+#[test]
+fn a_partition_on_another_broker_is_not_reported_as_a_missing_log() {
+    let mut plan = Plan { export: cluster(1, ""), ..Plan::default() };
+    plan.check_broker(&stored("", ""), BTreeSet::new());
+    assert!(
+        matches!(faults(&plan.findings)[..], [fault] if fault.contains("thalweg decommission 2 --shrink"))
+    );
+}
+
+#[test]
+fn a_dynamic_quorum_is_formatted_with_its_first_voter() {
+    let advice = |more: &str| kraft::format_advice(&controller(Path::new("/d"), more), "f", "c");
+    for roles in ["", "process.roles=broker,controller"] {
+        assert!(
+            advice(&format!("{roles} controller.quorum.bootstrap.servers=a:1,b:1"))
+                .ends_with(" f --standalone")
+        );
+        assert!(advice(&format!("{roles} controller.quorum.voters=9@a:1")).ends_with(" f"));
     }
 }
 
@@ -65,7 +242,7 @@ fn kafka_4_gets_no_segment_size_that_it_refuses_and_no_tiering_without_a_store()
 
 #[test]
 fn a_new_file_that_would_lose_data_or_protection_is_a_fault() {
-    let from = format!("{TIERED} authorizer.class.name=kafka.security.authorizer.AclAuthorizer");
+    let from = format!("{TIERED} {AUTHORIZER} super.users=User:ANONYMOUS");
     let count = |to: &str| faults(&plan(stored("remote.storage.enable=true", ""), &from, to).findings).len();
     assert_eq!([count(&from), count(TIERED)], [0, 1]);
     for change in [
