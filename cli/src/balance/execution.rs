@@ -95,7 +95,8 @@ impl Execution {
                 }
                 Err(failure) => return Err(failure),
             }
-            self.progress.update(out, self.status(), self.obstacle.as_deref(), Instant::now())?;
+            let receivers = self.active.iter().flat_map(|task| task.planned.added()).collect();
+            self.progress.update(out, self.status(), self.obstacle.as_deref(), &receivers, Instant::now())?;
             sleep(POLL_INTERVAL);
         }
         Ok(())

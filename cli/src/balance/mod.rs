@@ -16,6 +16,7 @@ mod progress;
 mod proposal;
 mod report;
 mod safety;
+mod shrinking;
 mod snapshot;
 mod task;
 mod throttle;
@@ -49,7 +50,7 @@ pub const DECOMMISSION: Tool = Tool {
     name: "decommission",
     summary: "Moves all replicas off a broker, running or not: decommission BROKER_ID...",
     on_nothing: None,
-    spec: &options::SPEC,
+    spec: &options::DECOMMISSION_SPEC,
     run: |parsed, out| run(parsed, &Options::of_decommission(parsed)?, out),
 };
 
@@ -88,10 +89,37 @@ impl Run<'_> {
         Ok(proposal.resuming(snapshot, self.throttle.presumed_moves()))
     }
 
+    /// Before a plan changes replication factors: refuses one that would stop producers, and names what new replicas would apply.
+    fn check_settings(&mut self, proposal: &Proposal) -> Result<(), Failure> {
+        if !(proposal.has_work() && (self.options.shrinks || self.options.factor.is_some())) {
+            return Ok(());
+        }
+        let (settings, connection) = self.settings()?;
+        if self.options.shrinks {
+            return settings.check_lowering(&proposal.moves, &connection).map_err(Failure::message);
+        }
+        Ok(settings.differences().iter().try_for_each(|warning| writeln!(self.out, "{warning}"))?)
+    }
+
+    /// The cluster's settings, and the options with which a command reaches it.
+    fn settings(&mut self) -> Result<(safety::Settings, String), Failure> {
+        let mut connection = Vec::new();
+        for name in ["bootstrap-server", "command-config"] {
+            connection
+                .extend(self.parsed.value(name)?.map(|value| format!("--{name} {}", safety::quoted(value))));
+        }
+        let settings = view::retry(&mut self.client, |client| {
+            let view = View::fetch(client, None)?;
+            safety::Settings::fetch(client, &view)
+        })?;
+        Ok((settings, connection.join(" ")))
+    }
+
     fn show(&mut self, snapshot: &Snapshot) -> Result<(), Failure> {
         proposal::check_known(snapshot, &self.options.leaving)?;
         let proposal = self.propose(snapshot)?;
         report::plan(self.out, &proposal, self.options)?;
+        self.check_settings(&proposal)?;
         if self.throttle.is_set() {
             writeln!(
                 self.out,
@@ -112,7 +140,7 @@ impl Run<'_> {
         }
         let proposal = self.propose(&snapshot)?;
         report::plan(self.out, &proposal, self.options)?;
-        let moved = self.move_replicas(proposal);
+        let moved = self.check_settings(&proposal).and_then(|()| self.move_replicas(proposal));
         self.release_after(moved)?;
         election::elect_preferred(&mut self.client, self.out)?;
         let snapshot = Snapshot::take(&mut self.client)?;
@@ -180,16 +208,8 @@ impl Run<'_> {
     fn conclude_replication(&mut self, view: &View, factor: usize) -> Result<(), Failure> {
         proposal::check_replicated(view, factor)?;
         writeln!(self.out, "Every partition has at least {}.", report::count(factor, "replica"))?;
-        let mut connection = Vec::new();
-        for name in ["bootstrap-server", "command-config"] {
-            connection
-                .extend(self.parsed.value(name)?.map(|value| format!("--{name} {}", safety::quoted(value))));
-        }
-        let settings = view::retry(&mut self.client, |client| {
-            let view = View::fetch(client, None)?;
-            safety::Settings::fetch(client, &view)
-        })?;
-        let mut risks = settings.risks(factor, &connection.join(" "));
+        let (settings, connection) = self.settings()?;
+        let mut risks = settings.risks(factor, &connection);
         let lagging = view.partitions.iter().filter(|(_, one)| one.isr.len() < factor);
         let lagging: Vec<_> = lagging.map(|(name, _)| name).collect();
         if !lagging.is_empty() {
@@ -237,7 +257,12 @@ mod tests {
         let wide = || view(&[1, 2, 3, 4], &[&[1, 2, 3], &[1, 2, 3, 4]]);
         assert!(!propose(wide()).unwrap().has_work());
         assert!(proposal::check_replicated(&wide(), 3).is_ok());
-        assert!(!propose(moving(wide(), 1, 3)).unwrap().has_work());
+        let raising = propose(moving(wide(), 1, 3)).unwrap();
+        assert_eq!(
+            (raising.moves.len(), raising.awaited.len()),
+            (0, 1),
+            "the controller raises internal topics itself"
+        );
         assert!(proposal::check_replicated(&moving(wide(), 1, 3), 3).unwrap_err().text().contains(": t-0."));
     }
 

@@ -5,35 +5,33 @@ use std::ops::RangeInclusive;
 
 use crate::bounds::{BALANCE_MOVES_MAX, BALANCE_THROTTLE_MIN};
 use crate::failure::Failure;
-use crate::options::{HELP, Parsed, Spec, VERSION, flag, integer, text};
+use crate::options::{HELP, Opt, Parsed, Spec, VERSION, flag, integer, text};
 
-pub const REPLICATE_SPEC: Spec = Spec {
-    options: &[
-        integer("replication-factor", "replicas", "The least number of replicas of each partition.").or("3"),
-        text("bootstrap-server", "host:port,...", "REQUIRED: The brokers to connect to."),
-        text("command-config", "file", "A properties file with the client's TLS and SASL settings."),
-        flag(
-            "execute",
-            "Carry out the plan, or resume an interrupted run. Without it, the plan is only shown.",
-        ),
-        flag("cancel", "End an interrupted run: cancel its moves in progress and remove its throttle."),
-        text(
-            "throttle",
-            "rate",
-            "The most that each broker sends, and receives, for the moves, such as 200MB/s.",
-        )
-        .or("50MiB/s"),
-        integer("max-concurrent-moves", "partitions", "How many partitions are copied at a time.").or("10"),
-        integer("tolerance", "percent", "By how much of the mean two brokers' bytes may differ.").or("10"),
-        flag("disable-rack-aware", "Ignore broker.rack."),
-        flag("verbose", "List every move, however many there are."),
-        HELP,
-        VERSION,
-    ],
-    abbreviations: false,
-};
+/// `replicate` has all but the last option, and `decommission` all but the first.
+const ALL: &[Opt] = &[
+    integer("replication-factor", "replicas", "The least number of replicas of each partition.").or("3"),
+    text("bootstrap-server", "host:port,...", "REQUIRED: The brokers to connect to."),
+    text("command-config", "file", "A properties file with the client's TLS and SASL settings."),
+    flag("execute", "Carry out the plan, or resume an interrupted run. Without it, the plan is only shown."),
+    flag("cancel", "End an interrupted run: cancel its moves in progress and remove its throttle."),
+    text(
+        "throttle",
+        "rate",
+        "The most that each broker sends, and receives, for the moves, such as 200MB/s.",
+    )
+    .or("50MiB/s"),
+    integer("max-concurrent-moves", "partitions", "How many partitions are copied at a time.").or("10"),
+    integer("tolerance", "percent", "By how much of the mean two brokers' bytes may differ.").or("10"),
+    flag("disable-rack-aware", "Ignore broker.rack."),
+    flag("verbose", "List every move, however many there are."),
+    HELP,
+    VERSION,
+    flag("shrink", "Lower the replication factors that exceed the number of brokers that remain."),
+];
 
-/// The same without `--replication-factor`.
+pub const REPLICATE_SPEC: Spec = Spec { options: ALL.split_at(ALL.len() - 1).0, abbreviations: false };
+pub const DECOMMISSION_SPEC: Spec = Spec { options: ALL.split_at(1).1, abbreviations: false };
+/// The options that all three have.
 pub const SPEC: Spec = Spec { options: REPLICATE_SPEC.options.split_at(1).1, abbreviations: false };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,6 +48,8 @@ pub struct Options {
     pub leaving: BTreeSet<i32>,
     /// The replication factor to raise all partitions to; only for `replicate`.
     pub factor: Option<usize>,
+    /// Whether a decommission may lower replication factors.
+    pub shrinks: bool,
     /// The replication throttle, in bytes per second.
     pub throttle: u64,
     pub concurrent_moves: usize,
@@ -107,6 +107,7 @@ impl Options {
             action,
             leaving,
             factor: None,
+            shrinks: parsed.has_if_known("shrink"),
             throttle: rate(parsed.value("throttle")?.unwrap_or_default())?,
             concurrent_moves: within(parsed, "max-concurrent-moves", 1..=BALANCE_MOVES_MAX as u32)? as usize,
             tolerance_percent: within(parsed, "tolerance", 0..=1000)?,

@@ -1,10 +1,11 @@
 //! The progress of an execution: a bar on a terminal, occasional lines elsewhere, and a warning when nothing advances.
 
+use std::collections::BTreeSet;
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
 use super::planner::Move;
-use super::report::duration;
+use super::report::{duration, list};
 use crate::doctor::size;
 
 const BAR_WIDTH: u64 = 20;
@@ -12,6 +13,18 @@ const LINE_INTERVAL: Duration = Duration::from_secs(5);
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 const OUTPACED: &str = "The new replicas are not catching up. The throttle must exceed the rate at which producers write to the \
                         moving partitions: interrupt this command, and run it again with a higher --throttle.";
+
+/// The cause of a stall in which not a byte was copied.
+fn idle(receivers: &BTreeSet<i32>) -> String {
+    if receivers.is_empty() {
+        return "The controller has not completed the moves. Its log has the cause.".to_owned();
+    }
+    format!(
+        "Nothing was copied. The log of broker {} has the cause, such as a full disk, a refused login between brokers, or another \
+         object store than the leader's.",
+        list(receivers)
+    )
+}
 
 #[derive(Debug, Default, Clone, Copy)]
 pub struct Status {
@@ -67,16 +80,21 @@ impl Progress {
         Progress { is_terminal, is_line_open: false, printed_at: None, first: None, furthest: None }
     }
 
-    /// `obstacle` is the likely cause of a stall, if one is known.
+    /// `obstacle` is the likely cause of a stall, if one is known. `receivers` are the brokers that should be copying.
     pub fn update(
         &mut self,
         out: &mut dyn Write,
         status: Status,
         obstacle: Option<&str>,
+        receivers: &BTreeSet<i32>,
         now: Instant,
     ) -> io::Result<()> {
+        let has_copied = self.furthest.is_some_and(|(_, before)| status.copied_bytes > before.copied_bytes);
         if self.is_stalled(status, now) {
-            let cause = obstacle.unwrap_or(OUTPACED);
+            let cause = obstacle.map_or_else(
+                || if has_copied { OUTPACED.to_owned() } else { idle(receivers) },
+                str::to_owned,
+            );
             self.notify(out, &format!("No progress for {} s. {cause}", STALL_TIMEOUT.as_secs()))?;
         }
         let line = self.line(status, now);
@@ -139,7 +157,9 @@ mod tests {
         for (step, (bytes, copied)) in (0..).zip(sizes) {
             let status =
                 Status { moves: 1, finished_moves: 0, bytes: bytes << 20, copied_bytes: copied << 20 };
-            progress.update(&mut out, status, obstacle, began + Duration::from_secs(10 * step)).unwrap();
+            progress
+                .update(&mut out, status, obstacle, &[2].into(), began + Duration::from_secs(10 * step))
+                .unwrap();
         }
         progress.end_line(&mut out).unwrap();
         String::from_utf8(out).unwrap()
@@ -153,6 +173,12 @@ mod tests {
         assert_eq!(shown(false, &sizes, None), expected);
         let bar = shown(true, &sizes, None);
         assert!(bar.contains("[##########----------]  50%") && bar.lines().count() == 1, "{bar:?}");
+    }
+
+    #[test]
+    fn a_broker_that_copies_nothing_is_named_instead_of_the_throttle() {
+        let said = shown(false, &[(3, 0); 4], None);
+        assert!(said.contains("log of broker 2") && !said.contains("throttle"), "{said}");
     }
 
     #[test]

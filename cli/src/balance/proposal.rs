@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::options::Options;
 use super::planner::{self, Broker, Cluster, Move, Partition};
 use super::report::list;
+use super::shrinking;
 use super::snapshot::Snapshot;
 use super::view::View;
 use crate::admin::TopicPartition;
@@ -17,7 +18,7 @@ pub struct Proposal {
     pub moves: Vec<Move>,
     /// The moves that an interrupted run has left in progress.
     pub resumed: Vec<Move>,
-    /// Reassignments by other tools that take replicas off a leaving broker.
+    /// Reassignments by other tools or the controller that take replicas off a leaving broker, or that `replicate` depends on.
     pub awaited: Vec<Move>,
     /// The number of reassignments by other tools.
     pub foreign: usize,
@@ -30,13 +31,14 @@ impl Proposal {
         let cluster =
             Cluster { brokers: brokers(view, options), partitions: partitions(snapshot, leaving, own) };
         check_healthy(snapshot, &cluster, leaving)?;
-        check_replication_factors(&cluster)?;
+        check_replication_factors(&cluster, options.shrinks)?;
         if options.rack_aware {
             check_racks(&cluster)?;
         }
         let moves = match options.factor {
             Some(factor) if factor > view.brokers.len() => return Err(too_few_brokers(view, factor)),
             Some(factor) => planner::raise(&cluster, factor, options.tolerance_percent),
+            None if options.shrinks => shrinking::plan(&cluster, options.tolerance_percent),
             None => planner::plan(&cluster, options.tolerance_percent),
         };
         check_redirections(view, &moves)?;
@@ -45,7 +47,9 @@ impl Proposal {
         check_not_arriving(&awaited, leaving)?;
         let foreign = awaited.len();
         resumed.retain(|one| moves.iter().all(|planned| planned.topic_partition != one.topic_partition));
-        awaited.retain(|one| includes(&one.from, leaving));
+        awaited.retain(|one| {
+            includes(&one.from, leaving) || options.factor.is_some_and(|factor| one.from.len() < factor)
+        });
         Ok(Proposal { cluster, moves, resumed, awaited, foreign })
     }
 
@@ -203,19 +207,19 @@ fn check_healthy(snapshot: &Snapshot, cluster: &Cluster, leaving: &BTreeSet<i32>
     Ok(())
 }
 
-fn check_replication_factors(cluster: &Cluster) -> Result<(), Failure> {
+fn check_replication_factors(cluster: &Cluster, may_lower: bool) -> Result<(), Failure> {
     let remaining = cluster.brokers.iter().filter(|broker| !broker.leaving).count();
     let too_wide = cluster.partitions.iter().filter(|partition| partition.replicas.len() > remaining);
     let topics: BTreeSet<&str> = too_wide.map(|partition| partition.topic_partition.topic.as_str()).collect();
     if remaining == 0 {
         return Err(Failure::message("No broker would remain. Add a broker first."));
     }
-    if topics.is_empty() {
+    if topics.is_empty() || may_lower {
         return Ok(());
     }
     Err(Failure::message(format!(
-        "These topics have more replicas than the brokers that would remain ({remaining}): {}. Add a broker first, or lower their \
-         replication factor with kafka-reassign-partitions.sh, but not below their min.insync.replicas.",
+        "These topics have more replicas than the brokers that would remain ({remaining}): {}. Add a broker first, or add \
+         --shrink, which lowers their replication factor.",
         list(topics)
     )))
 }

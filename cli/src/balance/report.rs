@@ -94,11 +94,22 @@ fn summary(out: &mut dyn Write, moves: &[&Move], throttle: u64) -> io::Result<()
     }
     let copies = count(moves.iter().map(|one| one.copies()).sum(), "replica");
     let bytes = size(moves.iter().map(|one| one.bytes_to_copy()).sum());
-    let reordered = count(moves.iter().filter(|one| one.copies() == 0).count(), "partition");
+    let reordered = count(
+        moves.iter().filter(|one| one.copies() == 0 && one.to.len() == one.from.len()).count(),
+        "partition",
+    );
     writeln!(
         out,
         "The plan copies {copies} ({bytes}), and changes only the preferred leader of {reordered}."
     )?;
+    let lowered = moves.iter().filter(|one| one.to.len() < one.from.len()).count();
+    if lowered > 0 {
+        writeln!(
+            out,
+            "It lowers the replication factor of {}, so fewer disks will hold their records.",
+            count(lowered, "partition")
+        )?;
+    }
     let mut received: BTreeMap<i32, u64> = BTreeMap::new();
     let mut sent: BTreeMap<i32, u64> = BTreeMap::new();
     for one in moves {

@@ -59,6 +59,8 @@ impl Task {
             (None, _) => State::Dropped,
             (Some(target), _) if target == self.planned.to => running.map_or(State::Done, |_| State::Running),
             (Some(target), State::Waiting | State::Ready) if target != self.assumed => State::Dropped,
+            // The controller has gone on to give an internal topic further replicas.
+            (Some(target), _) if target != self.assumed && self.is_extended_by(&target) => State::Dropped,
             (_, State::Waiting | State::Ready) if !self.can_start(view) => State::Waiting,
             (_, State::Waiting | State::Ready) => State::Ready,
             (_, State::Unlisted(since)) if now - since > METADATA_LAG_MAX => State::Superseded,
@@ -71,8 +73,21 @@ impl Task {
         }
     }
 
+    fn is_extended_by(&self, target: &[i32]) -> bool {
+        let Move { from, to, .. } = &self.planned;
+        from.len() < to.len() && to.len() < target.len() && to.iter().all(|broker| target.contains(broker))
+    }
+
+    /// Whether the move lowers the replication factor while a replica that stays is out of sync.
+    fn would_keep_stale_replica(&self, view: &View) -> bool {
+        let Move { topic_partition, from, to, .. } = &self.planned;
+        let is_in_sync = |id| view.partitions.get(topic_partition).is_some_and(|one| one.isr.contains(id));
+        to.len() < from.len() && to.iter().any(|id| from.contains(id) && !is_in_sync(id))
+    }
+
     fn can_start(&self, view: &View) -> bool {
         self.leader(view).is_some()
+            && !self.would_keep_stale_replica(view)
             && self.planned.to.iter().all(|broker| view.is_live(*broker))
             && view.endangered_replica(&self.planned.topic_partition, &self.planned.to).is_none()
     }
@@ -164,6 +179,27 @@ mod tests {
         for changed in [view(ALL, &[]), view(ALL, &[&[1, 2, 3]]), moving(view(ALL, &[&[3, 2, 1]]), 1, 3)] {
             assert_eq!(states(Origin::Planned, [changed]), [State::Dropped]);
         }
+    }
+
+    #[test]
+    fn replicas_are_removed_only_while_those_that_stay_are_in_sync() {
+        let name = TopicPartition::new("t", 0);
+        let planned = Move { topic_partition: name.clone(), from: vec![2, 1], to: vec![1], bytes: 0 };
+        let (mut task, mut view) = (Task::new(planned, Origin::Planned), view(ALL, &[&[2, 1]]));
+        for (isr, state) in [(vec![2], State::Waiting), (vec![2, 1], State::Ready)] {
+            view.partitions.get_mut(&name).unwrap().isr = isr;
+            task.observe(&view, Instant::now());
+            assert_eq!(task.state, state);
+        }
+    }
+
+    #[test]
+    fn a_partition_that_gets_even_more_replicas_is_planned_again() {
+        let planned =
+            Move { topic_partition: TopicPartition::new("t", 0), from: vec![1], to: vec![1, 2], bytes: 0 };
+        let mut task = Task::new(planned, Origin::Foreign);
+        task.observe(&moving(view(ALL, &[&[1, 2, 3]]), 0, 3), Instant::now());
+        assert_eq!(task.state, State::Dropped);
     }
 
     #[test]
