@@ -4,8 +4,8 @@
 
 The commands are the page's `sh` blocks. Without a scenario, it runs those of a single broker, and with --full all of them.
 `tests/run migration` covers `thalweg migrate-to-kraft`. Files and logs are kept after a failure, and with --keep.
-`script`, `grow`, `mistakes`, `older-disk` and `large` need at most etcd. The others require Java and Kafka 3.2.0 and 4.4.0 from
-scripts/install-kafka, and `mirror-maker` Maven.
+`script`, `grow`, `shrink`, `mistakes`, `older-disk` and `large` need at most etcd. The others require Java and Kafka 3.2.0 and
+4.4.0 from scripts/install-kafka, and `mirror-maker` Maven.
 Environment: THALWEG_SERVER, THALWEG, TMPDIR.
 """
 
@@ -19,17 +19,19 @@ import tempfile
 from pathlib import Path
 
 from system.harness.broker import HarnessError
-from system.migration_recipes import cluster, growth, mistakes, script, single, stores
+from system.migration_recipes import cluster, growth, mistakes, script, shrinking, single, stores
 from system.migration_recipes.machine import PAGE, Machine, recipe
 
-SINGLE = {"script": script.without_the_page, "grow": growth.to_three_brokers, "mistakes": mistakes.on_etcd,
-          "older-disk": mistakes.with_older_disk, "single-zookeeper": single.with_zookeeper, "single-kraft": single.with_kraft}
+SINGLE = {"script": script.without_the_page, "grow": growth.to_three_brokers, "shrink": shrinking.to_one_broker,
+          "mistakes": mistakes.on_etcd, "older-disk": mistakes.with_older_disk, "old-protocol": single.with_old_protocol,
+          "single-zookeeper": single.with_zookeeper, "single-kraft": single.with_kraft}
 SCENARIOS = SINGLE | {
     "stores": stores.zookeeper_etcd_kraft, "controller": stores.standalone_and_controller, "large": stores.many_partitions,
     "kafka-to-etcd": stores.kafka_to_etcd, "kafka-3-to-etcd": stores.kafka_3_to_etcd,
     "zookeeper-cluster": cluster.with_zookeeper, "kraft-cluster": cluster.with_kraft, "mirror-maker": cluster.with_mirror_maker}
 # The sections whose blocks the scenarios run.
-SECTIONS = ("## Move the metadata", "## Grow from one broker to three", "## Move to KRaft", "## Before you replace Kafka",
+SECTIONS = ("## Move the metadata", "### Back up first", "### In containers", "## Grow from one broker to three",
+            "## Shrink to one broker", "## Move to KRaft", "## Before you replace Kafka",
             "## Replace the brokers of a KRaft cluster", "### Split a combined node",
             "## Remove the records of newer groups", "## Copy with MirrorMaker 2")
 

@@ -2,6 +2,7 @@
 
 import re
 import shutil
+from functools import partial
 
 from system.harness import wire
 from system.harness.broker import free_port, program
@@ -115,6 +116,11 @@ class Workload:
         eventually("its record has a commit marker", lambda: read(self.machine.address, "payments", 0) == [None, b"\0\0\0\1"])
 
 
+def takes_records(address: str, topic: str) -> bool:
+    with wire.Connection(address, 60) as to, wire.Connection(wire.leaders(to, topic).get(0) or address, 60) as leader:
+        return bool(wire.produce(leader, topic, wire.batch([b"new"]))[0] == 0)
+
+
 def to_three_brokers(machine: Machine) -> None:
     machine.provide("java", ["false"])
     workload, retention = Workload(machine), DEFAULT_RETENTION.partition("=")[0]
@@ -124,8 +130,13 @@ def to_three_brokers(machine: Machine) -> None:
     machine.tool(f"configs --alter --broker 1 --add-config {DEFAULT_RETENTION}")
     machine.tool(f"configs --alter --broker-defaults --delete-config {retention}")
     etcd = machine.start_etcd(is_secured=True)
+    target = etcd.settings() | {"default.replication.factor": 3, "offsets.topic.replication.factor": None}
+    machine.write_new_file(target | {"super.users": None})
+    said = machine.run(recipe("## Move the metadata")[0], 1)
+    expect("the plan finds a fault while the broker runs", "ClusterAction" in said and said.count("FAULT") == 1, said)
+    machine.run(backup := recipe("### Back up first")[0])
     machine.stop()
-    print(machine.migrate(etcd.settings()))
+    print(machine.migrate(target))
     (machine.home / "open").mkdir()
     with Etcd(machine.home / "open").running() as unprotected:
         machine.write_new_file(unprotected.settings())
@@ -136,7 +147,15 @@ def to_three_brokers(machine: Machine) -> None:
     machine.write("history")
     machine.wait("it takes offsets", lambda to: wire.commit_offset(to, GROUP, "ledger", RECORDS) == 0)
     second, _ = (workload.join(number, free_port(), {"broker.id": number}) for number in (2, 3))
-    machine.run("".join(recipe("## Grow from one broker to three")))
+    for number, step in enumerate(recipe("## Grow from one broker to three")):
+        machine.run(step)
+        machine.tool(f"topics --create --topic later-{number}")
+        eventually("a new topic takes records", partial(takes_records, machine.address, f"later-{number}"))
+        workload.description += re.findall(r"Topic: \S+\tTopicId: \S+", machine.tool(f"topics --describe --topic later-{number}"))
+    workload.description.sort()
+    expect("the old backup is kept", "cluster member" in (said := machine.run(f"! {backup.strip()} 2>&1")), said)
+    said = machine.run("thalweg backup --config server.properties --to member --quiet 2>&1")
+    expect("a scheduled job learns what a member's backup lacks", "cannot restore" in said, said)
     assert machine.broker is not None
     machine.broker.kill()
     shutil.rmtree(machine.data)

@@ -11,6 +11,7 @@ import subprocess
 from system.harness import wire
 from system.harness.broker import free_port, program
 from system.harness.etcd import Etcd
+from system.harness.keys import Keys
 from system.harness.node import Node
 from system.harness.shell import expect
 from system.migration_recipes.growth import MODULE
@@ -77,6 +78,21 @@ def empty_broker(machine: Machine, name: str, settings: dict[str, object]) -> No
     return machine.keep(Node(name, port, [program("thalweg-server"), str(file)], machine.home / f"{name}.log"))
 
 
+def with_tls(machine: Machine, etcd: Etcd) -> None:
+    """The broker must accept its own certificate, and the ACLs its subject."""
+    keys = Keys(machine.home / "keys", stores=False).home
+    target = etcd.settings() | {
+        "listeners": f"SSL://{machine.address}", "security.inter.broker.protocol": "SSL", "ssl.client.auth": "required",
+        "ssl.keystore.type": "PEM", "ssl.keystore.location": keys / "server-both.pem",
+        "ssl.truststore.type": "PEM", "ssl.truststore.location": keys / "ca.pem",
+        "authorizer.class.name": "kafka.security.authorizer.AclAuthorizer", "super.users": "User:CN=server"}
+    refuse(machine, target | {"ssl.truststore.location": keys / "client.pem"}, "TLS handshake")
+    refuse(machine, target | {"advertised.listeners": f"SSL://127.0.0.2:{machine.port}"}, "TLS handshake")
+    refuse(machine, target | {"super.users": None}, "do not allow User:CN=server")
+    machine.write_new_file(target)
+    machine.run(recipe("## Move the metadata")[0])
+
+
 def with_wrong_files(machine: Machine, etcd: Etcd) -> None:
     refuse(machine, etcd.settings(), "running")
     assert machine.broker is not None
@@ -94,6 +110,7 @@ def with_wrong_files(machine: Machine, etcd: Etcd) -> None:
         "sasl.enabled.mechanisms": "SCRAM-SHA-256", "sasl.mechanism.inter.broker.protocol": "SCRAM-SHA-256",
         "listener.name.sasl_plaintext.scram-sha-256.sasl.jaas.config": f"{MODULE};"}
     refuse(machine, etcd.settings() | without_login, "would not start")
+    with_tls(machine, etcd)
     machine.write_new_file(etcd.settings())
     expect("an open store is named", "etcd.username" in (said := machine.run(recipe("## Move the metadata")[0])), said)
     expect("nothing is written", not (keys := etcd.ctl("get", "--prefix", "--keys-only", "/thalweg//").strip()), keys)

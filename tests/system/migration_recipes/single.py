@@ -16,10 +16,10 @@ def add_user(machine: Machine) -> None:
     machine.tool("configs --alter --user alice --add-config 'SCRAM-SHA-256=[iterations=5000,password=secret]'")
 
 
-def start_with_zookeeper(machine: Machine) -> ZooKeeper:
+def start_with_zookeeper(machine: Machine, protocol: str | None = None) -> ZooKeeper:
     zookeeper = machine.keep(ZooKeeper(machine.home, free_port(), tick_ms=2000))
     zookeeper.serve()
-    machine.edit({"zookeeper.connect": zookeeper.address})
+    machine.edit({"zookeeper.connect": zookeeper.address, "inter.broker.protocol.version": protocol})
     machine.start("3.2.0")
     machine.fill()
     return zookeeper
@@ -43,6 +43,9 @@ def start_combined_node(machine: Machine) -> int:
 
 
 def replace(machine: Machine) -> None:
+    machine.write_new_file(STANDALONE)
+    said = machine.run(recipe("## Move the metadata")[0])
+    expect("the plan is shown beside Kafka", "once Kafka has stopped" in said, said)
     machine.stop()
     machine.migrate(STANDALONE)
     machine.run(recipe("## Before you replace Kafka")[0].splitlines()[0])
@@ -118,6 +121,12 @@ def with_zookeeper(machine: Machine) -> None:
     return_to_thalweg(machine)
 
 
+def with_old_protocol(machine: Machine) -> None:
+    """This Kafka gives its topics no ids."""
+    start_with_zookeeper(machine, protocol="2.7")
+    replace(machine)
+
+
 def with_kraft(machine: Machine) -> None:
     port = start_combined_node(machine)
     add_user(machine)
@@ -142,6 +151,7 @@ def with_kraft(machine: Machine) -> None:
     machine.stop()
     # The way back to Thalweg then reads a snapshot.
     combined = combined_node(machine, port) | {
+        "controller.quorum.voters": None, "controller.quorum.bootstrap.servers": f"127.0.0.1:{port}",
         "metadata.log.dir": machine.home / "metadata", "metadata.log.max.record.bytes.between.snapshots": 1000}
     machine.write_new_file(combined)
     machine.provide("kafka-storage.sh", [*java("128m", version=KAFKA_VERSION), "kafka.tools.StorageTool"])

@@ -18,7 +18,9 @@ def start_controller(machine: Machine, is_written: bool = True) -> Node:
     plan, write, *_ = recipe("## Move to KRaft")
     port = free_port()
     address = machine.environment["CONTROLLERS"] = f"127.0.0.1:{port}"
-    quorum: dict[str, object] = {"controller.listener.names": "CONTROLLER", "controller.quorum.bootstrap.servers": address}
+    # The other two controllers would be added later.
+    servers = ",".join([address, *(f"127.0.0.1:{free_port()}" for _ in range(2))])
+    quorum: dict[str, object] = {"controller.listener.names": "CONTROLLER", "controller.quorum.bootstrap.servers": servers}
     machine.write_new_file(quorum | {"process.roles": "broker", "broker.id": None, "node.id": 1})
     file = write_properties(machine.home / "controller.properties", SHARED | quorum | {
         "process.roles": "controller", "node.id": 1000, "listeners": f"CONTROLLER://{address}", "log.dirs": machine.home / "new"})
