@@ -270,10 +270,10 @@ fn shards(out: &mut Exposition, view: &View<'_>) {
 }
 
 fn replicas(out: &mut Exposition, view: &View<'_>) {
-    let Replicas { here, led, under_replicated, under_minimum, offline } = Replicas::of(&view.image);
+    let Replicas { here, led, under_replicated, under_minimum, offline } = Replicas::of(view);
     out.gauge("thalweg_partitions", "Partitions that have a replica on this broker.", here);
     out.gauge("thalweg_leaders", "Partitions that this broker leads.", led);
-    let help = "Partitions that this broker leads with at least one replica out of sync.";
+    let help = "Partitions that this broker leads with fewer in-sync replicas than their replication factor.";
     out.gauge("thalweg_under_replicated_partitions", help, under_replicated);
     let help = "Partitions that this broker leads with an ISR smaller than min.insync.replicas. They reject acks=all.";
     out.gauge("thalweg_under_min_isr_partitions", help, under_minimum);

@@ -1,6 +1,8 @@
 //! Partition counts by this broker's role and by replication state, from the metadata image.
 
-use thalweg_metadata::MetadataImage;
+use std::collections::HashMap;
+
+use crate::view::View;
 
 /// Partition counts for this broker.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -17,18 +19,24 @@ pub(crate) struct Replicas {
 }
 
 impl Replicas {
-    pub(crate) fn of(image: &MetadataImage) -> Replicas {
+    /// As in Kafka, a replica that a reassignment is adding does not count towards the replication factor. Only the leader's shard
+    /// knows of it, because UpdateMetadata does not mark it.
+    pub(crate) fn of(view: &View<'_>) -> Replicas {
+        let (image, sampled) = (&view.image, view.samples().flat_map(|sample| &sample.partitions));
+        let moving: HashMap<_, _> =
+            sampled.filter_map(|one| Some(((one.id.topic, one.id.index), one.factor_during_move?))).collect();
         let mut found = Replicas::default();
         let me = image.broker.id;
         for topic in image.topics() {
-            for partition in &topic.partitions {
+            for (index, partition) in (0..).zip(&topic.partitions) {
                 let minimum = usize::try_from(image.min_isr(topic, partition)).unwrap_or(1);
                 let (replicas, in_sync) = (&partition.placement.replicas, partition.placement.isr.len());
                 found.here += usize::from(replicas.contains(&me));
                 found.offline += usize::from(!partition.has_leader());
                 if partition.leader == me {
                     found.led += 1;
-                    found.under_replicated += usize::from(in_sync < replicas.len());
+                    let factor = moving.get(&(topic.id, index)).copied().unwrap_or(replicas.len());
+                    found.under_replicated += usize::from(in_sync < factor);
                     found.under_minimum += usize::from(in_sync < minimum);
                 }
             }

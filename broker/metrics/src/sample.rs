@@ -84,6 +84,8 @@ pub(crate) struct Partition {
     pub high_watermark: i64,
     /// This broker leads it, and its high watermark has reached that of the previous leader.
     pub is_settled_leader: bool,
+    /// On the leader of a partition that is being reassigned: the number of replicas, without those that are being added.
+    pub factor_during_move: Option<usize>,
 }
 
 /// One shard's values for Kafka's metric names.

@@ -10,7 +10,7 @@ use thalweg_engine_core::id::METADATA_TOPIC_ID;
 use thalweg_engine_core::log::Log;
 use thalweg_engine_core::volume::Volume;
 use thalweg_metadata::Metadata;
-use thalweg_replication::ReplicaManager;
+use thalweg_replication::{ReplicaManager, ReplicaStatus};
 use thalweg_runtime::{InTurns, Shard, first_of};
 use thalweg_share::SharePartitions;
 use thalweg_statistics::refused_writes::RefusedWrites;
@@ -109,7 +109,12 @@ pub(crate) async fn take_sample(sampler: &Sampler, traffic: &mut TrafficSums) ->
 fn partition(log: &Log, replicas: &ReplicaManager) -> Partition {
     let id = log.id();
     let is_settled_leader = replicas.is_leader(id) && !replicas.is_catching_up(id);
-    Partition { id, size_bytes: log.size_bytes(), high_watermark: log.high_watermark(), is_settled_leader }
+    let factor_during_move = match replicas.status(log) {
+        ReplicaStatus::Leader(leader) if leader.is_reassigning => Some(leader.replication_factor),
+        _ => None,
+    };
+    let (size_bytes, high_watermark) = (log.size_bytes(), log.high_watermark());
+    Partition { id, size_bytes, high_watermark, is_settled_leader, factor_during_move }
 }
 
 impl TrafficSums {
