@@ -17,7 +17,7 @@ use crate::plane::{RESTORE, new_generation, quota_path, token_node};
 use crate::sanitizer::sanitized;
 
 /// The nodes that an import replaces, with their descendants. Others may belong to other applications.
-const REPLACED: [&str; 18] = [
+const REPLACED: [&str; 19] = [
     path::FEATURE,
     path::TOPICS,
     path::DELETE_TOPICS,
@@ -26,6 +26,7 @@ const REPLACED: [&str; 18] = [
     path::PRODUCER_IDS,
     path::GROUP_RECORDS,
     path::GROUP_SUPPORT,
+    path::MEMBERS,
     "/config/brokers",
     "/config/clients",
     "/config/groups",

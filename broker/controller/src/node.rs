@@ -38,6 +38,8 @@ pub mod path {
     /// An empty marker node that exists once `__consumer_offsets` has records of consumer groups (KIP-848) or
     /// share groups.
     pub const GROUP_RECORDS: &str = "/thalweg/group_records";
+    /// The record of the cluster's members, including those that are down.
+    pub const MEMBERS: &str = "/thalweg/members";
 
     /// The persistent nodes that every broker creates if they are missing.
     pub const PERSISTENT: [&str; 15] = [

@@ -17,7 +17,11 @@ pub trait Catalog {
     fn config(&self) -> &BrokerConfig;
     /// The ids of the registered brokers.
     fn live_brokers(&self) -> Vec<i32>;
-    /// Whether all log directories of a live broker are cordoned, so that it gets no new partitions.
+    /// The brokers among which replicas are placed. Some may be down.
+    fn members(&self) -> Vec<i32> {
+        self.live_brokers()
+    }
+    /// Whether all log directories of a broker are cordoned, so that it gets no new partitions.
     fn is_cordoned(&self, broker: i32) -> bool;
     /// Whether a broker that is not live may register later.
     fn allows_offline_brokers(&self) -> bool;
@@ -67,6 +71,18 @@ pub(crate) fn check_cordons(assignments: &[Vec<i32>], catalog: &impl Catalog) ->
     })
 }
 
+/// Fails with Kafka's message if a partition would have no leader, because all its brokers are down. `first` is the index of the
+/// first partition.
+pub(crate) fn check_leaders(assignments: &[Vec<i32>], first: usize, live: &[i32]) -> Result<(), String> {
+    let leaderless = assignments.iter().position(|replicas| !replicas.iter().any(|id| live.contains(id)));
+    leaderless.map_or(Ok(()), |at| {
+        Err(format!(
+            "All brokers specified in the manual partition assignment for partition {} are fenced or in controlled shutdown.",
+            first + at
+        ))
+    })
+}
+
 /// Validates the manual assignment of one partition, which must have `factor` replicas.
 ///
 /// # Errors
@@ -93,7 +109,7 @@ pub fn check_replicas(replicas: &[i32], factor: usize, is_known: impl Fn(i32) ->
     }
 }
 
-/// Fails with Kafka's message if there are too few live brokers for the replication factor. Kafka 4's message
+/// Fails with Kafka's message if there are too few brokers for the replication factor, or none is live. Kafka 4's message
 /// begins with `prefix`.
 pub(crate) fn check_replication_factor(
     replicas: usize,
@@ -107,9 +123,10 @@ pub(crate) fn check_replication_factor(
         ));
     }
     let (cordoned, usable): (Vec<i32>, Vec<i32>) =
-        catalog.live_brokers().into_iter().partition(|id| catalog.is_cordoned(*id));
-    let live = usable.len();
-    if replicas <= live {
+        catalog.members().into_iter().partition(|id| catalog.is_cordoned(*id));
+    let has_leader = catalog.live_brokers().iter().any(|id| usable.contains(id));
+    let count = if has_leader { usable.len() } else { 0 };
+    if replicas <= count {
         return Ok(());
     }
     let cordons = match cordoned.is_empty() {
@@ -118,14 +135,14 @@ pub(crate) fn check_replication_factor(
             format!(" Brokers {cordoned:?} have all their log directories cordoned (cordoned.log.dirs).")
         }
     };
-    let kafka4 = match live {
+    let kafka4 = match count {
         0 => format!("{prefix}All brokers are currently fenced, or have all their log directories cordoned."),
         _ => format!(
-            "{prefix}The target replication factor of {replicas} cannot be reached because only {live} broker(s) are registered \
+            "{prefix}The target replication factor of {replicas} cannot be reached because only {count} broker(s) are registered \
              or some brokers have all their log directories cordoned."
         ),
     };
-    let kafka3 = format!("Replication factor: {replicas} larger than available brokers: {live}.{cordons}");
+    let kafka3 = format!("Replication factor: {replicas} larger than available brokers: {count}.{cordons}");
     Err(ErrorMessage::new(kafka3, kafka4))
 }
 

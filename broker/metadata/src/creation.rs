@@ -15,7 +15,9 @@ use thalweg_engine_core::format::metadata_record::{
 use uuid::Uuid;
 
 use crate::bounds::{CONFIG_TEXT_BYTES_MAX, PARTITIONS_PER_CREATION_MAX};
-use crate::catalog::{Catalog, ReplicaLayout, check_cordons, check_replicas, check_replication_factor};
+use crate::catalog::{
+    Catalog, ReplicaLayout, check_cordons, check_leaders, check_replicas, check_replication_factor,
+};
 use crate::dialect::ErrorMessage;
 use crate::error::{ChangeError, ForwardError};
 use crate::image::MetadataImage;
@@ -289,9 +291,15 @@ fn assigned(spec: &TopicSpec, catalog: &impl Catalog) -> Result<ReplicaLayout, C
         );
         return refuse(CreationFault::Request, message);
     }
-    let layout = given(&spec.assignments, &catalog.live_brokers(), catalog.allows_offline_brokers())?;
+    let live = catalog.live_brokers();
+    let layout = given(
+        &spec.assignments,
+        &[&live[..], &catalog.members()].concat(),
+        catalog.allows_offline_brokers(),
+    )?;
     if let ReplicaLayout::Given(replicas) = &layout {
         check_cordons(replicas, catalog)
+            .and_then(|()| check_leaders(replicas, 0, &live))
             .map_err(|message| CreationError::new(CreationFault::Assignment, message))?;
     }
     Ok(layout)

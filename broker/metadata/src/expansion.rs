@@ -9,7 +9,9 @@ use std::sync::Arc;
 use kafka_protocol::error::ResponseError;
 use thalweg_engine_core::format::metadata_record::MetadataRecord;
 
-use crate::catalog::{Catalog, ReplicaLayout, check_cordons, check_replicas, check_replication_factor};
+use crate::catalog::{
+    Catalog, ReplicaLayout, check_cordons, check_leaders, check_replicas, check_replication_factor,
+};
 use crate::creation;
 use crate::dialect::{Dialect, ErrorMessage};
 use crate::error::ChangeError;
@@ -128,9 +130,13 @@ pub fn validate(
     };
     let layout = match &expansion.assignments {
         Some(given) => {
-            check_assignments(given, there..requested, replicas, |id| brokers.contains(&id))
-                .and_then(|()| Ok(check_cordons(given, catalog)?))
-                .map_err(ExpansionError::Assignment)?;
+            let members = catalog.members();
+            check_assignments(given, there..requested, replicas, |id| {
+                brokers.contains(&id) || members.contains(&id)
+            })
+            .and_then(|()| Ok(check_cordons(given, catalog)?))
+            .and_then(|()| Ok(check_leaders(given, there, &brokers)?))
+            .map_err(ExpansionError::Assignment)?;
             ReplicaLayout::Given(given.clone())
         }
         None => {
@@ -166,17 +172,17 @@ fn check_assignments(
     assignments: &[Vec<i32>],
     new: Range<usize>,
     replicas: usize,
-    is_live: impl Fn(i32) -> bool,
+    is_known: impl Fn(i32) -> bool,
 ) -> Result<(), ErrorMessage> {
     let (more, given) = (new.len(), assignments.len());
     let checked = if given == more {
-        assignments.iter().try_for_each(|ids| check_replicas(ids, replicas, &is_live))
+        assignments.iter().try_for_each(|ids| check_replicas(ids, replicas, &is_known))
     } else {
         Err(format!(
             "Attempted to add {more} additional partition(s), but only {given} assignment(s) were specified."
         ))
     };
-    checked.map_err(|kafka4| ErrorMessage::new(kafka3_message(assignments, new, replicas, is_live), kafka4))
+    checked.map_err(|kafka4| ErrorMessage::new(kafka3_message(assignments, new, replicas, is_known), kafka4))
 }
 
 /// Kafka 3.2.0's error message for invalid assignments.
@@ -184,7 +190,7 @@ fn kafka3_message(
     assignments: &[Vec<i32>],
     new: Range<usize>,
     replicas: usize,
-    is_live: impl Fn(i32) -> bool,
+    is_known: impl Fn(i32) -> bool,
 ) -> String {
     let list = |numbers: &mut dyn Iterator<Item = usize>| -> String {
         numbers.map(|number| number.to_string()).collect::<Vec<_>>().join(", ")
@@ -192,7 +198,7 @@ fn kafka3_message(
     let brokers = |ids: &mut dyn Iterator<Item = i32>| -> String {
         ids.map(|id| id.to_string()).collect::<Vec<_>>().join(", ")
     };
-    let unknown: BTreeSet<i32> = assignments.iter().flatten().copied().filter(|id| !is_live(*id)).collect();
+    let unknown: BTreeSet<i32> = assignments.iter().flatten().copied().filter(|id| !is_known(*id)).collect();
     if !unknown.is_empty() {
         return format!("Unknown broker(s) in replica assignment: {}.", brokers(&mut unknown.into_iter()));
     }

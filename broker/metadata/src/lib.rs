@@ -50,9 +50,9 @@ pub use broker::{AdvertisedListener, Broker, BrokerInfo};
 pub use catalog::{Catalog, ReplicaLayout, TopicSummary, check_replicas};
 pub use control_plane::{
     Admin, Caller, ControlPlane, ControllerStatistics, Election, ElectionResult, FeatureRange, Forwarding,
-    InterBroker, IsrOutcome, IsrProposal, LookupError, PartitionName, Pending, Reassignment,
-    ReassignmentError, ReassignmentTarget, SubscriptionChange, TokenUpdate, UserSetting,
-    remote_log_metadata_spec,
+    InterBroker, InternalReplication, IsrOutcome, IsrProposal, LookupError, PartitionName, Pending,
+    Reassignment, ReassignmentError, ReassignmentTarget, SubscriptionChange, TokenUpdate,
+    UnregistrationError, UserSetting, default_min_isr, remote_log_metadata_spec,
 };
 pub use creation::{
     Creation, CreationError, CreationFault, MetricNames, NewTopic, PartitionBudget, TopicSpec,

@@ -48,7 +48,10 @@ async fn handle(services: Rc<AuthenticationServices>, request: Request) -> Resul
     }
     let image = services.metadata.image();
     let response = match check(&body, request.version, &image.broker.cluster_id, image.broker.id) {
-        Ok(()) => describe(&image, services.control_plane.forwarding(), request.version),
+        Ok(()) => {
+            let quorum = Quorum::of(&image.config, &*services.control_plane);
+            describe(&image, quorum, services.control_plane.forwarding(), request.version)
+        }
         Err(error) => ApiVersionsResponse { error_code: error.code(), ..Default::default() },
     };
     request.reply_as(&response, request.version, false)
@@ -76,7 +79,12 @@ pub(super) fn feature_levels(image: &MetadataImage) -> impl Iterator<Item = Feat
     image.features().levels().into_iter().chain([TRANSACTION_VERSION])
 }
 
-fn describe(image: &MetadataImage, forwarding: Option<&dyn Forwarding>, version: i16) -> ApiVersionsResponse {
+fn describe(
+    image: &MetadataImage,
+    quorum: Quorum,
+    forwarding: Option<&dyn Forwarding>,
+    version: i16,
+) -> ApiVersionsResponse {
     let own = |feature: FeatureLevel| FeatureRange {
         name: feature.name.to_owned(),
         min: 0,
@@ -93,7 +101,7 @@ fn describe(image: &MetadataImage, forwarding: Option<&dyn Forwarding>, version:
             FinalizedFeatureKey { name: name.into(), min_version_level: level, max_version_level: level }
         });
     ApiVersionsResponse {
-        api_keys: api_keys(Quorum::of(&image.config, forwarding), forwarding),
+        api_keys: api_keys(quorum, forwarding),
         supported_features: supported.collect(),
         finalized_features_epoch: image.features_epoch(),
         finalized_features: finalized.collect(),
@@ -181,12 +189,12 @@ mod tests {
     #[test]
     fn ranges_that_begin_at_level_0_are_hidden_below_version_4() {
         let image = MetadataImage::sample_cluster();
-        assert_eq!(describe(&image, None, 3).supported_features, []);
+        assert_eq!(describe(&image, Quorum::None, None, 3).supported_features, []);
         assert_eq!(
-            describe(&image, None, 3).finalized_features,
-            describe(&image, None, 4).finalized_features
+            describe(&image, Quorum::None, None, 3).finalized_features,
+            describe(&image, Quorum::None, None, 4).finalized_features
         );
-        let supported = describe(&image, None, 4).supported_features;
+        let supported = describe(&image, Quorum::None, None, 4).supported_features;
         let ranges: Vec<_> =
             supported.iter().map(|one| (&*one.name, one.min_version, one.max_version)).collect();
         assert_eq!(ranges, [("group.version", 0, 1), ("share.version", 0, 2), ("transaction.version", 0, 2)]);

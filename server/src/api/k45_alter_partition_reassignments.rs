@@ -38,8 +38,11 @@ type Refusal = (ResponseError, String);
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let list: fn(&mut AlterPartitionReassignmentsRequest) -> &mut Vec<_> = |body| &mut body.topics;
     let requested = request.decode_in_turns(&services.io, request.version, list).await?;
-    let validated =
-        if services.control_plane.is_controller() { validate(&services, &requested).await } else { None };
+    let validated = if services.control_plane.is_controller() {
+        validate(&services, &requested, request.dialect()).await
+    } else {
+        None
+    };
     let Some(validated) = validated else {
         let refused = AlterPartitionReassignmentsResponse::default()
             .with_error_code(ResponseError::NotController.code())
@@ -83,7 +86,7 @@ fn in_kafka4_dialect(
     };
     match error {
         ResponseError::NoReassignmentInProgress => (error, None),
-        ResponseError::InvalidReplicaAssignment => {
+        ResponseError::InvalidReplicaAssignment if checked(requested).is_err() => {
             let replicas: Vec<i32> = requested.replicas.iter().flatten().map(|id| id.0).collect();
             let is_known =
                 |id| image.brokers().contains_key(&id) || partition.placement.replicas.contains(&id);
@@ -110,6 +113,7 @@ fn build_response(
 async fn validate(
     services: &AdminServices,
     requested: &AlterPartitionReassignmentsRequest,
+    dialect: Dialect,
 ) -> Option<Vec<Result<(), Refusal>>> {
     let io = &services.io;
     let partitions =
@@ -141,7 +145,13 @@ async fn validate(
     let verdict = |wanted: Result<ReassignmentTarget, Refusal>| {
         let target = wanted?;
         let moved = moved.next().unwrap_or(Err(ReassignmentError::NotStored));
-        moved.map_err(|refusal| reported(refusal, &target))
+        moved.map_err(|refusal| match (dialect, &refusal) {
+            (Dialect::Kafka4, ReassignmentError::NotAlive { adding, live }) => {
+                let unknown = check_replicas(adding, adding.len(), |id| live.contains(&id)).err();
+                (ResponseError::InvalidReplicaAssignment, unknown.unwrap_or_default())
+            }
+            _ => reported(refusal, &target),
+        })
     };
     Some(wanted.into_iter().map(verdict).collect_in_turns(io).await)
 }
@@ -208,13 +218,13 @@ fn stay(
     match partition {
         _ if !adding.iter().all(|id| live.contains(id)) => Err(ReassignmentError::NotAlive { adding, live }),
         Some(_) if adding.is_empty() => Ok(()),
-        Some(_) => Err(ReassignmentError::NoLeader),
+        Some(_) => Err(ReassignmentError::NoLeader { remaining: target.clone() }),
         None => Err(ReassignmentError::Unknown),
     }
 }
 
 /// Kafka's error code and message for a rejected reassignment.
-fn reported(refusal: ReassignmentError, ((topic, index), target): &ReassignmentTarget) -> Refusal {
+fn reported(refusal: ReassignmentError, ((topic, index), _): &ReassignmentTarget) -> Refusal {
     match refusal {
         ReassignmentError::Unknown => {
             (ResponseError::UnknownTopicOrPartition, "The partition does not exist.".to_owned())
@@ -230,10 +240,10 @@ fn reported(refusal: ReassignmentError, ((topic, index), target): &ReassignmentT
             );
             (ResponseError::InvalidReplicaAssignment, message)
         }
-        ReassignmentError::NoLeader => {
+        ReassignmentError::NoLeader { remaining } => {
             let message = format!(
-                "Partition {topic}-{index} would have no leader: none of the remaining replicas {:?} is alive and in sync.",
-                target.as_deref().unwrap_or_default()
+                "Partition {topic}-{index} would have no leader: none of the remaining replicas {remaining:?} is alive and in sync. \
+                 Start one of these brokers, and retry once it has caught up."
             );
             (ResponseError::InvalidReplicaAssignment, message)
         }
@@ -268,7 +278,9 @@ mod tests {
 
     #[test]
     fn an_assignment_without_a_possible_leader_is_invalid() {
-        let (error, _) = reported(ReassignmentError::NoLeader, &(("t".to_owned(), 0), None));
+        let (error, message) =
+            reported(ReassignmentError::NoLeader { remaining: vec![7] }, &(("t".to_owned(), 0), None));
+        assert!(message.contains("[7]"), "a cancellation names the original replicas: {message}");
         assert_eq!(error, ResponseError::InvalidReplicaAssignment);
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use thalweg_config::BrokerConfig;
-use thalweg_metadata::Forwarding;
+use thalweg_metadata::{ControlPlane, Forwarding};
 use thalweg_metrics::ApiName;
 
 use super::{
@@ -47,8 +47,10 @@ pub(crate) fn names(filter: impl Fn(&Api) -> bool) -> Arc<[ApiName]> {
 /// Where a broker's metadata quorum is.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Quorum {
-    /// The broker is not a KRaft node.
+    /// A standalone broker that is not a KRaft node.
     None,
+    /// etcd or ZooKeeper.
+    Store,
     /// A standalone broker that replaces a single KRaft node.
     Own,
     /// KRaft controllers, to which the broker forwards. It is never a controller, and takes no requests from one.
@@ -56,9 +58,10 @@ pub(crate) enum Quorum {
 }
 
 impl Quorum {
-    pub(crate) fn of(config: &BrokerConfig, forwarding: Option<&dyn Forwarding>) -> Quorum {
-        match forwarding {
+    pub(crate) fn of(config: &BrokerConfig, control_plane: &dyn ControlPlane) -> Quorum {
+        match control_plane.forwarding() {
             Some(_) => Quorum::Remote,
+            None if control_plane.keeps_members() => Quorum::Store,
             None if config.is_kraft_node => Quorum::Own,
             None => Quorum::None,
         }
@@ -72,7 +75,12 @@ impl Api {
         match self.handler {
             Handler::InterBroker(_) => quorum != Quorum::Remote,
             Handler::Controller => quorum == Quorum::Remote,
-            Handler::Admin(_) if self.key == k55_describe_quorum::API.key => quorum != Quorum::None,
+            Handler::Admin(_) if self.key == k55_describe_quorum::API.key => {
+                matches!(quorum, Quorum::Own | Quorum::Remote)
+            }
+            Handler::Admin(_) if self.key == k64_unregister_broker::API.key => {
+                matches!(quorum, Quorum::Store | Quorum::Remote)
+            }
             _ => true,
         }
     }

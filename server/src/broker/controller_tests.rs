@@ -4,6 +4,7 @@ mod admin;
 mod failover;
 mod kafka_metrics;
 mod kraft;
+mod members;
 mod nodes;
 mod store;
 
@@ -40,7 +41,7 @@ use thalweg_net::Connector;
 const LIMIT: Duration = Duration::from_secs(120);
 const STORE: &str = "127.0.0.1:2181";
 const CONTROLLER: &str = "127.0.0.1:9090";
-const BROKERS_MAX: usize = 2;
+const BROKERS_MAX: usize = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {

@@ -116,7 +116,7 @@ impl ShardServices {
         };
         let listeners = Listeners::new(shard, dependencies);
         admin.config_writer.get_or_init(|| Rc::<Listeners>::downgrade(&listeners));
-        let quorum = Quorum::of(&config, control_plane.forwarding());
+        let quorum = Quorum::of(&config, &*control_plane);
         let sampler = Rc::new(Sampler {
             shard: Rc::clone(shard),
             metadata: Arc::clone(&metadata),

@@ -57,7 +57,7 @@ impl Dispatcher {
         quotas: QuotaManager,
         handlers: Handlers,
     ) -> Dispatcher {
-        let quorum = Quorum::of(&handlers.admin.config, handlers.admin.control_plane.forwarding());
+        let quorum = Quorum::of(&handlers.admin.config, &*handlers.admin.control_plane);
         Dispatcher { io, authorizer, quotas, handlers, quorum }
     }
 

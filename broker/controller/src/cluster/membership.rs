@@ -247,6 +247,11 @@ impl Cluster {
         }
     }
 
+    /// Sets how this broker replicates the internal topics when it is the controller. Call it before the broker registers.
+    pub(crate) fn set_internal_topics(&self, wanted: Vec<thalweg_metadata::InternalReplication>) {
+        self.candidate.internal_topics.replace(wanted);
+    }
+
     /// Closes the session, which removes the registration.
     pub async fn leave(&self) {
         self.node.replace(None);

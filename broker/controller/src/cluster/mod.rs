@@ -24,6 +24,7 @@ mod session_store;
 #[cfg(test)]
 mod tests;
 mod tokens;
+mod unregistration;
 
 pub(crate) use acls::{ChangedAcls, acl_nodes, all_acls};
 pub use config_session::{ConfigSession, ConfigSessionError};

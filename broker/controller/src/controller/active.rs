@@ -7,6 +7,7 @@
 mod channel;
 mod deletion;
 mod listing;
+mod members;
 mod plan;
 mod reading;
 mod reassignment;
@@ -51,6 +52,7 @@ struct PendingReads {
     failures: Cell<bool>,
     /// The marker node that `__consumer_offsets` has records which not every broker can read.
     group_records: Cell<bool>,
+    members: Cell<bool>,
     /// The controller epoch, to check that this broker is still the controller.
     election: Cell<bool>,
     /// The two nodes in which tools request reassignments and preferred leader elections.
@@ -66,6 +68,7 @@ impl PendingReads {
     fn mark_all(&self) {
         let nodes = [&self.election, &self.reassignment_plan, &self.election_plan, &self.group_records];
         let folders = [&self.brokers, &self.topics, &self.deletions, &self.failures];
+        self.members.set(true);
         nodes.into_iter().chain(folders).for_each(|flag| flag.set(true));
     }
 }
@@ -87,6 +90,7 @@ pub struct ActiveController {
     /// Held by the request that creates, expands or deletes topics.
     pub(super) admin_lock: Semaphore,
     plan: RefCell<ReassignmentPlan>,
+    members: RefCell<members::StoredMembers>,
     /// Notified when there is something to read, to write or to respond to.
     work: Notify,
     /// Notified when an outbox may have something to send, and after each round.
@@ -119,6 +123,7 @@ impl ActiveController {
             commands: RefCell::default(),
             admin_lock: Semaphore::new(1),
             plan: RefCell::default(),
+            members: RefCell::default(),
             work: Notify::new(),
             outbox_changed: Notify::new(),
             has_resigned: Cell::new(false),
@@ -136,6 +141,7 @@ impl ActiveController {
             path::REASSIGN_PARTITIONS => self.unread.reassignment_plan.set(true),
             path::PREFERRED_ELECTION => self.unread.election_plan.set(true),
             path::GROUP_RECORDS => self.unread.group_records.set(true),
+            path::MEMBERS => self.unread.members.set(true),
             _ if path.starts_with(path::BROKERS) => self.unread.brokers.set(true),
             _ => match path.strip_prefix(path::TOPICS).and_then(|rest| rest.split('/').nth(1)) {
                 Some(topic) => drop(self.unread.changed.borrow_mut().insert(topic.to_owned())),
@@ -246,6 +252,7 @@ impl ActiveController {
         let completed_reassignments = self.state.borrow().completed_reassignments();
         self.write_reassignments(completed_reassignments).await?;
         self.follow_plans().await?;
+        self.keep_members().await?;
         if self.unread.missed_deletions.replace(false) {
             self.expire_missed_deletions().await?;
         }
@@ -282,6 +289,9 @@ impl ActiveController {
         }
         if self.unread.failures.replace(false) {
             self.read_log_dir_events().await?;
+        }
+        if self.unread.members.replace(false) {
+            self.read_members().await?;
         }
         self.state.borrow_mut().set_loaded();
         Ok(())

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use thalweg_config::ControllerConfig;
 use thalweg_engine_core::reactor::Io;
-use thalweg_metadata::ControllerStatistics;
+use thalweg_metadata::{ControllerStatistics, InternalReplication};
 use thalweg_net::Connector;
 use thalweg_node_store::{Session, StoreError};
 use thalweg_runtime::first_of;
@@ -24,6 +24,8 @@ pub(crate) struct Candidate {
     pub(crate) vacant: Stale,
     /// The default of `unclean.leader.election.enable`, for topics that do not set it.
     pub(crate) allows_unclean: Rc<Cell<bool>>,
+    /// How this broker's settings replicate the internal topics.
+    pub(crate) internal_topics: RefCell<Vec<InternalReplication>>,
     active: RefCell<Option<Rc<ActiveController>>>,
     /// The number of unclean leader elections in this broker's earlier controller epochs.
     earlier_unclean_elections: Cell<u64>,
@@ -35,6 +37,7 @@ impl Candidate {
             config,
             vacant: Stale::default(),
             allows_unclean: Rc::default(),
+            internal_topics: RefCell::default(),
             active: RefCell::default(),
             earlier_unclean_elections: Cell::new(0),
         }
@@ -77,6 +80,7 @@ impl Candidate {
                         (Arc::clone(connector), Rc::clone(&self.allows_unclean));
                     let active =
                         ActiveController::new(io, zk, id, self.config, fence, connector, allows_unclean);
+                    active.state.borrow_mut().set_internal_topics(self.internal_topics.borrow().clone());
                     self.active.replace(Some(Rc::clone(&active)));
                     let watch = async {
                         loop {

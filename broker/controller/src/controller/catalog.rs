@@ -6,7 +6,7 @@ use thalweg_metadata::tiering::TieringError;
 use thalweg_metadata::{Catalog, CreationError, CreationFault, MetadataImage, ReplicaLayout, TopicSummary};
 use uuid::Uuid;
 
-use super::placement::{BrokerRack, Origin, place};
+use super::placement::{BrokerRack, Members, Origin, place_on_members};
 use super::state::State;
 
 /// The brokers and topics against which the controller validates admin requests.
@@ -29,8 +29,15 @@ impl Catalog for ClusterCatalog<'_> {
         self.state.brokers().keys().copied().collect()
     }
 
+    fn members(&self) -> Vec<i32> {
+        self.state.members().into_keys().collect()
+    }
+
     fn is_cordoned(&self, broker: i32) -> bool {
-        self.state.brokers().get(&broker).is_some_and(|broker| broker.node.thalweg_cordoned)
+        match self.state.brokers().get(&broker) {
+            Some(running) => running.node.thalweg_cordoned,
+            None => self.state.members_record().brokers.get(&broker).is_some_and(|member| member.cordoned),
+        }
     }
 
     fn allows_offline_brokers(&self) -> bool {
@@ -76,9 +83,14 @@ impl ClusterCatalog<'_> {
             ReplicaLayout::Given(replicas) => return replicas,
             ReplicaLayout::Spread { partitions, replicas } => (partitions, replicas),
         };
-        let usable = self.state.brokers().iter().filter(|(id, _)| !self.is_cordoned(**id));
-        let brokers: Vec<BrokerRack<'_>> =
-            usable.map(|(id, broker)| (*id, broker.node.rack.as_deref())).collect();
+        let members = self.state.members();
+        let usable = members.iter().filter(|(_, member)| !member.cordoned);
+        let usable: Vec<BrokerRack<'_>> = usable.map(|(id, member)| (*id, member.rack.as_deref())).collect();
+        // A broker in controlled shutdown counts as down, unless no other runs.
+        let has_active = usable.iter().any(|(id, _)| self.state.is_active(*id));
+        let is_live =
+            |id| if has_active { self.state.is_active(id) } else { self.state.brokers().contains_key(&id) };
+        let (brokers, down): (Vec<_>, Vec<_>) = usable.into_iter().partition(|(id, _)| is_live(*id));
         let random = || usize::try_from(random() % brokers.len().max(1) as u64).unwrap_or(0);
         let origin = match self.state.topic(topic) {
             None => Origin { broker: random(), shift: random(), partition: 0 },
@@ -91,7 +103,7 @@ impl ClusterCatalog<'_> {
                 Origin { broker, shift: broker, partition: topic.partitions.len() }
             }
         };
-        let placed = place(&brokers, partitions, replicas, origin);
+        let placed = place_on_members(Members { live: &brokers, down: &down }, partitions, replicas, origin);
         placed.unwrap_or_else(|| unreachable!("validation has checked the replication factor"))
     }
 }

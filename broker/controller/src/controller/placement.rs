@@ -1,9 +1,10 @@
 //! Assigns the replicas of new partitions to brokers, as Kafka does (`AdminUtils.assignReplicasToBrokers`):
-//! leaders round-robin, followers with an increasing shift, and evenly across racks if every broker has one.
+//! leaders round-robin, followers with an increasing shift, and evenly across racks. As in Kafka 4
+//! (`StripedReplicaPlacer`), the brokers without a rack form one more rack, and brokers that are down take part.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A live broker and its rack.
+/// A broker and its rack.
 pub type BrokerRack<'a> = (i32, Option<&'a str>);
 
 /// Where the round-robin begins. It is random for a new topic.
@@ -13,6 +14,41 @@ pub struct Origin {
     pub shift: usize,
     /// The first new partition's index.
     pub partition: usize,
+}
+
+/// The brokers that can get replicas.
+#[derive(Clone, Copy)]
+pub(super) struct Members<'a> {
+    pub live: &'a [BrokerRack<'a>],
+    pub down: &'a [BrokerRack<'a>],
+}
+
+/// As [`place`], with a live broker as each preferred leader. A broker that is down gets a replica only if there are too few live
+/// ones, or if the partition would otherwise span fewer racks: an assignment outlasts a restart.
+pub(super) fn place_on_members(
+    Members { live, down }: Members<'_>,
+    partitions: usize,
+    replicas: usize,
+    origin: Origin,
+) -> Option<Vec<Vec<i32>>> {
+    if replicas > live.len() + down.len() {
+        return None;
+    }
+    let live_racks: BTreeSet<Option<&str>> = live.iter().map(|(_, rack)| *rack).collect();
+    let mut placed = place(live, partitions, replicas.min(live.len()), origin)?;
+    for (turn, chosen) in (origin.partition + origin.broker..).zip(&mut placed) {
+        // The first replicas are each in another rack.
+        let in_used_racks = chosen.split_off(chosen.len().min(live_racks.len()));
+        let mut racks = live_racks.clone();
+        let in_turn = down.iter().cycle().skip(turn % down.len().max(1)).take(down.len());
+        // A missing rack may only be unknown: that of a broker which has been down since before there was a record.
+        let (in_new_racks, others): (Vec<BrokerRack<'_>>, Vec<_>) =
+            in_turn.partition(|(_, rack)| rack.is_some() && racks.insert(*rack));
+        let ids = |brokers: Vec<BrokerRack<'_>>| brokers.into_iter().map(|(id, _)| id).collect::<Vec<_>>();
+        chosen.extend([ids(in_new_racks), in_used_racks, ids(others)].concat());
+        chosen.truncate(replicas);
+    }
+    Some(placed)
 }
 
 /// The replicas of `partitions` new partitions. None if `replicas` is zero or exceeds the number of brokers.
@@ -25,10 +61,8 @@ pub fn place(
     if replicas == 0 || replicas > brokers.len() {
         return None;
     }
-    let racks: BTreeMap<i32, &str> =
-        brokers.iter().filter_map(|(id, rack)| rack.map(|rack| (*id, rack))).collect();
-    let by_rack = racks.len() == brokers.len();
-    let order = if by_rack { alternated(&racks) } else { brokers.iter().map(|(id, _)| *id).collect() };
+    let racks: BTreeMap<i32, Option<&str>> = brokers.iter().copied().collect();
+    let order = alternated(&racks);
     let racks_count = racks.values().collect::<BTreeSet<_>>().len();
     let count = order.len();
     let mut shift = origin.shift;
@@ -37,15 +71,15 @@ pub fn place(
             shift += 1;
         }
         let first = (partition + origin.broker) % count;
-        let step = if by_rack { shift * racks_count } else { shift };
+        let step = shift * racks_count;
         let others = (0..).map(|n| order[(first + 1 + (step + n) % (count - 1).max(1)) % count]);
         let mut chosen = vec![order[first]];
         for broker in others {
             if chosen.len() == replicas {
                 break;
             }
-            let used: BTreeSet<&str> = chosen.iter().filter_map(|id| racks.get(id).copied()).collect();
-            let is_fresh_rack = !by_rack || used.len() == racks_count || !used.contains(racks[&broker]);
+            let used: BTreeSet<Option<&str>> = chosen.iter().map(|id| racks[id]).collect();
+            let is_fresh_rack = used.len() == racks_count || !used.contains(&racks[&broker]);
             if is_fresh_rack && !chosen.contains(&broker) {
                 chosen.push(broker);
             }
@@ -56,9 +90,9 @@ pub fn place(
 }
 
 /// Orders the brokers so that their racks alternate.
-fn alternated(racks: &BTreeMap<i32, &str>) -> Vec<i32> {
-    let mut by_rack: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-    racks.iter().for_each(|(id, rack)| by_rack.entry(rack).or_default().push(*id));
+fn alternated(racks: &BTreeMap<i32, Option<&str>>) -> Vec<i32> {
+    let mut by_rack: BTreeMap<Option<&str>, Vec<i32>> = BTreeMap::new();
+    racks.iter().for_each(|(id, rack)| by_rack.entry(*rack).or_default().push(*id));
     let longest = by_rack.values().map(Vec::len).max().unwrap_or(0);
     (0..longest).flat_map(|turn| by_rack.values().filter_map(move |ids| ids.get(turn).copied())).collect()
 }
@@ -89,6 +123,27 @@ mod tests {
         assert_eq!(placed, expected);
         assert_eq!(place(&brokers, 1, 6, START), None);
         assert_eq!(place(&brokers[..1], 2, 1, START).unwrap(), [[0], [0]]);
+    }
+
+    #[test]
+    fn brokers_without_a_rack_are_one_more_rack() {
+        let brokers = [(1, Some("a")), (2, Some("a")), (3, Some("b")), (4, None), (5, None)];
+        for replicas in place(&brokers, 40, 3, START).unwrap() {
+            let racks: BTreeSet<_> = replicas.iter().map(|id| brokers[*id as usize - 1].1).collect();
+            assert_eq!(racks.len(), 3, "{replicas:?}");
+        }
+    }
+
+    #[test]
+    fn a_broker_that_is_down_never_leads_and_is_used_only_for_its_rack_or_the_replication_factor() {
+        let live = [(1, Some("a")), (2, Some("a"))];
+        let placed = |down, replicas| place_on_members(Members { live: &live, down }, 2, replicas, START);
+        assert_eq!(placed(&[(3, Some("a")), (4, None)], 2).unwrap(), [[1, 2], [2, 1]]);
+        assert_eq!(placed(&[(3, Some("a")), (4, None)], 3).unwrap(), [[1, 2, 3], [2, 1, 4]]);
+        assert_eq!(placed(&[(3, Some("b")), (4, Some("b"))], 1).unwrap(), [[1], [2]]);
+        assert_eq!(placed(&[(3, Some("b")), (4, Some("b"))], 3).unwrap(), [[1, 3, 2], [2, 4, 1]]);
+        assert_eq!(placed(&[(3, Some("b"))], 4), None);
+        assert_eq!(place_on_members(Members { live: &[], down: &live }, 1, 1, START), None);
     }
 
     #[test]

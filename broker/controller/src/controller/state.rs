@@ -2,6 +2,8 @@
 //! requests.
 
 mod deletion;
+mod internal_topics;
+mod members;
 mod message;
 mod reassignment;
 mod request;
@@ -21,6 +23,7 @@ use super::assignment::Assignment;
 use super::outbox::{Name, Outbox};
 use super::partition::{Broker, Brokers, Leadership, Partition};
 
+pub(crate) use internal_topics::MinIsrChange;
 pub(crate) use reassignment::{ReassignmentError, ReassignmentStep};
 pub(crate) use request::{Election, alteration_response, refused_alteration};
 
@@ -54,6 +57,7 @@ pub(super) struct State {
     /// The name of the inter-broker listener.
     listener: String,
     brokers: Brokers,
+    members: members::Members,
     topics: BTreeMap<Rc<str>, Topic>,
     outboxes: BTreeMap<i32, Outbox>,
     /// Partitions whose leadership may have to change.
@@ -77,6 +81,7 @@ impl State {
             epoch,
             listener,
             brokers: Brokers::new(),
+            members: members::Members::default(),
             topics: BTreeMap::new(),
             outboxes: BTreeMap::new(),
             unsettled: BTreeSet::new(),
@@ -359,9 +364,9 @@ impl State {
     }
 
     /// Moves leadership back to the preferred leaders, for each broker whose leader imbalance exceeds
-    /// `percent_max`. As in Kafka, it does nothing while any partition is being reassigned.
+    /// `percent_max`. Beside Kafka 3.2 it does nothing while any partition is being reassigned.
     pub(super) fn rebalance(&self, percent_max: usize) -> Vec<Change> {
-        if self.reassigning.iter().any(|(topic, _)| !self.is_deleting(topic)) {
+        if self.has_kafka_broker() && self.reassigning.iter().any(|(topic, _)| !self.is_deleting(topic)) {
             return Vec::new();
         }
         let mut wanted: BTreeMap<i32, (usize, usize, Vec<Change>)> = BTreeMap::new();
@@ -371,7 +376,9 @@ impl State {
             *all += 1;
             *elsewhere +=
                 usize::from(partition.leadership.as_ref().is_some_and(|there| there.leader != *first));
-            let new = partition.preferred(&self.brokers, self.epoch);
+            let new = partition
+                .preferred(&self.brokers, self.epoch)
+                .filter(|_| !partition.assigned.is_reassigning());
             changes.extend(new.map(|new| Change { name, new, is_first: false, by_leader: false }));
         }
         let is_uneven =

@@ -110,6 +110,9 @@ impl ActiveController {
         let settings = node::write(&ConfigNode { version: 1, config: overrides });
         check_size(&spec.name, assignment.len() + settings.len())
             .map_err(|message| CreationError::new(CreationFault::Policy, message))?;
+        if !validate_only && !spec.assignments.is_empty() {
+            self.state.borrow_mut().note_manual_assignment(&spec.name, id);
+        }
         // Check ZooKeeper too: the controller's state lacks a topic whose node cannot be parsed, or that a
         // tool has just written.
         let is_free = !self.has_node(&path::topic(&spec.name)).await?;

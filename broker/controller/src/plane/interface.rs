@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_config::tiered::ListTopicConfig;
 use thalweg_engine_core::id::TopicPartition;
 use thalweg_lifecycle::{BrokerContext, FatalError, Host, Lifecycle};
 use thalweg_metadata::acl::{Binding, Filter};
@@ -16,7 +15,8 @@ use thalweg_metadata::{
     Admin, AdvertisedListener, Alteration, AlterationError, ChangeError, ControlPlane, ControllerStatistics,
     Creation, CreationError, DeletionError, Election, ElectionResult, Expansion, ExpansionError, InterBroker,
     InternalTopic, IsrOutcome, IsrProposal, LookupError, PartitionName, Pending, QuotaChange, Reassignment,
-    ReassignmentError, ReassignmentTarget, TokenUpdate, TopicRef, TopicSpec, UserSetting,
+    ReassignmentError, ReassignmentTarget, TokenUpdate, TopicRef, TopicSpec, UnregistrationError,
+    UserSetting,
 };
 use thalweg_protocol::control::{
     AlterPartitionRequest, AlterPartitionResponse, LeaderAndIsrRequest, LeaderAndIsrTopicErrors,
@@ -29,7 +29,7 @@ use uuid::Uuid;
 
 use super::member::{ClusterMember, Ensemble};
 use super::{
-    acls, alter_partition, features, leader_and_isr, quotas, request, run, settings, stop_replica, tiering,
+    acls, alter_partition, features, leader_and_isr, members, quotas, request, run, settings, stop_replica,
     to_controller, tokens, update_metadata,
 };
 use crate::bounds::DELETION_CHECK_MAX;
@@ -136,20 +136,12 @@ impl ControlPlane for ZooKeeperPlane {
 
     fn auto_create_topics(&self, specs: Vec<TopicSpec>) -> Pending<'_, Vec<Result<Creation, CreationError>>> {
         let count = specs.len();
-        let results = self.call(async move |there| to_controller::create_topics(&there, &specs).await);
+        let results = self.call(async move |there| members::auto_create_topics(&there, specs).await);
         Box::pin(async move { results.await.unwrap_or_else(|| all_closing(count)) })
     }
 
     fn internal_topic_spec(&self, topic: InternalTopic) -> TopicSpec {
-        let member = &self.0;
-        topic.replicated_spec(&member.config, member.metadata.image().brokers().len())
-    }
-
-    fn remote_log_metadata_spec(&self, config: &ListTopicConfig) -> TopicSpec {
-        thalweg_metadata::remote_log_metadata_spec(
-            &tiering::list_config(&self.0.metadata.image(), *config),
-            true,
-        )
+        topic.replicated_spec(&self.0.config, usize::MAX)
     }
 
     fn image_may_be_partial(&self) -> bool {
@@ -264,6 +256,16 @@ impl Admin for ZooKeeperPlane {
 
     fn refresh_acls(&self) -> Pending<'_, ()> {
         Box::pin(async { acls::refresh(&self.0).await })
+    }
+
+    fn keeps_members(&self) -> bool {
+        true
+    }
+
+    fn unregister_broker(&self, id: i32) -> Pending<'_, Result<(), UnregistrationError>> {
+        let result = self.detached_call(async move |there| members::unregister(&there, id).await);
+        let closing = || UnregistrationError::NotStored(ChangeError::Closing.to_string());
+        Box::pin(async move { result.await.ok_or_else(closing)? })
     }
 
     fn elect_leaders(

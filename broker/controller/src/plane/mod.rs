@@ -12,6 +12,7 @@ mod interface;
 mod late;
 mod leader_and_isr;
 mod member;
+mod members;
 mod orphaned_offsets;
 mod quotas;
 pub mod readiness;

@@ -7,6 +7,7 @@
 use std::rc::Rc;
 
 use thalweg_lifecycle::{FatalError, Host, Identity, describe_logs};
+use thalweg_metadata::InternalReplication;
 
 use super::member::ClusterMember;
 use super::{
@@ -55,6 +56,7 @@ async fn serve(
     // broker's settings.
     let Some(()) = stop.unless_requested(settings::load(member)).await.transpose()? else { return Ok(()) };
     cluster.set_cordoned(member.metadata.image().config.is_fully_cordoned());
+    cluster.set_internal_topics(InternalReplication::all(&member.config));
     let Some(()) = stop.unless_requested(features::start(member)).await else { return Ok(()) };
     let partitions = describe_logs(member).await;
     host.start_services().await;

@@ -104,12 +104,12 @@ pub(super) async fn check_alteration(
     }
 }
 
-/// Lowers the default replication of the list of remote segments to what a small cluster can have. Stopped brokers count, so that
-/// the list never has fewer replicas than the topics that depend on it.
-pub(super) fn list_config(image: &MetadataImage, config: ListTopicConfig) -> ListTopicConfig {
+/// Lowers the default replication of the list of remote segments to what `brokers` can have. Stopped brokers with replicas always
+/// count, so that the list never has fewer replicas than the topics that depend on it.
+pub(super) fn list_config(image: &MetadataImage, config: ListTopicConfig, brokers: usize) -> ListTopicConfig {
     let is_set =
         |key| image.config.properties.get(&format!("rlmm.config.remote.log.metadata.topic.{key}")).is_some();
-    let brokers = i16::try_from(known_brokers(image).len().max(1)).unwrap_or(i16::MAX);
+    let brokers = i16::try_from(known_brokers(image).len().max(brokers).max(1)).unwrap_or(i16::MAX);
     if is_set("replication.factor") || brokers >= config.replication_factor {
         return config;
     }

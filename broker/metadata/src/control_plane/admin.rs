@@ -15,6 +15,7 @@ use uuid::Uuid;
 use super::forwarding::{Caller, Forwarding};
 use super::placement::{
     Election, ElectionResult, PartitionName, Reassignment, ReassignmentError, ReassignmentTarget,
+    UnregistrationError,
 };
 use super::{ControlPlane, Pending};
 use crate::acl::{Binding, Filter};
@@ -126,6 +127,17 @@ pub trait Admin {
     /// Like [`refresh_settings`](Self::refresh_settings), for ACLs.
     fn refresh_acls(&self) -> Pending<'_, ()> {
         Box::pin(async {})
+    }
+
+    /// Whether this control plane has a record of members of its own, and so carries out
+    /// [`unregister_broker`](Self::unregister_broker).
+    fn keeps_members(&self) -> bool {
+        false
+    }
+
+    /// Removes a broker from the cluster's members. The wait is bounded.
+    fn unregister_broker(&self, id: i32) -> Pending<'_, Result<(), UnregistrationError>> {
+        Box::pin(async move { Err(UnregistrationError::NotRegistered(id)) })
     }
 
     /// Elects leaders for `partitions`, or for all that need one.

@@ -30,12 +30,45 @@ pub fn remote_log_metadata_spec(config: &ListTopicConfig, is_replicated: bool) -
     }
 }
 
+/// The `min.insync.replicas` of an internal topic with this many replicas, unless it is configured. With two replicas, a minimum of
+/// two would stop all writes whenever a broker restarts.
+pub fn default_min_isr(replication_factor: usize) -> i16 {
+    if replication_factor >= COORDINATOR_REPLICAS { COORDINATOR_REPLICAS_IN_SYNC } else { 1 }
+}
+
+/// The replication that an internal topic should have once the cluster has enough brokers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct InternalReplication {
+    pub topic: &'static str,
+    pub replication_factor: usize,
+    /// The topic is created with [`default_min_isr`].
+    pub has_default_min_isr: bool,
+}
+
+impl InternalReplication {
+    /// The coordinators' topics and, with tiered storage, the list of remote segments.
+    pub fn all(config: &BrokerConfig) -> Vec<InternalReplication> {
+        let of = |topic, factor: i16, min_isr_key: Option<&str>| InternalReplication {
+            topic,
+            replication_factor: usize::try_from(factor).unwrap_or(1),
+            has_default_min_isr: min_isr_key.is_some_and(|key| config.properties.get(key).is_none()),
+        };
+        let coordinators = [InternalTopic::Offsets, InternalTopic::Transactions, InternalTopic::ShareState]
+            .map(|topic| {
+                of(topic.name(), topic.replicated_spec(config, usize::MAX).replication_factor, topic.keys().1)
+            });
+        let list = config.tiered.config().map(|tiered| {
+            let min_isr_key = "rlmm.config.remote.log.metadata.topic.min.isr";
+            of(REMOTE_LOG_METADATA_TOPIC, tiered.list_topic.replication_factor, Some(min_isr_key))
+        });
+        coordinators.into_iter().chain(list).collect()
+    }
+}
+
 impl InternalTopic {
-    /// The replication factor is the configured one. Otherwise it is three, or the number of `brokers` if that is smaller.
-    pub fn replicated_spec(self, config: &BrokerConfig, brokers: usize) -> TopicSpec {
-        let configured =
-            |key: &str| config.properties.get(key).and_then(|text| text.trim().parse::<i16>().ok());
-        let (factor_key, min_isr_key) = match self {
+    /// The broker settings of the replication factor and of the minimum ISR.
+    fn keys(self) -> (&'static str, Option<&'static str>) {
+        match self {
             InternalTopic::Offsets => ("offsets.topic.replication.factor", None),
             InternalTopic::Transactions => {
                 ("transaction.state.log.replication.factor", Some("transaction.state.log.min.isr"))
@@ -44,17 +77,19 @@ impl InternalTopic {
                 "share.coordinator.state.topic.replication.factor",
                 Some("share.coordinator.state.topic.min.isr"),
             ),
-        };
+        }
+    }
+
+    /// The replication factor is the configured one. Otherwise it is three, or the number of `brokers` if that is smaller.
+    pub fn replicated_spec(self, config: &BrokerConfig, brokers: usize) -> TopicSpec {
+        let configured =
+            |key: &str| config.properties.get(key).and_then(|text| text.trim().parse::<i16>().ok());
+        let (factor_key, min_isr_key) = self.keys();
         let replication_factor = configured(factor_key)
             .unwrap_or_else(|| i16::try_from(brokers.clamp(1, COORDINATOR_REPLICAS)).unwrap_or(1));
-        let min_isr = min_isr_key.map(|key| {
-            let default = if replication_factor > COORDINATOR_REPLICAS_IN_SYNC {
-                COORDINATOR_REPLICAS_IN_SYNC
-            } else {
-                1
-            };
-            ("min.insync.replicas", configured(key).unwrap_or(default).to_string())
-        });
+        let default = default_min_isr(usize::try_from(replication_factor).unwrap_or(1));
+        let min_isr =
+            min_isr_key.map(|key| ("min.insync.replicas", configured(key).unwrap_or(default).to_string()));
         // Kafka's controller does not know `durability`, and the logs of these topics are durable without it.
         let settings =
             self.settings(config).into_iter().filter(|(key, _)| *key != "durability").chain(min_isr);

@@ -28,9 +28,10 @@ use thalweg_engine_core::id::TopicPartition;
 pub use admin::{Admin, TokenUpdate, UserSetting};
 pub use forwarding::{Caller, FeatureRange, Forwarding, SubscriptionChange};
 pub use inter_broker::InterBroker;
-pub use internal_spec::remote_log_metadata_spec;
+pub use internal_spec::{InternalReplication, default_min_isr, remote_log_metadata_spec};
 pub use placement::{
     Election, ElectionResult, PartitionName, Reassignment, ReassignmentError, ReassignmentTarget,
+    UnregistrationError,
 };
 
 use crate::broker::AdvertisedListener;
@@ -78,7 +79,8 @@ pub trait ControlPlane: Admin + InterBroker {
     /// Creates topics that this broker needs now, through the controller wherever it runs. One result per topic, in order.
     fn auto_create_topics(&self, specs: Vec<TopicSpec>) -> Pending<'_, Vec<Result<Creation, CreationError>>>;
 
-    /// The partitions, replicas and settings with which an internal topic is to be created now.
+    /// The partitions, replicas and settings with which an internal topic is to be created. In a small cluster,
+    /// [`auto_create_topics`](Self::auto_create_topics) may lower a replication factor that is not configured.
     fn internal_topic_spec(&self, topic: InternalTopic) -> TopicSpec;
 
     /// The partitions, replicas and settings with which the list of remote segments is to be created, by

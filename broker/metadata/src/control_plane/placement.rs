@@ -1,4 +1,4 @@
-//! The types of leader elections and partition reassignments.
+//! The types of leader elections, partition reassignments and the unregistration of brokers.
 
 use kafka_protocol::error::ResponseError;
 
@@ -45,13 +45,39 @@ pub enum ReassignmentError {
     Unknown,
     /// There is no reassignment to cancel.
     NotInProgress,
-    /// Some of the new replicas are not live brokers.
+    /// Some of the new replicas are neither live brokers nor members that are down.
     NotAlive {
         adding: Vec<i32>,
         live: Vec<i32>,
     },
-    /// None of the resulting replicas has the partition's records.
-    NoLeader,
+    /// None of the replicas that would remain has the partition's records.
+    NoLeader {
+        remaining: Vec<i32>,
+    },
     /// The change could not be stored. The request may be retried.
     NotStored,
+}
+
+/// Why a broker is not unregistered.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum UnregistrationError {
+    #[error("Broker ID {0} is not currently registered")]
+    NotRegistered(i32),
+    #[error(
+        "Broker {0} is running and holds replicas. Move them with `thalweg decommission {0}`, which also unregisters it."
+    )]
+    InUse(i32),
+    #[error("Failed to store the unregistration: {0}. Retry the request.")]
+    NotStored(String),
+}
+
+impl UnregistrationError {
+    /// Kafka's error code.
+    pub fn code(&self) -> ResponseError {
+        match self {
+            UnregistrationError::NotRegistered(_) => ResponseError::BrokerIdNotRegistered,
+            UnregistrationError::InUse(_) => ResponseError::InvalidRequest,
+            UnregistrationError::NotStored(_) => ResponseError::RequestTimedOut,
+        }
+    }
 }

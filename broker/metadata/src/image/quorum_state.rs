@@ -7,6 +7,7 @@ use uuid::Uuid;
 
 use crate::features::feature;
 use crate::image::{MetadataImage, Topic};
+use crate::internal_topic::is_never_tiered;
 use crate::partition::Partition;
 
 /// The settings of resources of one type, by the resource's name.
@@ -60,12 +61,13 @@ impl MetadataImage {
         self.feature_levels()?.get(feature::METADATA).map(|level| *level >= KAFKA4_VERSION)
     }
 
-    /// The minimum ISR size with which a partition accepts `acks=all`. Under KRaft it is capped by the number
-    /// of replicas.
+    /// The minimum ISR size with which a partition accepts `acks=all`. It is capped by the number of replicas under KRaft, and
+    /// for the internal topics, which a small cluster creates with fewer replicas than it would like.
     pub fn min_isr(&self, topic: &Topic, partition: &Partition) -> i32 {
-        let is_kraft = self.quorum.is_some() || self.config.is_kraft_node;
-        let replicas = i32::try_from(partition.placement.replicas.len()).ok().filter(|_| is_kraft);
-        topic.config.min_insync_replicas.min(replicas.unwrap_or(i32::MAX))
+        let configured = topic.config.min_insync_replicas;
+        let replicas = i32::try_from(partition.placement.replicas.len()).unwrap_or(i32::MAX);
+        let is_capped = || self.quorum.is_some() || self.config.is_kraft_node || is_never_tiered(&topic.name);
+        if replicas < configured && is_capped() { replicas } else { configured }
     }
 
     /// The settings of the subscriptions to client metrics (KIP-714), by name. They have no effect on this broker.

@@ -21,6 +21,7 @@ async fn start(fixture: &Fixture) -> Member {
     fixture.store(STATE, "");
     fixture.store(DEAD_LETTERS, r#""errors.deadletterqueue.group.enable":"true""#);
     let mut request = fixture.metadata(1, &[TOPIC, STATE, DEAD_LETTERS]);
+    request.topics[1].partitions[0].replicas = vec![1, 2];
     let dead_letters = &mut request.topics[2].partitions[0];
     (dead_letters.leader, dead_letters.isr, dead_letters.replicas) = (2, vec![2], vec![2]);
     assert_eq!(fixture.connect().await.request(&request).await.unwrap().error_code, 0);

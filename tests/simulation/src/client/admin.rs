@@ -62,15 +62,31 @@ impl Client {
                 .with_partition_index(index)
                 .with_broker_ids(broker_ids(replicas))
         };
+        let assignments = (0..).zip(assignments).map(assignment).collect();
+        let topic = CreatableTopic::default().with_num_partitions(-1).with_replication_factor(-1);
+        self.create(name, topic.with_assignments(assignments), settings).await
+    }
+
+    /// Creates a topic with one partition, whose replicas the controller chooses.
+    pub async fn create_placed_topic(
+        &mut self,
+        name: &str,
+        factor: i16,
+        settings: &[(&str, &str)],
+    ) -> Reply<()> {
+        self.create(
+            name,
+            CreatableTopic::default().with_num_partitions(1).with_replication_factor(factor),
+            settings,
+        )
+        .await
+    }
+
+    async fn create(&mut self, name: &str, topic: CreatableTopic, settings: &[(&str, &str)]) -> Reply<()> {
         let setting = |(key, value): &(&str, &str)| {
             CreatableTopicConfig::default().with_name(text(key)).with_value(Some(text(value)))
         };
-        let topic = CreatableTopic::default()
-            .with_name(topic_name(name))
-            .with_num_partitions(-1)
-            .with_replication_factor(-1)
-            .with_assignments((0..).zip(assignments).map(assignment).collect())
-            .with_configs(settings.iter().map(setting).collect());
+        let topic = topic.with_name(topic_name(name)).with_configs(settings.iter().map(setting).collect());
         let request =
             CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(BROKER_TIMEOUT_MS);
         check(self.call(self.controller()?, 7, &request).await?.topics[0].error_code)

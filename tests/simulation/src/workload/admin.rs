@@ -82,6 +82,10 @@ pub async fn create_and_delete_topics(workload: Rc<Workload>) {
         let deleted = DeletedTopic::before_deletion(cluster, &name).filter(|_| existed == Some(true));
         let reply = match existed {
             Some(true) => client.delete_topic(&name).await,
+            // While a broker is down, the controller has to place a replica on it.
+            _ if cluster.brokers().any(|id| !cluster.observer.is_live(id)) && number % 2 == 0 => {
+                client.create_placed_topic(&name, 3, &settings).await
+            }
             _ => client.create_topic(&name, &[random_replicas(cluster)], &settings).await,
         };
         tracing::debug!("Topic {name}, which existed: {existed:?}, is created or deleted: {reply:?}");

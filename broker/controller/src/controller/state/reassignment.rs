@@ -38,15 +38,19 @@ impl State {
             None if before.is_reassigning() => before.toward(&before.origin()),
             None => return Err(ReassignmentError::NotInProgress),
         };
-        if !wanted.adding.iter().all(|id| self.brokers.contains_key(id)) {
+        if !wanted.adding.iter().all(|id| self.is_assignable(*id)) {
             let live = self.brokers.keys().copied().collect();
-            return Err(ReassignmentError::NotAlive { adding: wanted.adding, live });
+            // Kafka 3.2 names all new replicas, but a member that is down is not the reason.
+            let is_named = |id: &i32| self.brokers.contains_key(id) || !self.is_assignable(*id);
+            let adding = wanted.adding.into_iter().filter(is_named).collect();
+            return Err(ReassignmentError::NotAlive { adding, live });
         }
         if before.replicas.is_empty() || self.topics.get(&name.0).is_none_or(|topic| topic.deletion.is_some())
         {
             return Err(ReassignmentError::Unknown);
         }
-        self.step(name, wanted).ok_or(ReassignmentError::NoLeader)
+        let remaining = wanted.origin();
+        self.step(name, wanted).ok_or(ReassignmentError::NoLeader { remaining })
     }
 
     /// The step that an entry of `/admin/reassign_partitions` needs; None if it is in progress or complete.
@@ -87,6 +91,9 @@ impl State {
     fn step(&self, name: &Name, wanted: Assignment) -> Option<ReassignmentStep> {
         let partition = self.partition(name)?;
         let (target, isr) = (wanted.target(), &partition.leadership.as_ref()?.isr);
+        // As in Kafka 4 (KAFKA-19975), a remaining replica may be out of sync if each removed one is replaced.
+        let awaits_all = wanted.adding.len() < wanted.removing.len() || self.has_kafka_broker();
+        let awaited = if awaits_all { &target } else { &wanted.adding };
         // Members that leave the ISR delete their logs, so the remaining leader must have confirmed that it
         // has its own.
         let among = |members: &[i32]| {
@@ -94,7 +101,7 @@ impl State {
             (new.isr == *isr || partition.confirmed.contains(&new.leader)).then_some(new)
         };
         let is_complete =
-            !wanted.is_reassigning() || target.iter().all(|id| isr.contains(id)) && among(&target).is_some();
+            !wanted.is_reassigning() || awaited.iter().all(|id| isr.contains(id)) && among(&target).is_some();
         let assigned = if is_complete { Assignment::of(target) } else { wanted };
         let new = among(&assigned.replicas)?;
         Some(ReassignmentStep { name: name.clone(), before: partition.assigned.clone(), assigned, new })

@@ -121,7 +121,7 @@ fn the_preferred_leader_takes_over_each_time_it_is_back_in_the_isr() {
 }
 
 #[test]
-fn leaders_are_rebalanced_only_above_the_imbalance_ratio_and_without_reassignments() {
+fn leaders_are_rebalanced_only_above_the_imbalance_ratio_and_beside_kafka_only_without_reassignments() {
     let mut rig = Rig::new(&[1, 2]);
     rig.start(&[1]);
     rig.alter(&[2, 1]);
@@ -130,7 +130,10 @@ fn leaders_are_rebalanced_only_above_the_imbalance_ratio_and_without_reassignmen
     assert_eq!(rig.state.rebalance(10).len(), 1, "1 of 9");
     let other = (Rc::from("u"), 0);
     rig.write_move(rig.state.reassign(&other, Some(&[1, 3])).unwrap());
-    assert_eq!(rig.state.rebalance(10), []);
+    assert_eq!(rig.state.rebalance(10).len(), 1);
+    let mut beside_kafka = rig.state.clone();
+    beside_kafka.brokers.get_mut(&4).unwrap().node.features.clear();
+    assert_eq!(beside_kafka.rebalance(10), []);
     rig.write_move(rig.state.reassign(&other, None).unwrap());
     rig.create("v", &[&[1]]);
     rig.run();

@@ -68,7 +68,7 @@ fn a_cancellation_that_would_drop_the_only_member_of_the_isr_is_refused() {
     rig.reassign(Some(&[2, 3])).unwrap();
     rig.alter(&[1, 2]);
     rig.kill(&[1]);
-    assert_eq!(rig.reassign(None), Err(ReassignmentError::NoLeader));
+    assert_eq!(rig.reassign(None), Err(ReassignmentError::NoLeader { remaining: vec![1] }));
 }
 
 #[test]
@@ -89,4 +89,44 @@ fn a_reassignment_does_not_end_while_its_target_is_in_the_isr_and_down() {
     rig.start(&[2]);
     rig.run();
     assert_eq!((rig.led(), rig.replicas()), ((2, vec![2]), vec![2]));
+}
+
+#[test]
+fn a_move_ends_without_a_remaining_replica_that_is_down_unless_it_narrows_the_partition_or_kafka_runs() {
+    let ends = |target: &[i32], has_kafka: bool| {
+        let mut rig = Rig::new(&[1, 2, 3]);
+        if has_kafka {
+            rig.live.get_mut(&2).unwrap().1.features.clear();
+        }
+        rig.kill(&[3]);
+        rig.run();
+        rig.reassign(Some(target)).unwrap();
+        rig.alter(&[1, 2, 4]);
+        rig.run();
+        rig.replicas() == target
+    };
+    assert!(ends(&[4, 2, 3], false) && ends(&[1, 2, 3, 4], false));
+    assert!(!ends(&[4, 3], false) && !ends(&[4, 2, 3], true));
+}
+
+#[test]
+fn an_internal_topic_grows_into_other_racks_with_even_leaders_and_a_cancellation_is_final() {
+    let (mut rig, topic) = (Rig::new(&[1]), thalweg_metadata::OFFSETS_TOPIC);
+    for (id, rack) in [(1, "a"), (2, "a"), (3, "b"), (4, "b")] {
+        rig.live.get_mut(&id).unwrap().1.rack = Some(rack.to_owned());
+    }
+    rig.notice();
+    rig.create(topic, &[&[1][..]; 3]);
+    rig.run();
+    let wanted =
+        thalweg_metadata::InternalReplication { topic, replication_factor: 2, has_default_min_isr: false };
+    rig.state.set_internal_topics(vec![wanted]);
+    rig.state.update_members_record();
+    let steps = rig.state.missing_internal_replicas();
+    assert_eq!(Vec::from_iter(steps.iter().map(|step| step.assigned.target())), [[1, 3], [4, 1], [3, 1]]);
+    steps.into_iter().for_each(|step| rig.write_move(step));
+    rig.state.update_members_record();
+    rig.write_move(rig.state.reassign(&(Rc::from(topic), 0), None).unwrap());
+    rig.state.update_members_record();
+    assert_eq!(rig.state.missing_internal_replicas(), []);
 }
