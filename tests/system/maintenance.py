@@ -50,6 +50,7 @@ def documented(heading: str) -> list[str]:
 class Cluster:
     def __init__(self, home: Path, kind: str, store: Store) -> None:
         self.home, self.store, self.began = home, store, time.monotonic()
+        self.keeps_members = kind == "thalweg"
         settings = connection(store, 6000 if kind == "thalweg" else 10_000) | {
             "num.shards": 1, "auto.leader.rebalance.enable": "false",
             "controlled.shutdown.retry.backoff.ms": 200, "min.insync.replicas": 2, "replica.fetch.max.bytes": 256 << 10}
@@ -220,6 +221,8 @@ def retire_running_broker(cluster: Cluster) -> None:
     slow.await_stop()
     expect("the slow run ends once its rate is raised", "safe to stop" in slow.said, slow.said)
     cluster.run(execute, "safe to stop")
+    if cluster.keeps_members:
+        cluster.tool("topics --create --topic wide --replication-factor 4", "larger than available brokers: 3", code=1)
     cluster.stop(3)
     cluster.await_view("broker 3 has nothing", is_settled({1, 2, 4}))
     cluster.run(execute, "nothing to decommission", code=1)
@@ -229,6 +232,11 @@ def retire_running_broker(cluster: Cluster) -> None:
 def retire_dead_broker(cluster: Cluster) -> None:
     _, execute = documented("Retire a broker")
     cluster.start(3)
+    if cluster.keeps_members:
+        cluster.stop(3)
+        cluster.run(execute, "no longer a member")
+        cluster.run(execute, "nothing to decommission", code=1)
+        cluster.start(3)
     cluster.brokers[1].kill()
     cluster.await_members()
     cluster.tool("rebalance --execute", "thalweg decommission 1", code=1)

@@ -1,4 +1,4 @@
-//! The registration of brokers and controllers in a KRaft cluster.
+//! The registration of brokers, and of KRaft controllers.
 
 use kafka_protocol::messages::{BrokerId, UnregisterBrokerRequest};
 use thalweg_messages::UnregisterControllerRequest;
@@ -9,7 +9,7 @@ use crate::client::{Client, ClientError, Target};
 /// Removes a broker's registration.
 ///
 /// # Errors
-/// [`ClientError::Unsupported`] from a cluster without KRaft, or the error that the controller returns.
+/// [`ClientError::Unsupported`] from a standalone broker or Kafka with ZooKeeper, or the error that the controller returns.
 pub fn unregister(client: &mut Client, broker: i32) -> Result<(), ClientError> {
     let request = |_| UnregisterBrokerRequest::default().with_broker_id(BrokerId(broker));
     client.call_checked(&Target::Controller, request, |response| {

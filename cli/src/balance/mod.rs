@@ -15,6 +15,7 @@ mod planner;
 mod progress;
 mod proposal;
 mod report;
+mod retirement;
 mod safety;
 mod shrinking;
 mod snapshot;
@@ -116,7 +117,15 @@ impl Run<'_> {
     }
 
     fn show(&mut self, snapshot: &Snapshot) -> Result<(), Failure> {
-        proposal::check_known(snapshot, &self.options.leaving)?;
+        if let Err(unknown) = proposal::check_known(snapshot, &self.options.leaving) {
+            if snapshot.keeps_members {
+                writeln!(
+                    self.out,
+                    "If a broker that is down is still a member of the cluster, --execute unregisters it."
+                )?;
+            }
+            return Err(unknown);
+        }
         let proposal = self.propose(snapshot)?;
         report::plan(self.out, &proposal, self.options)?;
         self.check_settings(&proposal)?;
@@ -135,7 +144,7 @@ impl Run<'_> {
 
     fn execute(&mut self, snapshot: Snapshot) -> Result<(), Failure> {
         // A broker that an interrupted run has emptied may have been stopped, which looks the same as a mistyped id.
-        if let Err(unknown) = proposal::check_known(&snapshot, &self.options.leaving) {
+        if let Err(unknown) = self.unregister_absent(&snapshot) {
             return self.release_after(Err(unknown));
         }
         let proposal = self.propose(&snapshot)?;
@@ -145,6 +154,16 @@ impl Run<'_> {
         election::elect_preferred(&mut self.client, self.out)?;
         let snapshot = Snapshot::take(&mut self.client)?;
         self.conclude(&snapshot)
+    }
+
+    /// Unregisters the leaving brokers that are down and empty, and fails for one that is not a member.
+    fn unregister_absent(&mut self, snapshot: &Snapshot) -> Result<(), Failure> {
+        for id in proposal::absent(&snapshot.view, &self.options.leaving) {
+            if !snapshot.keeps_members || !retirement::unregister(&mut self.client, id)? {
+                return Err(proposal::unknown_broker(&snapshot.view, id));
+            }
+        }
+        Ok(())
     }
 
     /// Removes the throttle even if the run has failed. If both fail, the run's error is returned.
@@ -192,15 +211,24 @@ impl Run<'_> {
             writeln!(self.out, "{}", rebalance_conclusion(&snapshot.view))?;
         }
         proposal::check_empty(snapshot, &self.options.leaving)?;
+        let unregisters = snapshot.keeps_members && matches!(self.options.action, Action::Execute);
         for id in &self.options.leaving {
-            if snapshot.view.is_live(*id) {
-                writeln!(
-                    self.out,
-                    "Broker {id} holds no replicas and is safe to stop. Until it stops, new topics may use it."
-                )?;
-            } else {
-                writeln!(self.out, "Broker {id} is not running and holds no replicas.")?;
+            if unregisters {
+                retirement::unregister(&mut self.client, *id)?;
             }
+            let is_live = snapshot.view.is_live(*id);
+            let state = if is_live {
+                "holds no replicas and is safe to stop"
+            } else {
+                "is not running and holds no replicas"
+            };
+            let outlook = match (unregisters, snapshot.keeps_members) {
+                (true, _) => " It is no longer a member of the cluster.",
+                (false, true) => " Add --execute to unregister it, so that no new topic uses it.",
+                (false, false) if is_live => " Until it stops, new topics may use it.",
+                (false, false) => "",
+            };
+            writeln!(self.out, "Broker {id} {state}.{outlook}")?;
         }
         Ok(())
     }

@@ -113,18 +113,23 @@ fn in_progress(snapshot: &Snapshot) -> impl Iterator<Item = Move> {
     )
 }
 
-/// Rejects a broker id that is neither running nor assigned any replica, since it is most likely a typo.
-pub fn check_known(snapshot: &Snapshot, leaving: &BTreeSet<i32>) -> Result<(), Failure> {
-    let view = &snapshot.view;
+/// The leaving brokers that are neither running nor assigned any replica. Each is an empty member that is down, or a typo.
+pub fn absent(view: &View, leaving: &BTreeSet<i32>) -> Vec<i32> {
     let is_assigned = |id: &i32| view.partitions.values().any(|partition| partition.replicas.contains(id));
-    match leaving.iter().find(|id| !view.is_live(**id) && !is_assigned(id)) {
-        Some(id) => Err(Failure::message(format!(
-            "Broker {id} is not running and holds no replicas, so there is nothing to decommission. \
-             Check the id: the running brokers are {}.",
-            list(view.brokers.keys())
-        ))),
-        None => Ok(()),
-    }
+    leaving.iter().copied().filter(|id| !view.is_live(*id) && !is_assigned(id)).collect()
+}
+
+/// Rejects an [`absent`] broker.
+pub fn check_known(snapshot: &Snapshot, leaving: &BTreeSet<i32>) -> Result<(), Failure> {
+    absent(&snapshot.view, leaving).first().map_or(Ok(()), |id| Err(unknown_broker(&snapshot.view, *id)))
+}
+
+pub fn unknown_broker(view: &View, id: i32) -> Failure {
+    Failure::message(format!(
+        "Broker {id} is not running and holds no replicas, so there is nothing to decommission. \
+         Check the id: the running brokers are {}.",
+        list(view.brokers.keys())
+    ))
 }
 
 /// Fails if any partition has, or is about to get, a replica on a leaving broker.

@@ -180,7 +180,7 @@ mod tests {
         let view = view(&[1, 2, 3], &[&[1, 3], &[2, 1]]);
         let sizes =
             view.partitions.keys().map(|topic_partition| (topic_partition.clone(), 10 << 30)).collect();
-        let (snapshot, options) = (Snapshot { view, sizes, offline_dirs: Vec::new() }, options("3"));
+        let (snapshot, options) = (Snapshot { view, sizes, ..Snapshot::default() }, options("3"));
         let mut out = Vec::new();
         plan(&mut out, &Proposal::new(&snapshot, &options, &[]).unwrap(), &options).unwrap();
         let expected = "\

@@ -17,6 +17,8 @@ pub struct Snapshot {
     pub sizes: BTreeMap<TopicPartition, u64>,
     /// The offline log directories, as broker id and path.
     pub offline_dirs: Vec<(i32, String)>,
+    /// Whether the cluster has a record of its members in etcd or ZooKeeper.
+    pub keeps_members: bool,
 }
 
 impl Snapshot {
@@ -27,6 +29,7 @@ impl Snapshot {
                 snapshot.add_logs(broker, &records::log_dirs(client, broker)?)?;
             }
             snapshot.check_visible(client)?;
+            snapshot.keeps_members = super::retirement::keeps_members(client)?;
             Ok(snapshot)
         })
     }
