@@ -37,3 +37,6 @@ pub(crate) const DELETED_TIERED_TOPICS_MAX: usize = 4096;
 
 /// How many different topic configurations a replay remembers, so that topics with equal ones share them.
 pub(crate) const SHARED_CONFIGS_MAX: usize = 16;
+
+/// How often a change to all topics starts again because another change has overtaken it. Then it no longer yields.
+pub(crate) const YIELDING_ATTEMPTS_MAX: usize = 5;

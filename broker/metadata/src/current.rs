@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use arc_swap::{ArcSwap, Guard};
 use thalweg_engine_core::format::metadata_record::MetadataRecord;
 use thalweg_net::Endpoint;
+use thalweg_runtime::EventLoop;
 
+use crate::bounds::YIELDING_ATTEMPTS_MAX;
 use crate::broker::AdvertisedListener;
 use crate::delta::MetadataDelta;
 use crate::error::Contradiction;
@@ -69,11 +71,37 @@ impl Metadata {
     pub fn apply(&self, records: &[MetadataRecord]) -> Result<MetadataDelta, Contradiction> {
         let mut builder = ImageBuilder::new((*self.snapshot()).clone());
         builder.apply_all(records)?;
+        Ok(self.publish_built(builder))
+    }
+
+    /// Like [`apply`](Self::apply), but it yields while the topics inherit changed broker settings. Other changes may be published
+    /// meanwhile, and `records` are then applied after them. Without such settings it never yields.
+    ///
+    /// # Errors
+    /// As [`apply`](Self::apply).
+    pub async fn apply_in_turns(
+        &self,
+        event_loop: &impl EventLoop,
+        records: &[MetadataRecord],
+    ) -> Result<MetadataDelta, Contradiction> {
+        for _ in 0..YIELDING_ATTEMPTS_MAX {
+            let before = self.snapshot();
+            let mut builder = ImageBuilder::new((*before).clone());
+            builder.apply_all(records)?;
+            builder.resolve_in_turns(event_loop).await;
+            if Arc::ptr_eq(&before, &self.image()) {
+                return Ok(self.publish_built(builder));
+            }
+        }
+        self.apply(records)
+    }
+
+    fn publish_built(&self, builder: ImageBuilder) -> MetadataDelta {
         let (mut image, change) = builder.finish();
         // The controller also decides which logs are removed, so startup need not track these deletions.
         change.removed.keys().for_each(|topic| image.pending_deletions.remove(*topic));
         self.publish(image);
-        Ok(change)
+        change
     }
 
     /// Sets the controller's id, or None while there is none. The conditions of [`apply`](Self::apply) hold.
@@ -106,9 +134,61 @@ impl Metadata {
 
 #[cfg(test)]
 mod tests {
-    use thalweg_engine_core::format::metadata_record::RemoveTopicRecord;
+    use thalweg_engine_core::format::metadata_record::{ConfigRecord, RemoveTopicRecord, TopicRecord};
+    use thalweg_engine_core::io::Monotonic;
+    use thalweg_runtime::bounds::STEPS_PER_TURN_MAX;
+    use thalweg_runtime::testing::at_once;
+    use uuid::Uuid;
 
     use super::*;
+
+    fn create(metadata: &Metadata, numbers: std::ops::Range<usize>) {
+        let topic = |number: usize| TopicRecord {
+            name: number.to_string(),
+            topic_id: Uuid::from_u128(number as u128 + 1),
+        };
+        metadata.apply(&numbers.map(|number| topic(number).into()).collect::<Vec<_>>()).unwrap();
+    }
+
+    /// An event loop whose other task creates a topic in each of the first pauses.
+    struct Creating<'a> {
+        metadata: &'a Metadata,
+        creations: usize,
+        pauses: std::cell::Cell<usize>,
+    }
+
+    impl EventLoop for Creating<'_> {
+        fn now(&self) -> Monotonic {
+            Monotonic(0)
+        }
+
+        async fn pause(&self) {
+            if self.pauses.replace(self.pauses.get() + 1) < self.creations {
+                let next = self.metadata.image().topics().count();
+                create(self.metadata, next..next + 1);
+            }
+        }
+    }
+
+    #[test]
+    fn many_topics_inherit_a_broker_setting_in_turns_and_no_concurrent_change_is_lost() {
+        for (creations, pauses) in [(0, 1), (1, 2), (usize::MAX, YIELDING_ATTEMPTS_MAX)] {
+            let (metadata, topics) = (Metadata::new(MetadataImage::sample(1, &[])), STEPS_PER_TURN_MAX + 1);
+            create(&metadata, 0..topics);
+            let setting = ConfigRecord {
+                resource_type: ConfigRecord::BROKER,
+                resource_name: String::new(),
+                name: "log.retention.ms".to_owned(),
+                value: Some("77".to_owned()),
+            };
+            let other = Creating { metadata: &metadata, creations, pauses: 0.into() };
+            let change = at_once(metadata.apply_in_turns(&other, &[setting.into()])).unwrap();
+            let image = metadata.image();
+            let inheriting = image.topics().filter(|topic| topic.config.log.retention_ms == Some(77)).count();
+            let all = topics + creations.min(pauses);
+            assert_eq!((other.pauses.get(), inheriting, change.configured.len()), (pauses, all, all));
+        }
+    }
 
     #[test]
     fn records_from_the_controller_are_applied_immediately_and_atomically() {

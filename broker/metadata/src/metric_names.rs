@@ -16,7 +16,7 @@ impl MetricNames {
         }
     }
 
-    pub(crate) fn remove(&mut self, topic: &str) {
+    pub fn remove(&mut self, topic: &str) {
         let Some(metric) = metric(topic) else { return };
         let Some(topics) = self.0.get_mut(&metric) else { return };
         topics.retain(|other| other != topic);

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use thalweg_config::DynamicConfig;
 use thalweg_engine_core::format::metadata_record::{MetadataRecord, PartitionChangeRecord, PartitionRecord};
 use thalweg_engine_core::id::PartitionId;
+use thalweg_runtime::{EventLoop, Turns};
 use uuid::Uuid;
 
 pub use self::settings::resolve as resolve_topic_config;
@@ -153,6 +154,14 @@ impl ImageBuilder {
             }
         }
         !self.stale.is_empty()
+    }
+
+    /// [Resolves](Self::resolve) the inherited settings of all topics, and lets the shard's other tasks run in between.
+    pub async fn resolve_in_turns(&mut self, event_loop: &impl EventLoop) {
+        let mut turns = Turns::new(event_loop);
+        while self.resolve(1) {
+            turns.step().await;
+        }
     }
 
     /// The image after all records, and the delta.
