@@ -14,7 +14,7 @@ use thalweg_engine_core::canary::Canary;
 use thalweg_engine_core::id::{ByPartition, PartitionId, TopicPartition};
 use thalweg_metadata::{MetadataImage, directory};
 use thalweg_net::Endpoint;
-use thalweg_runtime::{join_in_batches, on_all_shards};
+use thalweg_runtime::{Turns, join_in_batches, on_all_shards};
 use uuid::Uuid;
 
 use super::lost_log::RecoveryAction;
@@ -94,8 +94,8 @@ impl ReplicaManager {
     pub async fn update_brokers(self: &Rc<Self>, brokers: BTreeSet<i32>) {
         let brokers = Arc::new(brokers);
         on_all_shards(self, move |there| {
-            update_brokers_here(&there, &brokers);
-            async {}
+            let brokers = Arc::clone(&brokers);
+            async move { update_brokers_here(&there, &brokers).await }
         })
         .await;
     }
@@ -126,9 +126,10 @@ pub(super) fn must_not_change(replicas: &ReplicaManager, id: PartitionId) -> boo
         && !Canary::ReassignmentCompletedWithoutLog.is_active()
 }
 
-fn update_brokers_here(replicas: &Rc<ReplicaManager>, brokers: &BTreeSet<i32>) {
-    let image = replicas.metadata.snapshot();
+async fn update_brokers_here(replicas: &Rc<ReplicaManager>, brokers: &BTreeSet<i32>) {
+    let (image, mut turns) = (replicas.metadata.snapshot(), Turns::new(&replicas.io));
     for replica in replicas.table.leaders() {
+        turns.step().await;
         replica.as_leader_mut(|leadership| leadership.update_registrations(|id| registration(&image, id)));
         isr::on_leader_state_change(replicas, &replica);
     }

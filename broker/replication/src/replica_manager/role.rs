@@ -14,7 +14,7 @@ use thalweg_engine_core::reactor::Boxed;
 use thalweg_engine_core::reactor::sync::Notify;
 use thalweg_metadata::log_options;
 use thalweg_net::Endpoint;
-use thalweg_runtime::{join_in_batches, on_all_shards, scatter};
+use thalweg_runtime::{Turns, join_in_batches, on_all_shards, scatter};
 
 use super::eligibility::{self, OfflineReason};
 use super::{ReplicaManager, UpdateReason, isr, lost_log, metadata_role};
@@ -90,7 +90,15 @@ impl ReplicaManager {
     pub async fn apply_all(self: &Rc<Self>, changes: Vec<RoleChange>) -> Vec<Result<(), ResponseError>> {
         let routed = changes.into_iter().map(|change| (self.owning_shard(change.partition()), change));
         let outcomes = scatter(self, routed.collect(), |there, changes| async move {
-            join_in_batches(changes.into_iter().map(|change| there.apply(change)), ROLE_CHANGES_MAX).await
+            let (mut outcomes, mut changes) = (Vec::with_capacity(changes.len()), changes.into_iter());
+            // A change of leader waits for nothing, so thousands of them would hold the shard.
+            let mut turns = Turns::for_long_steps(&there.io);
+            while changes.len() > 0 {
+                let batch = changes.by_ref().take(ROLE_CHANGES_MAX).map(|change| there.apply(change));
+                outcomes.extend(join_in_batches(batch, ROLE_CHANGES_MAX).await);
+                turns.step().await;
+            }
+            outcomes
         });
         let outcomes = outcomes.await.into_iter();
         outcomes.map(|outcome| outcome.unwrap_or(Err(ResponseError::KafkaStorageError))).collect()
