@@ -13,6 +13,7 @@ use thalweg_messages::CodecError;
 use thalweg_messages::metadata::{ReadError, Record};
 use thalweg_metadata::{Contradiction, ImageBuilder, MetadataDelta, MetadataImage, feature};
 use thalweg_protocol::batch::{self, BatchView, RecordError};
+use thalweg_runtime::{EventLoop, Turns};
 
 use control::Control;
 pub(crate) use control::Voter;
@@ -97,17 +98,43 @@ impl Loader {
 
     /// Applies a committed batch, except for the records that a snapshot has covered.
     pub(crate) fn apply(&mut self, batch: &BatchView<'_>) -> Result<(), LoadError> {
+        self.steps(batch)?.collect::<Result<(), _>>()?;
+        self.advance(batch.last_offset());
+        Ok(())
+    }
+
+    /// Like [`apply`](Self::apply), for a shard that serves clients. The batch that fences a broker has a record for each of its replicas.
+    pub(crate) async fn apply_in_turns(
+        &mut self,
+        batch: &BatchView<'_>,
+        turns: &mut Turns<'_, impl EventLoop>,
+    ) -> Result<(), LoadError> {
+        run_in_turns(self.steps(batch)?, turns).await?;
+        self.advance(batch.last_offset());
+        Ok(())
+    }
+
+    /// Each step applies a record.
+    fn steps(
+        &mut self,
+        batch: &BatchView<'_>,
+    ) -> Result<impl Iterator<Item = Result<(), LoadError>>, LoadError> {
         let at = |offset| move |fault| LoadError { offset, fault };
         self.state.builder.now_ms = batch.max_timestamp();
-        for record in batch.records().map_err(|error| at(batch.base_offset())(error.into()))? {
+        let records = batch.records().map_err(|error| at(batch.base_offset())(error.into()))?;
+        Ok(records.map(move |record| {
             let record = record.map_err(|error| at(batch.base_offset())(error.into()))?;
             let offset = batch.base_offset().saturating_add(record.offset_delta.into());
             if offset >= self.end_offset {
                 self.apply_record(offset, &record, batch.is_control()).map_err(at(offset))?;
             }
-        }
-        self.advance(batch.last_offset());
-        Ok(())
+            Ok(())
+        }))
+    }
+
+    /// Lets the topics inherit changed broker settings, which [`take`](Self::take) would do without yielding.
+    pub(crate) async fn resolve_in_turns(&mut self, event_loop: &impl EventLoop) {
+        self.state.builder.resolve_in_turns(event_loop).await;
     }
 
     /// Begins to read the snapshot of all records below `end_offset`. Dropping it changes nothing.
@@ -208,7 +235,16 @@ impl Loader {
 impl Snapshot {
     /// Applies the snapshot's next batch.
     pub(crate) fn apply(&mut self, batch: &BatchView<'_>) -> Result<(), LoadError> {
-        self.apply_records(batch).map_err(|fault| LoadError { offset: self.end_offset - 1, fault })
+        self.steps(batch)?.collect()
+    }
+
+    /// Like [`apply`](Self::apply), for a shard that serves clients.
+    pub(crate) async fn apply_in_turns(
+        &mut self,
+        batch: &BatchView<'_>,
+        turns: &mut Turns<'_, impl EventLoop>,
+    ) -> Result<(), LoadError> {
+        run_in_turns(self.steps(batch)?, turns).await
     }
 
     /// Whether the last record so far is the footer.
@@ -216,21 +252,43 @@ impl Snapshot {
         self.has_footer
     }
 
-    fn apply_records(&mut self, batch: &BatchView<'_>) -> Result<(), LoadFault> {
+    /// Each step applies a record.
+    fn steps(
+        &mut self,
+        batch: &BatchView<'_>,
+    ) -> Result<impl Iterator<Item = Result<(), LoadError>>, LoadError> {
+        let offset = self.end_offset - 1;
+        let failed = move |fault| LoadError { offset, fault };
         self.state.builder.now_ms = batch.max_timestamp();
-        for record in batch.records()? {
-            let record = record?;
-            self.has_footer = false;
-            if batch.is_control() {
-                let control = Control::read(&record)?;
-                self.has_footer = matches!(control, Control::SnapshotFooter);
-                self.state.apply_control(control);
-            } else {
-                self.state.builder.apply_quorum(&Record::read(record.value.unwrap_or_default())?)?;
-            }
+        let records = batch.records().map_err(|error| failed(error.into()))?;
+        Ok(records.map(move |record| {
+            let record = record.map_err(|error| failed(error.into()))?;
+            self.apply_record(&record, batch.is_control()).map_err(failed)
+        }))
+    }
+
+    fn apply_record(&mut self, record: &batch::Record<'_>, is_control: bool) -> Result<(), LoadFault> {
+        self.has_footer = false;
+        if is_control {
+            let control = Control::read(record)?;
+            self.has_footer = matches!(control, Control::SnapshotFooter);
+            self.state.apply_control(control);
+        } else {
+            self.state.builder.apply_quorum(&Record::read(record.value.unwrap_or_default())?)?;
         }
         Ok(())
     }
+}
+
+async fn run_in_turns(
+    steps: impl Iterator<Item = Result<(), LoadError>>,
+    turns: &mut Turns<'_, impl EventLoop>,
+) -> Result<(), LoadError> {
+    for step in steps {
+        step?;
+        turns.step().await;
+    }
+    Ok(())
 }
 
 impl Replay {

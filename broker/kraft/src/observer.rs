@@ -18,6 +18,7 @@ mod wire;
 use std::rc::Rc;
 
 use thalweg_config::topic_key;
+use thalweg_engine_core::reactor::Io;
 use thalweg_lifecycle::FatalError;
 use thalweg_metadata::{MetadataDelta, MetadataImage};
 use thalweg_runtime::first_of;
@@ -52,7 +53,7 @@ pub(crate) async fn read_once(
     let mut observer = Observer::new(Loader::new(empty));
     let mut source = Source::new(quorum, "preflight").with_warnings();
     loop {
-        advance(&mut observer, &mut source).await.map_err(unusable)?;
+        advance(&mut observer, &mut source, None).await.map_err(unusable)?;
         if observer.is_at_high_watermark()
             && let Some((image, _)) = observer.loader.take(empty).map_err(unusable)?
         {
@@ -74,7 +75,7 @@ async fn follow(
     let mut observer = Observer::new(Loader::new(&member.metadata.image()));
     let mut source = Source::new(&member.quorum, "metadata").with_warnings();
     loop {
-        advance(&mut observer, &mut source).await?;
+        advance(&mut observer, &mut source, Some(&member.io)).await?;
         progress.set_position(observer.applied());
         if let Some(voters) = observer.loader.take_voters() {
             set_voters(member, voters);
@@ -92,14 +93,21 @@ async fn follow(
 }
 
 /// Sends one request and applies its response. Returns only fatal errors; after any other, the next request
-/// goes to another controller.
-async fn advance(observer: &mut Observer, source: &mut Source) -> Result<(), ObserverError> {
-    let outcome = match observer.request() {
-        Request::Fetch(fetch) => source.fetch(&fetch).await.map(|response| observer.fetched(&response)),
-        Request::Snapshot(part) => {
-            source.fetch_snapshot(&part).await.map(|response| observer.downloaded(&response))
-        }
-    };
+/// goes to another controller. It yields to the other tasks of `shard`.
+async fn advance(
+    observer: &mut Observer,
+    source: &mut Source,
+    shard: Option<&Io>,
+) -> Result<(), ObserverError> {
+    let outcome: Result<_, String> = async {
+        Ok(match observer.request() {
+            Request::Fetch(fetch) => observer.fetched(&source.fetch(&fetch).await?, &shard).await,
+            Request::Snapshot(part) => {
+                observer.downloaded(&source.fetch_snapshot(&part).await?, &shard).await
+            }
+        })
+    }
+    .await;
     let reason = match outcome {
         Ok(Ok(())) => {
             source.succeeded();
@@ -120,6 +128,7 @@ async fn next_image(
     if let (Some(settings), Some(host)) = (loader.unresolved_broker_settings().cloned(), member.host()) {
         host.read_providers(settings).await;
     }
+    loader.resolve_in_turns(&member.io).await;
     Ok(loader.take(&member.metadata.image())?)
 }
 

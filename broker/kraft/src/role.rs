@@ -10,6 +10,7 @@ use std::rc::Rc;
 use thalweg_engine_core::id::PartitionId;
 use thalweg_metadata::{MetadataDelta, MetadataImage, Topic};
 use thalweg_replication::{ReplicaManager, RoleChange, UpdateReason};
+use thalweg_runtime::{EventLoop, InTurns};
 
 /// Applies the roles of all replicas in the first image that has this broker's registration. It deletes
 /// nothing: other logs are strays.
@@ -25,7 +26,7 @@ pub(crate) async fn apply(
     image: &MetadataImage,
     delta: &MetadataDelta,
 ) {
-    let Plan { changed, removed, created, added } = Plan::new(before, image, delta);
+    let Plan { changed, removed, created, added } = Plan::new(&replicas.io, before, image, delta).await;
     // Apply leader changes first, because clients wait for them and they need no disk I/O.
     update(replicas, changed, UpdateReason::Changed).await;
     let brokers: BTreeSet<i32> = delta.registered.union(&delta.unregistered).copied().collect();
@@ -57,7 +58,12 @@ struct Plan {
 }
 
 impl Plan {
-    fn new(before: &MetadataImage, image: &MetadataImage, delta: &MetadataDelta) -> Plan {
+    async fn new(
+        event_loop: &impl EventLoop,
+        before: &MetadataImage,
+        image: &MetadataImage,
+        delta: &MetadataDelta,
+    ) -> Plan {
         let broker_id = image.broker.id;
         // A configuration change affects all of a topic's replicas, because it includes the minimum ISR and
         // tiered storage.
@@ -67,17 +73,17 @@ impl Plan {
         // in the same delta.
         let deleted_topics = delta.removed.keys().filter_map(|id| before.topic_by_id(*id));
         let of_topics = whole_topics.chain(deleted_topics).flat_map(|topic| hosted(topic, broker_id));
-        let concerned: BTreeSet<PartitionId> = of_topics.chain(delta.partitions.keys().copied()).collect();
+        let (all, mut concerned) = (of_topics.chain(delta.partitions.keys().copied()), BTreeSet::new());
+        all.for_each_in_turns(event_loop, |id| concerned.extend([id])).await;
         let mut plan = Plan::default();
-        for id in concerned {
-            match (is_hosted(before, id, broker_id), is_hosted(image, id, broker_id)) {
-                (true, true) => plan.changed.push(id),
-                (true, false) => plan.removed.push(id),
-                (false, true) if before.partition_state(id).is_none() => plan.created.push(id),
-                (false, true) => plan.added.push(id),
-                (false, false) => (),
-            }
-        }
+        let classify = |id| match (is_hosted(before, id, broker_id), is_hosted(image, id, broker_id)) {
+            (true, true) => plan.changed.push(id),
+            (true, false) => plan.removed.push(id),
+            (false, true) if before.partition_state(id).is_none() => plan.created.push(id),
+            (false, true) => plan.added.push(id),
+            (false, false) => (),
+        };
+        concerned.into_iter().for_each_in_turns(event_loop, classify).await;
         plan
     }
 }

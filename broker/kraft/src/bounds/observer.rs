@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-/// The size limit of one Fetch or FetchSnapshot response, which the controller shard replays without
-/// yielding. A larger first batch is still returned whole.
+/// The size limit of one Fetch or FetchSnapshot response. A larger first batch is still returned whole.
 pub(crate) const FETCH_BYTES_MAX: i32 = 1 << 20;
 
 /// The largest batch that is accepted. Kafka 4.4.0 writes at most 8 MiB.

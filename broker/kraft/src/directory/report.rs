@@ -12,7 +12,7 @@ use kafka_protocol::messages::{AssignReplicasToDirsResponse, BrokerId};
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::log::Log;
 use thalweg_metadata::MetadataImage;
-use thalweg_runtime::on_all_shards;
+use thalweg_runtime::{InTurns, on_all_shards};
 
 use super::assignment::{self, Assignment};
 use super::{Directories, DirectoryIds, id_of};
@@ -94,8 +94,11 @@ impl Directories {
             return Vec::new();
         };
         let shared = Arc::clone(image);
-        let logs =
-            on_all_shards(self, move |there| std::future::ready(there.misplaced_logs(&shared, &ids))).await;
+        let logs = on_all_shards(self, move |there| {
+            let (image, ids) = (Arc::clone(&shared), Arc::clone(&ids));
+            async move { there.misplaced_logs(&image, &ids).await }
+        });
+        let logs = logs.await;
         // Read these after the logs, so that an empty log that is created for an offline replica is never
         // reported as online.
         let offline = replicas.offline_replicas().await;
@@ -110,7 +113,7 @@ impl Directories {
 
     /// This shard's logs that the image assigns to another directory. Also passes the controller's
     /// assignments to ongoing log moves.
-    fn misplaced_logs(&self, image: &MetadataImage, ids: &DirectoryIds) -> Vec<Assignment> {
+    async fn misplaced_logs(&self, image: &MetadataImage, ids: &DirectoryIds) -> Vec<Assignment> {
         let misplaced = |log: Rc<Log>| {
             let (volume, moving) = (log.volume(), log.relocation());
             let arriving = moving.as_ref().filter(|moving| moving.has_requested_approval());
@@ -125,7 +128,9 @@ impl Directories {
             }
             None
         };
-        self.storage.logs().into_iter().filter_map(misplaced).collect()
+        let mut found = Vec::new();
+        self.storage.logs().into_iter().for_each_in_turns(&self.io, |log| found.extend(misplaced(log))).await;
+        found
     }
 
     /// Sends `assignments`. An error for a single partition is ignored: it means that the replica has left

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::fetch_snapshot_response::PartitionSnapshot;
 use thalweg_protocol::batch::{BatchHeaderWalker, BatchView, WalkStop};
+use thalweg_runtime::{EventLoop, Turns};
 
 use crate::bounds::observer::{BATCH_BYTES_MAX, FETCH_BYTES_MAX, FETCH_WAIT_MAX, UNCOMMITTED_BYTES_MAX};
 use crate::loader::{LoadError, Loader, Snapshot};
@@ -135,7 +136,11 @@ impl Observer {
     }
 
     /// Handles the leader's successful response to the current Fetch.
-    pub(super) fn fetched(&mut self, response: &PartitionData) -> Result<(), ObserverError> {
+    pub(super) async fn fetched(
+        &mut self,
+        response: &PartitionData,
+        event_loop: &impl EventLoop,
+    ) -> Result<(), ObserverError> {
         self.high_watermark = self.high_watermark.max(response.high_watermark);
         let snapshot =
             Position { end_offset: response.snapshot_id.end_offset, epoch: response.snapshot_id.epoch };
@@ -147,14 +152,19 @@ impl Observer {
             return self.diverged();
         }
         self.idle_responses = self.idle_responses.saturating_add(1);
-        self.commit()?;
-        self.append(&response.records.clone().unwrap_or_default())
+        let mut turns = Turns::new(event_loop);
+        self.commit(&mut turns).await?;
+        self.append(&response.records.clone().unwrap_or_default(), &mut turns).await
     }
 
     /// Handles the leader's successful response to the current FetchSnapshot.
-    pub(super) fn downloaded(&mut self, response: &PartitionSnapshot) -> Result<(), ObserverError> {
+    pub(super) async fn downloaded(
+        &mut self,
+        response: &PartitionSnapshot,
+        event_loop: &impl EventLoop,
+    ) -> Result<(), ObserverError> {
         let Some(mut download) = self.download.take() else { return Ok(()) };
-        download.append(response)?;
+        download.append(response, &mut Turns::new(event_loop)).await?;
         if download.next.position < response.size {
             self.download = Some(download);
             return Ok(());
@@ -198,7 +208,11 @@ impl Observer {
         self.uncommitted_bytes = 0;
     }
 
-    fn append(&mut self, records: &Bytes) -> Result<(), ObserverError> {
+    async fn append(
+        &mut self,
+        records: &Bytes,
+        turns: &mut Turns<'_, impl EventLoop>,
+    ) -> Result<(), ObserverError> {
         let before = self.end();
         for batch in BatchHeaderWalker::checked(records) {
             let batch = match batch {
@@ -208,7 +222,7 @@ impl Observer {
             };
             let end = Position { end_offset: batch.last_offset + 1, epoch: batch.leader_epoch };
             self.push(batch.base_offset, end, records.slice(batch.position..batch.end()))?;
-            self.commit()?;
+            self.commit(turns).await?;
         }
         if !records.is_empty() && self.end() == before {
             return Err(unusable("it has sent no whole batch"));
@@ -238,11 +252,11 @@ impl Observer {
     }
 
     /// Applies the whole batches below the high watermark.
-    fn commit(&mut self) -> Result<(), ObserverError> {
+    async fn commit(&mut self, turns: &mut Turns<'_, impl EventLoop>) -> Result<(), ObserverError> {
         while let Some((end, batch)) =
             self.uncommitted.front().filter(|(end, _)| end.end_offset <= self.high_watermark)
         {
-            self.loader.apply(&BatchView::parse(batch).map_err(unusable)?)?;
+            self.loader.apply_in_turns(&BatchView::parse(batch).map_err(unusable)?, turns).await?;
             self.uncommitted_bytes -= batch.len();
             self.applied = *end;
             self.uncommitted.pop_front();
@@ -252,7 +266,11 @@ impl Observer {
 }
 
 impl Download {
-    fn append(&mut self, response: &PartitionSnapshot) -> Result<(), ObserverError> {
+    async fn append(
+        &mut self,
+        response: &PartitionSnapshot,
+        turns: &mut Turns<'_, impl EventLoop>,
+    ) -> Result<(), ObserverError> {
         let id = Position { end_offset: response.snapshot_id.end_offset, epoch: response.snapshot_id.epoch };
         let bytes = &response.unaligned_records;
         if self.next != (SnapshotPart { id, position: response.position }) || bytes.is_empty() {
@@ -263,7 +281,7 @@ impl Download {
         let mut batches = BatchHeaderWalker::checked(&self.partial);
         while let Some(batch) = batches.next_view() {
             match batch {
-                Ok((_, batch)) => self.snapshot.apply(&batch)?,
+                Ok((_, batch)) => self.snapshot.apply_in_turns(&batch, turns).await?,
                 Err(WalkStop::Incomplete { needed, .. }) if needed <= BATCH_BYTES_MAX => {}
                 Err(corrupt) => return Err(unusable(format!("its snapshot is damaged: {corrupt}"))),
             }

@@ -10,11 +10,22 @@ use thalweg_engine_sim::Prng;
 use thalweg_messages::metadata::*;
 use thalweg_metadata::feature;
 use thalweg_protocol::batch::BatchBuilder;
-use thalweg_runtime::testing::{Seeds, assert_coverage};
+use thalweg_runtime::bounds::STEPS_PER_TURN_MAX;
+use thalweg_runtime::testing::{FakeLoop, Seeds, assert_coverage, at_once};
 
 use super::state::{Fetch, Position, SnapshotPart};
 use super::*;
 use crate::loader::tests::{Fixture, batch, names, topic};
+
+impl Observer {
+    fn fetched_at_once(&mut self, response: &PartitionData) -> Result<(), ObserverError> {
+        at_once(self.fetched(response, &FakeLoop::default()))
+    }
+
+    fn downloaded_at_once(&mut self, response: &PartitionSnapshot) -> Result<(), ObserverError> {
+        at_once(self.downloaded(response, &FakeLoop::default()))
+    }
+}
 
 /// The log of the current quorum leader.
 #[derive(Default)]
@@ -138,9 +149,9 @@ impl Subject {
 
     fn step(&mut self, leader: &Leader, bytes_max: usize) -> Result<(), ObserverError> {
         match self.observer.request() {
-            Request::Fetch(fetch) => self.observer.fetched(&leader.fetch(fetch.from, bytes_max)),
+            Request::Fetch(fetch) => self.observer.fetched_at_once(&leader.fetch(fetch.from, bytes_max)),
             Request::Snapshot(part) => {
-                self.observer.downloaded(&part_of(&leader.snapshot_bytes(part.id), &part, bytes_max))
+                self.observer.downloaded_at_once(&part_of(&leader.snapshot_bytes(part.id), &part, bytes_max))
             }
         }
     }
@@ -252,7 +263,7 @@ fn a_damaged_batch_or_a_gap_is_fetched_again() {
     {
         let mut subject = Subject::new();
         let response = PartitionData::default().with_high_watermark(9).with_records(Some(records.into()));
-        assert!(matches!(subject.observer.fetched(&response), Err(ObserverError::Response(_))));
+        assert!(matches!(subject.observer.fetched_at_once(&response), Err(ObserverError::Response(_))));
         assert!(subject.next_fetch().from.end_offset == 0 && subject.topics().is_empty());
     }
 }
@@ -262,10 +273,10 @@ fn download(subject: &mut Subject, end_offset: i64, snapshot: &[u8]) -> Result<(
     let id = SnapshotId::default().with_end_offset(end_offset).with_epoch(1);
     subject
         .observer
-        .fetched(&PartitionData::default().with_snapshot_id(id).with_high_watermark(end_offset))?;
+        .fetched_at_once(&PartitionData::default().with_snapshot_id(id).with_high_watermark(end_offset))?;
     while let Request::Snapshot(part) = subject.observer.request() {
         assert!(subject.topics().is_empty());
-        subject.observer.downloaded(&part_of(snapshot, &part, 7))?;
+        subject.observer.downloaded_at_once(&part_of(snapshot, &part, 7))?;
     }
     Ok(())
 }
@@ -298,7 +309,10 @@ fn a_batch_that_begins_inside_the_snapshot_is_applied_from_its_end_on() {
     leader.append(vec![topic("a", 500), topic("b", 501)]);
     download(&mut subject, 2, &leader.snapshot_bytes(Position { end_offset: 2, epoch: 1 })).unwrap();
     let records = Some(batch(1, 1, &leader.log[1].1).into());
-    subject.observer.fetched(&PartitionData::default().with_high_watermark(3).with_records(records)).unwrap();
+    subject
+        .observer
+        .fetched_at_once(&PartitionData::default().with_high_watermark(3).with_records(records))
+        .unwrap();
     assert_eq!(subject.topics(), ["a", "b"]);
 }
 
@@ -392,4 +406,18 @@ fn every_image_is_a_committed_prefix_under_elections_snapshots_and_transactions(
     let runs = seeds.run(simulate);
     assert_coverage("truncations", 0.3, runs.iter().map(|run| run.0));
     assert_coverage("snapshots", 0.05, runs.iter().map(|run| run.1));
+}
+
+/// The batch that fences a broker has a record for each of its replicas, and held the shard until all were applied.
+#[test]
+fn a_large_batch_is_replayed_in_turns() {
+    let records: Vec<_> = (1..=3 * STEPS_PER_TURN_MAX).map(|id| topic(&id.to_string(), id as u128)).collect();
+    let response = PartitionData::default()
+        .with_high_watermark(records.len() as i64)
+        .with_records(Some(batch(0, 1, &records).into()));
+    let (fake, empty) = (FakeLoop::default(), MetadataImage::sample(1, &[]));
+    let mut observer = Observer::new(Loader::new(&empty));
+    at_once(observer.fetched(&response, &fake)).unwrap();
+    let (image, _) = observer.loader.take(&empty).unwrap().unwrap();
+    assert_eq!((fake.pauses.get(), names(&image).len()), (3, records.len()));
 }
