@@ -80,6 +80,18 @@ pub(crate) const HANDOVER_PROPAGATION_MAX: Duration = Duration::from_secs(2);
 /// How long a Describe request waits to read the latest changes from ZooKeeper.
 pub(crate) const REFRESH_MAX: Duration = Duration::from_secs(1);
 
+/// How many topics or partitions the controller reads, decides on or writes before the shard's other tasks run.
+pub(crate) const PARTITIONS_PER_BATCH_MAX: usize = 1000;
+
+/// How many partitions of an UpdateMetadata request make a part, after which the shard's other tasks run. A topic is never split.
+pub(crate) const PARTITIONS_PER_METADATA_PART: usize = 250;
+
+/// The controller defers the next listing of the topics, and the rewrite of a topic's node, by one step for so many topics or partitions.
+pub(crate) const TOPICS_PER_DEFERRAL_STEP: usize = 1000;
+pub(crate) const PARTITIONS_PER_DEFERRAL_STEP: usize = 100;
+pub(crate) const DEFERRAL_STEP: Duration = Duration::from_millis(100);
+pub(crate) const DEFERRAL_MAX: Duration = Duration::from_secs(2);
+
 /// How many partitions of one batch of controller changes are logged individually.
 pub(crate) const CHANGES_LOGGED_MAX: usize = 10;
 

@@ -57,6 +57,8 @@ pub struct SimulatedZooKeeper {
     pub login: RefCell<Option<Login>>,
     /// The ACLs with which nodes were created.
     pub access: RefCell<BTreeMap<String, Access>>,
+    /// The nodes that clients have read, and the names in their listings.
+    pub nodes_read: Cell<usize>,
     output_ready: Notify,
 }
 
@@ -72,6 +74,7 @@ impl SimulatedZooKeeper {
             handshake_delay: Cell::default(),
             login: RefCell::default(),
             access: RefCell::default(),
+            nodes_read: Cell::default(),
             output_ready: Notify::new(),
         });
         let (listener, _) =
@@ -402,10 +405,12 @@ impl SimulatedZooKeeper {
             let watching = if kind == kind::CHILDREN { &mut session.children } else { &mut session.data };
             watching.insert(path.clone());
         }
+        self.nodes_read.update(|count| count + 1);
         let (data, stat) = found.ok_or(StoreError::NoNode)?;
         match kind {
             kind::CHILDREN => {
                 let children = tree.children(&path);
+                self.nodes_read.update(|count| count + children.len());
                 to.int(children.len() as i32);
                 for child in children {
                     to.text(&child);

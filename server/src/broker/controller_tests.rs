@@ -1,6 +1,7 @@
 //! Whole brokers on a simulated network and disk, standalone, with a simulated ZooKeeper or etcd, or with a model of a KRaft controller.
 
 mod admin;
+mod cost;
 mod failover;
 mod kafka_metrics;
 mod kraft;

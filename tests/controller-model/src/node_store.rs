@@ -12,6 +12,8 @@ use crate::etcd::SimulatedEtcd;
 pub trait SimulatedNodeStore {
     /// A number that changes with every write.
     fn revision(&self) -> i64;
+    /// How many nodes clients have read, including the names in their listings.
+    fn nodes_read(&self) -> usize;
     fn data(&self, path: &str) -> Option<Vec<u8>>;
     fn stat(&self, path: &str) -> Option<Stat>;
     fn children(&self, path: &str) -> Vec<String>;
@@ -31,6 +33,10 @@ pub trait SimulatedNodeStore {
 impl SimulatedNodeStore for SimulatedZooKeeper {
     fn revision(&self) -> i64 {
         self.tree.borrow().zxid
+    }
+
+    fn nodes_read(&self) -> usize {
+        self.nodes_read.get()
     }
 
     fn data(&self, path: &str) -> Option<Vec<u8>> {
@@ -81,6 +87,10 @@ fn key(path: &str) -> String {
 impl SimulatedNodeStore for SimulatedEtcd {
     fn revision(&self) -> i64 {
         self.keyspace().revision
+    }
+
+    fn nodes_read(&self) -> usize {
+        self.keyspace().keys_read.get()
     }
 
     fn data(&self, path: &str) -> Option<Vec<u8>> {

@@ -5,6 +5,7 @@
 //! before the read that it covers.
 
 mod channel;
+mod deferral;
 mod deletion;
 mod listing;
 mod members;
@@ -12,6 +13,7 @@ mod plan;
 mod reading;
 mod reassignment;
 mod request;
+mod walk;
 mod writing;
 
 use std::cell::{Cell, RefCell};
@@ -20,6 +22,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use deferral::Deferrals;
 use plan::ReassignmentPlan;
 use request::Command;
 use thalweg_config::ControllerConfig;
@@ -86,6 +89,7 @@ pub struct ActiveController {
     /// The default of `unclean.leader.election.enable`, for topics that do not set it.
     allows_unclean: Rc<Cell<bool>>,
     unread: PendingReads,
+    deferrals: Deferrals,
     commands: RefCell<Vec<Command>>,
     /// Held by the request that creates, expands or deletes topics.
     pub(super) admin_lock: Semaphore,
@@ -120,6 +124,7 @@ impl ActiveController {
             fence,
             allows_unclean,
             unread,
+            deferrals: Deferrals::default(),
             commands: RefCell::default(),
             admin_lock: Semaphore::new(1),
             plan: RefCell::default(),
@@ -229,6 +234,7 @@ impl ActiveController {
             self.connect(&mut channels);
             self.outbox_changed.notify_all();
             let next = next_rebalance.map_or(next_retry, |at| at.min(next_retry)).min(next_expiry);
+            let next = self.deferrals.next_round(next);
             let _elapsed = self.io.timeout(next.since(self.io.now()), work).await;
         }
         self.has_resigned.set(true);
@@ -249,7 +255,7 @@ impl ActiveController {
             self.write(changes).await?;
         }
         self.settle().await?;
-        let completed_reassignments = self.state.borrow().completed_reassignments();
+        let completed_reassignments = self.deferrals.completions(&self.state.borrow(), self.io.now());
         self.write_reassignments(completed_reassignments).await?;
         self.follow_plans().await?;
         self.keep_members().await?;
@@ -279,8 +285,7 @@ impl ActiveController {
         if self.unread.group_records.replace(false) {
             self.read_group_records_mark().await?;
         }
-        if self.unread.topics.replace(false) || !self.unread.changed.borrow().is_empty() {
-            self.read_topics().await?;
+        if self.read_due_topics().await? {
             // Read the deletion marks again: one may be for a topic that was unknown until now.
             self.unread.deletions.set(true);
         }

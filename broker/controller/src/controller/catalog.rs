@@ -57,7 +57,7 @@ impl Catalog for ClusterCatalog<'_> {
     }
 
     fn name_of(&self, id: Uuid) -> Option<String> {
-        self.state.topics().find(|(_, topic)| topic.id == id).map(|(name, _)| name.to_string())
+        self.state.name_of(id).map(str::to_owned)
     }
 }
 

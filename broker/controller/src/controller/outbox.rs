@@ -70,9 +70,8 @@ impl Outbox {
 
     /// Removes and returns the partitions for the next request.
     pub(super) fn take(&mut self) -> Option<Subject> {
-        if !self.has_full_metadata {
-            self.brokers = false;
-            return Some(self.take_metadata(BTreeSet::new()));
+        if let Some(all) = self.take_complete_metadata() {
+            return Some(Subject::Metadata(all));
         }
         if std::mem::take(&mut self.brokers) {
             return Some(Subject::Metadata(Vec::new()));
@@ -86,16 +85,26 @@ impl Outbox {
         if !self.metadata.is_empty() {
             let rest = self.metadata.iter().nth(PARTITIONS_PER_REQUEST_MAX).cloned();
             let rest = rest.map(|first| self.metadata.split_off(&first)).unwrap_or_default();
-            return Some(self.take_metadata(rest));
+            return Some(Subject::Metadata(self.take_metadata(rest)));
         }
-        let stops = std::mem::take(&mut self.stops);
-        (!stops.is_empty()).then(|| Subject::Stops(stops.into_iter().collect()))
+        let stops: Vec<_> =
+            std::iter::from_fn(|| self.stops.pop_first()).take(PARTITIONS_PER_REQUEST_MAX).collect();
+        (!stops.is_empty()).then_some(Subject::Stops(stops))
     }
 
-    fn take_metadata(&mut self, rest: BTreeSet<Name>) -> Subject {
+    /// Removes and returns all partitions, unless the first UpdateMetadata has succeeded.
+    pub(super) fn take_complete_metadata(&mut self) -> Option<Vec<Name>> {
+        if self.has_full_metadata {
+            return None;
+        }
+        self.brokers = false;
+        Some(self.take_metadata(BTreeSet::new()))
+    }
+
+    fn take_metadata(&mut self, rest: BTreeSet<Name>) -> Vec<Name> {
         let now = std::mem::replace(&mut self.metadata, rest);
         self.in_flight_topics = now.iter().map(|(topic, _)| Rc::clone(topic)).collect();
-        Subject::Metadata(now.into_iter().collect())
+        now.into_iter().collect()
     }
 
     /// Notes that the last request has succeeded.

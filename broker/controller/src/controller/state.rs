@@ -10,6 +10,7 @@ mod request;
 mod statistics;
 #[cfg(test)]
 mod tests;
+mod topic_index;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -22,6 +23,7 @@ use super::super::node::BrokerNode;
 use super::assignment::Assignment;
 use super::outbox::{Name, Outbox};
 use super::partition::{Broker, Brokers, Leadership, Partition};
+use crate::bounds::PARTITIONS_PER_BATCH_MAX;
 
 pub(crate) use internal_topics::MinIsrChange;
 pub(crate) use reassignment::{ReassignmentError, ReassignmentStep};
@@ -49,6 +51,14 @@ pub(super) struct Change {
     pub by_leader: bool,
 }
 
+/// A change of the registered brokers, while it is applied to the partitions.
+pub(super) struct BrokerChange {
+    /// The brokers that have registered, for the first time or again.
+    started: BTreeSet<i32>,
+    /// Those, and the brokers that are gone.
+    changed: BTreeSet<i32>,
+}
+
 /// The controller's state: brokers, topics, and the pending updates for each broker.
 #[derive(Clone, Debug)]
 pub(super) struct State {
@@ -59,6 +69,7 @@ pub(super) struct State {
     brokers: Brokers,
     members: members::Members,
     topics: BTreeMap<Rc<str>, Topic>,
+    index: topic_index::TopicIndex,
     outboxes: BTreeMap<i32, Outbox>,
     /// Partitions whose leadership may have to change.
     unsettled: BTreeSet<Name>,
@@ -83,6 +94,7 @@ impl State {
             brokers: Brokers::new(),
             members: members::Members::default(),
             topics: BTreeMap::new(),
+            index: topic_index::TopicIndex::default(),
             outboxes: BTreeMap::new(),
             unsettled: BTreeSet::new(),
             reassigning: BTreeSet::new(),
@@ -129,20 +141,26 @@ impl State {
     }
 
     fn names(&self) -> impl Iterator<Item = (Name, &Partition)> {
-        let of = |(topic, there): (&Rc<str>, &'_ Topic)| {
-            (Rc::clone(topic), there.partitions.keys().copied().collect::<Vec<_>>())
-        };
-        let names: Vec<Name> = self
-            .topics
-            .iter()
-            .map(of)
-            .flat_map(|(topic, indexes)| indexes.into_iter().map(move |index| (Rc::clone(&topic), index)))
-            .collect();
-        names.into_iter().filter_map(|name| self.partition(&name).map(|partition| (name, partition)))
+        self.topics.iter().flat_map(|(topic, there)| {
+            there.partitions.iter().map(move |(index, partition)| ((Rc::clone(topic), *index), partition))
+        })
     }
 
-    /// Sets the registered brokers, each with its broker epoch: the transaction that registered it.
+    /// A whole change of the brokers, at once.
+    #[cfg(test)]
     pub(super) fn set_brokers(&mut self, found: BTreeMap<i32, (i64, BrokerNode)>) {
+        let Some(change) = self.begin_broker_change(found) else { return };
+        let names: Vec<Name> = self.names().map(|(name, _)| name).collect();
+        names.into_iter().for_each(|name| self.apply_broker_change(&change, name));
+        self.end_broker_change(&change);
+    }
+
+    /// Sets the registered brokers, each with its broker epoch: the transaction that registered it. The caller applies the
+    /// change to every partition and ends it, before it asks for any decision.
+    pub(super) fn begin_broker_change(
+        &mut self,
+        found: BTreeMap<i32, (i64, BrokerNode)>,
+    ) -> Option<BrokerChange> {
         let is_same = |id: &i32, epoch: i64| self.brokers.get(id).is_some_and(|known| known.epoch == epoch);
         let started: BTreeSet<i32> =
             found.iter().filter(|(id, (epoch, _))| !is_same(id, *epoch)).map(|(id, _)| *id).collect();
@@ -152,7 +170,7 @@ impl State {
             self.brokers.get(id).is_some_and(|known| known.node != *node)
         };
         if changed.is_empty() && !found.iter().any(is_renamed) {
-            return;
+            return None;
         }
         let broker = |(id, (epoch, node)): (i32, (i64, BrokerNode))| {
             let stopping = self.brokers.get(&id).is_some_and(|known| known.epoch == epoch && known.stopping);
@@ -163,34 +181,41 @@ impl State {
         for id in self.brokers.keys() {
             self.outboxes.entry(*id).or_default().brokers();
         }
-        let names: Vec<(Name, Vec<i32>, bool)> = self
-            .names()
-            .map(|(name, there)| (name, there.assigned.replicas.clone(), there.has_state()))
-            .collect();
-        for (name, replicas, has_had_leader) in names {
-            let registered = replicas.iter().filter(|id| started.contains(id));
-            let registered = registered.filter_map(|id| Some(self.brokers.get(id)?.epoch)).min();
-            if let Some(partition) = self.partition_mut(&name) {
-                partition.failed.retain(|id| !changed.contains(id));
-                partition.confirmed.retain(|id| !changed.contains(id));
-                // The last write may be later than the registration, and still have been made without knowledge of it.
-                if let Some((now, epoch)) = partition.leadership.as_mut().zip(registered) {
-                    now.as_of = now.as_of.min(epoch - 1);
-                }
-            }
-            for id in &started {
-                let Some(outbox) = self.outboxes.get_mut(id).filter(|_| has_had_leader) else { continue };
-                outbox.metadata(&name);
-                if replicas.contains(id) {
-                    outbox.role(&name);
-                }
-            }
-            if replicas.iter().any(|replica| changed.contains(replica)) {
-                self.queue_metadata(&name);
-                self.unsettled.insert(name);
+        Some(BrokerChange { started, changed })
+    }
+
+    pub(super) fn apply_broker_change(
+        &mut self,
+        BrokerChange { started, changed }: &BrokerChange,
+        name: Name,
+    ) {
+        let Some(there) = self.partition(&name) else { return };
+        let (replicas, has_had_leader) = (there.assigned.replicas.clone(), there.has_state());
+        let registered = replicas.iter().filter(|id| started.contains(id));
+        let registered = registered.filter_map(|id| Some(self.brokers.get(id)?.epoch)).min();
+        if let Some(partition) = self.partition_mut(&name) {
+            partition.failed.retain(|id| !changed.contains(id));
+            partition.confirmed.retain(|id| !changed.contains(id));
+            // The last write may be later than the registration, and still have been made without knowledge of it.
+            if let Some((now, epoch)) = partition.leadership.as_mut().zip(registered) {
+                now.as_of = now.as_of.min(epoch - 1);
             }
         }
-        self.resume_deletions(&started);
+        for id in started {
+            let Some(outbox) = self.outboxes.get_mut(id).filter(|_| has_had_leader) else { continue };
+            outbox.metadata(&name);
+            if replicas.contains(id) {
+                outbox.role(&name);
+            }
+        }
+        if replicas.iter().any(|replica| changed.contains(replica)) {
+            self.queue_metadata(&name);
+            self.unsettled.insert(name);
+        }
+    }
+
+    pub(super) fn end_broker_change(&mut self, change: &BrokerChange) {
+        self.resume_deletions(&change.started);
     }
 
     /// Adds a topic as read from ZooKeeper, or updates its partitions. Leaders and ISRs that are already
@@ -201,6 +226,7 @@ impl State {
             self.forget_topic(name);
         }
         let name: Rc<str> = Rc::from(name);
+        self.index.insert(&name, id);
         let topic = self.topics.entry(Rc::clone(&name)).or_default();
         topic.id = id;
         let (mut new, mut moved) = (Vec::new(), Vec::new());
@@ -240,10 +266,13 @@ impl State {
 
     /// Removes a topic whose nodes are gone.
     pub(super) fn forget_topic(&mut self, name: &str) {
-        self.topics.remove(name);
-        self.deleting.remove(name);
-        self.unsettled.retain(|(topic, _)| **topic != *name);
-        self.reassigning.retain(|(topic, _)| **topic != *name);
+        let Some((name, topic)) = self.topics.remove_entry(name) else { return };
+        self.index.remove(&name, topic.id);
+        self.deleting.remove(&name);
+        for names in [&mut self.unsettled, &mut self.reassigning] {
+            let of_topic = (Rc::clone(&name), i32::MIN)..=(Rc::clone(&name), i32::MAX);
+            names.extract_if(of_topic, |_| true).for_each(drop);
+        }
     }
 
     /// The topics whose `unclean.leader.election.enable` has to be read before [`due`](Self::due) is called.
@@ -255,7 +284,12 @@ impl State {
             let partition = there.partitions.get(index);
             partition.is_some_and(|partition| partition.unclean_election(&self.brokers, self.epoch).is_some())
         };
-        self.unsettled.iter().filter(is_undecided).map(|(topic, _)| Rc::clone(topic)).collect()
+        self.unsettled
+            .iter()
+            .take(PARTITIONS_PER_BATCH_MAX)
+            .filter(is_undecided)
+            .map(|(topic, _)| Rc::clone(topic))
+            .collect()
     }
 
     /// Sets a topic's `unclean.leader.election.enable`.
@@ -278,9 +312,15 @@ impl State {
         }
     }
 
-    /// The changes to write. One whose write fails is returned again after [`State::reread`].
+    /// Whether [`due`](Self::due) has more partitions to look at.
+    pub(super) fn has_unsettled(&self) -> bool {
+        !self.unsettled.is_empty()
+    }
+
+    /// The changes to write for the next batch of partitions. One whose write fails is returned again after [`State::reread`].
     pub(super) fn due(&mut self) -> Vec<Change> {
-        let unsettled = std::mem::take(&mut self.unsettled);
+        let unsettled: Vec<Name> =
+            std::iter::from_fn(|| self.unsettled.pop_first()).take(PARTITIONS_PER_BATCH_MAX).collect();
         let change = |name: Name| {
             let partition = self.partition(&name).filter(|_| self.topics[&name.0].deletion.is_none())?;
             let unclean_election = (self.topics[&name.0].allows_unclean == Some(true))

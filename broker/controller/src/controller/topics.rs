@@ -73,8 +73,7 @@ impl ActiveController {
         validate_only: bool,
     ) -> Vec<Result<(Creation, i16), CreationError>> {
         let _lock = self.admin_lock.acquire(1).await;
-        let (mut names, mut budget) = (MetricNames::default(), PartitionBudget::default());
-        self.state.borrow().topics().for_each(|(name, _)| names.insert(name));
+        let (mut names, mut budget) = (self.state.borrow().metric_names(), PartitionBudget::default());
         let mut responses = Vec::with_capacity(specs.len());
         let mut created = Vec::new();
         for spec in specs {
@@ -142,7 +141,7 @@ impl ActiveController {
             Err(WriteError::At(0, StoreError::NodeExists)) => return Ok(false),
             Err(cause) => self.confirm(name, cause, |found| found.id() == Some(id)).await?,
         }
-        self.reread_topics();
+        self.changed(&path::topic(name));
         Ok(true)
     }
 

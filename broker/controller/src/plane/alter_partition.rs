@@ -1,7 +1,7 @@
 //! Sends ISR proposals to the controller: one AlterPartition request at a time, with the proposals of all shards.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
@@ -16,7 +16,7 @@ use thalweg_runtime::{CONTROLLER_SHARD, detached_call_on};
 use super::fencing::broker_epoch_on;
 use super::member::ClusterMember;
 use super::to_controller::{ControllerChannel, NO_ERROR};
-use crate::bounds::CONTROLLER_BACKOFF;
+use crate::bounds::{CONTROLLER_BACKOFF, PARTITIONS_PER_BATCH_MAX};
 
 /// The ISR proposals that are waiting to be sent. Lives on the controller shard.
 #[derive(Default)]
@@ -59,7 +59,10 @@ pub(super) async fn run(member: Rc<ClusterMember>) {
             continue;
         }
         match send(&member, &mut controller, &left).await {
-            Ok(response) if response.error_code == NO_ERROR => deliver(std::mem::take(&mut left), &response),
+            Ok(response) if response.error_code == NO_ERROR => {
+                deliver(&mut left, &response);
+                continue;
+            }
             Ok(response) => {
                 tracing::debug!(
                     "The controller rejected AlterPartition with error code {}. Retrying.",
@@ -72,9 +75,7 @@ pub(super) async fn run(member: Rc<ClusterMember>) {
                 controller.forget();
             }
         }
-        if !left.is_empty() {
-            member.io.sleep(CONTROLLER_BACKOFF).await;
-        }
+        member.io.sleep(CONTROLLER_BACKOFF).await;
     }
 }
 
@@ -87,13 +88,14 @@ async fn send(
     controller.peer(member).await?.request(&request).await
 }
 
+/// The request for the first batch of `queued`.
 fn request(
     broker_id: i32,
     broker_epoch: i64,
     queued: &BTreeMap<TopicPartition, QueuedProposal>,
 ) -> AlterPartitionRequest {
     let mut topics: Vec<TopicAlteration> = Vec::new();
-    for QueuedProposal { partition, proposal, .. } in queued.values() {
+    for QueuedProposal { partition, proposal, .. } in queued.values().take(PARTITIONS_PER_BATCH_MAX) {
         let altered = PartitionAlteration {
             index: partition.partition,
             leader_epoch: proposal.leader_epoch,
@@ -101,7 +103,7 @@ fn request(
             leader_recovery_state: 0,
             partition_epoch: proposal.partition_epoch,
         };
-        match topics.iter_mut().find(|topic| topic.name == partition.topic) {
+        match topics.last_mut().filter(|topic| topic.name == partition.topic) {
             Some(topic) => topic.partitions.push(altered),
             None => {
                 topics.push(TopicAlteration { name: partition.topic.clone(), partitions: vec![altered] });
@@ -111,10 +113,14 @@ fn request(
     AlterPartitionRequest { broker_id, broker_epoch, topics }
 }
 
-fn deliver(queued: BTreeMap<TopicPartition, QueuedProposal>, response: &AlterPartitionResponse) {
-    for one in queued.into_values() {
-        let topic = response.topics.iter().find(|topic| topic.name == one.partition.topic);
-        let partition = topic.and_then(|t| t.partitions.iter().find(|p| p.index == one.partition.partition));
+/// Ends the first batch of `queued`.
+fn deliver(queued: &mut BTreeMap<TopicPartition, QueuedProposal>, response: &AlterPartitionResponse) {
+    let altered = response.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|partition| ((topic.name.as_str(), partition.index), partition))
+    });
+    let altered: HashMap<_, _> = altered.collect();
+    for (name, one) in std::iter::from_fn(|| queued.pop_first()).take(PARTITIONS_PER_BATCH_MAX) {
+        let partition = altered.get(&(name.topic.as_str(), name.partition)).copied();
         one.outcome.send(partition.map_or(IsrOutcome::Stale, outcome));
     }
 }

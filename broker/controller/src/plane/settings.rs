@@ -147,6 +147,11 @@ async fn read_and_apply(member: &Rc<ClusterMember>, entity: &str) -> Result<(), 
         Some(Entity::Broker(id)) => broker_settings(member, cluster, entity, id).await?,
         _ => cluster.settings(entity).await?,
     };
+    // Every topic inherits a broker's settings, which takes many turns. The lock keeps such changes in the order of their reads.
+    let lock = match settings_of {
+        Some(Entity::Broker(_)) => Some(member.metadata_lock.acquire(1).await),
+        _ => None,
+    };
     let records = {
         let image = member.metadata.image();
         let settings = settings_of.map(|of| of.records(&of.known(&image), &wanted));
@@ -156,7 +161,9 @@ async fn read_and_apply(member: &Rc<ClusterMember>, entity: &str) -> Result<(), 
     if records.is_empty() {
         return Ok(());
     }
-    match member.metadata.apply(&records) {
+    let applied = member.metadata.apply_in_turns(&member.io, &records).await;
+    drop(lock);
+    match applied {
         Ok(change) => reconfigure(member, &change).await,
         Err(error) => tracing::error!(
             event = "config_apply_failed",

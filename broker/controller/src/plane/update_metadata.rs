@@ -1,4 +1,6 @@
 //! Applies UpdateMetadata to the image. A request has the partitions that have changed, and always all live brokers.
+//!
+//! A large request is applied in parts of whole topics, each with an image of its own, and the shard serves clients in between.
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -15,12 +17,13 @@ use thalweg_protocol::control::{
     UpdateMetadataBroker, UpdateMetadataPartition, UpdateMetadataRequest, UpdateMetadataTopic,
 };
 use thalweg_replication::RoleChange;
-use thalweg_runtime::detached_call_on;
+use thalweg_runtime::{InTurns, detached_call_on};
 use uuid::Uuid;
 
 use super::fencing;
 use super::late::is_deletion;
 use super::member::ClusterMember;
+use crate::bounds::PARTITIONS_PER_METADATA_PART;
 use crate::cluster::Epochs;
 
 /// Resolves when every shard sees the new image.
@@ -38,30 +41,17 @@ async fn update(member: &Rc<ClusterMember>, mut request: UpdateMetadataRequest) 
         let _lock = there.metadata_lock.acquire(1).await;
         // A request from a later controller may have overtaken this one, through another shard.
         there.ensemble.epochs.check(request.controller_epoch)?;
-        there.ensemble.announced().remove_outdated(&mut request);
-        check_growth(&there, &request)?;
-        // Read the settings of new topics first, so that a topic has them from the moment that it is visible.
-        let new = new_topics(&there.metadata.image(), &request);
-        let settings =
-            super::settings::of_topics(&there, new).await.ok_or(ResponseError::BrokerNotAvailable)?;
-        // Check the controller epoch again, because the ZooKeeper reads may have taken a long time.
-        there.ensemble.epochs.check(request.controller_epoch)?;
-        there.metadata.set_controller(Some(request.controller_id));
-        let mut records = records(&there.metadata.image(), &request);
-        records.extend(settings);
-        super::tiering::note_deletions(&there, &request);
-        let change = there.metadata.apply(&records).map_err(|error| {
-            tracing::error!(
-                event = "update_metadata_rejected",
-                "Rejecting an inconsistent UpdateMetadata request from controller {}: {error}",
-                request.controller_id
-            );
-            ResponseError::UnknownServerError
-        })?;
-        let gone = there.ensemble.announced().note(&request);
-        if !gone.is_empty() {
-            there.io.spawn("live brokers", restore_registered(Rc::clone(&there), gone)).detach();
+        check_growth(&there, &request).await?;
+        let mut applied = Vec::with_capacity(request.topics.len());
+        for (number, part) in parts(std::mem::take(&mut request.topics)).into_iter().enumerate() {
+            if number > 0 {
+                there.io.yield_now().await;
+            }
+            request.topics = part;
+            apply_part(&there, &mut request).await?;
+            applied.append(&mut request.topics);
         }
+        request.topics = applied;
         let epochs = Epochs { controller: request.controller_epoch, broker: request.broker_epoch };
         if let Some(cluster) = there.cluster.get() {
             cluster.note_metadata(epochs);
@@ -78,20 +68,65 @@ async fn update(member: &Rc<ClusterMember>, mut request: UpdateMetadataRequest) 
                 .collect();
             there.io.spawn("deleted topics", forget_deleted(Rc::clone(&there), absent)).detach();
         }
-        let here = Rc::clone(&there);
-        let resignations = resignations(&there.metadata.image(), &change);
-        if !resignations.is_empty()
-            && let Ok(replicas) = there.replicas()
-        {
-            there
-                .io
-                .spawn("replaced leaders", async move { replicas.apply_all(resignations).await })
-                .detach();
-        }
-        there.io.spawn("configurations", async move { follow_up(&here, change).await }).detach();
         Ok(())
     });
     updated.await.unwrap_or(Err(ResponseError::BrokerNotAvailable))
+}
+
+/// Splits the topics of a request. There is always a part, for the live brokers.
+fn parts(mut topics: Vec<UpdateMetadataTopic>) -> Vec<Vec<UpdateMetadataTopic>> {
+    // Sort by topic: the replay copies a topic each time it switches to it, so a request that alternated
+    // between two would take quadratic time.
+    topics.sort_by(|one, other| one.name.cmp(&other.name));
+    let (mut parts, mut part, mut partitions) = (Vec::new(), Vec::new(), 0);
+    for topic in topics {
+        if partitions >= PARTITIONS_PER_METADATA_PART {
+            parts.push(std::mem::take(&mut part));
+            partitions = 0;
+        }
+        partitions += topic.partitions.len().max(1);
+        part.push(topic);
+    }
+    parts.push(part);
+    parts
+}
+
+/// Publishes an image with the topics that `request` has now, and removes the outdated ones from it.
+async fn apply_part(
+    member: &Rc<ClusterMember>,
+    request: &mut UpdateMetadataRequest,
+) -> Result<(), ResponseError> {
+    member.ensemble.announced().remove_outdated(request);
+    // Read the settings of new topics first, so that a topic has them from the moment that it is visible.
+    let new = new_topics(&member.metadata.image(), request);
+    let settings = super::settings::of_topics(member, new).await.ok_or(ResponseError::BrokerNotAvailable)?;
+    // Check the controller epoch again, because the ZooKeeper reads may have taken a long time.
+    member.ensemble.epochs.check(request.controller_epoch)?;
+    member.metadata.set_controller(Some(request.controller_id));
+    let mut records = records(&member.metadata.image(), request);
+    records.extend(settings);
+    super::tiering::note_deletions(member, request);
+    let change = member.metadata.apply(&records).map_err(|error| {
+        tracing::error!(
+            event = "update_metadata_rejected",
+            "Rejecting an inconsistent UpdateMetadata request from controller {}: {error}",
+            request.controller_id
+        );
+        ResponseError::UnknownServerError
+    })?;
+    let gone = member.ensemble.announced().note(request);
+    if !gone.is_empty() {
+        member.io.spawn("live brokers", restore_registered(Rc::clone(member), gone)).detach();
+    }
+    let here = Rc::clone(member);
+    let resignations = resignations(&member.metadata.image(), &change);
+    if !resignations.is_empty()
+        && let Ok(replicas) = member.replicas()
+    {
+        member.io.spawn("replaced leaders", async move { replicas.apply_all(resignations).await }).detach();
+    }
+    member.io.spawn("configurations", async move { follow_up(&here, change).await }).detach();
+    Ok(())
 }
 
 /// A resignation for each partition whose leadership has moved to another broker. Usually LeaderAndIsr has
@@ -107,15 +142,17 @@ fn resignations(image: &MetadataImage, change: &MetadataDelta) -> Vec<RoleChange
 
 /// Limits how many partitions a request adds. Every partition below a topic's highest index gets a record, so
 /// a small request can add many.
-fn check_growth(member: &ClusterMember, request: &UpdateMetadataRequest) -> Result<(), ResponseError> {
-    let (image, limit) = (member.metadata.image(), member.budget.controller_partitions_max);
+async fn check_growth(member: &ClusterMember, request: &UpdateMetadataRequest) -> Result<(), ResponseError> {
+    let (image, limit) = (member.metadata.snapshot(), member.budget.controller_partitions_max);
     let added = |topic: &UpdateMetadataTopic| {
         let known = image.topic(&topic.name).filter(|known| known.id == topic.id);
         let highest =
             topic.partitions.iter().filter_map(|partition| usize::try_from(partition.index).ok()).max();
         highest.map_or(0, |index| index + 1).saturating_sub(known.map_or(0, |known| known.partitions.len()))
     };
-    if request.topics.iter().map(added).sum::<usize>() <= limit {
+    let mut total = 0;
+    request.topics.iter().for_each_in_turns(&member.io, |topic| total += added(topic)).await;
+    if total <= limit {
         return Ok(());
     }
     tracing::error!(
@@ -206,11 +243,7 @@ fn records(image: &MetadataImage, request: &UpdateMetadataRequest) -> Vec<Metada
         gone.map(|broker| UnregisterBrokerRecord { broker_id: broker.id, broker_epoch: broker.epoch }.into());
     let mut records: Vec<MetadataRecord> = gone.collect();
     records.extend(request.live_brokers.iter().map(|broker| registration(broker).into()));
-    // Sort by topic: the replay copies a topic each time it switches to it, so a request that alternated
-    // between two would take quadratic time.
-    let mut topics: Vec<_> = request.topics.iter().collect();
-    topics.sort_by_key(|topic| &topic.name);
-    topics.into_iter().for_each(|topic| update_topic(image, topic, &mut records));
+    request.topics.iter().for_each(|topic| update_topic(image, topic, &mut records));
     records
 }
 
@@ -291,5 +324,38 @@ fn state(topic_id: Uuid, partition: &UpdateMetadataPartition) -> PartitionRecord
         leader_epoch: partition.leader_epoch,
         partition_epoch: partition.partition_epoch,
         ..undecided(topic_id, partition.index)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_request_is_split_into_parts_of_whole_topics() {
+        let topic = |(number, partitions): (usize, &usize)| {
+            let partition = UpdateMetadataPartition {
+                index: 0,
+                controller_epoch: 1,
+                leader: 1,
+                leader_epoch: 0,
+                isr: vec![1],
+                partition_epoch: 0,
+                replicas: vec![1],
+                offline_replicas: Vec::new(),
+            };
+            UpdateMetadataTopic {
+                name: format!("{number:04}"),
+                id: Uuid::nil(),
+                partitions: vec![partition; *partitions],
+            }
+        };
+        let topics_per_part = |sizes: &[usize]| {
+            parts(sizes.iter().enumerate().map(topic).collect()).iter().map(Vec::len).collect::<Vec<_>>()
+        };
+        const PART: usize = PARTITIONS_PER_METADATA_PART;
+        assert_eq!(topics_per_part(&[]), [0]);
+        assert_eq!(topics_per_part(&[1; 2 * PART + 1]), [PART, PART, 1]);
+        assert_eq!(topics_per_part(&[1, 3 * PART, 1, 1]), [2, 2]);
     }
 }

@@ -180,6 +180,7 @@ impl Keyspace {
         let found = past.as_ref().unwrap_or(&self.keys).range::<str, _>(range.key.until(&range.range_end));
         let count = found.clone().count() as i64;
         let limit = if range.limit.0 > 0 { range.limit.0 } else { count };
+        self.keys_read.update(|read| read + count.min(limit).max(1) as usize);
         let page = found.take(limit as usize).map(|(_, stored)| key_value(stored, !range.keys_only));
         self.response(&[list("kvs", page), flag("more", count > limit), number("count", count)])
     }

@@ -1,5 +1,6 @@
 //! etcd's replicated state: keys with their history, and leases. Pure.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -58,6 +59,8 @@ pub struct Keyspace {
     pub compacted: i64,
     pub history: Vec<Event>,
     pub space: Space,
+    /// The keys that ranges have returned. An empty range counts as one.
+    pub keys_read: Cell<usize>,
 }
 
 impl Default for Keyspace {
@@ -71,6 +74,7 @@ impl Default for Keyspace {
             compacted: 0,
             history,
             space: Space::Free,
+            keys_read: Cell::default(),
         }
     }
 }

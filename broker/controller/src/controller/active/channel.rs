@@ -8,10 +8,11 @@ use thalweg_engine_core::reactor::Task;
 use thalweg_metadata::Endpoint;
 use thalweg_net::Peer;
 use thalweg_protocol::control::{LeaderAndIsrRequest, LeaderAndIsrResponse};
+use thalweg_runtime::Turns;
 use uuid::Uuid;
 
 use super::super::outbox::{Message, Name};
-use super::ActiveController;
+use super::{ActiveController, walk};
 use crate::bounds::{BROKER_CALL_MAX, CONTROLLER_BACKOFF};
 
 impl ActiveController {
@@ -33,7 +34,7 @@ impl ActiveController {
         let mut channel: Option<Peer> = None;
         while self.is_current(id, epoch) {
             let outbox_changed = self.outbox_changed.notified();
-            let next = self.state.borrow_mut().next_message(id);
+            let next = walk::next_message(&self.io, &self.state, id).await;
             let Some((_, about, message)) = next else {
                 outbox_changed.await;
                 continue;
@@ -87,7 +88,7 @@ impl ActiveController {
                 let response = open.request(request).await?;
                 // Ignore the response of an earlier incarnation: it says nothing about the current one's disk.
                 if response.error_code == 0 && self.is_current(id, epoch) {
-                    self.note_served(id, served(request, &response));
+                    self.note_served(id, epoch, served(request, &response)).await;
                     self.state.borrow_mut().retry_if_outdated(request);
                 }
                 (response.error_code, true)
@@ -121,8 +122,13 @@ impl ActiveController {
         Ok(code == 0 && is_done)
     }
 
-    fn note_served(&self, id: i32, replicas: Vec<(Name, Option<ResponseError>)>) {
+    async fn note_served(&self, id: i32, epoch: i64, replicas: Vec<(Name, Option<ResponseError>)>) {
+        let mut turns = Turns::new(&self.io);
         for (name, error) in replicas {
+            turns.step().await;
+            if !self.is_current(id, epoch) {
+                break;
+            }
             if !self.state.borrow_mut().set_served(id, &name, error.is_none()) {
                 continue;
             }

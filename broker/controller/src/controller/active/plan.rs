@@ -64,8 +64,14 @@ impl ActiveController {
         let targets: Targets = plan.partitions.into_iter().map(entry).collect();
         // The tool may have created a partition just before its plan.
         let unknown = targets.keys().filter(|name| self.state.borrow().assigned(name).is_none());
-        self.unread.changed.borrow_mut().extend(unknown.map(|(topic, _)| topic.to_string()));
-        self.read_topics().await?;
+        let (known, new): (Vec<_>, Vec<_>) =
+            unknown.map(|(topic, _)| topic).partition(|topic| self.state.borrow().topic(topic).is_some());
+        self.unread.changed.borrow_mut().extend(known.iter().map(|topic| topic.to_string()));
+        // A name that was not listed may not be a valid path.
+        match new.is_empty() {
+            true => self.read_changed_topics().await?,
+            false => self.read_topics().await?,
+        }
         self.settle().await?;
         Ok(Some((stat.version, targets)))
     }

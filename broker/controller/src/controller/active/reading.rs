@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use thalweg_engine_core::format::topic_id;
 use thalweg_node_store::{Op, Stat, StoreError};
-use thalweg_runtime::InTurns;
+use thalweg_runtime::{InTurns, Turns};
 use uuid::Uuid;
 
 use super::super::super::node::{self, BrokerNode, ConfigNode, LogDirEventNode, StateNode, TopicNode, path};
@@ -15,7 +15,8 @@ use super::super::fence::WriteError;
 use super::super::outbox::Name;
 use super::super::partition::{Leadership, Partition};
 use super::listing::Listing;
-use super::{ActiveController, Failure};
+use super::{ActiveController, Failure, walk};
+use crate::bounds::PARTITIONS_PER_BATCH_MAX;
 
 /// Whether an out-of-sync replica may be elected when no in-sync one is available.
 const UNCLEAN: &str = "unclean.leader.election.enable";
@@ -42,7 +43,7 @@ impl ActiveController {
         if live != known {
             tracing::info!("[Controller id={}] Live brokers changed from {known:?} to {live:?}", self.id);
         }
-        self.state.borrow_mut().set_brokers(found);
+        walk::set_brokers(&self.io, &self.state, found).await;
         Ok(())
     }
 
@@ -52,55 +53,102 @@ impl ActiveController {
         Ok(())
     }
 
-    /// Reads the topics that are new, and those that have changed.
-    pub(super) async fn read_topics(&self) -> Result<(), Failure> {
-        let changed = self.unread.changed.take();
-        let read = self.read_new_topics_and(&changed).await;
-        if read.is_err() {
-            self.unread.changed.borrow_mut().extend(changed);
+    /// Reads the topics that have changed, and lists all of them if that is due. Returns whether there was anything to read.
+    pub(super) async fn read_due_topics(&self) -> Result<bool, Failure> {
+        if self.unread.topics.get() && self.deferrals.may_list(self.io.now()) {
+            self.read_topics().await?;
+        } else if self.unread.changed.borrow().is_empty() {
+            return Ok(false);
+        } else {
+            self.read_changed_topics().await?;
         }
-        read
+        Ok(true)
     }
 
-    async fn read_new_topics_and(&self, changed: &BTreeSet<String>) -> Result<(), Failure> {
+    /// Lists the topics, and reads those that are new or have changed.
+    pub(super) async fn read_topics(&self) -> Result<(), Failure> {
+        self.unread.topics.set(false);
         let names = self.zk.with_retries(|zk| zk.children(path::TOPICS, true)).await?;
-        let Listing { wanted, gone } = Listing::compare(&self.io, &self.state, names, changed).await;
+        let count = names.len();
+        let Listing { mut new, gone } = Listing::compare(&self.io, &self.state, names).await;
         gone.iter().for_each_in_turns(&self.io, |name| self.state.borrow_mut().forget_topic(name)).await;
-        let paths: Vec<String> = wanted.iter().map(|name| path::topic(name)).collect();
-        let mut topics = Vec::new();
-        for ((name, path), there) in wanted.iter().zip(&paths).zip(self.zk.get_all(&paths, true).await?) {
-            let Some((data, stat)) = there else { continue };
+        self.unread.changed.borrow_mut().append(&mut new);
+        self.read_changed_topics().await?;
+        self.deferrals.note_listing(count, self.io.now());
+        Ok(())
+    }
+
+    /// Reads the topics that have changed, without a listing.
+    pub(super) async fn read_changed_topics(&self) -> Result<(), Failure> {
+        let changed = Vec::from_iter(self.unread.changed.take());
+        for names in changed.chunks(PARTITIONS_PER_BATCH_MAX) {
+            if let Err(failure) = self.read_topics_named(names).await {
+                self.unread.changed.borrow_mut().extend(changed);
+                return Err(failure);
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_topics_named(&self, names: &[String]) -> Result<(), Failure> {
+        let paths: Vec<String> = names.iter().map(|name| path::topic(name)).collect();
+        let (mut topics, mut states) = (Vec::new(), Vec::new());
+        let mut turns = Turns::for_long_steps(&self.io);
+        for ((name, path), there) in names.iter().zip(&paths).zip(self.zk.get_all(&paths, true).await?) {
+            turns.step().await;
+            let Some((data, stat)) = there else {
+                self.state.borrow_mut().forget_topic(name);
+                continue;
+            };
             match node::read::<TopicNode>(path, &data) {
-                Ok(topic) => topics.push((name, topic, stat.version)),
+                Ok(topic) => {
+                    let unknown = self.unknown_states(name, &topic);
+                    states.extend(unknown.iter().map(|index| path::state(name, *index)));
+                    topics.push((name, topic, stat.version, unknown));
+                }
                 Err(error) => tracing::error!(
                     event = "topic_node_invalid",
                     "Ignoring topic {name} until its node is corrected: {error}"
                 ),
             }
         }
-        // The states of all topics are requested together: a round trip for each topic would delay a failover.
-        let states =
-            topics.iter().flat_map(|(name, topic, _)| indexes(topic).map(|index| path::state(name, index)));
-        let mut states = self.zk.get_all(&states.collect::<Vec<_>>(), false).await?.into_iter();
-        for (name, topic, version) in topics {
-            self.load_topic(name, topic, version, &mut states).await?;
+        // The states of many topics are requested together: a round trip for each topic would delay a failover.
+        let mut found = Vec::with_capacity(states.len());
+        for paths in states.chunks(PARTITIONS_PER_BATCH_MAX) {
+            found.extend(self.zk.get_all(paths, false).await?);
+        }
+        let mut found = found.into_iter();
+        for (name, topic, version, unknown) in topics {
+            self.load_topic(name, topic, version, unknown.into_iter().zip(&mut found)).await?;
             self.io.yield_now().await;
         }
         Ok(())
     }
 
-    /// Takes one of `states` for each partition of the topic.
+    /// The partitions whose `state` node has to be read. The controller knows the others, because it has read or written them.
+    fn unknown_states(&self, name: &str, topic: &TopicNode) -> Vec<i32> {
+        let state = self.state.borrow();
+        let known = state.topic(name).filter(|known| !known.id.is_nil() && topic.id() == Some(known.id));
+        let leadership = |index: &i32| known?.partitions.get(index)?.leadership.as_ref();
+        indexes(topic).filter(|index| leadership(index).is_none()).collect()
+    }
+
+    /// `states` has the nodes of the partitions whose state is unknown.
     async fn load_topic(
         &self,
         name: &str,
         topic: TopicNode,
         version: i32,
-        states: impl Iterator<Item = Option<(Vec<u8>, Stat)>>,
+        states: impl Iterator<Item = (i32, Option<(Vec<u8>, Stat)>)>,
     ) -> Result<(), Failure> {
-        let mut partitions = BTreeMap::new();
-        for (index, found) in indexes(&topic).zip(states) {
-            let stored = self.parse_state(&path::state(name, index), found).await?;
-            partitions.insert(index, Partition { assigned: Assignment::read(&topic, index), ..stored });
+        let (mut partitions, mut turns) = (BTreeMap::new(), Turns::new(&self.io));
+        for (index, found) in states {
+            partitions.insert(index, self.parse_state(&path::state(name, index), found).await?);
+            turns.step().await;
+        }
+        for index in indexes(&topic) {
+            partitions.entry(index).or_default().assigned = Assignment::read(&topic, index);
+            turns.step().await;
         }
         let id = match topic.id() {
             Some(id) if !id.is_nil() => Some(id),

@@ -100,6 +100,6 @@ impl ActiveController {
             self.read_state(&step.name).await?;
         }
         self.unread.changed.borrow_mut().insert(topic.to_owned());
-        self.read_topics().await
+        self.read_changed_topics().await
     }
 }

@@ -8,7 +8,7 @@ use super::super::super::node::{self, path};
 use super::super::fence::WriteError;
 use super::super::state::Change;
 use super::{ActiveController, Failure};
-use crate::bounds::{CHANGES_LOGGED_MAX, CONTROLLER_BACKOFF};
+use crate::bounds::{CHANGES_LOGGED_MAX, CONTROLLER_BACKOFF, PARTITIONS_PER_BATCH_MAX};
 
 impl ActiveController {
     /// Writes leader and ISR changes until none is pending.
@@ -16,16 +16,26 @@ impl ActiveController {
         loop {
             self.read_unclean_settings().await?;
             let due = self.state.borrow_mut().due();
-            if due.is_empty() {
+            if !due.is_empty() {
+                self.write(due).await?;
+                self.outbox_changed.notify_all();
+            } else if self.state.borrow().has_unsettled() {
+                self.io.yield_now().await;
+            } else {
                 return Ok(());
             }
-            self.write(due).await?;
-            self.outbox_changed.notify_all();
         }
     }
 
     /// Writes changes of different partitions with pipelined requests. After a failed write the node is read again.
     pub(super) async fn write(&self, changes: Vec<Change>) -> Result<(), Failure> {
+        for batch in changes.chunks(PARTITIONS_PER_BATCH_MAX) {
+            self.write_batch(batch).await?;
+        }
+        Ok(())
+    }
+
+    async fn write_batch(&self, changes: &[Change]) -> Result<(), Failure> {
         let topics: BTreeSet<&str> =
             changes.iter().filter(|change| change.is_first).map(|change| &*change.name.0).collect();
         // A partition's first state takes two nodes.

@@ -46,6 +46,13 @@ impl State {
         }
     }
 
+    /// The broker's epoch and all partitions, if the next request to it is the complete metadata. That is not limited in size, so the
+    /// caller can build it in parts with [`update_metadata`](Self::update_metadata).
+    pub(crate) fn take_complete_metadata(&mut self, id: i32) -> Option<(i64, Vec<Name>)> {
+        let broker_epoch = self.brokers.get(&id).filter(|_| self.is_loaded)?.epoch;
+        Some((broker_epoch, self.outboxes.get_mut(&id)?.take_complete_metadata()?))
+    }
+
     /// Queues a failed request again, unless the broker has restarted.
     pub(crate) fn failed(&mut self, id: i32, broker_epoch: i64, about: Subject) {
         if self.is_current(id, broker_epoch)
@@ -209,7 +216,7 @@ impl State {
         }
     }
 
-    fn update_metadata(&self, broker_epoch: i64, names: &[Name]) -> UpdateMetadataRequest {
+    pub(crate) fn update_metadata(&self, broker_epoch: i64, names: &[Name]) -> UpdateMetadataRequest {
         let topics = self.by_topic(
             names,
             |name| name,
