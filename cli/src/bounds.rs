@@ -97,6 +97,9 @@ pub const BACKUP_INDEX_SHARE: u64 = 200;
 /// How long `thalweg doctor --config` waits for the cluster. It outlasts a broker's wait for a local ZooKeeper.
 pub const DOCTOR_CLUSTER_WAIT: Duration = Duration::from_secs(25);
 
+/// How long `doctor` waits for a running broker that has found no usable member of etcd to inspect it again.
+pub(crate) const DOCTOR_INSPECTION_WAIT: Duration = Duration::from_secs(12);
+
 /// The most bytes of a running broker's metrics that `thalweg doctor` reads.
 pub const DOCTOR_METRICS_BYTES_MAX: u64 = 64 << 20;
 

@@ -35,6 +35,25 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a member has to respond in the first round over the members, unless the TTL allows less.
 pub(crate) const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// After this long without a usable member, etcd counts as down. An election in etcd is shorter.
+pub(crate) const OUTAGE_AFTER: Duration = Duration::from_secs(3);
+
+/// How long a reconnection waits for the key store and the trust store to be read again.
+pub(crate) const KEY_STORE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How many more connections ask a single address before it is believed to lack the data. If a load balancer picks one of three
+/// members at random, all of them reach the same one in one of 6,000 starts.
+pub(crate) const BALANCER_SAMPLES: usize = 8;
+
+/// How many connections in a row may reach a stray member before its address is given up for this round.
+pub(crate) const CONNECTIONS_PAST_STRAY_MAX: usize = 4;
+
+/// For how many rounds most members must be of another etcd cluster before the session's own counts as replaced.
+pub(crate) const ROUNDS_UNTIL_REPLACED: usize = 3;
+
+/// A certificate is reported when this much of its life is left, or a quarter if that is less. Automatic renewals come earlier.
+pub(crate) const CERTIFICATE_WARNING_BEFORE: Duration = Duration::from_secs(30 * 24 * 3600);
+
 /// The timeout of each request of a health check.
 pub(crate) const INSPECTION_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -7,7 +7,7 @@ use crate::error::Failure;
 use crate::gateway::Gateway;
 use crate::shared::{Call, Closing, Read, Shared};
 use crate::watches::Aspect;
-use crate::{gauge, lease, read, write};
+use crate::{gauge, lag, lease, read, write};
 
 /// Runs until the session is closed.
 pub(crate) async fn run(shared: &Shared, mut gateway: Gateway<'_>) -> Result<(), Failure> {
@@ -15,12 +15,16 @@ pub(crate) async fn run(shared: &Shared, mut gateway: Gateway<'_>) -> Result<(),
         match send_next(shared, &mut gateway).await {
             Err(Failure::NoSpace) => {
                 shared.report(&shared.endpoints.config, &Failure::NoSpace);
+                shared.set_down(true);
                 if let Some(response) = take_close(shared) {
                     return close(shared, &mut gateway, response).await;
                 }
                 shared.io.sleep(BACKOFF_MAX).await;
             }
-            outcome => outcome?,
+            outcome => {
+                outcome?;
+                shared.set_down(false);
+            }
         }
     }
     Ok(())
@@ -36,6 +40,9 @@ async fn send_next(shared: &Shared, gateway: &mut Gateway<'_>) -> Result<(), Fai
     {
         shared.watch_heard_at.set(shared.io.now());
         return write::multi(shared, gateway, &[]).await.map(drop);
+    }
+    if shared.is_lag_check_due() {
+        return lag::check(shared, gateway).await;
     }
     let (call_added, call) = (shared.call_added.notified(), shared.waiting.borrow_mut().pop_front());
     match call {

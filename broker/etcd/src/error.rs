@@ -6,11 +6,30 @@ use thalweg_security::client::AuthenticationFailure;
 
 use crate::bounds::MESSAGE_CHARS_MAX;
 
+/// etcd's error for a request without a token.
+const NO_USER: &str = "user name is empty";
+
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     /// The member is unusable for now. A write may have been applied, or may still be.
     #[error("{0}")]
     Unavailable(String),
+    /// As `Unavailable`, with a known cause whose fix the text names.
+    #[error("{0}")]
+    Unusable(String),
+    /// The member belongs to another etcd cluster. A write may have been applied there.
+    #[error(
+        "it is a stray member: its etcd cluster id is {found:x} instead of {expected:x}. This broker does not use it. If the \
+         other members are healthy, stop this one and replace it as in docs/etcd.md, or remove it from etcd.endpoints"
+    )]
+    Stray { found: u64, expected: u64, has_data: bool },
+    /// A start cannot tell which etcd cluster is the right one.
+    #[error("{0}")]
+    Ambiguous(String),
+    #[error(
+        "the key store or trust store (etcd.ssl.*) cannot be read again, so the previous certificates stay in use: {0}"
+    )]
+    KeyStore(String),
     /// The login or the permissions are wrong.
     #[error("{0}")]
     Refused(String),
@@ -44,6 +63,7 @@ impl From<io::Error> for Failure {
         // In TLS 1.3, the refusal of a client certificate arrives after the handshake. The advice is worded for brokers.
         let why = AuthenticationFailure::explained(error).to_string();
         let why = why.replace("the broker", "etcd").replace(" ssl.", " etcd.ssl.");
+        let why = why.replace("a key store with one", "a key store with one, or renew the certificate in it");
         Failure::Unavailable(why.replace("security.protocol", "http:// in etcd.endpoints"))
     }
 }
@@ -59,17 +79,35 @@ impl Failure {
         Failure::Unavailable("the session's lease or key is gone".to_owned())
     }
 
+    /// Whether the request was not executed, and may succeed after a login.
+    pub(crate) fn needs_login(&self) -> bool {
+        matches!(self, Failure::Token(_)) || matches!(self, Failure::Refused(why) if why.contains(NO_USER))
+    }
+
+    pub(crate) fn into_refusal(self) -> Option<String> {
+        if let Failure::Refused(why) = self { Some(why) } else { None }
+    }
+
+    /// Explains an error that is the gateway's own. It connects to its member as a client, with the member's certificate
+    /// (etcd#9785), so etcdctl works all the same.
+    pub(crate) fn behind_tls_gateway(self) -> Failure {
+        match self {
+            Failure::Unavailable(why) if !why.contains("etcdserver") => Failure::Unusable(format!(
+                "its JSON gateway cannot reach the member itself ({why}). Unless the member is stopping, check the certificate in \
+                 its --cert-file: with --client-cert-auth or --trusted-ca-file it needs the extended key usage clientAuth beside \
+                 serverAuth, and an issuer in --trusted-ca-file. Restart the member after a change"
+            )),
+            other => other,
+        }
+    }
+
     /// Classifies an error by its message: its gRPC code is ambiguous, and differs between versions.
     pub(crate) fn of_message(message: &str) -> Failure {
         let has = |parts: &[&str]| parts.iter().any(|part| message.contains(part));
         let message = printable(message);
         let refusals = [
             ("authentication failed", "Check etcd.username and etcd.password"),
-            ("user name is empty", "Set etcd.username and etcd.password"),
-            (
-                "authentication is not enabled",
-                "Run etcdctl auth enable, or remove etcd.username and etcd.password",
-            ),
+            (NO_USER, "Set etcd.username and etcd.password"),
             (
                 "permission denied",
                 "Check etcd.prefix, and that etcd.username may read and write the keys below it",
@@ -84,6 +122,10 @@ impl Failure {
             None if has(&["invalid auth token", "auth store is old", "revision in header is old"]) => {
                 Failure::Token(message)
             }
+            None if has(&["not supported for learner"]) => Failure::Unusable(
+                "it is a learner, which serves no clients. Once it has caught up, run etcdctl member promote"
+                    .to_owned(),
+            ),
             None if has(&["database space exceeded"]) => Failure::NoSpace,
             // Only the limit, that of the gateway's gRPC client, tells this error from that of a request.
             None if has(&["vs. 4194304)"]) => Failure::ResponseTooLarge(message),
@@ -97,10 +139,14 @@ impl Failure {
     /// The event code of the log line that reports this failure.
     pub(crate) fn event(&self) -> &'static str {
         match self {
-            Failure::Unavailable(_) | Failure::TooLarge(_) | Failure::ResponseTooLarge(_) => {
-                "etcd_unreachable"
-            }
+            Failure::Unavailable(_)
+            | Failure::Unusable(_)
+            | Failure::TooLarge(_)
+            | Failure::ResponseTooLarge(_) => "etcd_unreachable",
             Failure::Refused(_) | Failure::Token(_) => "etcd_login_refused",
+            Failure::Stray { .. } => "etcd_member_stray",
+            Failure::Ambiguous(_) => "etcd_cluster_ambiguous",
+            Failure::KeyStore(_) => "etcd_key_store_unreadable",
             Failure::Foreign(_) => "etcd_server_refused",
             Failure::Rewound(_) => "etcd_restored",
             Failure::NoSpace => "etcd_quota_exceeded",

@@ -4,7 +4,9 @@ use bytes::BytesMut;
 
 use crate::http::Response;
 use crate::key::{Keys, decode_node};
-use crate::message::{KeyValue, Lease, Login, Range, Txn, Watch, decode, decode_error, decode_streamed};
+use crate::message::{
+    KeyValue, Lease, Login, Members, Range, Txn, Watch, cluster_id, decode, decode_error, decode_streamed,
+};
 
 /// Passes any bytes to every parser of etcd's responses. It panics only if one has a bug.
 pub fn check_response(data: &[u8]) {
@@ -27,7 +29,7 @@ pub fn check_response(data: &[u8]) {
 fn check_json(json: &[u8]) {
     drop(decode::<Txn>(json).map(|txn| (txn.previous_version(0), txn.into_ranges(1))));
     drop(decode::<Range>(json).map(|mut range| range.kvs.pop().map(decode_node)));
-    drop((decode::<Login>(json), decode_streamed::<Lease>(json)));
+    drop((cluster_id(json), decode::<Members>(json), decode::<Login>(json), decode_streamed::<Lease>(json)));
     for failure in decode_streamed::<Watch>(json).err().into_iter().chain([decode_error(json)]) {
         assert!(!failure.to_string().contains(char::is_control), "a server's text breaks a log line");
     }

@@ -1,65 +1,27 @@
 //! Calls to one member's JSON gateway: the connection, TLS and the login.
+//!
+//! Invariant: a response from another etcd cluster than the session's is a failure. Each one is checked, because behind a load
+//! balancer any connection may reach a stray member.
 
 use std::cell::RefCell;
 use std::io::ErrorKind;
-use std::net::SocketAddr;
-use std::sync::Arc;
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use rustls::ClientConfig;
-use thalweg_config::EtcdConfig;
 use thalweg_engine_core::reactor::Io;
-use thalweg_net::{Transport, connect_tls, look_up};
-use thalweg_security::client::{SettingError, TlsOptions};
+use thalweg_net::{Transport, connect_tls};
 
+use crate::bounds::CONNECTIONS_PAST_STRAY_MAX;
+use crate::endpoints::{Endpoints, Token};
 use crate::error::Failure;
 use crate::http::Response;
-use crate::message::{self, Login};
+use crate::key::Keys;
+use crate::message::{self, Login, Span};
+use crate::names::Member;
+use crate::survey::{Content, Sighting};
 
 const RECEIVE_BYTES: usize = 16 << 10;
-
-/// An etcd cluster, and what all connections to it share.
-pub(crate) struct Endpoints {
-    io: Io,
-    pub config: EtcdConfig,
-    tls: Option<Arc<ClientConfig>>,
-    /// The token of the last login. Every member accepts it.
-    token: RefCell<Option<String>>,
-}
-
-/// One address of an endpoint.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Member {
-    host: String,
-    pub address: SocketAddr,
-}
-
-impl Endpoints {
-    pub(crate) fn new(io: &Io, config: &EtcdConfig) -> Result<Endpoints, SettingError> {
-        let tls = config.tls.as_ref().map(TlsOptions::config).transpose()?.map(Arc::new);
-        Ok(Endpoints { io: io.clone(), config: config.clone(), tls, token: RefCell::default() })
-    }
-
-    /// Makes the next call log in.
-    pub(crate) fn forget_token(&self) {
-        self.token.take();
-    }
-
-    /// All addresses of the endpoints that can be resolved. They are resolved each time, because a replaced member has a new one.
-    pub(crate) async fn members(&self) -> Result<Vec<Member>, Failure> {
-        let (mut members, mut unresolved) = (Vec::new(), String::new());
-        for (host, port) in &self.config.endpoints {
-            match look_up(host, *port).await {
-                Ok(found) => {
-                    members.extend(found.into_iter().map(|address| Member { host: host.clone(), address }))
-                }
-                Err(error) => unresolved = format!("unable to resolve {host}: {error}"),
-            }
-        }
-        if members.is_empty() { Err(Failure::Unavailable(unresolved)) } else { Ok(members) }
-    }
-}
 
 /// A connection to a member. It is opened by the first call, and closed when one does not complete.
 pub(crate) struct Gateway<'a> {
@@ -67,19 +29,37 @@ pub(crate) struct Gateway<'a> {
     member: &'a Member,
     /// The timeout of each exchange.
     pub timeout: Duration,
+    /// The etcd cluster that must respond.
+    etcd_id: Option<u64>,
+    token: Rc<RefCell<Token>>,
     idle: Option<Transport>,
 }
 
 impl<'a> Gateway<'a> {
     pub(crate) fn new(endpoints: &'a Endpoints, member: &'a Member, timeout: Duration) -> Gateway<'a> {
-        Gateway { endpoints, member, timeout, idle: None }
+        let (etcd_id, token) = (endpoints.etcd_id.get(), Rc::clone(&endpoints.token));
+        Gateway { endpoints, member, timeout, etcd_id, token, idle: None }
+    }
+
+    /// A connection that accepts any etcd cluster, and so has a token of its own.
+    pub(crate) fn to_any_cluster(
+        endpoints: &'a Endpoints,
+        member: &'a Member,
+        timeout: Duration,
+    ) -> Gateway<'a> {
+        Gateway { endpoints, member, timeout, etcd_id: None, token: Rc::default(), idle: None }
+    }
+
+    /// Another connection to the same address, with a copy of the token.
+    pub(crate) fn sibling(&self) -> Gateway<'a> {
+        Gateway { token: Rc::new(RefCell::clone(&self.token)), idle: None, ..*self }
     }
 
     /// Posts `json` to `/v3/METHOD`, and returns the response's body. It logs in where that is needed.
     pub(crate) async fn call(&mut self, method: &str, json: &str) -> Result<BytesMut, Failure> {
-        if self.endpoints.token.borrow().is_some() {
+        if *self.token.borrow() != Token::Missing {
             match self.exchange(method, json).await {
-                Err(Failure::Token(_)) => {}
+                Err(failure) if failure.needs_login() => {}
                 outcome => return outcome,
             }
         }
@@ -87,20 +67,44 @@ impl<'a> Gateway<'a> {
         self.exchange(method, json).await
     }
 
+    /// Asks which member responds, and what it has below the prefix. It needs a quorum.
+    pub(crate) async fn identify(&mut self) -> Result<Sighting, Failure> {
+        let counter = Span::one(&Keys(&self.endpoints.config.prefix).write_counter());
+        let counter = message::decode(&self.call("kv/range", &counter.with("")).await?)?;
+        Ok(Sighting::of(self.member.address, &counter))
+    }
+
+    /// Fails if `json` comes from another etcd cluster.
+    pub(crate) fn check_origin(&self, json: &[u8]) -> Result<(), Failure> {
+        match self.etcd_id.and_then(|expected| Some((message::cluster_id(json)?, expected))) {
+            Some((found, expected)) if found != expected => {
+                self.endpoints.strays.borrow_mut().entry(self.member.address).or_default();
+                Err(Failure::Stray { found, expected, has_data: false })
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Gets a page that etcd serves beside the gateway, such as `/metrics`.
     pub(crate) async fn get(&mut self, path: &str) -> Result<BytesMut, Failure> {
         self.exchange(path, "").await
     }
 
-    /// Gets a new token, if there is a login.
+    /// Gets a new token, if there is a login. Like etcd's own client, it goes on without one while authentication is not enabled.
     pub(crate) async fn log_in(&mut self) -> Result<(), Failure> {
         let Some((name, password)) = &self.endpoints.config.login else { return Ok(()) };
         let json = serde_json::json!({"name": name, "password": password.0}).to_string();
-        let Login { token } = message::decode(&self.exchange(AUTHENTICATE, &json).await?)?;
+        let Login { token } = match self.exchange(AUTHENTICATE, &json).await {
+            Err(Failure::Unavailable(why)) if why.contains("authentication is not enabled") => {
+                self.token.replace(Token::Needless);
+                return Ok(());
+            }
+            body => message::decode(&body?)?,
+        };
         if !token.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(Failure::malformed("its token cannot be sent in a header"));
         }
-        self.endpoints.token.replace(Some(token));
+        self.token.replace(Token::Granted(token));
         Ok(())
     }
 
@@ -111,19 +115,25 @@ impl<'a> Gateway<'a> {
             while !stream.response.is_complete() {
                 stream.receive().await?;
             }
-            let is_reusable = !stream.response.closes && stream.received.is_empty();
-            self.idle = is_reusable.then_some(stream.socket);
-            Ok(stream.response.body)
+            self.check_origin(&stream.response.body)?;
+            Ok(self.finish(stream).body)
         };
         within(io, timeout, Box::pin(exchange)).await
     }
 
+    /// Keeps the connection of a complete response. Also after an error, so that a login and its call reach the same member.
+    fn finish(&mut self, stream: Stream) -> Response {
+        let is_reusable = !stream.response.closes && stream.received.is_empty();
+        self.idle = is_reusable.then_some(stream.socket);
+        stream.response
+    }
+
     /// Sends a request, and waits without a timeout until its response begins with success.
     pub(crate) async fn open(&mut self, method: &str, json: &str) -> Result<Stream, Failure> {
-        let may_need_tls = self.idle.is_none() && self.endpoints.tls.is_none();
+        let may_need_tls = self.idle.is_none() && self.endpoints.config.tls.is_none();
         let socket = match self.idle.take() {
             Some(socket) => socket,
-            None => self.connect().await?,
+            None => self.connect_past_strays().await?,
         };
         socket.send_counting(vec![self.request(method, json)], |_| ()).await?;
         let mut stream = Stream { socket, received: BytesMut::new(), response: Response::default() };
@@ -136,41 +146,75 @@ impl<'a> Gateway<'a> {
         while stream.response.status != 200 && !stream.response.is_complete() {
             stream.receive().await?;
         }
-        match stream.response.status {
-            200 => Ok(stream),
-            404 if !stream.response.body.starts_with(b"{") => Err(Failure::Unavailable(
+        if stream.response.status == 200 {
+            return Ok(stream);
+        }
+        let response = self.finish(stream);
+        Err(self.failure_of(&response))
+    }
+
+    fn failure_of(&self, Response { status, body, .. }: &Response) -> Failure {
+        match status {
+            404 if !body.starts_with(b"{") => Failure::Unusable(
                 "HTTP 404: no JSON gateway is there. Name etcd's client port; with --config-file, etcd 3.4 needs enable-grpc-gateway: true".to_owned(),
-            )),
-            413 => Err(Failure::TooLarge("HTTP 413: the request is too large for a proxy".to_owned())),
-            status if stream.response.body.is_empty() => Err(Failure::Unavailable(format!("HTTP {status}"))),
-            _ => Err(message::decode_error(&stream.response.body)),
+            ),
+            413 => Failure::TooLarge("HTTP 413: the request is too large for a proxy".to_owned()),
+            _ if body.is_empty() => Failure::Unavailable(format!("HTTP {status}")),
+            503 if body.starts_with(b"{") && self.endpoints.config.tls.is_some() => {
+                message::decode_error(body).behind_tls_gateway()
+            }
+            _ => message::decode_error(body),
         }
     }
 
     fn request(&self, method: &str, json: &str) -> Bytes {
-        let token = self.endpoints.token.borrow();
-        let token = token
-            .as_ref()
-            .filter(|_| method != AUTHENTICATE)
-            .map(|token| format!("Authorization: {token}\r\n"));
+        let token = match &*self.token.borrow() {
+            Token::Granted(token) if method != AUTHENTICATE => format!("Authorization: {token}\r\n"),
+            _ => String::new(),
+        };
         let Member { host, address } = self.member;
         let host =
             if host.contains(':') { address.to_string() } else { format!("{host}:{}", address.port()) };
         let start = if method.starts_with('/') { "GET " } else { "POST /v3/" };
         // With `Hasleader`, a member without a quorum fails requests and ends watches, instead of staying silent.
         let request = format!(
-            "{start}{method} HTTP/1.1\r\nHost: {host}\r\nGrpc-Metadata-Hasleader: true\r\n{}Content-Type: application/json\r\n\
+            "{start}{method} HTTP/1.1\r\nHost: {host}\r\nGrpc-Metadata-Hasleader: true\r\n{token}Content-Type: application/json\r\n\
              Content-Length: {}\r\n\r\n{json}",
-            token.unwrap_or_default(),
             json.len()
         );
         request.into()
     }
 
+    /// At an address where a stray member has responded, a connection is tested before it is used. A session needs three at once,
+    /// and a load balancer might give one of them to the stray every time.
+    async fn connect_past_strays(&self) -> Result<Transport, Failure> {
+        let (strays, address) = (&self.endpoints.strays, self.member.address);
+        let Some(expected) = self.etcd_id.filter(|_| strays.borrow().contains_key(&address)) else {
+            return self.connect().await;
+        };
+        let mut connections = 0;
+        loop {
+            let mut test = Gateway::to_any_cluster(self.endpoints, self.member, self.timeout);
+            test.token.replace(strays.borrow_mut().insert(address, Token::Missing).unwrap_or_default());
+            let Sighting { etcd_id: found, content, .. } = Box::pin(test.identify()).await?;
+            if found == expected {
+                return match test.idle {
+                    Some(socket) => Ok(socket),
+                    None => self.connect().await,
+                };
+            }
+            strays.borrow_mut().insert(address, test.token.take());
+            connections += 1;
+            if connections == CONNECTIONS_PAST_STRAY_MAX {
+                return Err(Failure::Stray { found, expected, has_data: content != Content::Nothing });
+            }
+        }
+    }
+
     async fn connect(&self) -> Result<Transport, Failure> {
         let socket = self.endpoints.io.connect(self.member.address).await?;
-        let Some(tls) = &self.endpoints.tls else { return Ok(Transport::Plain(socket)) };
-        connect_tls(socket, Arc::clone(tls), &self.member.host).await.map_err(|error| match error.kind() {
+        let Some(tls) = self.endpoints.tls() else { return Ok(Transport::Plain(socket)) };
+        connect_tls(socket, tls, &self.member.host).await.map_err(|error| match error.kind() {
             // A failure of TLS itself, which names its fix.
             ErrorKind::PermissionDenied => error.into(),
             _ => Failure::Unavailable(format!(

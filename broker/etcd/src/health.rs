@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use crate::bounds::{QUOTA_WARNING_PERCENT, UNCOMPACTED_REVISIONS_MAX, UNCOMPACTED_TIME_MAX};
+use crate::survey::{Choice, Sighting, choose};
 
 /// The result of an [inspection](crate::Inspector).
 #[derive(Debug, Default)]
@@ -26,8 +27,11 @@ pub struct MemberHealth {
     /// Why a linearizable read below the prefix has failed.
     pub failure: Option<String>,
     pub status: Status,
-    /// etcd's own cluster id.
-    pub(crate) etcd_id: Option<String>,
+    /// There is a login, and the member has not enabled authentication.
+    pub is_login_unused: bool,
+    pub(crate) sighting: Option<Sighting>,
+    /// The ids of the members that it counts to its cluster.
+    pub(crate) peers: Option<Vec<u64>>,
 }
 
 /// What a member reports about itself.
@@ -76,21 +80,49 @@ impl Health {
         faults.extend(raised.map(|(alarm, fix)| {
             format!("etcd has the alarm {alarm}, so no leader can be elected and no broker can start. {fix}")
         }));
-        let mut identified = self.members.iter().filter(|member| member.etcd_id.is_some());
-        if let Some(one) = identified.next()
-            && let Some(other) = identified.find(|other| other.etcd_id != one.etcd_id)
-        {
-            faults.push(format!(
-                "{} and {} are members of different etcd clusters. Correct etcd.endpoints",
-                one.name, other.name
-            ));
-        }
+        faults.extend(self.split());
         faults
+    }
+
+    /// The members that a starting broker would pass over.
+    pub(crate) fn strays(&self) -> impl Iterator<Item = &MemberHealth> {
+        let sightings = Vec::from_iter(self.members.iter().filter_map(|member| member.sighting));
+        let chosen = match choose(&sightings, self.members.len() - sightings.len()) {
+            Choice::Certain(id) | Choice::Best(id) => Some(id),
+            Choice::Minority(_) | Choice::Undecided => None,
+        };
+        let is_stray = move |member: &&MemberHealth| {
+            member.sighting.zip(chosen).is_some_and(|(one, chosen)| one.etcd_id != chosen)
+        };
+        self.members.iter().filter(is_stray)
+    }
+
+    fn split(&self) -> Option<String> {
+        let mut pairs =
+            self.members.iter().flat_map(|one| self.members.iter().map(move |other| (one, other)));
+        let (one, other) = pairs.find(|(one, other)| one.disowns(other))?;
+        let strays = Vec::from_iter(self.strays().map(|member| member.name.as_str())).join(" and ");
+        let fix = match strays.is_empty() {
+            true => "Compare them with etcdctl member list, and stop the stray one".to_owned(),
+            false => format!("The stray one is {strays}. Stop it"),
+        };
+        Some(format!(
+            "{} and {} are members of different etcd clusters. {fix}, and replace it as in docs/etcd.md. If it belongs to another \
+             application, remove it from etcd.endpoints instead",
+            one.name, other.name
+        ))
     }
 
     /// What may become a fault.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::from_iter(self.failures().filter(|_| self.is_up()));
+        if self.members.iter().any(|member| member.is_login_unused) && self.strays().next().is_none() {
+            warnings.push(
+                "etcd.username is set, but etcd has not enabled authentication. Run etcdctl auth enable once all brokers have the \
+                 login, as in docs/etcd.md"
+                    .to_owned(),
+            );
+        }
         let is_full = self.has_alarm("NOSPACE") == Some(true);
         warnings.extend(self.members.iter().filter(|_| !is_full).filter_map(MemberHealth::quota_warning));
         let uncompacted = match self.revision.zip(self.compacted_revision) {
@@ -115,6 +147,14 @@ impl Health {
 }
 
 impl MemberHealth {
+    /// Whether both serve reads, in different clusters. A member keeps its cluster id after `--force-new-cluster`, but not its peers.
+    fn disowns(&self, other: &MemberHealth) -> bool {
+        self.sighting.zip(other.sighting).is_some_and(|(own, other)| {
+            own.etcd_id != other.etcd_id
+                || self.peers.as_ref().is_some_and(|peers| !peers.contains(&other.member_id))
+        })
+    }
+
     fn quota_warning(&self) -> Option<String> {
         let percent = self.status.size_bytes?.saturating_mul(100).checked_div(self.status.quota_bytes?)?;
         (percent >= QUOTA_WARNING_PERCENT).then(|| {
@@ -130,6 +170,31 @@ impl MemberHealth {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_member_with_another_cluster_id_or_without_its_peers_is_a_fault() {
+        let member = |member_id: u64, etcd_id, peers: &[u64]| {
+            let (address, content) =
+                (([10, 0, 0, member_id as u8], 1).into(), crate::survey::Content::Original);
+            let sighting = Some(Sighting { address, etcd_id, member_id, content });
+            MemberHealth {
+                name: format!("e{member_id}"),
+                sighting,
+                peers: Some(peers.to_vec()),
+                ..MemberHealth::default()
+            }
+        };
+        let with = |first| Health {
+            members: vec![first, member(2, 7, &[1, 2, 3]), member(3, 7, &[1, 2, 3])],
+            ..Health::default()
+        };
+        let found = |health: Health| {
+            (health.faults().len(), Vec::from_iter(health.strays().map(|one| one.name.clone())))
+        };
+        assert_eq!(found(with(member(1, 7, &[1, 2, 3]))), (0, vec![]));
+        assert_eq!(found(with(member(1, 8, &[1]))), (1, vec!["e1".to_owned()]));
+        assert_eq!(found(with(member(1, 7, &[1]))), (1, vec![]));
+    }
 
     #[test]
     fn only_a_reported_quota_gives_a_warning() {

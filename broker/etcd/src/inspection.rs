@@ -11,12 +11,31 @@ use thalweg_engine_core::reactor::Io;
 use thalweg_security::client::SettingError;
 
 use crate::bounds::INSPECTION_TIMEOUT;
+use crate::certificate::{self, Certificate};
+use crate::endpoints::Endpoints;
 use crate::error::Failure;
-use crate::gateway::{Endpoints, Gateway, Member};
+use crate::gateway::Gateway;
 use crate::health::{Health, MemberHealth, Status};
 use crate::key::Keys;
-use crate::message::{self, Range, Span};
-use crate::read;
+use crate::message::{self, KEYS_ONLY, Span};
+use crate::names::Member;
+use crate::{read, survey};
+
+/// What a single look at an etcd finds beyond its [`Health`]. It takes too many requests to be repeated periodically.
+#[derive(Debug, Default)]
+pub struct Review {
+    /// Why etcd would refuse this user's writes.
+    pub write_refusal: Option<String>,
+    /// How many members vote, if etcd tells.
+    pub voters: Option<usize>,
+    /// The ids of the learners.
+    pub learners: Vec<u64>,
+    /// Whether the prefix holds ACLs or the credentials of users.
+    pub holds_secrets: bool,
+    /// Whether the only endpoint leads to several etcd clusters.
+    pub balances_over_strays: bool,
+    pub certificates: Vec<Certificate>,
+}
 
 /// Inspects one etcd, any number of times.
 pub struct Inspector {
@@ -27,8 +46,8 @@ pub struct Inspector {
     key: Span,
     /// The revision of the last compaction, and when it was first seen.
     compacted: (i64, Monotonic),
-    /// The endpoint's index and the member that has last served a read.
-    usable: Option<(usize, Member)>,
+    /// The members that have served a read in the last inspection, with their endpoints' indexes. Strays come last.
+    usable: Vec<(usize, Member)>,
 }
 
 impl Inspector {
@@ -42,27 +61,56 @@ impl Inspector {
             endpoints.push((name, Endpoints::new(io, &alone)?));
         }
         let key = Span::one(&Keys(&config.prefix).node("/cluster/id"));
-        Ok(Inspector { io: io.clone(), endpoints, key, compacted: (0, io.now()), usable: None })
+        Ok(Inspector { io: io.clone(), endpoints, key, compacted: (0, io.now()), usable: Vec::new() })
     }
 
     pub async fn inspect(&mut self) -> Health {
         let mut health = Health::default();
-        self.usable = None;
+        self.usable.clear();
         for at in 0..self.endpoints.len() {
             self.inspect_endpoint(at, &mut health).await;
         }
         health.members.sort_by(|one, other| one.name.cmp(&other.name));
         health.members.dedup_by(|one, other| one.name == other.name);
-        if let Some((mut gateway, revision)) = self.gateway().zip(health.revision) {
+        let strays = Vec::from_iter(health.strays().filter_map(|member| Some(member.sighting?.address)));
+        self.usable.sort_by_key(|(_, member)| strays.contains(&member.address));
+        if let Some(mut gateway) = self.gateway()
+            && let Ok(range) = read::range(&mut gateway, &self.key.with("")).await
+        {
+            let revision = range.header.revision;
+            (health.revision, health.has_cluster) = (Some(revision), range.version() > 0);
             health.compacted_revision = self.compacted_revision(&mut gateway, revision).await.ok();
         }
         health.uncompacted_for = self.note_compaction(health.compacted_revision);
         health
     }
 
-    /// Why etcd would refuse this user's writes, if it says so. It checks the permissions of a branch that it does not execute.
     /// Call this after an inspection.
-    pub async fn write_refusal(&self) -> Option<String> {
+    pub async fn review(&self) -> Review {
+        let mut review = Review { write_refusal: self.write_refusal().await, ..Review::default() };
+        for (at, (name, endpoint)) in self.endpoints.iter().enumerate() {
+            review.certificates.extend(certificate::of_settings(&endpoint.config).filter(|_| at == 0));
+            review.certificates.extend(certificate::of_member(name, endpoint).await);
+        }
+        let Some(mut gateway) = self.gateway() else { return review };
+        if let Ok(list) = survey::members(&mut gateway).await {
+            review.learners.extend(list.members.iter().filter(|one| one.is_learner).map(|one| one.id));
+            review.voters = Some(list.members.len() - review.learners.len());
+        }
+        for span in Keys(&self.endpoints[0].1.config.prefix).secrets() {
+            let request = span.with(&format!(r#"{KEYS_ONLY},"limit":"1""#));
+            review.holds_secrets |=
+                read::range(&mut gateway, &request).await.is_ok_and(|found| found.version() > 0);
+        }
+        if self.endpoints.len() == 1 {
+            let sightings = survey::sample(&gateway).await;
+            review.balances_over_strays = sightings.iter().any(|one| one.etcd_id != sightings[0].etcd_id);
+        }
+        review
+    }
+
+    /// etcd checks the permissions of a branch that it does not execute.
+    async fn write_refusal(&self) -> Option<String> {
         let unused = Keys(&self.endpoints.first()?.1.config.prefix).session(0);
         let never = message::txn(&[Span::one(&unused).compare(Some(-1))], &[message::delete(&unused)], &[]);
         match self.gateway()?.call("kv/txn", &never).await {
@@ -72,23 +120,26 @@ impl Inspector {
     }
 
     fn gateway(&self) -> Option<Gateway<'_>> {
-        let (at, member) = self.usable.as_ref()?;
+        let (at, member) = self.usable.first()?;
         Some(Gateway::new(&self.endpoints[*at].1, member, INSPECTION_TIMEOUT))
     }
 
     async fn inspect_endpoint(&mut self, at: usize, health: &mut Health) {
         let (name, endpoint) = &self.endpoints[at];
-        let members = match endpoint.members().await {
+        // The session logs a store that cannot be read, once it needs it.
+        let _previous_ones_stay = endpoint.reload_certificates().await;
+        endpoint.names[0].refresh();
+        let members = match endpoint.names[0].resolved(INSPECTION_TIMEOUT).await {
             Ok(members) => members,
             Err(failure) => return health.members.push(failed(name.clone(), &failure)),
         };
         let mut found = Vec::new();
         for member in &members {
             let gateway = &mut Gateway::new(endpoint, member, INSPECTION_TIMEOUT);
-            let (one, range) = inspect_member(gateway, member.address.to_string(), &self.key).await;
-            if let Some(range) = range {
-                (health.revision, health.has_cluster) = (Some(range.header.revision), range.version() > 0);
-                self.usable = Some((at, member.clone()));
+            let mut one = inspect_member(gateway, member.address.to_string()).await;
+            if one.failure.is_none() {
+                one.is_login_unused = endpoint.is_login_unused();
+                self.usable.push((at, member.clone()));
             }
             found.push((member.address.is_ipv4(), one));
         }
@@ -98,7 +149,7 @@ impl Inspector {
         found.retain(|(is_ipv4, _)| *is_ipv4 == family);
         // A restored etcd does not respond to an earlier token.
         if found.iter().all(|(_, one)| one.failure.is_some()) {
-            endpoint.forget_token();
+            endpoint.token.take();
         }
         if let [(_, only)] = &mut found[..] {
             only.name.clone_from(name);
@@ -131,23 +182,19 @@ impl Inspector {
     }
 }
 
-async fn inspect_member(
-    gateway: &mut Gateway<'_>,
-    name: String,
-    key: &Span,
-) -> (MemberHealth, Option<Range>) {
+async fn inspect_member(gateway: &mut Gateway<'_>, name: String) -> MemberHealth {
     // The status comes first, because a corrupt member serves no read.
     let status = match status(gateway).await {
         Ok(status) => status,
-        Err(failure) => return (failed(name, &failure), None),
+        Err(failure) => return failed(name, &failure),
     };
-    let body = gateway.call("kv/range", &key.with("")).await;
-    match body.and_then(|body| Ok((message::decode::<Range>(&body)?, message::decode::<Value>(&body)?))) {
-        Ok((range, json)) => {
-            let etcd_id = json["header"]["cluster_id"].as_str().map(str::to_owned);
-            (MemberHealth { name, failure: None, status, etcd_id }, Some(range))
+    match gateway.identify().await {
+        Ok(sighting) => {
+            let list = survey::members(gateway).await.ok();
+            let peers = list.map(|list| list.members.iter().map(|member| member.id).collect());
+            MemberHealth { name, status, sighting: Some(sighting), peers, ..MemberHealth::default() }
         }
-        Err(failure) => (MemberHealth { status, ..failed(name, &failure) }, None),
+        Err(failure) => MemberHealth { status, ..failed(name, &failure) },
     }
 }
 

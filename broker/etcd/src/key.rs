@@ -38,12 +38,29 @@ impl Keys<'_> {
         format!("{}/@sessions/{lease:x}", self.0)
     }
 
+    /// The ACLs, without the nodes of their resource types, and the users.
+    pub(crate) fn secrets(self) -> [Span; 3] {
+        let grandchildren = |folder| {
+            let folder = format!("{}{folder}", self.0);
+            Span { key: format!("{folder}/0").into(), ..Span::below(&folder) }
+        };
+        [
+            grandchildren("/kafka-acl"),
+            grandchildren("/kafka-acl-extended/prefixed"),
+            self.children("/config/users"),
+        ]
+    }
+
+    pub(crate) fn sessions(self) -> Span {
+        Span::below(&format!("{}/@sessions", self.0))
+    }
+
     /// The key whose version is the number of the folder's next sequential node.
     pub(crate) fn sequence(self, folder: &str) -> String {
         format!("{}/@sequences{folder}", self.0)
     }
 
-    /// The key whose version counts the transactions with a put.
+    /// The key whose version counts the transactions with a put. Its value is a [stamp](crate::survey::stamp).
     pub(crate) fn write_counter(self) -> String {
         format!("{}/@writes", self.0)
     }

@@ -36,7 +36,9 @@ pub(crate) async fn renew(shared: &Shared, gateway: &mut Gateway<'_>) -> Result<
     let sent_at = shared.io.now();
     let body = gateway.call("lease/keepalive", &request(shared)).await?;
     let first_line = body[..].split(|byte| *byte == b'\n').next().unwrap_or_default();
-    let is_alive = message::decode_streamed::<Lease>(first_line)?.ttl > 0;
+    let lease: Lease = message::decode_streamed(first_line)?;
+    shared.lag.note_revision(lease.header.revision);
+    let is_alive = lease.ttl > 0;
     if is_alive {
         shared.renewed_at.set(sent_at);
     }
@@ -53,6 +55,9 @@ pub(crate) async fn keep_alive(shared: &Shared, mut gateway: Gateway<'_>) -> Res
         shared.io.sleep_until(shared.renewed_at.get().after(shared.renewal_interval())).await;
         if !renew(shared, &mut gateway).await? {
             return Err(Failure::session_lost());
+        }
+        if shared.is_lag_check_due() {
+            shared.call_added.notify_all();
         }
     }
 }

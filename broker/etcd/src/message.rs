@@ -1,6 +1,9 @@
 //! The gateway's JSON (etcd's `rpc.proto`). Bytes are base64, 64-bit numbers are strings, and a field that is zero, false or
 //! empty is absent. Requests hold only base64 and numbers, so they are formatted directly. Pure.
 
+use std::num::ParseIntError;
+use std::str::FromStr;
+
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde::de::{DeserializeOwned, Error};
@@ -72,6 +75,18 @@ pub(crate) fn txn(compares: &[String], success: &[String], failure: &[String]) -
 pub(crate) struct Header {
     #[serde(default, deserialize_with = "number")]
     pub revision: i64,
+    #[serde(default, deserialize_with = "number")]
+    pub cluster_id: u64,
+    #[serde(default, deserialize_with = "number")]
+    pub member_id: u64,
+}
+
+/// The cluster id in a response of any kind, without decoding the rest. The header comes first.
+pub(crate) fn cluster_id(json: &[u8]) -> Option<u64> {
+    const FIELD: &[u8] = br#""cluster_id""#;
+    let at = json.windows(FIELD.len()).position(|window| window == FIELD)?;
+    let value = json[at + FIELD.len()..].split(|byte| *byte == b'"').nth(1)?;
+    std::str::from_utf8(value).ok()?.parse().ok()
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -145,11 +160,26 @@ impl Txn {
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct Lease {
+    #[serde(default)]
+    pub header: Header,
     #[serde(rename = "ID", deserialize_with = "number")]
     pub id: i64,
     /// In seconds. 0 if the lease has expired.
     #[serde(rename = "TTL", default, deserialize_with = "number")]
     pub ttl: i64,
+}
+
+#[derive(Deserialize)]
+pub(crate) struct Members {
+    pub members: Vec<ListedMember>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(crate) struct ListedMember {
+    #[serde(rename = "ID", deserialize_with = "number")]
+    pub id: u64,
+    #[serde(rename = "isLearner", default)]
+    pub is_learner: bool,
 }
 
 #[derive(Deserialize)]
@@ -193,7 +223,7 @@ pub(crate) fn decode_error(body: &[u8]) -> Failure {
     Failure::of_message(message.unwrap_or(&String::from_utf8_lossy(body)))
 }
 
-fn number<'de, D: Deserializer<'de>>(from: D) -> Result<i64, D::Error> {
+fn number<'de, D: Deserializer<'de>, N: FromStr<Err = ParseIntError>>(from: D) -> Result<N, D::Error> {
     <&str>::deserialize(from)?.parse().map_err(D::Error::custom)
 }
 

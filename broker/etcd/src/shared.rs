@@ -9,10 +9,11 @@ use thalweg_engine_core::io::Monotonic;
 use thalweg_engine_core::reactor::sync::{Notify, OneshotSender};
 use thalweg_node_store::{MultiFailure, Op, OpReply, SessionState, Stat, StoreError};
 
-use crate::bounds::LOG_REPEAT_INTERVAL;
+use crate::bounds::{LOG_REPEAT_INTERVAL, REQUEST_TIMEOUT};
+use crate::endpoints::Endpoints;
 use crate::error::Failure;
-use crate::gateway::Endpoints;
 use crate::key::Keys;
+use crate::lag::Lag;
 use crate::rewind::Seen;
 use crate::watches::{Aspect, Watches};
 
@@ -58,6 +59,7 @@ pub(crate) struct Shared {
     /// The revision up to which changes have fired their watches.
     pub watched_revision: Cell<i64>,
     pub watch_heard_at: Cell<Monotonic>,
+    pub lag: Lag,
     pub seen: Seen,
     /// When each event code was last logged.
     logged_at: RefCell<BTreeMap<&'static str, Monotonic>>,
@@ -86,6 +88,7 @@ impl Shared {
             watches: RefCell::default(),
             watched_revision: Cell::new(0),
             watch_heard_at: Cell::new(now),
+            lag: Lag::default(),
             seen: Seen::default(),
             logged_at: RefCell::default(),
         }
@@ -105,6 +108,15 @@ impl Shared {
         self.negotiated_timeout.get() / 4
     }
 
+    /// The timeout that admits a slow member.
+    pub(crate) fn slow_timeout(&self) -> Duration {
+        (2 * self.renewal_interval()).min(REQUEST_TIMEOUT)
+    }
+
+    pub(crate) fn is_lag_check_due(&self) -> bool {
+        self.lag.is_check_due() && !self.watches.borrow().is_empty()
+    }
+
     pub(crate) fn fail_waiting(&self, error: StoreError) {
         for call in self.waiting.take() {
             match call {
@@ -116,12 +128,17 @@ impl Shared {
         }
     }
 
-    /// Records a failure at this member or these endpoints, and logs it unless its kind was logged recently.
+    /// Records a failure at this member or these endpoints, and logs it.
     pub(crate) fn report(&self, at: &dyn std::fmt::Display, failure: &Failure) {
         self.last_failure.replace(Some(format!("{at}: {failure}")));
         if matches!(failure, Failure::Foreign(_) | Failure::Rewound(_)) {
             self.refusal.replace(Some(failure.to_string()));
         }
+        self.log(at, failure);
+    }
+
+    /// Logs a failure, unless its kind was logged recently.
+    pub(crate) fn log(&self, at: &dyn std::fmt::Display, failure: &Failure) {
         let (event, now, mut logged_at) = (failure.event(), self.io.now(), self.logged_at.borrow_mut());
         if logged_at.get(event).is_some_and(|at| now.since(*at) < LOG_REPEAT_INTERVAL) {
             return;
@@ -132,6 +149,12 @@ impl Shared {
                 event = event,
                 "Failed to connect to etcd at {at}: {failure}. Retrying. Check the scheme, host and port in etcd.endpoints, and that etcd has a quorum."
             ),
+            Failure::Unusable(_) => {
+                tracing::warn!(event = event, "Failed to connect to etcd at {at}: {failure}. Retrying.")
+            }
+            Failure::KeyStore(_) => {
+                tracing::warn!(event = event, "Reconnecting to etcd at {at}, but {failure}")
+            }
             _ => tracing::error!(event = event, "Cannot use etcd at {at}: {failure}"),
         }
     }

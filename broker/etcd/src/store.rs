@@ -15,7 +15,7 @@ use thalweg_security::client::SettingError;
 
 use crate::bounds::{NODES_AT_ONCE, PATH_BYTES_MAX, SETS_AT_ONCE};
 use crate::connection;
-use crate::gateway::Endpoints;
+use crate::endpoints::Endpoints;
 use crate::shared::{Call, Found, Read, Shared};
 use crate::watches::Aspect;
 

@@ -10,6 +10,7 @@ use thalweg_node_store::{CreateMode, Created, MultiFailure, Op, OpReply, Stat, S
 use crate::bounds::{PATH_BYTES_MAX, TXN_DATA_BYTES_MAX, TXN_OPS_MAX};
 use crate::key::{Keys, ROOT, encode_value, is_name, parent};
 use crate::message::{self, KEEP_LEASE, Span, Txn, WITH_PREVIOUS, with_lease};
+use crate::survey::stamp;
 
 /// What a transaction needs besides its operations.
 pub(crate) struct Context<'a> {
@@ -20,6 +21,8 @@ pub(crate) struct Context<'a> {
     /// The number of the sequential node, if there is one.
     pub sequence: i64,
     pub now_ms: i64,
+    /// The id of the etcd cluster.
+    pub etcd_id: u64,
 }
 
 /// Why a compare has failed.
@@ -90,7 +93,7 @@ impl Transaction {
             }
         }
         if ops.is_empty() || ops.iter().any(|op| matches!(op, Op::Create { .. } | Op::Set { .. })) {
-            txn.counted_at = Some(txn.put(&keys.write_counter(), b"", WITH_PREVIOUS));
+            txn.counted_at = Some(txn.put(&keys.write_counter(), &stamp(context.etcd_id), WITH_PREVIOUS));
         }
         Ok(txn)
     }
@@ -227,7 +230,7 @@ mod tests {
     fn translate(ops: &[Op]) -> Result<Transaction, MultiFailure> {
         Transaction::of(
             ops,
-            &Context { keys: Keys("/p"), lease: 5, session_version: 3, sequence: 0, now_ms: 1 },
+            &Context { keys: Keys("/p"), lease: 5, session_version: 3, sequence: 0, now_ms: 1, etcd_id: 7 },
         )
     }
 

@@ -1,9 +1,11 @@
 //! Follows all changes below the prefix, and fires the session's watches.
 
 use std::convert::Infallible;
+use std::time::Duration;
 
 use bytes::BytesMut;
 use thalweg_node_store::Change;
+use thalweg_runtime::first_of;
 
 use crate::bounds::{BACKOFF_MAX, WATCH_PROBE_AFTER};
 use crate::error::Failure;
@@ -15,9 +17,16 @@ use crate::shared::Shared;
 const PRESENT: i64 = 0;
 
 pub(crate) async fn run(shared: &Shared, mut gateway: Gateway<'_>) -> Result<Infallible, Failure> {
+    let mut stalls = 0;
     loop {
-        let opened_at = shared.io.now();
-        match follow(shared, &mut gateway).await {
+        let (opened_at, from) = (shared.io.now(), shared.watched_revision.get());
+        // A member that is merely slow gets more time for each stream that has delivered nothing.
+        let stall_timeout = (2 * shared.renewal_interval() * (1 + stalls)).min(2 * WATCH_PROBE_AFTER);
+        let mut outcome = Ok(());
+        let following = async { outcome = follow(shared, &mut gateway).await };
+        first_of(Box::pin(following), until_stalled(shared, stall_timeout)).await;
+        stalls = if shared.watched_revision.get() == from { stalls + 1 } else { 0 };
+        match outcome {
             Ok(()) => {}
             // The changes since the last event do not fit into one response.
             Err(Failure::ResponseTooLarge(_)) => shared.watched_revision.set(PRESENT),
@@ -29,6 +38,21 @@ pub(crate) async fn run(shared: &Shared, mut gateway: Gateway<'_>) -> Result<Inf
     }
 }
 
+/// Returns when the watch has owed a change for `timeout`, and has delivered none in that time.
+async fn until_stalled(shared: &Shared, timeout: Duration) {
+    loop {
+        let watched = shared.watched_revision.get();
+        let is_behind = shared.lag.owed() > watched;
+        shared.io.sleep(if is_behind { timeout } else { shared.renewal_interval() / 2 }).await;
+        if is_behind && shared.watched_revision.get() == watched {
+            return tracing::warn!(
+                event = "etcd_watch_stalled",
+                "The watch on etcd has not delivered a change for {timeout:?}, so its member may hang. Opening another one."
+            );
+        }
+    }
+}
+
 /// Reads one stream, until another one is needed.
 async fn follow(shared: &Shared, gateway: &mut Gateway<'_>) -> Result<(), Failure> {
     // Not from the revision after it: etcd has dropped deletions in the very revision that it compacted (etcd#18089).
@@ -36,6 +60,7 @@ async fn follow(shared: &Shared, gateway: &mut Gateway<'_>) -> Result<(), Failur
     let request = format!(r#"{{"create_request":{}}}"#, shared.keys().all().with(&from));
     let (mut line, mut stream) = open(shared, gateway, &request).await?;
     loop {
+        gateway.check_origin(&line)?;
         let response: Watch = message::decode_streamed(&line)?;
         if response.compact_revision > 0 {
             tracing::info!(

@@ -25,6 +25,7 @@ pub(crate) async fn multi(
             session_version: shared.session_version.get(),
             sequence: next_sequence(shared, gateway, ops).await?,
             now_ms: shared.io.wall_clock_ms(),
+            etcd_id: shared.endpoints.etcd_id.get().unwrap_or_default(),
         };
         let txn = match Transaction::of(ops, &context) {
             Ok(txn) => txn,

@@ -72,6 +72,8 @@ pub struct SessionState {
     pub last_failure: RefCell<Option<String>>,
     /// Why an etcd client has refused the data of a member, until it accepts one.
     pub refusal: RefCell<Option<String>>,
+    is_down: Cell<bool>,
+    went_down: Notify,
     events: RefCell<VecDeque<Event>>,
     event_added: Notify,
 }
@@ -87,8 +89,28 @@ impl SessionState {
             closed: Cell::new(false),
             last_failure: RefCell::default(),
             refusal: RefCell::default(),
+            is_down: Cell::new(false),
+            went_down: Notify::new(),
             events: RefCell::default(),
             event_added: Notify::new(),
+        }
+    }
+
+    /// Whether calls are known to wait until an outage ends. Only the etcd client tells.
+    pub fn is_down(&self) -> bool {
+        self.is_down.get()
+    }
+
+    pub fn set_down(&self, is_down: bool) {
+        if !self.is_down.replace(is_down) && is_down {
+            self.went_down.notify_all();
+        }
+    }
+
+    /// Resolves when the store [is down](Self::is_down).
+    pub async fn until_down(&self) {
+        while !self.is_down() {
+            self.went_down.notified().await;
         }
     }
 

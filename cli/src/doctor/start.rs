@@ -55,7 +55,12 @@ pub(super) fn check(configuration: &Configuration, asks_cluster: bool) -> Vec<Fi
         )));
     }
     findings.extend(
-        config.metrics.listener.as_ref().filter(|_| runs_on_etcd).and_then(etcd::check_running_broker),
+        config
+            .metrics
+            .listener
+            .as_ref()
+            .filter(|_| runs_on_etcd)
+            .and_then(|at| etcd::check_running_broker(at, asks_cluster)),
     );
     findings.extend(configuration.warnings.iter().cloned().map(Advice));
     if !configuration.ignored_variables.is_empty() {

@@ -69,17 +69,68 @@ fn a_jwt_from_before_a_change_of_roles_is_replaced() {
 
 #[test]
 #[ignore = "needs etcd"]
-fn a_wrong_missing_or_needless_password_is_named() {
+fn a_wrong_or_missing_password_is_named() {
     run(async {
         let mut etcd = Member::started("").await;
-        assert_names(&refusal_of(with_login(etcd.config())).await, "auth enable");
         etcd.enable_users().await;
         assert_names(&refusal_of(etcd.config()).await, "etcd.username");
         let login = Some(("broker".to_owned(), Secret("hunter2\"".to_owned())));
         // An endpoint that is unusable must not hide the refusal.
         let why = refusal_of(EtcdConfig { login, ..config(&[etcd.address, etcd.peer]) }).await;
         assert!(why.contains("etcd.password") && !why.contains("hunter2"), "{why}");
-        assert_eq!(logged("etcd_login_refused"), 3);
+        assert_eq!(logged("etcd_login_refused"), 2);
+    });
+}
+
+/// A login was refused while authentication was off, so no order of steps secured a running cluster.
+#[test]
+#[ignore = "needs etcd"]
+fn a_session_with_a_login_goes_on_while_authentication_is_enabled_and_disabled() {
+    run(async {
+        let mut etcd = Member::started("").await;
+        let session = connect(with_login(with_ttl(12, etcd.config()))).await;
+        await_watch(&session).await;
+        assert_eq!(logged("etcd_login_unused"), 1);
+        etcd.enable_users().await;
+        // The keep-alives are the first to meet it.
+        io().sleep(secs(4)).await;
+        await_watch(&session).await;
+        etcd.ctl("auth disable").await;
+        await_watch(&session).await;
+        assert_eq!(logged("etcd_disconnected"), 0);
+    });
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn a_reconnection_uses_renewed_certificates_and_keeps_them_if_the_file_is_damaged() {
+    run(async {
+        let mut etcd = Member::with_mutual_tls().await;
+        std::fs::copy(etcd.file("plain.pem"), etcd.file("own.pem")).unwrap();
+        let session = connect(etcd.tls_config(Some("own.pem"))).await;
+        etcd.kill();
+        // With a new authority, so that neither old store works.
+        etcd.issue_certificates().await;
+        std::fs::copy(etcd.file("plain.pem"), etcd.file("own.pem")).unwrap();
+        etcd.start().await;
+        assert!(!is_next_session_new(&session).await);
+        std::fs::write(etcd.file("own.pem"), "half a file").unwrap();
+        etcd.kill();
+        etcd.start().await;
+        assert!(!is_next_session_new(&session).await);
+        assert!(logged("etcd_key_store_unreadable") > 0);
+    });
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn a_members_certificate_that_its_gateway_cannot_use_is_named() {
+    run(async {
+        let mut etcd = Member::with_mutual_tls().await;
+        etcd.kill();
+        etcd.issue("member", "/O=test", "-addext extendedKeyUsage=serverAuth").await;
+        etcd.start().await;
+        assert_names(&failure_of(etcd.tls_config(Some("plain.pem"))).await, "clientAuth");
     });
 }
 

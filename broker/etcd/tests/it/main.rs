@@ -17,4 +17,5 @@ mod node;
 mod order;
 mod quota;
 mod restore;
+mod stray;
 mod watch;

@@ -178,7 +178,7 @@ fn the_pages_of_a_large_folder_show_one_revision() {
         let other = connect(etcd.config()).await;
         let paths: Vec<_> = (0..8100).map(|number| format!("/{number:04}")).collect();
         create_all(&other, &paths).await;
-        let is_page = |request: &str| request.contains("/v3/kv/range");
+        let is_page = |request: &str| request.contains("/v3/kv/range") && request.contains("limit");
         proxy.next(1, is_page, Action::Delay(secs(1)));
         let names = session.children("/", false);
         until(|| proxy.count(is_page) > 0).await;

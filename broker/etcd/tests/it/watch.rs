@@ -108,3 +108,25 @@ fn a_watch_that_always_fails_is_retried_with_a_backoff() {
         }
     });
 }
+
+/// Behind a load balancer, the keep-alives reached a healthy member, and a broker's death was noticed after a minute.
+#[test]
+#[ignore = "needs etcd"]
+fn a_silent_watch_is_replaced_soon_after_a_lease_ends_but_not_for_another_tenants_writes() {
+    run(async {
+        let etcd = Member::started("").await;
+        let (proxy, owner) = (Proxy::to(&etcd), connect(etcd.config()).await);
+        owner.create(Op::ephemeral("/e", "")).await.unwrap();
+        let created = "HTTP/1.1 200 OK\r\nContent-Length: 999\r\n\r\n{\"result\":{\"created\":true}}\n";
+        proxy.next(1, is_watch, Action::Respond(created));
+        let session = connect(with_ttl(6, proxy.config())).await;
+        session.exists("/e", true).await.unwrap();
+        for _ in 0..6 {
+            etcd.ctl("put /tenant x").await;
+            io().sleep(secs(1)).await;
+        }
+        assert_eq!(logged("etcd_watch_stalled"), 0);
+        etcd.revoke(&owner).await;
+        assert_eq!(io().timeout(secs(20), next_change(&session)).await.unwrap().0, "/e");
+    });
+}

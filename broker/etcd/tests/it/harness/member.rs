@@ -76,25 +76,39 @@ impl Member {
     /// A member that requires a certificate from `ca.crt`. Of these, `named.pem` has a common name, and `plain.pem` has none.
     pub async fn with_mutual_tls() -> Member {
         let mut member = Member::new(
-            "--client-cert-auth --trusted-ca-file ca.crt --cert-file plain.crt --key-file plain.key",
+            "--client-cert-auth --trusted-ca-file ca.crt --cert-file member.crt --key-file member.key",
         );
-        let signed = format!(
-            "-CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:{}",
-            member.address.ip()
-        );
-        for (name, subject, issuer) in
-            [("ca", "/CN=ca", ""), ("plain", "/O=test", &signed), ("named", "/CN=broker", &signed)]
-        {
-            let key = format!("-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout {name}.key");
-            member.openssl(&format!("req -x509 {key} -out {name}.crt -subj {subject} {issuer}")).await;
-            let file = |ending| member.directory.path().join(name).with_extension(ending);
-            let parts = ["key", "crt"].map(|ending| std::fs::read(file(ending)).unwrap());
-            std::fs::write(file("pem"), parts.concat()).unwrap();
-        }
+        member.issue_certificates().await;
         member.scheme = "https";
         member.ctl_flags = "--cacert ca.crt --cert plain.crt --key plain.key".to_owned();
         member.start().await;
         member
+    }
+
+    /// Writes a new authority, and the certificates of [`with_mutual_tls`](Self::with_mutual_tls).
+    pub async fn issue_certificates(&self) {
+        for (name, subject) in
+            [("ca", "/CN=ca"), ("member", "/O=test"), ("plain", "/O=test"), ("named", "/CN=broker")]
+        {
+            self.issue(name, subject, "").await;
+        }
+    }
+
+    pub async fn issue(&self, name: &str, subject: &str, flags: &str) {
+        let signed = format!(
+            "-CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:{}",
+            self.address.ip()
+        );
+        let issuer = if name == "ca" { "" } else { &signed };
+        let key = format!("-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout {name}.key");
+        self.openssl(&format!("req -x509 {key} -out {name}.crt -subj {subject} {issuer} {flags}")).await;
+        let file = |ending| self.file(name).with_extension(ending);
+        let parts = ["key", "crt"].map(|ending| std::fs::read(file(ending)).unwrap());
+        std::fs::write(file("pem"), parts.concat()).unwrap();
+    }
+
+    pub fn file(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
     }
 
     pub fn config(&self) -> EtcdConfig {
@@ -113,7 +127,7 @@ impl Member {
     }
 
     pub fn key_store(&self, name: &str) -> Store {
-        let source = StoreSource::File(self.directory.path().join(name));
+        let source = StoreSource::File(self.file(name));
         Store { kind: StoreKind::Pem, source, password: None, key_password: None }
     }
 

@@ -47,11 +47,17 @@ pub fn is_watch(request: &str) -> bool {
 
 impl Proxy {
     pub fn to(member: &Member) -> Proxy {
-        let proxy = Proxy { address: free_address(), member: member.address, state: Arc::default() };
+        Proxy::balancing(&[member])
+    }
+
+    /// Gives each connection to the next member in turn.
+    pub fn balancing(members: &[&Member]) -> Proxy {
+        let members = Vec::from_iter(members.iter().map(|member| member.address));
+        let proxy = Proxy { address: free_address(), member: members[0], state: Arc::default() };
         let listener = TcpListener::bind(proxy.address).unwrap();
-        let (member, state) = (proxy.member, Arc::clone(&proxy.state));
+        let state = Arc::clone(&proxy.state);
         thread::spawn(move || {
-            for client in listener.incoming().flatten() {
+            for (client, member) in listener.incoming().flatten().zip(members.into_iter().cycle()) {
                 let state = Arc::clone(&state);
                 thread::spawn(move || relay(&client, member, &state));
             }
