@@ -64,6 +64,10 @@ pub(crate) const CONTROLLER_BACKOFF: Duration = Duration::from_millis(100);
 /// The timeout of the controller's requests (Kafka's `controller.socket.timeout.ms`).
 pub(crate) const BROKER_CALL_MAX: Duration = Duration::from_secs(30);
 
+/// How long a broker whose lease in etcd has expired lets the others register before it stands for controller. They reconnect
+/// within a second of each other.
+pub(crate) const ELECTION_DELAY_AFTER_EXPIRY: Duration = Duration::from_secs(2);
+
 /// How long after a failover the controller first checks the leader imbalance, as in Kafka.
 pub(crate) const FIRST_REBALANCE_AFTER: Duration = Duration::from_secs(5);
 

@@ -13,7 +13,7 @@ use thalweg_runtime::first_of;
 
 use super::active::{ActiveController, Resigned};
 use super::fence::Fence;
-use crate::bounds::CONTROLLER_BACKOFF;
+use crate::bounds::{CONTROLLER_BACKOFF, ELECTION_DELAY_AFTER_EXPIRY};
 use crate::node::path;
 use crate::stale::Stale;
 
@@ -64,9 +64,18 @@ impl Candidate {
         connector: &Arc<Connector>,
         is_member: impl Fn() -> bool,
     ) {
+        let mut session = zk.credentials().id;
         loop {
             self.vacant.marked().await;
             if !is_member() {
+                continue;
+            }
+            // etcd may end all leases at once. The first broker to return would find the others unregistered, and take every
+            // partition with an ISR of one.
+            let current = zk.credentials().id;
+            if std::mem::replace(&mut session, current) != current && !zk.kind().admits_kafka {
+                io.sleep(ELECTION_DELAY_AFTER_EXPIRY).await;
+                self.vacant.mark();
                 continue;
             }
             match Fence::elect(zk, id, io.wall_clock_ms()).await {

@@ -29,8 +29,8 @@ use uuid::Uuid;
 
 use super::member::{ClusterMember, Ensemble};
 use super::{
-    acls, alter_partition, features, leader_and_isr, members, quotas, request, run, settings, stop_replica,
-    to_controller, tokens, update_metadata,
+    acls, alter_partition, features, leader_and_isr, members, outage, quotas, request, run, settings,
+    stop_replica, to_controller, tokens, update_metadata,
 };
 use crate::bounds::DELETION_CHECK_MAX;
 use crate::cluster::Cluster;
@@ -61,18 +61,27 @@ impl ZooKeeperPlane {
         call_on(&self.0, CONTROLLER_SHARD, |there| work(there)).await.ok()
     }
 
-    /// As [`call`](Self::call), for work that must run to completion even if the caller is cancelled.
-    async fn detached_call<R: Send + 'static>(
+    /// As [`call`](Self::call), for a client's request that needs the store. It fails at once while that is down, and otherwise
+    /// runs to completion even if the caller is cancelled.
+    async fn call_store<R: Send + 'static>(
         &self,
         work: impl AsyncFnOnce(Rc<ClusterMember>) -> R + Send + 'static,
-    ) -> Option<R> {
-        detached_call_on(&self.0, CONTROLLER_SHARD, |there| work(there)).await.ok()
+    ) -> Result<R, ChangeError> {
+        let guarded = |there: Rc<ClusterMember>| async move {
+            let member = Rc::clone(&there);
+            outage::unless_down(&member, async move { work(there).await }).await
+        };
+        detached_call_on(&self.0, CONTROLLER_SHARD, guarded).await.unwrap_or(Err(ChangeError::Closing))
     }
 }
 
 /// The results of `count` items when the broker is shutting down.
 fn all_closing<T, E: From<ChangeError>>(count: usize) -> Vec<Result<T, E>> {
-    (0..count).map(|_| Err(ChangeError::Closing.into())).collect()
+    all_failed(count, &ChangeError::Closing)
+}
+
+fn all_failed<T, E: From<ChangeError>>(count: usize, error: &ChangeError) -> Vec<Result<T, E>> {
+    (0..count).map(|_| Err(error.clone().into())).collect()
 }
 
 impl Lifecycle for ZooKeeperPlane {
@@ -105,12 +114,12 @@ impl ControlPlane for ZooKeeperPlane {
     }
 
     fn existing_partitions(&self, topic: String) -> Pending<'_, Result<BTreeSet<i32>, LookupError>> {
-        let read = self.detached_call(async move |there| {
+        let read = self.call_store(async move |there| {
             let read = there.cluster.get()?.existing_partitions(&topic);
             there.io.timeout(DELETION_CHECK_MAX, read).await.ok()
         });
         Box::pin(async {
-            let read = read.await.flatten().ok_or(LookupError::Unavailable)?;
+            let read = read.await.ok().flatten().ok_or(LookupError::Unavailable)?;
             read.map_err(|error| LookupError::Unreadable(error.to_string()))
         })
     }
@@ -182,7 +191,7 @@ impl Admin for ZooKeeperPlane {
             let count = specs.len();
             request::create_topics(&self.0, specs, validate_only, timeout)
                 .await
-                .unwrap_or_else(|| all_closing(count))
+                .unwrap_or_else(|error| all_failed(count, &error))
         })
     }
 
@@ -193,7 +202,9 @@ impl Admin for ZooKeeperPlane {
     ) -> Pending<'_, Vec<Result<(String, Uuid), DeletionError>>> {
         Box::pin(async move {
             let count = topics.len();
-            request::delete_topics(&self.0, topics, timeout).await.unwrap_or_else(|| all_closing(count))
+            request::delete_topics(&self.0, topics, timeout)
+                .await
+                .unwrap_or_else(|error| all_failed(count, &error))
         })
     }
 
@@ -206,7 +217,7 @@ impl Admin for ZooKeeperPlane {
         Box::pin(async move {
             let count = expansions.len();
             let results = request::create_partitions(&self.0, expansions, validate_only, timeout).await;
-            results.unwrap_or_else(|| all_closing(count))
+            results.unwrap_or_else(|error| all_failed(count, &error))
         })
     }
 
@@ -216,13 +227,14 @@ impl Admin for ZooKeeperPlane {
         validate_only: bool,
     ) -> Pending<'_, Vec<Result<(), AlterationError>>> {
         let count = alterations.len();
-        let results = self.call(async move |there| settings::alter(&there, alterations, validate_only).await);
-        Box::pin(async move { results.await.unwrap_or_else(|| all_closing(count)) })
+        let results =
+            self.call_store(async move |there| settings::alter(&there, alterations, validate_only).await);
+        Box::pin(async move { results.await.unwrap_or_else(|error| all_failed(count, &error)) })
     }
 
     fn set_users(&self, users: Vec<UserSetting>) -> Pending<'_, Result<(), ChangeError>> {
-        let result = self.call(async |there| settings::set_users(&there, users).await);
-        Box::pin(async { result.await.ok_or(ChangeError::Closing)? })
+        let result = self.call_store(async |there| settings::set_users(&there, users).await);
+        Box::pin(async { result.await? })
     }
 
     /// Changes of several users are not atomic, because ZooKeeper has a separate node for each user.
@@ -231,31 +243,31 @@ impl Admin for ZooKeeperPlane {
     }
 
     fn set_quotas(&self, changes: Vec<QuotaChange>) -> Pending<'_, Result<(), ChangeError>> {
-        let result = self.call(async |there| quotas::set(&there, changes).await);
-        Box::pin(async { result.await.ok_or(ChangeError::Closing)? })
+        let result = self.call_store(async |there| quotas::set(&there, changes).await);
+        Box::pin(async { result.await? })
     }
 
     fn create_acls(&self, bindings: Vec<Binding>) -> Pending<'_, Result<(), ChangeError>> {
-        let result = self.detached_call(async |there| acls::create(&there, bindings).await);
-        Box::pin(async { result.await.ok_or(ChangeError::Closing)? })
+        let result = self.call_store(async |there| acls::create(&there, bindings).await);
+        Box::pin(async { result.await? })
     }
 
     fn delete_acls(&self, filters: Vec<Filter>) -> Pending<'_, Result<Vec<Vec<Binding>>, ChangeError>> {
-        let result = self.detached_call(async |there| acls::delete(&there, filters).await);
-        Box::pin(async { result.await.ok_or(ChangeError::Closing)? })
+        let result = self.call_store(async |there| acls::delete(&there, filters).await);
+        Box::pin(async { result.await? })
     }
 
     fn update_tokens(&self, update: TokenUpdate) -> Pending<'_, Result<(), TokenError>> {
-        let result = self.detached_call(async |there| tokens::update(&there, update).await);
-        Box::pin(async { result.await.ok_or(ChangeError::Closing)? })
+        let result = self.call_store(async |there| tokens::update(&there, update).await);
+        Box::pin(async { result.await? })
     }
 
     fn refresh_settings(&self) -> Pending<'_, ()> {
-        Box::pin(async { settings::refresh(&self.0).await })
+        Box::pin(async { drop(self.call_store(async |there| settings::refresh(&there).await).await) })
     }
 
     fn refresh_acls(&self) -> Pending<'_, ()> {
-        Box::pin(async { acls::refresh(&self.0).await })
+        Box::pin(async { drop(self.call_store(async |there| acls::refresh(&there).await).await) })
     }
 
     fn keeps_members(&self) -> bool {
@@ -263,9 +275,10 @@ impl Admin for ZooKeeperPlane {
     }
 
     fn unregister_broker(&self, id: i32) -> Pending<'_, Result<(), UnregistrationError>> {
-        let result = self.detached_call(async move |there| members::unregister(&there, id).await);
-        let closing = || UnregistrationError::NotStored(ChangeError::Closing.to_string());
-        Box::pin(async move { result.await.ok_or_else(closing)? })
+        let result = self.call_store(async move |there| members::unregister(&there, id).await);
+        Box::pin(
+            async move { result.await.map_err(|error| UnregistrationError::NotStored(error.to_string()))? },
+        )
     }
 
     fn elect_leaders(

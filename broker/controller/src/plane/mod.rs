@@ -14,6 +14,7 @@ mod leader_and_isr;
 mod member;
 mod members;
 mod orphaned_offsets;
+mod outage;
 mod quotas;
 pub mod readiness;
 mod reconciliation;

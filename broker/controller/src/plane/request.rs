@@ -14,6 +14,7 @@ use thalweg_runtime::call_on;
 use uuid::Uuid;
 
 use super::member::ClusterMember;
+use super::outage;
 use crate::cluster::Cluster;
 use crate::controller::{ActiveController, Assignment, Election, ReassignmentError};
 
@@ -32,6 +33,36 @@ where
         Some(work(there, cluster).await)
     });
     call.await.ok().flatten()
+}
+
+/// As [`in_cluster`], for a client's request that writes to the store. It fails at once while that is down.
+async fn with_store<R, Fut>(
+    member: &Rc<ClusterMember>,
+    work: impl FnOnce(Rc<ClusterMember>, Rc<Cluster>) -> Fut + Send + 'static,
+) -> Result<R, ChangeError>
+where
+    R: Send + 'static,
+    Fut: Future<Output = R> + 'static,
+{
+    let guarded = |there: Rc<ClusterMember>, cluster| async move {
+        outage::unless_down(&there, work(Rc::clone(&there), cluster)).await
+    };
+    in_cluster(member, guarded).await.unwrap_or(Err(ChangeError::Closing))
+}
+
+/// As [`with_store`], with the active controller.
+async fn as_controller_with_store<R, Fut>(
+    member: &Rc<ClusterMember>,
+    work: impl FnOnce(Rc<ActiveController>) -> Fut + Send + 'static,
+) -> Result<R, ResponseError>
+where
+    R: Send + 'static,
+    Fut: Future<Output = Result<R, ResponseError>> + 'static,
+{
+    let run = |_, cluster: Rc<Cluster>| async move {
+        work(active_controller(&cluster).await.ok_or(ResponseError::NotController)?).await
+    };
+    with_store(member, run).await.map_err(|error| error.code())?
 }
 
 /// The active controller, if it runs on this broker. Waits until it has loaded all brokers and topics, so
@@ -105,14 +136,13 @@ pub(super) async fn next_producer_ids(
     as_controller(member, take).await?
 }
 
-/// Creates topics, and returns each with its replication factor. Waits up to `limit` for their leaders. None if the broker is
-/// shutting down.
+/// Creates topics, and returns each with its replication factor. Waits up to `limit` for their leaders.
 pub(super) async fn create_topics(
     member: &Rc<ClusterMember>,
     specs: Vec<TopicSpec>,
     validate_only: bool,
     limit: Duration,
-) -> Option<Vec<Result<(Creation, i16), CreationError>>> {
+) -> Result<Vec<Result<(Creation, i16), CreationError>>, ChangeError> {
     let create = move |there: Rc<ClusterMember>, cluster: Rc<Cluster>| async move {
         let deadline = there.io.now().after(limit);
         let Some(active) = active_controller(&cluster).await else {
@@ -126,7 +156,7 @@ pub(super) async fn create_topics(
         }
         results
     };
-    in_cluster(member, create).await
+    with_store(member, create).await
 }
 
 /// Elects leaders for these partitions, or for all.
@@ -139,7 +169,7 @@ pub(super) async fn elect_leaders(
         let elected = active.elect(election, requested).await?;
         Ok(elected.into_iter().map(|((topic, index), done)| ((topic.to_string(), index), done)).collect())
     };
-    Some(as_controller(member, elect).await.and_then(|elected| elected))
+    Some(as_controller_with_store(member, elect).await)
 }
 
 /// Starts or cancels reassignments. One result for each, in order.
@@ -151,7 +181,7 @@ pub(super) async fn reassign(
         let named = |((topic, index), target): ReassignmentTarget| ((Rc::from(topic), index), target);
         active.reassign(requested.into_iter().map(named).collect()).await
     };
-    Some(as_controller(member, reassign).await.and_then(|results| results))
+    Some(as_controller_with_store(member, reassign).await)
 }
 
 /// The reassignments in progress, of these partitions or of all.
@@ -170,13 +200,12 @@ pub(super) async fn reassignments(
     Some(as_controller(member, list).await)
 }
 
-/// Deletes topics, and waits up to `limit` until they are gone. A broker that is down deletes its replicas when it is back. None
-/// if this broker is shutting down.
+/// Deletes topics, and waits up to `limit` until they are gone. A broker that is down deletes its replicas when it is back.
 pub(super) async fn delete_topics(
     member: &Rc<ClusterMember>,
     topics: Vec<TopicRef>,
     limit: Duration,
-) -> Option<Vec<Result<(String, Uuid), DeletionError>>> {
+) -> Result<Vec<Result<(String, Uuid), DeletionError>>, ChangeError> {
     let delete = move |there: Rc<ClusterMember>, cluster: Rc<Cluster>| async move {
         let Some(active) = active_controller(&cluster).await else {
             return vec![Err(ChangeError::Closing.into()); topics.len()];
@@ -188,16 +217,16 @@ pub(super) async fn delete_topics(
         }
         results
     };
-    in_cluster(member, delete).await
+    with_store(member, delete).await
 }
 
-/// Adds partitions to topics, and waits up to `limit` for their leaders. None if the broker is shutting down.
+/// Adds partitions to topics, and waits up to `limit` for their leaders.
 pub(super) async fn create_partitions(
     member: &Rc<ClusterMember>,
     expansions: Vec<Expansion>,
     validate_only: bool,
     limit: Duration,
-) -> Option<Vec<Result<(), ExpansionError>>> {
+) -> Result<Vec<Result<(), ExpansionError>>, ChangeError> {
     let expand = move |there: Rc<ClusterMember>, cluster: Rc<Cluster>| async move {
         let deadline = there.io.now().after(limit);
         let Some(active) = active_controller(&cluster).await else {
@@ -211,5 +240,5 @@ pub(super) async fn create_partitions(
         }
         results
     };
-    in_cluster(member, expand).await
+    with_store(member, expand).await
 }

@@ -20,6 +20,7 @@ use thalweg_protocol::control::ControlledShutdownRequest;
 
 use super::fencing::broker_epoch_on;
 use super::member::ClusterMember;
+use super::outage::abandon_if_down;
 use crate::bounds::{
     CLIENT_WAIT_MAX, CONTROLLED_SHUTDOWN_ATTEMPTS, CONTROLLED_SHUTDOWN_BACKOFF, CONTROLLER_BACKOFF,
     CONTROLLER_REQUEST_TIMEOUT,
@@ -72,7 +73,7 @@ impl Default for ProducerIds {
 }
 
 /// Takes between one and `count` unused producer ids. None if the controller allocates no block within the
-/// client's timeout.
+/// client's timeout, or cannot because the store is down.
 pub(super) async fn next_producer_ids(member: &Rc<ClusterMember>, count: i64) -> Option<Range<i64>> {
     let ids = &member.producer_ids;
     let _lock = ids.lock.acquire(1).await;
@@ -82,7 +83,7 @@ pub(super) async fn next_producer_ids(member: &Rc<ClusterMember>, count: i64) ->
         if let Some(taken) = take_producer_ids(&ids.left, count) {
             return Some(taken);
         }
-        match allocate(member, &mut controller).await {
+        match abandon_if_down(member, allocate(member, &mut controller)).await.ok()? {
             Ok(block) => ids.left.set(block),
             Err(error) if member.io.now() >= deadline => {
                 tracing::warn!("Failed to get a block of producer ids from the controller: {error}");
@@ -170,9 +171,10 @@ pub(super) async fn create_topics(
     let (key, version) = CREATE_TOPICS;
     let mut controller = ControllerChannel::default();
     let sent = async { controller.peer(member).await?.client_request(key, version, &request).await };
-    let response: CreateTopicsResponse = match sent.await {
-        Ok(response) => response,
-        Err(error) => {
+    let response: CreateTopicsResponse = match abandon_if_down(member, sent).await {
+        Ok(Ok(response)) => response,
+        Err(outage) => return vec![Err(outage.into()); specs.len()],
+        Ok(Err(error)) => {
             let refused = CreationError::new(CreationFault::Closing, error.to_string());
             return vec![Err(refused); specs.len()];
         }
