@@ -12,61 +12,21 @@ import shutil
 import sys
 import tempfile
 import threading
-import urllib.request
-from contextlib import closing, suppress
+from contextlib import closing
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-from system.harness.broker import ROOT, HarnessError, free_port
+from system.etcd_observed import PAGE, Observed
+from system.etcd_procedures import procedures
+from system.harness.broker import HarnessError, free_port
 from system.harness.etcd import PREFIX, VERSIONS, Etcd
 from system.harness.keys import Keys
-from system.harness.node import Standalone, write_properties
-from system.harness.shell import documented, eventually, expect, shell, shell_environment
+from system.harness.node import write_properties
+from system.harness.shell import documented, expect
 
-PAGE = ROOT / "docs/etcd.md"
 QUOTA = 4 << 20
 LOGIN = 'org.apache.kafka.common.security.scram.ScramLoginModule required username="admin" password="admin-secret";'
 NOSPACE = 'alarm{alarm="NOSPACE"}'
-
-
-class Observed(Standalone):
-    """A broker, and what an operator sees of it."""
-
-    def __init__(self, home: Path, etcd: Etcd, settings: dict[str, object], protocol: str = "PLAINTEXT") -> None:
-        port, self.home, self.metrics = free_port(), home, f"127.0.0.1:{free_port()}"
-        listener = f"{protocol}://127.0.0.1:{port}"
-        super().__init__(home, port, {"broker.id": 1, "log.dirs": home / "data", "num.shards": 1,
-                                      "metrics.listener": self.metrics, "listeners": listener, **settings})
-        self.environment = {name: value for name, value in shell_environment().items() if not name.startswith("ETCDCTL_")}
-        self.environment["PATH"] = f"{etcd.programs}:{self.environment['PATH']}"
-
-    def shell(self, commands: str, code: int = 0) -> str:
-        return shell(commands, self.home, self.environment, code)
-
-    def doctor(self, label: str, words: str, *overrides: str) -> None:
-        options = "".join(f" --override {one}" for one in overrides)
-        said = self.shell(f"thalweg doctor --config server.properties{options}", {"FAULT": 1, "unknown": 2}.get(label, 0))
-        is_said = any(line.startswith(label) and words in line for line in said.splitlines())
-        expect(f"the doctor says {label}: {words}", is_said, said)
-        expect("the doctor does not wait for the running broker's address", "has not confirmed" not in said, said)
-        expect("the doctor shows no password", "-secret" not in said, said)
-
-    def get(self, path: str) -> str:
-        direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        with direct.open(f"http://{self.metrics}{path}", timeout=30) as response:
-            return str(response.read().decode())
-
-    def await_metric(self, series: str, value: int) -> None:
-        def has_value() -> bool:
-            self.check()
-            with suppress(OSError):
-                return f"\nthalweg_etcd_{series} {value}\n" in self.get("/metrics")
-            return False
-
-        eventually(f"thalweg_etcd_{series} is {value}", has_value)
-
-    def await_state(self, *states: str) -> None:
-        eventually(f"the status page says one of {states}", lambda: json.loads(self.get("/status.json"))["state"] in states)
 
 
 def fill(etcd: Etcd, size: int) -> None:
@@ -87,6 +47,10 @@ def mistakes_are_named(broker: Observed, etcd: Etcd) -> None:
     broker.doctor("advice", "holds no cluster")
     broker.doctor("advice", "--auto-compaction-retention")
     broker.doctor("ok", "quota of 4.0 MiB")
+    broker.doctor("ok", "(its --cert-file) is valid until")
+    broker.shell("openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /O=old -keyout old.pem -out old.crt && "
+                 "openssl x509 -in old.crt -signkey old.pem -days 0 -out expired.crt && cat expired.crt >>old.pem && sleep 1")
+    broker.doctor("FAULT", "etcd.ssl.keystore.location expired on", "etcd.ssl.keystore.location=old.pem")
     broker.doctor("FAULT", "etcd.password", "etcd.password=wrong-secret")
     broker.doctor("FAULT", "etcd.prefix", "etcd.prefix=/other")
     broker.doctor("FAULT", "writes", "etcd.username=reader", "etcd.password=r")
@@ -167,7 +131,8 @@ def refusals(home: Path, version: str) -> None:
         broker.await_state("healthy")
         broker.doctor("FAULT", "etcd.prefix=/typo", "etcd.prefix=/typo")
         with Etcd(home / "other", version=version).running() as other:
-            broker.doctor("FAULT", "different etcd clusters", f"etcd.endpoints={etcd.endpoints},{other.endpoints}")
+            broker.doctor("FAULT", f"The stray one is {other.members[0].address}",
+                          f"etcd.endpoints={etcd.endpoints},{other.endpoints}")
         replace_data("older", by=None)
         broker.await_metric("refused", 1)
         broker.doctor("FAULT", "holds no cluster")
@@ -223,7 +188,7 @@ def main() -> int:
     parser.add_argument("--etcd", choices=VERSIONS, help="only this version")
     parser.add_argument("name", nargs="?", default="", metavar="NAME")
     options = parser.parse_args()
-    chosen = [(one, version) for one in (manual, refusals, withheld) for version in VERSIONS
+    chosen = [(one, version) for one in (manual, procedures, refusals, withheld) for version in VERSIONS
               if options.name in one.__name__ and options.etcd in (None, version)]
     if not chosen:
         parser.error(f"no scenario is called {options.name}")
