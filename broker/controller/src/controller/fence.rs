@@ -12,6 +12,9 @@ use super::super::node::{self, ControllerNode, path};
 pub(super) struct Fence {
     pub epoch: i32,
     version: i32,
+    /// The session of the election. A round that outlasts it must not write in the next one, although no other controller may
+    /// have been elected yet.
+    session: i64,
 }
 
 /// Why a write of the controller failed.
@@ -32,6 +35,7 @@ impl Fence {
     /// As [`StoreError`]. The next attempt shows whether this one has succeeded.
     pub(super) async fn elect(zk: &Session, id: i32, now_ms: i64) -> Result<Option<Fence>, StoreError> {
         let found = zk.get(path::CONTROLLER_EPOCH, false).await?;
+        let session = zk.credentials().id;
         let Some((data, stat)) = found else {
             return match zk.create(Op::create(path::CONTROLLER_EPOCH, "0")).await {
                 Ok(_) | Err(StoreError::NodeExists) => Err(StoreError::ConnectionLoss),
@@ -43,7 +47,7 @@ impl Fence {
         if let Some(there) = zk.exists(path::CONTROLLER, false).await? {
             // The response to this broker's own election may have been lost.
             let is_own = there.owner == zk.credentials().id;
-            return Ok(is_own.then_some(Fence { epoch, version: stat.version }));
+            return Ok(is_own.then_some(Fence { epoch, version: stat.version, session }));
         }
         let elected = ControllerNode { version: 1, brokerid: id, timestamp: now_ms.to_string() };
         let ops = [
@@ -52,7 +56,9 @@ impl Fence {
         ];
         match zk.multi(&ops).await {
             Ok(replies) => match replies.last() {
-                Some(OpReply::Set(stat)) => Ok(Some(Fence { epoch: epoch + 1, version: stat.version })),
+                Some(OpReply::Set(stat)) => {
+                    Ok(Some(Fence { epoch: epoch + 1, version: stat.version, session }))
+                }
                 _ => Err(StoreError::Malformed),
             },
             Err(failure) if matches!(failure.error, StoreError::NodeExists | StoreError::BadVersion) => {
@@ -81,9 +87,9 @@ impl Fence {
     ) -> impl Future<Output = Result<Vec<OpReply>, WriteError>> + use<> {
         let fenced: Vec<Op> =
             std::iter::once(Op::check(path::CONTROLLER_EPOCH, self.version)).chain(ops).collect();
-        let response = zk.multi(&fenced);
+        let response = (zk.credentials().id == self.session).then(|| zk.multi(&fenced));
         async move {
-            match response.await {
+            match response.ok_or(WriteError::Fenced)?.await {
                 Ok(replies) => Ok(replies.into_iter().skip(1).collect()),
                 Err(failure) => Err(match (failure.at, failure.error) {
                     (Some(0), _) | (None, StoreError::SessionExpired | StoreError::Closed) => {
