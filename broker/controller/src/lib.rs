@@ -26,6 +26,7 @@ mod error;
 mod export;
 mod factory;
 mod import;
+mod ledger;
 mod members;
 mod missed_deletion;
 mod node;

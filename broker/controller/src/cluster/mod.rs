@@ -31,7 +31,7 @@ pub use config_session::{ConfigSession, ConfigSessionError};
 pub use configs::Settings;
 pub(crate) use configs::{GROUPS, SettingsError, all_entities};
 pub(crate) use connection_state::{ConnectionState, Epochs};
-pub(crate) use features::{GroupSupport, thalweg_brokers, with_tiering};
+pub(crate) use features::{GroupSupport, with_tiering};
 pub(crate) use joining::JoinOptions;
 pub use membership::Cluster;
 pub use session_store::SessionStore;

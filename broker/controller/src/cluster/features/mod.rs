@@ -5,19 +5,18 @@
 //! Any live broker could become the leader, because it may get replicas at any time. A stopped one could if
 //! it has a replica.
 
-mod ledger;
 mod tiering;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
 
-use ledger::{Ledger, Registration, Registrations};
 use thalweg_metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
-use thalweg_node_store::{Op, Session, StoreError};
+use thalweg_node_store::{Op, StoreError};
 pub(crate) use tiering::with_tiering;
 
 use super::membership::Cluster;
 use crate::error::ClusterError;
+use crate::ledger::{Ledger, Registration, Registrations};
 use crate::node::{self, BrokerNode, TopicNode, path};
 use crate::stale::Stale;
 
@@ -59,26 +58,6 @@ impl FeatureWatch {
     }
 }
 
-/// The brokers that are known to have run Thalweg at their latest registration, in a store that admits Kafka's.
-///
-/// # Errors
-/// As [`Cluster::group_support`].
-pub(crate) async fn thalweg_brokers(zk: &Session) -> Result<BTreeSet<i32>, ClusterError> {
-    Ok(read_ledger(zk).await?.map(|(ledger, _)| ledger.capable).unwrap_or_default())
-}
-
-/// Reads the `/thalweg/group_support` node, with its version.
-async fn read_ledger(zk: &Session) -> Result<Option<(Ledger, i32)>, ClusterError> {
-    let found = zk.with_retries(|zk| zk.get(path::GROUP_SUPPORT, false)).await?;
-    let Some((data, stat)) = found else { return Ok(None) };
-    let ledger: Ledger = node::read(path::GROUP_SUPPORT, &data)?;
-    if ledger.version != ledger::VERSION {
-        let what = format!("version {} is not supported", ledger.version);
-        return Err(ClusterError::Malformed { path: path::GROUP_SUPPORT.to_owned(), what });
-    }
-    Ok(Some((ledger, stat.version)))
-}
-
 impl Cluster {
     /// Waits until [`group_support`](Self::group_support) may have another result, or something to write.
     pub(crate) async fn group_support_changed(&self) {
@@ -115,7 +94,7 @@ impl Cluster {
         loop {
             // Read the stored state first, so that the registrations are at least as new as those that it was
             // written for.
-            let stored = read_ledger(&self.zk).await?;
+            let stored = Ledger::read(&self.zk).await?;
             let Some(now) = self.read_registrations().await? else { continue };
             let (before, version) = stored.unzip();
             let ledger = before.clone().unwrap_or_default().updated(&now);

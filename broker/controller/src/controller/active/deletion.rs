@@ -9,8 +9,8 @@ use thalweg_node_store::{Op, StoreError};
 use super::super::fence::WriteError;
 use super::{ActiveController, Failure};
 use crate::bounds::MISSED_DELETION_RETENTION;
-use crate::cluster::thalweg_brokers;
 use crate::error::ClusterError;
+use crate::ledger::Ledger;
 use crate::missed_deletion::{self, MissedDeletionNode};
 use crate::node::{self, path};
 
@@ -50,8 +50,8 @@ impl ActiveController {
         if absent.is_empty() || !self.zk.kind().admits_kafka {
             return Ok(absent);
         }
-        match thalweg_brokers(&self.zk).await {
-            Ok(known) => Ok(&absent & &known),
+        match Ledger::read(&self.zk).await {
+            Ok(found) => Ok(found.map(|(ledger, _)| &absent & &ledger.capable).unwrap_or_default()),
             // Every broker logs that node.
             Err(ClusterError::Malformed { .. }) => Ok(BTreeSet::new()),
             Err(error) => Err(error.into()),

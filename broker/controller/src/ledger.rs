@@ -1,5 +1,5 @@
 //! Tracks which brokers, including stopped ones, are *capable*: able to read the records of consumer groups
-//! (KIP-848) and share groups. Pure.
+//! (KIP-848) and share groups. Only Thalweg's are.
 //!
 //! A live broker declares this in its registration. The ledger, which is stored in ZooKeeper, keeps each
 //! broker's last declaration. It also stores the number of changes of `/brokers/ids` that it has seen: if
@@ -10,13 +10,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use thalweg_node_store::Session;
+
+use crate::error::ClusterError;
+use crate::node::{self, path};
 
 /// The format version of [`Ledger`].
-pub(super) const VERSION: i32 = 1;
+const VERSION: i32 = 1;
 
 /// A broker's node in `/brokers/ids`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Registration {
+pub(crate) struct Registration {
     /// The broker epoch: the id of the transaction that created the node.
     pub epoch: i64,
     pub is_capable: bool,
@@ -24,7 +28,7 @@ pub(super) struct Registration {
 
 /// A snapshot of `/brokers/ids`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Registrations {
+pub(crate) struct Registrations {
     pub brokers: BTreeMap<i32, Registration>,
     /// How many children of `/brokers/ids` were ever created or deleted.
     pub changes: i32,
@@ -35,7 +39,7 @@ pub(super) struct Registrations {
 
 /// The JSON in `/thalweg/group_support`: which brokers support the new group types.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Ledger {
+pub(crate) struct Ledger {
     pub version: i32,
     /// The brokers whose latest registration has declared the features.
     pub capable: BTreeSet<i32>,
@@ -48,8 +52,23 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
+    /// Reads the `/thalweg/group_support` node, with its version.
+    ///
+    /// # Errors
+    /// [`ClusterError`]; a connection loss is retried.
+    pub(crate) async fn read(zk: &Session) -> Result<Option<(Ledger, i32)>, ClusterError> {
+        let found = zk.with_retries(|zk| zk.get(path::GROUP_SUPPORT, false)).await?;
+        let Some((data, stat)) = found else { return Ok(None) };
+        let ledger: Ledger = node::read(path::GROUP_SUPPORT, &data)?;
+        if ledger.version != VERSION {
+            let what = format!("version {} is not supported", ledger.version);
+            return Err(ClusterError::Malformed { path: path::GROUP_SUPPORT.to_owned(), what });
+        }
+        Ok(Some((ledger, stat.version)))
+    }
+
     /// The ledger updated with `now`, which must have been read after this ledger.
-    pub(super) fn updated(&self, now: &Registrations) -> Ledger {
+    pub(crate) fn updated(&self, now: &Registrations) -> Ledger {
         let registered: BTreeMap<i32, i64> = now.brokers.iter().map(|(id, it)| (*id, it.epoch)).collect();
         let is_explained = self.explains(now);
         let stopped = self.capable.iter().filter(|id| is_explained && !registered.contains_key(id));
@@ -82,7 +101,7 @@ impl Ledger {
 
     /// The live brokers, and the stopped ones among `replicas`, that are not known to support the new group
     /// types. Broker `own` always does, whatever an earlier process has registered under its id.
-    pub(super) fn incapable(&self, replicas: &BTreeSet<i32>, own: i32) -> (Vec<i32>, Vec<i32>) {
+    pub(crate) fn incapable(&self, replicas: &BTreeSet<i32>, own: i32) -> (Vec<i32>, Vec<i32>) {
         let all: BTreeSet<i32> = self.registered.keys().chain(replicas).copied().collect();
         let incapable = all.into_iter().filter(|id| *id != own && !self.capable.contains(id));
         incapable.partition(|id| self.registered.contains_key(id))
