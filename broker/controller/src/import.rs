@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use thalweg_node_store::{Op, Session, StoreError};
+use thalweg_node_store::{Op, Session, StoreError, StoreKind};
 use thalweg_runtime::join_in_batches;
 
 use crate::bounds::{TOOL_READS_AT_ONCE, TOPIC_NODES_BYTES_MAX};
@@ -55,7 +55,7 @@ impl Import {
     ///
     /// # Errors
     /// Names the first item that a store cannot hold.
-    pub fn of(export: &Export, is_tiered: bool) -> Result<Import, String> {
+    pub fn of(export: &Export, store: &StoreKind, is_tiered: bool) -> Result<Import, String> {
         let mut import = Import { nodes: BTreeMap::new(), broker_sequence: export.broker_sequence };
         export.topics.iter().try_for_each(|topic| import.topic(topic))?;
         for (id, settings) in &export.brokers {
@@ -68,10 +68,13 @@ impl Import {
         for (entity, settings) in &export.clients {
             import.settings(&quota_path(entity), settings)?;
         }
-        if let Some(acl) = export.acls.iter().find(|acl| acl.resource.name.contains('/')) {
-            return Err(format!("the ACLs of {:?}, whose name has a slash", acl.resource.name));
+        let mut names = export.acls.iter().map(|acl| &acl.resource.name);
+        if let Some(name) = names.find(|name| cluster::check_acl_name(store, name).is_err()) {
+            return Err(format!(
+                "the ACLs of {name:?}, which ZooKeeper does not allow as a node's name, although etcd does"
+            ));
         }
-        cluster::acl_nodes(&export.acls).try_for_each(|(path, data)| import.put(path, data))?;
+        cluster::acl_nodes(store, &export.acls).try_for_each(|(path, data)| import.put(path, data))?;
         for token in &export.tokens {
             import.put(format!("{TOKENS}/{}", token.token_id), node::write(&token_node(token)))?;
         }

@@ -243,7 +243,8 @@ impl<'a> Migration<'a> {
                 return Ok((!executes).then_some(DRY_RUN));
             }
             (Place::Store(store), _) => {
-                let import = Import::of(&plan.export, !plan.tiered.is_empty()).map_err(unfit)?;
+                let import =
+                    Import::of(&plan.export, store.address.kind(), !plan.tiered.is_empty()).map_err(unfit)?;
                 let (vacancy, version) = store.vacancy(&transfer.cluster_id)?;
                 plan.findings.push(vacancy);
                 finding::report(&plan.findings, out)?;

@@ -52,7 +52,8 @@ async fn create(
     let (io, image) = (&services.io, services.metadata.snapshot());
     let sizes = image.acls().iter().map(|(_, binding)| bytes(binding)).collect_in_turns(io).await;
     let mut occupancy = Occupancy::of(sizes.into_iter());
-    let mut admitted = |binding| {
+    let mut admitted = |binding: Binding| {
+        services.control_plane.check_acl_name(&binding.resource.name)?;
         if occupancy.admit(bytes(&binding)) { Ok(binding) } else { Err(Occupancy::FULL.to_owned()) }
     };
     let mut valid = Vec::with_capacity(requested.len());

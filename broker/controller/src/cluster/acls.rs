@@ -1,20 +1,22 @@
 //! ACLs in ZooKeeper, as Kafka 3.2.0's `AclAuthorizer` stores them (`ZkData.scala`): one node per resource, and change
 //! notifications.
 //!
-//! A notification is written after each change. Every broker with an authorizer reads the notifications and removes old ones.
+//! A change and its notification are one transaction, so no broker misses a change whose writer has failed. Every broker with an
+//! authorizer reads the notifications and removes old ones.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use thalweg_metadata::acl::{Binding, Entry, Operation, PatternKind, Permission, Resource, ResourceKind};
-use thalweg_node_store::{Op, RETRY_BACKOFF, Session, StoreError};
+use thalweg_node_store::{Op, RETRY_BACKOFF, Session, StoreError, StoreKind};
 
 use super::membership::Cluster;
 use super::notification::NotificationLog;
 use crate::bounds::ZOOKEEPER_LOG_REPEAT_INTERVAL;
 use crate::error::ClusterError;
 use crate::node;
+use crate::sanitizer::{plain, sanitized};
 use crate::stale::Stale;
 
 /// For each pattern type, the parent node of its resources and the parent node of its notifications.
@@ -22,6 +24,9 @@ const PATTERN_PATHS: [(PatternKind, &str, &str); 2] = [
     (PatternKind::Literal, "/kafka-acl", "/kafka-acl-changes"),
     (PatternKind::Prefixed, "/kafka-acl-extended/prefixed", "/kafka-acl-extended-changes"),
 ];
+
+/// The suffix of a resource type's second folder, for names that are not valid as a node's. Kafka does not read it, so only etcd has it.
+const ENCODED: &str = ".encoded";
 
 /// This broker's position in the ACL change notifications.
 #[derive(Default)]
@@ -88,8 +93,33 @@ fn notification_log(folder: &'static str) -> NotificationLog {
     NotificationLog { folder, prefix: "acl_changes_" }
 }
 
-fn path(resource: &Resource) -> String {
-    format!("{}/{}/{}", place(resource.pattern).0, resource.kind.name(), resource.name)
+/// Whether the store can have a node with this name.
+fn is_node_name(store: &StoreKind, name: &str) -> bool {
+    // ZooKeeper refuses these ranges of UTF-16, which include all surrogate pairs.
+    let is_reserved = |c: char| store.admits_kafka && matches!(c, '\u{e000}'..='\u{f8ff}' | '\u{fff0}'..);
+    !matches!(name, "" | "." | "..") && !name.contains(|c: char| c == '/' || c.is_control() || is_reserved(c))
+}
+
+/// Checks that the store can hold the ACLs of a resource.
+///
+/// # Errors
+/// The reason, with the remedy.
+pub(crate) fn check_acl_name(store: &StoreKind, name: &str) -> Result<(), String> {
+    if !store.admits_kafka || is_node_name(store, name) {
+        return Ok(());
+    }
+    Err(format!(
+        "ZooKeeper cannot store ACLs for the resource name {name:?}. A name must not be \".\" or \"..\", or contain a slash, a control \
+         character or a character such as an emoji. Use a prefixed ACL that ends before that character, or keep the metadata in etcd"
+    ))
+}
+
+fn path(store: &StoreKind, resource: &Resource) -> String {
+    let (resources, kind, name) = (place(resource.pattern).0, resource.kind.name(), &resource.name);
+    match store.admits_kafka || is_node_name(store, name) {
+        true => format!("{resources}/{kind}/{name}"),
+        false => format!("{resources}/{kind}{ENCODED}/{}", sanitized(name).replace('.', "%2E")),
+    }
 }
 
 fn read_entries(path: &str, data: &[u8]) -> Result<BTreeSet<Entry>, ClusterError> {
@@ -168,13 +198,22 @@ async fn resources_with_acls(zk: &Session, may_be_absent: bool) -> Result<BTreeS
             kinds => kinds?,
         };
         for kind in kinds {
-            let Some(known) = ResourceKind::parse(&kind) else {
+            let encoded = kind.strip_suffix(ENCODED);
+            let Some(known) = ResourceKind::parse(encoded.unwrap_or(&kind)) else {
                 tracing::warn!("Skipping the ACLs of the unknown resource type {kind} in the metadata store");
                 continue;
             };
             let path = format!("{resources}/{kind}");
-            let names = zk.with_retries(|zk| zk.children(&path, false)).await?;
-            found.extend(names.into_iter().map(|name| Resource { kind: known, pattern, name }));
+            for mut name in zk.with_retries(|zk| zk.children(&path, false)).await? {
+                if encoded.is_some() {
+                    let malformed = || ClusterError::Malformed {
+                        path: format!("{path}/{name}"),
+                        what: "its name is not percent-encoded".to_owned(),
+                    };
+                    name = plain(&name).ok_or_else(malformed)?.into_owned();
+                }
+                found.insert(Resource { kind: known, pattern, name });
+            }
         }
     }
     Ok(found)
@@ -184,7 +223,7 @@ async fn resources_with_acls(zk: &Session, may_be_absent: bool) -> Result<BTreeS
 pub(crate) async fn all_acls(zk: &Session) -> Result<Vec<Binding>, ClusterError> {
     let mut bindings = Vec::new();
     for resource in resources_with_acls(zk, true).await? {
-        let path = path(&resource);
+        let path = path(zk.kind(), &resource);
         let (data, _) = zk.with_retries(|zk| zk.get(&path, false)).await?.unwrap_or_default();
         let entries = read_entries(&path, &data)?.into_iter();
         bindings.extend(entries.map(|entry| Binding { resource: resource.clone(), entry }));
@@ -193,10 +232,10 @@ pub(crate) async fn all_acls(zk: &Session) -> Result<Vec<Binding>, ClusterError>
 }
 
 /// The path and the data of the nodes that hold these ACLs.
-pub(crate) fn acl_nodes(bindings: &[Binding]) -> impl Iterator<Item = (String, Vec<u8>)> {
+pub(crate) fn acl_nodes(store: &StoreKind, bindings: &[Binding]) -> impl Iterator<Item = (String, Vec<u8>)> {
     let mut nodes = BTreeMap::<String, BTreeSet<Entry>>::new();
     for Binding { resource, entry } in bindings {
-        nodes.entry(path(resource)).or_default().insert(entry.clone());
+        nodes.entry(path(store, resource)).or_default().insert(entry.clone());
     }
     nodes.into_iter().map(|(path, entries)| (path, write_entries(&entries)))
 }
@@ -239,7 +278,7 @@ impl Cluster {
     /// # Errors
     /// As [`ensure_acl_nodes`](Self::ensure_acl_nodes).
     pub async fn acls(&self, resource: &Resource) -> Result<BTreeSet<Entry>, ClusterError> {
-        let path = path(resource);
+        let path = path(self.zk.kind(), resource);
         match self.zk.with_retries(|zk| zk.get(&path, false)).await? {
             Some((data, _)) => read_entries(&path, &data),
             None => Ok(BTreeSet::new()),
@@ -262,7 +301,7 @@ impl Cluster {
             Err(error) => return Err(error),
         };
         if self.acls.unreadable.borrow_mut().insert(resource.clone(), why.clone()).is_none() {
-            let error = ClusterError::UnreadableAcls { path: path(resource), why };
+            let error = ClusterError::UnreadableAcls { path: path(self.zk.kind(), resource), why };
             tracing::error!(
                 event = "acl_node_invalid",
                 "Denying access to a resource for all but super users: {error}"
@@ -285,7 +324,7 @@ impl Cluster {
     pub fn require_readable_acls(&self) -> Result<(), ClusterError> {
         match self.acls.unreadable.borrow().first_key_value() {
             Some((resource, why)) => {
-                Err(ClusterError::UnreadableAcls { path: path(resource), why: why.clone() })
+                Err(ClusterError::UnreadableAcls { path: path(self.zk.kind(), resource), why: why.clone() })
             }
             None => Ok(()),
         }
@@ -300,41 +339,40 @@ impl Cluster {
         resource: &Resource,
         mut change: impl FnMut(&mut BTreeSet<Entry>),
     ) -> Result<(), ClusterError> {
-        let path = path(resource);
-        let mut is_tried = false;
+        let path = path(self.zk.kind(), resource);
+        let notification =
+            notification_log(place(resource.pattern).1).notification(write_notification(resource));
+        let mut has_children = false;
         loop {
             let found = self.zk.with_retries(|zk| zk.get(&path, false)).await?;
             let before = found.as_ref().map_or(Ok(BTreeSet::new()), |(data, _)| read_entries(&path, data))?;
             let mut after = before.clone();
             change(&mut after);
             if after == before {
-                // An earlier attempt whose response was lost may have made the change, and then the
-                // notification must still be written.
-                if is_tried { break } else { return Ok(()) }
+                return Ok(());
             }
-            is_tried = true;
             let data = write_entries(&after);
-            let written = match &found {
-                Some((_, stat)) if after.is_empty() => self.zk.delete(&path, stat.version).await,
-                Some((_, stat)) => self.zk.set(&path, &data, stat.version).await.map(drop),
-                None => self.zk.create(Op::create(&path, data)).await.map(drop),
+            let write = match &found {
+                Some((_, stat)) if after.is_empty() && !has_children => {
+                    Op::Delete { path: path.clone(), version: stat.version }
+                }
+                Some((_, stat)) => Op::set(&path, data, stat.version),
+                None => Op::create(&path, data),
             };
-            match written {
-                Ok(()) => break,
+            let Err(failure) = self.zk.multi(&[write, notification.clone()]).await else { return Ok(()) };
+            match failure.error {
                 // Another broker has changed the node concurrently, so retry.
-                Err(StoreError::BadVersion | StoreError::NodeExists) => {}
-                Err(StoreError::NoNode) if found.is_some() => {}
-                Err(StoreError::NoNode) if resource.kind == ResourceKind::User => {
-                    let (kinds, _) = place(resource.pattern);
-                    self.zk.ensure(&[&format!("{kinds}/{}", resource.kind.name())]).await?;
+                StoreError::BadVersion | StoreError::NodeExists => {}
+                // Kafka stores a name with a slash below the node of the name's first part.
+                StoreError::NotEmpty => has_children = true,
+                StoreError::NoNode => {
+                    let (folder, _) = path.rsplit_once('/').unwrap_or_default();
+                    self.zk.ensure(&[folder, place(resource.pattern).1]).await?;
                 }
-                Err(StoreError::ConnectionLoss | StoreError::SessionExpired) => {
-                    self.io.sleep(RETRY_BACKOFF).await;
-                }
-                Err(error) => return Err(error.into()),
+                StoreError::ConnectionLoss | StoreError::SessionExpired => self.io.sleep(RETRY_BACKOFF).await,
+                error => return Err(error.into()),
             }
         }
-        Ok(notification_log(place(resource.pattern).1).notify(&self.zk, write_notification(resource)).await?)
     }
 
     /// Marks all ACLs as possibly changed.
@@ -367,7 +405,8 @@ impl Cluster {
                     are_lost = true;
                 }
             };
-            notification_log(folder).read(&self.zk, &self.io, next, take).await?;
+            let has_missed = notification_log(folder).read(&self.zk, &self.io, next, take).await?;
+            are_lost |= has_missed;
         }
         Ok(if are_lost { ChangedAcls::All } else { ChangedAcls::These(changed) })
     }
@@ -375,7 +414,30 @@ impl Cluster {
 
 #[cfg(test)]
 mod tests {
+    use thalweg_etcd::Etcd;
+    use thalweg_zookeeper::ZooKeeper;
+
     use super::*;
+
+    #[test]
+    fn etcd_encodes_the_names_that_zookeeper_refuses() {
+        let on_etcd = |name: &str| {
+            assert_eq!(check_acl_name(&Etcd::KIND, name), Ok(()));
+            let (kind, pattern) = (ResourceKind::Group, PatternKind::Literal);
+            path(&Etcd::KIND, &Resource { kind, pattern, name: name.to_owned() })
+        };
+        for (name, node, fits_zookeeper) in [
+            ("team/orders", "Group.encoded/team%2Forders", false),
+            ("team%2Forders", "Group/team%2Forders", true),
+            ("..", "Group.encoded/%2E%2E", false),
+            ("a\nb", "Group.encoded/a%0Ab", false),
+            ("a \u{e9}", "Group/a \u{e9}", true),
+            ("\u{1f600}", "Group/\u{1f600}", false),
+        ] {
+            assert_eq!(on_etcd(name), format!("/kafka-acl/{node}"));
+            assert_eq!(check_acl_name(&ZooKeeper::KIND, name).is_ok(), fits_zookeeper, "{name}");
+        }
+    }
 
     /// The test data was written by Kafka 3.2.0.
     #[test]
@@ -390,8 +452,8 @@ mod tests {
         assert!(read_entries("/a", untyped.as_bytes()).is_err(), "a DENY like it would match nobody");
         let literal = resource(ResourceKind::TransactionalId, PatternKind::Literal, "a:b");
         let prefixed = resource(ResourceKind::Topic, PatternKind::Prefixed, "t");
-        assert_eq!(path(&literal), "/kafka-acl/TransactionalId/a:b");
-        assert_eq!(path(&prefixed), "/kafka-acl-extended/prefixed/Topic/t");
+        assert_eq!(path(&ZooKeeper::KIND, &literal), "/kafka-acl/TransactionalId/a:b");
+        assert_eq!(path(&ZooKeeper::KIND, &prefixed), "/kafka-acl-extended/prefixed/Topic/t");
         assert_eq!(write_notification(&literal), b"TRANSACTIONAL_ID:a:b");
         let notification = br#"{"version":1,"resourceType":"TOPIC","name":"t","patternType":"PREFIXED"}"#;
         assert_eq!(write_notification(&prefixed), notification);

@@ -26,7 +26,7 @@ mod tests;
 mod tokens;
 mod unregistration;
 
-pub(crate) use acls::{ChangedAcls, acl_nodes, all_acls};
+pub(crate) use acls::{ChangedAcls, acl_nodes, all_acls, check_acl_name};
 pub use config_session::{ConfigSession, ConfigSessionError};
 pub use configs::Settings;
 pub(crate) use configs::{GROUPS, SettingsError, all_entities};

@@ -18,16 +18,10 @@ pub(super) struct NotificationLog {
 }
 
 impl NotificationLog {
-    /// The operation that creates a notification.
+    /// The operation that creates a notification. It belongs in the same multi as the change.
     pub(super) fn notification(self, data: Vec<u8>) -> Op {
         let path = format!("{}/{}", self.folder, self.prefix);
         Op::Create { path, data, mode: CreateMode::PersistentSequential }
-    }
-
-    /// Creates a notification.
-    pub(super) async fn notify(self, zk: &Session, data: Vec<u8>) -> Result<(), StoreError> {
-        let notification = self.notification(data);
-        zk.with_retries(|zk| zk.create(notification.clone())).await.map(drop)
     }
 
     /// Calls `take` with the path and data of each notification from sequence number `next` on, advances

@@ -389,6 +389,40 @@ fn changed_acls_reach_every_broker_and_none_is_lost() {
     });
 }
 
+/// A broker failed between a change and its notification. The repeated command found nothing to do, so the other brokers
+/// went on enforcing the revoked ACL, or accepting the removed token.
+#[test]
+fn a_change_of_acls_or_tokens_and_its_notification_are_one_transaction() {
+    let rig = Rig::new(8);
+    let (io, server) = (rig.runner.io(0).clone(), Rc::clone(&rig.server));
+    rig.run(async move {
+        let one = Cluster::join(&io, &config(), member(Some(1), None, None)).await.unwrap();
+        one.ensure_acl_nodes().await.unwrap();
+        one.ensure_token_nodes().await.unwrap();
+        let zxid = || server.tree.borrow().zxid;
+        let count = |folder: &str| server.tree.borrow().children(folder).len();
+        let resource =
+            Resource { kind: ResourceKind::Group, pattern: PatternKind::Literal, name: "g".into() };
+        let (operation, permission) = (Operation::Read, Permission::Allow);
+        let entry = Entry { principal: "User:a".into(), host: "*".into(), operation, permission };
+        let before = zxid();
+        one.alter_acls(&resource, |now| now.extend([entry.clone()])).await.unwrap();
+        one.alter_acls(&resource, |now| now.clear()).await.unwrap();
+        assert_eq!((zxid() - before, count("/k/kafka-acl-changes")), (2, 2));
+
+        server.change(&[Op::create(format!("/k{TOKENS}/t"), "")]);
+        let before = zxid();
+        one.remove_token("t").await.unwrap();
+        assert_eq!((zxid() - before, count("/k/delegation_token/token_changes")), (1, 1));
+
+        // Kafka stores the ACLs of the group `g/h` there.
+        one.alter_acls(&resource, |now| now.extend([entry.clone()])).await.unwrap();
+        server.change(&[Op::create("/k/kafka-acl/Group/g/h", "")]);
+        one.alter_acls(&resource, |now| now.clear()).await.unwrap();
+        assert!(one.acls(&resource).await.unwrap().is_empty());
+    });
+}
+
 #[test]
 fn an_unreadable_acl_node_denies_everything_until_it_is_repaired() {
     let rig = Rig::new(9);

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use thalweg_engine_core::reactor::sync::Semaphore;
-use thalweg_node_store::{Op, StoreError};
+use thalweg_node_store::{Op, Session, StoreError};
 
 use super::membership::Cluster;
 use super::notification::NotificationLog;
@@ -102,21 +102,16 @@ impl Cluster {
     /// # Errors
     /// As [`ensure_token_nodes`](Self::ensure_token_nodes).
     pub async fn set_token(&self, token: &TokenNode) -> Result<(), ClusterError> {
-        let (path, data) = (path(&token.token_id), node::write(token));
-        loop {
-            match self.zk.with_retries(|zk| zk.set(&path, &data, -1)).await {
-                Ok(_) => break,
-                Err(StoreError::NoNode) => {}
-                Err(error) => return Err(error.into()),
-            }
-            match self.zk.with_retries(|zk| zk.create(Op::create(&path, data.clone()))).await {
-                Ok(_) => break,
-                // An earlier attempt has created the node, and its response was lost.
-                Err(StoreError::NodeExists) => {}
-                Err(error) => return Err(error.into()),
-            }
+        let (id, path, data) = (&token.token_id, path(&token.token_id), node::write(token));
+        match self.write_token(id, Op::set(&path, data.clone(), -1)).await {
+            Err(StoreError::NoNode) => {}
+            written => return Ok(written?),
         }
-        Ok(NOTIFICATIONS.notify(&self.zk, token.token_id.clone().into_bytes()).await?)
+        match self.write_token(id, Op::create(&path, data)).await {
+            // An earlier attempt has created the node, and its response was lost.
+            Err(StoreError::NodeExists) => Ok(()),
+            written => Ok(written?),
+        }
     }
 
     /// Removes a token and notifies all brokers.
@@ -124,12 +119,20 @@ impl Cluster {
     /// # Errors
     /// As [`ensure_token_nodes`](Self::ensure_token_nodes).
     pub async fn remove_token(&self, id: &str) -> Result<(), ClusterError> {
-        let path = path(id);
-        match self.zk.with_retries(|zk| zk.delete(&path, -1)).await {
-            Ok(()) | Err(StoreError::NoNode) => {}
-            Err(error) => return Err(error.into()),
+        match self.write_token(id, Op::delete(path(id))).await {
+            Err(StoreError::NoNode) => Ok(()),
+            written => Ok(written?),
         }
-        Ok(NOTIFICATIONS.notify(&self.zk, id.as_bytes().to_vec()).await?)
+    }
+
+    /// Applies a change and its notification in one transaction, so that no broker keeps a token whose remover has failed.
+    async fn write_token(&self, id: &str, change: Op) -> Result<(), StoreError> {
+        let ops = [change, NOTIFICATIONS.notification(id.as_bytes().to_vec())];
+        let write = |zk: &Session| {
+            let written = zk.multi(&ops);
+            async { written.await.map(drop).map_err(|failure| failure.error) }
+        };
+        self.zk.with_retries(write).await
     }
 
     /// Marks all tokens as possibly changed.
@@ -151,7 +154,8 @@ impl Cluster {
         let are_lost = self.tokens.are_lost.replace(false);
         let mut changed = BTreeSet::new();
         let take = |_: &str, id: &[u8]| changed.extend([String::from_utf8_lossy(id).into_owned()]);
-        NOTIFICATIONS.read(&self.zk, &self.io, &self.tokens.next, take).await?;
+        let has_missed = NOTIFICATIONS.read(&self.zk, &self.io, &self.tokens.next, take).await?;
+        let are_lost = are_lost || has_missed;
         if are_lost {
             changed.extend(self.zk.with_retries(|zk| zk.children(TOKENS, false)).await?);
         }

@@ -247,6 +247,10 @@ impl Admin for ZooKeeperPlane {
         Box::pin(async { result.await? })
     }
 
+    fn check_acl_name(&self, name: &str) -> Result<(), String> {
+        crate::cluster::check_acl_name(self.0.ensemble.address.kind(), name)
+    }
+
     fn create_acls(&self, bindings: Vec<Binding>) -> Pending<'_, Result<(), ChangeError>> {
         let result = self.call_store(async |there| acls::create(&there, bindings).await);
         Box::pin(async { result.await? })

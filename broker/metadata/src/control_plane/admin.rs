@@ -103,6 +103,14 @@ pub trait Admin {
         not_controller()
     }
 
+    /// Checks that ACLs for a resource with this name can be stored.
+    ///
+    /// # Errors
+    /// The reason, for the client.
+    fn check_acl_name(&self, _name: &str) -> Result<(), String> {
+        Ok(())
+    }
+
     fn create_acls(&self, _bindings: Vec<Binding>) -> Pending<'_, Result<(), ChangeError>> {
         not_controller()
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use thalweg_config::Mechanism;
-use thalweg_controller::tools::Import;
+use thalweg_controller::tools::{Import, store_address};
 use thalweg_engine_core::format::topic_id;
 use thalweg_metadata::acl::CLUSTER;
 use thalweg_security::scram::{self, Credential};
@@ -284,15 +284,19 @@ fn a_store_gets_a_password_only_encoded_with_the_new_secret() {
 }
 
 #[test]
-fn an_acl_whose_name_is_no_node_is_refused_and_not_dropped() {
-    let fits = |name: &str| {
+fn an_acl_whose_name_is_no_node_moves_to_etcd_and_is_refused_for_zookeeper() {
+    let fits = |store: &str, name: &str| {
+        let store = store_address(&broker(store)).unwrap().unwrap().kind();
         let resource =
             Resource { kind: ResourceKind::Group, pattern: PatternKind::Literal, name: name.into() };
         let (operation, permission) = (Operation::Read, Permission::Deny);
         let entry = Entry { principal: "User:a".into(), host: "*".into(), operation, permission };
-        Import::of(&Export { acls: vec![Binding { resource, entry }], ..Export::default() }, false).is_ok()
+        Import::of(&Export { acls: vec![Binding { resource, entry }], ..Export::default() }, store, false)
+            .is_ok()
     };
-    assert_eq!(["a b", "a/b", "..", "a\nb"].map(fits), [true, false, false, false]);
+    let names = ["a b", "a/b", "..", "a\nb"];
+    assert_eq!(names.map(|name| fits("zookeeper.connect=127.0.0.1:2181", name)), [true, false, false, false]);
+    assert_eq!(names.map(|name| fits(ETCD, name)), [true; 4]);
 }
 
 #[test]
