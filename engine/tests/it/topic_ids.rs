@@ -73,6 +73,40 @@ fn a_topic_without_an_id_gets_the_same_id_in_all_directories_and_stays_usable_by
     assert_eq!(marks(&world, &["/data/t-0", "/other/t-1", added.unwrap()]), [""; 0]);
 }
 
+/// A new replica is marked with an empty segment 0, and restarts at its leader's log start offset, which is inside a batch.
+/// The next start took the mark for a restored segment, and served the batch's deleted records.
+#[test]
+fn deleted_records_stay_deleted_on_a_new_replica_of_a_topic_without_an_id() {
+    let (world, options) = (world(), engine_options(1));
+    let id = partition(topic_id::from_name("old"), 0);
+    let mark = format!("/data/old-0/{:020}.log", 0);
+    let server = Server::start(&world, &options);
+    let storage = server.storage_of(id).clone();
+    let follow = async move {
+        let name = TopicPartition { topic: "old".into(), partition: 0 };
+        let log = storage.create(&name, id, small_options().into()).await.unwrap();
+        log.truncate_fully_and_start_at(100).await.unwrap();
+        for offset in 100..103 {
+            let mut batch = numbered(offset as u64, 100).to_vec();
+            stamp(&mut batch, offset, 0);
+            log.append_as_follower(batch.into()).await.unwrap();
+        }
+        log.wait_committed(102).await.unwrap();
+        log.advance_high_watermark(103);
+        log.delete_records(102).await.unwrap();
+    };
+    server.run(id, follow).unwrap();
+    server.shutdown().unwrap();
+    drop(server);
+    let files = world.driver().list_dir(Path::new("/data/old-0")).unwrap();
+    assert!(!files.iter().any(|file| mark.ends_with(&file.name)), "the mark remains");
+    // Version 0.3.0 has left it there.
+    world.put_file(&mark, b"").unwrap();
+    let server = Server::start(&world, &options);
+    let log = server.log(id).unwrap();
+    assert_eq!((log.log_start(), log.end()), (102, 103));
+}
+
 /// Kafka writes a topic's new id to its partitions one at a time, and may stop in between.
 #[test]
 fn partitions_without_a_topic_id_get_that_of_the_topics_other_partitions() {

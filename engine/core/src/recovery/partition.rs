@@ -468,10 +468,12 @@ impl Directory {
     }
 }
 
-/// Lowers the checkpoint's log start offset to include segments that an operator has restored.
+/// Lowers the checkpoint's log start offset to include segments that an operator has restored. An empty segment restores no
+/// record, and would expose the deleted ones at the start of the next.
 fn with_restored(stored: &Stored, partition: &Partition) -> Stored {
     let mut stored = stored.clone();
-    let restored = partition.on_disk.first().filter(|first| first.base_offset < stored.identity.first_file);
+    let first = partition.on_disk.iter().find(|segment| segment.bytes > 0);
+    let restored = first.filter(|first| first.base_offset < stored.identity.first_file);
     if let Some(first) = restored.filter(|_| !Canary::RestoredSegmentsDeleted.is_active()) {
         tracing::warn!(
             event = "segments_restored",

@@ -307,7 +307,9 @@ impl LogState {
         self.forget_uploaded_end();
         self.tier.iter_mut().for_each(|tier| tier.rolled.clear());
         self.settle_transactions();
-        gone.iter().filter(|segment| segment.created).map(|segment| segment.base_offset).collect()
+        // A segment that was never written may have a file too: the mark of a topic without an id.
+        let has_file = |segment: &&Segment| segment.created || segment.base_offset < at.segment;
+        gone.iter().filter(has_file).map(|segment| segment.base_offset).collect()
     }
 }
 
