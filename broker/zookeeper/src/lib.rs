@@ -18,13 +18,10 @@
 #![warn(unreachable_pub)]
 
 mod bounds;
-mod connection;
 mod error;
 mod jute;
-mod login;
 mod reply;
 mod request;
-mod requirement;
 mod session;
 pub mod simulated;
 #[cfg(test)]

@@ -1,5 +1,9 @@
 //! The callers' side of a session: it queues requests, and decodes their responses.
 
+mod connection;
+mod login;
+mod requirement;
+
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::ops::Deref;
@@ -19,11 +23,10 @@ use thalweg_node_store::{
 };
 use thalweg_security::digest_md5::Login;
 
-use super::connection;
-use super::jute::Reader;
-use super::reply::{self};
-use super::request::{self, Access, kind};
-use super::watches::{Watched, Watches};
+use crate::jute::Reader;
+use crate::reply::{self};
+use crate::request::{self, Access, kind};
+use crate::watches::{Watched, Watches};
 
 /// The settings of a session.
 #[derive(Clone, Debug)]

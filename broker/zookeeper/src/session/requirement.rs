@@ -8,10 +8,10 @@ use thalweg_net::Transport;
 use thalweg_node_store::{Requirement, StoreError};
 
 use super::connection::End;
-use super::error::error_of;
-use super::jute::Reader;
-use super::request::{self, kind};
-use super::transport::{Frames, request};
+use crate::error::error_of;
+use crate::jute::Reader;
+use crate::request::{self, kind};
+use crate::transport::{Frames, request};
 
 /// Reads the node on a connection that has nothing in flight. Closes the session if the check fails.
 pub(super) async fn verify(

@@ -13,14 +13,14 @@ use thalweg_engine_core::reactor::Io;
 use thalweg_net::{Transport, connect_tls, look_up};
 use thalweg_node_store::{Change, Credentials, Event, StoreError};
 
-use super::error::error_of;
-use super::jute::Reader;
+use super::Shared;
 use super::login::log_in;
-use super::reply::unrooted;
-use super::request::{kind, xid};
-use super::session::Shared;
-use super::transport::{Frames, handshake, request};
 use crate::bounds::{ZOOKEEPER_BACKOFF_MAX, ZOOKEEPER_HANDSHAKE_TIMEOUT, ZOOKEEPER_LOG_REPEAT_INTERVAL};
+use crate::error::error_of;
+use crate::jute::Reader;
+use crate::reply::unrooted;
+use crate::request::{kind, xid};
+use crate::transport::{Frames, handshake, request};
 
 /// How a connection ended.
 pub(super) enum End {

@@ -7,9 +7,9 @@ use thalweg_net::Transport;
 use thalweg_security::digest_md5::{Exchange, Login};
 
 use super::connection::End;
-use super::jute::{Reader, Writer};
-use super::request::{kind, xid};
-use super::transport::{Frames, request};
+use crate::jute::{Reader, Writer};
+use crate::request::{kind, xid};
+use crate::transport::{Frames, request};
 
 /// The digest URI, which is the same for every host.
 const URI: &str = "zookeeper/zk-sasl-md5";
