@@ -3,7 +3,7 @@
 //! ```text
 //! server (simulated sockets, faults) -> http -> request -> api (validates, responds) -> keyspace (revisions, leases)
 //! ```
-//! All members share one keyspace, and there is no consensus. The model shares no code with the broker's client, and does not know
+//! All members but a stray one share one keyspace, and there is no consensus. The model shares no code with the broker's client, and does not know
 //! its keys. A request that it does not model ends the test. `conformance` checks it against real servers.
 //!
 //! Deliberately absent: TLS, users, nested transactions, sorting, serializable reads, size limits, and keys that are not UTF-8.

@@ -18,6 +18,9 @@ use super::request::{Request, Watch};
 /// The interval at which etcd looks for expired leases.
 const TICK: Duration = Duration::from_millis(500);
 
+/// The cluster id of a stray member. The others' begin at 1.
+const STRAY_CLUSTER_ID: u64 = u64::MAX;
+
 /// A fault that lasts until it is ended. Faults may overlap, also equal ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EtcdFault {
@@ -29,6 +32,8 @@ pub enum EtcdFault {
     NoLeader,
     /// This host's watches get no events.
     EventsWithheld(IpAddr),
+    /// The watches that are open now get no more events, as if a load balancer had given them to a member that hangs.
+    OpenWatchesHang,
 }
 
 /// Data that the members can start from. The default is empty disks.
@@ -49,6 +54,12 @@ impl EtcdSnapshot {
 pub struct SimulatedEtcd {
     io: Io,
     keyspace: RefCell<Keyspace>,
+    cluster_id: Cell<u64>,
+    members: usize,
+    /// A member that is a cluster of its own, and its data.
+    stray: RefCell<Option<(usize, Keyspace)>>,
+    /// The number of leases that stray members have granted.
+    pub stray_leases: Cell<u64>,
     faults: RefCell<Vec<EtcdFault>>,
     /// The probability that a request's connection is dropped before its execution, and again after it.
     pub(crate) loss: Cell<f64>,
@@ -70,6 +81,10 @@ impl SimulatedEtcd {
         let etcd = Rc::new(SimulatedEtcd {
             io: members[0].0.clone(),
             keyspace: RefCell::default(),
+            cluster_id: Cell::new(1),
+            members: members.len(),
+            stray: RefCell::default(),
+            stray_leases: Cell::new(0),
             faults: RefCell::default(),
             loss: Cell::new(0.0),
             is_open: Cell::new(true),
@@ -150,6 +165,18 @@ impl SimulatedEtcd {
         self.keyspace.replace(snapshot.0);
     }
 
+    /// As after a restore with other peer URLs, or another cluster token.
+    pub fn change_cluster_id(&self) {
+        self.disconnection.notify_all();
+        self.cluster_id.update(|id| id + 1);
+    }
+
+    /// Restarts one member as a cluster of its own with this data, or with `None` puts it back. All clients reconnect.
+    pub fn set_stray(&self, stray: Option<(usize, EtcdSnapshot)>) {
+        self.disconnection.notify_all();
+        self.stray.replace(stray.map(|(member, snapshot)| (member, snapshot.0)));
+    }
+
     /// The number of requests that could have changed a key or the set of leases.
     pub fn writes_received(&self) -> u64 {
         self.writes_received.get()
@@ -219,7 +246,13 @@ impl SimulatedEtcd {
     async fn serve(&self, member: usize, connection: &Connection, peer: IpAddr) -> Option<()> {
         let post = connection.receive().await.filter(|_| !self.chance(self.loss.get()))?;
         self.until(|| !self.has(EtcdFault::Frozen(member))).await;
-        let outcome = if post.requires_leader && self.has(EtcdFault::NoLeader) {
+        let outcome = if post.path == "/v3/cluster/member/list" {
+            let ids = (0..self.members).filter(|other| self.is_stray(*other) == self.is_stray(member));
+            let members = Vec::from_iter(ids.map(|other| format!(r#"{{"ID":"{}"}}"#, other + 1)));
+            Ok(format!(r#"{{"members":[{}]}}"#, members.join(",")))
+        } else if let Some(outcome) = self.serve_as_stray(member, &post) {
+            outcome
+        } else if post.requires_leader && self.has(EtcdFault::NoLeader) {
             Err(NO_LEADER)
         } else if post.path == "/v3/watch" {
             return self.watch(member, connection, peer, &post).await;
@@ -229,9 +262,33 @@ impl SimulatedEtcd {
         self.until(|| !self.has(EtcdFault::Frozen(member))).await;
         match outcome {
             _ if self.chance(self.loss.get()) => None,
-            Ok(body) => connection.respond(200, &body).await,
+            Ok(body) => connection.respond(200, &self.signed(member, &body)).await,
             Err(error) => connection.respond(error.0, &error.json()).await,
         }
+    }
+
+    fn is_stray(&self, member: usize) -> bool {
+        self.stray.borrow().as_ref().is_some_and(|(stray, _)| *stray == member)
+    }
+
+    /// Adds the member's identity to a response's header.
+    fn signed(&self, member: usize, body: &str) -> String {
+        let cluster_id = if self.is_stray(member) { STRAY_CLUSTER_ID } else { self.cluster_id.get() };
+        let header =
+            format!(r#""header":{{"cluster_id":"{cluster_id}","member_id":"{}","revision""#, member + 1);
+        body.replacen(r#""header":{"revision""#, &header, 1)
+    }
+
+    /// `None` if the member is not the stray one. That has a quorum by itself, and ends a watch after its first line.
+    fn serve_as_stray(&self, member: usize, post: &Post) -> Option<Result<String, Error>> {
+        let mut stray = self.stray.borrow_mut();
+        let (_, keyspace) = stray.as_mut().filter(|(stray, _)| *stray == member)?;
+        if post.path == "/v3/watch" {
+            return Some(Ok(keyspace.create_watch(&mut Watch::parse(&post.body))));
+        }
+        let request = Request::parse(&post.path, &post.body);
+        self.stray_leases.update(|count| count + u64::from(matches!(request, Request::Grant(_))));
+        Some(keyspace.execute(&request, self.io.now(), (self.io.random() >> 1) as i64))
     }
 
     async fn propose(&self, request: Request) -> Result<String, Error> {
@@ -247,20 +304,22 @@ impl SimulatedEtcd {
     async fn watch(&self, member: usize, connection: &Connection, peer: IpAddr, post: &Post) -> Option<()> {
         let mut watch = Watch::parse(&post.body);
         let created = self.keyspace().create_watch(&mut watch);
-        connection.begin_stream(&created).await?;
+        let is_spared = self.has(EtcdFault::OpenWatchesHang);
+        connection.begin_stream(&self.signed(member, &created)).await?;
         loop {
             self.until(|| !self.has(EtcdFault::Frozen(member))).await;
             if post.requires_leader && self.has(EtcdFault::NoLeader) {
                 return connection.end_stream(&NO_LEADER.line()).await;
             }
-            let line = if self.has(EtcdFault::EventsWithheld(peer)) {
+            let hangs = !is_spared && self.has(EtcdFault::OpenWatchesHang);
+            let line = if hangs || self.has(EtcdFault::EventsWithheld(peer)) {
                 None
             } else {
                 self.keyspace().poll_watch(&mut watch)
             };
             match line {
                 Some(_) if self.chance(self.loss.get()) => return None,
-                Some(line) => connection.continue_stream(&line).await?,
+                Some(line) => connection.continue_stream(&self.signed(member, &line)).await?,
                 None => self.news.notified().await,
             }
         }

@@ -1,6 +1,6 @@
 //! The faults that only etcd has.
 
-use thalweg_controller_model::{EtcdFault, Space};
+use thalweg_controller_model::{EtcdFault, EtcdSnapshot, Space};
 
 use super::Schedule;
 use crate::machine::Host;
@@ -35,6 +35,23 @@ impl Schedule {
     pub(super) async fn freeze_member(&self) {
         let member = self.cluster.random(|prng| prng.below(Host::ETCD.len() as u64));
         self.hold(EtcdFault::Frozen(member as usize)).await;
+    }
+
+    /// A member starts alone, with an empty disk or from a snapshot.
+    pub(super) async fn make_member_stray(&self) {
+        let (cluster, etcd) = (&self.cluster, self.cluster.etcd());
+        let member = cluster.random(|prng| prng.below(Host::ETCD.len() as u64));
+        let data =
+            if cluster.random(|prng| prng.chance(0.5)) { etcd.snapshot() } else { EtcdSnapshot::default() };
+        cluster.sleep_between_ms(0, 1_000).await;
+        etcd.set_stray(Some((member as usize, data)));
+        self.wait().await;
+        etcd.set_stray(None);
+        assert_eq!(etcd.stray_leases.get(), 0, "a broker begins a session with a stray member of etcd");
+    }
+
+    pub(super) async fn hang_watches(&self) {
+        self.hold(EtcdFault::OpenWatchesHang).await;
     }
 
     pub(super) async fn lose_quorum(&self) {

@@ -75,6 +75,8 @@ pub enum Fault {
     EtcdCompacted,
     EtcdLeasesExpired,
     EtcdFull,
+    EtcdMemberStray,
+    EtcdWatchesHang,
 }
 
 impl Fault {
@@ -111,7 +113,7 @@ impl Fault {
     ];
 
     /// The additional faults of a cluster on etcd.
-    pub const OF_ETCD: [Fault; 7] = [
+    pub const OF_ETCD: [Fault; 9] = [
         Fault::EtcdWritesLate,
         Fault::EtcdMemberFrozen,
         Fault::EtcdQuorumLost,
@@ -119,6 +121,8 @@ impl Fault {
         Fault::EtcdCompacted,
         Fault::EtcdLeasesExpired,
         Fault::EtcdFull,
+        Fault::EtcdMemberStray,
+        Fault::EtcdWatchesHang,
     ];
 
     pub fn affects_disk(self) -> bool {
@@ -186,9 +190,10 @@ impl Schedule {
                 (cluster.random(|prng| prng.pick(&cluster.plan.faults)), cluster.any_broker());
             let victims = match fault {
                 Fault::PowerLossEverywhere => cluster.brokers().collect(),
-                Fault::ControllerFailover | Fault::EtcdWritesLate | Fault::EtcdFull => {
-                    BTreeSet::from([QUORUM])
-                }
+                Fault::ControllerFailover
+                | Fault::EtcdWritesLate
+                | Fault::EtcdFull
+                | Fault::EtcdMemberStray => BTreeSet::from([QUORUM]),
                 _ => BTreeSet::from([victim]),
             };
             if !self.victims.borrow().is_disjoint(&victims)
@@ -298,6 +303,8 @@ impl Schedule {
             Fault::EtcdCompacted => return self.compact_history(victim).await,
             Fault::EtcdLeasesExpired => self.expire_all_leases().await,
             Fault::EtcdFull => return self.fill_quota().await,
+            Fault::EtcdMemberStray => return self.make_member_stray().await,
+            Fault::EtcdWatchesHang => return self.hang_watches().await,
         }
         self.wait().await;
     }

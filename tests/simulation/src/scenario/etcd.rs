@@ -8,6 +8,7 @@ use super::Stage;
 use crate::canary::Canary;
 use crate::check;
 use crate::client::{Acks, Client, Isolation, Route};
+use crate::cluster::Cluster;
 use crate::history::Partition;
 use crate::machine::Host;
 use crate::workload::{consumer, create_topic, eventually, producer};
@@ -66,6 +67,78 @@ pub async fn leaders_serve_while_etcd_has_no_quorum(mut stage: Stage) {
     stage.cluster.etcd().begin(EtcdFault::NoLeader);
     serves_without_error(&mut stage, &[(partition, 1)]).await;
     stage.cluster.etcd().end(EtcdFault::NoLeader);
+}
+
+/// While the other two members hang, every broker tries the one that was restored alone.
+pub async fn a_stray_member_does_not_lock_brokers_out(mut stage: Stage) {
+    let (cluster, older) = (Rc::clone(&stage.cluster), stage.cluster.etcd().snapshot());
+    stage.partition(&[1, 2, 3]).await;
+    cluster.etcd().set_stray(Some((0, older)));
+    freeze_all_but_the_stray(&cluster, 10_000).await;
+    cluster.sleep_ms(10_000).await;
+    check::settle(&cluster).await;
+    create_topic(&cluster, "afterwards", &[vec![1, 2, 3]], &[("retention.ms", "-1")]).await;
+    assert_eq!(cluster.etcd().stray_leases.get(), 0, "a broker begins a session with the stray member");
+}
+
+/// The stray member is at first the only one that responds.
+pub async fn a_broker_with_an_empty_disk_founds_no_cluster_in_a_stray_member(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
+    cluster.kill(2);
+    cluster.replace_disk(2);
+    cluster.etcd().set_stray(Some((0, EtcdSnapshot::default())));
+    cluster.start(2);
+    freeze_all_but_the_stray(&cluster, 10_000).await;
+    assert_eq!(cluster.etcd().stray_leases.get(), 0, "broker 2 begins a session with the stray member");
+    cluster.sleep_ms(10_000).await;
+    check::settle(&cluster).await;
+    stage.write(&partition).await;
+}
+
+async fn freeze_all_but_the_stray(cluster: &Cluster, ms: u64) {
+    let frozen = [EtcdFault::Frozen(1), EtcdFault::Frozen(2)];
+    frozen.into_iter().for_each(|fault| cluster.etcd().begin(fault));
+    cluster.sleep_ms(ms).await;
+    frozen.into_iter().for_each(|fault| cluster.etcd().end(fault));
+}
+
+/// A snapshot is restored on machines with other peer URLs.
+pub async fn an_etcd_with_another_cluster_id_gets_no_write_until_the_brokers_restart(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
+    let (snapshot, writes) = (cluster.etcd().snapshot(), cluster.etcd().writes_received());
+    cluster.restore_etcd(snapshot);
+    cluster.etcd().change_cluster_id();
+    serves_without_error(&mut stage, &[(partition.clone(), 1)]).await;
+    assert_eq!(cluster.etcd().writes_received(), writes, "a broker writes to another etcd cluster");
+    cluster.brokers().for_each(|id| cluster.kill(id));
+    cluster.brokers().for_each(|id| cluster.start(id));
+    stage.write(&partition).await;
+}
+
+/// The keep-alives go on, and the only change is the expiry of broker 1's lease.
+pub async fn a_controller_whose_watch_hangs_elects_a_leader_promptly(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
+    cluster.sleep_ms(3_000).await;
+    cluster.etcd().begin(EtcdFault::OpenWatchesHang);
+    cluster.kill(1);
+    let has_moved = || cluster.observer.states()[&partition].leader == 2;
+    assert!(cluster.within_ms(10_000, has_moved).await, "no leader is elected");
+    cluster.etcd().end(EtcdFault::OpenWatchesHang);
+}
+
+/// Broker 3 registers again a second before the others.
+pub async fn the_first_broker_after_a_mass_expiry_does_not_take_every_partition(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
+    cluster.sleep_ms(3_000).await;
+    [1, 2].into_iter().for_each(|id| cluster.set_paused(id, true));
+    cluster.etcd().leases().into_iter().for_each(|lease| cluster.nodes().end_session(lease));
+    cluster.sleep_ms(20).await;
+    assert!(cluster.within_ms(5_000, || cluster.observer.is_live(3)).await, "broker 3 does not register");
+    let has_shrunk = || cluster.observer.states()[&partition].isr.len() < 3;
+    assert!(!cluster.within_ms(1_000, has_shrunk).await, "broker 3 does not wait for the others");
+    [1, 2].into_iter().for_each(|id| cluster.set_paused(id, false));
+    assert!(!cluster.within_ms(5_000, has_shrunk).await, "the ISR shrinks although all brokers are back");
+    stage.write(&partition).await;
 }
 
 /// The brokers need no restart when the data is back.

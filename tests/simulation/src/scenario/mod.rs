@@ -11,6 +11,7 @@ mod kraft;
 mod late;
 mod leftover;
 mod older_copy;
+mod outage;
 mod replication;
 mod segment;
 mod tiered;
@@ -143,6 +144,14 @@ scenarios! {
         etcd::a_late_write_does_not_bring_back_a_deleted_topic => Some(canary::Canary::LateWriteUnfenced),
         etcd::a_controller_notices_a_death_that_was_compacted => None,
         etcd::an_election_that_crosses_the_quota_is_announced_later => None,
+        etcd::a_stray_member_does_not_lock_brokers_out => None,
+        etcd::a_broker_with_an_empty_disk_founds_no_cluster_in_a_stray_member => None,
+        etcd::an_etcd_with_another_cluster_id_gets_no_write_until_the_brokers_restart => None,
+        etcd::a_controller_whose_watch_hangs_elects_a_leader_promptly => None,
+        etcd::the_first_broker_after_a_mass_expiry_does_not_take_every_partition => None,
+        outage::no_request_waits_for_an_etcd_without_a_quorum => None,
+        outage::no_request_waits_for_a_full_etcd => None,
+        outage::an_election_in_etcd_fails_no_request => None,
         etcd::leaders_serve_while_etcd_has_no_quorum => None,
         etcd::an_emptied_etcd_gets_no_write => None,
         etcd::a_restored_etcd_gets_no_write => None,
