@@ -56,6 +56,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     let election = election(requested.election_type);
     let unknown_kind = election.is_none();
     let mut controls = services.control_plane.is_controller();
+    let mut has_timed_out = false;
     if let Some(election) = election.filter(|_| controls) {
         let partitions = match &requested.topic_partitions {
             Some(topics) => Some(named(topics).collect_in_turns(&services.io).await),
@@ -63,6 +64,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         };
         match services.control_plane.elect_leaders(election, partitions).await {
             Some(Ok(elected)) => return reply(&services, &request, reported(elected)),
+            Some(Err(ResponseError::RequestTimedOut)) => has_timed_out = true,
             // The controller has moved to another broker.
             Some(Err(_)) => controls = false,
             None => (),
@@ -70,6 +72,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     }
     let image = services.metadata.snapshot();
     let outcome = |index: i32, topic: &str| match unknown_kind {
+        _ if has_timed_out => (ResponseError::RequestTimedOut, None),
         _ if !controls => (ResponseError::NotController, None),
         true => (ResponseError::InvalidRequest, Some("Unknown election type.")),
         false => {
@@ -92,6 +95,10 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     let mut response = ElectLeadersResponse::default();
     if controls && unknown_kind && request.version >= CODE_FROM {
         response.error_code = ResponseError::InvalidRequest.code();
+    }
+    // A request about all partitions has no other place for the error.
+    if has_timed_out && request.version >= CODE_FROM {
+        response.error_code = ResponseError::RequestTimedOut.code();
     }
     let reply = |results| reply(&services, &request, response.clone().with_replica_election_results(results));
     request.reply_in_turns(&services.io, results.map(Some), reply).await
