@@ -135,6 +135,18 @@ pub(crate) const PROGRESS_BYTES_PER_INTERVAL: usize = 128 << 10;
 /// The largest record of progress that is read: enough for a million topics.
 pub(crate) const PROGRESS_FILE_BYTES_MAX: u64 = 1 << 30;
 
+/// How often a broker whose logs change raises the counter of its log directories. An older snapshot of them is detected.
+pub(crate) const DISK_STAMP_INTERVAL: Duration = Duration::from_secs(10);
+
+/// How long a shutdown waits for the last stamps and their record.
+pub(crate) const LAST_DISK_STAMP_MAX: Duration = Duration::from_secs(2);
+
+/// The backoff after a failure to mark the logs of an older directory.
+pub(crate) const OLDER_LOG_MARK_BACKOFF: Duration = Duration::from_secs(5);
+
+/// How many missing log directories the store remembers of one broker. The earliest are kept.
+pub(crate) const MISSING_DIRECTORIES_KEPT: usize = 64;
+
 /// How often a starting broker looks whether the repair of a restored etcd can go on.
 pub(crate) const RESTORE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 

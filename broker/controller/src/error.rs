@@ -1,5 +1,7 @@
 //! The errors of joining a cluster, and of reading and writing its nodes.
 
+use std::path::PathBuf;
+
 use thalweg_lifecycle::FatalError;
 use thalweg_node_store::StoreError;
 use thalweg_security::client::SettingError;
@@ -41,6 +43,15 @@ pub enum ClusterError {
          and empty log.dirs. To inspect a copy of a broker's directory, start it with cluster.mode=standalone"
     )]
     IdTaken { id: i32, at: String },
+    #[error(
+        "another process has registered with broker.id={id} while this one had no session, so the logs here may be outdated. Give \
+         each broker an id of its own, and start this one again"
+    )]
+    IdUsed { id: i32 },
+    #[error(
+        "{} cannot be read: {why}. Make it readable, or delete it. Without it, the directory counts as an older one", path.display()
+    )]
+    UnusableStamp { path: PathBuf, why: String },
     #[error(
         "the advertised address {address} is already registered by broker {by}. Give each broker an address of its own in \
          advertised.listeners"
@@ -91,6 +102,7 @@ impl ClusterError {
         match self {
             Self::OtherCluster { .. } | Self::UnwantedCluster { .. } => Some("cluster_id_mismatch"),
             Self::NoCluster { .. } => Some("cluster_id_missing"),
+            Self::IdUsed { .. } => Some("broker_id_used"),
             Self::Staged => Some("migration_unfinished"),
             Self::Retired { .. } => Some("metadata_migrated"),
             _ => None,

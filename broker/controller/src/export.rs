@@ -17,6 +17,7 @@ use uuid::Uuid;
 use crate::bounds::TOOL_READS_AT_ONCE;
 use crate::cluster::{self, ConfigSession, ConfigSessionError, GROUPS, Settings, TokenNode};
 use crate::custody::Custody;
+use crate::disks::{DISKS, record_path};
 use crate::error::ClusterError;
 use crate::node::{self, ProducerIdsNode, StateNode, TopicNode, path};
 use crate::plane::{needs_repair, quota_entity, token_record};
@@ -43,6 +44,8 @@ pub struct Export {
     pub broker_sequence: i32,
     /// Whether there have been groups with the consumer protocol, or share groups.
     pub has_group_records: bool,
+    /// What a store remembers of each broker's log directories, as it is stored.
+    pub disks: BTreeMap<i32, Vec<u8>>,
 }
 
 #[derive(Default)]
@@ -93,6 +96,9 @@ impl ConfigSession {
         self.read_settings(&mut export).await?;
         export.acls = cluster::all_acls(zk).await?;
         export.tokens = tokens(zk).await?;
+        for id in children(zk, DISKS).await?.iter().filter_map(|id| id.parse().ok()) {
+            export.disks.extend(data(zk, &record_path(id)).await?.map(|record| (id, record)));
+        }
         export.next_producer_id = next_producer_id(zk).await?;
         export.has_group_records = data(zk, path::GROUP_RECORDS).await?.is_some();
         let sequence = zk.with_retries(|zk| zk.exists(path::BROKER_SEQUENCE, false)).await?;

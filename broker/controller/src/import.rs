@@ -3,7 +3,7 @@
 //! Invariants: every batch checks the version of `/cluster/id`, so a later run fences an earlier one. No write is repeated: after
 //! a failure, the next run begins by deleting what this one has written.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use thalweg_node_store::{Op, Session, StoreError, StoreKind};
 use thalweg_runtime::join_in_batches;
@@ -11,13 +11,14 @@ use thalweg_runtime::join_in_batches;
 use crate::bounds::{TOOL_READS_AT_ONCE, TOPIC_NODES_BYTES_MAX};
 use crate::cluster::{self, ConfigSession, ConfigSessionError, GROUPS, Settings, TOKENS};
 use crate::custody::Custody;
+use crate::disks::{DISKS, DiskRecord, record_path};
 use crate::export::{Export, ExportedTopic, children};
 use crate::node::{self, ConfigNode, ProducerIdsNode, StateNode, TopicNode, path};
 use crate::plane::{RESTORE, new_generation, quota_path, token_node};
 use crate::sanitizer::sanitized;
 
 /// The nodes that an import replaces, with their descendants. Others may belong to other applications.
-const REPLACED: [&str; 19] = [
+const REPLACED: [&str; 20] = [
     path::FEATURE,
     path::TOPICS,
     path::DELETE_TOPICS,
@@ -35,6 +36,7 @@ const REPLACED: [&str; 19] = [
     "/config/users",
     "/kafka-acl",
     "/kafka-acl-extended",
+    DISKS,
     TOKENS,
     RESTORE,
 ];
@@ -77,6 +79,12 @@ impl Import {
         cluster::acl_nodes(store, &export.acls).try_for_each(|(path, data)| import.put(path, data))?;
         for token in &export.tokens {
             import.put(format!("{TOKENS}/{}", token.token_id), node::write(&token_node(token)))?;
+        }
+        // Even a record without directories tells a start on an empty disk that its broker has had logs.
+        let partitions = export.topics.iter().flat_map(|topic| &topic.partitions);
+        for id in BTreeSet::from_iter(partitions.flat_map(|partition| &partition.replicas)) {
+            let record = export.disks.get(id).filter(|record| !record.is_empty()).cloned();
+            import.put(record_path(*id), record.unwrap_or_else(|| node::write(&DiskRecord::default())))?;
         }
         if export.next_producer_id > 0 {
             let last = (export.next_producer_id - 1).to_string();

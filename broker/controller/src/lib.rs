@@ -22,6 +22,7 @@ mod cluster;
 mod config_check;
 mod controller;
 mod custody;
+mod disks;
 mod error;
 mod export;
 mod factory;
@@ -45,6 +46,7 @@ pub mod tools {
     pub use crate::config_check::store_address;
     pub use crate::controller::placement::{BrokerRack, Origin, place};
     pub use crate::custody::{Custody, Transfer};
+    pub use crate::disks::disk_warnings;
     pub use crate::export::{Export, ExportedPartition, ExportedTopic};
     pub use crate::import::Import;
     pub use crate::sanitizer::{plain, sanitized};

@@ -60,6 +60,11 @@ pub mod path {
         "/config/ips",
     ];
 
+    /// The node whose version a broker on etcd raises as it records its progress.
+    pub fn progress(broker: i32) -> String {
+        format!("{THALWEG}/progress/{broker}")
+    }
+
     pub fn broker(id: i32) -> String {
         format!("{BROKERS}/{id}")
     }

@@ -41,10 +41,11 @@ mod throttle;
 mod tier;
 
 pub use leadership::Assignment;
-pub use membership::{Membership, RoleSource};
+pub use membership::{DiskState, Membership, RoleSource};
 pub use replica_manager::{
-    DEBUGGING_REPLICA, DELETED_END, Dependencies, FoundLog, LogStart, ReplicaManager, ReplicationWait,
-    RoleAssignment, RoleChange, StrayReason, UpdateReason, WaitCondition, check_leader_epoch,
+    DEBUGGING_REPLICA, DELETED_END, Dependencies, FoundLog, LogStart, ON_MISSING_DISK, ReplicaManager,
+    ReplicationWait, RoleAssignment, RoleChange, StrayReason, UpdateReason, WaitCondition,
+    check_leader_epoch,
 };
 pub use statistics::{LeaderStatus, Reassigning, ReplicaStatus, ReplicationTotals};
 pub use tier::{RemoteState, RemoteTier, SegmentEnd};

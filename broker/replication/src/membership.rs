@@ -1,6 +1,7 @@
 //! The replication state of a cluster member that all of its shards share.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use crate::throttle::Throttle;
@@ -16,6 +17,17 @@ pub enum RoleSource {
     MetadataLog,
 }
 
+/// What the control plane has found out about this broker's log directories at its start.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct DiskState {
+    /// The directories are those of a running broker, which a recent snapshot of them would be too.
+    pub has_crashed: bool,
+    /// A directory that the broker has had is missing, and its replicas have not all been copied again.
+    pub is_missing: bool,
+    /// The directory in place of the missing one has been used before, so its logs are no substitute for the missing ones.
+    pub has_foreign_logs: bool,
+}
+
 /// The broker-wide replication state of a cluster member, shared by all shards.
 #[derive(Debug)]
 pub struct Membership {
@@ -27,6 +39,7 @@ pub struct Membership {
     /// Limits the rate at which this broker fetches records from leaders.
     pub(crate) follower_throttle: Throttle,
     is_stopping: AtomicBool,
+    disks: Mutex<DiskState>,
 }
 
 impl Membership {
@@ -39,6 +52,7 @@ impl Membership {
             leader_throttle,
             follower_throttle,
             is_stopping: AtomicBool::new(false),
+            disks: Mutex::default(),
         }
     }
 
@@ -70,6 +84,14 @@ impl Membership {
 
     pub fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn disk_state(&self) -> DiskState {
+        *self.disks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set_disk_state(&self, state: DiskState) {
+        *self.disks.lock().unwrap_or_else(PoisonError::into_inner) = state;
     }
 
     /// `replica.lag.time.max.ms`: a follower that has not caught up for this long leaves the ISR.

@@ -10,6 +10,7 @@ mod etcd;
 mod feature_levels;
 mod host;
 mod links;
+mod member_disks;
 mod settings;
 mod start;
 mod store;

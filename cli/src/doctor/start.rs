@@ -41,6 +41,7 @@ pub(super) fn check(configuration: &Configuration, asks_cluster: bool) -> Vec<Fi
     let config = &configuration.config;
     let runs_on_etcd =
         config.cluster.etcd_in_use().is_some() && outcome.as_ref().is_ok_and(|start| start.is_running);
+    let has_asked_as_member = outcome.as_ref().is_ok_and(|start| start.is_member) && !stop.is_requested();
     let mut findings = match outcome {
         Ok(start) => accepted(&start),
         Err(error) => vec![match configuration.origins.mentioned_in(&error.to_string()) {
@@ -48,6 +49,9 @@ pub(super) fn check(configuration: &Configuration, asks_cluster: bool) -> Vec<Fi
             None => refusal(error),
         }],
     };
+    if has_asked_as_member {
+        findings.extend(super::member_disks::check(config));
+    }
     if asks_cluster && stop.is_requested() {
         findings.push(Advice(format!(
             "the cluster has not confirmed within {DOCTOR_CLUSTER_WAIT:?} that this broker may join, and the broker would wait \

@@ -29,7 +29,7 @@ use thalweg_messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTo
 use thalweg_messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use thalweg_messages::{ListOffsetsRequest, ListOffsetsResponse};
 use thalweg_protocol::wire::{Reader, WireError};
-use thalweg_replication::{DEBUGGING_REPLICA, DELETED_END, LogStart};
+use thalweg_replication::{DEBUGGING_REPLICA, DELETED_END, LogStart, ON_MISSING_DISK};
 use thalweg_runtime::{Turns, by_shard, detached_call_on, join_all, join_in_batches, scatter};
 
 use super::k01_fetch::isolation;
@@ -286,6 +286,10 @@ async fn run_queries(services: Rc<DataServices>, queries: Vec<Query>) -> Vec<Out
 async fn run_query(services: &DataServices, query: Query, deadline: Option<Monotonic>) -> Outcome {
     let is_led = !query.is_debugging || services.replicas.is_leader(query.partition);
     let refusal = |error| services.replicas.role_error(query.partition, query.current_leader_epoch, error);
+    if query.timestamp == DELETED_END && !is_led && services.replicas.may_be_on_missing_disk(query.partition)
+    {
+        return Ok(Some(QueryResult { offset: ON_MISSING_DISK, timestamp: DELETED_END, leader_epoch: -1 }));
+    }
     let log = match is_led {
         true => services.replicas.leader_log(query.partition).map_err(refusal)?,
         false => match services.replicas.local_log(query.partition)? {

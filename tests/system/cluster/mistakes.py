@@ -20,7 +20,7 @@ from system.harness import wire
 from system.harness.broker import HarnessError, events, free_port, last_line, program
 from system.harness.etcd import PREFIX, VERSIONS, Etcd
 from system.harness.expectation import await_true, expect
-from system.harness.keys import must
+from system.harness.keys import must, run
 from system.harness.node import Broker, Node
 from system.harness.view import View, create_topic, look
 
@@ -173,6 +173,41 @@ def empty_disk(cluster: Cluster) -> None:
     cluster.survives_empty_etcd(view)
 
 
+def unmounted_disk(cluster: Cluster) -> None:
+    """The start and the doctor warn of a missing and of an older disk, and an only replica waits for its disk."""
+    def doctor() -> str:
+        return run(program("thalweg"), "doctor", "--config", broker.command[-1])[1]
+
+    def leader() -> int | None:
+        view = look(broker, "single")
+        return view.partitions[0].leader if view and view.partitions else None
+
+    cluster.start()
+    broker, real = cluster.brokers[0], cluster.home / "real"
+    must(program("thalweg"), "topics", "--bootstrap-server", broker.address, "--create", "--topic", "single",
+         "--replica-assignment", "1", "--config", "retention.ms=-1")
+    with wire.Connection(broker.address) as connection:
+        await_true("a record is stored", lambda: wire.produce(connection, "single", wire.batch([b"only copy"])) == (0, 0))
+    broker.stop()
+    expect("is missing" not in (said := doctor()) and "is older" not in said, said)
+    broker.disks[0].rename(real)
+    expect(f"{broker.disks[0]} is missing" in (said := doctor()), said)
+    broker.start()
+    await_true("the partition is held", lambda: events(broker.logged(), "event=only_copy_missing") and leader() == -1)
+    expect(events(broker.logged(), "event=log_dir_missing"), "the start does not report the missing disk")
+    cluster.serves(cluster.await_view())
+    broker.stop()
+    shutil.rmtree(broker.disks[0])
+    real.rename(broker.disks[0])
+    expect(f"{broker.disks[0]} is older" in (said := doctor()), said)
+    broker.serve()
+    expect(events(broker.logged(), "event=log_dir_older"), "the start does not report the older disk")
+    with wire.Connection(broker.address) as connection:
+        await_true("the record is served", lambda: b"only copy" in wire.fetch(connection, "single", 0)[2])
+    cluster.serves(cluster.await_view())
+    cluster.stop()
+
+
 def canary(cluster: Cluster) -> None:
     """Every record is still served, and the default retention does delete them once the topic's own is removed."""
     view = cluster.start()
@@ -197,7 +232,8 @@ def main() -> int:
         with Etcd(home, version=options.etcd_version).running() as etcd:
             etcd.enable_users()
             cluster = Cluster(home, etcd)
-            for check in (prepare, wrong_endpoint, wrong_login, wrong_prefix, deleted_keys, empty_disk, canary):
+            for check in (prepare, wrong_endpoint, wrong_login, wrong_prefix, deleted_keys, empty_disk, unmounted_disk,
+                          canary):
                 began = time.monotonic()
                 check(cluster)
                 print(f"ok  {time.monotonic() - began:4.1f} s  {check.__doc__}", flush=True)

@@ -17,12 +17,14 @@ use thalweg_node_store::{CreateMode, Event, Op, OpReply, Session, StoreError};
 use super::acls::AclNotifications;
 use super::configs::ConfigNotifications;
 use super::connection_state::{ConnectionState, Epochs};
+use super::disk_claim::DiskClaim;
 use super::features::FeatureWatch;
 use super::joining::{JoinOptions, await_no_conflict};
 use super::session_store::SessionStore;
 use super::tokens::TokenNotifications;
 use crate::bounds::{REGISTRATION_BACKOFF, ZOOKEEPER_CLOSE_MAX, ZOOKEEPER_LOG_REPEAT_INTERVAL};
 use crate::controller::{ActiveController, Candidate};
+use crate::disks::DISKS;
 use crate::error::ClusterError;
 use crate::node::{self, BrokerNode, ControllerNode, LogDirEventNode, path};
 use crate::stale::Stale;
@@ -48,6 +50,7 @@ pub struct Cluster {
     registered: Cell<Option<(i64, i64)>>,
     registration: Stale,
     registrations: Notify,
+    pub(crate) disk_claim: DiskClaim,
     controller: Cell<Option<i32>>,
     /// The connection state, except for the broker epoch, which is in `registered`.
     connection_state: Cell<ConnectionState>,
@@ -101,6 +104,7 @@ impl Cluster {
             registered: Cell::default(),
             registration: Stale::default(),
             registrations: Notify::new(),
+            disk_claim: DiskClaim::default(),
             controller: Cell::default(),
             connection_state: Cell::default(),
             contact_changes: Notify::new(),
@@ -304,6 +308,14 @@ impl Cluster {
         self.notifications.read(&self.zk, &self.io).await
     }
 
+    /// A protected record must not keep the broker out of its cluster.
+    pub(crate) fn warn_of_unrecorded_disks(error: StoreError) {
+        tracing::warn!(
+            "Failed to record this broker's log directories in {DISKS}: {error}. An older or missing disk may go unnoticed. Check \
+             that node's ACL."
+        );
+    }
+
     fn invalidate_watched_state(&self) {
         self.registration.mark();
         self.election.mark();
@@ -373,7 +385,7 @@ impl Cluster {
                 self.rewrite_node(&node).await;
                 continue;
             }
-            match create_node(&self.zk, self.id, &node).await {
+            match create_node(&self.zk, self.id, &node, &self.disk_claim).await {
                 Ok(Registration::Own(epoch)) => {
                     tracing::info!(
                         "Registered broker {} at {} with epoch {epoch}",
@@ -402,6 +414,7 @@ impl Cluster {
                     }
                 }
                 Err(StoreError::Closed) => return,
+                Err(_) if self.disk_claim.is_lost() => {}
                 Err(error) => {
                     tracing::warn!(
                         "Failed to register broker {} in the metadata store: {error}. Retrying.",
@@ -517,7 +530,12 @@ async fn update_node(zk: &Session, id: i32, node: &BrokerNode) -> Result<(), Sto
     zk.set(&path, &node::write(node), own.ok_or(StoreError::NoNode)?.version).await.map(drop)
 }
 
-async fn create_node(zk: &Session, id: i32, node: &BrokerNode) -> Result<Registration, StoreError> {
+async fn create_node(
+    zk: &Session,
+    id: i32,
+    node: &BrokerNode,
+    disks: &DiskClaim,
+) -> Result<Registration, StoreError> {
     let path = path::broker(id);
     let mut ops = vec![Op::ephemeral(&path, ""), Op::set(&path, node::write(node), 0)];
     // Bumping this counter proves that the registration was not a Kafka broker's, even if the node is gone
@@ -526,11 +544,25 @@ async fn create_node(zk: &Session, id: i32, node: &BrokerNode) -> Result<Registr
     ops.extend(
         (zk.kind().admits_kafka && node.reads_group_records()).then(|| Op::set(path::THALWEG, "", -1)),
     );
+    let mut record = match disks.operation(zk, id).await {
+        Err(error @ StoreError::NoAuth) => {
+            Cluster::warn_of_unrecorded_disks(error);
+            None
+        }
+        record => record?,
+    };
     loop {
-        match zk.multi(&ops).await {
+        match zk.multi(&[&ops, record.as_slice()].concat()).await {
             Ok(replies) => match replies.get(1) {
                 Some(OpReply::Set(stat)) => return Ok(Registration::Own(stat.mzxid)),
                 _ => return Err(StoreError::Malformed),
+            },
+            Err(failure) if failure.at == Some(ops.len()) => match failure.error {
+                StoreError::NoAuth => {
+                    Cluster::warn_of_unrecorded_disks(failure.error);
+                    record = None;
+                }
+                error => return Err(error),
             },
             // A missing or protected counter must not keep the broker out of its cluster.
             Err(failure) if failure.at == Some(counter_at) => {

@@ -16,6 +16,7 @@ mod catalog;
 mod config_session;
 mod configs;
 mod connection_state;
+mod disk_claim;
 mod features;
 mod joining;
 mod membership;

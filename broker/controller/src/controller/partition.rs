@@ -232,10 +232,15 @@ impl Partition {
             return None;
         }
         // Fall back to an ISR member without a log. It reports a storage error only while the ISR has other
-        // members, so it can lead alone.
+        // members, or until it is elected uncleanly. So a partition's only replica is elected once.
+        let is_thalweg = |id: &i32| brokers.get(id).is_some_and(|broker| broker.node.reads_group_records());
+        let is_only_replica =
+            matches!(&self.assigned.replicas[..], [id] if is_thalweg(id)) && now.recovery == 0;
         let is_running = |id: &&i32| brokers.get(id).is_some_and(|broker| !broker.stopping);
         let can_read = |id: &&i32| self.can_read(**id, brokers);
-        let without_log = || now.isr.iter().filter(can_read).find(is_running).filter(|_| now.isr.len() > 1);
+        let without_log = || {
+            now.isr.iter().filter(can_read).find(is_running).filter(|_| now.isr.len() > 1 || is_only_replica)
+        };
         let leader = *self.assigned.replicas.iter().filter(can_read).find(available).or_else(without_log)?;
         Some(Leadership {
             leader,
@@ -378,6 +383,16 @@ mod tests {
             (2, 6, 1)
         );
         assert_eq!((&unclean_election.isr[..], unclean_election.as_of), (&[2][..], 12));
+    }
+
+    #[test]
+    fn an_unclean_election_elects_the_only_replica_once_although_it_has_failed() {
+        let (mut only, live) = (partition(&[1], -1, &[1]), brokers(&[(1, 1)]));
+        only.failed.insert(1);
+        let elected = only.unclean_election(&live, 2).unwrap();
+        assert_eq!((elected.leader, elected.recovery), (1, 1));
+        only.leadership = Some(Leadership { leader: -1, ..elected });
+        assert_eq!(only.unclean_election(&live, 2), None, "it has refused again");
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::cell::OnceCell;
 use std::ops::Deref;
+use std::path::Path;
 use std::rc::{Rc, Weak};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -150,6 +151,11 @@ impl ClusterMember {
             thalweg_reconciles_logs: true,
             ..node
         }
+    }
+
+    /// Whether a log directory was unusable at the start, or has failed on this shard.
+    pub(super) fn is_offline(&self, dir: &Path) -> bool {
+        self.storage.volumes().iter().all(|volume| volume.dir() != dir || volume.failure().is_some())
     }
 
     /// This shard's replica manager.

@@ -6,6 +6,7 @@
 
 mod acls;
 mod alter_partition;
+mod disks;
 mod features;
 mod fencing;
 mod interface;

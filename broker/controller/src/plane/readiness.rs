@@ -33,8 +33,8 @@ pub const NO_ROLES: NotReady =
     NotReady("the controller has not sent its leader and follower assignments (LeaderAndIsr) yet");
 
 /// Holds client requests on every shard from now on, and admits them once the metadata is complete. Call it
-/// before the listeners open.
-pub(super) async fn start(member: &Rc<ClusterMember>, cluster: &Rc<Cluster>, host: &Rc<dyn Host>) {
+/// before the listeners open. Returns the latch that is set then.
+pub(super) async fn start(member: &Rc<ClusterMember>, cluster: &Rc<Cluster>, host: &Rc<dyn Host>) -> Latch {
     // Clear the controller id, because the initial image names this broker as the controller.
     member.metadata.set_controller(None);
     host.set_not_ready(Some(naming_store(member, UNREGISTERED)));
@@ -44,8 +44,9 @@ pub(super) async fn start(member: &Rc<ClusterMember>, cluster: &Rc<Cluster>, hos
     member.io.spawn("first metadata", admit).detach();
     member
         .io
-        .spawn("readiness", report(Rc::clone(member), Rc::clone(cluster), Rc::clone(host), admitted))
+        .spawn("readiness", report(Rc::clone(member), Rc::clone(cluster), Rc::clone(host), admitted.clone()))
         .detach();
+    admitted
 }
 
 async fn admit_clients(member: Rc<ClusterMember>, cluster: Rc<Cluster>, host: Rc<dyn Host>, admitted: Latch) {

@@ -1,14 +1,17 @@
 //! Runs a cluster member from startup to controlled shutdown, on the controller shard.
 //!
 //! ```text
-//! join -> meta.properties -> restore -> settings -> features -> services -> ACLs -> listeners -> registration -> (serving) -> controlled shutdown -> leave
+//! join -> meta.properties -> restore -> settings -> features -> services -> ACLs -> listeners -> disks -> registration -> (serving) -> controlled shutdown -> leave
 //! ```
 
 use std::rc::Rc;
 
+use thalweg_engine_core::reactor::sync::Latch;
 use thalweg_lifecycle::{FatalError, Host, Identity, describe_logs};
 use thalweg_metadata::InternalReplication;
+use thalweg_runtime::first_of;
 
+use super::disks::Disks;
 use super::member::ClusterMember;
 use super::{
     acls, alter_partition, features, readiness, reconciliation, restore, settings, tiering, to_controller,
@@ -31,17 +34,18 @@ pub(super) async fn run(member: &Rc<ClusterMember>, host: &Rc<dyn Host>) -> Resu
         context.stop.unless_requested(restore::check_directories(cluster.session(), &identity)).await;
     let Some(()) = checked.transpose()? else { return Ok(()) };
     identity.store(&member.io).await?;
-    readiness::start(member, cluster, host).await;
-    let served = serve(member, cluster, &identity, &**host).await;
+    let admitted = readiness::start(member, cluster, host).await;
+    let served = serve(member, cluster, &identity, &**host, admitted).await;
     cluster.leave().await;
     served
 }
 
 async fn serve(
     member: &Rc<ClusterMember>,
-    cluster: &Cluster,
+    cluster: &Rc<Cluster>,
     identity: &Identity,
     host: &dyn Host,
+    admitted: Latch,
 ) -> Result<(), FatalError> {
     let (io, stop) = (&member.io, &member.context.stop);
     let replicas = member.replicas().map_err(FatalError::new)?;
@@ -74,15 +78,25 @@ async fn serve(
     let Some(()) = stop.unless_requested(cluster.check_addresses(&node)).await.transpose()? else {
         return Ok(());
     };
-    let Some(()) = stop.unless_requested(cluster.register(node)).await else { return Ok(()) };
+    let registered = stop.unless_requested(Disks::register(member, cluster, identity, node, admitted));
+    let Some(disks) = registered.await.transpose()? else { return Ok(()) };
     host.started(&partitions);
-    let failure = stop.unless_requested(replicas.watch_disks()).await;
+    let (mut failure, mut superseded) = (None, None);
+    first_of(async { failure = stop.unless_requested(replicas.watch_disks()).await }, async {
+        superseded = Some(disks.superseded().await)
+    })
+    .await;
+    if let Some(error) = superseded {
+        host.stopping("another process has used its id");
+        return Err(error);
+    }
     match &failure {
         Some(failure) => host.stopping(&failure.to_string()),
         None => host.stopping(stop.requested().await),
     }
     replicas.membership().inspect(|membership| membership.begin_stopping());
     to_controller::controlled_shutdown(member).await;
+    disks.close().await;
     failure.map_or(Ok(()), |failure| {
         Err(FatalError::new(format!(
             "all log directories have failed ({failure}). The broker has shut down so that other brokers lead its \

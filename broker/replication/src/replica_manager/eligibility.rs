@@ -15,7 +15,7 @@ use thalweg_engine_core::id::{PartitionId, TopicPartition};
 use thalweg_engine_core::io::Monotonic;
 use thalweg_engine_core::volume::Volume;
 
-use super::lost_log::RecoveryAction;
+use super::lost_log::{self, RecoveryAction};
 use super::{ReplicaManager, RoleAssignment, metadata_role};
 use crate::bounds::{KAFKA_SESSION_TIMEOUT, LOG_CREATION_BACKOFF};
 use crate::early::EarlyReplication;
@@ -47,6 +47,8 @@ pub(super) enum OfflineReason {
 pub(super) struct Offline {
     pub name: TopicPartition,
     pub assignment: Assignment,
+    /// How many of the replicas a reassignment is adding.
+    pub adding: usize,
     /// The response to the controller was an error.
     pub is_refused: bool,
     /// The log directory has failed, which a KRaft controller learns from the broker's heartbeat.
@@ -87,7 +89,7 @@ pub(super) fn offline_reason(
     }
     let electability = Electability::of(&image, id);
     let is_lost = lacks_records(replicas, id)
-        && is_replicated
+        && lost_log::may_be_elsewhere(replicas, id, assignment)
         && (is_in_isr || electability.is_fallback_leader && !electability.may_rebuild)
         && !may_be_empty
         && recovery_action(replicas, id) != RecoveryAction::Create
@@ -140,11 +142,13 @@ fn is_successor_known(replicas: &ReplicaManager, id: PartitionId) -> bool {
     replicas.offline.borrow().get(&id).is_some_and(|offline| replicas.io.now() >= offline.successor_known_at)
 }
 
-/// Whether the replica has no log, an older copy of it, or one that it has not finished rebuilding.
+/// Whether the replica has no log, an older copy of it, one that it has not finished rebuilding, or one that it has not
+/// verified since a crash.
 pub(super) fn lacks_records(replicas: &ReplicaManager, id: PartitionId) -> bool {
     replicas.storage.log(id).is_none()
         || replicas.restrictions.is_rebuilding(id)
         || replicas.storage.is_rewound(id)
+        || lost_log::is_unverified(replicas, id)
 }
 
 /// Whether a log that is not open may still exist, in an offline log directory.
@@ -193,6 +197,7 @@ pub(super) fn take_offline(
         successor_known_at: known_at.unwrap_or(sessions_expired_at),
         name: role.name.clone(),
         assignment: role.assignment.clone(),
+        adding: role.reassigning.adding,
         is_refused,
         has_directory_failed: matches!(offline_reason, OfflineReason::DirectoryFailed(_)),
         is_new: role.is_new,
@@ -284,7 +289,7 @@ impl fmt::Display for OfflineReason {
             }
             OfflineReason::LogLost => write!(
                 f,
-                "the controller may elect it, but its log is missing or incomplete, for example after a disk replacement or the restore of an older copy. It rejoins as a follower once another replica is elected"
+                "the controller may elect it, but its log is missing or may be incomplete, for example after a crash, a disk replacement or the restore of an older copy. It resumes once the replica with the most complete log is elected"
             ),
             OfflineReason::EpochUsed { epoch, .. } => write!(
                 f,

@@ -15,10 +15,14 @@
 //!
 //! While any replica is unreachable, the partition stays offline, because that replica may be the one with the records.
 //!
+//! A log that is only unverified after a crash, and a partition whose only copy is on a missing disk, have rules of their
+//! own ([`disk_state`]).
+//!
 //! Under KRaft controllers the same applies to an eligible leader replica or last known leader, and to a log
 //! that is only partly rebuilt. `unclean.leader.election.enable` ends the wait for unreachable replicas.
 
 mod choice;
+mod disk_state;
 mod log_start;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +34,7 @@ use kafka_protocol::messages::{BrokerId, ListOffsetsRequest, ListOffsetsResponse
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine_core::canary::Canary;
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
+use thalweg_engine_core::io::Monotonic;
 use thalweg_metadata::IsrProposal;
 use thalweg_net::Peer;
 use thalweg_runtime::join_all;
@@ -40,6 +45,9 @@ use crate::electability::Electability;
 use crate::fetcher::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, LIST_OFFSETS};
 use crate::leadership::Assignment;
 use choice::{Choice, LogEnd};
+pub use disk_state::ON_MISSING_DISK;
+use disk_state::Verification;
+pub(super) use disk_state::{is_unverified, may_be_elsewhere};
 pub use log_start::{DELETED_END, LogStart};
 
 /// The next step for a replica that has lost its log.
@@ -58,6 +66,8 @@ enum WaitReason {
     UnreachableReplica,
     ElectedInReassignment,
     RemovedSuccessor,
+    MissingDisk,
+    UnverifiedLog,
 }
 
 /// Starts the task that recovers the shard's lost logs, unless it is running. The task ends when no lost log is left.
@@ -68,11 +78,13 @@ pub(super) fn start(replicas: &Rc<ReplicaManager>) {
     let (io, replicas) = (&replicas.io, Rc::clone(replicas));
     let recover = async move {
         let (mut reported, mut unelected) = (BTreeSet::new(), BTreeMap::new());
+        let lag_max = replicas.membership().map(|membership| membership.lag_max()).unwrap_or_default();
+        let verify_until = replicas.io.now().after(lag_max);
         while replicas.offline.borrow().keys().any(|id| eligibility::lacks_records(&replicas, *id)) {
             replicas.io.sleep(DISK_CHECK_INTERVAL).await;
             // Before the connector has its settings, every replica would seem unreachable.
             if !replicas.connector.is_pending() {
-                run_recovery_round(&replicas, &mut reported, &mut unelected).await;
+                run_recovery_round(&replicas, &mut reported, &mut unelected, verify_until).await;
             }
         }
         replicas.is_recovering.set(false);
@@ -82,10 +94,12 @@ pub(super) fn start(replicas: &Rc<ReplicaManager>) {
 
 /// Runs one round of recovery. `reported`: the reasons to wait that have been logged. `unelected`:
 /// for how many consecutive rounds this broker has been ready to hand a partition over without being elected.
+/// `verify_until`: how long an unverified log waits for the other ISR members.
 async fn run_recovery_round(
     replicas: &Rc<ReplicaManager>,
     reported: &mut BTreeSet<(PartitionId, WaitReason)>,
     unelected: &mut BTreeMap<PartitionId, u32>,
+    verify_until: Monotonic,
 ) {
     let rounds_before = std::mem::take(unelected);
     let broker_id = replicas.metadata.image().broker.id;
@@ -123,7 +137,25 @@ async fn run_recovery_round(
         };
         let trimmed = Vec::from_iter(now.replicas.iter().copied().filter(is_trimmed));
         let choice = found.map(|ends| Choice::of(broker_id, &ends, &members, &trimmed, now.leader_epoch));
+        let others = now.replicas.iter().filter(|broker| **broker != broker_id);
+        let adding = replicas.offline.borrow().get(&id).map_or(0, |offline| offline.adding);
+        let is_held = disk_state::awaits_disk(replicas, id)
+            && disk_state::has_no_copy(others.map(|broker| bounds_of(*broker)), adding);
         let recovery_action = match choice {
+            _ if is_unverified(replicas, id) => {
+                let end_of = |broker| bounds_of(broker).map(|bounds: LogBounds| bounds.end);
+                verify(replicas, (id, &name), &now, end_of, verify_until, reported)
+            }
+            _ if is_held => {
+                if reported.insert((id, WaitReason::MissingDisk)) {
+                    tracing::warn!(
+                        event = "only_copy_missing",
+                        "Partition {name} is offline: its only copy is on a disk that is missing. Stop this broker, and mount that \
+                         disk. If it is lost, give up its records with kafka-leader-election.sh --election-type unclean."
+                    );
+                }
+                RecoveryAction::Wait
+            }
             Ok(Choice::Lead) if !passes_on_start(broker_id).await => RecoveryAction::Wait,
             Ok(Choice::Lead) => RecoveryAction::Create,
             _ if would_remove_records(replicas, id, choice.ok()) => {
@@ -197,6 +229,35 @@ async fn run_recovery_round(
     let proposals =
         handovers.into_iter().map(|(name, proposal)| replicas.control_plane.alter_isr(name, proposal));
     join_all(proposals.collect()).await;
+}
+
+/// The next step for an unverified log. `end_of` has the logs of the other replicas.
+fn verify(
+    replicas: &ReplicaManager,
+    (id, name): (PartitionId, &TopicPartition),
+    now: &Assignment,
+    end_of: impl Fn(i32) -> Option<LogEnd>,
+    until: Monotonic,
+    reported: &mut BTreeSet<(PartitionId, WaitReason)>,
+) -> RecoveryAction {
+    let (own, own_end) =
+        (replicas.broker_id(), replicas.storage.log(id).map(|log| (log.last_epoch(), log.end())));
+    match Verification::of(own, now, |broker| if broker == own { own_end } else { end_of(broker) }) {
+        Verification::MostComplete => RecoveryAction::Create,
+        Verification::Behind => RecoveryAction::Wait,
+        Verification::Unreachable(_) if replicas.io.now() >= until => RecoveryAction::Create,
+        Verification::Unreachable(broker) => {
+            if reported.insert((id, WaitReason::UnverifiedLog)) {
+                tracing::warn!(
+                    event = "log_unverified",
+                    "Partition {name} is offline after a crash, until its log has been compared with that of broker {broker}. Start \
+                     that broker. Otherwise this one leads in {:.0?} (replica.lag.time.max.ms).",
+                    until.since(replicas.io.now())
+                );
+            }
+            RecoveryAction::Wait
+        }
+    }
 }
 
 /// Whether a handover would complete a reassignment that may remove the most complete log.

@@ -37,7 +37,7 @@ use crate::tier::{RemoteTier, Tier};
 
 pub use acknowledgement::{ReplicationWait, WaitCondition};
 pub use lookup::check_leader_epoch;
-pub use lost_log::{DELETED_END, LogStart};
+pub use lost_log::{DELETED_END, LogStart, ON_MISSING_DISK};
 pub use metadata_role::UpdateReason;
 pub use role::{RoleAssignment, RoleChange};
 pub use stray::{FoundLog, StrayReason};

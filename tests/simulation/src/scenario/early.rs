@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use thalweg_controller::testing::Op;
 use thalweg_messages::metadata::FeatureLevelRecord;
 
 use super::Stage;
@@ -42,8 +43,8 @@ pub async fn a_leader_gives_up_its_epoch_after_several_restarts(mut stage: Stage
     assert!(is_follower_ahead(&stage), "the follower fetches early");
     suspend_controller(&stage.cluster);
     stage.block(2, 1);
-    restart(&stage.cluster, 1).await;
-    restart(&stage.cluster, 1).await;
+    restart_unverified(&stage).await;
+    restart_unverified(&stage).await;
     let registration = stage.cluster.observer.registration(1);
     stage.cluster.stop(1).await;
     stage.cluster.start(1);
@@ -145,10 +146,17 @@ fn is_follower_ahead(stage: &Stage) -> bool {
     stage.cluster.partitions_replicated_early(1) > 0
 }
 
+/// Beside Kafka's controller a broker does not compare its logs after a crash, and neither does one whose disks the store does
+/// not know. That comparison would hide a fault in the rules that these scenarios test.
+async fn restart_unverified(stage: &Stage) {
+    stage.cluster.nodes().change(&[Op::delete("/thalweg/disks/1")]);
+    restart(&stage.cluster, 1).await;
+}
+
 async fn crash_and_go_on(stage: &mut Stage, partition: &Partition) {
     suspend_controller(&stage.cluster);
     stage.block(2, 1);
-    restart(&stage.cluster, 1).await;
+    restart_unverified(stage).await;
     go_on(stage, partition).await;
 }
 

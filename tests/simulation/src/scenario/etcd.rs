@@ -18,7 +18,7 @@ pub async fn a_late_write_does_not_bring_back_a_deleted_topic(mut stage: Stage) 
     let cluster = Rc::clone(&stage.cluster);
     cluster.etcd().unfenced_keys.set(Canary::LateWriteUnfenced.is_active().then_some("/@sessions/"));
     // Until the brokers have nothing else to write.
-    cluster.sleep_ms(3_000).await;
+    cluster.sleep_ms(11_000).await;
     cluster.etcd().lateness.set(1.0);
     let mut client = Client::new(&cluster);
     let first =
@@ -53,7 +53,8 @@ pub async fn a_controller_notices_a_death_that_was_compacted(mut stage: Stage) {
 /// The election of broker 2 crosses the quota, so it is stored although the controller gets an error.
 pub async fn an_election_that_crosses_the_quota_is_announced_later(mut stage: Stage) {
     let partition = stage.partition(&[1, 2, 3]).await;
-    stage.cluster.sleep_ms(3_000).await;
+    // Until the brokers have stamped their disks, and have nothing else to write.
+    stage.cluster.sleep_ms(11_000).await;
     stage.cluster.etcd().set_space(Space::AlmostFull);
     stage.cluster.kill(1);
     stage.wait_for_leader(&partition, 2).await;

@@ -16,7 +16,6 @@ mod progress;
 mod repair;
 
 use std::ops::RangeInclusive;
-use std::path::Path;
 use std::rc::Rc;
 
 use serde::de::DeserializeOwned;
@@ -58,7 +57,7 @@ pub(super) async fn start(member: &Rc<ClusterMember>, identity: &Identity) -> Re
         return Ok(());
     };
     let io = &member.io;
-    let own = Progress::load(io, identity, |dir| is_offline(member, dir)).await.map_err(FatalError::new)?;
+    let own = Progress::load(io, identity, |dir| member.is_offline(dir)).await.map_err(FatalError::new)?;
     let mut warn_at = io.now();
     let generation = loop {
         match advance(member, cluster, &own).await {
@@ -107,10 +106,6 @@ pub(super) async fn check_directories(store: &Session, identity: &Identity) -> R
     let obstacle =
         format!("{} has no meta.properties. Mount its disk, or remove it from log.dirs", dir.display());
     Err(ClusterError::RestoredWithoutAllLogs(obstacle).into())
-}
-
-fn is_offline(member: &ClusterMember, dir: &Path) -> bool {
-    member.storage.volumes().iter().all(|volume| volume.dir() != dir || volume.failure().is_some())
 }
 
 enum Step {

@@ -46,10 +46,6 @@ pub(super) struct Progress {
     owner: Option<(String, i32)>,
 }
 
-fn node_of(broker: i32) -> String {
-    format!("{}/progress/{broker}", path::THALWEG)
-}
-
 impl Progress {
     /// The latest of the log directories. A file that cannot be read is an error, unless its directory `is_offline`.
     pub(super) async fn load(
@@ -91,7 +87,7 @@ impl Progress {
         broker: i32,
         generation: i64,
     ) -> Result<bool, StoreError> {
-        let stored = store.exists(&node_of(broker), false).await?;
+        let stored = store.exists(&path::progress(broker), false).await?;
         Ok((self.generation, self.node_version) > (generation, stored.map_or(0, |stat| stat.version)))
     }
 }
@@ -146,7 +142,7 @@ async fn current(member: &ClusterMember, cluster: &Cluster, generation: i64, sta
 }
 
 async fn raise_version(cluster: &Cluster) -> Result<Stat, StoreError> {
-    let (store, own) = (cluster.session(), node_of(cluster.id()));
+    let (store, own) = (cluster.session(), path::progress(cluster.id()));
     store.with_retries(|store| store.exists(path::PRODUCER_IDS, true)).await?;
     loop {
         match store.with_retries(|store| store.set(&own, b"", -1)).await {
