@@ -34,6 +34,8 @@ struct Machine {
     process: Option<BrokerProcess>,
     started_at: Monotonic,
     last_exit: Option<Exit>,
+    /// After a change of the disk, the broker's registration at that time, or -1. It compares its disk before the next one.
+    mounted_at: Cell<Option<i64>>,
 }
 
 /// How often a follower was seen with batches that its leader had not committed.
@@ -292,6 +294,26 @@ impl Cluster {
             .for_each(|promises| promises.deletions.lose_disk(id));
     }
 
+    /// A copy of the broker's disk as it is now.
+    pub fn snapshot_disk(&self, id: i32) -> SimWorld {
+        self.disk(id).fork(self.random(Prng::bits))
+    }
+
+    /// Kills the broker and gives it another disk.
+    pub fn mount_disk(&self, id: i32, disk: SimWorld) {
+        self.replace_disk(id);
+        let mut machine = self.machine(id).borrow_mut();
+        machine.disk = disk;
+        machine.mounted_at.set(self.observer.registration(id).or(Some(-1)));
+    }
+
+    /// Whether the broker has been given another disk, and has not registered with it yet.
+    pub fn has_uncompared_disk(&self, id: i32) -> bool {
+        let mounted_at = &self.machine(id).borrow().mounted_at;
+        mounted_at.update(|at| at.filter(|at| self.observer.registration(id) <= Some(*at)));
+        mounted_at.get().is_some()
+    }
+
     /// The broker's disk. The handle, and any faults injected through it, last until the broker's process ends.
     pub fn disk(&self, id: i32) -> SimWorld {
         self.machine(id).borrow().disk.clone()
@@ -357,6 +379,7 @@ impl Machine {
             process: None,
             started_at: Monotonic(0),
             last_exit: None,
+            mounted_at: Cell::new(None),
         }
     }
 

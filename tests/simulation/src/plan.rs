@@ -217,6 +217,10 @@ impl Plan {
             faults.extend(Fault::OF_ETCD.into_iter().filter(|_| prng.chance(share)));
             faults.push(prng.pick(&Fault::OF_ETCD));
         }
+        if !is_kraft {
+            let mut prng = Prng::new(seed).fork().fork().fork();
+            faults.extend(Fault::OF_OLDER_DISKS.into_iter().filter(|_| prng.chance(share)));
+        }
         Plan {
             seed,
             control_plane,

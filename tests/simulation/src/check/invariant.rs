@@ -57,7 +57,8 @@ fn replicas(cluster: &Cluster, partition: &Partition, state: &State) {
         );
         promises.has_lost_records |= cluster.plan.loses_records && id == state.leader && end < committed;
         let is_electable = state.isr.contains(&id) || state.elr.contains(&id) && !state.lost.contains(&id);
-        if is_electable && !state.is_outdated && !cluster.is_rewound(id, &log) {
+        let is_older = cluster.has_uncompared_disk(id) || cluster.is_rewound(id, &log);
+        if is_electable && !state.is_outdated && !is_older {
             assert!(
                 end >= committed || cluster.plan.loses_records,
                 "{partition}: broker {id} is in the ISR or ELR with {end} of {committed} committed records"

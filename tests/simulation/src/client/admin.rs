@@ -156,6 +156,11 @@ impl Client {
         let request = ElectLeadersRequest::default().with_topic_partitions(None);
         check(self.call(self.controller()?, 2, &request).await?.error_code)
     }
+
+    pub async fn elect_unclean_leaders(&mut self) -> Reply<()> {
+        let request = ElectLeadersRequest::default().with_election_type(1).with_topic_partitions(None);
+        check(self.call(self.controller()?, 2, &request).await?.error_code)
+    }
 }
 
 fn broker_ids(ids: &[i32]) -> Vec<BrokerId> {

@@ -2,6 +2,7 @@
 
 mod control;
 mod etcd;
+mod older_disk;
 mod stale_elr;
 mod store;
 
@@ -44,6 +45,9 @@ pub enum Fault {
     DiskReplaced,
     /// The end of a segment is missing after a restart.
     DiskDamaged,
+    /// The whole disk goes back to a snapshot.
+    DiskOlder,
+    DiskOlderAfterCrashEverywhere,
     DiskFull,
     DiskReadOnly,
     DiskSlow,
@@ -111,6 +115,9 @@ impl Fault {
         Fault::MetadataLogLate,
         Fault::MetadataLogCompacted,
     ];
+
+    /// The additional faults of a cluster on etcd or ZooKeeper, which remember the brokers' disks.
+    pub const OF_OLDER_DISKS: [Fault; 2] = [Fault::DiskOlder, Fault::DiskOlderAfterCrashEverywhere];
 
     /// The additional faults of a cluster on etcd.
     pub const OF_ETCD: [Fault; 9] = [
@@ -189,7 +196,9 @@ impl Schedule {
             let (fault, victim) =
                 (cluster.random(|prng| prng.pick(&cluster.plan.faults)), cluster.any_broker());
             let victims = match fault {
-                Fault::PowerLossEverywhere => cluster.brokers().collect(),
+                Fault::PowerLossEverywhere | Fault::DiskOlderAfterCrashEverywhere => {
+                    cluster.brokers().collect()
+                }
                 Fault::ControllerFailover
                 | Fault::EtcdWritesLate
                 | Fault::EtcdFull
@@ -241,6 +250,8 @@ impl Schedule {
             Fault::CleanRestart => cluster.stop(victim).await,
             Fault::DiskReplaced => cluster.replace_disk(victim),
             Fault::DiskDamaged => return self.damage_disk(victim).await,
+            Fault::DiskOlder => self.restore_snapshot(victim).await,
+            Fault::DiskOlderAfterCrashEverywhere => return self.restore_snapshot_after_crash(victim).await,
             Fault::DiskFull => return self.fill_disk(victim).await,
             Fault::DiskReadOnly => return self.make_read_only(victim).await,
             Fault::DiskSlow => {

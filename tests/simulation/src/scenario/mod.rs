@@ -16,6 +16,7 @@ mod replication;
 mod segment;
 mod tiered;
 mod transaction;
+mod whole_disk;
 
 use std::fmt;
 use std::future::Future;
@@ -96,6 +97,18 @@ scenarios! {
         older_copy::the_last_isr_member_hands_over_when_its_log_is_an_older_copy => None,
         older_copy::two_older_copies_hand_over_to_the_complete_replica => None,
         older_copy::one_replica_leads_when_all_are_older_copies => None,
+        whole_disk::a_snapshot_of_a_running_broker_does_not_lead => None,
+        whole_disk::a_snapshot_from_just_before_a_crash_yields_to_the_other_isr_members => None,
+        whole_disk::a_snapshot_from_just_before_a_shutdown_does_not_lead => None,
+        whole_disk::one_isr_member_leads_alone_after_a_power_loss => None,
+        whole_disk::a_former_disk_does_not_lead_although_its_starts_are_interrupted => None,
+        whole_disk::the_most_complete_replica_leads_when_all_disks_are_older => None,
+        whole_disk::the_only_replica_serves_from_a_snapshot => None,
+        whole_disk::the_only_replica_waits_for_a_disk_that_is_not_mounted => None,
+        whole_disk::a_partition_waits_when_the_disks_of_all_its_replicas_are_not_mounted => None,
+        whole_disk::an_unclean_election_gives_up_the_only_copy => None,
+        whole_disk::a_topic_with_unclean_elections_gives_up_the_only_copy => None,
+        whole_disk::a_broker_exits_if_another_process_has_used_its_id => None,
         early::a_leader_that_lost_replicated_batches_gives_up_its_epoch => Some(Canary::RestartedLeaderKeepsEpoch),
         early::a_leader_gives_up_its_epoch_after_several_restarts => Some(Canary::RestartedLeaderKeepsEpoch),
         early::the_first_batch_of_an_epoch_is_committed_before_it_is_replicated => Some(Canary::FirstBatchReplicatedEarly),
