@@ -201,7 +201,7 @@ def unmounted_disk(cluster: Cluster) -> None:
     real.rename(broker.disks[0])
     expect(f"{broker.disks[0]} is older" in (said := doctor()), said)
     broker.serve()
-    expect(events(broker.logged(), "event=log_dir_older"), "the start does not report the older disk")
+    await_true("the start reports the older disk", lambda: events(broker.logged(), "event=log_dir_older"))
     with wire.Connection(broker.address) as connection:
         await_true("the record is served", lambda: b"only copy" in wire.fetch(connection, "single", 0)[2])
     cluster.serves(cluster.await_view())
