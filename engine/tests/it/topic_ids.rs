@@ -91,7 +91,6 @@ fn deleted_records_stay_deleted_on_a_new_replica_of_a_topic_without_an_id() {
             stamp(&mut batch, offset, 0);
             log.append_as_follower(batch.into()).await.unwrap();
         }
-        log.wait_committed(102).await.unwrap();
         log.advance_high_watermark(103);
         log.delete_records(102).await.unwrap();
     };
