@@ -5,9 +5,10 @@
 use crate::bounds::{BACKOFF_MAX, TXN_OPS_MAX, WATCH_PROBE_AFTER};
 use crate::error::Failure;
 use crate::gateway::Gateway;
+use crate::message::{KEYS_ONLY, Span};
 use crate::shared::{Call, Closing, Read, Shared};
 use crate::watches::Aspect;
-use crate::{gauge, lag, lease, read, write};
+use crate::{gauge, lease, read, write};
 
 /// Runs until the session is closed.
 pub(crate) async fn run(shared: &Shared, mut gateway: Gateway<'_>) -> Result<(), Failure> {
@@ -42,7 +43,7 @@ async fn send_next(shared: &Shared, gateway: &mut Gateway<'_>) -> Result<(), Fai
         return write::multi(shared, gateway, &[]).await.map(drop);
     }
     if shared.is_lag_check_due() {
-        return lag::check(shared, gateway).await;
+        return check_lag(shared, gateway).await;
     }
     let (call_added, call) = (shared.call_added.notified(), shared.waiting.borrow_mut().pop_front());
     match call {
@@ -94,4 +95,17 @@ fn with_following_reads(shared: &Shared, first: Read) -> Vec<Read> {
         }
     }
     reads
+}
+
+/// Finds out whether the watch [owes changes](crate::lag).
+async fn check_lag(shared: &Shared, gateway: &mut Gateway<'_>) -> Result<(), Failure> {
+    let keys = shared.keys();
+    let requests = [Span::one(&keys.write_counter()), keys.sessions()].map(|span| span.with(KEYS_ONLY));
+    // This connection may be on the member that hangs, too.
+    let usual = std::mem::replace(&mut gateway.timeout, shared.slow_timeout());
+    let found = read::ranges(gateway, &requests).await;
+    gateway.timeout = usual;
+    let mut found = found?;
+    shared.lag.note_keys(found.remove(0), found.remove(0));
+    Ok(())
 }

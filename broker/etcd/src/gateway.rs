@@ -19,7 +19,7 @@ use crate::http::Response;
 use crate::key::Keys;
 use crate::message::{self, Login, Span};
 use crate::names::Member;
-use crate::survey::{Content, Sighting};
+use crate::sighting::{Content, Sighting};
 
 const RECEIVE_BYTES: usize = 16 << 10;
 

@@ -5,7 +5,8 @@
 use std::time::Duration;
 
 use crate::bounds::{QUOTA_WARNING_PERCENT, UNCOMPACTED_REVISIONS_MAX, UNCOMPACTED_TIME_MAX};
-use crate::survey::{Choice, Sighting, choose};
+use crate::sighting::Sighting;
+use crate::survey::{Choice, choose};
 
 /// The result of an [inspection](crate::Inspector).
 #[derive(Debug, Default)]
@@ -175,7 +176,7 @@ mod tests {
     fn a_member_with_another_cluster_id_or_without_its_peers_is_a_fault() {
         let member = |member_id: u64, etcd_id, peers: &[u64]| {
             let (address, content) =
-                (([10, 0, 0, member_id as u8], 1).into(), crate::survey::Content::Original);
+                (([10, 0, 0, member_id as u8], 1).into(), crate::sighting::Content::Original);
             let sighting = Some(Sighting { address, etcd_id, member_id, content });
             MemberHealth {
                 name: format!("e{member_id}"),

@@ -60,7 +60,7 @@ impl Keys<'_> {
         format!("{}/@sequences{folder}", self.0)
     }
 
-    /// The key whose version counts the transactions with a put. Its value is a [stamp](crate::survey::stamp).
+    /// The key whose version counts the transactions with a put. Its value is a [stamp](crate::sighting::stamp).
     pub(crate) fn write_counter(self) -> String {
         format!("{}/@writes", self.0)
     }

@@ -7,11 +7,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 
-use crate::error::Failure;
-use crate::gateway::Gateway;
-use crate::message::{KEYS_ONLY, Range, Span};
-use crate::read;
-use crate::shared::Shared;
+use crate::message::Range;
 
 #[derive(Default)]
 pub(crate) struct Lag {
@@ -37,7 +33,7 @@ impl Lag {
     }
 
     /// A lease that expires raises no counter, so it shows only in its key's absence.
-    fn note_keys(&self, counter: Range, sessions: Range) {
+    pub(crate) fn note_keys(&self, counter: Range, sessions: Range) {
         let revision = sessions.header.revision;
         let written = counter.kvs.iter().chain(&sessions.kvs).map(|key| key.mod_revision).max();
         let keys = BTreeSet::from_iter(sessions.kvs.into_iter().map(|key| key.key));
@@ -47,16 +43,4 @@ impl Lag {
         self.checked.replace((revision, keys));
         self.reported.set(0);
     }
-}
-
-pub(crate) async fn check(shared: &Shared, gateway: &mut Gateway<'_>) -> Result<(), Failure> {
-    let keys = shared.keys();
-    let requests = [Span::one(&keys.write_counter()), keys.sessions()].map(|span| span.with(KEYS_ONLY));
-    // This connection may be on the member that hangs, too.
-    let usual = std::mem::replace(&mut gateway.timeout, shared.slow_timeout());
-    let found = read::ranges(gateway, &requests).await;
-    gateway.timeout = usual;
-    let mut found = found?;
-    shared.lag.note_keys(found.remove(0), found.remove(0));
-    Ok(())
 }

@@ -45,6 +45,7 @@ mod rewind;
 mod search;
 mod session;
 mod shared;
+mod sighting;
 mod store;
 mod survey;
 mod translation;

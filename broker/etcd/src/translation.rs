@@ -10,7 +10,7 @@ use thalweg_node_store::{CreateMode, Created, MultiFailure, Op, OpReply, Stat, S
 use crate::bounds::{PATH_BYTES_MAX, TXN_DATA_BYTES_MAX, TXN_OPS_MAX};
 use crate::key::{Keys, ROOT, encode_value, is_name, parent};
 use crate::message::{self, KEEP_LEASE, Span, Txn, WITH_PREVIOUS, with_lease};
-use crate::survey::stamp;
+use crate::sighting::stamp;
 
 /// What a transaction needs besides its operations.
 pub(crate) struct Context<'a> {
