@@ -316,6 +316,8 @@ impl Network {
         }
         while let Some((_, segment)) = endpoint.incoming.pop_front_if(|(at, _)| *at <= self.now) {
             match segment {
+                // Nothing arrives after a reset.
+                Segment::Data(_) if matches!(endpoint.closed, Some(Err(_))) => {}
                 Segment::Data(data) => endpoint.received.push_back(data),
                 Segment::End => endpoint.closed = endpoint.closed.or(Some(Ok(()))),
                 Segment::Reset => endpoint.closed = Some(Err(Errno::ECONNRESET)),
