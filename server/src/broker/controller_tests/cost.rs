@@ -78,7 +78,8 @@ fn moving_or_adding_a_partition_does_not_read_the_whole_topic() {
 #[test]
 fn moves_in_a_large_topic_complete_in_one_write_but_do_not_wait_for_a_stuck_one() {
     on_each_store(|mode| {
-        let rig = Rig::with_wide_topic(mode, 5, 1000);
+        // Its moves wait 2 s for each other. Each may first have to wait for the follower's current fetch.
+        let rig = Rig::with_wide_topic(mode, 5, 2000);
         // Broker 8 never starts.
         rig.write(&[Op::create(path::REASSIGN_PARTITIONS, plan(&[("t", 4, &[8])]))]);
         let before = rig.topic_version();
