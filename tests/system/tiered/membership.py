@@ -1,5 +1,6 @@
 """Brokers join and leave a tiered cluster on etcd or ZooKeeper. The list of segments has its default settings."""
 
+import json
 import re
 import shlex
 import shutil
@@ -60,7 +61,8 @@ def replicate(stage: Stage, cluster: Cluster) -> None:
         len(one.in_sync) == 3 and one.leader == one.order[0] for one in found.partitions))
     leaders = Counter(one.leader for one in view.partitions)
     expect(len(leaders) == 3 and max(leaders.values()) - min(leaders.values()) <= 1, f"the leaders are uneven: {leaders}")
-    expect(f"--topic {LIST} " in advice, f"the minimum ISR of {LIST} is not reported")
+    await_true(f"the controller raises the minimum ISR of {LIST}",
+               lambda: "min.insync.replicas=2" in tool(cluster, f"configs --describe --topic {LIST}"))
     for line in re.findall(r"^    thalweg (.*)", advice, re.MULTILINE):
         tool(cluster, line)
     await_true("the advice has worked", lambda: "min.insync" not in tool(cluster, "replicate", "No moves are needed"))
@@ -138,9 +140,15 @@ def absence(stage: Stage) -> None:
 def cancelled(stage: Stage) -> None:
     store = stage.directory()
     cluster = stage.on_store("etcd", store, 2)
-    first, second = cluster.brokers
+    (first, second), etcd = cluster.brokers, cluster.store
+    assert isinstance(etcd, Etcd)
     cluster.join(first, second)
     offloaded(cluster, "revived", [1, 2])
+    # A deletion waits for a broker that is down only beside one of version 0.3.0, whose registration lacks this field.
+    key = f"{PREFIX}/brokers/ids//1"
+    registration = json.loads(etcd.ctl("get", "--print-value-only", key))
+    del registration["thalweg_reconciles_logs"]
+    etcd.ctl("put", "--ignore-lease", key, json.dumps(registration))
     cluster.leave(second)
     deletion = Client("deletion", command(cluster, "topics --delete --topic revived"), stage.home / "deletion.log")
     stage.callback(deletion.discard)
