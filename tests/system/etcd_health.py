@@ -48,7 +48,8 @@ def mistakes_are_named(broker: Observed, etcd: Etcd) -> None:
     broker.doctor("advice", "--auto-compaction-retention")
     broker.doctor("ok", "quota of 4.0 MiB")
     broker.doctor("ok", "(its --cert-file) is valid until")
-    broker.shell("openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /O=old -keyout old.pem -out old.crt && "
+    broker.shell("openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /O=old "
+                 "-keyout old.pem -out old.crt && "
                  "openssl x509 -in old.crt -signkey old.pem -days 0 -out expired.crt && cat expired.crt >>old.pem && sleep 1")
     broker.doctor("FAULT", "etcd.ssl.keystore.location expired on", "etcd.ssl.keystore.location=old.pem")
     broker.doctor("FAULT", "etcd.password", "etcd.password=wrong-secret")

@@ -27,6 +27,8 @@ from system.harness.view import View, create_topic, look
 TOPIC, PARTITIONS = "archive", 3
 DAY_MS = 86_400_000
 SESSION_S = 3
+# NOT_LEADER_OR_FOLLOWER and KAFKA_STORAGE_ERROR.
+NOT_LEADING = (6, 56)
 SETTINGS: dict[str, object] = {
     "num.shards": 1, "log.retention.ms": DAY_MS, "log.retention.check.interval.ms": 100,
     "etcd.session.timeout.ms": 1000 * SESSION_S, "auto.leader.rebalance.enable": "false"}
@@ -45,9 +47,17 @@ class Cluster:
             view, *others = {look(broker, TOPIC) for broker in self.brokers}
             is_whole = view and not others and len(view.brokers) == 3 and view.controller > 0 and partitions == sum(
                 one.leader > 0 and len(one.in_sync) == 3 for one in view.partitions)
-            return view if is_whole else None
+            return view if view and is_whole and self.leaders_have_their_roles(view) else None
 
         return await_true("all replicas are in sync", agreed, lambda: [str(look(broker, TOPIC)) for broker in self.brokers])
+
+    def leaders_have_their_roles(self, view: View) -> bool:
+        """After a crash, the metadata names a leader while that still compares its log with the others."""
+        for partition in view.partitions:
+            with wire.Connection(self.brokers[partition.leader - 1].address) as connection:
+                if wire.fetch(connection, TOPIC, 0, partition=partition.number)[0] in NOT_LEADING:
+                    return False
+        return True
 
     def start(self, partitions: int = PARTITIONS) -> View:
         for broker in self.brokers:
