@@ -164,6 +164,10 @@ def start_and_save_etcd(cluster: Cluster) -> View:
     cluster.copy_etcd(cluster.etcd.members[0].data, cluster.home / "saved")
     # So that the brokers are connected again, and get a deletion as events of their watches.
     await_true("all brokers watch etcd", lambda: "_mvcc_watcher_total 3\n" in cluster.etcd.members[0].get("/metrics"))
+    # A broker whose progress is not ahead of the copy does not notice the restore, and the others then wait for its restart.
+    saved_at = (cluster.home / "saved").stat().st_ctime
+    files = [broker.disks[0] / "thalweg.progress" for broker in cluster.brokers]
+    await_true("all brokers have recorded their progress", lambda: all(file.stat().st_mtime > saved_at for file in files))
     return cluster.await_view()
 
 
