@@ -2,15 +2,20 @@
 //! mixed. Comments that say ZooKeeper hold for both.
 //!
 //! ```text
-//! selection -> factory -> plane      what the server sees: admin requests, the controller's requests, readiness
+//! selection -> factory -> plane      what the server sees: admin requests, the controller's requests, readiness, stray logs
 //!                         cluster    this broker's session, registration, and watches of settings, ACLs and tokens
-//!                         controller active on one broker at a time: elections, ISR changes, reassignments
+//!                         controller active on one broker at a time: elections, ISR changes, placement, reassignments
+//!                         members, disks, missed_deletion, ledger
+//!                                    what the store remembers of brokers that are down
 //!                         node       the nodes' formats
 //!                         address    starts a session: with `thalweg-zookeeper` or `thalweg-etcd`
+//! export, import, custody            for `thalweg migrate`: read a store, fill one, and record which one is current
 //! ```
 //!
-//! Invariants: every znode is as Kafka 3.2.0 writes it. The session and the controller live on the controller shard. A broker
-//! takes partition roles only from the controller's requests, and serves no client from partial metadata.
+//! Invariants: Kafka 3.2.0 can read every znode of its own, and ignores Thalweg's additions, which are below `/thalweg` or in fields
+//! named `thalweg_*`. What remains to be done after a controller fails follows from the store. The session and the controller live
+//! on the controller shard. A broker takes partition roles only from the controller's requests, and serves no client from partial
+//! metadata.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]

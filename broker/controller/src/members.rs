@@ -80,7 +80,7 @@ impl Member {
         Member {
             rack: registration.rack.clone(),
             cordoned: registration.thalweg_cordoned,
-            kafka: registration.features.is_empty(),
+            kafka: registration.is_kafka(),
             unregistered_epoch: None,
         }
     }

@@ -194,6 +194,11 @@ impl BrokerNode {
         }
     }
 
+    /// Whether the broker follows only Kafka 3.2's rules: it is Kafka, or a Thalweg that cannot be told from it.
+    pub fn is_kafka(&self) -> bool {
+        self.features.is_empty()
+    }
+
     /// Whether the broker can read all records that this version writes for consumer groups (KIP-848) and share groups.
     pub fn reads_group_records(&self) -> bool {
         let max = |name| self.features.get(name)?.get("max_version").copied();

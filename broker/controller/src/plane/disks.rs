@@ -131,9 +131,8 @@ impl Disks {
         let ids = store.with_retries(|store| store.children(path::BROKERS, false)).await?;
         let others = ids.iter().filter_map(|id| id.parse().ok()).filter(|id| *id != self.cluster.id());
         let registrations = store.get_all(&Vec::from_iter(others.map(path::broker)), false).await?;
-        let is_thalweg = |data: &[u8]| {
-            node::read::<BrokerNode>(path::BROKERS, data).is_ok_and(|node| node.reads_group_records())
-        };
+        let is_thalweg =
+            |data: &[u8]| node::read::<BrokerNode>(path::BROKERS, data).is_ok_and(|node| !node.is_kafka());
         Ok(registrations.iter().flatten().any(|(data, _)| !is_thalweg(data)))
     }
 

@@ -70,7 +70,7 @@ impl State {
     /// Whether the rules are those of Kafka 3.2, whose brokers may become the controller.
     pub(crate) fn has_kafka_broker(&self) -> bool {
         let mut recorded = self.members.record.brokers.iter();
-        self.brokers.values().any(|broker| broker.node.features.is_empty())
+        self.brokers.values().any(|broker| broker.node.is_kafka())
             || recorded.any(|(id, member)| member.kafka && !self.brokers.contains_key(id))
     }
 
