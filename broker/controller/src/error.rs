@@ -29,8 +29,8 @@ pub enum ClusterError {
     OtherCluster { store: StoreSettings, stored: String, found: String },
     #[error(
         "log.dirs belong to cluster {stored}, and {store} holds no cluster (/cluster/id is missing). Check these servers and \
-         the chroot or prefix. If {} has lost its data, restore that; cluster.mode=standalone serves this broker's replicas \
-         without it, and a new cluster needs empty log.dirs", store.name
+         the chroot or prefix. If {} has lost its data, restore that. cluster.mode=standalone leaves the cluster with this \
+         broker's replicas, but without topic settings and ACLs. A new cluster needs empty log.dirs", store.name
     )]
     NoCluster { store: StoreSettings, stored: String },
     #[error(
@@ -73,7 +73,9 @@ pub enum ClusterError {
         path.escape_debug()
     )]
     UnreadableAcls { path: String, why: String },
-    #[error("etcd was restored from a snapshot, and its repair needs all logs of this broker, but {0}")]
+    #[error(
+        "the metadata store was restored from a snapshot, and its repair needs all logs of this broker, but {0}"
+    )]
     RestoredWithoutAllLogs(String),
     #[error("{0}")]
     UnusableProgress(String),

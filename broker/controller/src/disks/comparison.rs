@@ -105,7 +105,7 @@ mod tests {
     }
 
     fn stamped(path: &str, id: &str, counter: u64) -> FoundDirectory {
-        let stamp = Some(Stamp { id: id.to_owned(), counter, is_clean: true });
+        let stamp = Some(Stamp { id: id.to_owned(), counter, is_clean: true, stored: 0 });
         FoundDirectory { path: path.into(), stamp, is_new: false }
     }
 

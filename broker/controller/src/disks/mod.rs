@@ -58,6 +58,9 @@ pub(crate) struct Stamp {
     pub counter: u64,
     /// The broker wrote it as it shut down, so it is not from a snapshot of a running broker.
     pub is_clean: bool,
+    /// The counter of the latest record that the store is known to have had.
+    #[serde(default)]
+    pub stored: u64,
 }
 
 /// A usable log directory, as a start finds it.
@@ -76,6 +79,12 @@ impl DiskRecord {
     /// None if the node is empty.
     pub(crate) fn decode(broker: i32, data: &[u8]) -> Result<Option<DiskRecord>, ClusterError> {
         (!data.is_empty()).then(|| node::read(&record_path(broker), data)).transpose()
+    }
+
+    /// Whether the store has gone back since the stamp of one of these directories was written.
+    pub(crate) fn is_older_than(&self, stamp: &Stamp) -> bool {
+        let mut known = self.directories.iter().chain(&self.missing);
+        stamp.stored > self.counter && known.any(|dir| dir.id.as_ref() == Some(&stamp.id))
     }
 
     /// None if the store has no sign that a broker with this id has had a disk.

@@ -7,6 +7,7 @@
 //! The marks are durable before a stamp hides that a directory was older, and the record keeps the missing directories, so a
 //! crash at any point loses no evidence.
 
+use std::cell::Cell;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use thalweg_replication::{DiskState, ReplicaManager};
 use thalweg_runtime::{first_of, join_in_batches, on_all_shards};
 
 use super::member::ClusterMember;
+use super::reconciliation;
 use crate::bounds::{DISK_STAMP_INTERVAL, LAST_DISK_STAMP_MAX, OLDER_LOG_MARK_BACKOFF};
 use crate::cluster::Cluster;
 use crate::disks::{Comparison, Directory, DiskRecord, FoundDirectory, Stamp};
@@ -35,6 +37,8 @@ pub(super) struct Disks {
     found: Vec<FoundDirectory>,
     ids: Vec<String>,
     run: u32,
+    /// The counter of the latest record that the store is known to have had.
+    stored: Cell<u64>,
     /// Held while the stamps are written.
     lock: Semaphore,
 }
@@ -58,6 +62,7 @@ impl Disks {
             ids: found.iter().map(|dir| dir.id().cloned().unwrap_or_else(new_id)).collect(),
             found,
             run: io.random() as u32,
+            stored: Cell::new(0),
             lock: Semaphore::new(1),
         });
         disks.compare().await?;
@@ -70,6 +75,7 @@ impl Disks {
         };
         first_of(cluster.register(node), compare_again).await;
         compared?;
+        disks.stored.set(disks.counter());
         io.spawn("disk stamps", Rc::clone(&disks).keep_current(admitted)).detach();
         Ok(disks)
     }
@@ -99,6 +105,9 @@ impl Disks {
             }
             known => known?,
         };
+        if known.is_none() && self.found.iter().any(|dir| dir.stamp.is_some()) {
+            reconciliation::set_aside_former_logs(member, &self.cluster, &self.replicas).await;
+        }
         let comparison = Comparison::of(known.as_ref(), &self.found, &member.config.log_dirs);
         for warning in comparison.older_warnings(&self.found) {
             tracing::warn!(event = "log_dir_older", "{warning}.");
@@ -116,6 +125,7 @@ impl Disks {
             has_foreign_logs: record.has_foreign_logs,
         });
         let compared = record.counter;
+        self.stored.set(compared);
         let counters = self.found.iter().filter_map(|dir| Some(dir.stamp.as_ref()?.counter));
         (record.run, record.counter) = (self.run, counters.fold(compared, u64::max));
         self.write_stamps(&mut record, false).await;
@@ -162,10 +172,10 @@ impl Disks {
     /// Raises the counter in each directory that can be written, and notes that in `record`.
     async fn write_stamps(&self, record: &mut DiskRecord, is_clean: bool) {
         record.counter += 1;
-        let counter = record.counter;
+        let (counter, stored) = (record.counter, self.stored.get());
         let online = self.found.iter().zip(&self.ids).filter(|(dir, _)| !self.member.is_offline(&dir.path));
         for (FoundDirectory { path, .. }, id) in online {
-            match (Stamp { id: id.clone(), counter, is_clean }).write(&self.member.io, path).await {
+            match (Stamp { id: id.clone(), counter, is_clean, stored }).write(&self.member.io, path).await {
                 Ok(()) => {
                     record.directories.retain(|known| known.id.as_ref() != Some(id));
                     record.directories.push(Directory { id: Some(id.clone()), path: path.clone(), counter });
@@ -189,10 +199,18 @@ impl Disks {
 
     /// Returns whether the store has the record. The next registration writes it too.
     async fn store(&self) -> bool {
-        let (cluster, state) = (&self.cluster, self.cluster.connection_state());
-        state.broker_epoch.is_some()
+        let (cluster, state, counter) = (&self.cluster, self.cluster.connection_state(), self.counter());
+        let is_stored = state.broker_epoch.is_some()
             && state.expires.is_none()
-            && cluster.disk_claim.store(cluster.session(), cluster.id()).await.is_ok()
+            && cluster.disk_claim.store(cluster.session(), cluster.id()).await.is_ok();
+        if is_stored {
+            self.stored.set(counter);
+        }
+        is_stored
+    }
+
+    fn counter(&self) -> u64 {
+        self.cluster.disk_claim.record().map_or(0, |record| record.counter)
     }
 
     /// Stamps the directories at intervals, unless no log has changed, until the broker shuts down.

@@ -85,6 +85,18 @@ pub(super) async fn await_first(member: &Rc<ClusterMember>) {
     let _in_time = waited.await;
 }
 
+/// Looks at all logs before a broker registers that has been a member, and that the store does not know. Its logs may be of an
+/// abandoned copy of this cluster, with the same topic ids and leader epochs. Once the broker has registered, the controller may
+/// give it replicas of those partitions, and no follower could tell the two histories apart.
+pub(super) async fn set_aside_former_logs(
+    member: &ClusterMember,
+    cluster: &Cluster,
+    replicas: &Rc<ReplicaManager>,
+) {
+    let round = Round { pending: &member.reconciliation, cluster, replicas, repeated: &BTreeSet::new() };
+    let _repeated_after_the_registration = round.reconcile(replicas.unassigned_logs(None).await).await;
+}
+
 /// Reconciles until the broker shuts down.
 pub(super) async fn run(member: Rc<ClusterMember>) {
     let (io, pending) = (&member.io, &member.reconciliation);

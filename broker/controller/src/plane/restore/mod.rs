@@ -1,12 +1,12 @@
-//! Makes it safe to start on an etcd that was restored from a snapshot. Runs on the controller shard.
+//! Makes it safe to start on a store that was restored from a snapshot. Runs on the controller shard.
 //!
 //! A snapshot's ISRs may name replicas that have since fallen behind, and its leader epochs and producer ids have been used.
 //!
 //! ```text
 //! a starting broker notices -> a repair is pending -> every broker reports its logs -> one applies `plan`
 //! ```
-//! It notices by the store's [gauge](thalweg_node_store::NodeStore::restore_gauge), or by its own `progress`, which also shows an
-//! older copy of etcd's disks.
+//! On etcd it notices by the store's [gauge](thalweg_node_store::NodeStore::restore_gauge), or by its own `progress`, which also
+//! shows an older copy of etcd's disks. On ZooKeeper it notices by its `stamps`.
 //!
 //! Invariants: no broker registers while a repair is pending. A repair waits for every broker that may have a replica, removes no
 //! replica, and can be repeated after an interruption.
@@ -14,8 +14,10 @@
 mod plan;
 mod progress;
 mod repair;
+mod stamps;
 
 use std::ops::RangeInclusive;
+use std::path::Path;
 use std::rc::Rc;
 
 use serde::de::DeserializeOwned;
@@ -25,6 +27,7 @@ use thalweg_lifecycle::identity::Identity;
 use thalweg_node_store::{Session, StoreError};
 
 use self::progress::Progress;
+use self::stamps::Stamps;
 use super::member::ClusterMember;
 use crate::bounds::{RESTORE_POLL_INTERVAL, ZOOKEEPER_LOG_REPEAT_INTERVAL};
 use crate::cluster::Cluster;
@@ -50,14 +53,48 @@ impl Restore {
     }
 }
 
-/// Waits until the store agrees with the brokers' logs, and from then on records this broker's progress. Kafka's brokers would not
-/// take part, so it does nothing in a store that admits them.
+/// What a broker's directories remember of the store. The part that is for the other kind of store is empty.
+#[derive(Default)]
+struct Evidence {
+    progress: Progress,
+    stamps: Stamps,
+}
+
+impl Evidence {
+    async fn load(
+        store: &Session,
+        identity: &Identity,
+        is_offline: impl Fn(&Path) -> bool,
+    ) -> Result<Evidence, ClusterError> {
+        let (io, mut evidence) = (&store.state().io, Evidence::default());
+        if store.kind().admits_kafka {
+            evidence.stamps = Stamps::load(io, identity, is_offline).await?;
+        } else {
+            let progress = Progress::load(io, identity, is_offline).await;
+            evidence.progress = progress.map_err(ClusterError::UnusableProgress)?;
+        }
+        Ok(evidence)
+    }
+
+    /// Whether the store has gone back since `latest` began.
+    async fn calls_for_repair(
+        &self,
+        store: &Session,
+        broker: i32,
+        latest: Restore,
+    ) -> Result<bool, ClusterError> {
+        Ok(match store.kind().admits_kafka {
+            true => !latest.is_pending && self.stamps.call_for_repair(store, broker).await?,
+            false => self.progress.is_ahead_of(store, broker, latest.generation).await?,
+        })
+    }
+}
+
+/// Waits until the store agrees with the brokers' logs. On etcd it records this broker's progress from then on.
 pub(super) async fn start(member: &Rc<ClusterMember>, identity: &Identity) -> Result<(), FatalError> {
-    let Some(cluster) = member.cluster.get().filter(|cluster| !cluster.session().kind().admits_kafka) else {
-        return Ok(());
-    };
-    let io = &member.io;
-    let own = Progress::load(io, identity, |dir| member.is_offline(dir)).await.map_err(FatalError::new)?;
+    let Some(cluster) = member.cluster.get() else { return Ok(()) };
+    let (io, kind) = (&member.io, cluster.session().kind());
+    let own = Evidence::load(cluster.session(), identity, |dir| member.is_offline(dir)).await?;
     let mut warn_at = io.now();
     let generation = loop {
         match advance(member, cluster, &own).await {
@@ -67,19 +104,26 @@ pub(super) async fn start(member: &Rc<ClusterMember>, identity: &Identity) -> Re
                 warn_at = io.now().after(ZOOKEEPER_LOG_REPEAT_INTERVAL);
                 tracing::warn!(
                     event = "restore_repair_waiting",
-                    "etcd was restored from a snapshot that is older than the logs. The repair of its metadata waits for brokers \
-                     {brokers:?}: start or restart them. If one is lost, start a broker with its broker.id and empty log.dirs."
+                    "{} was restored from a snapshot that is older than the logs. The repair of its metadata waits for brokers \
+                     {brokers:?}: start or restart them. If one is lost, start a broker with its broker.id and empty log.dirs.",
+                    kind.name
                 );
             }
             Ok(Step::Repairing(broker)) if io.now() >= warn_at => {
                 warn_at = io.now().after(ZOOKEEPER_LOG_REPEAT_INTERVAL);
-                tracing::info!("Waiting for broker {broker} to repair the restored metadata in etcd");
+                tracing::info!(
+                    "Waiting for broker {broker} to repair the restored metadata in {}",
+                    kind.name
+                );
             }
             Ok(_) | Err(ClusterError::Store(StoreError::ConnectionLoss | StoreError::SessionExpired)) => {}
             Err(error) => return Err(error.into()),
         }
         io.sleep(RESTORE_POLL_INTERVAL).await;
     };
+    if kind.admits_kafka {
+        return Ok(());
+    }
     if cluster.session().restore_gauge().await == Ok(None) {
         tracing::warn!(
             event = "restore_detection_limited",
@@ -119,15 +163,13 @@ enum Step {
 async fn advance(
     member: &Rc<ClusterMember>,
     cluster: &Cluster,
-    own: &Progress,
+    own: &Evidence,
 ) -> Result<Step, ClusterError> {
     let store = cluster.session();
     let (restore, version) = read::<Restore>(store, RESTORE).await?.unwrap_or_default();
     let gauge = store.restore_gauge().await?;
-    if restore.is_exceeded_by(gauge.as_ref())
-        || own.is_ahead_of(store, cluster.id(), restore.generation).await?
-    {
-        let generation = member.io.wall_clock_ms().max(own.generation.max(restore.generation) + 1);
+    if restore.is_exceeded_by(gauge.as_ref()) || own.calls_for_repair(store, cluster.id(), restore).await? {
+        let generation = member.io.wall_clock_ms().max(own.progress.generation.max(restore.generation) + 1);
         let pending = Restore { generation, is_pending: true, gauge: gauge.map(|now| *now.end()) };
         store.ensure(&[RESTORE]).await?;
         store.set(RESTORE, &node::write(&pending), version).await?;
@@ -159,15 +201,10 @@ pub(crate) fn new_generation(now_ms: i64) -> Vec<u8> {
 
 /// Whether the store was restored from a snapshot, and the brokers have not repaired it yet.
 pub(crate) async fn needs_repair(store: &Session, local: Option<&Identity>) -> Result<bool, ClusterError> {
-    if store.kind().admits_kafka {
-        return Ok(false);
-    }
     let (restore, _) = read::<Restore>(store, RESTORE).await?.unwrap_or_default();
     if let Some(broker) = local {
-        let own = Progress::load(&store.state().io, broker, |_| false)
-            .await
-            .map_err(ClusterError::UnusableProgress)?;
-        if own.is_ahead_of(store, broker.broker_id, restore.generation).await? {
+        let own = Evidence::load(store, broker, |_| false).await?;
+        if own.calls_for_repair(store, broker.broker_id, restore).await? {
             return Ok(true);
         }
     }

@@ -37,6 +37,7 @@ pub(super) struct Progress {
     /// The brokers that have replicas. A snapshot may not know all of them.
     pub brokers: BTreeSet<i32>,
     /// The id and settings of each topic. An older retention would delete records.
+    #[serde(skip_serializing)]
     pub topics: BTreeMap<String, (String, Settings)>,
     /// The cluster-wide defaults that begin with [`LOG_DEFAULTS`].
     pub defaults: Settings,
@@ -102,7 +103,7 @@ pub(super) async fn record(member: Rc<ClusterMember>, cluster: Rc<Cluster>, gene
             continue;
         }
         let Ok(stat) = raise_version(&cluster).await else { continue };
-        let json = Bytes::from(node::write(&current(&member, &cluster, generation, stat).await));
+        let json = Bytes::from(current(&member, &cluster, generation, stat).await);
         for dir in &member.context.identity.dirs {
             // The disk watch reports a full or failed directory.
             if let Err(error) = replace_file(&member.io, &dir.join(FILE_NAME), json.clone()).await {
@@ -117,28 +118,31 @@ pub(super) async fn record(member: Rc<ClusterMember>, cluster: Rc<Cluster>, gene
     }
 }
 
-async fn current(member: &ClusterMember, cluster: &Cluster, generation: i64, stat: Stat) -> Progress {
+/// The JSON of the current [`Progress`]. The topics are written one at a time, because thousands at once would hold the shard.
+async fn current(member: &ClusterMember, cluster: &Cluster, generation: i64, stat: Stat) -> Vec<u8> {
     let image = member.metadata.snapshot();
-    let (mut brokers, mut topics) = (BTreeSet::new(), BTreeMap::new());
+    let (mut brokers, mut topics) = (BTreeSet::new(), Vec::new());
     let [defaults, own_defaults] = ["", &image.broker.id.to_string()].map(|id| {
         image.stored_settings(id).into_iter().filter(|(name, _)| name.starts_with(LOG_DEFAULTS)).collect()
     });
     let noted = image.topics().for_each_in_turns(&member.io, |topic| {
         topic.partitions.iter().for_each(|partition| brokers.extend(&partition.placement.replicas));
-        let settings = topic.config.stored().map(|(name, value)| (name.to_owned(), value.to_owned()));
-        topics.insert(topic.name.clone(), (topic_id::format(topic.id), settings.collect()));
+        let entry = (topic_id::format(topic.id), BTreeMap::from_iter(topic.config.stored()));
+        let separator = if topics.is_empty() { "" } else { "," };
+        topics.extend([separator.as_bytes(), &node::write(&topic.name), b":", &node::write(&entry)].concat());
     });
     noted.await;
-    Progress {
+    let rest = node::write(&Progress {
         generation,
         node_version: stat.version,
         revision: stat.mzxid,
         brokers,
-        topics,
+        topics: BTreeMap::new(),
         defaults,
         own_defaults,
         owner: Some((cluster.cluster_id().to_owned(), cluster.id())),
-    }
+    });
+    [&b"{\"topics\":{"[..], &topics, b"},", &rest[1..]].concat()
 }
 
 async fn raise_version(cluster: &Cluster) -> Result<Stat, StoreError> {

@@ -13,7 +13,7 @@ use super::super::member::ClusterMember;
 use super::super::settings::RETAIN_ALL_SETTINGS;
 use super::plan::{self, LogReport};
 use super::progress::LOG_DEFAULTS;
-use super::{Progress, RESTORE, Restore, Step, read};
+use super::{Evidence, Progress, RESTORE, Restore, Step, read};
 use crate::bounds::{LOGS_REPORTED_AT_ONCE, RESTORE_PRODUCER_ID_MARGIN};
 use crate::cluster::{Cluster, Settings};
 use crate::error::ClusterError;
@@ -30,13 +30,22 @@ struct Report {
     parts: usize,
     brokers: BTreeSet<i32>,
     own_defaults: Settings,
+    /// On ZooKeeper, the highest counter that its stamps know to have been stored.
+    #[serde(default)]
+    disk_counter: u64,
+}
+
+/// The counter up to which the latest repair accounts for a broker's stamps, or 0.
+pub(super) async fn reported_counter(store: &Session, broker: i32) -> Result<u64, ClusterError> {
+    let report = read::<Report>(store, &format!("{RESTORE}/{broker}")).await?;
+    Ok(report.map_or(0, |(report, _)| report.disk_counter))
 }
 
 /// Reports this broker's logs. Once all have, the broker with the latest progress repairs. `version` is that of [`RESTORE`].
 pub(super) async fn take_part(
     member: &Rc<ClusterMember>,
     cluster: &Cluster,
-    own: &Progress,
+    own: &Evidence,
     restore: Restore,
     version: i32,
 ) -> Result<Step, ClusterError> {
@@ -68,7 +77,7 @@ pub(super) async fn take_part(
         Some((&latest, _)) if latest != cluster.id() => Ok(Step::Repairing(latest)),
         _ => {
             let version = store.set(RESTORE, &node::write(&restore), version).await?.version;
-            Repair { member, store, own, version }.run(&topics, &reports, restore).await?;
+            Repair { member, store, own: &own.progress, version }.run(&topics, &reports, restore).await?;
             Ok(Step::Again)
         }
     }
@@ -101,7 +110,7 @@ fn obstacle(member: &ClusterMember) -> Option<String> {
 async fn report(
     member: &Rc<ClusterMember>,
     cluster: &Cluster,
-    own: &Progress,
+    Evidence { progress: own, stamps }: &Evidence,
     generation: i64,
 ) -> Result<(), ClusterError> {
     let obstacles = on_all_shards(member, |there: Rc<ClusterMember>| async move { obstacle(&there) }).await;
@@ -132,6 +141,7 @@ async fn report(
         parts: parts.len(),
         brokers: own.brokers.clone(),
         own_defaults: own.own_defaults.clone(),
+        disk_counter: stamps.stored(),
     };
     let parts = parts.enumerate().map(|(part, logs)| (format!("{folder}/{part}"), node::write(&logs)));
     for (path, data) in parts.chain([(folder.clone(), node::write(&report))]) {
@@ -191,9 +201,12 @@ impl Repair<'_> {
             (RESTORE.to_owned(), node::write(&done)),
         ])
         .await?;
+        let kind = self.store.kind();
+        let settings = if kind.admits_kafka { "all settings" } else { "settings other than those of logs" };
         tracing::warn!(
             event = "restore_repaired",
-            "Repaired the restored metadata in etcd from the brokers' logs. ACLs, users, quotas and settings other than those of logs are those of the snapshot."
+            "Repaired the restored metadata in {} from the brokers' logs. ACLs, users, quotas and {settings} are those of the snapshot.",
+            kind.name
         );
         Ok(())
     }
@@ -279,7 +292,7 @@ impl Repair<'_> {
         }
         tracing::warn!(
             event = "restore_topic_adopted",
-            "Topic {name} has logs, but etcd's snapshot lacks its configuration, so retention and compaction are off for it."
+            "Topic {name} has logs, but the snapshot lacks its configuration, so retention and compaction are off for it."
         );
         RETAIN_ALL_SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
     }
