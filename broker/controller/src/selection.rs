@@ -7,7 +7,7 @@
 //! time is ignored. `etcd.endpoints` is never ignored.
 
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use thalweg_config::{BrokerConfig, ConfigError, ConnectString};
@@ -71,6 +71,19 @@ enum ModeError {
     )]
     Embedded(&'static str, PathBuf),
     #[error(
+        "{_0} is set, but {} has left its cluster by a start with cluster.mode=standalone. To rejoin, move {METADATA_LOG} out of \
+         log.dirs. Records that were written meanwhile may then be truncated. To stay standalone, set cluster.mode=standalone",
+        _1.display()
+    )]
+    Left(&'static str, PathBuf),
+    #[error(
+        "{} belongs to a member of a ZooKeeper or etcd cluster, whose ACLs a standalone broker would lack, and \
+         allow.everyone.if.no.acl.found=true would then allow everything. Move the metadata with `thalweg migrate --execute` first. \
+         To leave without it, set allow.everyone.if.no.acl.found=false until you have created the ACLs again",
+        _0.display()
+    )]
+    LeavesAcls(PathBuf),
+    #[error(
         "{} belongs to a member of a ZooKeeper or etcd cluster, and zookeeper.connect is not set, nor etcd.endpoints. Set the one \
          that names that cluster's store. To leave the cluster for good with this broker's replicas, but without topic settings and \
          ACLs, set cluster.mode=standalone",
@@ -90,7 +103,7 @@ impl ModeError {
     fn event(&self) -> Option<&'static str> {
         match self {
             Self::Member(_) => Some("zookeeper_connect_missing"),
-            Self::Authorizer(_) => Some("acls_unavailable"),
+            Self::Authorizer(_) | Self::LeavesAcls(_) => Some("acls_unavailable"),
             _ => None,
         }
     }
@@ -116,11 +129,16 @@ impl Mode {
         starts_listening: impl FnOnce(&ConnectString, Duration) -> bool,
     ) -> Result<Mode, ModeError> {
         let standalone = |why: &str| Ok(Mode::Standalone(why.to_owned()));
-        if config_check::is_ruled_out(config) {
-            return standalone(&format!("cluster.mode={}", config.cluster.mode));
-        }
         let embedded = dirs.iter().find(|dir| dir.join(METADATA_LOG).is_dir());
         let of_member = dirs.iter().find(|dir| dir.join(SESSION_FILE).is_file());
+        if config_check::is_ruled_out(config) {
+            of_member.filter(|_| embedded.is_none()).map_or(Ok(()), |dir| check_leaving(config, dir))?;
+            return standalone(&format!("cluster.mode={}", config.cluster.mode));
+        }
+        let is_embedded = |setting, dir: &PathBuf| match of_member {
+            Some(_) => Err(ModeError::Left(setting, dir.clone())),
+            None => Err(ModeError::Embedded(setting, dir.clone())),
+        };
         let Some(address) = config_check::store_address(config)? else {
             return match (embedded, of_member) {
                 (None, Some(dir)) => Err(ModeError::Member(dir.clone())),
@@ -131,13 +149,11 @@ impl Mode {
         let zookeeper = match (&address, embedded) {
             (StoreAddress::ZooKeeper(zookeeper), _) => zookeeper,
             (StoreAddress::Etcd(_), None) => return member("etcd.endpoints is set"),
-            (StoreAddress::Etcd(_), Some(dir)) => {
-                return Err(ModeError::Embedded("etcd.endpoints", dir.clone()));
-            }
+            (StoreAddress::Etcd(_), Some(dir)) => return is_embedded("etcd.endpoints", dir),
         };
         let limit = config.cluster.connection_timeout.unwrap_or(LOCAL_ZOOKEEPER_WAIT);
         match (config.cluster.mode.as_str(), embedded) {
-            (MODE, Some(dir)) => Err(ModeError::Embedded("cluster.mode=zookeeper", dir.clone())),
+            (MODE, Some(dir)) => is_embedded("cluster.mode=zookeeper", dir),
             (MODE, None) => member("cluster.mode=zookeeper"),
             (_, Some(_)) => standalone(
                 "log.dirs hold the metadata of a standalone broker, so zookeeper.connect has no effect",
@@ -158,6 +174,20 @@ impl Mode {
             }
         }
     }
+}
+
+/// For the first standalone start on a member's directory that no migration has prepared.
+fn check_leaving(config: &BrokerConfig, dir: &Path) -> Result<(), ModeError> {
+    if config.authorizer.as_ref().is_some_and(|authorizer| authorizer.allows_without_acl) {
+        return Err(ModeError::LeavesAcls(dir.to_owned()));
+    }
+    tracing::warn!(
+        event = "cluster_left",
+        "{} belongs to a cluster member, so this broker leaves that cluster without its topic settings, ACLs and users. To keep \
+         them, stop the broker, move {METADATA_LOG} out of log.dirs, and run `thalweg migrate`.",
+        dir.display()
+    );
+    Ok(())
 }
 
 /// Whether a server accepts a connection within `limit`. Also true once `is_stopping`, so that an interrupted
@@ -241,6 +271,24 @@ mod tests {
         assert!(mode(&[], &[SESSION_FILE], false).starts_with("refused: Member"));
         assert!(mode(&[STANDALONE], &[SESSION_FILE], false).starts_with("standalone: "));
         assert!(mode(&[], &[SESSION_FILE, EMBEDDED], false).starts_with("standalone: "));
+    }
+
+    /// A refused `thalweg migrate` was overlooked, and the new file let a denied client write.
+    #[test]
+    fn a_member_does_not_become_a_standalone_broker_that_allows_everything() {
+        let authorizer = ("authorizer.class.name", "kafka.security.authorizer.AclAuthorizer");
+        let open = [STANDALONE, authorizer, ("allow.everyone.if.no.acl.found", "true")];
+        assert!(mode(&open, &[SESSION_FILE], false).starts_with("refused: LeavesAcls"));
+        assert!(mode(&open[..2], &[SESSION_FILE], false).starts_with("standalone: "));
+        for files in [&[][..], &[SESSION_FILE, EMBEDDED]] {
+            assert!(mode(&open, files, false).starts_with("standalone: "));
+        }
+    }
+
+    #[test]
+    fn a_member_that_has_left_without_a_migration_is_told_how_to_rejoin() {
+        let etcd = ("etcd.endpoints", "localhost:2379");
+        assert!(mode(&[etcd], &[SESSION_FILE, EMBEDDED], false).starts_with("refused: Left"));
     }
 
     #[test]
