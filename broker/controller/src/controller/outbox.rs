@@ -13,8 +13,8 @@ use thalweg_protocol::control::{LeaderAndIsrRequest, StopReplicaRequest, UpdateM
 /// A topic name and a partition index.
 pub(super) type Name = (Rc<str>, i32);
 
-/// The most partitions in one request, because a broker responds only after it has applied all of them.
-const PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
+/// The most partitions in one request. Both sides encode and decode it at once, and a broker responds only after it has applied all.
+const PARTITIONS_PER_REQUEST_MAX: usize = 1_000;
 
 /// A request to a broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,7 +83,9 @@ impl Outbox {
             return Some(Subject::Roles(std::mem::replace(&mut self.roles, rest).into_iter().collect()));
         }
         if !self.metadata.is_empty() {
-            let rest = self.metadata.iter().nth(PARTITIONS_PER_REQUEST_MAX).cloned();
+            // A topic is never split, or clients would see some of its new partitions without the others.
+            let mut later = self.metadata.iter().skip(PARTITIONS_PER_REQUEST_MAX - 1);
+            let rest = later.next().and_then(|last| later.find(|name| name.0 != last.0)).cloned();
             let rest = rest.map(|first| self.metadata.split_off(&first)).unwrap_or_default();
             return Some(Subject::Metadata(self.take_metadata(rest)));
         }
@@ -220,6 +222,16 @@ mod tests {
         outbox.requeue(live.clone());
         assert_eq!(outbox.take(), Some(live));
         assert_eq!(outbox.take(), Some(Subject::Roles(vec![name(1)])));
+    }
+
+    #[test]
+    fn metadata_is_split_only_between_topics() {
+        let mut outbox = informed();
+        (0..PARTITIONS_PER_REQUEST_MAX as i32 + 1).for_each(|index| outbox.metadata(&name(index)));
+        outbox.metadata(&(Rc::from("u"), 0));
+        let Some(Subject::Metadata(first)) = outbox.take() else { panic!("metadata") };
+        assert_eq!(first.len(), PARTITIONS_PER_REQUEST_MAX + 1);
+        assert_eq!(outbox.take(), Some(Subject::Metadata(vec![(Rc::from("u"), 0)])));
     }
 
     #[test]
