@@ -42,7 +42,7 @@ use thalweg_protocol::fetch::{FINAL_EPOCH, FetchRequest, INITIAL_EPOCH};
 use convert::{FORMAT_2_FROM, convert_down};
 use entry::{Entry, Resolved, resolve};
 use found::{Found, Reader};
-use probe::{may_hold, probe_all};
+use probe::{may_hold, probe_all, takes_turns};
 use read::read_all;
 use remote::RemoteWait;
 pub(crate) use respond::isolation;
@@ -55,7 +55,8 @@ use super::{Api, DataServices, Handler, Reply, Request, RequestError, leader_hin
 use crate::authorizer::Operation;
 use crate::bounds::{
     CONSUMER_FULL_PROBE_INTERVAL, DECODED_REQUEST_BYTES_MAX, EAGER_READ_BYTES_MAX, FETCH_RESPONSE_BYTES_MAX,
-    FETCH_RESPONSE_BYTES_MIN, SHARD_UNSENT_BYTES, UNCOUNTED_WATCHES_MAX, UNWATCHED_POLL_INTERVAL,
+    FETCH_RESPONSE_BYTES_MIN, FOLLOWER_PROBES_PER_TURN_MAX, SHARD_UNSENT_BYTES, UNCOUNTED_WATCHES_MAX,
+    UNWATCHED_POLL_INTERVAL,
 };
 use crate::response_memory::Reservation;
 
@@ -93,6 +94,7 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
     }
     request.client.affinity.note_fetch_session(context.session_id);
     let (found, resolutions, _reserved) = find(&services, &request, &fetch, &mut context).await;
+    pause_if_large(&services, replica_id >= 0, found.len()).await;
     let bytes = found.iter().map(Found::record_bytes).sum();
     request.client.affinity.carried(bytes);
     let is_throttled = replica_id < 0 && !request.client.quota_state.fetch(bytes, services.io.cached_now());
@@ -117,7 +119,15 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
         false => Vec::new(),
     };
     let visible = services.fetch_sessions.update(&context, &found);
+    pause_if_large(&services, replica_id >= 0, found.len()).await;
     respond::encode(&services, &request, &fetch, &context, found, &visible, &leaders)
+}
+
+/// Separates the steps of a fetch that [takes turns](takes_turns).
+async fn pause_if_large(services: &DataServices, is_follower: bool, partitions: usize) {
+    if takes_turns(is_follower, partitions) {
+        services.io.yield_now().await;
+    }
 }
 
 /// For each entry, the leader that its error names.
@@ -162,12 +172,20 @@ async fn find(
     let may_follow = is_broker && access.allows_cluster(Operation::ClusterAction);
     let may_read = |topic: &str| may_follow || (!is_broker && access.allows_topic(Operation::Read, topic));
     loop {
-        let (is_current, resolutions) = {
-            // Metadata may change during the wait: a topic that was deleted meanwhile must be reported as an error.
-            let (image, now) = (services.metadata.image(), services.io.cached_now());
-            let is_current = services.fetch_sessions.select_due(context, &image, &reader, now);
-            (is_current, resolve(&image, &context.entries, request.version, may_read))
-        };
+        // Metadata may change during the wait: a topic that was deleted meanwhile must be reported as an error.
+        let now = services.io.cached_now();
+        let is_current =
+            services.fetch_sessions.select_due(context, &services.metadata.image(), &reader, now);
+        let resolve = |entries| resolve(&services.metadata.image(), entries, request.version, may_read);
+        let mut resolutions = Vec::new();
+        if takes_turns(is_broker, context.entries.len()) {
+            for some in context.entries.chunks(FOLLOWER_PROBES_PER_TURN_MAX) {
+                services.io.yield_now().await;
+                resolutions.extend(resolve(some));
+            }
+        } else {
+            resolutions = resolve(&context.entries);
+        }
         if std::mem::take(&mut is_first) {
             request.client.affinity.note(
                 services.id,

@@ -9,7 +9,7 @@ use kafka_protocol::error::ResponseError;
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::log::{Log, LogWatch, ReadRequest, Upcoming};
 use thalweg_protocol::fetch::EpochEndOffset;
-use thalweg_runtime::scatter;
+use thalweg_runtime::{Turns, scatter};
 
 use super::entry::{Entry, Resolved};
 use super::found::{Bounds, Found, Reader, RecordsRead};
@@ -17,6 +17,7 @@ use super::read::{Read, collect_up_to, read_records};
 use super::remote::Tier;
 use super::session::Context;
 use crate::api::DataServices;
+use crate::bounds::FOLLOWER_PROBES_PER_TURN_MAX;
 use crate::errors;
 
 /// A probe request that is sent to the owning shard.
@@ -68,12 +69,19 @@ pub(super) async fn probe_all(
     resolutions.iter().map(probed).collect()
 }
 
-/// It does not yield: fetches that take turns would all hold their results in memory at once.
+/// Whether a fetch lets other tasks run while it works. A consumer's does not, because thousands of those would then hold their
+/// results in memory at once.
+pub(super) fn takes_turns(is_follower: bool, partitions: usize) -> bool {
+    is_follower && partitions > FOLLOWER_PROBES_PER_TURN_MAX
+}
+
 async fn probe_here(
     services: Rc<DataServices>,
     probes: Vec<Probe>,
 ) -> Vec<(Result<Bounds, ResponseError>, Option<Box<RecordsRead>>)> {
     let mut results = Vec::with_capacity(probes.len());
+    let is_follower = probes.first().is_some_and(|probe| probe.reader.follower.is_some());
+    let mut turns = takes_turns(is_follower, probes.len()).then(|| Turns::new(&services.io));
     let probes =
         services.storage.prefetching(probes, |probe| (probe.partition, Upcoming::Fetch(probe.fetch_offset)));
     for probe in probes {
@@ -92,6 +100,9 @@ async fn probe_here(
             _ => None,
         };
         results.push((bounds, eager.map(Box::new)));
+        if let Some(turns) = &mut turns {
+            turns.step().await;
+        }
     }
     results
 }
