@@ -11,6 +11,9 @@ pub(crate) const ACTIVE_PARTITION_WINDOW: Duration = Duration::from_secs(10);
 pub(crate) const FULL_FETCH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) const FOLLOWER_RECORDS_PER_LAG: u32 = 8;
 
+/// How many results of idle partitions a follower applies before the shard's other tasks run.
+pub(crate) const IDLE_RESULTS_PER_TURN: usize = 256;
+
 /// The size of one fetch of a follower that is catching up. Fetches of 10 MiB double the latency of the leader's producers.
 pub(crate) const CATCH_UP_BYTES: i32 = 1 << 20;
 
@@ -39,6 +42,10 @@ pub(crate) const ROLE_CHANGES_MAX: usize = 32;
 
 /// How often a leader checks for lagging followers within `replica.lag.time.max.ms`.
 pub(crate) const ISR_CHECKS_PER_LAG: u32 = 2;
+
+/// A leader that is cut off from the controller stops serving a partition once an ISR member that the controller has reached has
+/// not caught up for this long.
+pub(crate) const REPLACED_LEADER_SILENCE: Duration = Duration::from_secs(1);
 
 /// The backoff after an ISR proposal that has failed or was not accepted.
 pub(crate) const PROPOSAL_BACKOFF: Duration = Duration::from_millis(100);

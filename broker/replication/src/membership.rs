@@ -1,6 +1,6 @@
 //! The replication state of a cluster member that all of its shards share.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
@@ -39,6 +39,10 @@ pub struct Membership {
     /// Limits the rate at which this broker fetches records from leaders.
     pub(crate) follower_throttle: Throttle,
     is_stopping: AtomicBool,
+    /// The broker has lost its session, and no controller has sent it its roles since.
+    is_cut_off: AtomicBool,
+    /// A leader that has fenced this broker's fetches while it was cut off, or -1.
+    fenced_by: AtomicI32,
     disks: Mutex<DiskState>,
 }
 
@@ -52,6 +56,8 @@ impl Membership {
             leader_throttle,
             follower_throttle,
             is_stopping: AtomicBool::new(false),
+            is_cut_off: AtomicBool::new(false),
+            fenced_by: AtomicI32::new(-1),
             disks: Mutex::default(),
         }
     }
@@ -84,6 +90,28 @@ impl Membership {
 
     pub fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::Relaxed)
+    }
+
+    /// Sets whether the broker has lost its session, and has not had its roles from a controller since.
+    pub fn set_cut_off(&self, is_cut_off: bool) {
+        self.is_cut_off.store(is_cut_off, Ordering::Relaxed);
+        if !is_cut_off {
+            self.fenced_by.store(-1, Ordering::Relaxed);
+        }
+    }
+
+    /// Notes that `leader` is in a later leader epoch than this broker's replica. Returns true for the first sign that the cluster
+    /// has gone on without this broker.
+    pub(crate) fn note_fenced_fetch(&self, leader: i32) -> bool {
+        self.is_cut_off.load(Ordering::Relaxed)
+            && self.fenced_by.compare_exchange(-1, leader, Ordering::Relaxed, Ordering::Relaxed).is_ok()
+    }
+
+    /// While this broker is cut off, another one that a controller has reached meanwhile.
+    #[inline]
+    pub(crate) fn fenced_by(&self) -> Option<i32> {
+        let leader = self.fenced_by.load(Ordering::Relaxed);
+        (leader >= 0 && self.is_cut_off.load(Ordering::Relaxed)).then_some(leader)
     }
 
     pub(crate) fn disk_state(&self) -> DiskState {

@@ -211,6 +211,10 @@ impl ReplicaTable {
         self.replicas.borrow().values().any(matches)
     }
 
+    pub(crate) fn ids_where(&self, matches: impl Fn(&Rc<Replica>) -> bool) -> Vec<PartitionId> {
+        self.replicas.borrow().values().filter(|replica| matches(replica)).map(|replica| replica.id).collect()
+    }
+
     pub(crate) fn leaders(&self) -> Vec<Rc<Replica>> {
         self.replicas.borrow().values().filter(|replica| replica.is_leader()).cloned().collect()
     }
@@ -224,10 +228,6 @@ impl ReplicaTable {
 
     /// The partitions whose replicas follow `leader`.
     pub(crate) fn followers_of(&self, leader: i32) -> Vec<PartitionId> {
-        let all = self.replicas.borrow();
-        all.values()
-            .filter(|replica| replica.epoch_under(leader).is_some())
-            .map(|replica| replica.id)
-            .collect()
+        self.ids_where(|replica| replica.epoch_under(leader).is_some())
     }
 }

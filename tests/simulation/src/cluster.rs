@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thalweg_controller::testing::SessionStore;
+use thalweg_controller::testing::{SessionStore, SimulatedZooKeeper};
 use thalweg_controller_model::{EtcdSnapshot, SimulatedEtcd, SimulatedQuorum};
 use thalweg_engine::io::sim::{Prng, SimOptions, SimWorld};
 use thalweg_engine::io::{Driver, Monotonic};
@@ -212,6 +212,11 @@ impl Cluster {
         tracing::warn!("etcd is restored from a snapshot");
         self.etcd().restore(snapshot);
         self.observer.restart(self);
+    }
+
+    pub fn zookeeper(&self) -> &SimulatedZooKeeper {
+        let Control::ZooKeeper(zookeeper) = self.control() else { panic!("this cluster has no ZooKeeper") };
+        zookeeper
     }
 
     pub fn quorum(&self) -> &SimulatedQuorum {

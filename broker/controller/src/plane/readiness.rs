@@ -111,8 +111,12 @@ async fn report(member: Rc<ClusterMember>, cluster: Rc<Cluster>, host: Rc<dyn Ho
         let is_holding = !admitted.is_set();
         let needs_roles =
             || was_ready_in != connection_state.broker_epoch && has_replicas(&member.metadata.image());
-        let not_ready = not_ready_reason(&connection_state, now, is_holding, needs_roles)
-            .map(|why| naming_store(&member, why));
+        let not_ready = not_ready_reason(&connection_state, now, is_holding, needs_roles);
+        // It stays cut off during the steps between a new registration and its roles.
+        if let (None | Some(NO_SESSION | UNREGISTERED), Ok(replicas)) = (not_ready, member.replicas()) {
+            replicas.membership().inspect(|membership| membership.set_cut_off(not_ready.is_some()));
+        }
+        let not_ready = not_ready.map(|why| naming_store(&member, why));
         host.set_not_ready(not_ready);
         if std::mem::replace(&mut reported, not_ready) != not_ready {
             warn_at = not_ready.map(|_| now.after(NOT_READY_WARNING_AFTER));

@@ -70,8 +70,8 @@ struct Fetcher {
     leader: i32,
     endpoint: RefCell<Endpoint>,
     schedule: Schedule,
-    /// The last request failed, and the failure has been logged.
-    is_failing: Cell<bool>,
+    /// A failure has been logged, and not all connections have recovered since.
+    is_failure_logged: Cell<bool>,
     /// Limits the concurrent restarts from tiered storage.
     restarts: Semaphore,
 }
@@ -92,7 +92,7 @@ impl Fetchers {
             leader,
             endpoint: RefCell::new(endpoint),
             schedule: Schedule::default(),
-            is_failing: Cell::new(false),
+            is_failure_logged: Cell::new(false),
             restarts: Semaphore::new(REMOTE_RESTARTS_MAX),
         });
         by_leader.insert(leader, Rc::clone(&fetcher));
@@ -110,6 +110,16 @@ impl Context {
 
     fn follows_metadata_log(&self) -> bool {
         self.membership.as_ref().is_some_and(|membership| membership.follows_metadata_log())
+    }
+
+    fn note_fenced_by(&self, leader: i32) {
+        if self.membership.as_ref().is_some_and(|membership| membership.note_fenced_fetch(leader)) {
+            tracing::warn!(
+                event = "leadership_lost",
+                "This broker has no session, and broker {leader} shows that a controller has gone on without it. Until this broker \
+                 has registered again, it refuses requests for the partitions whose ISR has broker {leader}."
+            );
+        }
     }
 
     /// How long a replica is left out of fetch requests after an error. Brokers read the metadata log

@@ -2,9 +2,10 @@
 //!
 //! Separate connections keep thousands of idle partitions from slowing an active one down, and let a broker catch up without
 //! delaying producers much. Every partition is fetched on at least one connection. It may be on two for a moment, and then only the
-//! first response is applied.
+//! first response is applied. While another connection fails, the one for idle partitions stands in for it: that one may outlast a
+//! change of the password or certificate, and would then keep the follower in the ISR although it fetches no active partition.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -35,6 +36,8 @@ pub(super) struct Schedule {
     busy: RefCell<ByPartition<Activity>>,
     /// By class, the partitions that may have entered or left it since its connection last looked.
     touched: [RefCell<BTreeSet<PartitionId>>; 3],
+    /// By class, whether the connection's last request has failed.
+    failing: [Cell<bool>; 3],
 }
 
 #[derive(Clone, Copy, Default)]
@@ -53,7 +56,8 @@ impl Schedule {
         let Some(activity) = busy.get_mut(&id) else { return class == Class::Idle };
         match class {
             Class::Lagging => activity.is_lagging,
-            Class::Idle => !activity.is_claimed && !activity.is_lagging,
+            Class::Idle if activity.is_lagging => self.failing[Class::Lagging as usize].get(),
+            Class::Idle => !activity.is_claimed || self.failing[Class::Active as usize].get(),
             Class::Active => {
                 let is_active = activity.served_at.is_some() && !activity.is_lagging;
                 if std::mem::replace(&mut activity.is_claimed, is_active) != is_active {
@@ -62,6 +66,17 @@ impl Schedule {
                 is_active
             }
         }
+    }
+
+    pub(super) fn set_failing(&self, class: Class, is_failing: bool) {
+        if self.failing[class as usize].replace(is_failing) != is_failing && class != Class::Idle {
+            self.touched[Class::Idle as usize].borrow_mut().extend(self.busy.borrow().keys());
+            self.changed.notify_all();
+        }
+    }
+
+    pub(super) fn is_any_failing(&self) -> bool {
+        self.failing.iter().any(Cell::get)
     }
 
     /// The partitions that are active or lagging.
@@ -119,5 +134,28 @@ impl Schedule {
 
     pub(super) fn take_touched(&self, class: Class) -> BTreeSet<PartitionId> {
         self.touched[class as usize].take()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// After the brokers' password had changed, `acks=all` waited for up to 40 s, and the ISR never shrank.
+    #[test]
+    fn the_connection_for_idle_partitions_stands_in_for_one_that_fails() {
+        let id = PartitionId { topic: uuid::Uuid::from_u128(1), index: 0 };
+        for class in [Class::Active, Class::Lagging] {
+            let schedule = Schedule::default();
+            schedule.mark_active(id, Monotonic(0));
+            schedule.set_lagging(id, class == Class::Lagging);
+            assert!(schedule.claim(class, id) && !schedule.claim(Class::Idle, id));
+            for is_failing in [true, false] {
+                schedule.take_touched(Class::Idle);
+                schedule.set_failing(class, is_failing);
+                assert!(schedule.take_touched(Class::Idle).contains(&id));
+                assert_eq!(schedule.claim(Class::Idle, id), is_failing);
+            }
+        }
     }
 }

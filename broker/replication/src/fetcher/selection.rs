@@ -2,10 +2,11 @@
 //!
 //! Before a request, it looks only at the partitions of the last response, and at those whose class has changed or whose backoff
 //! has ended. It looks at all of them after any change of a role or a log directory, so that no request speaks for a replica that
-//! no longer follows, and otherwise once a second.
+//! no longer follows, and otherwise once a second. For idle partitions, of which there may be thousands, it takes turns with other tasks.
 
 use thalweg_engine_core::id::{ByPartition, PartitionId};
 use thalweg_engine_core::io::Monotonic;
+use thalweg_runtime::Turns;
 
 use super::request::PartitionFetch;
 use super::schedule::Class;
@@ -43,7 +44,7 @@ impl Selection {
     }
 
     /// Brings `session` up to date for the next request.
-    pub(super) fn update(
+    pub(super) async fn update(
         &mut self,
         context: &Context,
         fetcher: &Fetcher,
@@ -58,16 +59,29 @@ impl Selection {
         }
         confirmed.sort_unstable();
         confirmed.dedup();
+        let (event_loop, version) =
+            ((self.class == Class::Idle).then_some(&context.io), context.table.version());
+        let mut turns = Turns::new(&event_loop);
         for id in std::mem::take(&mut self.answered) {
             session.set(id, self.wanted(context, fetcher, id, now));
+            turns.step().await;
         }
         for id in fetcher.schedule.take_touched(self.class) {
             session.set(id, self.wanted(context, fetcher, id, now));
             session.repeat(id);
+            turns.step().await;
         }
         for id in confirmed {
             session.set(id, self.wanted(context, fetcher, id, now));
             session.confirm(id);
+            turns.step().await;
+        }
+        // Roles have changed between the turns. The next update looks at all partitions again.
+        if context.table.version() != version {
+            let stale = session.members().filter(|fetch| !fetch.replica.follows_in(fetch.leader_epoch));
+            for id in Vec::from_iter(stale.map(|fetch| fetch.replica.id)) {
+                session.set(id, None);
+            }
         }
     }
 

@@ -19,7 +19,7 @@ use super::schedule::Class;
 use super::selection::Selection;
 use super::session::Session;
 use super::{Context, Fetcher, out_of_range, remote};
-use crate::bounds::{CONNECTOR_CHECK_INTERVAL, FETCHER_IDLE_MAX, THROTTLED_BACKOFF};
+use crate::bounds::{CONNECTOR_CHECK_INTERVAL, FETCHER_IDLE_MAX, IDLE_RESULTS_PER_TURN, THROTTLED_BACKOFF};
 use crate::replica::Replica;
 
 pub(super) async fn run(context: Rc<Context>, fetcher: Rc<Fetcher>, class: Class) {
@@ -34,8 +34,9 @@ pub(super) async fn run(context: Rc<Context>, fetcher: Rc<Fetcher>, class: Class
     loop {
         let changed = fetcher.schedule.changed.notified();
         let now = io.now();
-        selection.update(&context, &fetcher, &mut session, now);
+        selection.update(&context, &fetcher, &mut session, now).await;
         if session.is_empty() {
+            fetcher.schedule.set_failing(class, false);
             session.restart();
             match (class, selection.first_due()) {
                 (Class::Active | Class::Lagging, None) => {
@@ -53,7 +54,7 @@ pub(super) async fn run(context: Rc<Context>, fetcher: Rc<Fetcher>, class: Class
         let is_reused = peer.is_some();
         match fetch(&context, &fetcher, &mut peer, &mut session, &mut selection, class).await {
             Ok(()) => {
-                fetcher.report_success();
+                fetcher.report_success(class);
                 if let Some(ends_before) = ends_before {
                     let copied = sum(&session, |replica| replica.log.end()) - ends_before;
                     let lag = sum(&session, |replica| replica.lag.get());
@@ -66,7 +67,7 @@ pub(super) async fn run(context: Rc<Context>, fetcher: Rc<Fetcher>, class: Class
                 session.restart();
                 // A healthy leader closes idle connections (`connections.max.idle.ms`), so only a new connection's failure counts.
                 if !is_reused || !is_disconnect(&error) {
-                    fetcher.report_failure(&error);
+                    fetcher.report_failure(class, &error);
                     let changed = fetcher.schedule.changed.notified();
                     let _ = io.timeout(backoff, changed).await;
                 }
@@ -120,18 +121,27 @@ async fn fetch(
         let records = data.records.as_deref().filter(|records| !records.is_empty());
         (fetch.replica.id, records.map_or(Upcoming::Commit, Upcoming::Append))
     });
-    let applied = results.map(|(fetch, data)| {
+    let mut applied = results.map(|(fetch, data)| {
         selection.note_answered(fetch.replica.id);
         async move {
             if data.records.as_ref().is_some_and(|records| !records.is_empty()) {
                 fetcher.schedule.mark_active(fetch.replica.id, context.io.cached_now());
+            }
+            if data.error_code == ResponseError::FencedLeaderEpoch.code() {
+                context.note_fenced_by(fetcher.leader);
             }
             let next = response::apply(context, &fetch, data).await;
             fetcher.schedule.set_lagging(fetch.replica.id, fetch.replica.lag.get() > 0);
             (fetch, next)
         }
     });
-    let nexts: Vec<(PartitionFetch, Next)> = join_in_batches(applied, usize::MAX).await;
+    let at_once = if class == Class::Idle { IDLE_RESULTS_PER_TURN } else { usize::MAX };
+    let mut nexts: Vec<(PartitionFetch, Next)> =
+        join_in_batches(applied.by_ref().take(at_once), at_once).await;
+    while applied.size_hint().0 > 0 {
+        context.io.yield_now().await;
+        nexts.extend(join_in_batches(applied.by_ref().take(at_once), at_once).await);
+    }
     for (fetch, mut next) in nexts {
         if matches!(next, Next::ResetOffset) {
             next = Box::pin(out_of_range::reset_offset(context, peer, &fetch)).await?;
@@ -166,15 +176,17 @@ pub(super) async fn connect(context: &Context, fetcher: &Fetcher) -> io::Result<
 }
 
 impl Fetcher {
-    fn report_success(&self) {
-        if self.is_failing.replace(false) {
+    fn report_success(&self, class: Class) {
+        self.schedule.set_failing(class, false);
+        if !self.schedule.is_any_failing() && self.is_failure_logged.replace(false) {
             tracing::info!("Replica fetcher resumed fetching from leader {}", self.leader);
         }
     }
 
     /// Logs the first of a series of failures.
-    fn report_failure(&self, error: &io::Error) {
-        if !self.is_failing.replace(true) {
+    fn report_failure(&self, class: Class, error: &io::Error) {
+        self.schedule.set_failing(class, true);
+        if !self.is_failure_logged.replace(true) {
             let Endpoint { host, port } = self.endpoint.borrow().clone();
             tracing::warn!(
                 "Error sending fetch request to leader {} ({host}:{port}): {error}. The replica fetcher retries until that broker \

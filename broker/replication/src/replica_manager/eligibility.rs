@@ -14,6 +14,7 @@ use thalweg_engine_core::canary::Canary;
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
 use thalweg_engine_core::io::Monotonic;
 use thalweg_engine_core::volume::Volume;
+use thalweg_metadata::Partition;
 
 use super::lost_log::{self, RecoveryAction};
 use super::{ReplicaManager, RoleAssignment, metadata_role};
@@ -27,8 +28,8 @@ use crate::replica::Replica;
 pub(super) enum OfflineReason {
     DirectoryFailed(String),
     Damaged(String),
-    /// The disk is full. This stops a leader while another ISR member is alive, and any replica whose
-    /// truncation waits for disk space.
+    /// The disk is full. This stops a leader while another ISR member is alive, a follower that holds up `acks=all`, and any
+    /// replica whose truncation waits for disk space.
     DiskFull,
     /// The controller may elect the replica, but its log is missing, an older copy, or not fully rebuilt yet.
     LogLost,
@@ -121,8 +122,11 @@ pub(super) fn offline_reason(
         let can_hand_over = follows_log || can_hand_over && is_successor_known(replicas, id);
         return Some(OfflineReason::EpochUsed { epoch: assignment.leader_epoch, can_hand_over });
     }
-    let is_truncating = replica.is_some_and(|replica| replica.lock.available() == 0);
-    if is_truncating && !log.has_disk_space() {
+    let needs_space = |replica: Rc<Replica>| {
+        let is_awaited = is_in_isr && is_successor(&assignment.leader) && cannot_follow(replicas, &replica);
+        is_awaited || replica.lock.available() == 0
+    };
+    if replica.is_some_and(needs_space) && !log.has_disk_space() {
         return Some(OfflineReason::DiskFull);
     }
     // The last member of the ISR keeps serving the readable part of a corrupt log.
@@ -134,6 +138,12 @@ pub(super) fn offline_reason(
     }
     (can_hand_over && !log.has_disk_space() && !Canary::FullDiskLeads.is_active())
         .then_some(OfflineReason::DiskFull)
+}
+
+/// Whether a follower leaves the ISR because its disk is full. Under KRaft controllers it waits until it lags: the leader epoch would
+/// stay, and the leader would add it again on the strength of its last fetch.
+fn cannot_follow(replicas: &ReplicaManager, replica: &Replica) -> bool {
+    replica.is_append_failing.get() && !replica.log.has_disk_space() && !replicas.follows_metadata_log()
 }
 
 /// Whether another ISR member is known to be alive. A crashed broker stays registered until its session
@@ -234,8 +244,8 @@ pub(super) fn latest_assignment(
     })
 }
 
-/// The leaders on this shard that should give up leadership because their disks are full or their logs are corrupt.
-pub(super) fn leaders_to_resign(replicas: &ReplicaManager) -> Vec<PartitionId> {
+/// The replicas on this shard that should give up their roles because their disks are full or their logs are corrupt.
+pub(super) fn replicas_to_resign(replicas: &ReplicaManager) -> Vec<PartitionId> {
     let has_room = |volume: &Rc<Volume>| volume.all_disks_have_space();
     // This avoids checking thousands of healthy leaders every second.
     if replicas.damage.borrow().is_empty() && replicas.storage.volumes().iter().all(has_room) {
@@ -246,7 +256,16 @@ pub(super) fn leaders_to_resign(replicas: &ReplicaManager) -> Vec<PartitionId> {
             .as_leader(|leadership| offline_reason(replicas, replica.id, leadership.assignment(), false));
         found.flatten().is_some()
     };
-    replicas.table.leaders().into_iter().filter(is_unfit).map(|replica| replica.id).collect()
+    let image = replicas.metadata.image();
+    let holds_up_leader = |replica: &Rc<Replica>| {
+        let is_awaited = |state: &Partition| {
+            state.placement.isr.contains(&image.broker.id)
+                && replica.epoch_under(state.leader).is_some()
+                && image.live_broker(state.leader).is_some()
+        };
+        cannot_follow(replicas, replica) && image.partition_state(replica.id).is_some_and(is_awaited)
+    };
+    replicas.table.ids_where(|replica| is_unfit(replica) || holds_up_leader(replica))
 }
 
 /// Whether a replica's response to LeaderAndIsr would now differ from the one that the controller may have received.
@@ -272,7 +291,7 @@ pub(super) fn has_changed(replicas: &ReplicaManager) -> bool {
     };
     replicas.has_eligibility_changed.take()
         || replicas.offline.borrow().iter().any(is_different)
-        || !leaders_to_resign(replicas).is_empty()
+        || !replicas_to_resign(replicas).is_empty()
 }
 
 impl fmt::Display for OfflineReason {
@@ -285,7 +304,10 @@ impl fmt::Display for OfflineReason {
                  It then fetches the log from the leader"
             ),
             OfflineReason::DiskFull => {
-                write!(f, "its disk is full, so leadership moves to another in-sync replica. Free disk space")
+                write!(
+                    f,
+                    "its disk is full, so it leaves the ISR, and another replica leads. Free disk space"
+                )
             }
             OfflineReason::LogLost => write!(
                 f,

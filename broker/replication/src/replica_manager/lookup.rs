@@ -9,8 +9,9 @@ use thalweg_protocol::CurrentLeader;
 use uuid::Uuid;
 
 use super::{DEBUGGING_REPLICA, ReplicaManager, eligibility};
+use crate::bounds::REPLACED_LEADER_SILENCE;
 use crate::leadership::{Assignment, Leadership};
-use crate::replica::Role;
+use crate::replica::{Replica, Role};
 
 impl ReplicaManager {
     /// The log of a partition that this broker leads, for appends and for clients' reads.
@@ -22,8 +23,24 @@ impl ReplicaManager {
         if !self.replicates() {
             return self.storage.log(id).ok_or(ResponseError::KafkaStorageError);
         }
-        let replica = self.table.get(id).filter(|replica| replica.is_leader());
+        let replica = self.table.get(id).filter(|replica| replica.is_leader() && !self.is_replaced(replica));
         replica.map(|replica| Rc::clone(&replica.log)).ok_or(ResponseError::NotLeaderOrFollower)
+    }
+
+    /// Whether a leader that is cut off from the controller has evidence of its successor: an ISR member that the controller has
+    /// reached no longer fetches. The successor would truncate what this leader accepts with `acks=1`. The replica keeps its role,
+    /// because the session may turn out to be alive.
+    #[inline]
+    fn is_replaced(&self, replica: &Replica) -> bool {
+        let Some(other) = self.membership.as_ref().and_then(|membership| membership.fenced_by()) else {
+            return false;
+        };
+        let has_left = |leadership: &Leadership| {
+            let lag = leadership.lag(other, replica.log.end(), self.io.cached_now());
+            leadership.assignment().isr.contains(&other)
+                && lag.is_some_and(|(_, since)| since >= REPLACED_LEADER_SILENCE)
+        };
+        replica.as_leader(has_left) == Some(true)
     }
 
     /// The log of a partition for a fetch. A follower serves only consumers that may read `from_any` replica.

@@ -276,7 +276,7 @@ pub(super) async fn retry(replicas: &Rc<ReplicaManager>) -> bool {
             replicas.undeleted.borrow_mut().remove(&id);
         }
     }
-    let (mut due, now) = (eligibility::leaders_to_resign(replicas), replicas.io.now());
+    let (mut due, now) = (eligibility::replicas_to_resign(replicas), replicas.io.now());
     due.extend(
         replicas.offline.borrow().iter().filter(|(_, offline)| now >= offline.retry_at).map(|(id, _)| *id),
     );

@@ -119,6 +119,19 @@ pub async fn a_leader_with_a_full_disk_hands_over(mut stage: Stage) {
     stage.cluster.disk(1).set_disk_bytes(1 << 40);
 }
 
+/// `acks=all` used to wait until the follower had lagged for `replica.lag.time.max.ms`, which is 4 s here.
+pub async fn a_follower_with_a_full_disk_leaves_the_isr_at_once(mut stage: Stage) {
+    let partition = stage.partition(&[1, 2, 3]).await;
+    stage.cluster.disk(2).set_disk_bytes(1 << 20);
+    stage.cluster.sleep_ms(2_000).await;
+    let began = stage.cluster.now();
+    stage.write(&partition).await;
+    let waited = stage.cluster.now().since(began);
+    assert!(waited.as_millis() < 2_500, "a write has waited for {waited:?}");
+    stage.wait_for_isr(&partition, &[1, 3]).await;
+    stage.cluster.disk(2).set_disk_bytes(1 << 40);
+}
+
 /// Broker 2 misses a deletion, of all records or of some. Its log is as long as that of broker 3, so it succeeds the lost one.
 pub async fn the_successor_of_a_lost_log_deletes_what_others_have_deleted(mut stage: Stage) {
     let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, std::rc::Rc::clone(&stage.cluster));

@@ -13,6 +13,7 @@ use super::Stage;
 use crate::check;
 use crate::client::Client;
 use crate::history::Partition;
+use crate::plan::ControlPlane;
 use crate::workload::eventually;
 
 const MISSED_BY_BROKER_1: &str = "/thalweg/missed_deletions/1";
@@ -107,6 +108,25 @@ pub async fn a_replica_that_was_moved_away_during_a_pause_is_set_aside_and_can_r
     stage.move_to(&partition, &[1, 2, 3]).await;
     stage.rejoins_promptly(&partition).await;
     cluster.cut_power(1);
+}
+
+/// Broker 1 returns to a store that has no record of it, as at a second attempt to grow a restored broker. It used to keep a log
+/// of the first attempt if it was given that replica before it had compared its logs with the metadata.
+pub async fn a_broker_that_the_store_does_not_know_sets_its_logs_aside_before_it_registers(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[2, 1]).await, Rc::clone(&stage.cluster));
+    cluster.stop(1).await;
+    stage.move_to(&partition, &[2]).await;
+    cluster.nodes().change(&[Op::delete("/thalweg/disks/1")]);
+    if cluster.plan.control_plane == ControlPlane::Etcd {
+        // What a migration leaves in etcd.
+        let generation = Op::set("/thalweg/restore", r#"{"generation":1,"is_pending":false}"#, -1);
+        cluster.nodes().change(&[Op::delete("/thalweg/progress/1"), generation]);
+    }
+    cluster.start(1);
+    while !cluster.observer.is_live(1) {
+        cluster.sleep_ms(1).await;
+    }
+    assert_eq!(stage.strays(), [(1, "t-0".to_owned())]);
 }
 
 /// The controller leaves such a topic out of the metadata.

@@ -17,6 +17,7 @@ mod segment;
 mod tiered;
 mod transaction;
 mod whole_disk;
+mod zookeeper;
 
 use std::fmt;
 use std::future::Future;
@@ -84,6 +85,7 @@ scenarios! {
         replication::a_diverged_replica_follows_a_log_that_starts_inside_a_batch => None,
         replication::nobody_replaces_a_leader_that_shrank_the_isr_to_itself => None,
         replication::a_follower_replaces_a_leader_that_is_cut_off => None,
+        replication::a_leader_without_a_session_stops_serving_once_a_peer_shows_that_it_is_replaced => None,
         replication::a_topic_deleted_during_a_pause_is_forgotten => None,
         replication::min_insync_replicas_holds_before_and_after_the_append => None,
         disk::an_empty_disk_that_returns_first_does_not_lead => Some(Canary::EmptyReplicaLeads),
@@ -94,6 +96,7 @@ scenarios! {
         disk::a_topic_is_deleted_only_when_its_logs_are_gone => None,
         disk::a_damaged_replica_does_not_lead => Some(Canary::DamagedReplicaLeads),
         disk::a_leader_with_a_full_disk_hands_over => Some(Canary::FullDiskLeads),
+        disk::a_follower_with_a_full_disk_leaves_the_isr_at_once => None,
         older_copy::the_last_isr_member_hands_over_when_its_log_is_an_older_copy => None,
         older_copy::two_older_copies_hand_over_to_the_complete_replica => None,
         older_copy::one_replica_leads_when_all_are_older_copies => None,
@@ -136,6 +139,7 @@ scenarios! {
         leftover::a_leader_deletes_the_log_of_a_topic_that_was_deleted_while_it_was_paused => None,
         leftover::a_log_that_was_moved_away_does_not_block_the_next_topic_of_its_name => None,
         leftover::a_replica_that_was_moved_away_during_a_pause_is_set_aside_and_can_return => None,
+        leftover::a_broker_that_the_store_does_not_know_sets_its_logs_aside_before_it_registers => None,
         leftover::a_log_stays_while_its_topic_node_cannot_be_parsed => None,
         leftover::offsets_are_deleted_with_their_topic_although_the_coordinator_has_just_failed => None,
         leftover::the_record_of_a_missed_deletion_expires => None,
@@ -152,6 +156,9 @@ scenarios! {
         group::a_replaced_coordinator_ends_no_consumer_of_a_newer_group => None,
         group::a_replaced_coordinator_ends_no_share_consumer_of_a_newer_group => None,
         group::a_new_leader_delivers_what_its_predecessor_has_left => Some(Canary::InFlightRecordsSkipped),
+    }
+    Zookeeper {
+        zookeeper::an_older_copy_is_repaired_from_the_logs => None,
     }
     Etcd {
         etcd::a_late_write_does_not_bring_back_a_deleted_topic => Some(canary::Canary::LateWriteUnfenced),

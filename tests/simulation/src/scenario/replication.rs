@@ -5,10 +5,10 @@ use thalweg_controller::testing::Op;
 
 use super::Stage;
 use crate::check;
-use crate::client::{Acks, Batch, Isolation, Resource, Route};
+use crate::client::{Acks, Batch, Client, Isolation, Resource, Route};
 use crate::history::{Fate, Outcome, Partition};
 use crate::machine::Host;
-use crate::workload::{admin, eventually, producer};
+use crate::workload::{admin, create_topic, eventually, producer};
 
 pub async fn a_former_leader_of_an_idle_partition_follows_again(mut stage: Stage) {
     let partition = stage.partition(&[1, 2, 3]).await;
@@ -217,6 +217,27 @@ pub async fn a_follower_replaces_a_leader_that_is_cut_off(mut stage: Stage) {
     stage.wait_for_leader(&partition, 2).await;
     stage.write(&partition).await;
     others.iter().for_each(|other| stage.cluster.network.borrow_mut().unblock(Host::broker(1), *other));
+}
+
+/// Broker 1 loses only the store, as after the expiry of its certificate. What it went on accepting with `acks=1` was truncated.
+pub async fn a_leader_without_a_session_stops_serving_once_a_peer_shows_that_it_is_replaced(
+    mut stage: Stage,
+) {
+    let (partition, cluster) = (stage.partition(&[1, 2]).await, std::rc::Rc::clone(&stage.cluster));
+    create_topic(&cluster, "followed", &[vec![2, 1]], &[("retention.ms", "-1")]).await;
+    let stores = cluster.plan.control_hosts();
+    stores.iter().for_each(|store| cluster.network.borrow_mut().block(Host::broker(1), *store));
+    stage.wait_for_leader(&partition, 2).await;
+    cluster.sleep_ms(3_000).await;
+    let batch =
+        Batch::new(&producer::new_records(&stage.client, Fate::Possible), None, cluster.io.wall_clock_ms());
+    let reply = stage.client.produce(1, &partition, Acks::Leader, &batch).await;
+    assert_eq!(reply, Err(ResponseError::NotLeaderOrFollower));
+    stores.iter().for_each(|store| cluster.network.borrow_mut().unblock(Host::broker(1), *store));
+    check::settle(&cluster).await;
+    eventually(&mut stage.client, "an election", Client::elect_preferred_leaders).await;
+    stage.wait_for_leader(&partition, 1).await;
+    stage.write(&partition).await;
 }
 
 /// The broker's session had expired, so it received no UpdateMetadata about the deletion.
