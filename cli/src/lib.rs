@@ -50,6 +50,7 @@ pub mod java;
 pub mod json_file;
 pub mod leader_election;
 pub mod log_dirs;
+mod member_disks;
 pub mod metadata_quorum;
 pub mod metadata_version;
 pub mod migration;

@@ -47,6 +47,8 @@ class Case:
     keeps_running: bool = False
     # The earlier broker starts twice. Until a first checkpoint, the doctor sees no dynamic settings.
     has_checkpoint: bool = False
+    # A fault that the doctor reports although the broker starts.
+    fault: str | None = None
     options: tuple[str, ...] = ()
     variables: dict[str, str] = field(default_factory=dict)
 
@@ -67,6 +69,10 @@ CASES = {
     "port": Case("listeners=PLAINTEXT://127.0.0.1:x", "listeners"),
     "unmapped listener": Case("listeners=A://127.0.0.1:{port}", "listener.security.protocol.map"),
     "key store": Case(TLS + "server-both.pem"),
+    "expired certificate": Case(
+        TLS.replace("{keys}/", "expired.pem"), fault="of listener SSL expired on",
+        after="(cat {keys}/server.key; openssl x509 -req -days 0 -in {keys}/server.csr -signkey {keys}/server.key) >expired.pem; "
+              "sleep 2"),
     "missing key store": Case(TLS + "none.pem", "none.pem"),
     "key store without key": Case(TLS + "server.pem", "server.pem"),
     "missing trust store": Case(TLS + "server-both.pem ssl.client.auth=required ssl.truststore.location=none.jks", "none.jks"),
@@ -164,7 +170,9 @@ def compare(case: Case, home: Path, fill: Callable[[str], str]) -> None:
     with broker(home, [*inside, *variables, server, "server.properties", *case.options]) as node:
         said = node.logged()
         expect("the broker has the case's verdict", node.runs == (case.cause is None), said)
-    expect("the doctor has the broker's verdict", doctor.returncode == int(case.cause is not None), doctor.stdout + doctor.stderr)
+    has_fault = case.cause is not None or case.fault is not None
+    expect("the doctor has the broker's verdict", doctor.returncode == int(has_fault), doctor.stdout + doctor.stderr)
+    expect("the doctor names the fault", case.fault is None or case.fault in doctor.stdout, doctor.stdout)
     if case.cause is not None:
         faults = [line for line in doctor.stdout.splitlines() if line.startswith("FAULT") and "would not start" in line]
         expect(f"both name {case.cause}", case.cause in said and case.cause in "".join(faults), said + doctor.stdout)

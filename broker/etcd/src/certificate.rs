@@ -26,7 +26,8 @@ pub struct Certificate {
 }
 
 impl Certificate {
-    fn parse(der: &[u8], place: &str, is_own: bool) -> Option<Certificate> {
+    /// None if `der` is no X.509 certificate. `is_own`: the broker presents it to etcd.
+    pub fn parse(der: &[u8], place: &str, is_own: bool) -> Option<Certificate> {
         let (_, parsed) = X509Certificate::from_der(der).ok()?;
         let validity = parsed.validity();
         Some(Certificate {

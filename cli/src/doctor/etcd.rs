@@ -2,14 +2,15 @@
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use thalweg_config::EtcdConfig;
 use thalweg_engine_core::io::DriverChoice;
-use thalweg_etcd::{Certificate, Health, Inspector, MemberHealth, Review};
+use thalweg_etcd::{Health, Inspector, MemberHealth, Review};
 use thalweg_lifecycle::{FatalError, with_reactor};
 
 use super::Finding::{self, Advice, Fault, Good, Unknown};
+use super::certificates::check_expiry;
 use super::size;
 use crate::bounds::{DOCTOR_CLUSTER_WAIT, DOCTOR_INSPECTION_WAIT, DOCTOR_METRICS_BYTES_MAX};
 
@@ -24,7 +25,9 @@ pub(super) fn check(config: &EtcdConfig) -> (Vec<Finding>, bool) {
         review.write_refusal.iter().map(|why| Fault(format!("etcd would refuse the broker's writes: {why}"))),
     );
     findings.extend(health.warnings().into_iter().map(Advice));
-    findings.extend(review.certificates.iter().map(check_expiry));
+    let renewal = "Renew it in the same file, which is read again for the next connection. If the brokers are locked out, renew it \
+        for all of them at once, because the first one that returns takes over every partition";
+    findings.extend(review.certificates.iter().map(|certificate| check_expiry(certificate, renewal)));
     if health.is_up() {
         findings.extend(check_members(&review));
         findings.extend(check_access(config, &health, &review));
@@ -40,21 +43,6 @@ fn inspect(config: &EtcdConfig) -> Result<(Health, Review), FatalError> {
         let mut inspector = Inspector::new(io, config).map_err(FatalError::new)?;
         Ok((inspector.inspect().await, inspector.review().await))
     })
-}
-
-fn check_expiry(certificate: &Certificate) -> Finding {
-    let (Certificate { place, expiry, .. }, now) =
-        (certificate, SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
-    let fix = "Renew it in the same file, which is read again for the next connection";
-    match () {
-        () if certificate.has_expired(now) => {
-            Fault(format!("the certificate {place} expired on {expiry}. {fix}"))
-        }
-        () if certificate.expires_soon(now) => {
-            Advice(format!("the certificate {place} expires on {expiry}. {fix}"))
-        }
-        () => Good(format!("the certificate {place} is valid until {expiry}")),
-    }
 }
 
 fn check_members(review: &Review) -> Vec<Finding> {

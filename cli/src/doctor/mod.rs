@@ -4,13 +4,13 @@
 //! It writes a one-page file into each log directory (or its nearest existing ancestor), and a small object into the
 //! store of tiered storage, removes both, and changes nothing else.
 
+mod certificates;
 mod cluster;
 mod disk;
 mod etcd;
 mod feature_levels;
 mod host;
 mod links;
-mod member_disks;
 mod settings;
 mod start;
 mod store;
@@ -92,6 +92,7 @@ fn check_broker(sources: &Sources) -> Vec<Finding> {
     let config = &configuration.config;
     let (mut findings, is_unusable) = config.cluster.etcd_in_use().map(etcd::check).unwrap_or_default();
     findings.extend(start::check(&configuration, !is_unusable));
+    findings.extend(certificates::of_listeners(config));
     findings.extend(check_machine(config.io_driver, &config.log_dirs));
     if config.kernel_tls {
         findings.push(host::check_tls());

@@ -13,6 +13,7 @@ use super::Finding::{self, Advice, Fault, Good, Unknown};
 use super::etcd;
 use crate::bounds::DOCTOR_CLUSTER_WAIT;
 use crate::finding::listed;
+use crate::member_disks;
 
 pub(super) fn refusal(error: impl std::fmt::Display) -> Finding {
     Fault(format!("the broker would not start: {error}"))
@@ -50,7 +51,12 @@ pub(super) fn check(configuration: &Configuration, asks_cluster: bool) -> Vec<Fi
         }],
     };
     if has_asked_as_member {
-        findings.extend(super::member_disks::check(config));
+        match member_disks::warnings(config) {
+            Ok(warnings) => findings.extend(warnings.into_iter().map(Advice)),
+            Err(error) => findings.push(Unknown(format!(
+                "the log directories were not compared with the metadata store: {error}"
+            ))),
+        }
     }
     if asks_cluster && stop.is_requested() {
         findings.push(Advice(format!(

@@ -87,7 +87,10 @@ pub(super) fn adapt_to_kafka_3(
             has_newer_values,
             "cannot read the offsets or transactions, which have Kafka 4's format. Use MirrorMaker 2",
         ),
-        (export.acls.iter().any(is_newer), "ignores ACLs for users and for ranges of hosts. Replace them"),
+        (
+            export.acls.iter().any(is_newer),
+            "ignores the ACLs that have the resource type USER or a range of hosts. Find them with `kafka-acls.sh --list`, and replace them",
+        ),
         (
             export.has_group_records,
             "would lose committed offsets. Follow \"Remove the records of newer groups\" in docs/migrate.md",

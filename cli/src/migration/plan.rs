@@ -10,7 +10,8 @@ use thalweg_metadata::InternalTopic;
 
 use super::continuity::{self, TIERED_KEY, is_tiered};
 use super::place::Place;
-use super::{creation, kafka_versions, kraft, standalone, start, topic_defaults, verification};
+use super::topic_defaults::{self, Others};
+use super::{creation, kafka_versions, kraft, standalone, start, verification};
 use crate::backup::standalone::{Runner, StoredBroker};
 use crate::bounds::GENERATED_BROKER_IDS_MAX;
 use crate::failure::Failure;
@@ -160,9 +161,16 @@ impl Plan {
                 self.tiered.clone(),
             );
         }
+        let brokers = BTreeSet::from_iter(
+            self.replicas().chain(self.export.running_brokers.clone()).chain(self.broker),
+        );
+        let others = match self.broker {
+            Some(_) if !target.is_single() => Others::Future,
+            None if brokers.len() > 1 => Others::Existing,
+            _ => Others::None,
+        };
         let (export, id) = (&mut self.export, self.broker.or(from.broker_id));
-        let may_grow = self.broker.is_some() && !target.is_single();
-        self.findings.extend(topic_defaults::carry(export, from, to, id, may_grow));
+        self.findings.extend(topic_defaults::carry(export, from, to, id, others));
         self.findings.extend(continuity::compare(export, from, to, id, !self.tiered.is_empty()));
         let has_passwords = matches!(target, Place::Kraft(_)) || self.encode_passwords(from, to);
         match target {
@@ -187,9 +195,6 @@ impl Plan {
                 }
             }
         }
-        let brokers = BTreeSet::from_iter(
-            self.replicas().chain(self.export.running_brokers.clone()).chain(self.broker),
-        );
         let brokers = if target.is_single() { 1 } else { brokers.len().max(1) };
         let new = continuity::effective(&self.export, to, id);
         self.findings.extend(creation::check(&self.export, &new, target, brokers));

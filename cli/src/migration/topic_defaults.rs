@@ -28,15 +28,25 @@ const SHARED: [&str; 11] = [
 const OF_MACHINE: [&str; 4] =
     ["log.cleaner.backoff.", "log.cleaner.dedupe.", "log.cleaner.io.", "log.cleaner.threads"];
 
-/// If a single broker's cluster `may_grow`, the defaults must also hold on brokers whose files are not written yet, because each
-/// replica applies its own.
+/// The other brokers to which a cluster-wide default applies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Others {
+    None,
+    /// A single broker's cluster may grow. The defaults must also hold on brokers whose files are not written yet, because each
+    /// replica applies its own.
+    Future,
+    /// Their files are unknown, and may keep more than this broker's.
+    Existing,
+}
+
 pub(super) fn carry(
     export: &mut Export,
     from: &BrokerConfig,
     to: &BrokerConfig,
     broker: Option<i32>,
-    may_grow: bool,
+    others: Others,
 ) -> Vec<Finding> {
+    let may_grow = others == Others::Future;
     let mut findings = Vec::from_iter(broker.filter(|_| may_grow).and_then(|id| share(export, id)));
     // What a broker without settings of its own has applied.
     let old = effective(export, from, None);
@@ -61,7 +71,12 @@ pub(super) fn carry(
         let is_stored = export.brokers.get("").is_some_and(|defaults| defaults.contains_key(name));
         let would_lose =
             key.deletes_more(&wanted, &kept) || may_grow && key.deletes_more(key.unconfigured(), &kept);
-        if would_lose && !is_stored {
+        if would_lose && !is_stored && others == Others::Existing {
+            conflicts.push(Fault(format!(
+                "{name} is {kept} now and {wanted} in the new file, which would delete more. Keep the old value in the new file of \
+                 each broker, and change it after the migration"
+            )));
+        } else if would_lose && !is_stored {
             findings.push(Advice(format!(
                 "{name}={kept} becomes a cluster-wide default, so that no broker deletes more. It overrides the brokers' files, \
                  so change it with `kafka-configs.sh --broker-defaults` from now on"

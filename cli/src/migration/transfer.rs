@@ -21,6 +21,7 @@ use crate::backup::handover::{self, Handover};
 use crate::backup::standalone::is_in as has_metadata_log;
 use crate::failure::Failure;
 use crate::finding::{self, Finding};
+use crate::member_disks;
 use crate::options::Parsed;
 
 /// The token of every migration to KRaft, whose controllers need no activation.
@@ -189,6 +190,15 @@ impl<'a> Migration<'a> {
         let original = facts(&plan.export);
         plan.adapt(self.from, self.to, &self.target);
         plan.findings.extend(continuity::check_protection(&plan.export, &self.source, &self.target));
+        // Another store takes the record of the disks along, and the broker then compares them as before.
+        if self.dirs.is_some() && !matches!(self.target, Place::Store(_)) {
+            let warnings = member_disks::warnings(self.from).map_err(|error| about(&self.source, error))?;
+            plan.findings.extend(warnings.into_iter().map(|warning| {
+                Finding::Fault(format!(
+                    "{warning}. To go on with this disk, first run the broker on it for a minute"
+                ))
+            }));
+        }
         let pending = if self.options.has("execute") { Finding::Fault } else { Finding::Advice };
         let running =
             is_running.then(|| "the broker is running. Shut it down cleanly before --execute".to_owned());

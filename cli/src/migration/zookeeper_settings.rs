@@ -5,7 +5,8 @@ use std::io::Write;
 
 use thalweg_controller::tools::{Export, Settings};
 
-use super::{kafka_versions, standalone, topic_defaults};
+use super::topic_defaults::{self, Others};
+use super::{kafka_versions, standalone};
 use crate::failure::Failure;
 use crate::finding::Finding::{self, Advice};
 use crate::finding::{listed, report};
@@ -65,7 +66,13 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     }
     let (mut export, advice) = standalone::export(&stored, &file);
     findings.extend(advice);
-    findings.extend(topic_defaults::carry(&mut export, &file, &file, Some(stored.image.broker.id), true));
+    findings.extend(topic_defaults::carry(
+        &mut export,
+        &file,
+        &file,
+        Some(stored.image.broker.id),
+        Others::Future,
+    ));
     findings.extend(stored.offline.iter().map(|what| Advice(format!("Kafka may not serve {what}"))));
     let (commands, advice) = commands(export);
     findings.extend(advice);

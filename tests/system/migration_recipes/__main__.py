@@ -4,8 +4,8 @@
 
 The commands are the page's `sh` blocks. Without a scenario, it runs those of a single broker, and with --full all of them.
 `tests/run migration` covers `thalweg migrate-to-kraft`. Files and logs are kept after a failure, and with --keep.
-`script`, `grow`, `shrink`, `mistakes`, `older-disk` and `large` need at most etcd. The others require Java and Kafka 3.2.0 and
-4.4.0 from scripts/install-kafka, and `mirror-maker` Maven.
+`script`, `grow`, `shrink`, `mistakes`, `older-disk`, `older-logs` and `large` need at most etcd. The others require Java and Kafka
+3.2.0 and 4.4.0 from scripts/install-kafka, and `mirror-maker` Maven.
 Environment: THALWEG_SERVER, THALWEG, TMPDIR.
 """
 
@@ -23,7 +23,8 @@ from system.migration_recipes import cluster, growth, mistakes, script, shrinkin
 from system.migration_recipes.machine import PAGE, Machine, recipe
 
 SINGLE = {"script": script.without_the_page, "grow": growth.to_three_brokers, "shrink": shrinking.to_one_broker,
-          "mistakes": mistakes.on_etcd, "older-disk": mistakes.with_older_disk, "old-protocol": single.with_old_protocol,
+          "mistakes": mistakes.on_etcd, "older-disk": mistakes.with_older_disk,
+          "older-logs": mistakes.with_older_log_directory, "old-protocol": single.with_old_protocol,
           "single-zookeeper": single.with_zookeeper, "single-kraft": single.with_kraft}
 SCENARIOS = SINGLE | {
     "stores": stores.zookeeper_etcd_kraft, "controller": stores.standalone_and_controller, "large": stores.many_partitions,

@@ -223,3 +223,20 @@ def with_older_disk(machine: Machine) -> None:
     expect("later brokers get the file's retention", "log.retention.ms=-1" in said, said)
     expect("the records are there", (keys := machine.keys("ledger")) == machine.written["ledger", 0], keys)
     print("ok  an older etcd is refused, and moves after its repair")
+
+
+def with_older_log_directory(machine: Machine) -> None:
+    """A standalone broker could not tell any more that its disk lacks records."""
+    machine.edit(machine.start_etcd().settings())
+    machine.start()
+    machine.stop()
+    snapshot = shutil.copytree(machine.data, machine.home / "snapshot")
+    machine.start()
+    machine.stop()
+    machine.data.rename(machine.home / "current")
+    snapshot.rename(machine.data)
+    refuse(machine, STANDALONE, "is older than the cluster remembers")
+    machine.start()
+    machine.stop()
+    machine.migrate(STANDALONE)
+    print("ok  an older log directory is refused until the broker has run on it")

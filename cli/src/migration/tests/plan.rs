@@ -82,6 +82,15 @@ fn a_migration_keeps_no_less_than_either_file() {
     }
 }
 
+/// One broker's 14 days became the cluster's default, and another broker, whose file had 90 days, deleted records.
+#[test]
+fn one_brokers_retention_does_not_override_the_files_of_the_others() {
+    let mut plan = Plan { export: cluster(1, ""), ..Plan::default() };
+    plan.adapt(&broker("log.retention.hours=336"), &broker(""), &Place::Kraft(None));
+    assert!(faults(&plan.findings)[0].starts_with("log.retention.ms is 1209600000 now"));
+    assert_eq!(text(&plan.export.brokers[""]), "");
+}
+
 #[test]
 fn two_policies_that_each_delete_what_the_other_keeps_are_a_fault() {
     for (from, to) in [("log.cleanup.policy=compact", ""), ("", "log.cleanup.policy=compact")] {

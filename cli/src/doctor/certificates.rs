@@ -1,0 +1,42 @@
+//! Checks when certificates expire.
+
+use std::collections::BTreeMap;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use thalweg_config::BrokerConfig;
+use thalweg_etcd::Certificate;
+use thalweg_security::keystore;
+
+use super::Finding::{self, Advice, Fault, Good};
+use crate::finding::listed;
+
+/// One finding for each certificate that listeners of the file present. A key store that cannot be read stops the start.
+pub(super) fn of_listeners(config: &BrokerConfig) -> Vec<Finding> {
+    let mut listeners: BTreeMap<Vec<u8>, Vec<&str>> = BTreeMap::new();
+    for listener in &config.listeners {
+        let identity = listener.tls.as_ref().and_then(|tls| keystore::identity(&tls.keystore).ok());
+        if let Some(own) = identity.as_ref().and_then(|identity| identity.chain.first()) {
+            listeners.entry(own.to_vec()).or_default().push(&listener.name);
+        }
+    }
+    let check = |(der, names): (Vec<u8>, Vec<&str>)| {
+        let place = format!("in ssl.keystore.location of listener {}", listed(&names));
+        let fix = "Renew it in the same file, which a running broker reloads within 10 s";
+        Some(check_expiry(&Certificate::parse(&der, &place, false)?, fix))
+    };
+    listeners.into_iter().filter_map(check).collect()
+}
+
+pub(super) fn check_expiry(certificate: &Certificate, fix: &str) -> Finding {
+    let (Certificate { place, expiry, .. }, now) =
+        (certificate, SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+    match () {
+        () if certificate.has_expired(now) => {
+            Fault(format!("the certificate {place} expired on {expiry}. {fix}"))
+        }
+        () if certificate.expires_soon(now) => {
+            Advice(format!("the certificate {place} expires on {expiry}. {fix}"))
+        }
+        () => Good(format!("the certificate {place} is valid until {expiry}")),
+    }
+}
