@@ -148,8 +148,9 @@ pub fn check_empty(snapshot: &Snapshot, leaving: &BTreeSet<i32>) -> Result<(), F
         (true, false) => (online, "These partitions are new or have been reassigned. Run the command again"),
         (false, _) => (
             offline,
-            "These partitions are offline, so there is no leader to copy from. Start a broker that has their data, run an \
-             unclean leader election or delete their topics, and then run the command again",
+            "These partitions are offline, so there is no leader to copy from. Start a broker that has their data, and run the \
+             command again. To give up their records, delete their topics, or run an unclean leader election. That needs a replica \
+             on a running broker, which kafka-reassign-partitions.sh can add",
         ),
     };
     let (brokers, topic_partitions) =

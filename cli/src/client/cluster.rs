@@ -57,6 +57,8 @@ pub struct Client {
     controller: Option<i32>,
     coordinators: HashMap<(CoordinatorType, String), i32>,
     connections: HashMap<Address, Connection>,
+    /// The addresses whose connections have failed, the latest last.
+    failed: Vec<Address>,
     warned: Vec<Address>,
 }
 
@@ -76,6 +78,7 @@ impl Client {
             controller: None,
             coordinators: HashMap::new(),
             connections: HashMap::new(),
+            failed: Vec::new(),
             warned: Vec::new(),
         })
     }
@@ -241,7 +244,9 @@ impl Client {
             return self.connected(&address);
         }
         let known = self.nodes.iter().map(|node| node.address.clone());
-        let candidates: Vec<Address> = self.bootstrap.iter().cloned().chain(known).collect();
+        let mut candidates: Vec<Address> = self.bootstrap.iter().cloned().chain(known).collect();
+        // A broker that is not ready accepts connections, and closes them after a while without a response.
+        candidates.sort_by_key(|address| self.failed.iter().position(|failed| failed == address));
         let mut last = ClientError::Bootstrap("no bootstrap server is configured".to_owned());
         for address in candidates {
             match self.connected(&address) {
@@ -286,6 +291,8 @@ impl Client {
         match error {
             ClientError::Broken { address, .. } | ClientError::Unreachable { address, .. } => {
                 self.connections.remove(address);
+                self.failed.retain(|earlier| earlier != address);
+                self.failed.push(address.clone());
                 self.controller = None;
                 self.nodes.clear();
                 self.coordinators.clear();

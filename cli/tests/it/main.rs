@@ -97,6 +97,20 @@ fn the_second_bootstrap_server_is_used_if_the_first_is_down() {
     assert_eq!(client.nodes().unwrap()[0].id, 1);
 }
 
+/// Such a broker responds to ApiVersions, and holds all other requests.
+#[test]
+fn the_second_bootstrap_server_is_used_if_the_first_is_not_ready() {
+    let broker = FakeBroker::start(|port, _, _| fake_broker::encoded(&metadata(port), 12));
+    let unready = FakeBroker::start(|_, _, _| {
+        loop {
+            std::thread::park();
+        }
+    });
+    let settings = Settings { request_timeout: Duration::from_secs(1), ..settings() };
+    let mut client = Client::new(&format!("{},{}", unready.address(), broker.address()), settings).unwrap();
+    assert_eq!(client.nodes().unwrap()[0].id, 1);
+}
+
 #[test]
 fn an_oversized_response_is_rejected_before_it_is_read() {
     let broker = FakeBroker::raw(&[0x7f, 0xff, 0xff, 0xff]);
