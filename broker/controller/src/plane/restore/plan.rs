@@ -31,13 +31,22 @@ impl LogReport {
 }
 
 /// The topic's node, with every broker that has a log as a replica, and without reassignments, whose completion would delete
-/// logs. If no log has the id in `stored`, the topic was created again. `logs` keeps only those of the resulting topic.
-pub(super) fn assignment(stored: Option<&TopicNode>, logs: &mut Vec<LogReport>) -> TopicNode {
+/// logs. If no log has the id in `stored`, the topic was created again. A partition that `stored` lacks begins with the replicas that a
+/// broker has `seen`. `logs` keeps only those of the resulting topic.
+pub(super) fn assignment(
+    stored: Option<&TopicNode>,
+    seen: &[Vec<i32>],
+    logs: &mut Vec<LogReport>,
+) -> TopicNode {
     let stored = stored.filter(|topic| logs.iter().any(|log| Some(&log.id) == topic.topic_id.as_ref()));
     let topic_id =
         stored.map_or_else(|| logs.first().map(|log| log.id.clone()), |topic| topic.topic_id.clone());
     logs.retain(|log| Some(&log.id) == topic_id.as_ref());
     let mut partitions = stored.map(|topic| topic.partitions.clone()).unwrap_or_default();
+    let last_index = logs.iter().map(|log| log.index).max().unwrap_or(-1);
+    for (index, replicas) in (0..=last_index).zip(seen).filter(|(_, replicas)| !replicas.is_empty()) {
+        partitions.entry(index.to_string()).or_insert_with(|| replicas.clone());
+    }
     for log in logs.iter() {
         let replicas = partitions.entry(log.index.to_string()).or_default();
         if !replicas.contains(&log.broker) {
@@ -110,13 +119,21 @@ mod tests {
         assert_eq!(isr(80, 85, (5, 85)), [2], "an unclean election is not undone");
     }
 
+    /// Such a topic came back with two replicas, and refused `acks=all` during the next rolling restart.
+    #[test]
+    fn a_topic_that_was_created_while_a_broker_was_down_keeps_its_replica_there() {
+        let log = |broker| LogReport { broker, ..LogReport::default() };
+        let topic = assignment(None, &[vec![2, 3, 1]], &mut vec![log(1), log(2)]);
+        assert_eq!(topic.partitions["0"], [2, 3, 1]);
+    }
+
     #[test]
     fn every_log_stays_a_replica_and_a_recreated_topic_replaces_its_predecessor() {
         let mut stored = TopicNode::new(uuid::Uuid::from_u128(7), &[vec![2, 1]]);
         stored.removing_replicas.insert("0".to_owned(), vec![1]);
         let replicas = |id: &str| {
             let log = |broker, index| LogReport { broker, index, id: id.to_owned(), ..LogReport::default() };
-            let topic = assignment(Some(&stored), &mut vec![log(1, 0), log(4, 0), log(3, 2)]);
+            let topic = assignment(Some(&stored), &[], &mut vec![log(1, 0), log(4, 0), log(3, 2)]);
             assert!(topic.removing_replicas.is_empty() && topic.topic_id.as_deref() == Some(id));
             topic.partitions.into_values().collect::<Vec<_>>()
         };

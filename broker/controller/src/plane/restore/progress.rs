@@ -39,6 +39,9 @@ pub(super) struct Progress {
     /// The id and settings of each topic. An older retention would delete records.
     #[serde(skip_serializing)]
     pub topics: BTreeMap<String, (String, Settings)>,
+    /// The replicas of each topic's partitions. A replica that was down may have no log yet.
+    #[serde(default, skip_serializing)]
+    pub replicas: BTreeMap<String, Vec<Vec<i32>>>,
     /// The cluster-wide defaults that begin with [`LOG_DEFAULTS`].
     pub defaults: Settings,
     /// The same of this broker.
@@ -121,15 +124,19 @@ pub(super) async fn record(member: Rc<ClusterMember>, cluster: Rc<Cluster>, gene
 /// The JSON of the current [`Progress`]. The topics are written one at a time, because thousands at once would hold the shard.
 async fn current(member: &ClusterMember, cluster: &Cluster, generation: i64, stat: Stat) -> Vec<u8> {
     let image = member.metadata.snapshot();
-    let (mut brokers, mut topics) = (BTreeSet::new(), Vec::new());
+    let (mut brokers, mut topics, mut replicas) = (BTreeSet::new(), Vec::new(), Vec::new());
     let [defaults, own_defaults] = ["", &image.broker.id.to_string()].map(|id| {
         image.stored_settings(id).into_iter().filter(|(name, _)| name.starts_with(LOG_DEFAULTS)).collect()
     });
     let noted = image.topics().for_each_in_turns(&member.io, |topic| {
         topic.partitions.iter().for_each(|partition| brokers.extend(&partition.placement.replicas));
         let entry = (topic_id::format(topic.id), BTreeMap::from_iter(topic.config.stored()));
-        let separator = if topics.is_empty() { "" } else { "," };
-        topics.extend([separator.as_bytes(), &node::write(&topic.name), b":", &node::write(&entry)].concat());
+        let assigned =
+            Vec::from_iter(topic.partitions.iter().map(|partition| &partition.placement.replicas[..]));
+        for (object, value) in [(&mut topics, node::write(&entry)), (&mut replicas, node::write(&assigned))] {
+            let separator = if object.is_empty() { "" } else { "," };
+            object.extend([separator.as_bytes(), &node::write(&topic.name), b":", &value].concat());
+        }
     });
     noted.await;
     let rest = node::write(&Progress {
@@ -138,11 +145,12 @@ async fn current(member: &ClusterMember, cluster: &Cluster, generation: i64, sta
         revision: stat.mzxid,
         brokers,
         topics: BTreeMap::new(),
+        replicas: BTreeMap::new(),
         defaults,
         own_defaults,
         owner: Some((cluster.cluster_id().to_owned(), cluster.id())),
     });
-    [&b"{\"topics\":{"[..], &topics, b"},", &rest[1..]].concat()
+    [&b"{\"topics\":{"[..], &topics, b"},\"replicas\":{", &replicas, b"},", &rest[1..]].concat()
 }
 
 async fn raise_version(cluster: &Cluster) -> Result<Stat, StoreError> {

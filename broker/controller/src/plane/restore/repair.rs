@@ -223,7 +223,8 @@ impl Repair<'_> {
         let seen = seen
             .filter(|(id, _)| !is_later || stored.is_none_or(|stored| stored.topic_id.as_ref() != Some(id)));
         logs.retain(|log| seen.is_none_or(|(id, _)| log.id == *id));
-        let topic = plan::assignment(stored, &mut logs);
+        let replicas = self.own.replicas.get(name).filter(|_| seen.is_some()).map_or(&[][..], Vec::as_slice);
+        let topic = plan::assignment(stored, replicas, &mut logs);
         let is_new = stored.is_none_or(|stored| stored.topic_id != topic.topic_id);
         if is_new {
             self.remove(&path::delete_topic(name)).await?;
@@ -292,7 +293,8 @@ impl Repair<'_> {
         }
         tracing::warn!(
             event = "restore_topic_adopted",
-            "Topic {name} has logs, but the snapshot lacks its configuration, so retention and compaction are off for it."
+            "Topic {name} has logs, but the snapshot lacks its configuration, so retention and compaction are off for it. Its \
+             replicas are the brokers that have logs of it, and `thalweg replicate` adds others."
         );
         RETAIN_ALL_SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
     }
