@@ -161,3 +161,6 @@ pub(crate) const RESTORE_PRODUCER_ID_MARGIN: i64 = 1 << 32;
 
 /// How often a broker with an object store checks whether its ZooKeeper cluster may begin to upload.
 pub(crate) const TIERING_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The `min.compaction.lag.ms` of a broker without a session: a century, which no record has reached.
+pub(crate) const PAUSED_COMPACTION_LAG_MS: u64 = 100 * 365 * 24 * 3_600_000;

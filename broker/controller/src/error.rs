@@ -39,8 +39,8 @@ pub enum ClusterError {
     )]
     UnwantedCluster { store: StoreSettings, variable: &'static str, configured: String, found: String },
     #[error(
-        "broker.id={id} is already registered by a running broker at {at}. Stop that broker, or give this one another broker.id \
-         and empty log.dirs. To inspect a copy of a broker's directory, start it with cluster.mode=standalone"
+        "broker.id={id} is already registered by a running broker at {at}. If that one has crashed, its registration expires \
+         by itself. Otherwise stop it, or give this one another broker.id and empty log.dirs. To inspect a copy of a broker's directory, start it with cluster.mode=standalone"
     )]
     IdTaken { id: i32, at: String },
     #[error(

@@ -21,6 +21,7 @@ pub mod readiness;
 mod reconciliation;
 mod request;
 mod restore;
+mod retention_pause;
 mod run;
 mod settings;
 mod stop_replica;

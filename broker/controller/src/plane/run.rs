@@ -14,8 +14,8 @@ use thalweg_runtime::first_of;
 use super::disks::Disks;
 use super::member::ClusterMember;
 use super::{
-    acls, alter_partition, features, readiness, reconciliation, restore, settings, tiering, to_controller,
-    tokens,
+    acls, alter_partition, features, readiness, reconciliation, restore, retention_pause, settings, tiering,
+    to_controller, tokens,
 };
 use crate::cluster::Cluster;
 
@@ -80,6 +80,7 @@ async fn serve(
     };
     let registered = stop.unless_requested(Disks::register(member, cluster, identity, node, admitted));
     let Some(disks) = registered.await.transpose()? else { return Ok(()) };
+    io.spawn("retention pause", retention_pause::run(Rc::clone(member), Rc::clone(cluster))).detach();
     host.started(&partitions);
     let (mut failure, mut superseded) = (None, None);
     first_of(async { failure = stop.unless_requested(replicas.watch_disks()).await }, async {

@@ -328,7 +328,7 @@ pub(super) async fn follow(member: Rc<ClusterMember>) {
     }
 }
 
-async fn reload_changed(member: &Rc<ClusterMember>, cluster: &Cluster) {
+pub(super) async fn reload_changed(member: &Rc<ClusterMember>, cluster: &Cluster) {
     let _lock = member.settings_lock.acquire(1).await;
     while let Some(entity) = cluster.next_changed_settings() {
         if entity != GROUPS {

@@ -74,6 +74,7 @@ scenarios! {
         replication::a_former_leader_of_an_idle_partition_follows_again => Some(Canary::EmptyEpochKept),
         replication::an_empty_replica_joins_the_isr_only_by_its_own_fetch => Some(Canary::StaleProgressJoinsIsr),
         replication::retention_waits_for_the_topics_settings => Some(Canary::RetentionWithDefaults),
+        replication::a_broker_without_a_session_does_not_delete_by_an_outdated_retention => None,
         replication::aborted_records_stay_hidden_after_a_truncation => Some(Canary::ProducerStateNotRebuilt),
         replication::a_restarted_coordinator_writes_every_marker => Some(Canary::UnknownTopicIsDeleted),
         replication::settings_altered_at_different_brokers_are_all_kept => Some(Canary::SettingsOverwritten),

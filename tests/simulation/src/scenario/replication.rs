@@ -37,6 +37,23 @@ pub async fn retention_waits_for_the_topics_settings(mut stage: Stage) {
     stage.unblock(3, 1);
 }
 
+/// Broker 1 used to delete by the retention that it knew, rejoin the ISR, and hide the records as the leader.
+pub async fn a_broker_without_a_session_does_not_delete_by_an_outdated_retention(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[2, 1, 3]).await, std::rc::Rc::clone(&stage.cluster));
+    let (topic, stores) = (Resource::Topic("t"), cluster.plan.control_hosts());
+    stage.client.alter_setting(2, topic, "retention.ms", "20000").await.expect("a change");
+    cluster.sleep_ms(1_000).await;
+    stores.iter().for_each(|store| cluster.network.borrow_mut().block(Host::broker(1), *store));
+    stage.wait_for_isr(&partition, &[2, 3]).await;
+    stage.client.alter_setting(2, Resource::Topic("t"), "retention.ms", "-1").await.expect("a change");
+    cluster.sleep_ms(40_000).await;
+    stores.iter().for_each(|store| cluster.network.borrow_mut().unblock(Host::broker(1), *store));
+    check::settle(&cluster).await;
+    cluster.sleep_ms(3_000).await;
+    let log = cluster.log(1, &partition).expect("a replica");
+    assert_eq!((log.log_start(), log.options().min_compaction_lag_ms), (0, 0));
+}
+
 /// Writes a transaction and sends EndTxn. The coordinator stores the decision, but cannot complete it yet.
 async fn decide(
     stage: &mut Stage,
