@@ -90,15 +90,22 @@ impl Run<'_> {
         Ok(proposal.resuming(snapshot, self.throttle.presumed_moves()))
     }
 
-    /// Before a plan changes replication factors: refuses one that would stop producers, and names what new replicas would apply.
-    fn check_settings(&mut self, proposal: &Proposal) -> Result<(), Failure> {
-        if !(proposal.has_work() && (self.options.shrinks || self.options.factor.is_some())) {
+    /// Names the settings that new replicas would apply differently. Refuses to lower replication factors if that would stop
+    /// producers, or leave records only on brokers that may delete them.
+    fn check_settings(&mut self, proposal: &Proposal, view: &View) -> Result<(), Failure> {
+        if !proposal.has_work() {
             return Ok(());
         }
-        let (settings, connection) = self.settings()?;
         if self.options.shrinks {
-            return settings.check_lowering(&proposal.moves, &connection).map_err(Failure::message);
+            let (settings, connection) = self.settings()?;
+            settings.check_lowering(&proposal.moves, &connection).map_err(Failure::message)?;
+            return match &settings.differences()[..] {
+                [] => Ok(()),
+                found => Err(Failure::message(format!("{} Nothing was moved.", found.join("\n")))),
+            };
         }
+        // A user who may move replicas need not be allowed to read the brokers' settings.
+        let settings = safety::Settings::of_brokers(&mut self.client, view).unwrap_or_default();
         Ok(settings.differences().iter().try_for_each(|warning| writeln!(self.out, "{warning}"))?)
     }
 
@@ -128,7 +135,7 @@ impl Run<'_> {
         }
         let proposal = self.propose(snapshot)?;
         report::plan(self.out, &proposal, self.options)?;
-        self.check_settings(&proposal)?;
+        self.check_settings(&proposal, &snapshot.view)?;
         if self.throttle.is_set() {
             writeln!(
                 self.out,
@@ -149,7 +156,8 @@ impl Run<'_> {
         }
         let proposal = self.propose(&snapshot)?;
         report::plan(self.out, &proposal, self.options)?;
-        let moved = self.check_settings(&proposal).and_then(|()| self.move_replicas(proposal));
+        let moved =
+            self.check_settings(&proposal, &snapshot.view).and_then(|()| self.move_replicas(proposal));
         self.release_after(moved)?;
         election::elect_preferred(&mut self.client, self.out)?;
         let snapshot = Snapshot::take(&mut self.client)?;

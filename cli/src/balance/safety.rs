@@ -35,11 +35,17 @@ pub struct Settings {
 }
 
 impl Settings {
-    pub fn fetch(client: &mut Client, view: &View) -> Result<Settings, ClientError> {
+    /// Without the topics' settings.
+    pub fn of_brokers(client: &mut Client, view: &View) -> Result<Settings, ClientError> {
         let mut settings = Settings::default();
         for id in view.brokers.keys() {
             settings.brokers.insert(*id, configs::describe(client, &Resource::Broker(Some(*id)), false)?);
         }
+        Ok(settings)
+    }
+
+    pub fn fetch(client: &mut Client, view: &View) -> Result<Settings, ClientError> {
+        let mut settings = Settings::of_brokers(client, view)?;
         let names: BTreeSet<&String> = view.partitions.keys().map(|one| &one.topic).collect();
         for names in Vec::from_iter(names).chunks(TOPICS_PER_REQUEST) {
             let resources: Vec<_> = names.iter().map(|name| Resource::Topic((*name).clone())).collect();

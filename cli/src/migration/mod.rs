@@ -63,7 +63,7 @@ const SPEC: Spec = Spec {
         text(
             "to-override",
             "property=value",
-            "A setting that only the new broker has, such as a new variable of its container. May be repeated.",
+            "A setting that only the new broker has, by its name in server.properties. May be repeated.",
         ),
         flag("execute", "Move the metadata. All brokers must be stopped. Repeat it after an interruption."),
         flag(

@@ -29,6 +29,14 @@ pub(super) fn load(
     to: &Sources,
     changes: &[String],
 ) -> Result<(BrokerConfig, Vec<Finding>), Failure> {
+    let mut keys =
+        to.overrides.iter().chain(changes).filter_map(|change| Some(change.split_once('=')?.0.trim()));
+    if let Some(name) = keys.find_map(|key| key.strip_prefix("KAFKA_")) {
+        return Err(Failure::message(format!(
+            "KAFKA_{name} is the name of a variable. An override takes the name of its setting, such as {}.",
+            name.to_lowercase().replace('_', ".")
+        )));
+    }
     let read = |sources: &Sources| sources.properties().map_err(|error| about(sources.name(), error));
     let only_file = |sources: &Sources| Sources { from_env: false, overrides: Vec::new(), ..sources.clone() };
     let (old_file, new_file) = (read(&only_file(from))?.0, read(&only_file(to))?.0);
@@ -126,6 +134,14 @@ mod tests {
                 assert!(settings == expected && said.contains(advice), "{new}: {settings}; {said}");
             }
         }
+    }
+
+    /// It was ignored, so the plan stored the old, shorter retention.
+    #[test]
+    fn the_name_of_a_variable_is_refused_as_an_override() {
+        let sources = Sources { file: None, from_env: false, overrides: Vec::new() };
+        let refusal = load(&sources, &sources, &["KAFKA_LOG_RETENTION_HOURS=8760".to_owned()]).err().unwrap();
+        assert!(refusal.text().contains("log.retention.hours"));
     }
 
     #[test]
