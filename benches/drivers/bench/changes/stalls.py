@@ -147,7 +147,7 @@ def cluster_of(options: argparse.Namespace, home: Path) -> AbstractContextManage
         return under_kraft(home)
     if options.plane == "etcd":
         return on_store(home, Etcd(home, 1, options.etcd_version))
-    return on_store(home, ZooKeeper(home, free_port(), tick_ms=2000))
+    return on_store(home, ZooKeeper(home, free_port(), tick_ms=2000, java_options=["-Xmx1g"]))
 
 
 def measure(options: argparse.Namespace, home: Path) -> str:
