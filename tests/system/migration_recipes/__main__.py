@@ -4,8 +4,8 @@
 
 The commands are the page's `sh` blocks. Without a scenario, it runs those of a single broker, and with --full all of them.
 `tests/run migration` covers `thalweg migrate-to-kraft`. Files and logs are kept after a failure, and with --keep.
-`script`, `grow`, `shrink`, `mistakes`, `older-disk`, `older-logs` and `large` need at most etcd. The others require Java and Kafka
-3.2.0 and 4.4.0 from scripts/install-kafka, and `mirror-maker` Maven.
+`script`, `grow`, `shrink`, `mistakes`, `older-disk`, `older-logs` and `large` need at most etcd. The others require Java and
+Kafka 3.2.0 and 4.4.0 from scripts/install-kafka, and `mirror-maker` Maven.
 Environment: THALWEG_SERVER, THALWEG, TMPDIR.
 """
 

@@ -89,7 +89,11 @@ pub(super) fn run(test: impl AsyncFnOnce(Rc<Fixture>) + 'static) {
 
 pub(super) fn run_with(setup: Setup, test: impl AsyncFnOnce(Rc<Fixture>) + 'static) {
     let world = setup.world.unwrap_or_else(|| SimWorld::new(SimOptions::new(1)));
-    rig::run_on(&world.clone(), setup.broker, setup.zookeeper, async move |rig| {
+    // Each run has a new ZooKeeper. A restarted broker that it did not know would set its logs aside.
+    let record = [("/thalweg", ""), ("/thalweg/disks", ""), ("/thalweg/disks/1", "{}")];
+    let is_restart = world.read_file("/data/thalweg.disk").is_some();
+    let nodes = [if is_restart { &record[..] } else { &[] }, setup.zookeeper].concat();
+    rig::run_on(&world.clone(), setup.broker, &nodes, async move |rig| {
         rig.store(TOPIC, setup.topic);
         let (leader, controller) = (MockLeader::start(&rig.shard.io), MockController::start(&rig.shard.io));
         let fixture = Rc::new(Fixture { shard: Rc::clone(&rig.shard), rig, world, leader, controller });
