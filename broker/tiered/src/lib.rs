@@ -7,9 +7,10 @@
 //! restore -> layout, store, the list's records
 //! ```
 //!
-//! Invariants: a local segment is deleted only after the list has durably recorded its upload; an object is deleted only
-//! after the log start offset has durably passed it, or another listed segment has its records; nothing is deleted before
-//! the list is loaded. Bytes from the store are validated before they are served, and a failure of the store never
+//! Invariants: a local segment is deleted only after the list has durably recorded its upload, and this process has written
+//! or read it in its own store; an object is deleted only after the log start offset has durably passed it, or another listed
+//! segment has its records; nothing is deleted before the list is loaded.
+//! Bytes from the store are validated before they are served, and a failure of the store never
 //! becomes OFFSET_OUT_OF_RANGE.
 
 #![forbid(unsafe_code)]

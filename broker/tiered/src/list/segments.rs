@@ -95,6 +95,17 @@ impl PartitionSegments {
         (end > local_start || adjoins()).then_some(end)
     }
 
+    /// The segments of that run, each with the first offset for which it is needed.
+    pub(crate) fn covering<'a>(
+        &'a self,
+        local_start: i64,
+        history: &'a EpochHistory,
+    ) -> impl Iterator<Item = (i64, &'a Arc<RemoteSegment>)> {
+        let lineage = Lineage::with_local(history, local_start);
+        let at = move |offset| Some((offset, self.find_in(offset, lineage)?));
+        std::iter::successors(at(local_start), move |(_, segment)| at(lineage.valid_end(segment)))
+    }
+
     /// The first offset from `start` on that no finished segment of this history has. The search may stop at or after `enough`.
     pub(crate) fn covered_end(&self, start: i64, enough: i64, lineage: Lineage<'_>) -> i64 {
         let mut end = start;

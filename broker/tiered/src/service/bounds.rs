@@ -26,6 +26,9 @@ pub(super) const FOLLOWER_START_TIMEOUT: Duration = Duration::from_secs(30);
 /// How many rounds must fail in a row before that is reported. The list's leaders are often not ready just after a start.
 pub(super) const ROUND_FAILURES_QUIET: u32 = 3;
 
+/// How many confirmations of a partition may fail unreported. Retention may just have deleted the segment.
+pub(super) const CONFIRMATION_FAILURES_QUIET: u32 = 1;
+
 /// How many partitions of deleted topics a shard marks at a time.
 pub(super) const MARKS_MAX: usize = 64;
 

@@ -1,18 +1,19 @@
 //! Uploads and deletes the segments of a shard's tiered partitions.
 //!
 //! ```text
-//! discovery (image, roles) -> one task per partition and role -> round -> upload
+//! discovery (image, roles) -> one task per partition and role -> round -> upload, confirmation
 //!                          `-> deleted topics ----------------------`---> deletion
 //! replica fetcher -> follower
 //! ```
-//! A round reads the list, tells the log what is uploaded, and moves the log start. It never waits for the store: uploads and
-//! deletions run in tasks of their own. A role change cancels all tasks of the partition.
+//! A round reads the list, tells the log what is uploaded, and moves the log start. It never waits for the store: uploads,
+//! confirmations and deletions run in tasks of their own. A role change cancels all tasks of the partition.
 //!
 //! Invariants: a log learns what is uploaded only from a list that was read in its current role, and only while it has its
 //! leader's history; an object is deleted only after the log start has passed it durably, on the leader and its live followers, and
 //! only by a broker that owns the store (`ownership`).
 
 mod bounds;
+mod confirmation;
 mod deleted_topic;
 mod deletion;
 mod discovery;

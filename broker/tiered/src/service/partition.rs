@@ -1,6 +1,7 @@
 //! The state of one partition: what outlasts its roles, and what the tasks of one role share.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -15,6 +16,7 @@ use super::pacing::Backoff;
 use super::{RemoteLogs, TopicStatistics};
 use crate::list::PartitionSegments;
 use crate::plan::{self, LogView};
+use crate::segment::RemoteSegment;
 
 /// This broker's replica of a partition.
 pub(super) struct Partition {
@@ -29,6 +31,8 @@ pub(super) struct Partition {
     pub running: RefCell<Vec<Uuid>>,
     /// This process's uploads that have failed or were cancelled before "copy finished" was sent. Nobody can finish them.
     pub failed: RefCell<Vec<Uuid>>,
+    /// The segments with records on the disk that this process has uploaded, or has read from its store.
+    pub confirmed: RefCell<BTreeSet<Uuid>>,
     pub status: RefCell<Status>,
 }
 
@@ -43,6 +47,9 @@ pub(super) struct Status {
     pub expired: (u64, u64),
     pub upload_error: Option<String>,
     pub deletion_error: Option<String>,
+    pub confirmation_error: Option<String>,
+    /// Since the last round that had nothing to confirm.
+    pub confirmation_failures: u32,
     pub round_error: Option<String>,
 }
 
@@ -56,6 +63,7 @@ impl Partition {
             wake: Notify::new(),
             running: RefCell::default(),
             failed: RefCell::default(),
+            confirmed: RefCell::default(),
             status: RefCell::default(),
         })
     }
@@ -116,15 +124,28 @@ impl RoleWorker {
         Ok(self.logs.list.loaded(self.partition.id)?)
     }
 
-    /// Tells the log which of its records it may delete from the disk.
-    pub(super) fn note_uploads(&self) -> Result<(), String> {
-        let Partition { id, log, .. } = &*self.partition;
-        if self.topic()?.tiering.enabled && self.logs.replicas.has_leaders_history(*id) {
-            let end = self.remote()?.uploaded_end(log.log_start(), log.local_start(), &log.epoch_history());
-            // Beyond its high watermark, a follower cannot tell whether a segment belongs to its leader's history.
-            log.set_uploaded_end(end.map_or(log.log_start(), |end| end.min(log.high_watermark())));
+    /// Tells the log which of its records it may delete from the disk. Returns the segments whose confirmation would add to those.
+    pub(super) fn note_uploads(&self) -> Result<Vec<Arc<RemoteSegment>>, String> {
+        let Partition { id, log, confirmed, .. } = &*self.partition;
+        if !(self.topic()?.tiering.enabled && self.logs.replicas.has_leaders_history(*id)) {
+            return Ok(Vec::new());
         }
-        Ok(())
+        let (remote, history) = (self.remote()?, log.epoch_history());
+        let listed = remote.uploaded_end(log.log_start(), log.local_start(), &history);
+        // Beyond its high watermark, a follower cannot tell whether a segment belongs to its leader's history.
+        let mut end = listed.map_or(log.log_start(), |end| end.min(log.high_watermark()));
+        let (known, mut unconfirmed) = (confirmed.take(), Vec::new());
+        let covering = remote.covering(log.local_start().max(log.log_start()), &history);
+        for (offset, segment) in covering.take_while(|(offset, _)| *offset < log.high_watermark()) {
+            if known.contains(&segment.id.uuid) {
+                confirmed.borrow_mut().insert(segment.id.uuid);
+            } else {
+                end = end.min(offset);
+                unconfirmed.push(Arc::clone(segment));
+            }
+        }
+        log.set_uploaded_end(end);
+        Ok(unconfirmed)
     }
 
     /// Calls `decide` with one consistent view of both tiers, the topic's settings, and the segments to upload now. Without

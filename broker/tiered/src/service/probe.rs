@@ -40,7 +40,11 @@ impl RemoteLogs {
     async fn probe(&self) -> Result<(), String> {
         let Some(segment) = self.list.any_finished_segment() else { return Ok(()) };
         match self.io.timeout(PROBE_TIMEOUT, self.shared.objects.manifest(&segment)).await {
-            Ok(Err(ObjectError::Store(StoreError::NotFound(why) | StoreError::Failed(why)))) => Err(why),
+            Ok(Err(ObjectError::Store(StoreError::NotFound(why)))) => Err(format!(
+                "{why}, although broker {} has uploaded it. All brokers need the same store",
+                segment.broker_id
+            )),
+            Ok(Err(ObjectError::Store(StoreError::Failed(why)))) => Err(why),
             // The store has responded. Readers report what is wrong with an object.
             Ok(_) => Ok(()),
             Err(_elapsed) => Err(format!("it has not responded for {} s", PROBE_TIMEOUT.as_secs())),

@@ -16,6 +16,7 @@ use crate::segment::{RemoteSegment, SegmentState};
 struct Rounds {
     worker: Rc<RoleWorker>,
     uploads: Option<Task<()>>,
+    confirmations: Option<Task<()>>,
     deletions: Option<Task<()>>,
     /// Tiering is off, this is the log start that it has left, and every later segment has its "deletion started".
     disabled_at: Option<i64>,
@@ -38,8 +39,14 @@ impl RoleWorker {
     pub(super) async fn run(self: Rc<Self>) {
         let (logs, partition, backoff) = (&self.logs, &self.partition, Backoff::default());
         let worker = Rc::clone(&self);
-        let mut rounds =
-            Rounds { worker, uploads: None, deletions: None, disabled_at: None, unsettled: None };
+        let mut rounds = Rounds {
+            worker,
+            uploads: None,
+            confirmations: None,
+            deletions: None,
+            disabled_at: None,
+            unsettled: None,
+        };
         loop {
             let delay = match rounds.run().await {
                 Ok(next) => {
@@ -115,6 +122,9 @@ impl Rounds {
             let mut status = self.worker.partition.status.borrow_mut();
             (status.waiting, status.upload_error) = (Vec::new(), None);
         }
+        if !tiering.enabled {
+            self.confirm(Vec::new());
+        }
         if tiering.enabled {
             self.disabled_at = None;
             let outcome = self.tiered().await;
@@ -156,7 +166,7 @@ impl Rounds {
                         If you need its records, copy them to a new topic; then delete it again"
                 .to_owned());
         }
-        worker.note_uploads()?;
+        self.confirm(worker.note_uploads()?);
         if !worker.role.leads {
             return Ok(());
         }
@@ -271,6 +281,19 @@ impl Rounds {
         }
         // Kafka checkpoints the log start offset late, so after its crash that may be below segments which it has deleted.
         worker.raise_log_start(local_start).await.map(|()| Next::Never)
+    }
+
+    /// Starts to confirm `segments`, unless earlier confirmations are still running.
+    fn confirm(&mut self, segments: Vec<Arc<RemoteSegment>>) {
+        let worker = &self.worker;
+        if segments.is_empty() {
+            self.confirmations = None;
+            let mut status = worker.partition.status.borrow_mut();
+            (status.confirmation_error, status.confirmation_failures) = (None, 0);
+        } else if is_idle(self.confirmations.as_ref()) {
+            let confirmations = Rc::clone(worker).confirm(segments);
+            self.confirmations = Some(worker.logs.io.spawn("remote segment confirmations", confirmations));
+        }
     }
 
     /// Starts to delete `segments`, unless earlier deletions are still running, or the store is not claimed.

@@ -72,6 +72,7 @@ impl TopicStatistics {
         self.delete_lag_bytes += status.expired.0;
         self.delete_lag_segments += status.expired.1;
         let error = status.round_error.as_ref().or(status.upload_error.as_ref());
+        let error = error.or(status.confirmation_error.as_ref());
         if self.last_error.is_none() {
             self.last_error = error.or(status.deletion_error.as_ref()).cloned();
         }

@@ -256,6 +256,7 @@ impl RoleWorker {
         let RemoteSegment { start_offset, end_offset, size_bytes, .. } = attempt.segment;
         self.partition.counters.borrow_mut().copy_bytes += u64::from(size_bytes);
         self.partition.status.borrow_mut().upload_error = None;
+        self.partition.confirmed.borrow_mut().insert(attempt.segment.id.uuid);
         self.note_uploads()?;
         tracing::debug!("Copied offsets {start_offset} to {end_offset} of {} to remote storage", log.name());
         Ok(())

@@ -6,7 +6,7 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_messages::metadata::{ConfigRecord, PartitionChangeRecord};
 use thalweg_metadata::directory;
 use thalweg_protocol::batch::BatchBuilder;
-use thalweg_tiered::store::Operation;
+use thalweg_tiered::store::{Operation, StoreError};
 
 use super::deletion::OFF;
 use super::rig::{Pairs, Rig, SMALL_SEGMENTS};
@@ -70,6 +70,46 @@ fn a_new_replica_copies_only_the_local_part_and_keeps_the_producer_snapshot() {
     assert_eq!((rig.starts(2, "t"), rig.statistics(2, "t").build_aux_requests), (Some((0, 4)), 1));
     rig.elect("t", 2);
     assert!(rig.append(2, "t", once()).duplicate);
+}
+
+/// As if its store were another directory. Kafka deletes the segments.
+#[test]
+fn a_follower_keeps_the_segments_that_its_own_store_lacks() {
+    let mut rig = Rig::cluster(&[]);
+    rig.create_with_history("first", 2);
+    rig.add_broker();
+    rig.create_tiered("t", &[1, 2]);
+    rig.store.set_hook(|operation, key, bytes| match operation {
+        Operation::Get if key.contains("/00000000000000000002-") => {
+            Err(StoreError::NotFound(format!("no {key}")))
+        }
+        _ => Ok(bytes),
+    });
+    rig.produce(1, "t", 5);
+    rig.until_starts(1, "t", (0, 4));
+    rig.pause(10);
+    assert_eq!(rig.starts(2, "t"), Some((0, 2)));
+    let error = rig.statistics(2, "t").last_error.unwrap();
+    assert!(
+        error.contains("offset 2 of t-0, which broker 1 has uploaded") && error.contains("same store"),
+        "{error}"
+    );
+    rig.store.clear_hook();
+    rig.until_starts(2, "t", (0, 4));
+    assert_eq!(rig.statistics(2, "t").last_error, None);
+}
+
+#[test]
+fn a_broker_that_restarts_on_an_empty_store_keeps_its_uploaded_segments() {
+    let rig = Rig::standalone(&[]);
+    rig.create("t", &[1], &[SMALL_SEGMENTS, ("remote.storage.enable", "true"), ("retention.ms", "-1")]);
+    rig.produce(1, "t", 5);
+    rig.until(|| rig.finished("t").len() == 4);
+    rig.store.keys().iter().for_each(|key| drop(rig.store.remove(key)));
+    let rig = rig.restart();
+    rig.alter("t", &[("local.retention.bytes", "1")]);
+    rig.pause(10);
+    assert_eq!((rig.starts(1, "t"), rig.fetch(1, "t", 0)), (Some((0, 0)), Ok(0)));
 }
 
 /// KAFKA-16146.
