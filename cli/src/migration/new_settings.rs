@@ -70,12 +70,11 @@ pub(super) fn load(
         "before the broker's next start, change its variables or --override as this plan assumes: {}",
         java::join(steps.into_values(), ", ")
     ));
-    Ok((
-        Configuration::of_properties(properties, CONTROL_PLANES)
-            .map_err(|error| about("--to", error))?
-            .config,
-        vec![advice],
-    ))
+    let Configuration { config, mut warnings, .. } =
+        Configuration::of_properties(properties, CONTROL_PLANES).map_err(|error| about("--to", error))?;
+    // A misspelt override would otherwise leave the old value in force unnoticed.
+    warnings.retain(|warning| own.iter().any(|(key, _)| warning.contains(key)));
+    Ok((config, [advice].into_iter().chain(warnings.into_iter().map(Advice)).collect()))
 }
 
 /// The store that a key belongs to. `cluster.mode` stands for itself.
@@ -142,6 +141,16 @@ mod tests {
         let sources = Sources { file: None, from_env: false, overrides: Vec::new() };
         let refusal = load(&sources, &sources, &["KAFKA_LOG_RETENTION_HOURS=8760".to_owned()]).err().unwrap();
         assert!(refusal.text().contains("log.retention.hours"));
+    }
+
+    #[test]
+    fn a_misspelt_override_is_reported() {
+        let sources = Sources { file: None, from_env: false, overrides: Vec::new() };
+        let findings = |change: &str| load(&sources, &sources, &[change.to_owned()]).ok().unwrap().1;
+        assert_eq!(findings("log.retention.hours=8760").len(), 1);
+        assert!(
+            matches!(&findings("log.retention.hour=8760")[..], [_, Advice(text)] if text.contains("log.retention.hour"))
+        );
     }
 
     #[test]

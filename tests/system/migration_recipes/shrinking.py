@@ -33,6 +33,10 @@ def to_one_broker(machine: Machine) -> None:
     expect("a topic's own minimum stops the command", any("--topic elsewhere" in line for line in commands), said)
     machine.run("\n".join(commands))
     machine.wait("it is lowered", lambda _: machine.settings("elsewhere")["min.insync.replicas"] == "1")
+    machine.tool(f"configs --alter --broker 2 --add-config {STORED_RETENTION}")
+    said = machine.run(shrink, 1)
+    expect("a longer retention of broker 2 stops it", "differ in log.retention.ms" in said and "Nothing was" in said, said)
+    machine.tool("configs --alter --broker 2 --delete-config log.retention.ms")
     machine.run(shrink)
     machine.write("elsewhere")
     for other in others:
