@@ -112,10 +112,10 @@ pub(crate) const COPIED_SLICE_UNSENT_SHARE: usize = 8;
 /// Further ones poll at an interval, which is the default of `fetch.max.wait.ms`.
 pub(crate) const SESSIONLESS_WATCHES_MAX: usize = 100_000;
 pub(crate) const UNCOUNTED_WATCHES_MAX: usize = 16;
+pub(crate) const UNWATCHED_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A follower's fetch that has to look at more partitions than this lets the shard's other tasks run meanwhile.
 pub(crate) const FOLLOWER_PROBES_PER_TURN_MAX: usize = 1024;
-pub(crate) const UNWATCHED_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The most record bytes that the probes of one Fetch bring back from other shards.
 pub(crate) const EAGER_READ_BYTES_MAX: usize = 128 << 10;

@@ -17,6 +17,13 @@ pub struct ConnectionState {
     pub roles: Option<Epochs>,
 }
 
+impl ConnectionState {
+    /// Whether the store has been unreachable for so long that the session may have expired.
+    pub fn may_have_expired(&self, now: Monotonic) -> bool {
+        self.expires.is_some_and(|at| at <= now)
+    }
+}
+
 /// The controller epoch and the broker epoch of a controller request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Epochs {

@@ -167,7 +167,7 @@ fn not_ready_reason(
     is_holding: bool,
     needs_roles: impl FnOnce() -> bool,
 ) -> Option<NotReady> {
-    if connection_state.expires.is_some_and(|at| at <= now) {
+    if connection_state.may_have_expired(now) {
         return Some(NO_SESSION);
     }
     let Some(broker_epoch) = connection_state.broker_epoch else { return Some(UNREGISTERED) };

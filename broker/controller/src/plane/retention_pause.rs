@@ -41,7 +41,7 @@ pub(super) async fn run(member: Rc<ClusterMember>, cluster: Rc<Cluster>) {
 async fn until_session(member: &ClusterMember, cluster: &Cluster, is_wanted: bool) {
     loop {
         let (changed, state, now) = (cluster.contact_changed(), cluster.connection_state(), member.io.now());
-        if is_wanted == (state.broker_epoch.is_some() && state.expires.is_none_or(|at| now < at)) {
+        if is_wanted == (state.broker_epoch.is_some() && !state.may_have_expired(now)) {
             return;
         }
         match state.expires.filter(|at| now < *at) {
