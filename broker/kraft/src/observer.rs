@@ -16,12 +16,13 @@ mod tests;
 mod wire;
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use thalweg_config::topic_key;
 use thalweg_engine_core::reactor::Io;
 use thalweg_lifecycle::FatalError;
-use thalweg_metadata::{MetadataDelta, MetadataImage};
-use thalweg_runtime::first_of;
+use thalweg_metadata::{MetadataDelta, MetadataImage, Topic};
+use thalweg_runtime::{InTurns, first_of};
 
 use crate::loader::{Loader, Voter};
 use crate::member::Member;
@@ -84,8 +85,13 @@ async fn follow(
             continue;
         }
         if let Some((image, delta)) = next_image(member, &mut observer.loader).await? {
-            warn_of_unusable_settings(&image, &delta);
-            warn_of_limited_settings(&image, &delta);
+            // A change of the brokers' defaults configures every topic.
+            let changed =
+                delta.created.iter().chain(&delta.configured).filter_map(|id| image.topic_by_id(*id));
+            let topics =
+                changed.filter_in_turns(&member.io, |topic| topic.config.stored().next().is_some()).await;
+            warn_of_unusable_settings(&image, &topics, delta.is_broker_configured);
+            warn_of_limited_settings(&topics);
             publish(image, delta).await;
         }
         progress.set_published(observer.loader.offset());
@@ -156,9 +162,8 @@ async fn probe(member: &Member, progress: &Progress) {
 
 /// Warns of a topic setting that this broker supports only with limits, at most once per image. This cannot
 /// happen at topic creation, because only the controller sees that request.
-fn warn_of_limited_settings(image: &MetadataImage, delta: &MetadataDelta) {
-    let mut topics = delta.created.iter().chain(&delta.configured).filter_map(|id| image.topic_by_id(*id));
-    let first = topics.find_map(|topic| {
+fn warn_of_limited_settings(topics: &[&Arc<Topic>]) {
+    let first = topics.iter().find_map(|topic| {
         let warning = topic.config.stored().find_map(|(name, text)| topic_key(name)?.limit_warning(text));
         Some((&topic.name, warning?))
     });
@@ -168,13 +173,12 @@ fn warn_of_limited_settings(image: &MetadataImage, delta: &MetadataDelta) {
 }
 
 /// Warns of unusable settings, in one line per image. Values are not logged, because they may be secrets.
-fn warn_of_unusable_settings(image: &MetadataImage, delta: &MetadataDelta) {
-    let topics = delta.created.iter().chain(&delta.configured).filter_map(|id| image.topic_by_id(*id));
+fn warn_of_unusable_settings(image: &MetadataImage, topics: &[&Arc<Topic>], is_broker_configured: bool) {
     let of_topics = topics
+        .iter()
         .flat_map(|topic| topic.config.unusable.keys().map(|key| format!("{key} of topic {}", topic.name)));
     let unusable = &image.config.unusable;
-    let of_broker =
-        unusable.broker.keys().chain(unusable.cluster.keys()).filter(|_| delta.is_broker_configured);
+    let of_broker = unusable.broker.keys().chain(unusable.cluster.keys()).filter(|_| is_broker_configured);
     let mut settings = of_broker.map(|key| format!("{key} of the broker")).chain(of_topics);
     let Some(first) = settings.next() else { return };
     let others = match settings.count() {

@@ -14,6 +14,7 @@ use thalweg_engine_core::reactor::sync::{OwnedPermit, Semaphore};
 use thalweg_lifecycle::{FatalError, Host, reconfigure_logs};
 use thalweg_metadata::{MetadataDelta, MetadataImage, feature, tiering};
 use thalweg_replication::ReplicaManager;
+use thalweg_runtime::InTurns;
 
 use crate::member::Member;
 use crate::{forward, role, stray};
@@ -84,10 +85,11 @@ impl Publisher {
             host.broker_settings_changed();
         }
         if delta.is_broker_configured || !delta.configured.is_empty() {
-            let topics = delta.configured.iter().filter_map(|id| image.topic_by_id(*id).cloned()).collect();
+            let topics = delta.configured.iter().filter_map(|id| image.topic_by_id(*id).cloned());
+            let topics = topics.collect_in_turns(&member.io).await;
             reconfigure_logs(member, &member.metadata, topics, image.config.cleaner.clone()).await;
         }
-        forward::warn_of_lowered_durability(before, &image, delta);
+        forward::warn_of_lowered_durability(&member.io, before, &image, delta).await;
         self.delete_offsets(host, delta);
         role::apply(replicas, before, &image, delta).await;
     }

@@ -11,6 +11,10 @@ pub(crate) const ACTIVE_PARTITION_WINDOW: Duration = Duration::from_secs(10);
 pub(crate) const FULL_FETCH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) const FOLLOWER_RECORDS_PER_LAG: u32 = 8;
 
+/// How many idle partitions a follower checks in each of those intervals. Beyond this number, its requests also take turns with the
+/// shard's other tasks.
+pub(crate) const IDLE_PARTITIONS_PER_CHECK: usize = 1024;
+
 /// How many results of idle partitions a follower applies before the shard's other tasks run.
 pub(crate) const IDLE_RESULTS_PER_TURN: usize = 256;
 

@@ -19,7 +19,7 @@ use thalweg_metadata::{
     GROUP_RESOURCE, MetadataDelta, MetadataImage,
 };
 use thalweg_node_store::StoreError;
-use thalweg_runtime::{Turns, detached_call_on, join_in_batches};
+use thalweg_runtime::{InTurns, Turns, detached_call_on, join_in_batches};
 use uuid::Uuid;
 
 use super::member::ClusterMember;
@@ -205,8 +205,11 @@ pub(super) async fn reconfigure(member: &Rc<ClusterMember>, change: &MetadataDel
         member.cluster.get().inspect(|cluster| cluster.set_cordoned(is_cordoned));
     }
     let image = member.metadata.snapshot();
-    let topics = change.configured.iter().filter_map(|id| image.topic_by_id(*id).cloned()).collect();
-    reconfigure_logs(member, &member.metadata, topics, image.config.cleaner.clone()).await;
+    let topics = change.configured.iter().filter_map(|id| image.topic_by_id(*id).cloned());
+    let topics = topics.collect_in_turns(&member.io).await;
+    // Another change may have been applied between the turns.
+    let cleaner = member.metadata.image().config.cleaner.clone();
+    reconfigure_logs(member, &member.metadata, topics, cleaner).await;
 }
 
 /// Alters configurations for the whole cluster, or only validates them. Returns one result for each, in

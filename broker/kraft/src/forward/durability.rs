@@ -8,6 +8,7 @@ use kafka_protocol::error::ResponseError;
 use thalweg_config::topic_key;
 use thalweg_engine_core::log::Durability;
 use thalweg_metadata::{AlterationError, MetadataDelta, MetadataImage, durability_key};
+use thalweg_runtime::{EventLoop, InTurns};
 use uuid::Uuid;
 
 use super::Forwarder;
@@ -94,12 +95,13 @@ fn stale_keys(image: &MetadataImage) -> Vec<Choice> {
 
 /// Logs the topics whose durability key was removed, and whose durability is now weaker. Kafka brokers do not
 /// preserve the keys, so a request through one of them that replaces all cluster-wide settings removes them.
-pub(crate) fn warn_of_lowered_durability(
+pub(crate) async fn warn_of_lowered_durability(
+    event_loop: &impl EventLoop,
     before: &MetadataImage,
     after: &MetadataImage,
     delta: &MetadataDelta,
 ) {
-    let lowered = lowered(before, after, delta);
+    let lowered = lowered(event_loop, before, after, delta).await;
     if let Some(topic) = lowered.first() {
         tracing::warn!(
             topic,
@@ -110,15 +112,22 @@ pub(crate) fn warn_of_lowered_durability(
     }
 }
 
-fn lowered<'a>(before: &MetadataImage, after: &'a MetadataImage, delta: &MetadataDelta) -> Vec<&'a str> {
+async fn lowered<'a>(
+    event_loop: &impl EventLoop,
+    before: &MetadataImage,
+    after: &'a MetadataImage,
+    delta: &MetadataDelta,
+) -> Vec<&'a str> {
     let strength = |durability| {
         [Durability::Memory, Durability::Os].iter().position(|weak| *weak == durability).unwrap_or(2)
     };
     let topics = delta.configured.iter().filter_map(|id| before.topic_by_id(*id).zip(after.topic_by_id(*id)));
-    topics
-        .filter(|(old, new)| {
-            old.config.overrides.contains_key(KEY) && !new.config.overrides.contains_key(KEY)
-        })
+    let unset = topics.filter_in_turns(event_loop, |(old, new)| {
+        old.config.overrides.contains_key(KEY) && !new.config.overrides.contains_key(KEY)
+    });
+    unset
+        .await
+        .into_iter()
         .filter(|(old, new)| strength(new.config.log.durability) < strength(old.config.log.durability))
         .map(|(_, new)| new.name.as_str())
         .collect()
@@ -128,6 +137,7 @@ fn lowered<'a>(before: &MetadataImage, after: &'a MetadataImage, delta: &Metadat
 pub(super) mod tests {
     use kafka_protocol::protocol::StrBytes;
     use thalweg_messages::metadata::{ConfigRecord, Record, RemoveTopicRecord, TopicRecord};
+    use thalweg_runtime::testing::at_once;
 
     use super::*;
 
@@ -177,7 +187,7 @@ pub(super) mod tests {
         let reported = |durability, then| {
             let before = image(durability);
             let after = before.clone().after_quorum(&[cluster_setting(&durability_key::of(ORDERS), then)]);
-            lowered(&before, &after, &MetadataDelta::between(&before, &after)) == ["orders"]
+            at_once(lowered(&None, &before, &after, &MetadataDelta::between(&before, &after))) == ["orders"]
         };
         assert!(reported("disk", None));
         assert!(!reported("memory", None) && !reported("disk", Some("memory")));

@@ -95,6 +95,7 @@ impl Schedule {
             let stays = activity.is_lagging || activity.served_at.is_some_and(|at| now.since(at) < window);
             if !stays {
                 self.touched[Class::Active as usize].borrow_mut().insert(*id);
+                self.touched[Class::Idle as usize].borrow_mut().insert(*id);
             }
             stays
         });

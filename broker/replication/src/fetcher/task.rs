@@ -19,7 +19,10 @@ use super::schedule::Class;
 use super::selection::Selection;
 use super::session::Session;
 use super::{Context, Fetcher, out_of_range, remote};
-use crate::bounds::{CONNECTOR_CHECK_INTERVAL, FETCHER_IDLE_MAX, IDLE_RESULTS_PER_TURN, THROTTLED_BACKOFF};
+use crate::bounds::{
+    CONNECTOR_CHECK_INTERVAL, FETCHER_IDLE_MAX, IDLE_PARTITIONS_PER_CHECK, IDLE_RESULTS_PER_TURN,
+    THROTTLED_BACKOFF,
+};
 use crate::replica::Replica;
 
 pub(super) async fn run(context: Rc<Context>, fetcher: Rc<Fetcher>, class: Class) {
@@ -105,9 +108,20 @@ async fn fetch(
         Some(peer) => peer,
         None => peer.insert(connect(context, fetcher).await?),
     };
-    let ((key, version), request) =
-        request::fetch(context, &session.next_update(class, &fetcher.schedule), class);
+    let update = session.next_update(class, &fetcher.schedule);
+    // After a failover, a request has thousands of partitions, and each of these steps takes milliseconds.
+    let is_large = class == Class::Idle && update.changed.len() > IDLE_PARTITIONS_PER_CHECK;
+    let pause_if_large = async || {
+        if is_large {
+            context.io.yield_now().await;
+        }
+    };
+    pause_if_large().await;
+    let ((key, version), request) = request::fetch(context, &update, class);
+    drop(update);
+    pause_if_large().await;
     let response: FetchResponse = peer.client_request(key, version, &request).await?;
+    pause_if_large().await;
     match ResponseError::try_from_code(response.error_code) {
         None => (),
         Some(error) if session.is_lost(error) => {
@@ -117,7 +131,9 @@ async fn fetch(
         }
         Some(error) => return Err(io::Error::other(format!("the leader responded with {error}"))),
     }
-    let results = context.storage.prefetching(session.results(response), |(fetch, data)| {
+    let results = session.results(response);
+    pause_if_large().await;
+    let results = context.storage.prefetching(results, |(fetch, data)| {
         let records = data.records.as_deref().filter(|records| !records.is_empty());
         (fetch.replica.id, records.map_or(Upcoming::Commit, Upcoming::Append))
     });
