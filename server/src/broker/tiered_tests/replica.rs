@@ -221,12 +221,15 @@ fn a_divergence_below_the_local_start_keeps_the_log_start_and_ignores_the_other_
     rig.on(2, async move { replicas.apply(stop).await.unwrap() });
     rig.produce(1, "t", 4);
     rig.until_starts(1, "t", (0, 8));
-    rig.store.set_down(true);
+    rig.store.set_hook(|operation, _, bytes| match operation {
+        Operation::Put => Err(StoreError::Failed("read-only".to_owned())),
+        _ => Ok(bytes),
+    });
     rig.elect("t", 2);
     rig.produce(2, "t", 5);
     rig.pause(10);
     assert_eq!(rig.starts(2, "t"), Some((0, 5)), "the other history's segments are no copies of these");
-    rig.store.set_down(false);
+    rig.store.clear_hook();
     rig.until_in_sync("t");
     [1, 2].into_iter().for_each(|broker| rig.until_starts(broker, "t", (0, 9)));
     assert_eq!(rig.log(1, "t").epoch_history().starts(), rig.log(2, "t").epoch_history().starts());
