@@ -3,10 +3,12 @@
 use std::path::Path;
 use std::rc::Rc;
 
+use nix::errno::Errno;
 use thalweg_controller::testing::Op;
 use thalweg_controller::testing::node::path;
 use thalweg_coordinator::partition_of;
 use thalweg_engine::io::Driver;
+use thalweg_engine::io::sim::{Fault, OpKind};
 use thalweg_metadata::OFFSETS_TOPIC;
 
 use super::Stage;
@@ -108,6 +110,26 @@ pub async fn a_replica_that_was_moved_away_during_a_pause_is_set_aside_and_can_r
     stage.move_to(&partition, &[1, 2, 3]).await;
     stage.rejoins_promptly(&partition).await;
     cluster.cut_power(1);
+}
+
+/// The broker has confirmed the deletion, as it does while the log's directory is offline, and another one holds the deletion up.
+pub async fn a_log_that_returns_during_the_deletion_of_its_topic_is_set_aside(mut stage: Stage) {
+    stage.partition(&[1, 2, 3]).await;
+    let cluster = Rc::clone(&stage.cluster);
+    cluster.history.borrow_mut().partitions.clear();
+    let controller = cluster.nodes().controller().expect("a controller");
+    let returning = controller % 3 + 1;
+    let snapshot = cluster.snapshot_disk(returning);
+    let fault = cluster.disk(controller).inject(Fault::error(Errno::ENOSPC).on(OpKind::Rename).path("/t-0"));
+    let _pending = stage.client.delete_topic("t").await;
+    cluster.sleep_ms(1_000).await;
+    cluster.mount_disk(returning, snapshot);
+    cluster.start(returning);
+    cluster.sleep_ms(3_000).await;
+    assert!(cluster.observer.deletions() == ["t"], "the controller still has its log");
+    cluster.disk(controller).remove_fault(fault);
+    check::settle(&cluster).await;
+    check::no_leftover_logs(&cluster).await;
 }
 
 /// Broker 1 returns to a store that has no record of it, as at a second attempt to grow a restored broker. It used to keep a log

@@ -141,6 +141,7 @@ scenarios! {
         leftover::a_log_that_was_moved_away_does_not_block_the_next_topic_of_its_name => None,
         leftover::a_replica_that_was_moved_away_during_a_pause_is_set_aside_and_can_return => None,
         leftover::a_broker_that_the_store_does_not_know_sets_its_logs_aside_before_it_registers => None,
+        leftover::a_log_that_returns_during_the_deletion_of_its_topic_is_set_aside => None,
         leftover::a_log_stays_while_its_topic_node_cannot_be_parsed => None,
         leftover::offsets_are_deleted_with_their_topic_although_the_coordinator_has_just_failed => None,
         leftover::the_record_of_a_missed_deletion_expires => None,

@@ -165,6 +165,9 @@ impl Round<'_> {
     async fn verdicts(&self, store: &Session, logs: &[FoundLog]) -> Result<Vec<Verdict>, StoreError> {
         let name = &logs[0].name.topic;
         store.with_retries(|store| store.sync()).await?;
+        // The mark is removed after the topic's node, so it is read before that.
+        let mark = path::delete_topic(name);
+        let is_marked = store.with_retries(|store| store.exists(&mark, false)).await?.is_some();
         // The states are read first: if the assignment then lacks this broker, any role that it gets later has a higher epoch.
         let paths = Vec::from_iter(logs.iter().map(|log| path::state(name, log.id.index)));
         let states = store.get_all(&paths, false).await?;
@@ -175,7 +178,9 @@ impl Round<'_> {
             self.cluster.broker_epoch().is_some_and(|now| self.pending.broker_epoch.get() == Some(now));
         let verdict =
             |(log, state)| Verdict::of(self.cluster.id(), log, &topic, &Stored::parse(state), has_followed);
-        Ok(logs.iter().zip(states).map(verdict).collect())
+        // This broker may have confirmed the deletion while the log's directory was offline. No change of the image follows then.
+        let pending = |verdict| if is_marked && verdict == Verdict::Keep { Verdict::Later } else { verdict };
+        Ok(logs.iter().zip(states).map(verdict).map(pending).collect())
     }
 
     /// Returns whether the log needs no further attention.
