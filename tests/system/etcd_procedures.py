@@ -67,6 +67,17 @@ class Operator:
         self.await_registration()
         self.restart_broker()
 
+    def repair_stored_listeners(self) -> None:
+        """The file alone would start."""
+        alter = "kafka-configs.sh --etcd-config server.properties --alter --entity-type brokers --entity-name 1"
+        self.broker.stop()
+        self.broker.shell(f"{alter} --add-config listeners=SSL://{self.broker.address}")
+        self.broker.doctor("FAULT", "the listener settings that are stored")
+        self.broker.shell(f"{alter} --delete-config listeners")
+        self.broker.doctor("ok", "allow a cluster member to start")
+        self.broker.serve()
+        self.await_registration()
+
     def add_member(self, member: Member, removes: bool) -> None:
         variables, remove, add, promote, check = documented(PAGE, "## Replace a member")
         variables = variables.replace("https://etcd-3:2380", member.peer_url).replace("name=etcd-3", f"name={member.label}")
@@ -117,7 +128,7 @@ class Operator:
 
 
 def procedures(home: Path, version: str) -> None:
-    """A login, a new password, a replaced member and a lost quorum."""
+    """A login, a new password, unusable stored listeners, a replaced member and a lost quorum."""
     etcd = Etcd(home, members=3, version=version)
     broker = Observed(home, etcd, etcd.settings())
     with etcd.running(), broker.running():
@@ -126,5 +137,6 @@ def procedures(home: Path, version: str) -> None:
         operator.introduce_login()
         operator.change_password()
         operator.undo_a_changed_password()
+        operator.repair_stored_listeners()
         operator.replace_member()
         operator.recover_quorum()

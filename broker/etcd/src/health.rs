@@ -82,7 +82,24 @@ impl Health {
             format!("etcd has the alarm {alarm}, so no leader can be elected and no broker can start. {fix}")
         }));
         faults.extend(self.split());
+        faults.extend(self.minority().map(|member| {
+            format!(
+                "only etcd at {} serves reads. It is a smaller cluster than etcd.endpoints names, and is empty or was restored from a \
+                 snapshot, so it may be a stray member, and no broker starts with it. Start the other members, and replace this one \
+                 as in docs/etcd.md. If they are gone for good, remove them from etcd.endpoints",
+                member.name
+            )
+        }));
         faults
+    }
+
+    /// A member of the only etcd that serves reads, if a starting broker would wait for the others instead.
+    pub fn minority(&self) -> Option<&MemberHealth> {
+        let sightings = Vec::from_iter(self.members.iter().filter_map(|member| member.sighting));
+        let is_minority =
+            matches!(choose(&sightings, self.members.len() - sightings.len()), Choice::Minority(_));
+        let is_small = |peers: &Vec<u64>| 2 * peers.len() < self.members.len();
+        self.members.iter().find(|member| is_minority && member.peers.as_ref().is_some_and(is_small))
     }
 
     /// The members that a starting broker would pass over.
@@ -195,6 +212,20 @@ mod tests {
         assert_eq!(found(with(member(1, 7, &[1, 2, 3]))), (0, vec![]));
         assert_eq!(found(with(member(1, 8, &[1]))), (1, vec!["e1".to_owned()]));
         assert_eq!(found(with(member(1, 7, &[1]))), (1, vec![]));
+    }
+
+    /// The doctor took the restored member for the cluster, and advised adding members to it.
+    #[test]
+    fn a_restored_member_beside_a_lost_quorum_is_a_fault_and_a_survivor_is_not() {
+        use crate::sighting::Content;
+        let faults = |content| {
+            let sighting =
+                Some(Sighting { address: ([10, 0, 0, 1], 1).into(), etcd_id: 8, member_id: 1, content });
+            let down = || MemberHealth { failure: Some("no leader".to_owned()), ..MemberHealth::default() };
+            let alone = MemberHealth { sighting, peers: Some(vec![1]), ..MemberHealth::default() };
+            Health { members: vec![alone, down(), down()], ..Health::default() }.faults().len()
+        };
+        assert_eq!([Content::Copy, Content::Nothing, Content::Original].map(faults), [1, 1, 0]);
     }
 
     #[test]

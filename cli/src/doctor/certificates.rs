@@ -10,7 +10,7 @@ use thalweg_security::keystore;
 use super::Finding::{self, Advice, Fault, Good};
 use crate::finding::listed;
 
-/// One finding for each certificate that listeners of the file present. A key store that cannot be read stops the start.
+/// One finding for each certificate that the listeners present. A key store that cannot be read stops the start.
 pub(super) fn of_listeners(config: &BrokerConfig) -> Vec<Finding> {
     let mut listeners: BTreeMap<Vec<u8>, Vec<&str>> = BTreeMap::new();
     for listener in &config.listeners {

@@ -28,14 +28,14 @@ pub(super) fn check(config: &EtcdConfig) -> (Vec<Finding>, bool) {
     let renewal = "Renew it in the same file, which is read again for the next connection. If the brokers are locked out, renew it \
         for all of them at once, because the first one that returns takes over every partition";
     findings.extend(review.certificates.iter().map(|certificate| check_expiry(certificate, renewal)));
-    if health.is_up() {
+    if health.is_up() && health.minority().is_none() {
         findings.extend(check_members(&review));
         findings.extend(check_access(config, &health, &review));
         let usable = health.members.iter().filter(|member| member.failure.is_none());
         findings.extend(usable.flat_map(|member| [check_version(member), check_database(member)]));
         findings.extend([check_compaction(&health), check_prefix(&health, &config.prefix)]);
     }
-    (findings, !health.is_up())
+    (findings, !health.is_up() || health.minority().is_some())
 }
 
 fn inspect(config: &EtcdConfig) -> Result<(Health, Review), FatalError> {
@@ -161,12 +161,15 @@ fn check_prefix(health: &Health, prefix: &str) -> Finding {
 /// Asks the running broker at its `metrics.listener`, because only it knows what etcd held before a restore, and it has the settings
 /// of its start. `is_usable` is whether those in the file work.
 pub(super) fn check_running_broker((host, port): &(String, u16), is_usable: bool) -> Option<Finding> {
-    let scrape = || {
+    let get = |path: &str| {
         let mut stream = TcpStream::connect((if host.is_empty() { "localhost" } else { host }, *port))?;
         stream.set_read_timeout(Some(DOCTOR_CLUSTER_WAIT))?;
-        stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
+        stream.write_all(
+            format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").as_bytes(),
+        )?;
         io::read_to_string(stream.take(DOCTOR_METRICS_BYTES_MAX))
     };
+    let scrape = || get("/metrics");
     // The broker's last inspection may be from before etcd has returned.
     let (mut scraped, began) = (scrape(), Instant::now());
     while is_usable && scraped.as_deref().is_ok_and(is_locked_out) && began.elapsed() < DOCTOR_INSPECTION_WAIT
@@ -175,11 +178,19 @@ pub(super) fn check_running_broker((host, port): &(String, u16), is_usable: bool
         scraped = scrape();
     }
     match scraped {
-        Ok(metrics) => check_metrics(&metrics, is_usable),
+        Ok(metrics) => check_metrics(&metrics, is_usable).or_else(|| check_readiness(&get("/readyz").ok()?)),
         Err(error) => Some(Advice(format!(
             "cannot ask the running broker at metrics.listener whether it accepts its etcd: {error}. See its log"
         ))),
     }
+}
+
+/// Only advice, because a broker that is starting is not ready either.
+fn check_readiness(response: &str) -> Option<Finding> {
+    let (head, reason) = response.split_once("\r\n\r\n")?;
+    let reason = reason.lines().next().unwrap_or_default().replace(char::is_control, " ");
+    head.starts_with("HTTP/1.1 503")
+        .then(|| Advice(format!("the running broker is not ready: {reason}. Its log has the details")))
 }
 
 fn is_locked_out(metrics: &str) -> bool {
@@ -215,6 +226,13 @@ mod tests {
         };
         assert_eq!(["3.4.42", "3.5.28", "3.6.9", "3.7.0-rc.1"].map(is_good), [true; 4]);
         assert_eq!(["3.3.99", "3.4.41", "3.5.27", "3.6.8"].map(is_good), [false; 4]);
+    }
+
+    #[test]
+    fn a_running_broker_that_is_not_ready_is_reported_with_its_reason() {
+        let found = check_readiness("HTTP/1.1 503 Service Unavailable\r\nA: b\r\n\r\nno controller\n");
+        assert!(matches!(found, Some(Advice(text)) if text.contains("not ready: no controller.")));
+        assert!(check_readiness("HTTP/1.1 200 OK\r\n\r\nok\n").is_none());
     }
 
     #[test]

@@ -14,6 +14,7 @@ mod links;
 mod settings;
 mod start;
 mod store;
+mod stored_listeners;
 
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -92,7 +93,6 @@ fn check_broker(sources: &Sources) -> Vec<Finding> {
     let config = &configuration.config;
     let (mut findings, is_unusable) = config.cluster.etcd_in_use().map(etcd::check).unwrap_or_default();
     findings.extend(start::check(&configuration, !is_unusable));
-    findings.extend(certificates::of_listeners(config));
     findings.extend(check_machine(config.io_driver, &config.log_dirs));
     if config.kernel_tls {
         findings.push(host::check_tls());

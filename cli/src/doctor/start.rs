@@ -10,7 +10,7 @@ use thalweg_lifecycle::StopRequest;
 use thalweg_startup::{Configuration, DryRun, dry_run};
 
 use super::Finding::{self, Advice, Fault, Good, Unknown};
-use super::etcd;
+use super::{certificates, etcd, stored_listeners};
 use crate::bounds::DOCTOR_CLUSTER_WAIT;
 use crate::finding::listed;
 use crate::member_disks;
@@ -43,13 +43,19 @@ pub(super) fn check(configuration: &Configuration, asks_cluster: bool) -> Vec<Fi
     let runs_on_etcd =
         config.cluster.etcd_in_use().is_some() && outcome.as_ref().is_ok_and(|start| start.is_running);
     let has_asked_as_member = outcome.as_ref().is_ok_and(|start| start.is_member) && !stop.is_requested();
+    let in_force = if has_asked_as_member { stored_listeners::apply(config) } else { Ok(None) };
     let mut findings = match outcome {
+        Ok(_) if matches!(in_force, Err(Fault(_))) => Vec::new(),
         Ok(start) => accepted(&start),
         Err(error) => vec![match configuration.origins.mentioned_in(&error.to_string()) {
             Some(variables) => refusal(format!("{error} (see {variables})")),
             None => refusal(error),
         }],
     };
+    findings.extend(match in_force {
+        Ok(in_force) => certificates::of_listeners(in_force.as_ref().unwrap_or(config)),
+        Err(finding) => vec![finding],
+    });
     if has_asked_as_member {
         match member_disks::warnings(config) {
             Ok(warnings) => findings.extend(warnings.into_iter().map(Advice)),

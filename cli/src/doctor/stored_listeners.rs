@@ -1,0 +1,48 @@
+//! Checks the listener settings that etcd or ZooKeeper stores for a broker, such as a key store that `kafka-configs.sh` has replaced.
+
+use thalweg_config::{BrokerConfig, DynamicConfig, StoredListeners};
+use thalweg_controller::tools::{ConfigSession, ConfigSessionError};
+use thalweg_engine_core::io::DriverChoice;
+use thalweg_lifecycle::{FatalError, with_reactor};
+use thalweg_startup::Setup;
+
+use super::Finding::{self, Unknown};
+use super::start::refusal;
+use crate::bounds::DOCTOR_CLUSTER_WAIT;
+use crate::member_disks::member;
+
+/// The configuration with which the listeners would start. None if nothing overrides the file.
+pub(super) fn apply(file: &BrokerConfig) -> Result<Option<BrokerConfig>, Finding> {
+    let unread = |error| Unknown(format!("the stored listener settings were not checked: {error}"));
+    let stored = StoredListeners::of(file, &read(file).map_err(unread)?);
+    if stored.is_empty() || !file.applies_stored_listeners {
+        return Ok(None);
+    }
+    let refused = |error: String| {
+        refusal(format!(
+            "the listener settings that are stored for it cannot be applied: {error}. Restore the files that they name, or change \
+             them with `kafka-configs.sh --etcd-config` or `--zookeeper`"
+        ))
+    };
+    let config = stored.resolve(file).map_err(|error| refused(error.to_string()))?;
+    Setup::build(file, stored, true, None).map_err(|error| refused(error.to_string()))?;
+    Ok(Some(config))
+}
+
+fn read(file: &BrokerConfig) -> Result<DynamicConfig, FatalError> {
+    let Some((address, identity)) = member(file)? else { return Ok(DynamicConfig::default()) };
+    with_reactor(DriverChoice::Epoll, async |io| {
+        let read = async {
+            let session = ConfigSession::start_as_broker(io, &address, &file.cluster)?;
+            session.connected().await?;
+            let broker = session.settings(&format!("brokers/{}", identity.broker_id)).await?;
+            let cluster = session.settings("brokers/<default>").await?;
+            session.close().await;
+            Ok::<_, ConfigSessionError>(DynamicConfig { broker, cluster })
+        };
+        let found = io.timeout(DOCTOR_CLUSTER_WAIT, read).await;
+        found
+            .map_err(|_elapsed| FatalError::new("the metadata store does not respond"))?
+            .map_err(FatalError::new)
+    })
+}
