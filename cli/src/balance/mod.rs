@@ -91,21 +91,25 @@ impl Run<'_> {
     }
 
     /// Names the settings that new replicas would apply differently. Refuses to lower replication factors if that would stop
-    /// producers, or leave records only on brokers that may delete them.
+    /// producers, or leave records only on brokers that may delete them. Refuses to raise them if the brokers' files differ.
     fn check_settings(&mut self, proposal: &Proposal, view: &View) -> Result<(), Failure> {
         if !proposal.has_work() {
             return Ok(());
         }
+        let refuse = |differences: Vec<String>| match &differences[..] {
+            [] => Ok(()),
+            found => Err(Failure::message(format!("{} Nothing was moved.", found.join("\n")))),
+        };
         if self.options.shrinks {
             let (settings, connection) = self.settings()?;
             settings.check_lowering(&proposal.moves, &connection).map_err(Failure::message)?;
-            return match &settings.differences()[..] {
-                [] => Ok(()),
-                found => Err(Failure::message(format!("{} Nothing was moved.", found.join("\n")))),
-            };
+            return refuse(settings.differences());
         }
         // A user who may move replicas need not be allowed to read the brokers' settings.
         let settings = safety::Settings::of_brokers(&mut self.client, view).unwrap_or_default();
+        if self.options.factor.is_some() {
+            refuse(settings.file_differences())?;
+        }
         Ok(settings.differences().iter().try_for_each(|warning| writeln!(self.out, "{warning}"))?)
     }
 

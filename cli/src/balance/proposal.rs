@@ -259,7 +259,8 @@ fn check_redirections(view: &View, moves: &[Move]) -> Result<(), Failure> {
 fn check_not_arriving(foreign: &[Move], leaving: &BTreeSet<i32>) -> Result<(), Failure> {
     match foreign.iter().find(|one| includes(&one.to, leaving)) {
         Some(Move { topic_partition, to, .. }) => Err(Failure::message(format!(
-            "Another tool is reassigning {topic_partition} to brokers {}. Wait for that, or cancel it with kafka-reassign-partitions.sh.",
+            "Another tool is reassigning {topic_partition} to brokers {}, or the controller is adding replicas to an internal topic. Wait \
+             for that and repeat this command, or cancel it with kafka-reassign-partitions.sh.",
             list(to)
         ))),
         None => Ok(()),

@@ -27,6 +27,16 @@ const TOPIC_DEFAULTS: [&[(&str, i64)]; 6] = [
     &[("message.max.bytes", 1)],
 ];
 
+/// The settings that only a broker's file can hold, so that no cluster-wide default protects against a difference. Each has its
+/// consequence.
+const FILE_SETTINGS: [(&str, &str); 4] = [
+    ("offsets.retention.minutes", "one expires committed offsets that another keeps"),
+    ("transactional.id.expiration.ms", "one expires transactional ids that another keeps"),
+    ("log.cleaner.enable", "one compacts records that another keeps"),
+    (AUTHORIZER, "one serves the clients that another denies"),
+];
+const AUTHORIZER: &str = "authorizer.class.name";
+
 #[derive(Debug, Default)]
 pub struct Settings {
     brokers: BTreeMap<i32, Vec<Entry>>,
@@ -111,22 +121,46 @@ impl Settings {
         risks
     }
 
-    /// A warning for each default of topics in which the brokers differ.
+    /// A warning for each setting in which the brokers differ, and which decides what a replica keeps or serves.
     pub fn differences(&self) -> Vec<String> {
-        let difference = |names: &[(&str, i64)]| {
-            let values = Vec::from_iter(
-                self.brokers.iter().filter_map(|(id, own)| Some((id, default_in(own, names)?))),
-            );
-            let name = names[0].0;
-            values.iter().any(|(_, value)| *value != values[0].1).then(|| {
-                format!(
-                    "The brokers differ in {name} ({}). Each applies its own value to its replicas, so one deletes or refuses records \
-                     that another keeps. Give all the same value.",
-                    list(values.iter().map(|(id, value)| format!("broker {id}: {value}")))
-                )
+        let of_topics = TOPIC_DEFAULTS.into_iter().filter_map(|names| {
+            let consequence = "one deletes or refuses records that another keeps";
+            self.difference(names[0].0, consequence, |own| default_in(own, names))
+        });
+        of_topics.chain(self.file_differences()).collect()
+    }
+
+    /// Those of the [`differences`](Self::differences) that only the brokers' files can remove.
+    pub fn file_differences(&self) -> Vec<String> {
+        let difference = |(name, consequence): (&str, &str)| {
+            self.difference(name, consequence, |own| match name {
+                // Kafka's authorizers have several names.
+                AUTHORIZER => {
+                    let class = own.iter().find(|entry| entry.name == name)?.value.as_deref();
+                    Some(
+                        if class.is_some_and(|it| !it.trim().is_empty()) { "set" } else { "not set" }
+                            .to_owned(),
+                    )
+                }
+                _ => default_in(own, &[(name, 1)]).map(|value| value.to_ascii_lowercase()),
             })
         };
-        TOPIC_DEFAULTS.into_iter().filter_map(difference).collect()
+        FILE_SETTINGS.into_iter().filter_map(difference).collect()
+    }
+
+    fn difference(
+        &self,
+        name: &str,
+        consequence: &str,
+        value_in: impl Fn(&[Entry]) -> Option<String>,
+    ) -> Option<String> {
+        let values = Vec::from_iter(self.brokers.iter().filter_map(|(id, own)| Some((id, value_in(own)?))));
+        values.iter().any(|(_, value)| *value != values[0].1).then(|| {
+            format!(
+                "The brokers differ in {name} ({}). Each applies its own value to its replicas, so {consequence}. Give all the same value.",
+                list(values.iter().map(|(id, value)| format!("broker {id}: {value}")))
+            )
+        })
     }
 
     /// Refuses moves that would leave a partition with fewer replicas than `acks=all` needs.
@@ -283,6 +317,29 @@ mod tests {
             Settings { brokers, ..Settings::default() }.risks(3, "-b").len()
         };
         assert_eq!([3_600_000, -1].map(|ms| count(entry("log.retention.ms", ms, FILE))), [0, 1]);
+    }
+
+    #[test]
+    fn brokers_whose_files_keep_or_deny_differently_are_named() {
+        for (name, first, second, count) in [
+            ("offsets.retention.minutes", "525600", "10080", 1),
+            ("log.cleaner.enable", "false", "true", 1),
+            ("log.cleaner.enable", "TRUE", "true", 0),
+            (AUTHORIZER, "kafka.security.authorizer.AclAuthorizer", "", 1),
+            (
+                AUTHORIZER,
+                "kafka.security.authorizer.AclAuthorizer",
+                "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+                0,
+            ),
+        ] {
+            let brokers = [(1, vec![entry(name, first, FILE)]), (2, vec![entry(name, second, FILE)])].into();
+            assert_eq!(
+                Settings { brokers, ..Settings::default() }.file_differences().len(),
+                count,
+                "{name}={second}"
+            );
+        }
     }
 
     #[test]

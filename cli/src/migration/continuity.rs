@@ -1,4 +1,4 @@
-//! Compares a broker's old and new file. Does no I/O.
+//! Compares a broker's old and new file. It reads only the encryption keys that they name.
 //!
 //! Invariant: no difference between them deletes data, opens access, or stops producers.
 
@@ -14,6 +14,7 @@ const MIN_ISR: &str = "min.insync.replicas";
 
 /// How long the coordinators keep their state. Only a file can set them.
 const EXPIRIES: [&str; 2] = ["offsets.retention.minutes", "transactional.id.expiration.ms"];
+const CLEANER: &str = "log.cleaner.enable";
 /// The settings that locate remote segments.
 const OBJECT_STORE: [&str; 4] = [
     "rsm.config.storage.root",
@@ -97,6 +98,16 @@ pub(super) fn compare(
             "tiered storage and its rsm.config.*",
             "remote records would be lost",
         ),
+        (
+            loses_encryption_keys(from, to),
+            "rsm.config.encryption.* with all of its key pairs",
+            "remote records would be unreadable, or be uploaded unencrypted",
+        ),
+        (
+            !compacts(from) && compacts(to),
+            "log.cleaner.enable=false",
+            "compacted topics would lose their older records",
+        ),
     ];
     needed.extend(
         EXPIRIES
@@ -104,6 +115,7 @@ pub(super) fn compare(
     );
     let fault = |(_, what, why)| Fault(format!("the new file must keep {what}, or {why}"));
     let mut findings = Vec::from_iter(needed.into_iter().filter(|(is_lost, ..)| *is_lost).map(fault));
+    findings.extend(opened_controller_listeners(from, to));
     let stalled = export.topics.iter().filter(|topic| is_writable(topic, &old) && !is_writable(topic, &new));
     let stalled = Vec::from_iter(stalled.map(|topic| &topic.name));
     if !stalled.is_empty() {
@@ -120,6 +132,54 @@ pub(super) fn compare(
         );
     }
     findings
+}
+
+/// Names what a single broker's file keeps beyond Kafka's defaults, and no cluster-wide default can keep for brokers that join.
+pub(super) fn advice_for_joiners(to: &BrokerConfig) -> Option<Finding> {
+    let is_longer = |key: &&str| {
+        to.key(key).and_then(|it| it.default).is_some_and(|it| limit(it) < limit(value(to, key)))
+    };
+    let keys = EXPIRIES.into_iter().filter(is_longer).chain((!compacts(to)).then_some(CLEANER));
+    let settings = Vec::from_iter(keys.map(|key| format!("{key}={}", value(to, key))));
+    (!settings.is_empty()).then(|| {
+        Advice(format!(
+            "each broker that joins needs these in its own file, or it deletes more: {}",
+            listed(&settings)
+        ))
+    })
+}
+
+fn compacts(file: &BrokerConfig) -> bool {
+    value(file, CLEANER).eq_ignore_ascii_case("true")
+}
+
+/// Whether the new file has a store, but not every private key of the old one under the same id.
+fn loses_encryption_keys(from: &BrokerConfig, to: &BrokerConfig) -> bool {
+    let Some((old, new)) = from.tiered.config().and_then(|it| it.encryption.as_ref()).zip(to.tiered.config())
+    else {
+        return false;
+    };
+    let content =
+        |path| std::fs::read_to_string(path).ok().map(|pem| pem.split_whitespace().collect::<String>());
+    old.key_pairs.iter().any(|(id, old)| {
+        let Some(new) = new.encryption.as_ref().and_then(|it| it.key_pairs.get(id)) else { return true };
+        // A key that was moved to another path cannot be compared.
+        content(&old.private_key).zip(content(&new.private_key)).is_some_and(|(old, new)| old != new)
+    })
+}
+
+/// A controller serves no records, so its listener often has no login. Without `controller.listener.names`, it is one for clients.
+fn opened_controller_listeners(from: &BrokerConfig, to: &BrokerConfig) -> impl Iterator<Item = Finding> {
+    let names = from.properties.list("controller.listener.names");
+    let opened =
+        to.listeners.iter().filter(move |new| names.iter().any(|name| name.eq_ignore_ascii_case(&new.name)));
+    opened.map(|listener| {
+        Fault(format!(
+            "the controller's listener {} would serve records to clients. Remove it from the new file's listeners. In a container, \
+             add `--to-override listeners=...` without it",
+            listener.name
+        ))
+    })
 }
 
 /// Whether the topic has enough replicas for `acks=all`. A KRaft node asks for no more than there are.

@@ -172,6 +172,7 @@ impl Plan {
         let (export, id) = (&mut self.export, self.broker.or(from.broker_id));
         self.findings.extend(topic_defaults::carry(export, from, to, id, others));
         self.findings.extend(continuity::compare(export, from, to, id, !self.tiered.is_empty()));
+        self.findings.extend(continuity::advice_for_joiners(to).filter(|_| others == Others::Future));
         let has_passwords = matches!(target, Place::Kraft(_)) || self.encode_passwords(from, to);
         match target {
             Place::Kraft(_) => {

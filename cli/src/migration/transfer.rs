@@ -114,14 +114,23 @@ impl<'a> Migration<'a> {
     /// Whether the last migration of these directories has led to the target.
     fn has_finished(&self) -> Result<bool, Failure> {
         let Some(token) = self.mark(FINISHED) else { return Ok(false) };
-        Ok(match (&self.target, has_metadata_log(&self.to.log_dirs)) {
+        let has_arrived = match (&self.target, has_metadata_log(&self.to.log_dirs)) {
             (Place::Standalone, has_log) => has_log,
             (_, true) => false,
             (Place::Store(store), _) => {
                 matches!(store.custody()?, Some((Custody::Arrived(it), _)) if it.token == token)
             }
             (Place::Kraft(_), _) => token == KRAFT_TOKEN,
-        })
+        };
+        Ok(has_arrived && !self.is_source_in_use())
+    }
+
+    /// A snapshot of the source, restored in the target, has the source's token. The source is then still the place of the
+    /// cluster. One that does not respond may have been shut down after the migration.
+    fn is_source_in_use(&self) -> bool {
+        let Place::Store(source) = &self.source else { return false };
+        self.source.to_string() != self.target.to_string()
+            && matches!(source.custody(), Ok(Some((Custody::Founded(_) | Custody::Arrived(_), _))))
     }
 
     /// Refuses to replace the metadata log of a standalone broker with what a cluster had before.

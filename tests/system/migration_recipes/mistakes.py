@@ -10,7 +10,7 @@ import subprocess
 
 from system.harness import wire
 from system.harness.broker import free_port, program
-from system.harness.etcd import Etcd
+from system.harness.etcd import PREFIX, Etcd
 from system.harness.keys import Keys
 from system.harness.node import Node
 from system.harness.shell import expect
@@ -149,6 +149,10 @@ def on_etcd(machine: Machine) -> None:
     machine.stop()
     refuse(machine, STANDALONE, "brokers are running")
     joiner.stop()
+    # As after a rehearsal, in which a snapshot of the source was restored in the target.
+    cluster_id = etcd.ctl("get", "--print-value-only", f"{PREFIX}/cluster//id").strip()
+    etcd.ctl("put", "/rehearsal/cluster//id", cluster_id)
+    refuse(machine, etcd.settings() | {"etcd.prefix": "/rehearsal"}, "is in use")
     for settings in (etcd.settings() | {"etcd.prefix": "/third"}, etcd.settings()):
         machine.migrate(settings)
         machine.start()

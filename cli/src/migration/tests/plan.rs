@@ -266,6 +266,55 @@ fn a_new_file_that_would_lose_data_or_protection_is_a_fault() {
     }
 }
 
+fn fault_texts(from: &str, to: &str) -> String {
+    format!("{:?}", faults(&plan(stored("", ""), from, to).findings))
+}
+
+#[test]
+fn a_new_file_must_not_start_the_cleaner() {
+    const OFF: &str = "log.cleaner.enable=false";
+    assert!(fault_texts(OFF, "").contains(OFF));
+    assert_eq!([fault_texts(OFF, OFF), fault_texts("", OFF)], ["[]", "[]"]);
+}
+
+#[test]
+fn the_plan_names_what_brokers_that_join_need_in_their_files() {
+    let said = |file: &str| format!("{:?}", plan(stored("", ""), file, &format!("{ETCD} {file}")).findings);
+    assert!(
+        said("offsets.retention.minutes=525600").contains("deletes more: offsets.retention.minutes=525600")
+    );
+    assert!(!said("offsets.retention.minutes=60").contains("each broker that joins"));
+}
+
+#[test]
+fn a_new_file_must_keep_every_encryption_key() {
+    let home = tempfile::tempdir().unwrap();
+    let with = |id: &str, file: &str, pem: &str| {
+        let path = home.path().join(file);
+        std::fs::write(&path, pem).unwrap();
+        let (key, path) = ("rsm.config.encryption", path.display());
+        format!(
+            "{TIERED} {key}.enabled=true {key}.key.pair.id={id} {key}.key.pairs={id} {key}.key.pairs.{id}.public.key.file={path} \
+             {key}.key.pairs.{id}.private.key.file={path}"
+        )
+    };
+    let is_refused =
+        |to: &str| fault_texts(&with("a", "old", "one"), to).contains("must keep rsm.config.encryption");
+    assert!(
+        is_refused(TIERED) && is_refused(&with("b", "new", "one")) && is_refused(&with("a", "new", "two"))
+    );
+    assert!(!is_refused(&with("a", "new", "one\n")));
+}
+
+#[test]
+fn a_controllers_listener_must_not_become_one_for_clients() {
+    let listeners = "listeners=PLAINTEXT://127.0.0.1:1,CONTROLLER://127.0.0.1:2 advertised.listeners=PLAINTEXT://127.0.0.1:1 \
+        listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT";
+    let from = format!("{listeners} controller.listener.names=CONTROLLER");
+    assert!(fault_texts(&from, &format!("{listeners} {ETCD}")).contains("listener CONTROLLER would serve"));
+    assert!(!fault_texts(&from, &from).contains("would serve"));
+}
+
 #[test]
 fn logs_that_differ_from_the_metadata_are_a_fault() {
     for topic in ["t", "unknown"] {
