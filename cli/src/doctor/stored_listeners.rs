@@ -33,7 +33,7 @@ fn read(file: &BrokerConfig) -> Result<DynamicConfig, FatalError> {
     let Some((address, identity)) = member(file)? else { return Ok(DynamicConfig::default()) };
     with_reactor(DriverChoice::Epoll, async |io| {
         let read = async {
-            let session = ConfigSession::start_as_broker(io, &address, &file.cluster)?;
+            let session = ConfigSession::start_read_only(io, &address, &file.cluster)?;
             session.connected().await?;
             let broker = session.settings(&format!("brokers/{}", identity.broker_id)).await?;
             let cluster = session.settings("brokers/<default>").await?;

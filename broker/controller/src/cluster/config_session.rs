@@ -94,6 +94,23 @@ impl ConfigSession {
         })
     }
 
+    /// Like [`start`](Self::start), but only for reads. On etcd it takes no lease, and writes no session key.
+    ///
+    /// # Errors
+    /// As [`start`](Self::start).
+    pub fn start_read_only(
+        io: &Io,
+        address: &StoreAddress,
+        config: &ClusterConfig,
+    ) -> Result<Self, ConfigSessionError> {
+        let login = address.sasl_login()?;
+        Ok(ConfigSession {
+            io: io.clone(),
+            uses_sasl: login.is_some(),
+            zk: address.start_read_only(io, config, login)?,
+        })
+    }
+
     /// Waits for the session, and for its server to catch up with the others.
     ///
     /// # Errors
