@@ -43,17 +43,17 @@ pub(super) fn check(configuration: &Configuration, asks_cluster: bool) -> Vec<Fi
     let runs_on_etcd =
         config.cluster.etcd_in_use().is_some() && outcome.as_ref().is_ok_and(|start| start.is_running);
     let has_asked_as_member = outcome.as_ref().is_ok_and(|start| start.is_member) && !stop.is_requested();
-    let in_force = if has_asked_as_member { stored_listeners::apply(config) } else { Ok(None) };
+    let applied = if has_asked_as_member { stored_listeners::apply(config) } else { Ok(None) };
     let mut findings = match outcome {
-        Ok(_) if matches!(in_force, Err(Fault(_))) => Vec::new(),
+        Ok(_) if matches!(applied, Err(Fault(_))) => Vec::new(),
         Ok(start) => accepted(&start),
         Err(error) => vec![match configuration.origins.mentioned_in(&error.to_string()) {
             Some(variables) => refusal(format!("{error} (see {variables})")),
             None => refusal(error),
         }],
     };
-    findings.extend(match in_force {
-        Ok(in_force) => certificates::of_listeners(in_force.as_ref().unwrap_or(config)),
+    findings.extend(match applied {
+        Ok(applied) => certificates::of_listeners(applied.as_ref().unwrap_or(config)),
         Err(finding) => vec![finding],
     });
     if has_asked_as_member {

@@ -72,7 +72,7 @@ pub(super) fn load(
     ));
     let Configuration { config, mut warnings, .. } =
         Configuration::of_properties(properties, CONTROL_PLANES).map_err(|error| about("--to", error))?;
-    // A misspelt override would otherwise leave the old value in force unnoticed.
+    // A misspelt override would otherwise go unnoticed, and the old value would still apply.
     warnings.retain(|warning| own.iter().any(|(key, _)| warning.contains(key)));
     Ok((config, [advice].into_iter().chain(warnings.into_iter().map(Advice)).collect()))
 }
