@@ -364,6 +364,18 @@ def idempotent_sequences(bootstrap):
         expect("the old epoch", send(3, [b"e"])[0], INVALID_PRODUCER_EPOCH)
 
 
+@check
+def sequence_after_a_lone_marker(bootstrap):
+    """An unknown producer may begin at any sequence, but one of which the partition has only a marker must begin at 0."""
+    with Topic(bootstrap) as topic, Connection(bootstrap) as connection:
+        unknown, marked = (wire.init_producer(connection)[1:] for _ in range(2))
+        expect("an unknown producer", wire.produce(connection, topic, wire.batch([b"a"], producer=(*unknown, 2))), (0, 0))
+        expect("the marker", wire.write_marker(connection, marked, topic, (0,)), [(0, 0)])
+        late, first = (wire.batch([b"b"], producer=(*marked, sequence)) for sequence in (2, 0))
+        expect("sequence 2", wire.produce(connection, topic, late)[0], OUT_OF_ORDER_SEQUENCE_NUMBER)
+        expect("sequence 0", wire.produce(connection, topic, first), (0, 2))
+
+
 # --- fetch and offsets --------------------------------------------------------------------------------------------------
 
 

@@ -159,11 +159,15 @@ async fn write_in_sequence(
     sequence: Sequence<'_>,
     previous_offset: Option<i64>,
 ) -> Reply<i64> {
-    // A replica that began after the previous batch does not know the producer. Transaction version 2 then demands
-    // sequence 0, in Kafka too (KAFKA-18202), and the client aborts.
+    // A replica that began after the previous batch does not know the producer's sequence. Like Kafka, it then demands sequence 0 with
+    // transaction version 2 (KAFKA-18202), or if it has seen the producer's marker. The client aborts.
     let may_be_unknown = |broker| {
-        let log_start = workload.cluster.log(broker, partition).map(|log| log.log_start());
-        sequence.0.bumps_epoch && previous_offset.is_some() && log_start > previous_offset
+        let Some(log) = workload.cluster.log(broker, partition) else { return false };
+        let mut known = log.active_producers().into_iter();
+        let has_only_marker =
+            known.any(|entry| entry.producer_id == sequence.0.id && entry.batches.is_empty());
+        (sequence.0.bumps_epoch || has_only_marker)
+            && previous_offset.is_some_and(|offset| offset < log.log_start())
     };
     let batch = Batch::new(records, Some(sequence), client.cluster.io.wall_clock_ms());
     loop {
