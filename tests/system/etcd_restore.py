@@ -3,7 +3,8 @@
     tests/run etcd-restore
 
 After the snapshot, broker 1 falls behind, leader epochs rise, producer ids are used, topics are created and retention
-grows. The snapshot is restored twice: under running brokers, and with --bump-revision while they are stopped.
+grows. The snapshot is restored twice: under running brokers, and with --bump-revision while they are stopped. At the end, a lost
+quorum is recovered from a member that has missed writes, as docs/etcd.md says.
 """
 
 import subprocess
@@ -88,6 +89,9 @@ class Cluster:
         for broker in others:
             broker.kill()
             broker.start()
+        self.expect_everything()
+
+    def expect_everything(self) -> None:
         self.await_in_sync()
         for topic in ("old", "new", "recreated"):
             self.write_transactions(topic)
@@ -141,13 +145,38 @@ def a_second_restore_of_one_snapshot_under_stopped_brokers_loses_nothing(cluster
     cluster.restart_stale_broker_first()
 
 
+def a_quorum_that_is_recovered_from_an_outdated_member_loses_nothing(cluster: Cluster) -> None:
+    """Broker 1 fails together with the survivor, which therefore still has it in every ISR. It stays stopped until the others wait."""
+    (survivor, *lost), (stale, *serving) = cluster.etcd.members, cluster.brokers
+    survivor.kill()
+    stale.kill()
+    cluster.write("old")
+    for member in lost:
+        member.kill()
+    survivor.command.append("--force-new-cluster")
+    survivor.serve()
+    for broker in serving:
+        await_event(broker, "event=etcd_restored")
+    cluster.write("old")
+    for broker in serving:
+        broker.kill()
+    serving[0].start()
+    await_event(serving[0], "event=restore_repair_waiting")
+    stale.start()
+    await_event(stale, "event=restore_repair_waiting")
+    expect(not stale.serves(), "broker 1 serves before the repair")
+    serving[1].start()
+    cluster.expect_everything()
+
+
 def main() -> None:
     with tempfile.TemporaryDirectory() as directory, ExitStack() as running:
         cluster = Cluster(Path(directory), running.enter_context(Etcd(Path(directory), 3, "current").running()))
         for broker in cluster.brokers:
             running.enter_context(broker.running())
         for test in (a_restore_with_epochs_below_the_logs_loses_nothing,
-                     a_second_restore_of_one_snapshot_under_stopped_brokers_loses_nothing):
+                     a_second_restore_of_one_snapshot_under_stopped_brokers_loses_nothing,
+                     a_quorum_that_is_recovered_from_an_outdated_member_loses_nothing):
             test(cluster)
             print(f"ok {test.__name__}", flush=True)
 
