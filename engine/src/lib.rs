@@ -164,6 +164,8 @@
 
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod bounds;
 #[warn(missing_docs)]
 mod embedded;
 
@@ -171,8 +173,8 @@ mod embedded;
 // startup and maintenance to their caller. ARCHITECTURE.md describes them.
 #[doc(hidden)]
 pub use thalweg_engine_core::{
-    bounds, canary, checkpoint, clean, dir_lock, disk, error, format, handover, id, journal, log, meter,
-    reactor, recovery, relocation, remote_part, runtime, small_file, storage, verify, volume,
+    canary, checkpoint, clean, dir_lock, disk, error, format, handover, id, journal, log, meter, reactor,
+    recovery, relocation, remote_part, runtime, small_file, storage, verify, volume,
 };
 #[doc(hidden)]
 pub mod io {

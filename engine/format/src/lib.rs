@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 pub mod batch;
+pub mod bounds;
 pub mod checkpoint;
 mod deprecated;
 pub mod format;
@@ -13,5 +14,3 @@ pub mod record;
 pub mod span;
 pub mod state;
 pub mod unit;
-
-use thalweg_engine_io::{bounds, error, id, io, reactor};

@@ -4,9 +4,10 @@
 
 use std::ops::Range;
 
+use thalweg_engine_io::io::Monotonic;
+
 use crate::batch::BatchHeader;
 use crate::bounds::SPAN_BYTES_MAX;
-use crate::io::Monotonic;
 
 /// A run of consecutive batches in a segment. It is at most [`SPAN_BYTES_MAX`] long, unless it is a single batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

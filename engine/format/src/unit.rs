@@ -2,7 +2,7 @@
 
 use std::ops::Add;
 
-use crate::io::PAGE_BYTES;
+use thalweg_engine_io::io::PAGE_BYTES;
 
 /// The offset of a record in its partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,13 +3,13 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_io::reactor::Io;
 use thalweg_engine_io::renamed;
 
 use crate::disk::{DiskSpace, FailedMark};
-use crate::error::IoFailure;
 use crate::journal::Journal;
 use crate::journal::scan::{FoundCommit, Scan, ValidCommits};
-use crate::reactor::Io;
 
 #[doc(hidden)]
 impl DiskSpace {

@@ -12,12 +12,13 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use thalweg_engine_format::format::clean_shutdown;
+use thalweg_engine_format::format::clean_shutdown::NO_BROKER_EPOCH;
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_io::small_file::{ensure_dir, read_file, replace_file, sync, unlink};
 
 use crate::disk::purge;
-use crate::error::IoFailure;
-use crate::format::clean_shutdown::{self, NO_BROKER_EPOCH};
-use crate::reactor::Io;
-use crate::small_file::{ensure_dir, read_file, replace_file, sync, unlink};
 
 /// The guard of a KRaft broker. It has no `-`, so it is not the name of a partition.
 pub const GUARD_NAME: &str = "thalweg.running.stop.thalweg.cleanly.before.starting.kafka";

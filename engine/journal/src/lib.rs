@@ -4,12 +4,10 @@
 
 #![forbid(unsafe_code)]
 
+pub mod bounds;
 mod deprecated;
 pub mod disk;
 pub mod handover;
 pub mod journal;
 pub mod remote_part;
 pub mod segment_scan;
-
-use thalweg_engine_format::{batch, checkpoint, format, options, state, unit};
-use thalweg_engine_io::{bounds, canary, error, id, io, meter, reactor, small_file, torn};

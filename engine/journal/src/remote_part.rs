@@ -10,17 +10,18 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use thalweg_engine_format::checkpoint;
+use thalweg_engine_format::checkpoint::{BASE_NAME, Checkpoint};
+use thalweg_engine_format::format::names::{PartitionDirectory, SegmentFileKind};
+use thalweg_engine_format::format::offset_checkpoint::LOG_START_FILE_NAME;
+use thalweg_engine_format::format::{clean_shutdown, offset_checkpoint};
+use thalweg_engine_io::error::{IoContext, IoFailure};
+use thalweg_engine_io::io::DirEntry;
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_io::small_file;
+use thalweg_engine_io::small_file::write_synced;
 
-use crate::checkpoint::{self, BASE_NAME, Checkpoint};
-use crate::error::{IoContext, IoFailure};
-use crate::format::clean_shutdown;
-use crate::format::names::{PartitionDirectory, SegmentFileKind};
-use crate::format::offset_checkpoint::{self, LOG_START_FILE_NAME};
 use crate::handover::{GUARD_NAMES, INCOMPLETE_NAME};
-use crate::io::DirEntry;
-use crate::reactor::Io;
-use crate::small_file;
-use crate::small_file::write_synced;
 
 /// A regular file in a log directory that has a log with a remote part. Version 0.2.0 takes an unknown checkpoint version
 /// for damage and goes on, but refuses a directory with anything of this name. A restore's mark is a directory.

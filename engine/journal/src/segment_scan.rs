@@ -5,19 +5,19 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use thalweg_engine_format::batch::BatchHeader;
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::state::seed::{LogSeed, SegmentSeed};
+use thalweg_engine_format::state::{Anchor, note_stored};
+use thalweg_engine_io::canary::Canary;
+use thalweg_engine_io::error::{IoContext, IoFailure};
+use thalweg_engine_io::io::{AlignedBuf, OpenMode, PAGE_BYTES};
+use thalweg_engine_io::reactor::{File, Io};
+use thalweg_engine_io::small_file::sync;
+use thalweg_engine_io::torn;
 use thalweg_protocol::batch::{BatchView, HEADER_BYTES, MAGIC, MAGIC_AT, PEEK_BYTES};
 
-use crate::batch::BatchHeader;
 use crate::bounds::JOURNAL_SCAN_BYTES;
-use crate::canary::Canary;
-use crate::error::{IoContext, IoFailure};
-use crate::format::names::FileKind;
-use crate::io::{AlignedBuf, OpenMode, PAGE_BYTES};
-use crate::reactor::{File, Io};
-use crate::small_file::sync;
-use crate::state::seed::{LogSeed, SegmentSeed};
-use crate::state::{Anchor, note_stored};
-use crate::torn;
 
 /// Iterates over one segment's batches and checks their CRCs.
 pub struct SegmentScan {

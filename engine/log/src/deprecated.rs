@@ -3,15 +3,13 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use thalweg_engine_format::state::{EpochEnd, TransactionMarker};
+use thalweg_engine_io::error::{AppendError, ReadError};
+use thalweg_engine_io::io::Monotonic;
 use thalweg_engine_io::renamed;
+use thalweg_engine_journal::disk::Claim;
 
-use crate::disk::Claim;
-use crate::error::{AppendError, ReadError};
-use crate::io::Monotonic;
-use crate::log::{
-    Appended, EpochEnd, Isolation, Log, Segment, TailCache, TimestampedOffset, TransactionMarker,
-    VerificationGuard,
-};
+use crate::log::{Appended, Isolation, Log, Segment, TailCache, TimestampedOffset, VerificationGuard};
 use crate::volume::Volume;
 
 #[doc(hidden)]

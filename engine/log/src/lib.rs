@@ -4,10 +4,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod bounds;
 mod deprecated;
 pub mod log;
 pub mod volume;
-
-use thalweg_engine_format::{batch, checkpoint, format, options, record, span, state, unit};
-use thalweg_engine_io::{bounds, canary, error, id, io, reactor, small_file};
-use thalweg_engine_journal::{disk, journal, remote_part};

@@ -6,8 +6,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use thalweg_engine_io::io::Monotonic;
+
 use super::prng::Prng;
-use crate::io::Monotonic;
 
 /// A scheduled event. Operations and connections are identified by their keys in the world.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use nix::errno::Errno;
+use thalweg_engine_io::canary::Canary;
+use thalweg_engine_io::io::{DirEntry, FileUsers, PAGE_BYTES, PathStatus, Symlink};
 
 use super::directory::{DirId, InodeId, Namespace, Node};
 use super::file::SimFile;
 use super::image::SparseImage;
 use super::prng::Prng;
-use crate::canary::Canary;
-use crate::io::{DirEntry, FileUsers, PAGE_BYTES, PathStatus, Symlink};
 
 /// The contents of every file on stable storage, by path: what a disk holds after a power loss. A file
 /// appears under each of its hard links. Symbolic links do not appear.
@@ -140,7 +140,7 @@ impl Disk {
         missing == 0 || device.used_pages.saturating_add(missing) <= device.capacity_pages
     }
 
-    /// Opens the file at `path`. With `create` it is empty afterwards; see [`OpenMode`](crate::io::OpenMode).
+    /// Opens the file at `path`. With `create` it is empty afterwards; see [`OpenMode`](thalweg_engine_io::io::OpenMode).
     pub(super) fn open(&mut self, path: &Path, create: bool) -> io::Result<InodeId> {
         let inode = match self.names.lookup_file(path) {
             Ok(inode) if create && self.is_shared(inode) => self.create(path)?,

@@ -7,9 +7,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use nix::errno::Errno;
+use thalweg_engine_io::io::Op;
 
 use super::prng::Prng;
-use crate::io::Op;
 
 /// What an operation does, without its arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use crate::io::PAGE_BYTES;
+use thalweg_engine_io::io::PAGE_BYTES;
 
 const PAGE: u64 = PAGE_BYTES as u64;
 const ZEROS: [u8; PAGE_BYTES] = [0; PAGE_BYTES];

@@ -30,8 +30,6 @@ mod scenario;
 mod trace;
 mod world;
 
-use thalweg_engine_io::{bounds, canary, io, reactor};
-
 pub use disk::DiskImage;
 pub use fault::{Fault, FaultId, OpKind};
 pub use options::{Delay, OnViolation, SimOptions, SimViolation};

@@ -10,8 +10,7 @@ use std::net::SocketAddr;
 
 use bytes::{Buf, Bytes};
 use nix::errno::Errno;
-
-use crate::io::Monotonic;
+use thalweg_engine_io::io::Monotonic;
 
 /// One direction of a stream.
 #[derive(Debug, Default)]

@@ -10,10 +10,11 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
+use thalweg_engine_io::io::{Monotonic, Park};
+use thalweg_engine_io::reactor::Io;
+
 use super::prng::Prng;
 use super::world::SimWorld;
-use crate::io::{Monotonic, Park};
-use crate::reactor::Io;
 
 /// Rounds over all shards after which time advances although a shard is still busy.
 const ROUNDS_PER_MOMENT_MAX: usize = 1_000;
@@ -191,8 +192,9 @@ impl SimRunner {
 mod tests {
     use std::collections::BTreeSet;
 
+    use thalweg_engine_io::io::{AlignedBuf, OpenMode, PAGE_BYTES};
+
     use super::*;
-    use crate::io::{AlignedBuf, OpenMode, PAGE_BYTES};
     use crate::{CrashPoint, Fault, OpKind, SimOptions};
 
     const LIMIT: Duration = Duration::from_secs(60);

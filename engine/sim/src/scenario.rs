@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use nix::errno::Errno;
-
-use super::{CrashPoint, Fault, OnViolation, OpKind, SimDriver, SimOptions, SimViolation, SimWorld};
-use crate::io::{
+use thalweg_engine_io::io::{
     AlignedBuf, Buffer, Completion, Driver, FileId, ListenOptions, ListenerId, Op, OpId, OpenMode, Outcome,
     PAGE_BYTES, Park, SocketId,
 };
+
+use super::{CrashPoint, Fault, OnViolation, OpKind, SimDriver, SimOptions, SimViolation, SimWorld};
 
 /// A caller without an executor: submits one operation at a time, or several and reaps them in any order.
 struct Caller {

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Write};
 
-use crate::io::Monotonic;
+use thalweg_engine_io::io::Monotonic;
 
 /// The FNV-1a hash of the text written to it.
 #[derive(Debug)]

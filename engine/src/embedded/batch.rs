@@ -2,11 +2,13 @@
 
 use std::borrow::Borrow;
 
+use thalweg_engine_core::bounds::COMMIT_ENTRIES_MAX;
+
 use super::record::encode;
 use super::staging::Staging;
 use super::write::Part;
 use super::{Engine, Error, LogHandle, Pending, Record};
-use crate::bounds::{COMMIT_ENTRIES_MAX, EMBEDDED_APPEND_OVERHEAD_BYTES};
+use crate::embedded::bounds::EMBEDDED_APPEND_OVERHEAD_BYTES;
 
 /// Appends to one or more logs that take effect together. After a crash or an error, the logs have all of them or none, and they
 /// become readable at the same moment. [`Engine::batch`] begins one, and dropping it writes nothing.

@@ -5,14 +5,14 @@
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 
+use thalweg_engine_core::error::Corruption;
+use thalweg_engine_core::format::names::check_topic_name;
+use thalweg_engine_core::format::topic_id;
+use thalweg_engine_core::id::{PartitionId, TopicPartition};
 use uuid::Uuid;
 
 use super::Error;
-use crate::bounds::EMBEDDED_PARTITIONS_MAX;
-use crate::error::Corruption;
-use crate::format::names::check_topic_name;
-use crate::format::topic_id;
-use crate::id::{PartitionId, TopicPartition};
+use crate::embedded::bounds::EMBEDDED_PARTITIONS_MAX;
 
 const METADATA_NAME: &str = "__cluster_metadata";
 /// The logs in which a broker keeps its own state. It could not load them with other records.

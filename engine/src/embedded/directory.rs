@@ -4,17 +4,18 @@ use std::fs::File;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use super::Error;
-use crate::error::{IoContext, IoFailure};
-use crate::format::names::{DirectoryStage, PartitionDirectory};
-use crate::format::{meta_properties, partition_metadata};
-use crate::handover::{
+use thalweg_engine_core::error::{IoContext, IoFailure};
+use thalweg_engine_core::format::names::{DirectoryStage, PartitionDirectory};
+use thalweg_engine_core::format::{meta_properties, partition_metadata};
+use thalweg_engine_core::handover::{
     ENGINE_MARK_NAME, GUARD_NAME, INCOMPLETE_NAME, KRAFT_MARK_NAME, MEMBER_BACKUP_MARK_NAME,
     METADATA_LOG_NAME, MULTIPLE_DIRS_MARK_NAME,
 };
-use crate::id::PartitionId;
-use crate::journal::sidecar::HeldId;
-use crate::remote_part;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::journal::sidecar::HeldId;
+use thalweg_engine_core::remote_part;
+
+use super::Error;
 
 /// Accepts a directory that no broker has used, and that of a standalone Thalweg broker. Appends to a cluster member's
 /// logs would make them diverge from their replicas.

@@ -7,13 +7,15 @@ use std::sync::mpsc::{self, Sender};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 
+use thalweg_engine_core::dir_lock::DirLock;
+use thalweg_engine_core::error::{IoContext, IoFailure};
+use thalweg_engine_core::handover::Handover;
+use thalweg_engine_core::runtime;
+use thalweg_engine_core::runtime::{Hosting, ShardContext, panic_message, spawn_embedded};
+
 use super::pending::prepared;
 use super::shard::{Shard, Shared};
 use super::{Batch, Error, LogHandle, Options, Pending, directory, lock};
-use crate::dir_lock::DirLock;
-use crate::error::{IoContext, IoFailure};
-use crate::handover::Handover;
-use crate::runtime::{self, Hosting, ShardContext, panic_message, spawn_embedded};
 
 /// An open directory of logs. The [crate's first page](crate) is its tutorial.
 ///

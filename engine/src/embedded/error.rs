@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use crate::dir_lock::LockError;
-use crate::error::{AppendError, Corruption, IoFailure, Rejection, StartError, StorageError};
-use crate::recovery::snapshot::SnapshotError;
+use thalweg_engine_core::dir_lock::LockError;
+use thalweg_engine_core::error::{AppendError, Corruption, IoFailure, Rejection, StartError, StorageError};
+use thalweg_engine_core::recovery::snapshot::SnapshotError;
 
 /// Why an operation of the engine has failed.
 ///

@@ -3,6 +3,8 @@
 use std::borrow::Borrow;
 use std::ops::Range;
 
+use thalweg_engine_core::id::{PartitionId, TopicPartition};
+
 use super::pending::Pending;
 use super::queue::Queue;
 use super::read::read;
@@ -10,7 +12,6 @@ use super::record::encode;
 use super::shard::Shard;
 use super::write::ReplyWhen;
 use super::{Engine, Error, Record, Records, Retention};
-use crate::id::{PartitionId, TopicPartition};
 
 /// One log of an [`Engine`]: a sequence of records, each with an offset that counts up from 0.
 ///

@@ -11,6 +11,7 @@
 //! No log has retention or compaction unless the caller has set it in this run.
 
 mod batch;
+pub(crate) mod bounds;
 mod catalog;
 mod directory;
 mod engine;

@@ -3,13 +3,15 @@
 use std::path::Path;
 use std::time::Duration;
 
+use thalweg_engine_core::bounds::{BATCH_BYTES_MAX, DIRECT_BYTES_MIN};
+use thalweg_engine_core::clean::CleanerOptions;
+use thalweg_engine_core::io::DriverChoice;
+use thalweg_engine_core::log::LogOptions;
+use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_core::volume::SharedSyncs;
+
 use super::Error;
-use crate::bounds::{BATCH_BYTES_MAX, DIRECT_BYTES_MIN, EMBEDDED_SHARDS_MAX, RETAINED_SEGMENTS};
-use crate::clean::CleanerOptions;
-use crate::io::DriverChoice;
-use crate::log::LogOptions;
-use crate::runtime::EngineOptions;
-use crate::volume::SharedSyncs;
+use crate::embedded::bounds::{EMBEDDED_SHARDS_MAX, RETAINED_SEGMENTS};
 
 /// The settings of an [`Engine`](super::Engine). They are not stored, and may differ each time that a directory is opened.
 ///

@@ -10,14 +10,14 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::task::{Poll, Waker};
 
 use slab::Slab;
+use thalweg_engine_core::id::PartitionId;
 
 use super::pending::{Pending, Reply, pending};
 use super::shard::Shard;
 use super::staging::Staging;
 use super::write::{Append, AppendGroup, ReplyWhen};
 use super::{Error, lock};
-use crate::bounds::EMBEDDED_APPEND_OVERHEAD_BYTES;
-use crate::id::PartitionId;
+use crate::embedded::bounds::EMBEDDED_APPEND_OVERHEAD_BYTES;
 
 /// Starts an operation on its shard.
 type Start = Box<dyn FnOnce(&Rc<Shard>) + Send>;

@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use thalweg_engine_core::error::{Corruption, ReadError};
+use thalweg_engine_core::format::transaction_index::AbortedTransaction;
+use thalweg_engine_core::log::{Isolation, Log, ReadRequest, decompress, first_batch};
+use thalweg_engine_core::reactor::Io;
 use thalweg_protocol::batch::{self, BatchView, Codec, TimestampType};
 
 use super::{Error, Header, Records, StoredRecord};
-use crate::error::{Corruption, ReadError};
-use crate::format::transaction_index::AbortedTransaction;
-use crate::log::{Isolation, Log, ReadRequest, decompress, first_batch};
-use crate::reactor::Io;
 
 /// Reads from `offset` until it has records or reaches the end of the log.
 pub(super) async fn read(log: &Rc<Log>, offset: u64, max_bytes: usize) -> Result<Records, Error> {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use thalweg_protocol::batch::{self, BatchBuilder};
 
 use super::Error;
-use crate::bounds::EMBEDDED_STAGED_BATCH_BYTES_MAX;
+use crate::embedded::bounds::EMBEDDED_STAGED_BATCH_BYTES_MAX;
 
 /// A record to append.
 ///

@@ -12,19 +12,22 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
 
+use thalweg_engine_core::error::{IoFailure, ReadError, StorageError};
+use thalweg_engine_core::id::{PartitionId, TopicPartition};
+use thalweg_engine_core::log::{Isolation, Log};
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::reactor::sync::{Latch, Semaphore, WaitGroup};
+use thalweg_engine_core::runtime::ShardContext;
+use thalweg_engine_core::storage::Storage;
+
 use super::catalog::Catalog;
 use super::pending::Reply;
 use super::queue::{Operation, Queue};
 use super::read::{check_no_open_transaction, error_at, signed};
 use super::{Error, Options, Retention, lock};
-use crate::bounds::{EMBEDDED_CLOSE_TIMEOUT, EMBEDDED_CREATIONS_MAX, EMBEDDED_FAILURE_CHECK_INTERVAL};
-use crate::error::{IoFailure, ReadError, StorageError};
-use crate::id::{PartitionId, TopicPartition};
-use crate::log::{Isolation, Log};
-use crate::reactor::Io;
-use crate::reactor::sync::{Latch, Semaphore, WaitGroup};
-use crate::runtime::ShardContext;
-use crate::storage::Storage;
+use crate::embedded::bounds::{
+    EMBEDDED_CLOSE_TIMEOUT, EMBEDDED_CREATIONS_MAX, EMBEDDED_FAILURE_CHECK_INTERVAL,
+};
 
 /// What the shards share with each other and with the handles.
 pub(super) struct Shared {

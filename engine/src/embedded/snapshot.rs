@@ -5,16 +5,17 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use thalweg_engine_core::error::{IoContext, IoFailure};
+use thalweg_engine_core::id::TopicPartition;
+use thalweg_engine_core::io::DriverChoice;
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::recovery::snapshot::{DirectorySnapshot, LogSnapshot};
+use thalweg_engine_core::runtime::{panic_message, spawn_embedded, with_reactor};
+
 use super::pending::pending;
 use super::queue::Queue;
 use super::read::{Reader, signed, undecodable};
 use super::{Engine, Error, Pending, Records};
-use crate::error::{IoContext, IoFailure};
-use crate::id::TopicPartition;
-use crate::io::DriverChoice;
-use crate::reactor::Io;
-use crate::recovery::snapshot::{DirectorySnapshot, LogSnapshot};
-use crate::runtime::{panic_message, spawn_embedded, with_reactor};
 
 /// A deletion that began before the pins can disturb the first attempts.
 const BACKUP_ATTEMPTS_MAX: usize = 4;

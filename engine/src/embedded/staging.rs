@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::bounds::EMBEDDED_STAGING_BYTES;
+use crate::embedded::bounds::EMBEDDED_STAGING_BYTES;
 
 #[derive(Default)]
 pub(super) struct Staging {

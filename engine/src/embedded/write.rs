@@ -7,18 +7,21 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use bytes::Bytes;
+use thalweg_engine_core::bounds::COMMIT_BYTES_MAX;
+use thalweg_engine_core::error::AppendError;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::{
+    AppendOptions, AtomicError, AtomicPart, Log, Origin, RewindError, append_atomically,
+};
 
 use super::Error;
 use super::pending::Reply;
 use super::read::{check_no_open_transaction, error_at, signed};
 use super::shard::Shard;
 use super::wakeup::Wakeup;
-use crate::bounds::{
-    COMMIT_BYTES_MAX, EMBEDDED_APPEND_OVERHEAD_BYTES, EMBEDDED_GROUP_APPENDS_MAX, EMBEDDED_START_OFFSET_MAX,
+use crate::embedded::bounds::{
+    EMBEDDED_APPEND_OVERHEAD_BYTES, EMBEDDED_GROUP_APPENDS_MAX, EMBEDDED_START_OFFSET_MAX,
 };
-use crate::error::AppendError;
-use crate::id::PartitionId;
-use crate::log::{AppendOptions, AtomicError, AtomicPart, Log, Origin, RewindError, append_atomically};
 
 /// When the caller gets the offset of an append.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -2,9 +2,9 @@
 
 use std::rc::Rc;
 
+use thalweg_engine_io::id::{PartitionId, TopicPartition};
 use thalweg_engine_io::renamed;
 
-use crate::id::{PartitionId, TopicPartition};
 use crate::storage::{CleanStop, Storage};
 
 #[doc(hidden)]

@@ -7,14 +7,13 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::format::{Malformed, partition_metadata, topic_id};
+use thalweg_engine_io::error::{IoContext, IoFailure, StartError};
+use thalweg_engine_io::io::DirEntry;
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_io::small_file::{read_file, replace_file, sync, write_synced};
 use uuid::Uuid;
-
-use crate::error::{IoContext, IoFailure, StartError};
-use crate::format::{Malformed, partition_metadata, topic_id};
-use crate::io::DirEntry;
-use crate::log::FileKind;
-use crate::reactor::Io;
-use crate::small_file::{read_file, replace_file, sync, write_synced};
 
 /// The topic id in a partition's directory, if there is one.
 ///

@@ -6,18 +6,23 @@
 
 use std::path::Path;
 
-use super::checkpoints::Stored;
-use super::directory::Directory;
-use crate::checkpoint::PartitionCheckpoint;
-use crate::error::{Corruption, IoContext, IoFailure};
-use crate::format::offset_checkpoint::{
-    self, CLEANER_FILE_NAME, HIGH_WATERMARK_FILE_NAME, LOG_START_FILE_NAME, PartitionOffset,
+use thalweg_engine_format::checkpoint::PartitionCheckpoint;
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::format::offset_checkpoint;
+use thalweg_engine_format::format::offset_checkpoint::{
+    CLEANER_FILE_NAME, HIGH_WATERMARK_FILE_NAME, LOG_START_FILE_NAME, PartitionOffset,
     RECOVERY_POINT_FILE_NAME,
 };
-use crate::io::{OpenMode, PAGE_BYTES};
-use crate::log::{FileKind, LogPosition, LogSeed, Producers, SegmentScan, SegmentSeed};
-use crate::reactor::Io;
-use crate::small_file::{read_file, sync};
+use thalweg_engine_format::state::seed::{LogSeed, SegmentSeed};
+use thalweg_engine_format::state::{LogPosition, Producers};
+use thalweg_engine_io::error::{Corruption, IoContext, IoFailure};
+use thalweg_engine_io::io::{OpenMode, PAGE_BYTES};
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_io::small_file::{read_file, sync};
+use thalweg_engine_journal::segment_scan::SegmentScan;
+
+use super::checkpoints::Stored;
+use super::directory::Directory;
 
 /// What may explain the bytes after the last valid batch of a log.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -5,18 +5,18 @@ use std::collections::{HashMap, HashSet};
 use std::ops::Deref;
 use std::path::Path;
 
+use thalweg_engine_format::checkpoint;
+use thalweg_engine_format::checkpoint::{Checkpoint, PartitionCheckpoint};
+use thalweg_engine_format::state::LogIdentity;
+use thalweg_engine_io::error::{IoFailure, StartError};
+use thalweg_engine_io::id::{PartitionId, ShardId, TopicPartition};
+use thalweg_engine_io::io::DirEntry;
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_io::small_file::read_file_within;
+use thalweg_engine_journal::bounds::CHECKPOINT_BYTES_MAX;
+use thalweg_engine_journal::journal::JournalFileId;
+use thalweg_engine_journal::journal::held::HeldId;
 use uuid::Uuid;
-
-use crate::bounds::CHECKPOINT_BYTES_MAX;
-use crate::checkpoint::{self, Checkpoint, PartitionCheckpoint};
-use crate::error::{IoFailure, StartError};
-use crate::id::{PartitionId, ShardId, TopicPartition};
-use crate::io::DirEntry;
-use crate::journal::JournalFileId;
-use crate::journal::held::HeldId;
-use crate::log::LogIdentity;
-use crate::reactor::Io;
-use crate::small_file::read_file_within;
 
 /// A partition's entry in a checkpoint.
 #[derive(Clone, Debug)]
@@ -60,7 +60,7 @@ pub(super) struct Checkpoints {
     pub damaged: Vec<ShardId>,
     pub base_damaged: bool,
     pub clean: bool,
-    /// Whether the release that wrote the checkpoints also writes [sidecar files](crate::journal::sidecar).
+    /// Whether the release that wrote the checkpoints also writes [sidecar files](thalweg_engine_journal::journal::sidecar).
     pub has_sidecars: bool,
     /// Partitions that only the base has, although their shard has written a checkpoint since: they were removed, or are offline.
     pub superseded: HashSet<PartitionId>,

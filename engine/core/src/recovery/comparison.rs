@@ -7,14 +7,17 @@ use std::fmt;
 use std::ops::Range;
 use std::path::PathBuf;
 
+use thalweg_engine_format::state::seed::SegmentSeed;
+use thalweg_engine_format::state::{LogIdentity, LogPosition};
+use thalweg_engine_io::canary::Canary;
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_io::io::PAGE_BYTES;
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_journal::segment_scan::SegmentScan;
+
 use super::adopt::is_trimmed;
 use super::checkpoints::Stored;
 use super::survey::Batches;
-use crate::canary::Canary;
-use crate::error::IoFailure;
-use crate::io::PAGE_BYTES;
-use crate::log::{LogIdentity, LogPosition, SegmentScan, SegmentSeed};
-use crate::reactor::Io;
 
 /// The number of bytes before the synced position that are checked for zeros, to detect a preallocated
 /// segment that was copied too early.

@@ -5,17 +5,18 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use thalweg_engine_format::format::clean_shutdown;
+use thalweg_engine_format::format::offset_checkpoint::RECOVERY_POINT_FILE_NAME;
+use thalweg_engine_io::canary::Canary;
+use thalweg_engine_io::error::{IoFailure, StartError};
+use thalweg_engine_io::io::DirEntry;
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_journal::handover::GUARD_NAMES;
+use thalweg_engine_journal::journal::sidecar::{ACCEPT_LOSS_NAME, Expected};
+use thalweg_engine_journal::journal::{JournalFileId, Lane};
+
 use super::checkpoints::{Checkpoints, running_shards};
 use super::directory::has;
-use crate::canary::Canary;
-use crate::error::{IoFailure, StartError};
-use crate::format::clean_shutdown;
-use crate::format::offset_checkpoint::RECOVERY_POINT_FILE_NAME;
-use crate::handover::GUARD_NAMES;
-use crate::io::DirEntry;
-use crate::journal::sidecar::{ACCEPT_LOSS_NAME, Expected};
-use crate::journal::{JournalFileId, Lane};
-use crate::reactor::Io;
 
 /// What the file names in a log directory show about its last use.
 pub(super) struct LastUse {

@@ -10,17 +10,20 @@ use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 use std::rc::Rc;
 
+use thalweg_engine_format::format::names::{FileKind, SegmentFileKind};
+use thalweg_engine_format::format::transaction_index::AbortedTransaction;
+use thalweg_engine_format::format::{epoch_checkpoint, snapshot, transaction_index};
+use thalweg_engine_format::state::seed::LogSeed;
+use thalweg_engine_format::state::{EpochHistory, OpenTransaction, ProducerState, Producers};
+use thalweg_engine_io::canary::Canary;
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_io::id::PartitionId;
+use thalweg_engine_io::io::DirEntry;
+use thalweg_engine_io::small_file::read_file;
+use thalweg_engine_log::log::{Log, Rescan};
+
 use super::directory::{Directory, live, segments_on_disk};
 use crate::bounds::{RECOVERY_RESCANS_MAX, RECOVERY_VERIFIED_BYTES_MAX};
-use crate::canary::Canary;
-use crate::error::IoFailure;
-use crate::format::names::SegmentFileKind;
-use crate::format::transaction_index::{self, AbortedTransaction};
-use crate::format::{epoch_checkpoint, snapshot};
-use crate::id::PartitionId;
-use crate::io::DirEntry;
-use crate::log::{EpochHistory, FileKind, Log, LogSeed, OpenTransaction, ProducerState, Producers, Rescan};
-use crate::small_file::read_file;
 
 /// The state of each partition's derived files at startup.
 #[derive(Default)]

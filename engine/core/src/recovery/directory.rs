@@ -7,6 +7,27 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use thalweg_engine_format::checkpoint;
+use thalweg_engine_format::format::clean_shutdown::FILE_NAME as CLEAN_MARK;
+use thalweg_engine_format::format::names::{
+    DirectoryStage, FileKind, FileStage, PartitionDirectory, SegmentFile, SegmentFileKind,
+};
+use thalweg_engine_format::options::LogOptions;
+use thalweg_engine_format::state::seed::{LogSeed, SegmentSeed, Unflushed};
+use thalweg_engine_format::state::{Anchor, LogPosition, Producers, Transactions};
+use thalweg_engine_io::error::{Corruption, IoContext, IoFailure, StartError};
+use thalweg_engine_io::id::{PartitionId, TopicPartition};
+use thalweg_engine_io::io::DirEntry;
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_io::small_file::read_file;
+use thalweg_engine_journal::disk::FailedMark;
+use thalweg_engine_journal::handover::{GUARD_NAME, Handover, METADATA_LOG_NAME, PLAIN_GUARD_NAME};
+use thalweg_engine_journal::journal::JournalFileId;
+use thalweg_engine_journal::journal::sidecar::{ACCEPT_LOSS_NAME, Expected, HeldId, Rewound, Tombstone};
+use thalweg_engine_journal::journal::spill::SpillFileId;
+use thalweg_engine_journal::segment_scan::SegmentScan;
+use thalweg_engine_log::log::{ColdCache, Log, TailCache};
+use thalweg_engine_log::volume::{Volume, VolumeSeed};
 use uuid::Uuid;
 
 use super::RecoveryOptions;
@@ -23,24 +44,6 @@ use super::survey::{Batches, Survey};
 use super::takeover::{KAFKAS_CHECKPOINTS, STALE_SUFFIX, take_over};
 use super::topic_ids::TopicIds;
 use super::writeback::Writeback;
-use crate::checkpoint;
-use crate::disk::FailedMark;
-use crate::error::{Corruption, IoContext, IoFailure, StartError};
-use crate::format::clean_shutdown::FILE_NAME as CLEAN_MARK;
-use crate::format::names::{DirectoryStage, FileStage, PartitionDirectory, SegmentFile, SegmentFileKind};
-use crate::handover::{GUARD_NAME, Handover, METADATA_LOG_NAME, PLAIN_GUARD_NAME};
-use crate::id::{PartitionId, TopicPartition};
-use crate::io::DirEntry;
-use crate::journal::JournalFileId;
-use crate::journal::sidecar::{ACCEPT_LOSS_NAME, Expected, HeldId, Rewound, Tombstone};
-use crate::journal::spill::SpillFileId;
-use crate::log::{
-    Anchor, ColdCache, FileKind, Log, LogOptions, LogPosition, LogSeed, Producers, SegmentScan, SegmentSeed,
-    TailCache, Transactions, Unflushed,
-};
-use crate::reactor::Io;
-use crate::small_file::read_file;
-use crate::volume::{Volume, VolumeSeed};
 
 /// A marker file in the directory of a corrupt partition, which stays offline until the operator removes it.
 pub(crate) const REFUSED_MARK: &str = "thalweg.refused";
@@ -148,7 +151,7 @@ impl Directory {
         options: &RecoveryOptions,
         handover: Handover,
         topic_ids: Rc<TopicIds>,
-        links: &crate::disk::OfflineLinks,
+        links: &thalweg_engine_journal::disk::OfflineLinks,
     ) -> Result<Directory, StartError> {
         let mut entries = super::links::list_online(links, io, path)?;
         make_room(io, path, &mut entries).await;
@@ -199,7 +202,7 @@ impl Directory {
             next_generation: 0,
             has_kafka_run: last_use.has_kafka_run(&checkpoints),
             is_tiered: false,
-            has_remote_mark: crate::remote_part::is_marked(&entries),
+            has_remote_mark: thalweg_engine_journal::remote_part::is_marked(&entries),
             synced_by_name: checkpoints.synced_by_name(),
             checkpoints,
             last_use,

@@ -1,4 +1,4 @@
-//! Moves journal batches that cannot be replayed to [held files](crate::journal::held), and replays those when their directory is back.
+//! Moves journal batches that cannot be replayed to [held files](thalweg_engine_journal::journal::held), and replays those when their directory is back.
 //!
 //! Invariants: a held file is durable before the base checkpoint that releases the journal, and is removed only after a base
 //! checkpoint has its batches. One that is damaged, or has a batch that a new one of its name lacks, is never replaced.
@@ -8,25 +8,25 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use thalweg_engine_format::checkpoint::PartitionCheckpoint;
+use thalweg_engine_io::canary::Canary;
+use thalweg_engine_io::error::{IoFailure, ReadError, StartError};
+use thalweg_engine_io::id::PartitionId;
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_io::small_file::{rename, sync, unlink};
+use thalweg_engine_io::torn;
+use thalweg_engine_journal::journal::Lane;
+use thalweg_engine_journal::journal::commit::{Entry, check_payload};
+use thalweg_engine_journal::journal::held::{HeldFile, HeldId, HeldWriter, free_name};
+use thalweg_engine_journal::journal::scan::OpenedCommit;
+use thalweg_engine_journal::journal::spill::SpillReader;
+use thalweg_engine_log::log::{Log, Replayed};
 
 use super::RecoveryReport;
 use super::checkpoints::Stored;
 use super::directory::Directory;
 use super::survey::{Batches, ScannedJournal};
 use crate::bounds::HELD_WRITERS_MAX;
-use crate::canary::Canary;
-use crate::checkpoint::PartitionCheckpoint;
-use crate::error::{IoFailure, ReadError, StartError};
-use crate::id::PartitionId;
-use crate::journal::Lane;
-use crate::journal::commit::{Entry, check_payload};
-use crate::journal::held::{HeldFile, HeldId, HeldWriter, free_name};
-use crate::journal::scan::OpenedCommit;
-use crate::journal::spill::SpillReader;
-use crate::log::{Log, Replayed};
-use crate::reactor::Io;
-use crate::small_file::{rename, sync, unlink};
-use crate::torn;
 
 /// A held file in one of the log directories.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,22 +5,22 @@ use std::path::Path;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use thalweg_engine_format::batch::StoredBatch;
+use thalweg_engine_io::error::{AppendError, Corruption, IoContext, IoFailure, StartError};
+use thalweg_engine_io::id::{PartitionId, ShardId};
+use thalweg_engine_io::io::{AlignedBuf, PAGE_BYTES};
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_io::small_file::write_file;
+use thalweg_engine_journal::journal::commit::EntryHeader;
+use thalweg_engine_journal::journal::scan::{FoundCommit, OpenedCommit, Scan};
+use thalweg_engine_journal::journal::{JournalFileId, Lane, commit};
+use thalweg_engine_log::log::{Log, Replayed};
 use uuid::Uuid;
 
 use super::RecoveryReport;
 use super::adopt::{TrailingBytes, corruption};
 use super::directory::Directory;
 use super::survey::{ScannedJournal, Survey};
-use crate::batch::StoredBatch;
-use crate::error::{AppendError, Corruption, IoContext, IoFailure, StartError};
-use crate::id::{PartitionId, ShardId};
-use crate::io::{AlignedBuf, PAGE_BYTES};
-use crate::journal::commit::{self, EntryHeader};
-use crate::journal::scan::{FoundCommit, OpenedCommit, Scan};
-use crate::journal::{JournalFileId, Lane};
-use crate::log::{Log, Replayed};
-use crate::reactor::Io;
-use crate::small_file::write_file;
 
 /// A batch that starts above its log's end. The missing batches may be in another lane, or may have been torn.
 struct Postponed {
@@ -384,10 +384,10 @@ pub(super) async fn identity(
     let mut journal = None;
     for id in files {
         let path = dir.join(id.file_name());
-        let file = io.open(&path, crate::io::OpenMode::Direct).await.context("open", &path)?;
+        let file = io.open(&path, thalweg_engine_io::io::OpenMode::Direct).await.context("open", &path)?;
         let (read, page) = file.read_at(AlignedBuf::zeroed(PAGE_BYTES), PAGE_BYTES, 0).await;
         read.context("read", &path)?;
-        let named = crate::journal::file::decode_header(&page);
+        let named = thalweg_engine_journal::journal::file::decode_header(&page);
         journal = named.filter(|_| named == preferred).or(journal).or(named);
     }
     let Some(journal) = journal else { return Ok(None) };

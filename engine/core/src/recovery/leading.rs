@@ -5,13 +5,16 @@
 //! recovered up to its first incomplete batch. The remainder is saved beside the segment and truncated before
 //! anything is appended, so that a later recovery cannot mistake it for a continuation.
 
+use thalweg_engine_format::checkpoint::PartitionCheckpoint;
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::state::seed::{LogSeed, SegmentSeed};
+use thalweg_engine_io::error::{IoContext, IoFailure};
+use thalweg_engine_io::id::PartitionId;
+use thalweg_engine_io::small_file::sync;
+use thalweg_engine_journal::segment_scan::SegmentScan;
+
 use super::adopt::TrailingBytes;
 use super::directory::Directory;
-use crate::checkpoint::PartitionCheckpoint;
-use crate::error::{IoContext, IoFailure};
-use crate::id::PartitionId;
-use crate::log::{FileKind, LogSeed, SegmentScan, SegmentSeed};
-use crate::small_file::sync;
 
 /// A segment to truncate to the bytes that belong to its log.
 pub(super) struct Truncation {

@@ -10,16 +10,17 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use thalweg_engine_format::format::names::{PartitionDirectory, SegmentFileKind};
+use thalweg_engine_format::format::partition_metadata;
+use thalweg_engine_io::canary::Canary;
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_io::io::{DirEntry, Symlink, UNSHARED_EXTENSION};
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_journal::disk::{Ledgers, OfflineLinks, is_reserve_file};
+use thalweg_engine_journal::handover::METADATA_LOG_NAME;
+use thalweg_engine_log::volume::VolumeSeed;
+
 use super::directory::list;
-use crate::canary::Canary;
-use crate::disk::{Ledgers, OfflineLinks, is_reserve_file};
-use crate::error::IoFailure;
-use crate::format::names::{PartitionDirectory, SegmentFileKind};
-use crate::format::partition_metadata;
-use crate::handover::METADATA_LOG_NAME;
-use crate::io::{DirEntry, Symlink, UNSHARED_EXTENSION};
-use crate::reactor::Io;
-use crate::volume::VolumeSeed;
 
 /// Checks all links in `dirs` and their partitions, and logs the offline partitions. Also returns the log
 /// directories that cannot be used, and why.

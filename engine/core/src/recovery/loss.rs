@@ -7,17 +7,17 @@
 use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
+use thalweg_engine_format::state::seed::LogSeed;
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_io::id::{PartitionId, TopicPartition};
+use thalweg_engine_io::small_file::{sync, write_file};
+use thalweg_engine_journal::journal::sidecar::{Rewound, Trimmed};
 
 use super::checkpoints::Stored;
 use super::comparison::Trust;
 use super::directory::Directory;
 use super::partition::Partition;
 use super::reconciliation::Plan;
-use crate::error::IoFailure;
-use crate::id::{PartitionId, TopicPartition};
-use crate::journal::sidecar::{Rewound, Trimmed};
-use crate::log::LogSeed;
-use crate::small_file::{sync, write_file};
 
 pub(super) const CONSEQUENCE: &str = "Unless another replica has the missing records, their offsets will be assigned again or \
                                       have other records, so check the offsets of the groups that read it";

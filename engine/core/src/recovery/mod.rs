@@ -43,21 +43,20 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::error::{Corruption, StartError};
-use crate::handover::Handover;
-use crate::id::{PartitionId, TopicPartition};
-use crate::log::{LogOptions, LogSeed};
-use crate::reactor::Io;
-use crate::volume::VolumeSeed;
-
 use adopt::TrailingBytes;
 use directory::Directory;
-use holding::HeldFiles;
-use topic_ids::TopicIds;
-
 pub(crate) use directory::REFUSED_MARK;
+use holding::HeldFiles;
 pub use links::broken_links;
 pub(crate) use takeover::KAFKAS_CHECKPOINTS;
+use thalweg_engine_format::options::LogOptions;
+use thalweg_engine_format::state::seed::LogSeed;
+use thalweg_engine_io::error::{Corruption, StartError};
+use thalweg_engine_io::id::{PartitionId, TopicPartition};
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_journal::handover::Handover;
+use thalweg_engine_log::volume::VolumeSeed;
+use topic_ids::TopicIds;
 
 /// What to recover, and for how many shards.
 #[derive(Clone, Debug)]
@@ -147,7 +146,7 @@ pub async fn recover_with(
 }
 
 /// As [`recover_with`], for a broker with tiered storage. In a directory that Kafka wrote, a log start offset below the first
-/// segment then starts the log's [remote part](crate::log::Log::is_remote). After a crash, that offset may be outdated, and
+/// segment then starts the log's [remote part](thalweg_engine_log::log::Log::is_remote). After a crash, that offset may be outdated, and
 /// so may give a remote part to a log that is not tiered. Thalweg's own checkpoints keep a remote part in any case.
 ///
 /// # Errors

@@ -4,6 +4,18 @@ use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
+use thalweg_engine_format::checkpoint::PartitionCheckpoint;
+use thalweg_engine_format::format::epoch_checkpoint;
+use thalweg_engine_format::format::names::{FileKind, FileStage, PartitionDirectory, SegmentFile};
+use thalweg_engine_format::state::seed::{LogSeed, SegmentSeed};
+use thalweg_engine_format::state::{LogPosition, Transactions};
+use thalweg_engine_io::canary::Canary;
+use thalweg_engine_io::error::{IoFailure, StartError};
+use thalweg_engine_io::id::{PartitionId, TopicPartition};
+use thalweg_engine_io::io::{DirEntry, PAGE_BYTES};
+use thalweg_engine_io::small_file::sync;
+use thalweg_engine_journal::journal::Lane;
+use thalweg_engine_log::log::relocation::ARRIVAL_NAME;
 use uuid::Uuid;
 
 use super::adopt::TrailingBytes;
@@ -13,17 +25,6 @@ use super::directory::{Directory, REFUSED_MARK, list, reason_of_refusal, segment
 use super::reconciliation::Plan;
 use super::relocation::{Arrival, read_arrival};
 use super::survey::Floor;
-use crate::canary::Canary;
-use crate::checkpoint::PartitionCheckpoint;
-use crate::error::{IoFailure, StartError};
-use crate::format::epoch_checkpoint;
-use crate::format::names::{FileStage, PartitionDirectory, SegmentFile};
-use crate::id::{PartitionId, TopicPartition};
-use crate::io::{DirEntry, PAGE_BYTES};
-use crate::journal::Lane;
-use crate::log::relocation::ARRIVAL_NAME;
-use crate::log::{FileKind, LogPosition, LogSeed, SegmentSeed, Transactions};
-use crate::small_file::sync;
 
 /// A live partition directory.
 pub(super) struct Partition {

@@ -6,6 +6,20 @@ use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use thalweg_engine_format::batch::StoredBatch;
+use thalweg_engine_format::checkpoint::Checkpoint;
+use thalweg_engine_format::format::names::{DirectoryStage, FileKind, PartitionDirectory};
+use thalweg_engine_io::error::{Corruption, IoFailure, ReadError, StartError};
+use thalweg_engine_io::id::PartitionId;
+use thalweg_engine_io::io::DirEntry;
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_io::small_file::read_file;
+use thalweg_engine_journal::handover::Handover;
+use thalweg_engine_journal::journal::commit::check_payload;
+use thalweg_engine_journal::journal::scan::{OpenedCommit, Scan};
+use thalweg_engine_journal::journal::sidecar::HeldId;
+use thalweg_engine_journal::journal::{JournalFileId, Lane};
+use thalweg_engine_log::log::relocation::ARRIVAL_NAME;
 
 use super::adopt::corruption;
 use super::checkpoints::{Checkpoints, Stored};
@@ -14,21 +28,6 @@ use super::directory::{REFUSED_MARK, has, list, reason_of_refusal, segments_on_d
 use super::spill::spill_files_of;
 use super::survey::Batches;
 use super::topic_ids::TopicIds;
-use crate::batch::StoredBatch;
-use crate::checkpoint::Checkpoint;
-use crate::error::{Corruption, IoFailure, ReadError, StartError};
-use crate::format::names::{DirectoryStage, PartitionDirectory};
-use crate::handover::Handover;
-use crate::id::PartitionId;
-use crate::io::DirEntry;
-use crate::journal::commit::check_payload;
-use crate::journal::scan::{OpenedCommit, Scan};
-use crate::journal::sidecar::HeldId;
-use crate::journal::{JournalFileId, Lane};
-use crate::log::FileKind;
-use crate::log::relocation::ARRIVAL_NAME;
-use crate::reactor::Io;
-use crate::small_file::read_file;
 
 /// The directory of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]

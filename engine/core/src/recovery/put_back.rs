@@ -4,13 +4,14 @@
 //! them, and an upload would hide them. And without the producer snapshot at the first segment, an abort marker could not be
 //! matched with a transaction that began in the remote part.
 
+use thalweg_engine_format::format::names::{SegmentFile, SegmentFileKind};
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_io::io::DirEntry;
+use thalweg_engine_io::small_file::sync;
+
 use super::checkpoints::Stored;
 use super::directory::{Directory, live};
 use super::partition::Partition;
-use crate::error::IoFailure;
-use crate::format::names::{SegmentFile, SegmentFileKind};
-use crate::io::DirEntry;
-use crate::small_file::sync;
 
 impl Directory {
     /// Renames the files of those segments to `*.torn`, and removes them from `partition`.

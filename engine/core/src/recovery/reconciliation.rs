@@ -12,6 +12,9 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 
+use thalweg_engine_format::state::seed::SegmentSeed;
+use thalweg_engine_io::error::{Corruption, IoFailure, ReadError, StartError};
+
 use super::checkpoints::Stored;
 use super::comparison::{Claim, Comparison, Fit, Segments, Trust};
 use super::directory::Directory;
@@ -19,8 +22,6 @@ use super::holding::{Applied, Held, HeldFiles, Hold};
 use super::partition::Partition;
 use super::survey::Batches;
 use crate::bounds::RECOVERY_COMPARISONS_MAX;
-use crate::error::{Corruption, IoFailure, ReadError, StartError};
-use crate::log::SegmentSeed;
 
 /// How a partition is recovered.
 pub(super) struct Plan {

@@ -7,12 +7,13 @@ use std::cell::LazyCell;
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
+use thalweg_engine_format::format::offset_checkpoint::RECOVERY_POINT_FILE_NAME;
+use thalweg_engine_io::id::{PartitionId, TopicPartition};
+use thalweg_engine_log::log::Log;
+
 use super::checkpoints::Checkpoints;
 use super::directory::Directory;
 use super::loss::CONSEQUENCE;
-use crate::format::offset_checkpoint::RECOVERY_POINT_FILE_NAME;
-use crate::id::{PartitionId, TopicPartition};
-use crate::log::Log;
 
 /// Compares the recovered logs with the recovery points.
 pub(super) async fn report_losses(directories: &[Directory]) {

@@ -13,22 +13,23 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use thalweg_engine_format::checkpoint;
+use thalweg_engine_format::checkpoint::PartitionCheckpoint;
+use thalweg_engine_format::format::names::{DirectoryStage, PartitionDirectory};
+use thalweg_engine_format::format::{meta_properties, topic_id};
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_io::id::PartitionId;
+use thalweg_engine_io::io::DirEntry;
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_io::small_file::{read_file_within, rename, replace_file, sync};
+use thalweg_engine_journal::bounds::CHECKPOINT_BYTES_MAX;
+use thalweg_engine_journal::disk::purge;
+use thalweg_engine_journal::handover::Handover;
+use thalweg_engine_log::log::relocation::ARRIVAL_NAME;
+use thalweg_engine_storage::partition_mark::topic_of;
 use uuid::Uuid;
 
 use super::directory::{REFUSED_MARK, list, segments_on_disk};
-use crate::bounds::CHECKPOINT_BYTES_MAX;
-use crate::checkpoint::{self, PartitionCheckpoint};
-use crate::disk::purge;
-use crate::error::IoFailure;
-use crate::format::names::{DirectoryStage, PartitionDirectory};
-use crate::format::{meta_properties, topic_id};
-use crate::handover::Handover;
-use crate::id::PartitionId;
-use crate::io::DirEntry;
-use crate::log::relocation::ARRIVAL_NAME;
-use crate::partition_mark::topic_of;
-use crate::reactor::Io;
-use crate::small_file::{read_file_within, rename, replace_file, sync};
 
 /// A partition that is to be moved to a log directory.
 pub type Intent = (PartitionId, PathBuf);

@@ -5,13 +5,15 @@
 //! Invariant: the log start is never raised to the disk's. Without a checkpoint it may come out too low, also for
 //! a log that is not tiered. The caller knows the topic's settings, and raises it.
 
+use thalweg_engine_format::state::EpochHistory;
+use thalweg_engine_format::state::seed::LogSeed;
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_journal::remote_part::may_be_tiered;
+
 use super::comparison::Trust;
 use super::directory::Directory;
 use super::partition::Partition;
 use super::reconciliation::Plan;
-use crate::error::IoFailure;
-use crate::log::{EpochHistory, LogSeed};
-use crate::remote_part::may_be_tiered;
 
 impl Directory {
     /// Adds the log's remote part to `seed`, which has the local part. Returns its start, if there is one.

@@ -3,12 +3,14 @@
 
 use std::path::Path;
 
+use thalweg_engine_format::format::names::{FileKind, FileStage, SegmentFile, SegmentFileKind};
+use thalweg_engine_format::state::seed::LogSeed;
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_io::io::DirEntry;
+use thalweg_engine_io::small_file::{rename, sync, unlink};
+use thalweg_engine_journal::segment_scan::SegmentScan;
+
 use super::directory::{Directory, list, live};
-use crate::error::IoFailure;
-use crate::format::names::{FileStage, SegmentFile, SegmentFileKind};
-use crate::io::DirEntry;
-use crate::log::{FileKind, LogSeed, SegmentScan};
-use crate::small_file::{rename, sync, unlink};
 
 impl Directory {
     /// Completes or rolls back a partition's segment swaps, and lists its files again.
@@ -58,7 +60,7 @@ impl Directory {
                 "Discarding damaged compacted segment {}. The original segments are kept",
                 log.display()
             );
-            return crate::torn::keep(&self.io, &log).await.map(drop);
+            return thalweg_engine_io::torn::keep(&self.io, &log).await.map(drop);
         };
         tracing::info!(
             "Completing an interrupted compaction in {}: replacing segments {base_offset} to {end}",

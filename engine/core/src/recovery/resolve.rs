@@ -10,6 +10,22 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use thalweg_engine_format::batch::BatchHeader;
+use thalweg_engine_format::format::names::{
+    DirectoryStage, FileKind, PartitionDirectory, SegmentFile, SegmentFileKind,
+};
+use thalweg_engine_format::format::{epoch_checkpoint, topic_id};
+use thalweg_engine_format::state::LogPosition;
+use thalweg_engine_io::error::{IoContext, IoFailure, ReadError, StartError};
+use thalweg_engine_io::id::{METADATA_TOPIC_ID, PartitionId, TopicPartition};
+use thalweg_engine_io::io::OpenMode;
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_io::small_file::{read_file, rename, sync, write_file, write_synced};
+use thalweg_engine_journal::bounds::JOURNAL_SCAN_BYTES;
+use thalweg_engine_journal::journal::held::{HeldFile, HeldId};
+use thalweg_engine_journal::journal::sidecar::{ACCEPT_LOSS_NAME, Rewound};
+use thalweg_engine_journal::segment_scan::SegmentScan;
+use thalweg_engine_storage::partition_mark::mark_with_id;
 use uuid::Uuid;
 
 use super::checkpoints::Stored;
@@ -18,19 +34,6 @@ use super::completeness::{LastUse, is_guarded};
 use super::directory::{REFUSED_MARK, list, segments_on_disk};
 use super::holding::Held;
 use super::preview;
-use crate::batch::BatchHeader;
-use crate::bounds::JOURNAL_SCAN_BYTES;
-use crate::error::{IoContext, IoFailure, ReadError, StartError};
-use crate::format::names::{DirectoryStage, PartitionDirectory, SegmentFile, SegmentFileKind};
-use crate::format::{epoch_checkpoint, topic_id};
-use crate::id::{METADATA_TOPIC_ID, PartitionId, TopicPartition};
-use crate::io::OpenMode;
-use crate::journal::held::{HeldFile, HeldId};
-use crate::journal::sidecar::{ACCEPT_LOSS_NAME, Rewound};
-use crate::log::{FileKind, LogPosition, SegmentScan};
-use crate::partition_mark::mark_with_id;
-use crate::reactor::Io;
-use crate::small_file::{read_file, rename, sync, write_file, write_synced};
 
 /// The pending and resolved conflicts in a broker's log directories.
 #[derive(Debug, Default)]

@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use crate::bounds::DISK_RESERVE_BYTES;
-use crate::disk::{is_reserve_file, purge};
-use crate::format::names::{DirectoryStage, PartitionDirectory};
-use crate::io::DirEntry;
-use crate::journal::JournalFileId;
-use crate::reactor::Io;
+use thalweg_engine_format::format::names::{DirectoryStage, PartitionDirectory};
+use thalweg_engine_io::io::DirEntry;
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_journal::bounds::DISK_RESERVE_BYTES;
+use thalweg_engine_journal::disk::{is_reserve_file, purge};
+use thalweg_engine_journal::journal::JournalFileId;
 
 /// Deletes the reserve files. The directories of removed partitions are normally deleted gradually once the
 /// broker runs. If the disk is too full for recovery, they are deleted now and removed from `entries`.

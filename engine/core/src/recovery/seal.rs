@@ -5,20 +5,25 @@ use std::path::Path;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use thalweg_engine_format::checkpoint;
+use thalweg_engine_format::checkpoint::{Checkpoint, Encoder};
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::state::seed::LogSeed;
+use thalweg_engine_format::state::{LogIdentity, LogPosition};
+use thalweg_engine_io::error::{IoFailure, StartError};
+use thalweg_engine_io::id::PartitionId;
+use thalweg_engine_io::small_file::{rename, replace_file, sync, unlink};
+use thalweg_engine_io::torn;
+use thalweg_engine_journal::disk::FailedMark;
+use thalweg_engine_journal::handover::{Handover, PLAIN_GUARD_NAME, create_guard};
+use thalweg_engine_journal::journal::JournalFileId;
+use thalweg_engine_journal::remote_part;
+use thalweg_engine_journal::segment_scan::SegmentScan;
+use thalweg_engine_log::log::Log;
+use thalweg_engine_log::log::relocation::ARRIVAL_NAME;
+use thalweg_engine_log::volume::VolumeSeed;
 
 use super::directory::{Directory, REFUSED_MARK, REFUSED_SUFFIX};
-use crate::checkpoint::{self, Checkpoint, Encoder};
-use crate::disk::FailedMark;
-use crate::error::{IoFailure, StartError};
-use crate::handover::{Handover, PLAIN_GUARD_NAME, create_guard};
-use crate::id::PartitionId;
-use crate::journal::JournalFileId;
-use crate::log::relocation::ARRIVAL_NAME;
-use crate::log::{FileKind, Log, LogIdentity, LogPosition, LogSeed, SegmentScan};
-use crate::remote_part;
-use crate::small_file::{rename, replace_file, sync, unlink};
-use crate::torn;
-use crate::volume::VolumeSeed;
 
 impl Directory {
     /// Flushes and syncs everything that was replayed. A log that cannot be written is taken offline.

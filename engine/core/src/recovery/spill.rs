@@ -3,13 +3,14 @@
 
 use std::rc::Rc;
 
+use thalweg_engine_io::error::{Corruption, ReadError, StartError};
+use thalweg_engine_io::io::DirEntry;
+use thalweg_engine_journal::journal::spill::{SpillFileId, SpillReader};
+use thalweg_engine_log::log::Log;
+
 use super::RecoveryReport;
 use super::adopt::corruption;
 use super::directory::Directory;
-use crate::error::{Corruption, ReadError, StartError};
-use crate::io::DirEntry;
-use crate::journal::spill::{SpillFileId, SpillReader};
-use crate::log::Log;
 
 /// The spill files of a generation, in replay order.
 pub(super) fn spill_files_of(entries: &[DirEntry], generation: u64) -> Vec<SpillFileId> {

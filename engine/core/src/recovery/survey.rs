@@ -7,17 +7,18 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 
+use thalweg_engine_format::batch::BatchHeader;
+use thalweg_engine_io::canary::Canary;
+use thalweg_engine_io::error::{IoFailure, ReadError};
+use thalweg_engine_io::id::{PartitionId, ShardId};
+use thalweg_engine_io::io::OpenMode;
+use thalweg_engine_journal::journal::commit::{CommitHeader, EntryHeader, check_payload};
+use thalweg_engine_journal::journal::file::FIRST_COMMIT;
+use thalweg_engine_journal::journal::scan::{FoundCommit, OpenedCommit, Scan};
+use thalweg_engine_journal::journal::spill::SpillReader;
+use thalweg_engine_journal::journal::{JournalFileId, Lane};
+
 use super::directory::Directory;
-use crate::batch::BatchHeader;
-use crate::canary::Canary;
-use crate::error::{IoFailure, ReadError};
-use crate::id::{PartitionId, ShardId};
-use crate::io::OpenMode;
-use crate::journal::commit::{CommitHeader, EntryHeader, check_payload};
-use crate::journal::file::FIRST_COMMIT;
-use crate::journal::scan::{FoundCommit, OpenedCommit, Scan};
-use crate::journal::spill::SpillReader;
-use crate::journal::{JournalFileId, Lane};
 
 /// The batches of one partition in a journal or a held file.
 #[derive(Clone, Debug, Default)]

@@ -5,21 +5,23 @@
 
 use std::path::Path;
 
-use super::checkpoints::Checkpoints;
-use super::directory::has;
-use crate::checkpoint::BASE_NAME;
-use crate::error::IoFailure;
-use crate::format::clean_shutdown;
-use crate::format::offset_checkpoint::{
+use thalweg_engine_format::checkpoint::BASE_NAME;
+use thalweg_engine_format::format::clean_shutdown;
+use thalweg_engine_format::format::offset_checkpoint::{
     CLEANER_FILE_NAME, HIGH_WATERMARK_FILE_NAME, LOG_START_FILE_NAME, RECOVERY_POINT_FILE_NAME,
 };
-use crate::handover::{self, GUARD_NAME, Handover, KRAFT_MARK_NAME};
-use crate::io::DirEntry;
-use crate::journal::JournalFileId;
-use crate::journal::sidecar::Expected;
-use crate::journal::spill::SpillFileId;
-use crate::reactor::Io;
-use crate::small_file::{read_file, rename, sync, unlink};
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_io::io::DirEntry;
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_io::small_file::{read_file, rename, sync, unlink};
+use thalweg_engine_journal::handover;
+use thalweg_engine_journal::handover::{GUARD_NAME, Handover, KRAFT_MARK_NAME};
+use thalweg_engine_journal::journal::JournalFileId;
+use thalweg_engine_journal::journal::sidecar::Expected;
+use thalweg_engine_journal::journal::spill::SpillFileId;
+
+use super::checkpoints::Checkpoints;
+use super::directory::has;
 
 /// The suffix of journal and spill files that a run of Kafka has made obsolete, and that may hold records
 /// which no segment has.

@@ -14,23 +14,23 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
+use thalweg_engine_format::format::names::{DirectoryStage, PartitionDirectory};
+use thalweg_engine_format::format::topic_id;
+use thalweg_engine_io::error::StartError;
+use thalweg_engine_io::id::{METADATA_TOPIC_ID, PartitionId};
+use thalweg_engine_io::io::DirEntry;
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_journal::disk::purge;
+use thalweg_engine_journal::handover::{Handover, METADATA_LOG_NAME};
+use thalweg_engine_journal::journal::sidecar::Tombstone;
+use thalweg_engine_journal::segment_scan::SegmentScan;
+use thalweg_engine_storage::partition_mark::{is_unmarked, mark_with_id, topic_of, unmark};
 use uuid::Uuid;
 
 use super::checkpoints::{Checkpoints, Stored};
 use super::completeness::is_guarded;
 use super::directory::{Directory, is_ignored_directory, list, segments_on_disk};
 use super::preview::FoundPartition;
-use crate::disk::purge;
-use crate::error::StartError;
-use crate::format::names::{DirectoryStage, PartitionDirectory};
-use crate::format::topic_id;
-use crate::handover::{Handover, METADATA_LOG_NAME};
-use crate::id::{METADATA_TOPIC_ID, PartitionId};
-use crate::io::DirEntry;
-use crate::journal::sidecar::Tombstone;
-use crate::log::SegmentScan;
-use crate::partition_mark::{is_unmarked, mark_with_id, topic_of, unmark};
-use crate::reactor::Io;
 
 /// The topic id of each partition directory. Recovery takes each entry once.
 #[derive(Default)]

@@ -8,10 +8,10 @@ use std::collections::VecDeque;
 use std::future::Future;
 use std::rc::Rc;
 
-use crate::bounds::RECOVERY_LOGS_MAX;
-use crate::error::IoFailure;
-use crate::log::{Log, TailCache};
-use crate::reactor::{Io, Task};
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_io::reactor::{Io, Task};
+use thalweg_engine_log::bounds::RECOVERY_LOGS_MAX;
+use thalweg_engine_log::log::{Log, TailCache};
 
 /// Ignores a flush error, unless the journal's disk is full, which ends the recovery. The log stays in memory
 /// and is not retried until the replay is complete, because a failing disk may be slow to return errors.

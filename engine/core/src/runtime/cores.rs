@@ -14,8 +14,9 @@ use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
+use thalweg_engine_io::reactor::allowed_cpus;
+
 use super::Hosting;
-use crate::reactor::allowed_cpus;
 
 /// The CPUs of a broker's shards. They stay claimed until this is dropped.
 pub struct Cores {

@@ -10,9 +10,8 @@ use std::task::{Poll, Waker};
 use std::thread::JoinHandle;
 
 use nix::sys::signal::{SigSet, Signal};
-
-use crate::journal::FirstFile;
-use crate::reactor::explain_thread_failure;
+use thalweg_engine_io::reactor::explain_thread_failure;
+use thalweg_engine_journal::journal::FirstFile;
 
 /// Whose process the shards run in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

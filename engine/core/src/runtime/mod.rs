@@ -12,25 +12,26 @@ use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use crate::bounds::{RECOVERY_WORKERS, WRITE_BEHIND_SHARE};
-use crate::clean::CleanerOptions;
-use crate::error::{IoFailure, StartError};
-use crate::handover::Handover;
-use crate::id::{PartitionId, ShardId};
-use crate::io::{
-    Capabilities, Driver, DriverChoice, DriverOptions, SelectedDriver, available_bytes, disable_prefault,
-};
-use crate::log::{LogOptions, LogSeed};
-use crate::reactor::{Io, Mesh, MeshEnd, spawn_shard};
-use crate::recovery::{Recovered, RecoveryOptions, RecoveryReport, recover_as};
-use crate::storage::{Storage, StorageSeed};
-use crate::volume::SharedSyncs;
-
-pub use crate::storage::{CleanPartition, CleanStop, write_clean_stop};
 use cores::Cores;
 use hosting::Halt;
 pub use hosting::{Hosting, panic_message, spawn_embedded};
 use start_gate::StartGate;
+use thalweg_engine_format::options::LogOptions;
+use thalweg_engine_format::state::seed::LogSeed;
+use thalweg_engine_io::error::{IoFailure, StartError};
+use thalweg_engine_io::id::{PartitionId, ShardId};
+use thalweg_engine_io::io::{
+    Capabilities, Driver, DriverChoice, DriverOptions, SelectedDriver, available_bytes, disable_prefault,
+};
+use thalweg_engine_io::reactor::{Io, Mesh, MeshEnd, spawn_shard};
+use thalweg_engine_journal::handover::Handover;
+use thalweg_engine_log::volume::SharedSyncs;
+use thalweg_engine_storage::clean::CleanerOptions;
+pub use thalweg_engine_storage::storage::{CleanPartition, CleanStop, write_clean_stop};
+use thalweg_engine_storage::storage::{Storage, StorageSeed};
+
+use crate::bounds::{RECOVERY_WORKERS, WRITE_BEHIND_SHARE};
+use crate::recovery::{Recovered, RecoveryOptions, RecoveryReport, recover_as};
 
 /// The engine's settings.
 #[derive(Clone, Debug)]
@@ -406,8 +407,9 @@ fn run_shard<C: 'static>(
 
 #[cfg(test)]
 mod tests {
+    use thalweg_engine_io::bounds::STALL_WARN;
+
     use super::*;
-    use crate::bounds::STALL_WARN;
 
     #[test]
     fn a_recovery_that_blocks_is_not_a_stalled_shard() {

@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
 
+use thalweg_engine_format::checkpoint;
+use thalweg_engine_format::checkpoint::{BASE_NAME, Checkpoint, PartitionCheckpoint};
+use thalweg_engine_format::state::{Anchor, LogIdentity};
+use thalweg_engine_io::id::{PartitionId, ShardId, TopicPartition};
+
 use super::report::Report;
-use crate::checkpoint::{self, BASE_NAME, Checkpoint, PartitionCheckpoint};
-use crate::id::{PartitionId, ShardId, TopicPartition};
-use crate::log::{Anchor, LogIdentity};
 
 /// How the last broker that used a directory was shut down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

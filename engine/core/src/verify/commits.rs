@@ -3,15 +3,16 @@
 use std::io;
 use std::ops::Range;
 
+use thalweg_engine_io::io::PAGE_BYTES;
+use thalweg_engine_journal::bounds::SPILL_COMMIT_BYTES_MAX;
+use thalweg_engine_journal::journal::commit;
+use thalweg_engine_journal::journal::commit::{CommitFault, CommitHeader, EntryHeader};
+use thalweg_engine_journal::journal::scan::OpenedCommit;
 use thalweg_protocol::batch::ATTRIBUTES_AT;
 use thalweg_protocol::checksum::crc32c;
 use uuid::Uuid;
 
 use super::source::Source;
-use crate::bounds::SPILL_COMMIT_BYTES_MAX;
-use crate::io::PAGE_BYTES;
-use crate::journal::commit::{self, CommitFault, CommitHeader, EntryHeader};
-use crate::journal::scan::OpenedCommit;
 
 /// A commit whose header and table match their checksum.
 pub(super) struct Commit {

@@ -6,6 +6,14 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
+use thalweg_engine_format::checkpoint::BASE_NAME;
+use thalweg_engine_format::format::meta_properties::MetaVersion;
+use thalweg_engine_format::format::names::{DirectoryStage, PartitionDirectory, SegmentFile};
+use thalweg_engine_format::format::{clean_shutdown, meta_properties};
+use thalweg_engine_io::id::{PartitionId, TopicPartition};
+use thalweg_engine_journal::handover::{GUARD_NAMES, KRAFT_MARK_NAME};
+use thalweg_engine_journal::journal::sidecar::Tombstone;
+use thalweg_engine_log::log::relocation::ARRIVAL_NAME;
 
 use super::checkpoints::{Checkpoints, Traces};
 use super::journal::Journals;
@@ -13,14 +21,6 @@ use super::offsets::Offsets;
 use super::partition::{Partition, check_batches};
 use super::report::{Report, Severity};
 use super::source;
-use crate::checkpoint::BASE_NAME;
-use crate::format::clean_shutdown;
-use crate::format::meta_properties::{self, MetaVersion};
-use crate::format::names::{DirectoryStage, PartitionDirectory, SegmentFile};
-use crate::handover::{GUARD_NAMES, KRAFT_MARK_NAME};
-use crate::id::{PartitionId, TopicPartition};
-use crate::journal::sidecar::Tombstone;
-use crate::log::relocation::ARRIVAL_NAME;
 
 const LOCK_NAME: &str = ".lock";
 

@@ -3,9 +3,10 @@
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use thalweg_engine_format::state::EpochHistory;
+
 use super::report::{Report, Severity};
 use super::segment::Batch;
-use crate::log::EpochHistory;
 
 pub(super) struct Epochs {
     history: EpochHistory,

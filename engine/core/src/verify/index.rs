@@ -6,12 +6,13 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use thalweg_engine_format::format::names::SegmentFileKind;
+use thalweg_engine_format::format::names::SegmentFileKind::OffsetIndex;
+use thalweg_engine_format::format::{index, time_index};
 use thalweg_protocol::batch::MAGIC;
 
 use super::segment::Batch;
 use super::source::{Source, is_zero};
-use crate::format::names::SegmentFileKind::{self, OffsetIndex};
-use crate::format::{index, time_index};
 
 /// The entries of an index file, which may end in preallocated zeros.
 struct Entries<const BYTES: usize> {

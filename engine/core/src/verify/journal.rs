@@ -8,20 +8,21 @@ use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use thalweg_engine_format::checkpoint::{BASE_NAME, PartitionCheckpoint};
+use thalweg_engine_io::id::{PartitionId, ShardId, TopicPartition};
+use thalweg_engine_io::io::PAGE_BYTES;
+use thalweg_engine_journal::journal::commit::{CommitHeader, EntryHeader};
+use thalweg_engine_journal::journal::file::{FIRST_COMMIT, decode_header};
+use thalweg_engine_journal::journal::sidecar::{Expected, HeldId};
+use thalweg_engine_journal::journal::spill::SpillFileId;
+use thalweg_engine_journal::journal::{JournalFileId, Lane};
+
 use super::checkpoints::Shutdown;
 use super::commits::{Commit, PayloadFault, commit_at};
 use super::directory::LogDir;
 use super::report::{Report, Severity};
 use super::source::{Source, is_zero};
 use super::spill::{Chain, open_held};
-use crate::checkpoint::{BASE_NAME, PartitionCheckpoint};
-use crate::id::{PartitionId, ShardId, TopicPartition};
-use crate::io::PAGE_BYTES;
-use crate::journal::commit::{CommitHeader, EntryHeader};
-use crate::journal::file::{FIRST_COMMIT, decode_header};
-use crate::journal::sidecar::{Expected, HeldId};
-use crate::journal::spill::SpillFileId;
-use crate::journal::{JournalFileId, Lane};
 
 /// The offsets of one partition in journals and spill files.
 #[derive(Clone, Default)]

@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use super::report::Report;
-use crate::checkpoint::PartitionCheckpoint;
-use crate::format::offset_checkpoint::{
-    self, CLEANER_FILE_NAME, LOG_START_FILE_NAME, PartitionOffset, RECOVERY_POINT_FILE_NAME,
+use thalweg_engine_format::checkpoint::PartitionCheckpoint;
+use thalweg_engine_format::format::offset_checkpoint;
+use thalweg_engine_format::format::offset_checkpoint::{
+    CLEANER_FILE_NAME, LOG_START_FILE_NAME, PartitionOffset, RECOVERY_POINT_FILE_NAME,
 };
-use crate::id::TopicPartition;
+use thalweg_engine_io::id::TopicPartition;
+
+use super::report::Report;
 use crate::recovery::KAFKAS_CHECKPOINTS;
 
 const DELETE: &str = "No record is damaged. Delete the file";

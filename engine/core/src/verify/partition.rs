@@ -3,6 +3,13 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use thalweg_engine_format::checkpoint::{BASE_NAME, PartitionCheckpoint};
+use thalweg_engine_format::format::names::{FileKind, FileStage, SegmentFile, SegmentFileKind};
+use thalweg_engine_format::format::offset_checkpoint::RECOVERY_POINT_FILE_NAME;
+use thalweg_engine_format::format::{Malformed, epoch_checkpoint, partition_metadata, snapshot, topic_id};
+use thalweg_engine_format::state::{EpochHistory, EpochStart};
+use thalweg_engine_io::id::{PartitionId, TopicPartition};
+use thalweg_engine_log::log::relocation::ARRIVAL_NAME;
 use uuid::Uuid;
 
 use super::checkpoints::{self, Shutdown};
@@ -16,13 +23,6 @@ use super::segment::{Piece, SegmentReader};
 use super::source::{self, SECTOR_BYTES, is_zero};
 use super::transactions::Transactions;
 use super::walk::{Expected, Segment, Walk};
-use crate::checkpoint::{BASE_NAME, PartitionCheckpoint};
-use crate::format::names::{FileStage, SegmentFile, SegmentFileKind};
-use crate::format::offset_checkpoint::RECOVERY_POINT_FILE_NAME;
-use crate::format::{Malformed, epoch_checkpoint, partition_metadata, snapshot, topic_id};
-use crate::id::{PartitionId, TopicPartition};
-use crate::log::relocation::ARRIVAL_NAME;
-use crate::log::{EpochHistory, EpochStart, FileKind};
 use crate::recovery::REFUSED_MARK;
 
 /// The internal topics, which are always compacted.

@@ -4,11 +4,11 @@ use std::io;
 use std::ops::Range;
 use std::path::Path;
 
+use thalweg_engine_format::batch::BatchHeader;
+use thalweg_engine_format::state::{Produced, TransactionMarker};
 use thalweg_protocol::batch::{BATCH_LENGTH_AT, BatchView, HEADER_BYTES, MAGIC, MAGIC_AT};
 
 use super::source::Source;
-use crate::batch::BatchHeader;
-use crate::log::{Produced, TransactionMarker};
 
 /// A batch whose CRC matches. The CRC covers neither its offsets nor its leader epoch.
 #[derive(Clone, Copy, Debug)]

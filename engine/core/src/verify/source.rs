@@ -6,7 +6,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use crate::bounds::CHECKPOINT_BYTES_MAX;
+use thalweg_engine_journal::bounds::CHECKPOINT_BYTES_MAX;
 
 const WINDOW_BYTES: usize = 1 << 20;
 

@@ -3,15 +3,16 @@
 use std::io;
 use std::path::Path;
 
+use thalweg_engine_format::checkpoint;
+use thalweg_engine_format::checkpoint::Checkpoint;
+use thalweg_engine_io::io::PAGE_BYTES;
+use thalweg_engine_journal::bounds::CHECKPOINT_BYTES_MAX;
+use thalweg_engine_journal::journal::scan::describe_fault;
 use uuid::Uuid;
 
 use super::commits::{Commit, commit_at};
 use super::report::Report;
 use super::source::Source;
-use crate::bounds::CHECKPOINT_BYTES_MAX;
-use crate::checkpoint::{self, Checkpoint};
-use crate::io::PAGE_BYTES;
-use crate::journal::scan::describe_fault;
 
 /// Reads the consecutive commits of a spill file or held file.
 pub(super) struct Chain {

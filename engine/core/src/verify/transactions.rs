@@ -6,10 +6,12 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::format::transaction_index;
+use thalweg_engine_format::format::transaction_index::AbortedTransaction;
+
 use super::report::{REBUILD, Report, Severity};
 use super::segment::Batch;
-use crate::format::names::FileKind;
-use crate::format::transaction_index::{self, AbortedTransaction};
 
 #[derive(Default)]
 pub(super) struct Transactions {

@@ -5,6 +5,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use thalweg_engine_format::state::Anchor;
 use thalweg_protocol::batch::MAGIC;
 
 use super::epochs::Epochs;
@@ -14,7 +15,6 @@ use super::journal::Journaled;
 use super::report::{REBUILD, Report, Severity};
 use super::segment::{Batch, Invalid, Piece, SegmentReader};
 use super::transactions::Transactions;
-use crate::log::Anchor;
 
 /// A `.log` file of the partition.
 pub(super) struct Segment {

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use thalweg_engine_io::id::{PartitionId, TopicPartition};
 use thalweg_protocol::checksum::crc32c;
 use thiserror::Error;
 use uuid::Uuid;
@@ -11,7 +12,6 @@ use super::{
     VERSION_REMOTE,
 };
 use crate::format::transaction_index::AbortedTransaction;
-use crate::id::{PartitionId, TopicPartition};
 use crate::state::{
     Anchor, EpochHistory, EpochStart, LogIdentity, LogPosition, OpenTransaction, ProducedBatch,
     ProducerEntry, ProducerMarker,

@@ -10,13 +10,12 @@
 mod decoder;
 mod encoder;
 
-use uuid::Uuid;
-
 pub use decoder::{CheckpointFault, decode, decode_with_identities, has_remote_parts};
 pub use encoder::{Encoder, encode};
+use thalweg_engine_io::id::{PartitionId, TopicPartition};
+use uuid::Uuid;
 
 use crate::format::transaction_index::AbortedTransaction;
-use crate::id::{PartitionId, TopicPartition};
 use crate::state::{Anchor, EpochHistory, LogPosition, OpenTransaction, ProducerEntry, Producers};
 
 const MAGIC: u64 = u64::from_le_bytes(*b"THWCHKPT");

@@ -3,9 +3,10 @@
 //! first segment's base), `replication-offset-checkpoint` (high watermark) and
 //! `cleaner-offset-checkpoint` (compacted up to).
 
+use thalweg_engine_io::id::TopicPartition;
+
 use super::names::check_topic_name;
 use super::{Malformed, checkpoint};
-use crate::id::TopicPartition;
 
 const FORMAT: &str = "offset checkpoint";
 
@@ -63,8 +64,9 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<PartitionOffset>, Malformed> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use proptest::prelude::*;
+
+    use super::*;
 
     const RECOVERY_POINTS: &[u8] =
         include_bytes!("../../../tests/fixtures/kafka-3.2.0/log-dir/recovery-point-offset-checkpoint");

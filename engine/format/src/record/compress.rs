@@ -3,6 +3,7 @@
 
 use std::io::Write;
 
+use thalweg_engine_io::reactor::{Boxed, Io};
 use thalweg_protocol::batch::{BatchView, Codec};
 
 use super::decoder::XERIAL_MAGIC;
@@ -11,7 +12,6 @@ use super::reseal::new_header;
 use super::sliced::SlicedBuffer;
 use crate::bounds::DECOMPRESS_SLICE_BYTES;
 use crate::options::CompressionLevels;
-use crate::reactor::{Boxed, Io};
 
 /// The block size of xerial snappy, as in the Java client.
 const SNAPPY_BLOCK_BYTES: usize = 32 << 10;
@@ -147,10 +147,12 @@ async fn compress_snappy(io: &Io, body: &[u8]) -> Result<Vec<u8>, String> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
+
     use super::super::decompress::decompress;
     use super::*;
-    use std::time::Duration;
-    use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
 
     #[test]
     fn every_codec_round_trips() {

@@ -2,6 +2,7 @@
 //!
 //! The bytes are those of `thalweg-protocol`'s `push_message` and `BatchBuilder`, which handle a whole record in one call.
 
+use thalweg_engine_io::reactor::Io;
 use thalweg_protocol::batch::{
     ATTRIBUTE_LOG_APPEND_TIME, ATTRIBUTES_AT, BASE_TIMESTAMP_AT, COUNT_AT, HEADER_BYTES,
     LAST_OFFSET_DELTA_AT, MAGIC, MAGIC_AT, MAX_TIMESTAMP_AT, NO_TIMESTAMP,
@@ -12,7 +13,6 @@ use thalweg_protocol::varint;
 
 use super::reseal::seal_in_place;
 use super::sliced::{Pace, SlicedBuffer};
-use crate::reactor::Io;
 
 /// The cost of a message beside its bytes, in the unit of `DECODE_TURN_WORK`.
 const MESSAGE_WORK: usize = 64;

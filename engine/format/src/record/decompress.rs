@@ -2,12 +2,12 @@
 
 use std::io::Read;
 
+use thalweg_engine_io::reactor::Io;
 use thalweg_protocol::batch::Codec;
 
 use super::decoder::{DecodeError, Decoder};
 use super::sliced::SlicedBuffer;
 use crate::bounds::{DECOMPRESS_SLICE_BYTES, DECOMPRESSED_BYTES_MAX};
-use crate::reactor::Io;
 
 /// Decompresses `body` in slices, and yields to the shard's other tasks in between, because a small batch can
 /// expand enormously.
@@ -82,11 +82,13 @@ async fn read_bounded(context: Context<'_>, mut reader: impl Read) -> Result<Vec
 
 #[cfg(test)]
 mod tests {
-    use super::super::decoder::XERIAL_MAGIC;
-    use super::*;
     use std::io::Write;
     use std::time::Duration;
+
     use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
+
+    use super::super::decoder::XERIAL_MAGIC;
+    use super::*;
 
     fn decompress(codec: Codec, body: &[u8]) -> Result<Vec<u8>, String> {
         let runner = SimRunner::new(&SimWorld::new(SimOptions::new(1)), 1);

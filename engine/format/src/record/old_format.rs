@@ -7,6 +7,7 @@
 
 use std::borrow::Cow;
 
+use thalweg_engine_io::reactor::Io;
 use thalweg_protocol::batch::{BatchView, Codec, MAGIC_AT, NO_TIMESTAMP, TimestampType};
 use thalweg_protocol::message_set::{Message, Messages};
 use twox_hash::XxHash32;
@@ -14,7 +15,6 @@ use twox_hash::XxHash32;
 use super::convert::{BatchWriter, next_message};
 use super::decompress::{Context, decompress_in};
 use super::sliced::Pace;
-use crate::reactor::Io;
 
 /// Returns the first batch of `stored` in format 2, and the number of stored bytes that it takes.
 ///
@@ -139,11 +139,11 @@ mod tests {
     use std::time::Duration;
 
     use proptest::prelude::*;
+    use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
     use thalweg_protocol::message_set::push_message;
 
     use super::super::compress::compress;
     use super::*;
-    use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
 
     const NOW_MS: i64 = 1_700_000_000_000;
 

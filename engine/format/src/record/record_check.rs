@@ -1,11 +1,11 @@
 //! Validates each record of a produced batch, with the order and the messages of Kafka's `LogValidator`. It
 //! does no I/O.
 
+use thalweg_engine_io::error::{ProduceError, RecordError, Rejection};
+use thalweg_engine_io::id::TopicPartition;
 use thalweg_protocol::batch::{BatchView, NO_TIMESTAMP, RecordOutline};
 
 use crate::bounds::REFUSED_RECORDS_MAX;
-use crate::error::{ProduceError, RecordError, Rejection};
-use crate::id::TopicPartition;
 use crate::options::{AppendOptions, LogOptions, TimestampType};
 
 /// How far a record's timestamp may lie from the broker's clock, both ends included (KIP-937).

@@ -1,5 +1,6 @@
 //! Rebuilds a stored batch with changed header fields or a new body, and recomputes its length and CRC.
 
+use thalweg_engine_io::reactor::Io;
 use thalweg_protocol::batch::{
     ATTRIBUTE_CODEC_MASK, ATTRIBUTES_AT, BATCH_LENGTH_AT, BatchView, CRC_AT, Codec, HEADER_BYTES,
     LOG_OVERHEAD_BYTES, MAX_TIMESTAMP_AT,
@@ -7,7 +8,6 @@ use thalweg_protocol::batch::{
 use thalweg_protocol::checksum::{crc32c, crc32c_append};
 
 use super::sliced::SlicedBuffer;
-use crate::reactor::Io;
 
 /// The header of a batch under construction.
 #[derive(Debug, PartialEq, Eq)]

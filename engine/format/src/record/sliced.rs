@@ -5,8 +5,9 @@
 
 use std::ops::{Deref, DerefMut};
 
+use thalweg_engine_io::reactor::Io;
+
 use crate::bounds::{DECODE_PIECE_BYTES, DECODE_TURN_WORK};
-use crate::reactor::Io;
 
 /// Counts a task's work, and yields after each `DECODE_TURN_WORK`.
 pub struct Pace<'a> {

@@ -12,10 +12,10 @@ use std::collections::VecDeque;
 
 // Clients choose their producer ids, so each map has a random seed.
 use foldhash::HashMap;
+use thalweg_engine_io::error::Rejection;
+use thalweg_engine_io::io::prefetch::prefetch;
 
 use crate::bounds::{PRODUCER_BATCHES_MAX, PRODUCERS_PER_PARTITION_MAX};
-use crate::error::Rejection;
-use crate::io::prefetch::prefetch;
 
 /// The metadata of a batch that a producer has appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
+use thalweg_engine_io::error::{Corruption, IoFailure};
+use thalweg_engine_io::id::{PartitionId, TopicPartition};
+
 use super::{EpochHistory, Producers, Transactions};
-use crate::error::{Corruption, IoFailure};
-use crate::id::{PartitionId, TopicPartition};
 
 /// A segment found on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

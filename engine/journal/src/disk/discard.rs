@@ -16,15 +16,16 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
+use thalweg_engine_io::canary::Canary;
+use thalweg_engine_io::io::{FileUsers, Monotonic, OpenMode};
+use thalweg_engine_io::reactor::sync::Semaphore;
+use thalweg_engine_io::reactor::{Boxed, File, Io};
+
 use crate::bounds::{
     DISCARD_IDLE_AFTER, DISCARD_PAUSE_MAX, DISCARD_PAUSE_SHARE, DISCARD_PER_APPENDED, DISCARD_STEP_BYTES,
     DISCARD_STEP_BYTES_MAX, DISCARD_URGENT_SHARE, OWN_CLOSE_CHECKS, OWN_CLOSE_PAUSE,
 };
-use crate::canary::Canary;
 use crate::disk::DiskSpace;
-use crate::io::{FileUsers, Monotonic, OpenMode};
-use crate::reactor::sync::Semaphore;
-use crate::reactor::{Boxed, File, Io};
 
 /// Deletes large files one at a time, in throttled steps. Clones share the queue.
 #[derive(Clone)]
@@ -147,8 +148,9 @@ pub async fn settled_users(io: &Io, file: &File) -> std::io::Result<FileUsers> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimRunner, SimWorld};
+
+    use super::*;
 
     const STEP: u64 = DISCARD_STEP_BYTES;
     const FILE_BYTES: u64 = 6 * STEP + 123;
@@ -203,7 +205,7 @@ mod tests {
     #[test]
     fn files_are_freed_one_at_a_time_and_in_whole_blocks() {
         let world = SimWorld::new(SimOptions::new(1));
-        let whole = FILE_BYTES.next_multiple_of(crate::io::PAGE_BYTES as u64);
+        let whole = FILE_BYTES.next_multiple_of(thalweg_engine_io::io::PAGE_BYTES as u64);
         for (named, used) in usage_while_discarding(&world) {
             // The last step of the previous file may not be closed yet.
             let unnamed = used - named * whole;

@@ -6,9 +6,9 @@ use std::ops::{Bound, Range};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use crate::error::{IoContext, IoFailure};
-use crate::io::{OpenMode, SharedFile};
-use crate::reactor::{File, Io};
+use thalweg_engine_io::error::{IoContext, IoFailure};
+use thalweg_engine_io::io::{OpenMode, SharedFile};
+use thalweg_engine_io::reactor::{File, Io};
 
 /// The descriptors of one file.
 #[derive(Default)]
@@ -166,10 +166,11 @@ impl SegmentFiles {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::time::Duration;
 
     use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
+
+    use super::*;
 
     /// By bytes, `t-1.x` and `t-1-0` would lie between `t-1` and its files.
     #[test]

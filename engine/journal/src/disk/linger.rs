@@ -7,10 +7,11 @@
 
 use std::time::Duration;
 
+use thalweg_engine_io::io::Monotonic;
+
 use crate::bounds::{
     DIRECT_LINGER_GAIN_MIN, DIRECT_LINGER_KEPT_WRITES, DIRECT_LINGER_MAX, DIRECT_LINGER_TRIAL_WRITES,
 };
-use crate::io::Monotonic;
 
 /// Measurements of one strategy. It sums rates and not durations, so that a random disk stall weighs no more
 /// than one write.

@@ -21,15 +21,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 
-use crate::bounds::{
-    COLD_READS_IDLE_AFTER, DISK_CREDIT_BYTES_MAX, DISK_CREDIT_SHARE, DISK_FULL_FOR, DISK_LOW_BYTES,
-    DISK_RESERVE_BYTES, DISK_SPACE_EVERY_MS, DISK_SPACE_EVERY_MS_WHEN_LOW, DISK_SPACE_TIMEOUT,
-};
-use crate::error::AppendError;
-use crate::io::{Monotonic, Query};
-use crate::meter::Histogram;
-use crate::reactor::Io;
-
 pub use discard::{Discarder, settled_users};
 pub use files::SegmentFiles;
 use ledger::Account;
@@ -38,7 +29,16 @@ pub(crate) use ledger::{Ledger, SpaceClaim};
 pub use offline_links::OfflineLinks;
 pub use purge::{purge, purge_slowly};
 pub use reserve_file::{ReserveFile, is_reserve_file};
+use thalweg_engine_io::error::AppendError;
+use thalweg_engine_io::io::{Monotonic, Query};
+use thalweg_engine_io::meter::Histogram;
+use thalweg_engine_io::reactor::Io;
 pub use write_behind::WriteBehind;
+
+use crate::bounds::{
+    COLD_READS_IDLE_AFTER, DISK_CREDIT_BYTES_MAX, DISK_CREDIT_SHARE, DISK_FULL_FOR, DISK_LOW_BYTES,
+    DISK_RESERVE_BYTES, DISK_SPACE_EVERY_MS, DISK_SPACE_EVERY_MS_WHEN_LOW, DISK_SPACE_TIMEOUT,
+};
 
 /// A flag that is set once any shard has seen a log directory fail. All shards share it.
 #[derive(Clone, Debug, Default)]
@@ -422,8 +422,9 @@ pub type DiskRoom = DiskSpace;
 mod tests {
     use std::future::{pending, ready};
 
-    use super::*;
     use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
+
+    use super::*;
 
     const DISK_BYTES: u64 = 100 << 20;
 

@@ -5,9 +5,9 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::error::IoFailure;
-use crate::format::names::{DirectoryStage, PartitionDirectory};
-use crate::id::TopicPartition;
+use thalweg_engine_format::format::names::{DirectoryStage, PartitionDirectory};
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_io::id::TopicPartition;
 
 /// The partition directories that are offline, with the causes.
 #[derive(Clone, Debug, Default)]

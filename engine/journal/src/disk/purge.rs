@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
+use thalweg_engine_format::format::{epoch_checkpoint, partition_metadata};
+use thalweg_engine_io::reactor::Io;
+
 use super::Discarder;
-use crate::format::{epoch_checkpoint, partition_metadata};
-use crate::reactor::Io;
 
 /// As [`purge`], but throttled, so that it does not delay commits on the same device.
 pub async fn purge_slowly(discarder: &Discarder, directory: &Path) {

@@ -7,11 +7,12 @@
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
 
+use thalweg_engine_io::id::ShardId;
+use thalweg_engine_io::io::{OpenMode, PAGE_BYTES};
+use thalweg_engine_io::reactor::{File, Io};
+
 use super::DiskSpace;
 use crate::bounds::RESERVE_FILE_BYTES;
-use crate::id::ShardId;
-use crate::io::{OpenMode, PAGE_BYTES};
-use crate::reactor::{File, Io};
 
 const NAME: &str = "thalweg-ballast.";
 

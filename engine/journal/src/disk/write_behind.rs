@@ -11,15 +11,16 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
+use thalweg_engine_io::error::{IoContext, IoFailure};
+use thalweg_engine_io::io::{Monotonic, OpenMode};
+use thalweg_engine_io::reactor::sync::{Notify, OwnedPermit, Semaphore};
+use thalweg_engine_io::reactor::{File, Io};
+
 use super::files::paths_below;
 use crate::bounds::{
     WRITE_BACK_BYTES, WRITE_BACK_QUEUED, WRITE_BACK_QUEUED_BYTES, WRITE_BEHIND_EXHAUSTED_SHARE,
     WRITE_BEHIND_LAG, WRITE_BEHIND_LAG_SHARE, WRITE_BEHIND_SYNC_SHARE,
 };
-use crate::error::{IoContext, IoFailure};
-use crate::io::{Monotonic, OpenMode};
-use crate::reactor::sync::{Notify, OwnedPermit, Semaphore};
-use crate::reactor::{File, Io};
 
 /// The dirty segment ranges of one shard in one log directory.
 pub struct WriteBehind {

@@ -5,6 +5,11 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use thalweg_engine_format::unit::{Offset, Sequence};
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_io::id::ShardId;
+use thalweg_engine_io::reactor::sync::{Notify, OwnedPermit};
+use thalweg_engine_io::reactor::{Boxed, Io};
 use uuid::Uuid;
 
 use super::commit::Entry;
@@ -14,11 +19,6 @@ use super::space::Space;
 use super::writer::CommitWriter;
 use crate::bounds::{COMMITS_IN_FLIGHT_MAX, CONCURRENT_COMMIT_BYTES_MIN};
 use crate::disk::{DiskSpace, FailedMark};
-use crate::error::IoFailure;
-use crate::id::ShardId;
-use crate::reactor::sync::{Notify, OwnedPermit};
-use crate::reactor::{Boxed, Io};
-use crate::unit::{Offset, Sequence};
 
 /// The settings of one journal.
 pub struct JournalSettings {

@@ -10,14 +10,14 @@
 use std::fmt;
 
 use bytes::{Buf, Bytes};
+use thalweg_engine_format::batch::{BatchHeader, StoredBatch};
+use thalweg_engine_io::id::PartitionId;
+use thalweg_engine_io::io::{AlignedBuf, PAGE_BYTES};
 use thalweg_protocol::batch;
 use thalweg_protocol::checksum::{crc32c, crc32c_append};
 use uuid::Uuid;
 
-use crate::batch::{BatchHeader, StoredBatch};
 use crate::bounds::{COMMIT_ENTRIES_MAX, COMMITS_IN_FLIGHT_MAX};
-use crate::id::PartitionId;
-use crate::io::{AlignedBuf, PAGE_BYTES};
 
 /// "THWCOMIT", little-endian.
 const MAGIC: u64 = u64::from_le_bytes(*b"THWCOMIT");
@@ -410,9 +410,10 @@ pub type Follows = CommitLink;
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use thalweg_protocol::batch::{BatchBuilder, stamp};
     use thalweg_protocol::message_set::{Message, push_message};
+
+    use super::*;
 
     fn entry(index: i32, base_offset: i64) -> Entry {
         let mut bytes = BatchBuilder::new().record(17, Some(b"key"), Some(b"value")).build();

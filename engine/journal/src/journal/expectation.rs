@@ -10,11 +10,12 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::rc::Rc;
 
+use thalweg_engine_io::io::OpenMode;
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_io::reactor::sync::Semaphore;
+
 use super::JournalFileId;
-use crate::io::OpenMode;
 use crate::journal::sidecar::Expected;
-use crate::reactor::Io;
-use crate::reactor::sync::Semaphore;
 
 pub(super) struct Expectations {
     io: Io,

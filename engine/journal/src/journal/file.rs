@@ -1,11 +1,10 @@
 //! The names and the header format of journal files. A file has one header page, followed by commits. Pure; no I/O.
 
+pub use thalweg_engine_format::options::Lane;
+use thalweg_engine_io::id::ShardId;
+use thalweg_engine_io::io::{AlignedBuf, PAGE_BYTES};
 use thalweg_protocol::checksum::crc32c;
 use uuid::Uuid;
-
-use crate::id::ShardId;
-use crate::io::{AlignedBuf, PAGE_BYTES};
-pub use crate::options::Lane;
 
 const MAGIC: u64 = u64::from_le_bytes(*b"THWJRNL1");
 const COVERED_FROM: usize = 12;

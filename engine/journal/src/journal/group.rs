@@ -5,12 +5,13 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 
+use thalweg_engine_format::unit::{Offset, Sequence};
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_io::io::prefetch::Depth;
+use thalweg_engine_io::reactor::sync::OwnedPermit;
+
 use super::commit::Entry;
 use crate::bounds::{COMMIT_BYTES_MAX, COMMIT_ENTRIES_MAX, PREFETCHED_LOGS};
-use crate::error::IoFailure;
-use crate::io::prefetch::Depth;
-use crate::reactor::sync::OwnedPermit;
-use crate::unit::{Offset, Sequence};
 
 /// Is notified, in commit order, when its entries have reached the journal's durability.
 pub trait CommitObserver {

@@ -7,21 +7,22 @@
 
 use std::path::{Path, PathBuf};
 
+use thalweg_engine_format::checkpoint;
+use thalweg_engine_format::checkpoint::{Checkpoint, Encoder, PartitionCheckpoint};
+use thalweg_engine_format::state::LogIdentity;
+use thalweg_engine_io::canary::Canary;
+use thalweg_engine_io::error::{Corruption, IoContext, IoFailure, ReadError};
+use thalweg_engine_io::io::{AlignedBuf, OpenMode, PAGE_BYTES};
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_io::small_file::sync;
+use thalweg_engine_io::torn;
 use uuid::Uuid;
 
 use super::commit::Entry;
 use super::scan::read_padded;
 use super::spill::{SpillFileId, SpillReader, SpillWriter};
 use crate::bounds::{CHECKPOINT_BYTES_MAX, HELD_COMMIT_BYTES};
-use crate::canary::Canary;
-use crate::checkpoint::{self, Checkpoint, Encoder, PartitionCheckpoint};
-use crate::error::{Corruption, IoContext, IoFailure, ReadError};
-use crate::io::{AlignedBuf, OpenMode, PAGE_BYTES};
 pub use crate::journal::sidecar::HeldId;
-use crate::reactor::Io;
-use crate::small_file::sync;
-use crate::state::LogIdentity;
-use crate::torn;
 
 const LENGTH_BYTES: usize = 4;
 

@@ -10,15 +10,15 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use thalweg_engine_io::error::{IoContext, IoFailure};
+use thalweg_engine_io::io::{AlignedBuf, OpenMode, PAGE_BYTES};
+use thalweg_engine_io::reactor::sync::Semaphore;
+use thalweg_engine_io::reactor::{File, Io, Task};
 use uuid::Uuid;
 
 use super::commit::{self, CommitFault, CommitHeader, CommitId, EntryHeader};
 use super::file::{FIRST_COMMIT, JournalFileId, Lane};
 use crate::bounds::{JOURNAL_AHEAD_BYTES, JOURNAL_PEEK_BYTES, JOURNAL_SCAN_BYTES, JOURNAL_SCANS_MAX};
-use crate::error::{IoContext, IoFailure};
-use crate::io::{AlignedBuf, OpenMode, PAGE_BYTES};
-use crate::reactor::sync::Semaphore;
-use crate::reactor::{File, Io, Task};
 
 /// A commit found in a file.
 #[derive(Clone, Debug)]

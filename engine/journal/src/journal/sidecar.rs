@@ -5,7 +5,8 @@
 
 use std::str::Split;
 
-use crate::id::{PartitionId, ShardId};
+use thalweg_engine_io::id::{PartitionId, ShardId};
+
 use crate::journal::{JournalFileId, Lane};
 
 /// A file by which the operator accepts the loss of journal files. The next start removes it.

@@ -16,6 +16,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use thalweg_engine_format::unit::{Position, Sequence};
+use thalweg_engine_io::canary::Canary;
+use thalweg_engine_io::error::{IoContext, IoFailure};
+use thalweg_engine_io::io::{AlignedBuf, FileUsers, OpenMode, PAGE_BYTES};
+use thalweg_engine_io::reactor::sync::Notify;
+use thalweg_engine_io::reactor::{File, Io};
+use thalweg_engine_io::small_file::sync;
 
 use super::appender::JournalSettings;
 use super::cached_size::CachedSize;
@@ -29,14 +36,7 @@ use crate::bounds::{
     JOURNAL_SMALL_FILE_BYTES, PREWRITE_AHEAD_BYTES, PREWRITE_PAUSE_MAX, PREWRITE_PAUSE_SHARE,
     PREWRITE_UNTIL_SHARE, SWEEP_FREE_SPACE_DIVISOR, SWEEP_PREWRITTEN_AT_SHARE,
 };
-use crate::canary::Canary;
 use crate::disk::SpaceClaim;
-use crate::error::{IoContext, IoFailure};
-use crate::io::{AlignedBuf, FileUsers, OpenMode, PAGE_BYTES};
-use crate::reactor::sync::Notify;
-use crate::reactor::{File, Io};
-use crate::small_file::sync;
-use crate::unit::{Position, Sequence};
 
 /// The file and position for one commit.
 #[derive(Clone)]

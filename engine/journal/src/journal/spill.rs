@@ -9,17 +9,17 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use thalweg_engine_format::batch::StoredBatch;
+use thalweg_engine_io::error::{Corruption, IoContext, IoFailure, ReadError};
+use thalweg_engine_io::id::PartitionId;
+use thalweg_engine_io::io::{AlignedBuf, OpenMode, PAGE_BYTES};
+use thalweg_engine_io::reactor::{File, Io};
 use uuid::Uuid;
 
 use super::commit::{self, CommitHeader, CommitId, CommitLink, Entry, EntryHeader};
 use super::scan::{OpenedCommit, describe_fault, read_padded};
 use super::sidecar::{number, partition};
-use crate::batch::StoredBatch;
 use crate::bounds::SPILL_COMMIT_BYTES_MAX;
-use crate::error::{Corruption, IoContext, IoFailure, ReadError};
-use crate::id::PartitionId;
-use crate::io::{AlignedBuf, OpenMode, PAGE_BYTES};
-use crate::reactor::{File, Io};
 
 /// Identifies a spill file. The files of a partition sort by the offsets that they hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, PartialOrd, Ord)]
@@ -221,10 +221,10 @@ impl SpillReader {
 mod tests {
     use std::time::Duration;
 
+    use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
     use thalweg_protocol::batch::{BatchBuilder, stamp};
 
     use super::*;
-    use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
 
     const JOURNAL: Uuid = Uuid::from_u128(7);
     const ID: SpillFileId = SpillFileId {

@@ -11,9 +11,10 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
+use thalweg_engine_format::unit::Sequence;
+use thalweg_engine_io::error::{IoContext, IoFailure};
+
 use super::group::Group;
-use crate::error::{IoContext, IoFailure};
-use crate::unit::Sequence;
 
 type Write = Pin<Box<dyn Future<Output = io::Result<()>>>>;
 

@@ -5,16 +5,17 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use thalweg_engine_format::unit::Position;
+use thalweg_engine_io::bounds::GATHERED_PARTS_MAX;
+use thalweg_engine_io::error::{IoFailure, is_no_space};
+use thalweg_engine_io::io::{AlignedBuf, PAGE_BYTES};
 
 use super::appender::Journal;
 use super::commit::{self, CommitLink};
 use super::file::Lane;
 use super::group::Group;
 use super::space::Slot;
-use crate::bounds::{COMMIT_TIMEOUT_MS, GATHERED_PARTS_MAX, JOURNAL_RETRY_MS};
-use crate::error::{IoFailure, is_no_space};
-use crate::io::{AlignedBuf, PAGE_BYTES};
-use crate::unit::Position;
+use crate::bounds::{COMMIT_TIMEOUT_MS, JOURNAL_RETRY_MS};
 
 static ZEROS: [u8; PAGE_BYTES] = [0; PAGE_BYTES];
 

@@ -3,9 +3,10 @@
 //! The kernel writes a file's dirty pages all at once, about every 30 s. Among many busy logs the journal is large, so that takes a
 //! slow disk for most of a second. Commits wait meanwhile, because updating the file's time needs the file system's journal.
 
+use thalweg_engine_io::reactor::Io;
+
 use super::Journal;
 use crate::bounds::JOURNAL_WRITE_BACK_INTERVAL;
-use crate::reactor::Io;
 
 impl Journal {
     /// Writes new commits back at short intervals, until the future is dropped. Above `bytes_per_s` they are left to the kernel,

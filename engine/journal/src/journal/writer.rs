@@ -8,6 +8,9 @@ use std::task::Poll;
 use std::time::Duration;
 
 use nix::errno::Errno;
+use thalweg_engine_format::unit::Sequence;
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_io::io::PAGE_BYTES;
 
 use super::appender::Journal;
 use super::commit::{self, CommitId, CommitLink};
@@ -17,9 +20,6 @@ use super::space::Slot;
 use super::window::{Ended, Window};
 use super::write::Encoded;
 use crate::bounds::{COMMIT_TIMEOUT_MS, COMMIT_YIELDS_BELOW_BYTES, COMMIT_YIELDS_MAX, EMPTY_COMMIT_AFTER_MS};
-use crate::error::IoFailure;
-use crate::io::PAGE_BYTES;
-use crate::unit::Sequence;
 
 /// The state of the writing task.
 pub(super) struct CommitWriter {

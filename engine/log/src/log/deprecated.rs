@@ -1,9 +1,8 @@
 //! The released names of renamed items.
 
+use thalweg_engine_io::reactor::Io;
 use thalweg_protocol::batch::Codec;
 use thalweg_protocol::message_set::Message;
-
-use crate::reactor::Io;
 
 #[deprecated(since = "0.2.0", note = "renamed to `VerificationGuard`")]
 pub type TransactionPass = super::VerificationGuard;

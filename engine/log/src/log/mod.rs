@@ -36,24 +36,14 @@ mod tail;
 mod tier;
 mod watch;
 
-pub use crate::format::names::FileKind;
-pub use crate::record::{
-    BatchHeaderBytes, blocking, compress, compress_batch, decompress, decompress_message_set, first_batch,
-    is_legacy_format,
-};
-pub use crate::state::seed::{LogSeed, SegmentSeed, Unflushed};
-pub use crate::state::{
-    Anchor, EpochEnd, EpochHistory, EpochStart, LogIdentity, LogPosition, OpenTransaction, Produced,
-    ProducedBatch, ProducerEntry, ProducerMarker, ProducerState, Producers, TransactionMarker, Transactions,
-    epoch, producer,
-};
-pub use crate::volume::TailShare;
 pub use append::atomic::{AtomicError, AtomicPart, append_atomically};
 pub use append::pending::PendingAppend;
 pub use append::produce::{Appended, Origin};
 pub use append::replay::Replayed;
 pub use append::traffic::Traffic;
 pub use cold::{ColdCache, ColdTotals};
+#[doc(hidden)]
+pub use deprecated::*;
 pub use files::backup::LogCut;
 pub use files::compact::SegmentInfo;
 pub use files::relocation;
@@ -76,13 +66,23 @@ pub use replica::LogRole;
 pub use segment::state::{Index, Phase, Segment};
 pub use state::LogState;
 pub use tail::cache::TailCache;
+pub use thalweg_engine_format::format::names::FileKind;
 pub use thalweg_engine_format::options::{
     self, AppendOptions, CompressionLevels, Durability, LogOptions, TimestampType, Validation,
+};
+pub use thalweg_engine_format::record::{
+    BatchHeaderBytes, blocking, compress, compress_batch, decompress, decompress_message_set, first_batch,
+    is_legacy_format,
+};
+pub use thalweg_engine_format::state::seed::{LogSeed, SegmentSeed, Unflushed};
+pub use thalweg_engine_format::state::{
+    Anchor, EpochEnd, EpochHistory, EpochStart, LogIdentity, LogPosition, OpenTransaction, Produced,
+    ProducedBatch, ProducerEntry, ProducerMarker, ProducerState, Producers, TransactionMarker, Transactions,
+    epoch, producer,
 };
 pub use thalweg_engine_journal::segment_scan::SegmentScan;
 pub use tier::Tiering;
 pub use tier::export::{LocalSegment, SegmentExport, SegmentIndexes};
 pub use watch::{LogWatch, WatchSet};
 
-#[doc(hidden)]
-pub use deprecated::*;
+pub use crate::volume::TailShare;

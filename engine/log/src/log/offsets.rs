@@ -9,9 +9,9 @@
 //! With other replicas, the partition's leader determines the high watermark (`is_external`). Followers read up to
 //! `fetchable`, which is above `committed` only with early replication (`early`).
 
-use super::LogPosition;
-use crate::canary::Canary;
-use crate::unit::Offset;
+use thalweg_engine_format::state::LogPosition;
+use thalweg_engine_format::unit::Offset;
+use thalweg_engine_io::canary::Canary;
 
 /// A log's offsets; the module documentation gives their order.
 #[derive(Clone, Copy, Debug)]

@@ -4,6 +4,11 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use thalweg_engine_format::options::LogOptions;
+use thalweg_engine_format::state::seed::{LogSeed, SegmentSeed};
+use thalweg_engine_io::id::{PartitionId, TopicPartition};
+use thalweg_engine_io::reactor::Io;
+
 use super::append::Appender;
 use super::files::Files;
 use super::flush::Flusher;
@@ -12,9 +17,7 @@ use super::read::Reader;
 use super::replica::Replica;
 use super::tail::Tail;
 use super::watch::Progress;
-use super::{ColdCache, Isolation, LogOptions, LogSeed, LogState, Segment, SegmentSeed, TailCache};
-use crate::id::{PartitionId, TopicPartition};
-use crate::reactor::Io;
+use super::{ColdCache, Isolation, LogState, Segment, TailCache};
 use crate::volume::Volume;
 
 /// One partition's log; see the module documentation.

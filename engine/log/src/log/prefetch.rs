@@ -6,10 +6,10 @@
 //!
 //! Invariant: nothing here changes state, so an omission or a wrong guess costs only time.
 
+use thalweg_engine_io::io::prefetch::{Depth, prefetch, prefetch_counted, prefetch_end};
 use thalweg_protocol::batch::BatchView;
 
 use super::{Index, Log};
-use crate::io::prefetch::{Depth, prefetch, prefetch_counted, prefetch_end};
 
 /// What is about to happen to a log.
 #[derive(Clone, Copy, Debug)]

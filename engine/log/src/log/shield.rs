@@ -5,8 +5,9 @@
 
 use std::rc::Rc;
 
+use thalweg_engine_io::reactor::Task;
+
 use super::Log;
-use crate::reactor::Task;
 
 struct DetachOnDrop<T>(Option<Task<T>>);
 

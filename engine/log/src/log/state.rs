@@ -2,6 +2,12 @@
 
 use std::sync::Arc;
 
+use thalweg_engine_format::options::LogOptions;
+use thalweg_engine_format::state::seed::LogSeed;
+use thalweg_engine_format::state::{EpochHistory, LogPosition, ProducerState, Producers};
+use thalweg_engine_format::unit::{Offset, Position};
+use thalweg_engine_io::error::ReadError;
+
 use super::commit::JournalPosition;
 use super::flush::unsynced::Unsynced;
 use super::history::History;
@@ -13,9 +19,7 @@ use super::segment::linked::if_linked;
 use super::status::Status;
 use super::tail::Tail;
 use super::tier::TieringState;
-use super::{EpochHistory, Isolation, LogOptions, LogPosition, LogSeed, ProducerState, Producers, Segment};
-use crate::error::ReadError;
-use crate::unit::{Offset, Position};
+use super::{Isolation, Segment};
 use crate::volume::Volume;
 
 pub struct LogState {

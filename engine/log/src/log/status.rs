@@ -1,7 +1,8 @@
 //! Whether a log accepts appends and reads. A log that has left [`Status::Open`] never returns to it.
 
+use thalweg_engine_io::error::{AppendError, Corruption, ReadError};
+
 use super::Log;
-use crate::error::{AppendError, Corruption, ReadError};
 
 #[derive(Clone, Debug)]
 pub(super) enum Status {

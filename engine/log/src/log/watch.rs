@@ -16,11 +16,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Poll, Waker};
 
+use thalweg_engine_io::io::prefetch::{prefetch_counted, prefetch_range};
+use thalweg_engine_io::reactor::sync::Notify;
+
 use super::status::Status;
 use super::{Isolation, Log, LogRole, LogState};
 use crate::bounds::PREFETCHED_WATCHES_MAX;
-use crate::io::prefetch::{prefetch_counted, prefetch_range};
-use crate::reactor::sync::Notify;
 
 /// The changes that the watches of one reader have reported. Clones share the state.
 #[derive(Clone, Debug, Default)]

@@ -7,8 +7,9 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use thalweg_engine_io::io::Monotonic;
+
 use crate::bounds::{APPENDED_PER_CHECKPOINT_BYTE, LARGE_CHECKPOINT_BYTES};
-use crate::io::Monotonic;
 
 /// The last checkpoint of a volume, and what was appended since.
 #[derive(Default)]

@@ -5,11 +5,12 @@
 
 use std::cell::{Cell, RefCell};
 
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_io::reactor::sync::{Notify, Semaphore};
+
 use super::Volume;
 use super::checkpoint_pace::CheckpointPace;
 use crate::bounds::CONCURRENT_REMOVALS_MAX;
-use crate::error::IoFailure;
-use crate::reactor::sync::{Notify, Semaphore};
 
 pub struct Checkpoints {
     /// Notified when a checkpoint has left its dirty logs to a sweep.

@@ -7,8 +7,9 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use thalweg_engine_io::reactor::sync::{OwnedPermit, Semaphore};
+
 use crate::bounds::{COLD_READ_SLOW, COLD_READS_IDLE_FACTOR};
-use crate::reactor::sync::{OwnedPermit, Semaphore};
 
 /// The adaptive limit on a shard's cold reads in one log directory.
 pub(crate) struct ColdReads {

@@ -3,9 +3,10 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use thalweg_engine_io::io::Monotonic;
+use thalweg_engine_io::reactor::Io;
+
 use crate::bounds::{CORE_BUSY_SHARE, CPU_AVERAGE_WINDOW, CPU_SAMPLE_INTERVAL};
-use crate::io::Monotonic;
-use crate::reactor::Io;
 
 /// The fraction of the last milliseconds in which the shard's thread was running or runnable.
 #[derive(Default)]

@@ -5,9 +5,9 @@
 
 use std::cell::Cell;
 
-use crate::bounds::DECODE_TURN_WORK;
-use crate::reactor::Io;
-use crate::reactor::sync::Semaphore;
+use thalweg_engine_format::bounds::DECODE_TURN_WORK;
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_io::reactor::sync::Semaphore;
 
 pub(crate) struct DecodeGate {
     /// Held while a batch is scanned up to `SMALL_BODY_BYTES_MAX`. A larger compressed one holds one of the volume's `decompressions`.

@@ -5,10 +5,11 @@
 
 use std::rc::Rc;
 
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_io::reactor::sync::oneshot;
+use thalweg_engine_journal::journal::Lane;
+
 use super::Volume;
-use crate::error::IoFailure;
-use crate::journal::Lane;
-use crate::reactor::sync::oneshot;
 
 impl Volume {
     /// Whether the durable journal has a file.

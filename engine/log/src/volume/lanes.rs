@@ -4,11 +4,12 @@
 use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
 
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_io::reactor::sync::Notify;
+use thalweg_engine_journal::journal::{FirstFile, Journal, JournalSettings, Lane};
+
 use super::Volume;
 use crate::bounds::{CACHED_JOURNAL_BYTES_MAX, CACHED_JOURNAL_SHARE};
-use crate::error::IoFailure;
-use crate::journal::{FirstFile, Journal, JournalSettings, Lane};
-use crate::reactor::sync::Notify;
 
 #[derive(Default)]
 pub struct Lanes {

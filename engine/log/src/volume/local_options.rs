@@ -6,7 +6,7 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use crate::options::LogOptions;
+use thalweg_engine_format::options::LogOptions;
 
 /// Remembers the latest copy, so that logs which get equal options one after the other share it.
 #[derive(Default)]

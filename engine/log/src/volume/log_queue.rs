@@ -7,9 +7,9 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::{Rc, Weak};
 
-use crate::id::PartitionId;
-use crate::reactor::sync::Notify;
-use crate::unit::Offset;
+use thalweg_engine_format::unit::Offset;
+use thalweg_engine_io::id::PartitionId;
+use thalweg_engine_io::reactor::sync::Notify;
 
 /// A queued log. It is held weakly, because each log holds its volume.
 #[derive(Clone)]

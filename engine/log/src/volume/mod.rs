@@ -24,39 +24,38 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use uuid::Uuid;
-
 use checkpoints::Checkpoints;
+pub(crate) use cold_reads::ColdReads;
 use core_use::CoreUse;
 use decode_gate::DecodeGate;
 use lanes::Lanes;
 use local_options::LocalOptions;
 use log_queue::FlushQueue;
+pub(crate) use log_queue::QueuedLog;
+pub use log_queue::TailShare;
 use other_disks::OtherDisks;
 use shared_sync::SharedSync;
 use sharing::SharedSyncPolicy;
-
-pub use crate::disk::SegmentFiles;
-pub(crate) use cold_reads::ColdReads;
-pub(crate) use log_queue::QueuedLog;
-pub use log_queue::TailShare;
 pub use sharing::SharedSyncs;
-pub(crate) use unshare::copy_window;
-
-use crate::bounds::{
-    CHUNK_BYTES_MAX, DECOMPRESSIONS_MAX, DISK_SPACE_EVERY_MS, JOURNAL_OVERFLOW_SHARE, OPEN_SEGMENTS_MAX,
-    OPEN_SEGMENTS_MIN, RECOVERY_LOGS_MAX, RESERVE_FILE_BYTES, RESERVE_FILE_UNUSED_BYTES,
-    SEGMENT_BACKLOG_BYTES, SEGMENT_CLOSINGS_MAX, SEGMENT_WRITE_BYTES, SEGMENT_WRITES_BYTES_MAX,
-    SEGMENT_WRITES_PACED, SHARED_BYTES_MIN, UNCOMMITTED_BYTES_MAX,
-};
-use crate::disk::{
+use thalweg_engine_io::error::{AppendError, IoFailure};
+use thalweg_engine_io::id::ShardId;
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_io::reactor::sync::{Notify, OwnedPermit, Semaphore};
+use thalweg_engine_journal::bounds::{DISK_SPACE_EVERY_MS, RESERVE_FILE_BYTES};
+pub use thalweg_engine_journal::disk::SegmentFiles;
+use thalweg_engine_journal::disk::{
     Claim, Discarder, DiskSpace, FailedMark, OfflineLinks, ProducerActivity, ReserveFile, WriteBehind,
 };
-use crate::error::{AppendError, IoFailure};
-use crate::id::ShardId;
-use crate::journal::{FirstFile, JournalFileId};
-use crate::reactor::Io;
-use crate::reactor::sync::{Notify, OwnedPermit, Semaphore};
+use thalweg_engine_journal::journal::{FirstFile, JournalFileId};
+pub(crate) use unshare::copy_window;
+use uuid::Uuid;
+
+use crate::bounds::{
+    CHUNK_BYTES_MAX, DECOMPRESSIONS_MAX, JOURNAL_OVERFLOW_SHARE, OPEN_SEGMENTS_MAX, OPEN_SEGMENTS_MIN,
+    RECOVERY_LOGS_MAX, RESERVE_FILE_UNUSED_BYTES, SEGMENT_BACKLOG_BYTES, SEGMENT_CLOSINGS_MAX,
+    SEGMENT_WRITE_BYTES, SEGMENT_WRITES_BYTES_MAX, SEGMENT_WRITES_PACED, SHARED_BYTES_MIN,
+    UNCOMMITTED_BYTES_MAX,
+};
 
 /// What recovery found out about a directory, the same for all shards.
 #[derive(Clone, Debug)]
@@ -133,7 +132,7 @@ pub struct Volume {
     other_disks: OtherDisks,
     pub discarder: Discarder,
     /// Tombstones of removed or moved logs that still have commits in the needed part of a journal.
-    pub tombstones: RefCell<Vec<crate::journal::sidecar::Tombstone>>,
+    pub tombstones: RefCell<Vec<thalweg_engine_journal::journal::sidecar::Tombstone>>,
     reserve_file: ReserveFile,
     failure: RefCell<Option<IoFailure>>,
     /// New partitions that were placed here and have no directory yet.

@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
 
+use thalweg_engine_journal::disk::DiskSpace;
+
 use super::Volume;
-use crate::disk::DiskSpace;
 
 /// The free space of each other file system, by device number.
 pub(super) type OtherDisks = RefCell<BTreeMap<u64, Rc<DiskSpace>>>;

@@ -7,7 +7,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use crate::reactor::sync::Notify;
+use thalweg_engine_io::reactor::sync::Notify;
 
 /// The logs of one round.
 #[derive(Default)]

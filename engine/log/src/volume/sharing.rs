@@ -9,11 +9,12 @@
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
+use thalweg_engine_io::io::Monotonic;
+
 use crate::bounds::{
     DIRECT_BYTES_MIN, SHARED_BYTES_MIN, SHARED_SYNC_GAIN_MIN, SHARED_SYNC_RETRY, SHARING_KEPT,
     SHARING_WINDOW, SLOW_BYTES_PER_S, SLOW_EVIDENCE_BYTES,
 };
-use crate::io::Monotonic;
 
 /// Whether logs share their syncs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -5,14 +5,15 @@
 
 use std::path::Path;
 
+use thalweg_engine_io::canary::Canary;
+use thalweg_engine_io::error::{IoContext, IoFailure};
+use thalweg_engine_io::io::{AlignedBuf, FileUsers, OpenMode, PAGE_BYTES, UNSHARED_EXTENSION};
+use thalweg_engine_io::reactor::{Boxed, File};
+use thalweg_engine_io::small_file::sync;
+use thalweg_engine_journal::disk::settled_users;
+
 use super::Volume;
 use crate::bounds::RELOCATION_WINDOW_BYTES;
-use crate::canary::Canary;
-use crate::disk::settled_users;
-use crate::error::{IoContext, IoFailure};
-use crate::io::{AlignedBuf, FileUsers, OpenMode, PAGE_BYTES, UNSHARED_EXTENSION};
-use crate::reactor::{Boxed, File};
-use crate::small_file::sync;
 
 impl Volume {
     /// Opens a segment in order to write from byte `kept` on.

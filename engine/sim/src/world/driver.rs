@@ -14,12 +14,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use nix::errno::Errno;
-
-use super::World;
-use crate::io::{
+use thalweg_engine_io::io::{
     AlignedBuf, Completion, DirEntry, Doorbell, Driver, FileId, FileUsers, ListenOptions, ListenerId,
     Monotonic, Op, OpId, Park, PathStatus, PinnedBuffers, Query, SharedFile, SocketId, Symlink,
 };
+
+use super::World;
 
 pub struct SimDriver {
     pub(super) world: Rc<RefCell<World>>,

@@ -26,19 +26,19 @@ use std::time::Duration;
 pub use client::SimClient;
 pub use driver::SimDriver;
 pub use operator::SimReader;
+use page_cache::PageCache;
+use submit::{Handle, InFlight};
+use thalweg_engine_io::io::{Completion, Doorbell, Monotonic};
 pub use zero_copy::ZeroCopyMode;
+use zero_copy::ZeroCopySends;
 
 use crate::clock::{Clock, Event};
 use crate::disk::{Disk, DiskImage};
 use crate::fault::{Fault, FaultId, FaultPlan};
-use crate::io::{Completion, Doorbell, Monotonic};
 use crate::network::Network;
 use crate::options::{OnViolation, SimOptions, SimViolation};
 use crate::prng::Prng;
 use crate::trace::Trace;
-use page_cache::PageCache;
-use submit::{Handle, InFlight};
-use zero_copy::ZeroCopySends;
 
 /// A point at which the simulated machine crashes. Counts start at 1 in each world.
 ///

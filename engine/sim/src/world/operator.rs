@@ -119,10 +119,10 @@ fn remove_tree(disk: &mut Disk, path: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use nix::errno::Errno;
+    use thalweg_engine_io::io::Driver;
 
     use super::*;
     use crate::SimOptions;
-    use crate::io::Driver;
 
     fn world() -> SimWorld {
         let world = SimWorld::new(SimOptions::new(1));

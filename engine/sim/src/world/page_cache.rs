@@ -10,13 +10,13 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use nix::errno::Errno;
+use thalweg_engine_io::bounds::FOLIO_BYTES_MAX;
+use thalweg_engine_io::io::{FileId, SharedFile, SocketId};
 
 use super::submit::Handle;
 use super::{SimWorld, World};
-use crate::bounds::FOLIO_BYTES_MAX;
 use crate::directory::InodeId;
 use crate::image::Extents;
-use crate::io::{FileId, SharedFile, SocketId};
 
 /// The bytes that a cache miss reads ahead, beyond its own range.
 const READAHEAD_BYTES: u64 = 1 << 20;

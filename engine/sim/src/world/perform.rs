@@ -4,12 +4,12 @@ use std::io;
 
 use bytes::Bytes;
 use nix::errno::Errno;
+use thalweg_engine_io::io::{Buffer, Completion, FileId, Op, OpenMode, Outcome, PAGE_BYTES};
 
 use super::submit::{Handle, InFlight, Target};
 use super::{CrashPoint, World};
 use crate::directory::InodeId;
 use crate::disk::Disk;
-use crate::io::{Buffer, Completion, FileId, Op, OpenMode, Outcome, PAGE_BYTES};
 use crate::options::SimOptions;
 use crate::prng::Prng;
 

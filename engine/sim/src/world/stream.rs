@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nix::errno::Errno;
+use thalweg_engine_io::io::{ListenOptions, ListenerId, Op, Outcome, SocketId};
 
 use super::World;
 use super::submit::InFlight;
 use crate::clock::Event;
 use crate::fault::OpKind;
-use crate::io::{ListenOptions, ListenerId, Op, Outcome, SocketId};
 use crate::network::{Connection, Listener};
 
 /// The send buffer's size in bytes, if the listener does not set one.
@@ -149,13 +149,13 @@ impl World {
     }
 
     /// Schedules a poll of a connection or listener after one network delay. Returns the time of the poll.
-    pub(crate) fn schedule_poll(&mut self, id: i32) -> crate::io::Monotonic {
+    pub(crate) fn schedule_poll(&mut self, id: i32) -> thalweg_engine_io::io::Monotonic {
         let delay = self.delay_of(OpKind::Recv);
         self.clock.schedule(delay, Event::Socket(id), &mut self.prng);
         self.clock.now().after(delay)
     }
 
-    pub(crate) fn schedule_poll_at(&mut self, id: i32, when: crate::io::Monotonic) {
+    pub(crate) fn schedule_poll_at(&mut self, id: i32, when: thalweg_engine_io::io::Monotonic) {
         let delay = when.since(self.clock.now());
         self.clock.schedule(delay, Event::Socket(id), &mut self.prng);
     }

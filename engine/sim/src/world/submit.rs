@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::errno::Errno;
+use thalweg_engine_io::io::{FileId, ListenerId, Monotonic, Op, OpId, OpenMode, PAGE_BYTES, SocketId};
 
 use super::{CrashPoint, World};
 use crate::clock::Event;
 use crate::directory::{DirId, InodeId};
 use crate::fault::{Hit, OpKind};
-use crate::io::{FileId, ListenerId, Monotonic, Op, OpId, OpenMode, PAGE_BYTES, SocketId};
 use crate::options::{Delay, SimViolation};
 
 /// An open file of one driver.

@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use nix::errno::Errno;
+use thalweg_engine_io::io::{Buffer, Completion, Op, OpId, PinnedBuffers, SocketId};
 
 use super::World;
 use crate::clock::Event;
 use crate::fault::OpKind;
-use crate::io::{Buffer, Completion, Op, OpId, PinnedBuffers, SocketId};
 
 /// What the simulated kernel does with a zero-copy send.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -15,16 +15,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nix::errno::Errno;
+use thalweg_engine_core::id::ShardId;
+use thalweg_engine_core::log::{Log, Origin, TransactionMarker, compress_batch};
+use thalweg_engine_core::recovery::{RecoveryOptions, recover};
+use thalweg_engine_core::runtime::{Hosting, ShardContext, seeds};
+use thalweg_engine_core::storage::Storage;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimRunner, SimWorld};
 use thalweg_protocol::batch::{BatchBuilder, Codec};
 
 use super::shard::{Shard, Shared};
 use super::{Engine, Error, LogHandle, Options, Pending, Record};
-use crate::id::ShardId;
-use crate::log::{Log, Origin, TransactionMarker, compress_batch};
-use crate::recovery::{RecoveryOptions, recover};
-use crate::runtime::{Hosting, ShardContext, seeds};
-use crate::storage::Storage;
-use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimRunner, SimWorld};
 
 const LIMIT: Duration = Duration::from_secs(600);
 

@@ -4,11 +4,12 @@ use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
 use std::time::Duration;
 
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_sim::{Prng, SimRunner, SimWorld};
+
 use super::model::{Found, FoundLog, NAMES};
 use super::{LIMIT, Machine};
-use crate::reactor::Io;
 use crate::{Error, Options, Snapshot};
-use thalweg_engine_sim::{Prng, SimRunner, SimWorld};
 
 #[derive(Default)]
 pub struct Observer {

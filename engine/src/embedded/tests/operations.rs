@@ -5,10 +5,10 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use nix::errno::Errno;
+use thalweg_engine_sim::{CrashPoint, Fault, OpKind, SimOptions, SimWorld};
 
 use super::{LIMIT, Machine, is_ready};
 use crate::{Engine, Error, LogHandle, Options, Pending, Record, Retention};
-use thalweg_engine_sim::{CrashPoint, Fault, OpKind, SimOptions, SimWorld};
 
 fn machine_with(seed: u64, options: Options) -> Machine {
     Machine::start(&SimWorld::new(SimOptions::new(seed)), options)
@@ -75,7 +75,7 @@ fn a_batch_does_not_outlive_an_earlier_append_to_one_of_its_logs() {
 fn a_batch_brings_a_log_with_large_appends_back_to_the_journal() {
     let machine = Machine::new(1);
     let logs = ["a", "b"].map(|name| machine.log(name));
-    let journal = machine.storage.volumes()[0].journal(crate::journal::Lane::Durable);
+    let journal = machine.storage.volumes()[0].journal(thalweg_engine_core::journal::Lane::Durable);
     let is_direct = |_: &u64| {
         let before = journal.committed_bytes();
         machine.wait(logs[0].append([Record::new(vec![b'x'; 200_000])])).unwrap();

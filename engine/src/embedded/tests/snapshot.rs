@@ -5,12 +5,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use nix::errno::Errno;
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::verify;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 
 use super::observer::unless_changed;
 use super::{LIMIT, Machine};
-use crate::reactor::Io;
-use crate::{Engine, Error, Options, Record, Records, Retention, Snapshot, verify};
-use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
+use crate::{Engine, Error, Options, Record, Records, Retention, Snapshot};
 
 impl Machine {
     fn with_io<T: 'static>(&self, work: impl AsyncFnOnce(&Io) -> T + 'static) -> T {

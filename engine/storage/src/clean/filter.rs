@@ -7,6 +7,11 @@
 
 use std::ops::Range;
 
+use thalweg_engine_format::bounds::DECOMPRESSED_BYTES_MAX;
+use thalweg_engine_format::record::BatchHeaderBytes;
+use thalweg_engine_format::record::sliced::SlicedBuffer;
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_log::bounds::DECODE_RECORD_WORK;
 use thalweg_protocol::batch::{
     ATTRIBUTE_CODEC_MASK, ATTRIBUTE_DELETE_HORIZON, ATTRIBUTES_AT, BASE_TIMESTAMP_AT, BatchView, COUNT_AT,
     MAX_TIMESTAMP_AT, NO_TIMESTAMP, Record, RecordError, Records, TimestampType,
@@ -14,10 +19,6 @@ use thalweg_protocol::batch::{
 use thalweg_protocol::varint;
 
 use super::offset_map::OffsetMap;
-use crate::bounds::{DECODE_RECORD_WORK, DECOMPRESSED_BYTES_MAX};
-use crate::log::BatchHeaderBytes;
-use crate::reactor::Io;
-use crate::record::sliced::SlicedBuffer;
 
 /// The inputs that decide whether a record is retained.
 #[derive(Clone, Copy)]
@@ -208,10 +209,9 @@ mod tests {
     use std::pin::pin;
     use std::task::{Context, Poll, Waker};
 
-    use thalweg_protocol::batch::HEADER_BYTES;
+    use thalweg_protocol::batch::{BatchBuilder, HEADER_BYTES, stamp};
 
     use super::*;
-    use thalweg_protocol::batch::{BatchBuilder, stamp};
 
     const NOW: i64 = 1_700_000_000_000;
 

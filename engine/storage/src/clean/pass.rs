@@ -4,6 +4,11 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use thalweg_engine_format::record::{compress, compress_batch, is_legacy_format};
+use thalweg_engine_io::error::{Corruption, IoFailure, ReadError};
+use thalweg_engine_io::reactor::sync::Latch;
+use thalweg_engine_journal::bounds::BATCH_BYTES_MAX;
+use thalweg_engine_log::log::{Log, Replacement, SegmentInfo, Throttle};
 use thalweg_protocol::batch::{BatchView, Codec, Records};
 use thalweg_protocol::message_set::Messages;
 
@@ -13,10 +18,7 @@ use super::offset_map::OffsetMap;
 use super::range::Range;
 use super::segment::{CleanedWriter, SegmentReader};
 use super::transactions::CleanedTransactions;
-use crate::bounds::{BATCH_BYTES_MAX, CLEAN_DISK_SPACE_RETRY, CLEAN_DISK_SPACE_TIMEOUT, CLEAN_SLICE_BYTES};
-use crate::error::{Corruption, IoFailure, ReadError};
-use crate::log::{Log, Replacement, SegmentInfo, Throttle, compress, compress_batch, is_legacy_format};
-use crate::reactor::sync::Latch;
+use crate::bounds::{CLEAN_DISK_SPACE_RETRY, CLEAN_DISK_SPACE_TIMEOUT, CLEAN_SLICE_BYTES};
 
 /// Why a pass did not complete.
 #[derive(Debug, thiserror::Error)]

@@ -3,8 +3,8 @@
 
 use std::rc::Rc;
 
-use crate::error::ReadError;
-use crate::log::{Log, SegmentInfo};
+use thalweg_engine_io::error::ReadError;
+use thalweg_engine_log::log::{Log, SegmentInfo};
 
 /// The dirty part of a log that may be compacted now.
 #[derive(Clone, Debug)]

@@ -5,19 +5,20 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use thalweg_engine_format::batch::BatchHeader;
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::format::segment_index::{BatchSpan, IndexBytes, SegmentIndexer};
+use thalweg_engine_format::record::{decompress, first_batch};
+use thalweg_engine_io::error::{Corruption, IoContext, IoFailure};
+use thalweg_engine_io::io::{AlignedBuf, PAGE_BYTES};
+use thalweg_engine_io::reactor::File;
+use thalweg_engine_journal::disk::DiskSpace;
+use thalweg_engine_log::bounds::LARGE_BATCH_BYTES;
+use thalweg_engine_log::log::{CleanedSegment, Log, SegmentInfo, Throttle, check_memory};
 use thalweg_protocol::batch::{BatchView, Codec, HEADER_BYTES};
 
 use super::pass::CleanError;
-use crate::batch::BatchHeader;
-use crate::bounds::{CLEAN_COPIES, CLEAN_SLICE_BYTES, CLEAN_WINDOW_BYTES, LARGE_BATCH_BYTES};
-use crate::disk::DiskSpace;
-use crate::error::{Corruption, IoContext, IoFailure};
-use crate::format::segment_index::{BatchSpan, IndexBytes, SegmentIndexer};
-use crate::io::{AlignedBuf, PAGE_BYTES};
-use crate::log::{
-    CleanedSegment, FileKind, Log, SegmentInfo, Throttle, check_memory, decompress, first_batch,
-};
-use crate::reactor::File;
+use crate::bounds::{CLEAN_COPIES, CLEAN_SLICE_BYTES, CLEAN_WINDOW_BYTES};
 
 /// Reads a closed segment's batches. It checks their CRCs, and checks the fields that no CRC covers against the log.
 pub(super) struct SegmentReader {

@@ -6,9 +6,8 @@
 
 use std::collections::{HashMap, HashSet};
 
+use thalweg_engine_format::format::transaction_index::AbortedTransaction;
 use thalweg_protocol::batch::BatchView;
-
-use crate::format::transaction_index::AbortedTransaction;
 
 /// The transaction state of one pass. Batches must be passed in offset order.
 pub(super) struct CleanedTransactions {

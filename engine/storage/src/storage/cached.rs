@@ -8,15 +8,17 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_journal::bounds::{CHECKPOINT_EVERY_MS, JOURNAL_RETRY_MS};
+use thalweg_engine_journal::journal::{Journal, Lane};
+use thalweg_engine_log::log::{Goal, Log};
+use thalweg_engine_log::volume::Volume;
+
 use super::Storage;
 use crate::bounds::{
-    CACHED_RELEASE_EVERY, CHECKPOINT_EVERY_MS, CHECKPOINT_SYNCS_MAX, JOURNAL_RETRY_MS,
-    JOURNAL_WRITE_BACK_BYTES_PER_S, LAGGING_SYNC_PAUSE, WRITE_BACKS_MAX,
+    CACHED_RELEASE_EVERY, CHECKPOINT_SYNCS_MAX, JOURNAL_WRITE_BACK_BYTES_PER_S, LAGGING_SYNC_PAUSE,
+    WRITE_BACKS_MAX,
 };
-use crate::error::IoFailure;
-use crate::journal::{Journal, Lane};
-use crate::log::{Goal, Log};
-use crate::volume::Volume;
 
 impl Storage {
     pub(super) fn start_cached_writers(self: &Rc<Self>, volume: &Rc<Volume>) {

@@ -8,21 +8,24 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use thalweg_engine_format::checkpoint;
+use thalweg_engine_format::checkpoint::Checkpoint;
+use thalweg_engine_format::state::LogPosition;
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_io::reactor::Boxed;
+use thalweg_engine_io::small_file::replace_file;
+use thalweg_engine_journal::bounds::CHECKPOINT_EVERY_MS;
+use thalweg_engine_journal::journal::Lane;
+use thalweg_engine_journal::remote_part;
+use thalweg_engine_log::bounds::CONCURRENT_REMOVALS_MAX;
+use thalweg_engine_log::log::{Checkpointed, Log, unlink_all};
+use thalweg_engine_log::volume::Volume;
 
 use super::Storage;
 use crate::bounds::{
-    CHECKPOINT_EVERY_MS, CHECKPOINT_FAILING_MAX, CHECKPOINT_SYNCS_MAX, CONCURRENT_REMOVALS_MAX,
-    LARGE_CHECKPOINT_INTERVAL_MAX, REPLICA_CHECKPOINT_INTERVAL_MAX, SNAPSHOT_LOGS_PER_TURN,
-    SNAPSHOT_PRODUCERS_PER_LOG,
+    CHECKPOINT_FAILING_MAX, CHECKPOINT_SYNCS_MAX, LARGE_CHECKPOINT_INTERVAL_MAX,
+    REPLICA_CHECKPOINT_INTERVAL_MAX, SNAPSHOT_LOGS_PER_TURN, SNAPSHOT_PRODUCERS_PER_LOG,
 };
-use crate::checkpoint::{self, Checkpoint};
-use crate::error::IoFailure;
-use crate::journal::Lane;
-use crate::log::{Checkpointed, Log, LogPosition, unlink_all};
-use crate::reactor::Boxed;
-use crate::remote_part;
-use crate::small_file::replace_file;
-use crate::volume::Volume;
 
 /// The dirty logs that a checkpoint syncs first.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -5,22 +5,21 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use uuid::Uuid;
-
-use crate::error::{IoFailure, StartError};
-use crate::format::offset_checkpoint::{
+use thalweg_engine_format::format::offset_checkpoint::{
     CLEANER_FILE_NAME, HIGH_WATERMARK_FILE_NAME, LOG_START_FILE_NAME, PartitionOffset,
     RECOVERY_POINT_FILE_NAME, encode,
 };
-use crate::format::{clean_shutdown, topic_id};
-use crate::handover;
-use crate::id::TopicPartition;
-use crate::log::Log;
+use thalweg_engine_format::format::{clean_shutdown, topic_id};
+use thalweg_engine_io::error::{IoFailure, StartError};
+use thalweg_engine_io::id::TopicPartition;
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_io::small_file::replace_file;
+use thalweg_engine_journal::{handover, remote_part};
+use thalweg_engine_log::log::Log;
+use thalweg_engine_log::volume::Volume;
+use uuid::Uuid;
+
 use crate::partition_mark::mark_with_id;
-use crate::reactor::Io;
-use crate::remote_part;
-use crate::small_file::replace_file;
-use crate::volume::Volume;
 
 /// A partition's offsets at a clean shutdown.
 #[derive(Clone, Debug)]

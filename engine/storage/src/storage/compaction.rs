@@ -3,12 +3,13 @@
 use std::collections::HashSet;
 use std::rc::Rc;
 
+use thalweg_engine_io::id::PartitionId;
+use thalweg_engine_io::reactor::sync::Latch;
+use thalweg_engine_log::log::Log;
+
 use super::Storage;
 use crate::bounds::{CLEAN_BACKOFF_MIN, CLEAN_ROUND_SHARE, CLEAN_SEARCH_LOGS_PER_TURN};
 use crate::clean::{self, CleanError, CleanerOptions, Range};
-use crate::id::PartitionId;
-use crate::log::Log;
-use crate::reactor::sync::Latch;
 
 /// The cleaner's options, valid until they are changed or the shard shuts down.
 pub(super) struct CleanerRun {

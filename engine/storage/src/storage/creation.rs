@@ -5,17 +5,19 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use nix::errno::Errno;
+use thalweg_engine_format::options::LogOptions;
+use thalweg_engine_format::state::seed::LogSeed;
+use thalweg_engine_io::error::{IoFailure, StorageError};
+use thalweg_engine_io::id::{METADATA_TOPIC_ID, PartitionId, TopicPartition};
+use thalweg_engine_io::io::OpenMode;
+use thalweg_engine_io::reactor::Boxed;
+use thalweg_engine_io::small_file::{ensure_dir, sync};
+use thalweg_engine_journal::disk::Claim;
+use thalweg_engine_log::log::Log;
+use thalweg_engine_log::volume::Volume;
 
 use super::Storage;
-use crate::disk::Claim;
-use crate::error::{IoFailure, StorageError};
-use crate::id::{METADATA_TOPIC_ID, PartitionId, TopicPartition};
-use crate::io::OpenMode;
-use crate::log::{Log, LogOptions, LogSeed};
 use crate::partition_mark::{is_unmarked, mark, topic_of};
-use crate::reactor::Boxed;
-use crate::small_file::{ensure_dir, sync};
-use crate::volume::Volume;
 
 const BOOTSTRAP_SNAPSHOT: &str = "00000000000000000000-0000000000.checkpoint";
 

@@ -4,9 +4,11 @@ use std::cmp::Reverse;
 use std::rc::Rc;
 use std::time::Duration;
 
+use thalweg_engine_log::bounds::CLOSING_RETRY_MS;
+use thalweg_engine_log::volume::Volume;
+
 use super::Storage;
-use crate::bounds::{CHECKPOINT_SYNCS_MAX, CLOSING_RETRY_MS};
-use crate::volume::Volume;
+use crate::bounds::CHECKPOINT_SYNCS_MAX;
 
 impl Storage {
     /// Writes index entries to files on request. Each log directory has its own task, so that a hung disk
@@ -29,7 +31,7 @@ impl Storage {
             if self.cold.indexes.is_half_free() || self.closing.get() || volume.failure().is_some() {
                 break;
             }
-            let spill = |log: Rc<crate::log::Log>| async move { log.spill_indexes().await };
+            let spill = |log: Rc<thalweg_engine_log::log::Log>| async move { log.spill_indexes().await };
             for (log, outcome) in self.each(some.to_vec(), CHECKPOINT_SYNCS_MAX, spill).await {
                 let Err(failure) = outcome else { continue };
                 // The volume reports a full disk once for all its logs.

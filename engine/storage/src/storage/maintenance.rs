@@ -3,11 +3,12 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use thalweg_engine_io::io::trim_recycled;
+use thalweg_engine_journal::disk::purge_slowly;
+use thalweg_engine_log::log::Written;
+use thalweg_engine_log::volume::Volume;
+
 use super::Storage;
-use crate::disk::purge_slowly;
-use crate::io::trim_recycled;
-use crate::log::Written;
-use crate::volume::Volume;
 
 impl Storage {
     /// Starts retention and compaction, and resumes interrupted moves and removals. A standalone broker calls
@@ -36,7 +37,7 @@ impl Storage {
 
     pub(super) fn start_writers(self: &Rc<Self>) {
         for volume in &self.volumes {
-            for _ in 0..crate::bounds::SEGMENT_WRITERS {
+            for _ in 0..thalweg_engine_log::bounds::SEGMENT_WRITERS {
                 self.io.spawn("segment writer", write_backlog(Rc::clone(volume))).detach();
             }
             self.io.spawn("checkpoint", Rc::clone(self).checkpoint_periodically(Rc::clone(volume))).detach();

@@ -24,19 +24,21 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::bounds::OTHER_FILES_SHARE;
-use crate::clean::CleanerOptions;
-use crate::error::{AppendError, IoFailure};
-use crate::id::{PartitionId, ShardId};
-use crate::journal::FirstFile;
-use crate::log::{ColdCache, ColdTotals, Log, LogOptions, LogSeed, ProducerBudget, TailCache};
-use crate::reactor::Io;
-use crate::reactor::sync::Semaphore;
-use crate::volume::{SharedSyncs, Volume, VolumeLimits, VolumeSeed, open_segments_max};
 pub use clean_stop::{CleanPartition, CleanStop, write_clean_stop};
-
 use compaction::CleanerRun;
 use table::LogTable;
+use thalweg_engine_format::options::LogOptions;
+use thalweg_engine_format::state::seed::LogSeed;
+use thalweg_engine_io::error::{AppendError, IoFailure};
+use thalweg_engine_io::id::{PartitionId, ShardId};
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_io::reactor::sync::Semaphore;
+use thalweg_engine_journal::journal::FirstFile;
+use thalweg_engine_log::log::{ColdCache, ColdTotals, Log, ProducerBudget, TailCache};
+use thalweg_engine_log::volume::{SharedSyncs, Volume, VolumeLimits, VolumeSeed, open_segments_max};
+
+use crate::bounds::OTHER_FILES_SHARE;
+use crate::clean::CleanerOptions;
 
 /// The recovered state and settings from which a shard's storage is opened.
 #[derive(Clone, Debug)]
@@ -97,13 +99,13 @@ pub struct Storage {
     removed: RefCell<Vec<PathBuf>>,
     retention_check_interval: Duration,
     cleaner: RefCell<Rc<CleanerRun>>,
-    /// Whether a move waits for [`Relocation::approve`](crate::log::relocation::Relocation::approve) before its cutover.
+    /// Whether a move waits for [`Relocation::approve`](thalweg_engine_log::log::relocation::Relocation::approve) before its cutover.
     moves_need_approval: Cell<bool>,
     /// See [`placement_version`](Self::placement_version).
     placement_version: Cell<u64>,
     broker_epoch: Cell<Option<i64>>,
     /// See [`space_out_syncs`](Self::space_out_syncs).
-    next_sync: Cell<Option<crate::io::Monotonic>>,
+    next_sync: Cell<Option<thalweg_engine_io::io::Monotonic>>,
     closing: Cell<bool>,
     /// Whether `shutdown` has succeeded.
     clean: Cell<bool>,

@@ -1,10 +1,11 @@
 //! Prefetches the logs of a request in groups; see `log::prefetch`.
 
+use thalweg_engine_io::id::PartitionId;
+use thalweg_engine_io::io::prefetch::Depth;
+use thalweg_engine_journal::bounds::PREFETCHED_LOGS;
+use thalweg_engine_log::log::Upcoming;
+
 use super::Storage;
-use crate::bounds::PREFETCHED_LOGS;
-use crate::id::PartitionId;
-use crate::io::prefetch::Depth;
-use crate::log::Upcoming;
 
 impl Storage {
     /// Yields the `items` of a request in order, with their logs already on the way into the CPU cache.

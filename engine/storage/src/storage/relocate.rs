@@ -4,19 +4,21 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
+use thalweg_engine_format::format::names::DirectoryStage;
+use thalweg_engine_format::format::{partition_metadata, topic_id};
+use thalweg_engine_io::error::{IoFailure, StorageError};
+use thalweg_engine_io::id::PartitionId;
+use thalweg_engine_io::reactor::Boxed;
+use thalweg_engine_io::small_file::{ensure_dir, sync};
+use thalweg_engine_journal::disk::purge;
+use thalweg_engine_log::bounds::RELOCATION_SWITCH_TIMEOUT_MS;
+use thalweg_engine_log::log::relocation::{Copy, Relocation, RelocationError};
+use thalweg_engine_log::log::{Goal, Log};
+use thalweg_engine_log::volume::Volume;
+
 use super::Storage;
-use crate::bounds::{RELOCATION_LAG_BYTES, RELOCATION_SWITCH_TIMEOUT_MS};
-use crate::disk::purge;
-use crate::error::{IoFailure, StorageError};
-use crate::format::names::DirectoryStage;
-use crate::format::{partition_metadata, topic_id};
-use crate::id::PartitionId;
-use crate::log::relocation::{Copy, Relocation, RelocationError};
-use crate::log::{Goal, Log};
+use crate::bounds::RELOCATION_LAG_BYTES;
 use crate::partition_mark::{mark_with_id, unmark};
-use crate::reactor::Boxed;
-use crate::small_file::{ensure_dir, sync};
-use crate::volume::Volume;
 
 const SWITCH_TIMEOUT: Duration = Duration::from_millis(RELOCATION_SWITCH_TIMEOUT_MS);
 

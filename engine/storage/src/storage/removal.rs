@@ -9,16 +9,17 @@ use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 use std::rc::Rc;
 
+use thalweg_engine_format::checkpoint::PartitionCheckpoint;
+use thalweg_engine_format::format::names::DirectoryStage;
+use thalweg_engine_io::error::{IoContext, StorageError};
+use thalweg_engine_io::id::{PartitionId, TopicPartition};
+use thalweg_engine_io::reactor::Boxed;
+use thalweg_engine_io::small_file::sync;
+use thalweg_engine_journal::disk::purge;
+use thalweg_engine_log::log::{Log, Traffic};
+use thalweg_engine_log::volume::Volume;
+
 use super::Storage;
-use crate::checkpoint::PartitionCheckpoint;
-use crate::disk::purge;
-use crate::error::{IoContext, StorageError};
-use crate::format::names::DirectoryStage;
-use crate::id::{PartitionId, TopicPartition};
-use crate::log::{Log, Traffic};
-use crate::reactor::Boxed;
-use crate::small_file::sync;
-use crate::volume::Volume;
 
 /// Tracks the removed logs that may still have traces on disk.
 #[derive(Default)]

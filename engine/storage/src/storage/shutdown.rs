@@ -2,11 +2,12 @@
 
 use std::rc::Rc;
 
+use thalweg_engine_io::error::{IoFailure, StorageError};
+use thalweg_engine_io::reactor::Boxed;
+use thalweg_engine_log::volume::Volume;
+
 use super::{CleanPartition, CleanStop, Storage};
 use crate::bounds::SHUTDOWN_LOGS_MAX;
-use crate::error::{IoFailure, StorageError};
-use crate::reactor::Boxed;
-use crate::volume::Volume;
 
 impl Storage {
     /// Shuts down cleanly: rejects appends, flushes and trims all segments, writes Kafka's index and snapshot

@@ -1,20 +1,20 @@
-//! Handles the [sidecar files](crate::journal::sidecar) of a shard's partitions at run time.
+//! Handles the [sidecar files](thalweg_engine_journal::journal::sidecar) of a shard's partitions at run time.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use thalweg_engine_format::format::topic_id;
+use thalweg_engine_io::canary::Canary;
+use thalweg_engine_io::error::{Corruption, IoContext, IoFailure, StorageError};
+use thalweg_engine_io::id::{PartitionId, TopicPartition};
+use thalweg_engine_io::small_file::{sync, unlink, write_synced};
+use thalweg_engine_journal::journal::held::free_name;
+use thalweg_engine_journal::journal::sidecar::{HeldId, Rewound, Trimmed};
+use thalweg_engine_log::volume::Volume;
 
 use super::Storage;
-use crate::canary::Canary;
-use crate::error::{Corruption, IoContext, IoFailure, StorageError};
-use crate::format::topic_id;
-use crate::id::{PartitionId, TopicPartition};
-use crate::journal::held::free_name;
-use crate::journal::sidecar::{HeldId, Rewound, Trimmed};
-use crate::small_file::{sync, unlink, write_synced};
-use crate::volume::Volume;
 
 /// The files that recovery has left for one shard's partitions, each with its log directory.
 #[derive(Default)]

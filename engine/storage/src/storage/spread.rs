@@ -13,15 +13,17 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use thalweg_engine_journal::bounds::CHECKPOINT_EVERY_MS;
+use thalweg_engine_journal::journal::Lane;
+use thalweg_engine_log::bounds::CONCURRENT_REMOVALS_MAX;
+use thalweg_engine_log::log::{Goal, Log};
+use thalweg_engine_log::volume::Volume;
+
 use super::Storage;
 use crate::bounds::{
-    CHECKPOINT_EVERY_MS, CHECKPOINT_SYNCS_MAX, CONCURRENT_REMOVALS_MAX, DEFERRED_FLUSH_STEP,
-    DEFERRED_FLUSH_STEPS, DEFERRED_FLUSH_URGENT_STEP, SWEEP_CHECKPOINTS, SWEEP_DURATION_MAX,
-    SWEEP_JOURNAL_SHARE, SWEEP_POLL_INTERVAL, SWEPT_LOGS_PER_S,
+    CHECKPOINT_SYNCS_MAX, DEFERRED_FLUSH_STEP, DEFERRED_FLUSH_STEPS, DEFERRED_FLUSH_URGENT_STEP,
+    SWEEP_CHECKPOINTS, SWEEP_DURATION_MAX, SWEEP_JOURNAL_SHARE, SWEEP_POLL_INTERVAL, SWEPT_LOGS_PER_S,
 };
-use crate::journal::Lane;
-use crate::log::{Goal, Log};
-use crate::volume::Volume;
 
 impl Storage {
     pub(super) fn start_spread_writers(self: &Rc<Self>, volume: &Rc<Volume>) {

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::rc::Rc;
 
+use thalweg_engine_io::id::{ByPartition, PartitionId};
+use thalweg_engine_log::bounds::SCANNED_LOGS_PER_TURN;
+use thalweg_engine_log::log::Log;
+use thalweg_engine_log::volume::Volume;
+
 use super::Storage;
-use crate::bounds::SCANNED_LOGS_PER_TURN;
-use crate::id::{ByPartition, PartitionId};
-use crate::log::Log;
-use crate::volume::Volume;
 
 #[derive(Default)]
 pub(super) struct LogTable {

@@ -8,25 +8,28 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::format::offset_checkpoint::{
+    CLEANER_FILE_NAME, HIGH_WATERMARK_FILE_NAME, LOG_START_FILE_NAME, PartitionOffset,
+    RECOVERY_POINT_FILE_NAME,
+};
+use thalweg_engine_format::format::segment_index::{BatchSpan, IndexBytes, IndexLimits, SegmentIndexer};
+use thalweg_engine_format::format::{
+    clean_shutdown, epoch_checkpoint, offset_checkpoint, partition_metadata,
+};
+use thalweg_engine_format::state::EpochHistory;
+use thalweg_engine_io::error::{IoContext, IoFailure};
+use thalweg_engine_io::id::TopicPartition;
+use thalweg_engine_io::io::DirEntry;
+use thalweg_engine_io::reactor::{File, Io};
+use thalweg_engine_io::small_file::{create_with, sync, write_synced};
+use thalweg_engine_journal::disk::purge;
+use thalweg_engine_journal::handover::{ENGINE_MARK_NAME, INCOMPLETE_NAME};
 
 use super::segment::SegmentReader;
 use super::version::read_checkpoints;
 use super::{Batch, DirectorySnapshot, LogSnapshot, Result, SnapshotError};
 use crate::bounds::{BACKUP_OPEN_FILES_SHARE, BACKUP_SEGMENT_BYTES, READ_ONLY_CHUNK_BYTES};
-use crate::disk::purge;
-use crate::error::{IoContext, IoFailure};
-use crate::format::offset_checkpoint::{
-    self, CLEANER_FILE_NAME, HIGH_WATERMARK_FILE_NAME, LOG_START_FILE_NAME, PartitionOffset,
-    RECOVERY_POINT_FILE_NAME,
-};
-use crate::format::segment_index::{BatchSpan, IndexBytes, IndexLimits, SegmentIndexer};
-use crate::format::{clean_shutdown, epoch_checkpoint, partition_metadata};
-use crate::handover::{ENGINE_MARK_NAME, INCOMPLETE_NAME};
-use crate::id::TopicPartition;
-use crate::io::DirEntry;
-use crate::log::{EpochHistory, FileKind};
-use crate::reactor::{File, Io};
-use crate::small_file::{create_with, sync, write_synced};
 
 /// Kafka's default interval, and room for the entries of any segment.
 const INDEX_LIMITS: IndexLimits = IndexLimits { interval_bytes: 4096, index_bytes_max: 10 << 20 };

@@ -11,33 +11,33 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use thalweg_engine_format::batch::BatchHeader;
+use thalweg_engine_format::format::names::{DirectoryStage, FileKind, PartitionDirectory};
+use thalweg_engine_format::format::offset_checkpoint::{
+    CLEANER_FILE_NAME, LOG_START_FILE_NAME, PartitionOffset, RECOVERY_POINT_FILE_NAME,
+};
+use thalweg_engine_format::format::{clean_shutdown, meta_properties, offset_checkpoint, partition_metadata};
+use thalweg_engine_format::state::LogPosition;
+use thalweg_engine_io::error::{Corruption, IoContext};
+use thalweg_engine_io::id::{PartitionId, ShardId, TopicPartition};
+use thalweg_engine_io::io::DirEntry;
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_io::small_file::read_file;
+use thalweg_engine_journal::handover::{INCOMPLETE_NAME, METADATA_LOG_NAME};
+use thalweg_engine_journal::journal::Lane;
+use thalweg_engine_journal::journal::commit::EntryHeader;
+use thalweg_engine_journal::journal::sidecar::{HeldId, Tombstone};
 
 use super::journal::JournalReader;
 use super::segment::{Segment, closed_segments, follow};
 use super::version::{Version, created_ms, first_needed, read_checkpoints, run_of};
 use super::{DirectorySnapshot, LogSnapshot, Result, SnapshotError, corrupt, damaged, list};
-use crate::batch::BatchHeader;
 use crate::bounds::{READ_ONLY_ATTEMPTS_MAX, READ_ONLY_RETRY_STEP};
-use crate::error::{Corruption, IoContext};
-use crate::format::names::{DirectoryStage, PartitionDirectory};
-use crate::format::offset_checkpoint::{
-    self, CLEANER_FILE_NAME, LOG_START_FILE_NAME, PartitionOffset, RECOVERY_POINT_FILE_NAME,
-};
-use crate::format::{clean_shutdown, meta_properties, partition_metadata};
-use crate::handover::{INCOMPLETE_NAME, METADATA_LOG_NAME};
-use crate::id::{PartitionId, ShardId, TopicPartition};
-use crate::io::DirEntry;
-use crate::journal::Lane;
-use crate::journal::commit::EntryHeader;
-use crate::journal::sidecar::{HeldId, Tombstone};
-use crate::log::{FileKind, LogPosition};
-use crate::reactor::Io;
 use crate::recovery::checkpoints::{Checkpoints, Stored};
 use crate::recovery::completeness::{LastUse, is_guarded};
 use crate::recovery::directory::{REFUSED_MARK, has, reason_of_refusal, segments_on_disk};
 use crate::recovery::spill::spill_files_of;
 use crate::recovery::survey::Floor;
-use crate::small_file::read_file;
 
 impl DirectorySnapshot {
     /// Takes a snapshot with all that was acknowledged before this call.

@@ -7,15 +7,16 @@ use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
 
+use thalweg_engine_format::checkpoint::Checkpoint;
+use thalweg_engine_io::id::ShardId;
+use thalweg_engine_io::io::OpenMode;
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_journal::journal::commit::{EntryHeader, check_payload};
+use thalweg_engine_journal::journal::scan::{OpenedCommit, Scan};
+use thalweg_engine_journal::journal::{JournalFileId, Lane};
+
 use super::version::first_needed;
 use super::{Result, changed_if_missing, corrupt, list};
-use crate::checkpoint::Checkpoint;
-use crate::id::ShardId;
-use crate::io::OpenMode;
-use crate::journal::commit::{EntryHeader, check_payload};
-use crate::journal::scan::{OpenedCommit, Scan};
-use crate::journal::{JournalFileId, Lane};
-use crate::reactor::Io;
 use crate::recovery::checkpoints::Checkpoints;
 use crate::recovery::journals::fault_of;
 

@@ -22,15 +22,15 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use segment::{Segment, SegmentReader};
+use thalweg_engine_format::batch::BatchHeader;
+use thalweg_engine_io::error::{Corruption, IoFailure};
+use thalweg_engine_io::id::{PartitionId, TopicPartition};
+use thalweg_engine_io::io::DirEntry;
+use thalweg_engine_io::reactor::Io;
+use version::{Version, created_ms, read_checkpoints};
 
 use super::checkpoints::Checkpoints;
-use crate::batch::BatchHeader;
-use crate::error::{Corruption, IoFailure};
-use crate::id::{PartitionId, TopicPartition};
-use crate::io::DirEntry;
-use crate::reactor::Io;
-use segment::{Segment, SegmentReader};
-use version::{Version, created_ms, read_checkpoints};
 
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {

@@ -5,20 +5,21 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
+use thalweg_engine_format::batch::BatchHeader;
+use thalweg_engine_format::format::index::{OffsetIndexView, OffsetPosition};
+use thalweg_engine_format::format::names::{FileKind, FileStage, SegmentFile, SegmentFileKind};
+use thalweg_engine_format::state::LogPosition;
+use thalweg_engine_io::error::{IoContext, IoFailure};
+use thalweg_engine_io::io::{AlignedBuf, DirEntry, OpenMode};
+use thalweg_engine_io::reactor::{File, Io};
+use thalweg_engine_io::small_file::read_file;
+use thalweg_engine_journal::bounds::BATCH_BYTES_MAX;
 use thalweg_protocol::batch::{BatchView, HEADER_BYTES};
 
 use super::{Batch, Result, SnapshotError, changed_if_missing, list};
-use crate::batch::BatchHeader;
-use crate::bounds::{BATCH_BYTES_MAX, READ_ONLY_CHUNK_BYTES};
-use crate::error::{IoContext, IoFailure};
-use crate::format::index::{OffsetIndexView, OffsetPosition};
-use crate::format::names::{FileStage, SegmentFile, SegmentFileKind};
-use crate::io::{AlignedBuf, DirEntry, OpenMode};
-use crate::log::{FileKind, LogPosition};
-use crate::reactor::{File, Io};
+use crate::bounds::READ_ONLY_CHUNK_BYTES;
 use crate::recovery::adopt::corruption;
 use crate::recovery::checkpoints::Stored;
-use crate::small_file::read_file;
 
 pub(super) struct Segment {
     /// From the base offset to the next segment's, or to the end of what the snapshot takes from segments.

@@ -2,16 +2,16 @@
 
 use std::path::Path;
 
+use thalweg_engine_format::checkpoint::running_name;
+use thalweg_engine_format::format::partition_metadata;
+use thalweg_engine_format::state::{Anchor, LogPosition};
+use thalweg_engine_io::id::{PartitionId, ShardId};
+use thalweg_engine_io::io::DirEntry;
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_journal::journal::Lane;
 use uuid::Uuid;
 
 use super::{Result, corrupt};
-use crate::checkpoint::running_name;
-use crate::format::partition_metadata;
-use crate::id::{PartitionId, ShardId};
-use crate::io::DirEntry;
-use crate::journal::Lane;
-use crate::log::{Anchor, LogPosition};
-use crate::reactor::Io;
 use crate::recovery::checkpoints::Checkpoints;
 
 /// Changes before a truncation touches the log's files, and with each start of a writer.

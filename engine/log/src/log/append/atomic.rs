@@ -12,16 +12,17 @@ use std::rc::Rc;
 use std::task::Poll;
 
 use bytes::Bytes;
+use thalweg_engine_format::options::AppendOptions;
+use thalweg_engine_io::error::{AppendError, Rejection};
+use thalweg_engine_io::id::PartitionId;
+use thalweg_engine_io::reactor::sync::OwnedPermit;
+use thalweg_engine_journal::disk::Claim;
+use thalweg_engine_journal::journal::Lane;
 use thalweg_protocol::batch::BatchView;
 
 use super::produce::Placed;
 use crate::bounds::UNCOMMITTED_BYTES_MAX;
-use crate::disk::Claim;
-use crate::error::{AppendError, Rejection};
-use crate::id::PartitionId;
-use crate::journal::Lane;
-use crate::log::{AppendOptions, Log, Origin};
-use crate::reactor::sync::OwnedPermit;
+use crate::log::{Log, Origin};
 
 /// One batch of an atomic append. Its log has `durability=disk`.
 pub struct AtomicPart {

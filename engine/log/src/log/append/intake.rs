@@ -12,17 +12,19 @@
 //! skip records. What a follower replicates does not pass through here.
 
 use bytes::Bytes;
+use thalweg_engine_format::bounds::DECOMPRESSED_BYTES_MAX;
+use thalweg_engine_format::options::{AppendOptions, LogOptions, TimestampType, Validation};
+use thalweg_engine_format::record::compress::compress_at;
+use thalweg_engine_format::record::decoder::{DecodeError, Decoder};
+use thalweg_engine_format::record::record_check::{Findings, RecordCheck, TimestampLimits};
+use thalweg_engine_format::record::reseal::new_header;
+use thalweg_engine_format::record::sliced::SlicedBuffer;
+use thalweg_engine_io::error::{ProduceError, Rejection};
+use thalweg_engine_io::reactor::Boxed;
 use thalweg_protocol::batch::{BatchView, Codec, RecordError, RecordScanner, renumber_record_start};
 
-use crate::bounds::{DECODE_RECORD_WORK, DECOMPRESSED_BYTES_MAX, SMALL_BODY_BYTES_MAX};
-use crate::error::{ProduceError, Rejection};
-use crate::log::{AppendOptions, Log, LogOptions, TimestampType, Validation};
-use crate::reactor::Boxed;
-use crate::record::compress::compress_at;
-use crate::record::decoder::{DecodeError, Decoder};
-use crate::record::record_check::{Findings, RecordCheck, TimestampLimits};
-use crate::record::reseal::new_header;
-use crate::record::sliced::SlicedBuffer;
+use crate::bounds::{DECODE_RECORD_WORK, SMALL_BODY_BYTES_MAX};
+use crate::log::Log;
 
 /// A produced batch with the settings that apply to it.
 struct Intake<'a> {

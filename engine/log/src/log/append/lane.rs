@@ -9,10 +9,12 @@ use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use crate::error::{AppendError, IoFailure};
-use crate::journal::Lane;
-use crate::log::{Log, LogOptions, LogState};
-use crate::reactor::Boxed;
+use thalweg_engine_format::options::LogOptions;
+use thalweg_engine_io::error::{AppendError, IoFailure};
+use thalweg_engine_io::reactor::Boxed;
+use thalweg_engine_journal::journal::Lane;
+
+use crate::log::{Log, LogState};
 
 impl Log {
     /// Replaces the options, starting with the next append. Written data stays as it is, and
@@ -107,8 +109,9 @@ impl LogState {
 
 #[cfg(test)]
 mod tests {
+    use thalweg_engine_format::options::Durability;
+
     use super::*;
-    use crate::log::Durability;
 
     #[test]
     fn flush_settings_raise_the_durability_to_disk() {

@@ -13,8 +13,9 @@ pub(super) mod traffic;
 
 use std::cell::Cell;
 
+use thalweg_engine_io::reactor::sync::Semaphore;
+
 use super::Traffic;
-use crate::reactor::sync::Semaphore;
 
 pub(crate) struct Appender {
     /// The append lock. An append holds it until its offsets are assigned, so that a later append cannot overtake it.

@@ -3,8 +3,9 @@
 //! A request to many partitions begins all of its appends before it waits for any. They then share a commit, and usually only
 //! the first wait suspends.
 
-use crate::error::AppendError;
-use crate::journal::CommitTicket;
+use thalweg_engine_io::error::AppendError;
+use thalweg_engine_journal::journal::CommitTicket;
+
 use crate::log::{Appended, Log};
 
 /// A batch that has its offsets and must not be acknowledged yet. Dropping it does not undo the append.

@@ -4,28 +4,29 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use thalweg_engine_format::batch::BatchHeader;
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::options::{AppendOptions, TimestampType};
+use thalweg_engine_format::state::produced::BatchOffsets;
+use thalweg_engine_format::state::producer::Verdict;
+use thalweg_engine_format::state::{Produced, ProducedBatch, TransactionMarker};
+use thalweg_engine_format::unit::{Offset, Sequence};
+use thalweg_engine_io::error::{AppendError, ProduceError, Rejection};
+use thalweg_engine_io::id::METADATA_TOPIC_ID;
+use thalweg_engine_io::io::{AlignedBuf, PAGE_BYTES};
+use thalweg_engine_io::reactor::Boxed;
+use thalweg_engine_io::reactor::sync::{OwnedPermit, Semaphore};
+use thalweg_engine_journal::bounds::BATCH_BYTES_MAX;
+use thalweg_engine_journal::disk::Claim;
+use thalweg_engine_journal::journal::CommitTicket;
+use thalweg_engine_journal::journal::commit::Entry;
 use thalweg_protocol::batch::{BatchView, MAGIC_AT, NO_TIMESTAMP, stamp, stamp_log_append_time};
 
 use super::pending::Wait;
-use crate::batch::BatchHeader;
-use crate::bounds::{BATCH_BYTES_MAX, MEMORY_EVERY_MS, UNCOMMITTED_BYTES_MAX};
-use crate::disk::Claim;
-use crate::error::{AppendError, ProduceError, Rejection};
-use crate::id::METADATA_TOPIC_ID;
-use crate::io::{AlignedBuf, PAGE_BYTES};
-use crate::journal::CommitTicket;
-use crate::journal::commit::Entry;
+use crate::bounds::{MEMORY_EVERY_MS, UNCOMMITTED_BYTES_MAX};
 use crate::log::commit::gap_between;
 use crate::log::tail::Mark;
-use crate::log::{
-    AppendOptions, FileKind, Log, LogState, PendingAppend, Produced, ProducedBatch, TimestampType,
-    TransactionMarker, VerificationGuard,
-};
-use crate::reactor::Boxed;
-use crate::reactor::sync::{OwnedPermit, Semaphore};
-use crate::state::produced::BatchOffsets;
-use crate::state::producer::Verdict;
-use crate::unit::{Offset, Sequence};
+use crate::log::{Log, LogState, PendingAppend, VerificationGuard};
 
 /// The result of an acknowledged append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

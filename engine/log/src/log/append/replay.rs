@@ -2,12 +2,13 @@
 
 use std::rc::Rc;
 
-use crate::batch::{BatchHeader, StoredBatch};
-use crate::error::{AppendError, IoFailure};
+use thalweg_engine_format::batch::{BatchHeader, StoredBatch};
+use thalweg_engine_format::state::produced::note_stored;
+use thalweg_engine_format::unit::{Offset, Sequence};
+use thalweg_engine_io::error::{AppendError, IoFailure};
+
 use crate::log::tail::Mark;
 use crate::log::{Goal, Log, LogState, Written};
-use crate::state::produced::note_stored;
-use crate::unit::{Offset, Sequence};
 
 /// The outcome of replaying a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,10 +8,10 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use thalweg_engine_io::io::Monotonic;
 
 use super::trusted::ReadOrigin;
 use crate::bounds::VALIDATED_BATCH_BYTES_MIN;
-use crate::io::Monotonic;
 
 /// A batch's position in its segment, and its size.
 type Extent = (u32, u32);

@@ -3,8 +3,9 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use thalweg_engine_io::io::Monotonic;
+
 use crate::bounds::{BUSY_CPU_SHARE, CPU_SHARE_WINDOW, SPARE_CPU_SHARE};
-use crate::io::Monotonic;
 
 #[derive(Default)]
 pub(super) struct CpuLoad {

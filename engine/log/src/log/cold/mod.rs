@@ -17,6 +17,11 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use foldhash::fast::FixedState;
+use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
+use thalweg_engine_io::error::{IoContext, IoFailure};
+use thalweg_engine_io::io::AlignedBuf;
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_io::reactor::sync::{Notify, OwnedPermit};
 
 use self::chunk::ColdChunk;
 use self::size::ColdSize;
@@ -25,13 +30,8 @@ use self::trusted::{SegmentKey, TrustedSpans};
 use super::index::cache::IndexCache;
 use super::read::large::LargeBatches;
 use crate::bounds::{
-    CACHED_READ_COST_SHARE, COLD_CHUNK_BYTES, KERNEL_READAHEAD_BYTES_MAX, READ_AHEAD_CHUNKS,
-    SPAN_MEMORY_SHARE,
+    CACHED_READ_COST_SHARE, KERNEL_READAHEAD_BYTES_MAX, READ_AHEAD_CHUNKS, SPAN_MEMORY_SHARE,
 };
-use crate::error::{IoContext, IoFailure};
-use crate::io::AlignedBuf;
-use crate::reactor::Io;
-use crate::reactor::sync::{Notify, OwnedPermit};
 use crate::volume::{ColdReads, Volume};
 
 /// Identifies a chunk: the log's key, the segment's base offset and the chunk's index.

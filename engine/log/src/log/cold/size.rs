@@ -8,7 +8,9 @@
 use std::collections::{HashSet, VecDeque};
 use std::hash::Hash;
 
-use crate::bounds::{COLD_CACHE_FIRST_BYTES, COLD_CHUNK_BYTES};
+use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
+
+use crate::bounds::COLD_CACHE_FIRST_BYTES;
 
 pub(super) struct ColdSize<K> {
     bytes: usize,

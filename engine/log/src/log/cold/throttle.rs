@@ -10,12 +10,14 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
+use thalweg_engine_io::io::Monotonic;
+
 use super::cpu_load::CpuLoad;
 use crate::bounds::{
-    CATCH_UP_FACTOR, COLD_CHUNK_BYTES, COLD_PACED_FOR, COLD_WAIT_MAX, LOW_BYTE_RATE_MAX,
-    MODERATE_BATCH_RATE_MAX, MODERATE_BYTE_RATE_MAX, PRODUCED_RATE_WINDOW,
+    CATCH_UP_FACTOR, COLD_PACED_FOR, COLD_WAIT_MAX, LOW_BYTE_RATE_MAX, MODERATE_BATCH_RATE_MAX,
+    MODERATE_BYTE_RATE_MAX, PRODUCED_RATE_WINDOW,
 };
-use crate::io::Monotonic;
 
 /// A shard's throttle for cold reads.
 #[derive(Default)]

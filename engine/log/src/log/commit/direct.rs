@@ -14,20 +14,20 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use thalweg_engine_format::batch::{BatchHeader, StoredBatch};
+use thalweg_engine_format::unit::Offset;
+use thalweg_engine_io::error::AppendError;
+use thalweg_engine_io::id::METADATA_TOPIC_ID;
+use thalweg_engine_io::io::Monotonic;
+use thalweg_engine_io::reactor::Boxed;
+use thalweg_engine_io::reactor::sync::{Notify, OwnedPermit};
+use thalweg_engine_journal::disk::linger::{Ended, Linger};
+use thalweg_engine_journal::journal::commit::Entry;
+use thalweg_engine_journal::journal::{CommitObserver, CommitTicket, Lane};
 
 use super::gap_between;
 use super::load::Load;
-use crate::batch::{BatchHeader, StoredBatch};
-use crate::disk::linger::{Ended, Linger};
-use crate::error::AppendError;
-use crate::id::METADATA_TOPIC_ID;
-use crate::io::Monotonic;
-use crate::journal::commit::Entry;
-use crate::journal::{CommitObserver, CommitTicket, Lane};
 use crate::log::{Goal, Log, LogState};
-use crate::reactor::Boxed;
-use crate::reactor::sync::{Notify, OwnedPermit};
-use crate::unit::Offset;
 
 /// The state that decides whether a log's batches go to the journal or directly to its segment.
 #[derive(Default)]

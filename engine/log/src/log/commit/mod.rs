@@ -11,16 +11,20 @@ mod tombstone;
 use std::collections::VecDeque;
 use std::rc::Rc;
 
+use thalweg_engine_format::options::Durability;
+use thalweg_engine_format::state::LogPosition;
+use thalweg_engine_format::state::seed::Unflushed;
+use thalweg_engine_format::unit::{Offset, Sequence};
+use thalweg_engine_io::io::prefetch::Depth;
+use thalweg_engine_io::reactor::sync::OwnedPermit;
+use thalweg_engine_journal::journal::commit::Entry;
+use thalweg_engine_journal::journal::{CommitObserver, CommitTicket, Journal, Lane};
+
 use self::direct::Direct;
 use self::spill::Spill;
 use super::offsets::LogOffsets;
 use super::tail::Chunk;
-use super::{Checkpointed, Durability, Log, LogPosition, LogState, Unflushed, Upcoming};
-use crate::io::prefetch::Depth;
-use crate::journal::commit::Entry;
-use crate::journal::{CommitObserver, CommitTicket, Journal, Lane};
-use crate::reactor::sync::OwnedPermit;
-use crate::unit::{Offset, Sequence};
+use super::{Checkpointed, Log, LogState, Upcoming};
 use crate::volume::Volume;
 
 /// What a log needs of its volume's journals.

@@ -13,21 +13,22 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use thalweg_engine_format::batch::{BatchHeader, StoredBatch};
+use thalweg_engine_format::state::seed::Unflushed;
+use thalweg_engine_format::unit::Offset;
+use thalweg_engine_io::error::{IoFailure, ReadError};
+use thalweg_engine_io::io::PAGE_BYTES;
+use thalweg_engine_io::small_file::{rename, sync};
+use thalweg_engine_journal::bounds::COMMIT_BYTES_MAX;
+use thalweg_engine_journal::journal::commit::Entry;
+use thalweg_engine_journal::journal::spill::{SpillFileId, SpillWriter};
 
 use super::{JournalPosition, gap_between};
-use crate::batch::{BatchHeader, StoredBatch};
-use crate::bounds::COMMIT_BYTES_MAX;
-use crate::error::{IoFailure, ReadError};
-use crate::io::PAGE_BYTES;
-use crate::journal::commit::Entry;
-use crate::journal::spill::{SpillFileId, SpillWriter};
 use crate::log::files::retention::unlink_all;
 use crate::log::offsets::LogOffsets;
 use crate::log::read::slice::joined;
 use crate::log::status::Status;
-use crate::log::{Isolation, Log, LogState, ReadRequest, Unflushed};
-use crate::small_file::{rename, sync};
-use crate::unit::Offset;
+use crate::log::{Isolation, Log, LogState, ReadRequest};
 
 /// The state of a log that has spilled.
 pub(super) struct Spill {

@@ -4,13 +4,14 @@
 
 use std::path::PathBuf;
 
-use crate::canary::Canary;
-use crate::error::IoFailure;
-use crate::io::OpenMode;
-use crate::journal::sidecar::Tombstone;
+use thalweg_engine_format::unit::Sequence;
+use thalweg_engine_io::canary::Canary;
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_io::io::OpenMode;
+use thalweg_engine_io::small_file::sync;
+use thalweg_engine_journal::journal::sidecar::Tombstone;
+
 use crate::log::Log;
-use crate::small_file::sync;
-use crate::unit::Sequence;
 use crate::volume::Volume;
 
 impl Log {

@@ -7,14 +7,16 @@
 use std::io::ErrorKind;
 use std::rc::Rc;
 
+use thalweg_engine_format::format::epoch_checkpoint::EpochStart;
+use thalweg_engine_format::format::transaction_index::AbortedTransaction;
+use thalweg_engine_format::state::seed::SegmentSeed;
+use thalweg_engine_format::unit::Offset;
+use thalweg_engine_io::error::{AppendError, IoFailure};
+use thalweg_engine_io::reactor::sync::OwnedPermit;
+
 use super::PIN_PERMITS;
-use crate::error::{AppendError, IoFailure};
-use crate::format::epoch_checkpoint::EpochStart;
-use crate::format::transaction_index::AbortedTransaction;
 use crate::log::status::Status;
-use crate::log::{Goal, Log, SegmentSeed};
-use crate::reactor::sync::OwnedPermit;
-use crate::unit::Offset;
+use crate::log::{Goal, Log};
 
 /// A point-in-time snapshot of a log's state. Together with the segment data, it has all that a clean
 /// shutdown would leave.

@@ -4,8 +4,9 @@ use std::collections::HashMap;
 use std::ops::Range;
 use std::rc::Rc;
 
-use crate::error::{IoFailure, ReadError};
-use crate::format::transaction_index::AbortedTransaction;
+use thalweg_engine_format::format::transaction_index::AbortedTransaction;
+use thalweg_engine_io::error::{IoFailure, ReadError};
+
 use crate::log::{Log, Phase};
 
 /// A closed segment.

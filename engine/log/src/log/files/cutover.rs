@@ -10,20 +10,23 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
+use thalweg_engine_format::checkpoint::{Checkpoint, PartitionCheckpoint};
+use thalweg_engine_format::format::epoch_checkpoint;
+use thalweg_engine_format::format::names::{
+    DirectoryStage, PartitionDirectory, SegmentFile, SegmentFileKind,
+};
+use thalweg_engine_io::error::{AppendError, IoContext, IoFailure};
+use thalweg_engine_io::io::PAGE_BYTES;
+use thalweg_engine_io::reactor::Boxed;
+use thalweg_engine_io::small_file::{rename, sync};
+use thalweg_engine_journal::disk::purge_slowly;
+
 use super::relocation::{Copy, Relocation, RelocationError};
 use super::{LogLocation, Swap};
 use crate::bounds::RELOCATION_SWITCH_TIMEOUT_MS;
-use crate::checkpoint::{Checkpoint, PartitionCheckpoint};
-use crate::disk::purge_slowly;
-use crate::error::{AppendError, IoContext, IoFailure};
-use crate::format::epoch_checkpoint;
-use crate::format::names::{DirectoryStage, PartitionDirectory, SegmentFile, SegmentFileKind};
-use crate::io::PAGE_BYTES;
 use crate::log::flush::unsynced::Unsynced;
 use crate::log::tier::exact_snapshot::LIST_NAME;
 use crate::log::{Goal, Log, Phase, Segment};
-use crate::reactor::Boxed;
-use crate::small_file::{rename, sync};
 use crate::volume::Volume;
 
 /// The part of a segment that is written to its file.

@@ -16,11 +16,13 @@ use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
 use std::rc::Rc;
 
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_io::error::Corruption;
+use thalweg_engine_io::reactor::sync::{Notify, Semaphore};
+use thalweg_engine_journal::disk::DiskSpace;
+
 use self::relocation::Relocation;
-use super::{FileKind, Log};
-use crate::disk::DiskSpace;
-use crate::error::Corruption;
-use crate::reactor::sync::{Notify, Semaphore};
+use super::Log;
 use crate::volume::Volume;
 
 /// A backup takes all. Compaction takes one, so that it excludes a backup but not retention.

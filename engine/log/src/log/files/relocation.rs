@@ -12,18 +12,22 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use thalweg_engine_format::checkpoint;
+use thalweg_engine_format::checkpoint::{Checkpoint, PartitionCheckpoint};
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::state::seed::LogSeed;
+use thalweg_engine_io::error::{Corruption, IoContext, IoFailure};
+use thalweg_engine_io::io::OpenMode;
+use thalweg_engine_io::reactor::sync::Latch;
+use thalweg_engine_io::reactor::{Boxed, File, Io};
+use thalweg_engine_io::small_file::{create_with, read_file, replace_file};
+use thalweg_engine_journal::remote_part;
+use thalweg_engine_journal::segment_scan::SegmentScan;
 use thiserror::Error;
 
 use super::cutover::WrittenSegment;
 use crate::bounds::{RELOCATION_STEP_BYTES, RELOCATION_SYNCS_MAX, RELOCATION_WINDOW_BYTES};
-use crate::checkpoint::{self, Checkpoint, PartitionCheckpoint};
-use crate::error::{Corruption, IoContext, IoFailure};
-use crate::io::OpenMode;
-use crate::log::{FileKind, Log, LogSeed, SegmentScan, Throttle};
-use crate::reactor::sync::Latch;
-use crate::reactor::{Boxed, File, Io};
-use crate::remote_part;
-use crate::small_file::{create_with, read_file, replace_file};
+use crate::log::{Log, Throttle};
 use crate::volume::{Volume, copy_window};
 
 /// A file in a partition's directory that shows that the copy was complete. It is a checkpoint of this one

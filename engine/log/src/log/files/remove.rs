@@ -7,14 +7,15 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::rc::Rc;
 
+use thalweg_engine_format::format::names::DirectoryStage;
+use thalweg_engine_format::unit::Offset;
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_io::small_file::{rename, sync};
+use thalweg_engine_journal::disk::purge_slowly;
+
 use super::retention::unlink_all;
-use crate::disk::purge_slowly;
-use crate::error::IoFailure;
-use crate::format::names::DirectoryStage;
 use crate::log::Log;
 use crate::log::status::Status;
-use crate::small_file::{rename, sync};
-use crate::unit::Offset;
 use crate::volume::Volume;
 
 impl Log {

@@ -17,18 +17,18 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use thalweg_engine_format::format::names::{FileKind, FileStage, staged};
+use thalweg_engine_format::format::segment_index::IndexBytes;
+use thalweg_engine_format::format::time_index::TimestampOffset;
+use thalweg_engine_io::error::{Corruption, IoContext, IoFailure};
+use thalweg_engine_io::io::OpenMode;
+use thalweg_engine_io::reactor::File;
+use thalweg_engine_io::small_file::{rename, sync, write_synced};
 
 use super::Swap;
 use super::retention::unlink_all;
-use crate::error::{Corruption, IoContext, IoFailure};
-use crate::format::names::{FileStage, staged};
-use crate::format::segment_index::IndexBytes;
-use crate::format::time_index::TimestampOffset;
-use crate::io::OpenMode;
 use crate::log::status::Status;
-use crate::log::{FileKind, Log, Phase, Segment};
-use crate::reactor::File;
-use crate::small_file::{rename, sync, write_synced};
+use crate::log::{Log, Phase, Segment};
 
 /// A compacted segment, synced as `.log.cleaned`.
 pub struct CleanedSegment {

@@ -12,15 +12,17 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+use thalweg_engine_format::format::names::{FileKind, SegmentFileKind};
+use thalweg_engine_format::format::time_index::TimestampOffset;
+use thalweg_engine_format::state::LogPosition;
+use thalweg_engine_format::unit::Offset;
+use thalweg_engine_io::canary::Canary;
+use thalweg_engine_io::error::{AppendError, ReadError};
+use thalweg_engine_io::reactor::Boxed;
+use thalweg_engine_journal::disk::Discarder;
+
 use crate::bounds::{DELETED_SEGMENTS_PER_LOCK, DRAINED_SEGMENT_BYTES_MIN};
-use crate::canary::Canary;
-use crate::disk::Discarder;
-use crate::error::{AppendError, ReadError};
-use crate::format::names::SegmentFileKind;
-use crate::format::time_index::TimestampOffset;
-use crate::log::{FileKind, Log, LogPosition, LogState, Phase};
-use crate::reactor::Boxed;
-use crate::unit::Offset;
+use crate::log::{Log, LogState, Phase};
 
 /// Why a segment is deleted, in Kafka's words.
 #[derive(Clone, Copy, PartialEq, Eq)]

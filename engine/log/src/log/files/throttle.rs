@@ -4,10 +4,11 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use thalweg_engine_io::io::Monotonic;
+use thalweg_engine_io::reactor::Io;
+use thalweg_engine_io::reactor::sync::Latch;
+
 use crate::bounds::{CLEAN_BUSY_SHARE, CLEAN_PAUSE_MAX};
-use crate::io::Monotonic;
-use crate::reactor::Io;
-use crate::reactor::sync::Latch;
 use crate::volume::Volume;
 
 /// The throttle of one background job.

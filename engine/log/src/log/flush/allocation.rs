@@ -6,14 +6,15 @@
 
 use std::path::Path;
 
+use thalweg_engine_format::unit::Position;
+use thalweg_engine_io::error::{IoContext, IoFailure};
+use thalweg_engine_io::io::PAGE_BYTES;
+use thalweg_engine_io::reactor::File;
+
 use crate::bounds::{
     ALLOCATE_BYTES_MAX, ALLOCATE_BYTES_MIN, ALLOCATE_FREE_SPACE_DIVISOR, SEGMENT_FILLED_QUICKLY,
 };
-use crate::error::{IoContext, IoFailure};
-use crate::io::PAGE_BYTES;
 use crate::log::{Log, LogState};
-use crate::reactor::File;
-use crate::unit::Position;
 
 const PAGE: u64 = PAGE_BYTES as u64;
 

@@ -4,10 +4,11 @@
 //! readers while the shard has spare CPU, unless producers wait for the write or the log's append rate is
 //! negligible.
 
+use thalweg_engine_format::span::Span;
+
 use crate::bounds::CACHED_LOG_RATE_MIN;
 use crate::log::Log;
 use crate::log::tail::Chunk;
-use crate::span::Span;
 
 impl Log {
     /// Whether a write should go through the page cache. `is_commit` means that producers wait for it.

@@ -9,12 +9,14 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
+use thalweg_engine_format::state::LogPosition;
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_io::reactor::Boxed;
+use thalweg_engine_io::reactor::sync::OwnedPermit;
+
 use crate::bounds::{CLOSING_RETRY_MS, SEGMENT_CLOSINGS_MAX};
-use crate::error::IoFailure;
 use crate::log::index::writer::WriteReason;
-use crate::log::{Log, LogPosition, LogState, Phase, Segment};
-use crate::reactor::Boxed;
-use crate::reactor::sync::OwnedPermit;
+use crate::log::{Log, LogState, Phase, Segment};
 
 impl Log {
     /// Truncates rolled, fully written segments to their data length. The caller holds the flush lock.

@@ -15,9 +15,10 @@ pub(super) mod writer;
 use std::cell::Cell;
 use std::rc::Rc;
 
+use thalweg_engine_io::reactor::sync::Semaphore;
+
 use super::{Log, LogState};
 use crate::bounds::DEFERRED_FLUSH_BYTES_MAX;
-use crate::reactor::sync::Semaphore;
 use crate::volume::Volume;
 
 pub(crate) struct Flusher {

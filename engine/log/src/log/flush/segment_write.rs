@@ -1,13 +1,13 @@
 //! One write to a segment file: which pages of the tail it takes, and how they reach the device.
 
 use bytes::Bytes;
+use thalweg_engine_format::unit::{Offset, Position};
+use thalweg_engine_io::io::{AlignedBuf, PAGE_BYTES};
+use thalweg_engine_io::reactor::File;
 
 use crate::bounds::MERGED_WRITE_BYTES_MAX;
-use crate::io::{AlignedBuf, PAGE_BYTES};
 use crate::log::Goal;
 use crate::log::tail::Chunk;
-use crate::reactor::File;
-use crate::unit::{Offset, Position};
 
 /// Whether a write used direct I/O or the page cache.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -2,11 +2,13 @@
 
 use std::rc::Rc;
 
-use crate::error::{IoContext, IoFailure};
-use crate::format::epoch_checkpoint;
+use thalweg_engine_format::format::epoch_checkpoint;
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_io::error::{IoContext, IoFailure};
+use thalweg_engine_io::reactor::Boxed;
+
 use crate::log::index::writer::WriteReason;
-use crate::log::{FileKind, Goal, Log};
-use crate::reactor::Boxed;
+use crate::log::{Goal, Log};
 
 impl Log {
     /// Flushes and syncs everything, trims the active segment, and writes the index, snapshot and leader

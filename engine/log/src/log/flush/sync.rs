@@ -4,12 +4,15 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::rc::Rc;
 
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::state::LogPosition;
+use thalweg_engine_format::unit::Offset;
+use thalweg_engine_io::error::{IoContext, IoFailure};
+use thalweg_engine_io::reactor::Boxed;
+use thalweg_engine_journal::journal::Lane;
+
 use super::unsynced::SyncMark;
-use crate::error::{IoContext, IoFailure};
-use crate::journal::Lane;
-use crate::log::{FileKind, Goal, Log, LogPosition, LogState};
-use crate::reactor::Boxed;
-use crate::unit::Offset;
+use crate::log::{Goal, Log, LogState};
 
 /// The fields of a log's checkpoint entry that the log itself needs.
 #[derive(Clone, Copy)]

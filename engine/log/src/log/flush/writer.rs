@@ -7,15 +7,18 @@
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::state::LogPosition;
+use thalweg_engine_format::unit::{Offset, Position};
+use thalweg_engine_io::error::{IoContext, IoFailure};
+use thalweg_engine_io::reactor::sync::OwnedPermit;
+use thalweg_engine_io::reactor::{Boxed, File};
+use thalweg_engine_journal::journal::Lane;
+
 use super::segment_write::{Part, Route, Write};
 use crate::bounds::SEGMENT_WRITES_BYTES_MAX;
-use crate::error::{IoContext, IoFailure};
-use crate::journal::Lane;
+use crate::log::Log;
 use crate::log::tail::Chunk;
-use crate::log::{FileKind, Log, LogPosition};
-use crate::reactor::sync::OwnedPermit;
-use crate::reactor::{Boxed, File};
-use crate::unit::{Offset, Position};
 
 /// How much of the tail is to be written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

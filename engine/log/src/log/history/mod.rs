@@ -13,10 +13,13 @@ pub(super) mod truncation;
 
 use std::collections::{BTreeSet, VecDeque};
 
+use thalweg_engine_format::checkpoint::PartitionCheckpoint;
+use thalweg_engine_format::state::seed::LogSeed;
+use thalweg_engine_format::state::{Anchor, LogIdentity, LogPosition};
+use thalweg_engine_format::unit::Offset;
+
+use super::Log;
 use super::tail::Chunk;
-use super::{Anchor, Log, LogIdentity, LogPosition, LogSeed};
-use crate::checkpoint::PartitionCheckpoint;
-use crate::unit::Offset;
 
 #[derive(Default)]
 pub(crate) struct History {

@@ -6,11 +6,13 @@
 
 use std::rc::Rc;
 
+use thalweg_engine_format::state::{EpochHistory, LogPosition, ProducerState};
+use thalweg_engine_io::error::{AppendError, Rejection};
+use thalweg_engine_io::reactor::Boxed;
+
 use super::truncation::Remainder;
 use crate::bounds::RECEIVED_STATE_BYTES_MAX;
-use crate::error::{AppendError, Rejection};
-use crate::log::{EpochHistory, Log, LogPosition, ProducerState};
-use crate::reactor::Boxed;
+use crate::log::Log;
 
 /// What an empty log knows of the records before it.
 #[derive(Default)]

@@ -6,10 +6,12 @@
 use std::ops::Range;
 use std::rc::Rc;
 
+use thalweg_engine_format::state::LogPosition;
+use thalweg_engine_io::error::AppendError;
+
 use super::restart::Predecessor;
 use super::truncation::{Remainder, append_error};
-use crate::error::AppendError;
-use crate::log::{Log, LogPosition};
+use crate::log::Log;
 
 pub enum RewindError {
     /// The log has these offsets.

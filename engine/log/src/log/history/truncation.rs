@@ -10,19 +10,22 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::state::LogPosition;
+use thalweg_engine_format::unit::{Offset, Position};
+use thalweg_engine_io::canary::Canary;
+use thalweg_engine_io::error::{AppendError, IoContext, IoFailure, ReadError};
+use thalweg_engine_io::io::Monotonic;
+use thalweg_engine_io::reactor::Boxed;
+use thalweg_engine_io::reactor::sync::OwnedPermit;
+use thalweg_engine_io::small_file::sync;
+use thalweg_engine_journal::bounds::JOURNAL_RETRY_MS;
+
 use super::restart::Predecessor;
-use crate::bounds::JOURNAL_RETRY_MS;
-use crate::canary::Canary;
-use crate::error::{AppendError, IoContext, IoFailure, ReadError};
-use crate::io::Monotonic;
 use crate::log::files::retention::unlink_all;
 use crate::log::producers::rebuild::RebuiltProducers;
 use crate::log::segment::linked::if_linked;
-use crate::log::{FileKind, Log, LogPosition, LogState, Segment};
-use crate::reactor::Boxed;
-use crate::reactor::sync::OwnedPermit;
-use crate::small_file::sync;
-use crate::unit::{Offset, Position};
+use crate::log::{Log, LogState, Segment};
 
 /// What a truncation leaves on disk.
 pub(super) enum Remainder {

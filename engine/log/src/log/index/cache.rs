@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 
 use foldhash::fast::FixedState;
+use thalweg_engine_format::bounds::INDEX_BLOCK_BYTES;
 
-use crate::bounds::{INDEX_BLOCK_BYTES, INDEX_BLOCKS_SHARE, INDEX_ENTRIES_SHARE};
+use crate::bounds::{INDEX_BLOCKS_SHARE, INDEX_ENTRIES_SHARE};
 
 /// The version of an index file (see `IndexFile`), and the number of a block in it.
 type Key = (u64, usize);

@@ -12,9 +12,10 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use thalweg_engine_io::reactor::sync::Semaphore;
+
 use self::cache::{IndexCache, IndexCharge};
 use self::reader::StoredIndex;
-use crate::reactor::sync::Semaphore;
 
 pub(crate) struct Indexer {
     /// Serializes writes of index files, by the task that closes segments or by a reader that found them corrupt.

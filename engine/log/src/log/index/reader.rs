@@ -4,15 +4,19 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::rc::Rc;
 
-use crate::bounds::{INDEX_BLOCK_BYTES, UNINDEXED_BYTES_MAX};
-use crate::error::IoFailure;
-use crate::format::index::{self, OffsetIndexView, OffsetPosition};
-use crate::format::time_index::{self, TimeIndexView, TimestampOffset};
-use crate::io::{AlignedBuf, OpenMode};
+use thalweg_engine_format::bounds::INDEX_BLOCK_BYTES;
+use thalweg_engine_format::format::index::{OffsetIndexView, OffsetPosition};
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::format::time_index::{TimeIndexView, TimestampOffset};
+use thalweg_engine_format::format::{index, time_index};
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_io::io::{AlignedBuf, OpenMode};
+use thalweg_engine_io::reactor::File;
+use thalweg_engine_io::reactor::sync::OwnedPermit;
+
+use crate::bounds::UNINDEXED_BYTES_MAX;
+use crate::log::Log;
 use crate::log::cold::ColdSegment;
-use crate::log::{FileKind, Log};
-use crate::reactor::File;
-use crate::reactor::sync::OwnedPermit;
 
 /// One index file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

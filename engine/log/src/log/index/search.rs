@@ -8,19 +8,22 @@
 
 use std::rc::Rc;
 
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::format::segment_index::{BatchSpan, IndexBytes, SegmentIndexer};
+use thalweg_engine_format::format::time_index::{TimeIndexView, TimestampOffset};
+use thalweg_engine_format::format::{index, time_index};
+use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
+use thalweg_engine_io::error::{IoFailure, ReadError};
+use thalweg_engine_io::reactor::Boxed;
+use thalweg_engine_io::small_file::read_file;
+
 use super::reader::{IndexFile, StoredIndex};
 use super::writer::{WriteReason, entries_after};
-use crate::bounds::{COLD_CHUNK_BYTES, INDEX_BUILDS_BYTES_MAX, TIME_INDEX_VERIFIED_BYTES};
-use crate::error::{IoFailure, ReadError};
-use crate::format::index;
-use crate::format::segment_index::{BatchSpan, IndexBytes, SegmentIndexer};
-use crate::format::time_index::{self, TimeIndexView, TimestampOffset};
+use crate::bounds::{INDEX_BUILDS_BYTES_MAX, TIME_INDEX_VERIFIED_BYTES};
 use crate::log::cold::ColdSegment;
 use crate::log::read::walk::{Step, Walk};
 use crate::log::read::window::BatchLocation;
-use crate::log::{FileKind, Index, Log, LogState, Phase};
-use crate::reactor::Boxed;
-use crate::small_file::read_file;
+use crate::log::{Index, Log, LogState, Phase};
 
 /// Why an index is being rebuilt.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -9,17 +9,18 @@ use std::path::Path;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::format::segment_index::IndexBytes;
+use thalweg_engine_format::format::time_index::{TimeIndexView, TimestampOffset};
+use thalweg_engine_format::format::{index, time_index};
+use thalweg_engine_io::error::{IoContext, IoFailure};
+use thalweg_engine_io::io::OpenMode;
+use thalweg_engine_io::reactor::Boxed;
+use thalweg_engine_io::small_file::{create_with, read_file, rename_into_place, replace_file, unlink};
 
 use super::reader::{IndexFile, StoredIndex};
 use super::search::later;
-use crate::error::{IoContext, IoFailure};
-use crate::format::index;
-use crate::format::segment_index::IndexBytes;
-use crate::format::time_index::{self, TimeIndexView, TimestampOffset};
-use crate::io::OpenMode;
-use crate::log::{FileKind, Index, Log, Phase, Segment};
-use crate::reactor::Boxed;
-use crate::small_file::{create_with, read_file, rename_into_place, replace_file, unlink};
+use crate::log::{Index, Log, Phase, Segment};
 
 const KINDS: [FileKind; 2] = [FileKind::Index, FileKind::TimeIndex];
 

@@ -7,12 +7,13 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use thalweg_engine_format::state::producer::ProducerSequence;
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_io::io::Monotonic;
+
 use super::LogProducers;
 use crate::bounds::{PRODUCER_STATE_BYTES, REFUSED_PRODUCER_WINDOW};
-use crate::error::IoFailure;
-use crate::io::Monotonic;
 use crate::log::{Log, LogState};
-use crate::state::producer::ProducerSequence;
 
 /// The memory that producer state takes, and its limit.
 #[derive(Debug)]

@@ -11,11 +11,14 @@ pub(super) mod verification;
 
 use std::ops::Range;
 
+use thalweg_engine_format::format::transaction_index::AbortedTransaction;
+use thalweg_engine_format::state::produced::BatchOffsets;
+use thalweg_engine_format::state::{
+    Produced, ProducerEntry, ProducerState, Producers, Transactions, producer_snapshot,
+};
+
 use self::budget::ProducerCharge;
-use super::{Log, Produced, ProducerEntry, ProducerState, Producers, Transactions};
-use crate::format::transaction_index::AbortedTransaction;
-use crate::state::produced::BatchOffsets;
-use crate::state::producer_snapshot;
+use super::Log;
 
 #[derive(Default)]
 pub(crate) struct LogProducers {

@@ -10,15 +10,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
 
+use thalweg_engine_format::batch::StoredBatch;
+use thalweg_engine_format::state::produced::note_stored;
+use thalweg_engine_format::state::{Produced, ProducerState, Producers, Transactions};
+use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
+use thalweg_engine_io::canary::Canary;
+use thalweg_engine_io::error::ReadError;
 use thalweg_protocol::batch::BatchView;
 
 use super::LogProducers;
-use crate::batch::StoredBatch;
-use crate::bounds::COLD_CHUNK_BYTES;
-use crate::canary::Canary;
-use crate::error::ReadError;
-use crate::log::{Isolation, Log, Produced, ProducerState, Producers, ReadRequest, Transactions};
-use crate::state::produced::note_stored;
+use crate::log::{Isolation, Log, ReadRequest};
 
 /// The number of offsets that the first attempt reads back. Each further attempt reads four times as many.
 const FIRST_WINDOW: i64 = 16;

@@ -3,13 +3,16 @@
 
 use std::rc::Rc;
 
-use crate::error::{IoFailure, ReadError};
-use crate::format::transaction_index::AbortedTransaction;
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::format::transaction_index::AbortedTransaction;
+use thalweg_engine_format::state::seed::LogSeed;
+use thalweg_engine_format::state::{EpochHistory, OpenTransaction, Producers, Transactions};
+use thalweg_engine_io::error::{IoFailure, ReadError};
+use thalweg_engine_io::small_file::unlink;
+use thalweg_engine_journal::segment_scan::SegmentScan;
+
+use crate::log::Log;
 use crate::log::read::window::BatchLocation;
-use crate::log::{
-    EpochHistory, FileKind, Log, LogSeed, OpenTransaction, Producers, SegmentScan, Transactions,
-};
-use crate::small_file::unlink;
 
 /// Where a scan starts, and with which state.
 pub struct Rescan {

@@ -3,12 +3,13 @@
 use std::ops::Range;
 use std::path::Path;
 
-use crate::error::{IoContext, IoFailure};
-use crate::format::names::SegmentFileKind;
-use crate::format::transaction_index;
-use crate::log::{FileKind, Log};
-use crate::reactor::Boxed;
-use crate::small_file::{read_file, replace_file, unlink, write_file};
+use thalweg_engine_format::format::names::{FileKind, SegmentFileKind};
+use thalweg_engine_format::format::transaction_index;
+use thalweg_engine_io::error::{IoContext, IoFailure};
+use thalweg_engine_io::reactor::Boxed;
+use thalweg_engine_io::small_file::{read_file, replace_file, unlink, write_file};
+
+use crate::log::Log;
 
 impl Log {
     /// Writes a segment's `NNN.txnindex`: the transactions whose abort markers are in it. The write is

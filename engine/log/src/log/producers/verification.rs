@@ -1,10 +1,12 @@
 //! The first step of a transactional append (KIP-890): decides whether the coordinator must verify the
 //! partition before the batch may start a transaction in it.
 
+use thalweg_engine_format::state::producer::{ProducerSequence, Verdict};
+use thalweg_engine_format::state::{Produced, TransactionMarker};
+use thalweg_engine_io::error::Rejection;
+
 use super::LogProducers;
-use crate::error::Rejection;
-use crate::log::{Log, Origin, Produced, TransactionMarker};
-use crate::state::producer::{ProducerSequence, Verdict};
+use crate::log::{Log, Origin};
 
 impl Log {
     /// Returns the verification guard with which the batch may start a transaction once the coordinator has agreed, or None if

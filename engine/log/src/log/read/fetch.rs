@@ -5,13 +5,15 @@
 
 use std::rc::Rc;
 
-use crate::bounds::{CACHED_READ_COST_SHARE, COLD_CHUNK_BYTES, LARGE_BATCH_BYTES, SEND_FILE_BYTES_MIN};
-use crate::error::ReadError;
+use thalweg_engine_format::span::{Limit, Span};
+use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
+use thalweg_engine_io::error::ReadError;
+use thalweg_engine_io::reactor::{Boxed, File};
+
+use crate::bounds::{CACHED_READ_COST_SHARE, LARGE_BATCH_BYTES, SEND_FILE_BYTES_MIN};
 use crate::log::cold::ColdSegment;
 use crate::log::cold::trusted::Trust;
 use crate::log::{FileRange, Isolation, Log, LogSlice, ReadRequest};
-use crate::reactor::{Boxed, File};
-use crate::span::{Limit, Span};
 
 /// A file range that may be returned to a fetch, if it is still in the page cache.
 struct Candidate {

@@ -10,15 +10,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use thalweg_engine_io::error::ReadError;
+use thalweg_engine_io::reactor::Io;
 
 use super::window::{BatchLocation, SegmentWindow};
 use crate::bounds::{
     LARGE_BATCH_HEADROOM_DIVISOR, LARGE_BATCH_PAUSE, LARGE_BATCH_TIMEOUT, LARGE_BATCHES_BYTES_MAX,
 };
-use crate::error::ReadError;
 use crate::log::cold::ColdSegment;
 use crate::log::{Log, LogSlice, ReadRequest};
-use crate::reactor::Io;
 
 /// The total size of the large batches that a shard has read and that are still referenced.
 #[derive(Clone, Default)]
@@ -107,8 +107,9 @@ impl Log {
 mod tests {
     use std::time::Duration;
 
-    use super::*;
     use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
+
+    use super::*;
 
     #[test]
     fn a_batch_above_the_budget_waits_for_all_others_or_times_out() {

@@ -6,17 +6,17 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use thalweg_engine_format::batch::BatchHeader;
+use thalweg_engine_format::record::decompress::decompress;
+use thalweg_engine_format::record::old_format::first_batch;
+use thalweg_engine_io::error::{Corruption, ReadError};
+use thalweg_engine_io::reactor::Boxed;
 use thalweg_protocol::batch::{BatchView, Codec, Records, TimestampType};
 
 use super::slice::joined;
-use crate::batch::BatchHeader;
 use crate::bounds::LOOKUP_RECORDS_PER_TURN;
-use crate::error::{Corruption, ReadError};
 use crate::log::index::search::later;
 use crate::log::{Isolation, Log, ReadRequest};
-use crate::reactor::Boxed;
-use crate::record::decompress::decompress;
-use crate::record::old_format::first_batch;
 
 /// The result of a timestamp lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

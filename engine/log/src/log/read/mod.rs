@@ -15,12 +15,13 @@ pub(super) mod window;
 
 use std::cell::Cell;
 
+use thalweg_engine_format::unit::Offset;
+use thalweg_engine_io::io::Monotonic;
+
 use self::ends::ReadEnds;
 use self::walk::Resumption;
 use super::Log;
 use crate::bounds::{READER_FORGOTTEN_AFTER, READER_LAGGING_FOR, READER_SILENT_AFTER};
-use crate::io::Monotonic;
-use crate::unit::Offset;
 
 /// The recent activity of a log's consumers and followers.
 #[derive(Default)]

@@ -6,14 +6,15 @@
 
 use std::rc::Rc;
 
+use thalweg_engine_io::error::ReadError;
+use thalweg_engine_io::reactor::Boxed;
+
 use super::slice::OFFSETS_GO_BACK;
 use super::walk::{Step, Walk};
 use super::window::{BatchLocation, SegmentWindow};
 use crate::bounds::LARGE_BATCH_BYTES;
-use crate::error::ReadError;
 use crate::log::Log;
 use crate::log::cold::ColdSegment;
-use crate::reactor::Boxed;
 
 /// The result of a search for an offset.
 struct Search {

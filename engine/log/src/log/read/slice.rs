@@ -9,16 +9,19 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::state::LogPosition;
+use thalweg_engine_format::unit::Offset;
+use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
+use thalweg_engine_io::error::{Corruption, IoFailure, ReadError};
+use thalweg_engine_io::io::PAGE_BYTES;
+use thalweg_engine_io::reactor::Boxed;
 
 use super::window::{BatchLocation, SegmentWindow};
-use crate::bounds::{COLD_CHUNK_BYTES, LARGE_BATCH_BYTES};
-use crate::error::{Corruption, IoFailure, ReadError};
-use crate::io::PAGE_BYTES;
+use crate::bounds::LARGE_BATCH_BYTES;
 use crate::log::cold::ColdSegment;
 use crate::log::cold::throttle::max_delay;
-use crate::log::{FileKind, Log, LogPosition, LogState, Phase, Segment};
-use crate::reactor::Boxed;
-use crate::unit::Offset;
+use crate::log::{Log, LogState, Phase, Segment};
 
 /// The isolation level, which determines the records that a reader sees.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -8,16 +8,17 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use thalweg_engine_format::batch::BatchHeader;
+use thalweg_engine_format::span::Span;
+use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
+use thalweg_engine_io::error::ReadError;
 use thalweg_protocol::batch::HEADER_BYTES;
 
 use super::slice::OFFSETS_GO_BACK;
-use crate::batch::BatchHeader;
-use crate::bounds::{COLD_CHUNK_BYTES, SPAN_EXPIRY_INTERVAL};
-use crate::error::ReadError;
+use crate::bounds::SPAN_EXPIRY_INTERVAL;
 use crate::log::cold::ColdSegment;
 use crate::log::cold::chunk::ColdChunk;
 use crate::log::{Log, ReadRequest};
-use crate::span::Span;
 
 const CHUNK_BYTES: u64 = COLD_CHUNK_BYTES as u64;
 

@@ -7,9 +7,10 @@
 //! above its start offset. After a crash, [`Log::last_epoch`] is therefore that epoch. Acting on it is up to the caller.
 //! Retention keeps the last batch until the log has a role again, so that the epoch also survives further restarts.
 
-use crate::canary::Canary;
+use thalweg_engine_format::unit::Offset;
+use thalweg_engine_io::canary::Canary;
+
 use crate::log::{Log, LogState};
-use crate::unit::Offset;
 
 impl Log {
     /// On the leader: sets whether followers may fetch new batches before they are committed here. Batches

@@ -8,15 +8,16 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use thalweg_engine_format::batch::{BatchHeader, StoredBatch};
+use thalweg_engine_format::state::Produced;
+use thalweg_engine_format::state::produced::BatchOffsets;
+use thalweg_engine_io::error::{AppendError, Rejection};
+use thalweg_engine_journal::journal::Lane;
 
-use crate::batch::{BatchHeader, StoredBatch};
 use crate::bounds::UNCOMMITTED_BYTES_MAX;
-use crate::error::{AppendError, Rejection};
-use crate::journal::Lane;
 use crate::log::append::produce::NewBatch;
 use crate::log::history::truncation::append_error;
-use crate::log::{Isolation, Log, LogState, Produced, ReadRequest};
-use crate::state::produced::BatchOffsets;
+use crate::log::{Isolation, Log, LogState, ReadRequest};
 
 impl Log {
     /// Whether the log's disk has room for an append.

@@ -10,12 +10,14 @@ mod wide_gap;
 use std::cell::Cell;
 use std::ops::Range;
 
+use thalweg_engine_format::batch::BatchHeader;
+use thalweg_engine_format::state::EpochEnd;
+use thalweg_engine_format::state::seed::LogSeed;
+use thalweg_engine_format::unit::Offset;
+use thalweg_engine_io::canary::Canary;
 use thalweg_protocol::batch::MAGIC;
 
-use super::{EpochEnd, Isolation, Log, LogSeed};
-use crate::batch::BatchHeader;
-use crate::canary::Canary;
-use crate::unit::Offset;
+use super::{Isolation, Log};
 
 pub(crate) struct Replica {
     role: Cell<LogRole>,

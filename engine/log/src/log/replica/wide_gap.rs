@@ -7,11 +7,14 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::bounds::JOURNAL_RETRY_MS;
-use crate::error::{AppendError, IoFailure};
-use crate::log::{FileKind, Log, LogPosition, Segment};
-use crate::reactor::Boxed;
-use crate::unit::Offset;
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::state::LogPosition;
+use thalweg_engine_format::unit::Offset;
+use thalweg_engine_io::error::{AppendError, IoFailure};
+use thalweg_engine_io::reactor::Boxed;
+use thalweg_engine_journal::bounds::JOURNAL_RETRY_MS;
+
+use crate::log::{Log, Segment};
 
 impl Log {
     /// Whether `last_offset` would overflow the relative offsets of a segment that begins at the log end offset.

@@ -9,11 +9,14 @@
 
 use std::path::Path;
 
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::state::LogPosition;
+use thalweg_engine_io::canary::Canary;
+use thalweg_engine_io::error::{IoContext, IoFailure};
+use thalweg_engine_io::reactor::{File, Io};
+
 use super::Segments;
-use crate::canary::Canary;
-use crate::error::{IoContext, IoFailure};
-use crate::log::{FileKind, Log, LogPosition};
-use crate::reactor::{File, Io};
+use crate::log::Log;
 
 /// Returns `end` if its segment file is a symbolic link or has several hard links.
 pub(crate) fn if_linked(io: &Io, directory: &Path, end: LogPosition) -> Option<LogPosition> {

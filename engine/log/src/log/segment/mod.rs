@@ -5,7 +5,11 @@
 pub(super) mod linked;
 pub(super) mod state;
 
-use super::{LogOptions, LogPosition, LogSeed, Phase, Segment};
+use thalweg_engine_format::options::LogOptions;
+use thalweg_engine_format::state::LogPosition;
+use thalweg_engine_format::state::seed::LogSeed;
+
+use super::{Phase, Segment};
 
 pub(crate) struct Segments {
     list: Vec<Segment>,

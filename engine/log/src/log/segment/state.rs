@@ -1,10 +1,10 @@
 //! The in-memory state of one segment: its base offset, size and index.
 
-use crate::format::index::OffsetIndexView;
-use crate::format::segment_index::{BatchSpan, IndexBytes, SegmentIndexer};
-use crate::format::time_index::{TimeIndexView, TimestampOffset};
-use crate::io::Monotonic;
-use crate::log::LogOptions;
+use thalweg_engine_format::format::index::OffsetIndexView;
+use thalweg_engine_format::format::segment_index::{BatchSpan, IndexBytes, SegmentIndexer};
+use thalweg_engine_format::format::time_index::{TimeIndexView, TimestampOffset};
+use thalweg_engine_format::options::LogOptions;
+use thalweg_engine_io::io::Monotonic;
 
 /// The stage of a segment's life, from active to closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -181,8 +181,9 @@ impl Segment {
 mod tests {
     use std::path::Path;
 
+    use thalweg_engine_format::format::names::FileKind;
+
     use super::*;
-    use crate::log::FileKind;
 
     fn options() -> LogOptions {
         LogOptions { segment_bytes: 1000, segment_ms: 100, ..LogOptions::default() }

@@ -13,15 +13,16 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::rc::Rc;
 
+use thalweg_engine_format::unit::Offset;
+use thalweg_engine_io::id::PartitionId;
+use thalweg_engine_io::io::PAGE_BYTES;
+use thalweg_engine_io::reactor::sync::{Notified, Notify};
+
 use crate::bounds::{
     CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, CHUNK_SHARE_MIN, MANY_LOGS, MANY_LOGS_MIN, SCANNED_LOGS_PER_TURN,
     SEGMENT_BACKLOG_BYTES, SEGMENT_WRITERS, SLOW_CHUNKS_SHARE,
 };
-use crate::id::PartitionId;
-use crate::io::PAGE_BYTES;
 use crate::log::Log;
-use crate::reactor::sync::{Notified, Notify};
-use crate::unit::Offset;
 use crate::volume::{QueuedLog, TailShare};
 
 impl TailShare {

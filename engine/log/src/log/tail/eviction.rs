@@ -3,13 +3,15 @@
 use std::io::ErrorKind;
 use std::rc::Rc;
 
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::unit::{Offset, Position};
+use thalweg_engine_io::error::{AppendError, IoContext, IoFailure};
+use thalweg_engine_io::io::{AlignedBuf, PAGE_BYTES};
+use thalweg_engine_journal::disk::Claim;
+
 use super::{Chunk, ChunkRequest};
 use crate::bounds::{CHUNK_BYTES_MIN, CHUNK_IDLE_MS};
-use crate::disk::Claim;
-use crate::error::{AppendError, IoContext, IoFailure};
-use crate::io::{AlignedBuf, PAGE_BYTES};
-use crate::log::{FileKind, Log, LogState};
-use crate::unit::{Offset, Position};
+use crate::log::{Log, LogState};
 
 impl Log {
     /// Makes room for the batch in the open chunk, and rolls the segment if that is due. Returns the first

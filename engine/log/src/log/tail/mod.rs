@@ -12,13 +12,13 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
+use thalweg_engine_format::batch::BatchHeader;
+use thalweg_engine_format::state::LogPosition;
+use thalweg_engine_format::unit::{Offset, Position, Sequence};
+use thalweg_engine_io::io::prefetch::prefetch_end;
+use thalweg_engine_io::io::{AlignedBuf, Monotonic, PAGE_BYTES, SharedRegion};
 
-use super::LogPosition;
-use crate::batch::BatchHeader;
 use crate::bounds::{CHUNK_GROWS_WITHIN_MS, GROWTH_CHUNKS, PREFETCHED_BATCH_BYTES_MAX};
-use crate::io::prefetch::prefetch_end;
-use crate::io::{AlignedBuf, Monotonic, PAGE_BYTES, SharedRegion};
-use crate::unit::{Offset, Position, Sequence};
 
 /// The location of a batch in a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,17 +12,19 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 
+use thalweg_engine_format::batch::StoredBatch;
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::format::snapshot;
+use thalweg_engine_format::state::ProducerState;
+use thalweg_engine_format::state::produced::note_stored;
+use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
+use thalweg_engine_io::error::{IoFailure, ReadError};
+use thalweg_engine_io::small_file::{read_file, replace_file};
 use thalweg_protocol::checksum::crc32c;
 
 use super::export::SegmentCursor;
-use crate::batch::StoredBatch;
-use crate::bounds::COLD_CHUNK_BYTES;
-use crate::error::{IoFailure, ReadError};
-use crate::format::snapshot;
 use crate::log::read::slice::joined;
-use crate::log::{FileKind, Log, LogState, ProducerState};
-use crate::small_file::{read_file, replace_file};
-use crate::state::produced::note_stored;
+use crate::log::{Log, LogState};
 
 /// The file in a partition's directory that lists its exact snapshots.
 pub(crate) const LIST_NAME: &str = "thalweg.snapshots";

@@ -6,15 +6,16 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use thalweg_engine_format::format::transaction_index;
+use thalweg_engine_format::state::EpochStart;
+use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
+use thalweg_engine_io::error::{IoFailure, ReadError};
+use thalweg_engine_io::reactor::Boxed;
 
-use crate::bounds::COLD_CHUNK_BYTES;
-use crate::error::{IoFailure, ReadError};
-use crate::format::transaction_index;
 use crate::log::cold::ColdSegment;
 use crate::log::cold::throttle::max_delay;
 use crate::log::files::retention::WriteTimes;
-use crate::log::{EpochStart, Goal, Isolation, Log, LogState, Phase, ReadRequest, Segment};
-use crate::reactor::Boxed;
+use crate::log::{Goal, Isolation, Log, LogState, Phase, ReadRequest, Segment};
 
 /// A segment on this broker's disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -15,13 +15,17 @@ pub(super) mod export;
 
 use std::rc::Rc;
 
+use thalweg_engine_format::format::epoch_checkpoint;
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::state::EpochHistory;
+use thalweg_engine_format::unit::Offset;
+use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
+use thalweg_engine_io::error::{IoFailure, ReadError};
+use thalweg_engine_io::small_file::replace_file;
+
 use super::cold::throttle::max_delay;
-use super::{EpochHistory, FileKind, Log, LogState};
-use crate::bounds::{COLD_CHUNK_BYTES, COLD_WAIT_MAX};
-use crate::error::{IoFailure, ReadError};
-use crate::format::epoch_checkpoint;
-use crate::small_file::replace_file;
-use crate::unit::Offset;
+use super::{Log, LogState};
+use crate::bounds::COLD_WAIT_MAX;
 
 /// The limits of a tiered log's local part. None means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

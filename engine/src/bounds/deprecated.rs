@@ -1,4 +1,4 @@
-//! The released names of renamed items.
+//! The released names of limits that were renamed or have no effect.
 
 use std::time::Duration;
 
@@ -47,3 +47,16 @@ renamed_constants! {
     UNPACKING_MAX: usize = DECOMPRESSIONS_MAX;
     UNPACK_SLICE_BYTES: u64 = DECOMPRESS_SLICE_BYTES;
 }
+
+/// Has no effect.
+#[deprecated = "the kernel reads ahead"]
+pub const IDLE_READ_AHEAD_READS: u64 = 2;
+/// Has no effect.
+#[deprecated = "the kernel reads ahead"]
+pub const IDLE_READ_AHEAD_CHUNKS_MAX: u64 = 16;
+/// Has no effect.
+#[deprecated = "the kernel reads ahead"]
+pub const IDLE_READ_AHEAD_LOADS_MAX: usize = 32;
+
+/// Has no effect: indexes are bounded in bytes, by `INDEX_BLOCKS_SHARE` and `INDEX_ENTRIES_SHARE`.
+pub const CACHED_INDEXES_MAX: usize = 64;
