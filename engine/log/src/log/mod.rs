@@ -36,6 +36,7 @@ mod tail;
 mod tier;
 mod watch;
 
+pub use append::AppendLock;
 pub use append::atomic::{AtomicError, AtomicPart, append_atomically};
 pub use append::pending::PendingAppend;
 pub use append::produce::{Appended, Origin};

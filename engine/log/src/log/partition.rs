@@ -18,6 +18,7 @@ use super::replica::Replica;
 use super::tail::Tail;
 use super::watch::Progress;
 use super::{ColdCache, Isolation, LogState, Segment, TailCache};
+use crate::log::Traffic;
 use crate::volume::Volume;
 
 /// One partition's log; see the module documentation.
@@ -147,7 +148,7 @@ impl Log {
             end_offset: state.end(),
             epochs: state.stored_epochs(),
             producers: state.producers.table.clone(),
-            indexed: self.indexer.indexed.get(),
+            indexed: self.indexer.is_active_indexed(),
             cleaned: state.history.cleaned,
             moves: state.history.moves,
             transactions: state.producers.transactions.clone(),
@@ -155,6 +156,11 @@ impl Log {
             left_out: None,
             told: state.offsets.external_high_watermark(),
         }
+    }
+
+    /// Returns the traffic since the last call, and resets the counters.
+    pub fn take_traffic(&self) -> Traffic {
+        self.appender.take_traffic()
     }
 
     /// Runs `view` on the log's state, for example to build a checkpoint.

@@ -55,7 +55,7 @@ impl Log {
         match depth {
             Depth::Struct => (),
             Depth::Parts => {
-                self.appender.lock.prefetch();
+                self.appender.prefetch();
                 prefetch(chunk);
                 prefetch(active);
                 prefetch_end(state.epochs.starts());

@@ -11,7 +11,6 @@ use thalweg_engine_io::error::ReadError;
 use super::commit::JournalPosition;
 use super::flush::unsynced::Unsynced;
 use super::history::History;
-use super::index::IndexFiles;
 use super::offsets::LogOffsets;
 use super::producers::LogProducers;
 use super::segment::Segments;
@@ -29,7 +28,7 @@ pub struct LogState {
     pub(super) segments: Segments,
     pub(super) tail: Tail,
     pub(super) unsynced: Unsynced,
-    pub(super) indexes: IndexFiles,
+
     pub(super) journal: JournalPosition,
     pub(super) producers: LogProducers,
     pub(super) epochs: EpochHistory,
@@ -77,7 +76,7 @@ impl LogState {
             segments,
             tail,
             unsynced,
-            indexes: IndexFiles::default(),
+
             journal: JournalPosition::new(seed.left_out),
             producers,
             epochs,

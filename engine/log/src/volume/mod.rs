@@ -325,6 +325,24 @@ impl Volume {
         self.failure().is_none() && !self.seed.has_failed.is_set()
     }
 
+    /// Waits until a batch of `bytes` fits the limit on uncommitted bytes, but fails if the disk becomes full meanwhile.
+    pub(crate) async fn admit(&self, claim: Claim, bytes: usize) -> Result<OwnedPermit, AppendError> {
+        let permits = bytes.min(UNCOMMITTED_BYTES_MAX);
+        match self.admission.try_acquire(permits) {
+            Some(permit) => Ok(permit),
+            None => Box::pin(self.wait_unless_full(claim, self.admission.acquire(permits))).await,
+        }
+    }
+
+    /// As [`wait_while_writable`](Self::wait_while_writable), but an append that may use all disk space waits in any case.
+    pub(crate) async fn wait_unless_full<T>(
+        &self,
+        claim: Claim,
+        what: impl Future<Output = T>,
+    ) -> Result<T, AppendError> {
+        if claim == Claim::All { Ok(what.await) } else { self.wait_while_writable(claim, what).await }
+    }
+
     /// Waits for `what`, and periodically checks that an append with this claim would still be accepted.
     ///
     /// # Errors

@@ -6,22 +6,18 @@
 //! It deliberately supports no producer state and no replication: only the embedded engine uses it.
 
 use std::collections::BTreeMap;
-use std::future::poll_fn;
-use std::pin::Pin;
 use std::rc::Rc;
-use std::task::Poll;
 
 use bytes::Bytes;
 use thalweg_engine_format::options::AppendOptions;
 use thalweg_engine_io::error::{AppendError, Rejection};
 use thalweg_engine_io::id::PartitionId;
-use thalweg_engine_io::reactor::sync::OwnedPermit;
 use thalweg_engine_journal::disk::Claim;
 use thalweg_engine_journal::journal::Lane;
 use thalweg_protocol::batch::BatchView;
 
+use super::Appender;
 use super::produce::Placed;
-use crate::bounds::UNCOMMITTED_BYTES_MAX;
 use crate::log::{Log, Origin};
 
 /// One batch of an atomic append. Its log has `durability=disk`.
@@ -57,7 +53,9 @@ pub async fn append_atomically(mut parts: Vec<AtomicPart>) -> Result<Vec<i64>, A
     let volume = first.volume();
     assert!(logs.values().all(|log| Rc::ptr_eq(&log.volume(), &volume)), "logs with different journals");
 
-    let locks = volume.wait_while_writable(Claim::Spare, lock_all(&logs)).await?;
+    let locks = volume
+        .wait_while_writable(Claim::Spare, Appender::lock_all(logs.values().map(|log| &log.appender)))
+        .await?;
     for part in &mut parts {
         part.prepare().await?;
     }
@@ -65,8 +63,7 @@ pub async fn append_atomically(mut parts: Vec<AtomicPart>) -> Result<Vec<i64>, A
         first.wait_for_memory(Claim::Spare).await?;
     }
     let bytes: usize = parts.iter().map(|part| part.batch.len()).sum();
-    let mut admitted =
-        first.acquire_unless_full(Claim::Spare, &volume.admission, bytes.min(UNCOMMITTED_BYTES_MAX)).await?;
+    let mut admitted = volume.admit(Claim::Spare, bytes).await?;
     prepare_tails(&logs).await?;
     let offsets = plan_offsets(&parts, bytes)?;
 
@@ -86,22 +83,6 @@ pub async fn append_atomically(mut parts: Vec<AtomicPart>) -> Result<Vec<i64>, A
         commit.done().await?;
     }
     Ok(offsets)
-}
-
-/// Joins the queues of all append locks in one poll. So all logs agree on the order of two calls, which rules out a deadlock.
-async fn lock_all(logs: &Logs) -> Vec<OwnedPermit> {
-    let (mut held, mut queued) = (Vec::with_capacity(logs.len()), Vec::new());
-    for log in logs.values() {
-        let mut lock = log.appender.lock.acquire(1);
-        match poll_fn(|context| Poll::Ready(Pin::new(&mut lock).poll(context))).await {
-            Poll::Ready(permit) => held.push(permit),
-            Poll::Pending => queued.push(lock),
-        }
-    }
-    for lock in queued {
-        held.push(lock.await);
-    }
-    held
 }
 
 impl AtomicPart {

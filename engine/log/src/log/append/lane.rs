@@ -14,7 +14,7 @@ use thalweg_engine_io::error::{AppendError, IoFailure};
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_journal::journal::Lane;
 
-use crate::log::{Log, LogState};
+use crate::log::{AppendLock, Log, LogState};
 
 impl Log {
     /// Replaces the options, starting with the next append. Written data stays as it is, and
@@ -25,20 +25,19 @@ impl Log {
     pub fn set_options(&self, options: Arc<LogOptions>) {
         let mut state = self.state.borrow_mut();
         let stronger = options.lane() == Lane::Durable && state.journal.lane() == Lane::Cached;
-        self.appender.lane_stale.set(stronger && !state.is_drained());
+        self.appender.note_options(stronger && !state.is_drained());
         state.options = self.volume().options.copy_of(options);
-        self.appender.options_unknown.set(false);
     }
 
     /// Disables retention and compaction until [`set_options`](Self::set_options) is called.
     pub fn await_options(&self) {
-        self.appender.options_unknown.set(true);
+        self.appender.await_options();
     }
 
     /// Whether [`options`](Self::options) are the topic's. In a cluster, a log that was loaded at startup has
     /// the broker's defaults until the topic's configuration arrives.
     pub fn has_topic_options(&self) -> bool {
-        !self.appender.options_unknown.get()
+        self.appender.has_topic_options()
     }
 
     /// Completes a change of `durability`, pausing appends if necessary. When it returns, every later
@@ -56,8 +55,8 @@ impl Log {
             }
             let change = async {
                 // A truncation holds the lock until its checkpoint is written, which a full disk delays indefinitely.
-                let _permit = self.acquire_unless_full(self.claim(), &self.appender.lock, 1).await?;
-                self.change_lane().await
+                let lock = self.lock_unless_full(self.claim()).await?;
+                self.change_lane(&lock).await
             };
             match change.await {
                 Err(error) if wanted == Lane::Cached => {
@@ -72,8 +71,11 @@ impl Log {
         })
     }
 
-    /// Waits until the log may switch lanes. The caller holds the append lock.
-    pub(crate) fn change_lane(self: &Rc<Self>) -> Boxed<'_, Result<(), AppendError>> {
+    /// Waits until the log may switch lanes.
+    pub(crate) fn change_lane<'a>(
+        self: &'a Rc<Self>,
+        lock: &'a AppendLock,
+    ) -> Boxed<'a, Result<(), AppendError>> {
         Box::pin(async move {
             loop {
                 self.check_appendable()?;
@@ -86,7 +88,7 @@ impl Log {
                 };
                 self.wait_committed(end - 1).await?;
                 self.volume().try_checkpointed().await?;
-                if self.flusher.failing.get() {
+                if self.flusher.is_failing() {
                     // The checkpoint left this log out because its writes fail, so waiting for another one would never end.
                     let error = io::Error::other(
                         "the previous write failed (see the earlier error in the broker log)",
@@ -94,7 +96,7 @@ impl Log {
                     return Err(IoFailure::new("write", self.directory(), error).into());
                 }
             }
-            self.appender.lane_stale.set(false);
+            self.appender.note_lane_switched(lock);
             Ok(())
         })
     }

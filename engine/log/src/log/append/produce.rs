@@ -15,7 +15,7 @@ use thalweg_engine_io::error::{AppendError, ProduceError, Rejection};
 use thalweg_engine_io::id::METADATA_TOPIC_ID;
 use thalweg_engine_io::io::{AlignedBuf, PAGE_BYTES};
 use thalweg_engine_io::reactor::Boxed;
-use thalweg_engine_io::reactor::sync::{OwnedPermit, Semaphore};
+use thalweg_engine_io::reactor::sync::OwnedPermit;
 use thalweg_engine_journal::bounds::BATCH_BYTES_MAX;
 use thalweg_engine_journal::disk::Claim;
 use thalweg_engine_journal::journal::CommitTicket;
@@ -23,10 +23,10 @@ use thalweg_engine_journal::journal::commit::Entry;
 use thalweg_protocol::batch::{BatchView, MAGIC_AT, NO_TIMESTAMP, stamp, stamp_log_append_time};
 
 use super::pending::Wait;
-use crate::bounds::{MEMORY_EVERY_MS, UNCOMMITTED_BYTES_MAX};
+use crate::bounds::MEMORY_EVERY_MS;
 use crate::log::commit::gap_between;
 use crate::log::tail::Mark;
-use crate::log::{Log, LogState, PendingAppend, VerificationGuard};
+use crate::log::{AppendLock, Log, LogState, PendingAppend, VerificationGuard};
 
 /// The result of an acknowledged append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -157,9 +157,9 @@ impl Log {
         let is_marker = matches!(origin, Origin::Transaction);
         let claim = if is_marker { self.claim().max(Claim::Reserve) } else { self.claim() };
         self.check_room(claim, batch.len())?;
-        let mut permit = self.acquire_unless_full(claim, &self.appender.lock, 1).await?;
-        if self.appender.lane_stale.get() {
-            self.change_lane().await?;
+        let mut lock = self.lock_unless_full(claim).await?;
+        if self.appender.must_switch_lane(&lock) {
+            self.change_lane(&lock).await?;
         }
         if !is_marker && !self.accepts_at_once(&batch, append_options) {
             batch = self.validate_and_convert(batch, append_options).await?;
@@ -168,13 +168,12 @@ impl Log {
             self.check_fits_segment(batch.len())?;
         }
         if self.should_leave_journal() {
-            permit = self.leave_journal(permit).await;
+            lock = self.leave_journal(lock).await;
         }
         if self.tails.is_full() {
             self.wait_for_memory(claim).await?;
         }
-        let room = batch.len().min(UNCOMMITTED_BYTES_MAX);
-        let admitted = self.acquire_unless_full(claim, &self.volume().admission, room).await?;
+        let admitted = self.volume().admit(claim, batch.len()).await?;
         if !self.is_tail_ready() {
             self.prepare_tail().await?;
         }
@@ -187,10 +186,10 @@ impl Log {
             self.state.borrow().producers.check_raises_epoch(marker).map_err(AppendError::Rejected)?;
         }
         let placed = self.assign_and_add(origin, &batch, admitted)?;
-        drop(permit);
+        drop(lock);
         match placed {
             Placed::New { ticket, appended } => {
-                self.count_appended(&appended, batch.len());
+                self.appender.count_appended(&appended, batch.len());
                 let wait = if self.is_metadata() { Wait::FinalOutcome } else { Wait::Commit };
                 Ok(PendingAppend { appended, wait: ticket.map_or(Wait::Nothing, wait) })
             }
@@ -226,19 +225,11 @@ impl Log {
         }
     }
 
-    /// Takes `permits`, but fails if the disk becomes full while it waits for them.
-    pub(crate) async fn acquire_unless_full(
-        &self,
-        claim: Claim,
-        semaphore: &Semaphore,
-        permits: usize,
-    ) -> Result<OwnedPermit, AppendError> {
-        match (semaphore.try_acquire(permits), claim) {
-            (Some(permit), _) => Ok(permit),
-            (None, Claim::All) => Ok(semaphore.acquire(permits).await),
-            (None, claim) => {
-                Box::pin(self.volume().wait_while_writable(claim, semaphore.acquire(permits))).await
-            }
+    /// Takes the append lock, but fails if the disk becomes full while it waits.
+    pub(crate) async fn lock_unless_full(&self, claim: Claim) -> Result<AppendLock, AppendError> {
+        match self.appender.try_lock() {
+            Some(lock) => Ok(lock),
+            None => Box::pin(self.volume().wait_unless_full(claim, self.appender.lock())).await,
         }
     }
 
@@ -347,6 +338,7 @@ impl Log {
         patch: impl FnOnce(&mut [u8]),
         admitted: OwnedPermit,
     ) -> Option<CommitTicket> {
+        debug_assert!(self.appender.is_locked(), "an append without the append lock");
         let mut guard = self.state.borrow_mut();
         let state = &mut *guard;
         let BatchOffsets { base_offset, last_offset, timestamp_ms } = place;

@@ -27,7 +27,7 @@ use thalweg_engine_journal::journal::{CommitObserver, CommitTicket, Lane};
 
 use super::gap_between;
 use super::load::Load;
-use crate::log::{Goal, Log, LogState};
+use crate::log::{AppendLock, Goal, Log, LogState};
 
 /// The state that decides whether a log's batches go to the journal or directly to its segment.
 #[derive(Default)]
@@ -108,7 +108,7 @@ impl Log {
     }
 
     /// Switches to direct appends, and gives the append lock back.
-    pub(crate) fn leave_journal(self: &Rc<Self>, append_lock: OwnedPermit) -> Boxed<'_, OwnedPermit> {
+    pub(crate) fn leave_journal(self: &Rc<Self>, append_lock: AppendLock) -> Boxed<'_, AppendLock> {
         Box::pin(self.shielded("switch to direct appends", async move |log| {
             log.begin_direct().await;
             append_lock

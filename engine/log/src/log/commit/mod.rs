@@ -200,7 +200,7 @@ impl CommitObserver for Log {
             self.note_durable(&mut state, bytes);
             state.offsets.commit(Offset(end_offset));
             state.settle_transactions();
-            !self.flusher.is_deferred.get() && state.tail.has_backlog()
+            !self.flusher.is_deferred() && state.tail.has_backlog()
         };
         if backlog {
             self.schedule_flush();

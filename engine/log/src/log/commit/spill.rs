@@ -55,7 +55,7 @@ impl Log {
     /// file. If that fails, they stay in the journal.
     pub async fn spill(self: &Rc<Self>, cause: &IoFailure) {
         // The lock keeps the log from being flushed or removed meanwhile.
-        let _lock = self.flusher.lock.acquire(1).await;
+        let _lock = self.flusher.lock().await;
         let Some(missing) = self.refuse_appends(cause) else { return };
         let generation = self.volume().generation();
         if let Err(error) = self.create_spill_file(missing, generation).await {

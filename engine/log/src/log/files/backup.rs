@@ -16,7 +16,7 @@ use thalweg_engine_io::reactor::sync::OwnedPermit;
 
 use super::PIN_PERMITS;
 use crate::log::status::Status;
-use crate::log::{Goal, Log};
+use crate::log::{AppendLock, Goal, Log};
 
 /// A point-in-time snapshot of a log's state. Together with the segment data, it has all that a clean
 /// shutdown would leave.
@@ -53,7 +53,12 @@ impl Log {
 
     /// Makes appends wait until the permit is dropped.
     pub async fn pause_appends(&self) -> OwnedPermit {
-        self.appender.lock.acquire(1).await
+        self.lock_appends().await.into_permit()
+    }
+
+    /// As [`pause_appends`](Self::pause_appends), for a caller that goes on to truncate the log.
+    pub async fn lock_appends(&self) -> AppendLock {
+        self.appender.lock().await
     }
 
     /// Describes all that has been appended, committed or not. None if the partition has been removed.

@@ -80,7 +80,7 @@ impl Log {
             // Block checkpoints of the source, which would otherwise record the log's state in the target.
             let _unchecked = source.checkpoints.lock.acquire(1).await;
             let timeout = Duration::from_millis(RELOCATION_SWITCH_TIMEOUT_MS);
-            let Ok(_permit) = self.io.timeout(timeout, self.appender.lock.acquire(1)).await else {
+            let Ok(_permit) = self.io.timeout(timeout, self.appender.lock()).await else {
                 return Ok(false);
             };
             match self.io.timeout(timeout, self.wait_committed(self.end() - 1)).await {
@@ -89,8 +89,8 @@ impl Log {
                 Ok(Err(_)) | Err(_) => return Ok(false),
             }
             let _ = self.flush(Goal::Committed).await?;
-            let _files = self.flusher.lock.acquire(1).await;
-            let _indexes = self.indexer.lock.acquire(1).await;
+            let _files = self.flusher.lock().await;
+            let _indexes = self.indexer.lock().await;
             if !self.is_quiescent() {
                 return Ok(false);
             }
@@ -224,7 +224,7 @@ impl Log {
         }
         // A closed segment's index may have been rebuilt since it was copied.
         let first_open = state.segments.open().first().map_or(i64::MAX, |segment| segment.base_offset);
-        state.indexes.reopen_below(first_open);
+        self.indexer.reopen_below(first_open);
         drop(guard);
         self.invalidate_cache();
         source.checkpoints.stale.set(true);

@@ -44,8 +44,8 @@ impl Log {
     pub async fn close_permanently(&self) {
         self.state.borrow_mut().status = Status::Removed;
         self.announce_progress(&self.state.borrow());
-        let _lock = self.flusher.lock.acquire(1).await;
-        let _index = self.indexer.lock.acquire(1).await;
+        let _lock = self.flusher.lock().await;
+        let _index = self.indexer.lock().await;
         let unwritten = {
             let mut state = self.state.borrow_mut();
             let unwritten = state.tail.unwritten_bytes();

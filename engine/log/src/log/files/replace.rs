@@ -56,7 +56,7 @@ impl Log {
     /// If the file cannot be created.
     pub async fn create_cleaned(&self, base_offset: i64) -> Result<Option<File>, IoFailure> {
         // The lock excludes a removal, after which the directory's name may belong to another partition.
-        let _lock = self.flusher.lock.acquire(1).await;
+        let _lock = self.flusher.lock().await;
         if self.is_removed() {
             return Ok(None);
         }
@@ -66,7 +66,7 @@ impl Log {
 
     /// Deletes the `.cleaned` files of an aborted compaction.
     pub async fn discard_cleaned(&self, base_offset: i64) {
-        let _lock = self.flusher.lock.acquire(1).await;
+        let _lock = self.flusher.lock().await;
         if self.is_removed() {
             return;
         }
@@ -94,8 +94,8 @@ impl Log {
         group: &[i64],
         cleaned: CleanedSegment,
     ) -> Result<Replacement, IoFailure> {
-        let one = self.flusher.lock.acquire(1).await;
-        let _index = self.indexer.lock.acquire(1).await;
+        let one = self.flusher.lock().await;
+        let _index = self.indexer.lock().await;
         // Check before any file is written by path, because another partition may have the directory's name by now.
         if !self.holds_group(group) {
             return Ok(Replacement::Stale);
@@ -183,9 +183,9 @@ impl Log {
         segment.max_timestamp = cleaned.max_timestamp;
         state.segments.replace(group.len(), segment);
         state.unsynced.forget(|base| group.contains(&base));
-        state.indexes.forget(|base| group.contains(&base));
+        self.indexer.forget(|base| group.contains(&base));
         drop(state);
-        self.count_all_index_entries();
+        self.indexer.count_all_entries(&self.state.borrow().segments);
         for base in group {
             self.volume().forget_files(&self.path_of(FileKind::Log, *base));
         }

@@ -248,7 +248,7 @@ impl Log {
 
     /// Rolls and deletes the active segment of a [drained](Self::is_drained) log. Kafka keeps that segment, and so does the broker.
     pub async fn free_if_drained(self: &Rc<Self>) -> Result<(), AppendError> {
-        let _paused = self.pause_appends().await;
+        let lock = self.appender.lock().await;
         if !self.is_drained() {
             return Ok(());
         }
@@ -259,7 +259,7 @@ impl Log {
             // A truncation needs no flush, but holds up appends for a checkpoint.
             Err(failure) if failure.is_no_space() => {
                 let _pin = self.pin_segments().await;
-                return self.remove_all_records(self.end()).await;
+                return self.remove_all_records(&lock, self.end()).await;
             }
             flushed => flushed?,
         };
@@ -322,7 +322,7 @@ impl Log {
                 "deletion of unreplicated records"
             );
             state.segments.remove_through(last);
-            state.indexes.forget(|base| base <= last);
+            self.indexer.forget(|base| base <= last);
             // Segments that were already below the local start say nothing about the remote part.
             if fate == Fate::Deleted && next > state.local_start() {
                 state.offsets.start_at(Offset(next));
@@ -341,7 +341,7 @@ impl Log {
             next
         };
         self.cold.forget(self.files.content(), Some(next));
-        self.count_all_index_entries();
+        self.indexer.count_all_entries(&self.state.borrow().segments);
         self.report_deletions(&gone, next, fate);
         let gone: Vec<i64> = gone.into_iter().map(|(base, _)| base).collect();
         self.state.borrow_mut().history.begin_deletion(&gone);
@@ -385,7 +385,7 @@ impl Log {
         }
         // Release the flush lock between groups, because appends may wait for it.
         for group in gone.chunks(DELETED_SEGMENTS_PER_LOCK) {
-            let _lock = self.flusher.lock.acquire(1).await;
+            let _lock = self.flusher.lock().await;
             if self.is_removed() {
                 return;
             }

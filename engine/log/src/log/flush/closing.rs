@@ -14,13 +14,14 @@ use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::reactor::sync::OwnedPermit;
 
+use super::FlushLock;
 use crate::bounds::{CLOSING_RETRY_MS, SEGMENT_CLOSINGS_MAX};
 use crate::log::index::writer::WriteReason;
 use crate::log::{Log, LogState, Phase, Segment};
 
 impl Log {
-    /// Truncates rolled, fully written segments to their data length. The caller holds the flush lock.
-    pub(super) fn trim_rolled_segments(&self) -> Boxed<'_, Result<(), IoFailure>> {
+    /// Truncates rolled, fully written segments to their data length.
+    pub(super) fn trim_rolled_segments<'a>(&'a self, _: &'a FlushLock) -> Boxed<'a, Result<(), IoFailure>> {
         Box::pin(async move {
             loop {
                 let next = self.state.borrow().rolled(Phase::Closing);
@@ -46,7 +47,7 @@ impl Log {
             if self.state.borrow().rolled(Phase::Whole).is_none() {
                 return Ok(());
             }
-            let _lock = self.indexer.lock.acquire(1).await;
+            let _lock = self.indexer.lock().await;
             // Fix the target now, or continuous appends could keep the loop running forever.
             let written = self.state.borrow().offsets.written().offset;
             while !self.is_removed() {
@@ -56,7 +57,7 @@ impl Log {
                 }
                 let permits = self.permits_for_group(group.len());
                 group.truncate(1 + permits.len());
-                self.close_group(group).await.inspect_err(|_| self.flusher.failing.set(true))?;
+                self.close_group(group).await.inspect_err(|_| self.flusher.note_failure())?;
             }
             Ok(())
         })
@@ -64,9 +65,7 @@ impl Log {
 
     /// Closes segments in a background task, until none is left.
     pub(super) fn close_in_background(self: &Rc<Self>) {
-        if self.state.borrow().rolled(Phase::Whole).is_none()
-            || self.flusher.is_closing_segments.replace(true)
-        {
+        if self.state.borrow().rolled(Phase::Whole).is_none() || !self.flusher.begin_closing() {
             return;
         }
         let log = Rc::clone(self);
@@ -96,7 +95,7 @@ impl Log {
                 }
                 log.io.sleep(Duration::from_millis(CLOSING_RETRY_MS)).await;
             }
-            log.flusher.is_closing_segments.set(false);
+            log.flusher.end_closing();
         };
         self.io.spawn("segment closing", closing).detach();
     }
@@ -127,7 +126,7 @@ impl Log {
             // Compaction takes only segments that a checkpoint covers, so that checkpoint must not be postponed.
             self.volume().checkpoints.stale.set(true);
         }
-        self.count_open_index_entries();
+        self.indexer.count_open_entries(&self.state.borrow().segments);
         Ok(())
     }
 

@@ -58,7 +58,7 @@ impl Log {
             self.trim_segment(segment, bytes).await?;
             self.state.borrow_mut().unsynced.note(segment);
         }
-        let _lock = self.indexer.lock.acquire(1).await;
+        let _lock = self.indexer.lock().await;
         self.write_index(segment, WriteReason::Shutdown).await
     }
 }

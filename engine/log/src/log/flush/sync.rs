@@ -11,6 +11,7 @@ use thalweg_engine_io::error::{IoContext, IoFailure};
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_journal::journal::Lane;
 
+use super::FlushLock;
 use super::unsynced::SyncMark;
 use crate::log::{Goal, Log, LogState};
 
@@ -45,11 +46,11 @@ impl Log {
     /// A failed sync fences the volume, because the data that it covered may be lost.
     pub fn sync(self: &Rc<Self>) -> Boxed<'_, Result<LogPosition, IoFailure>> {
         Box::pin(async move {
-            let _sync = self.flusher.syncing.acquire(1).await;
+            let _sync = self.flusher.lock_syncs().await;
             let (written, mut rolled) = {
-                let _lock = self.flusher.lock.acquire(1).await;
+                let lock = self.flusher.lock().await;
                 // Another segment may have been rolled and flushed since the last trim.
-                self.trim_rolled_segments().await?;
+                self.trim_rolled_segments(&lock).await?;
                 let state = self.state.borrow();
                 (state.offsets.written(), state.unsynced.marks())
             };
@@ -61,7 +62,7 @@ impl Log {
                 self.concurrently(group, async |log, mark| log.sync_unless_gone(mark).await).await?;
             }
             // The lock excludes direct appends during this sync.
-            let _lock = self.flusher.lock.acquire(1).await;
+            let _lock = self.flusher.lock().await;
             for mark in last {
                 self.sync_unless_gone(mark).await?;
             }
@@ -98,7 +99,7 @@ impl Log {
 
     async fn sync_written(self: &Rc<Self>) -> Result<LogPosition, IoFailure> {
         let (end, segments) = {
-            let _lock = self.flusher.lock.acquire(1).await;
+            let _lock = self.flusher.lock().await;
             let state = self.state.borrow();
             (state.closed_end(), state.unsynced.marks())
         };
@@ -118,8 +119,8 @@ impl Log {
         Ok(end)
     }
 
-    /// Syncs all segments with unsynced writes. No write may be in flight.
-    pub(super) async fn sync_segments(&self) -> Result<(), IoFailure> {
+    /// Syncs all segments with unsynced writes.
+    pub(super) async fn sync_segments(&self, _: &FlushLock) -> Result<(), IoFailure> {
         let segments = self.state.borrow().unsynced.marks();
         for mark in segments {
             self.sync_segment(mark).await?;

@@ -15,6 +15,8 @@ use thalweg_engine_io::reactor::sync::OwnedPermit;
 use thalweg_engine_io::reactor::{Boxed, File};
 use thalweg_engine_journal::journal::Lane;
 
+use super::FlushLock;
+use super::flusher::Queue;
 use super::segment_write::{Part, Route, Write};
 use crate::bounds::SEGMENT_WRITES_BYTES_MAX;
 use crate::log::Log;
@@ -92,16 +94,16 @@ impl Log {
     /// it is throttled and may never catch up, whereas a checkpoint must finish.
     fn write_chunks(&self, goal: Goal) -> Boxed<'_, Result<Written, IoFailure>> {
         Box::pin(async move {
-            let _lock = self.flusher.lock.acquire(1).await;
+            let lock = self.flusher.lock().await;
             if goal == Goal::Sealed {
-                self.flusher.queued.set(false);
+                self.flusher.leave(Queue::Backlog);
             }
             if self.is_removed() {
                 return Ok(Written::Complete);
             }
-            self.count_open_index_entries();
+            self.indexer.count_open_entries(&self.state.borrow().segments);
             // Retry any trimming that failed during the last flush.
-            self.trim_rolled_segments().await.inspect_err(|_| self.flusher.failing.set(true))?;
+            self.trim_rolled_segments(&lock).await.inspect_err(|_| self.flusher.note_failure())?;
             let until = match goal {
                 Goal::Sealed => Offset(i64::MAX),
                 // Fix the target now, or continuous appends could keep the loop running forever.
@@ -110,9 +112,9 @@ impl Log {
             loop {
                 let next = self.next_write(goal, until);
                 let Some(write) = next else { return Ok(Written::Complete) };
-                self.write_and_record(&write, goal).await?;
-                self.trim_rolled_segments().await.inspect_err(|_| self.flusher.failing.set(true))?;
-                if goal == Goal::Sealed && self.flusher.lock.has_waiters() {
+                self.write_and_record(&lock, &write, goal).await?;
+                self.trim_rolled_segments(&lock).await.inspect_err(|_| self.flusher.note_failure())?;
+                if goal == Goal::Sealed && self.flusher.is_contended(&lock) {
                     return Ok(Written::Yielded);
                 }
             }
@@ -124,7 +126,7 @@ impl Log {
     /// # Errors
     /// The first failed step.
     pub(crate) async fn write_durably(self: &Rc<Self>, end: Offset) -> Result<(), IoFailure> {
-        let _lock = self.flusher.lock.acquire(1).await;
+        let lock = self.flusher.lock().await;
         let volume = self.volume();
         let mut shared_sync =
             if volume.sharing.is_on() { Some(volume.shared_sync.join().await) } else { None };
@@ -132,12 +134,12 @@ impl Log {
             && let Some(mut write) = self.next_write(Goal::Appended, end)
         {
             write.is_durable = shared_sync.is_none();
-            self.write_and_record(&write, Goal::Appended).await?;
+            self.write_and_record(&lock, &write, Goal::Appended).await?;
         }
         if let Some(shared_sync) = &mut shared_sync {
             shared_sync.wait_written().await;
             if !self.is_removed() {
-                self.sync_segments().await?;
+                self.sync_segments(&lock).await?;
             }
         }
         self.sync_new_names().await?;
@@ -153,9 +155,9 @@ impl Log {
     }
 
     /// Performs a write. Records whether the disk is failing or full, and what has been written.
-    async fn write_and_record(&self, write: &Write, goal: Goal) -> Result<(), IoFailure> {
+    async fn write_and_record(&self, _: &FlushLock, write: &Write, goal: Goal) -> Result<(), IoFailure> {
         let outcome = self.write(write, goal).await;
-        self.flusher.failing.set(outcome.is_err());
+        self.flusher.note_write(&outcome);
         // Any other error clears the disk-full state too: this log may be the only one that could detect free space.
         self.disk_space().set_full(outcome.as_ref().is_err_and(IoFailure::is_no_space));
         let route = outcome?;

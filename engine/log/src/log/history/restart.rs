@@ -12,7 +12,7 @@ use thalweg_engine_io::reactor::Boxed;
 
 use super::truncation::Remainder;
 use crate::bounds::RECEIVED_STATE_BYTES_MAX;
-use crate::log::Log;
+use crate::log::{AppendLock, Log};
 
 /// What an empty log knows of the records before it.
 #[derive(Default)]
@@ -42,21 +42,30 @@ impl Log {
             let now_ms = self.io.wall_clock_ms();
             let predecessor = validated(log_start, next_offset, leader_epochs, producer_snapshot, now_ms)
                 .map_err(|what| Rejection::Unreadable { what })?;
-            let _permit = self.quiesce().await?;
-            self.restart_at(next_offset, predecessor).await
+            let lock = self.quiesce().await?;
+            self.restart_at(&lock, next_offset, predecessor).await
         })
     }
 
     /// Truncates the log to `end`, which is in its remote part. The snapshot at the local start is all that is
     /// left of the producer state. The caller has quiesced the log.
-    pub(super) async fn truncate_into_remote(self: &Rc<Self>, end: i64) -> Result<(), AppendError> {
+    pub(super) async fn truncate_into_remote(
+        self: &Rc<Self>,
+        lock: &AppendLock,
+        end: i64,
+    ) -> Result<(), AppendError> {
         let state = self.state_in_snapshot(self.local_start(), end).await?;
         let mut epochs = self.epoch_history();
         epochs.truncate_from_end(end);
-        self.restart_at(end, Predecessor { remote_start: Some(self.log_start()), epochs, state }).await
+        self.restart_at(lock, end, Predecessor { remote_start: Some(self.log_start()), epochs, state }).await
     }
 
-    async fn restart_at(self: &Rc<Self>, offset: i64, predecessor: Predecessor) -> Result<(), AppendError> {
+    async fn restart_at(
+        self: &Rc<Self>,
+        lock: &AppendLock,
+        offset: i64,
+        predecessor: Predecessor,
+    ) -> Result<(), AppendError> {
         tracing::info!(
             event = "log_restarted_after_remote",
             "Truncating {} fully and starting at offset {offset}. The records from offset {} up to there are in remote storage",
@@ -64,15 +73,15 @@ impl Log {
             predecessor.remote_start.unwrap_or(offset)
         );
         {
-            let _index = self.indexer.lock.acquire(1).await;
+            let index = self.indexer.lock().await;
             self.check_appendable()?;
-            self.store_snapshot(offset, predecessor.state.encode(offset)).await?;
+            self.store_snapshot(&index, offset, predecessor.state.encode(offset)).await?;
         }
         let at = LogPosition::start_of(offset);
-        self.truncate_durably(at, Remainder::Nothing(predecessor)).await?;
-        let _files = self.flusher.lock.acquire(1).await;
+        self.truncate_durably(lock, at, Remainder::Nothing(predecessor)).await?;
+        let files = self.flusher.lock().await;
         self.check_appendable()?;
-        Ok(self.describe_local_start(offset).await?)
+        Ok(self.describe_local_start(&files, offset).await?)
     }
 }
 

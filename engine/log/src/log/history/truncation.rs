@@ -17,7 +17,6 @@ use thalweg_engine_io::canary::Canary;
 use thalweg_engine_io::error::{AppendError, IoContext, IoFailure, ReadError};
 use thalweg_engine_io::io::Monotonic;
 use thalweg_engine_io::reactor::Boxed;
-use thalweg_engine_io::reactor::sync::OwnedPermit;
 use thalweg_engine_io::small_file::sync;
 use thalweg_engine_journal::bounds::JOURNAL_RETRY_MS;
 
@@ -25,7 +24,7 @@ use super::restart::Predecessor;
 use crate::log::files::retention::unlink_all;
 use crate::log::producers::rebuild::RebuiltProducers;
 use crate::log::segment::linked::if_linked;
-use crate::log::{Log, LogState, Segment};
+use crate::log::{AppendLock, Log, LogState, Segment};
 
 /// What a truncation leaves on disk.
 pub(super) enum Remainder {
@@ -44,18 +43,18 @@ impl Log {
     /// If the log is offline or its directory fails. It then rejects appends until a restart.
     pub fn truncate_to(self: &Rc<Self>, end: i64) -> Boxed<'_, Result<i64, AppendError>> {
         Box::pin(async move {
-            let permit = self.quiesce().await?;
+            let lock = self.quiesce().await?;
             if end >= self.end() {
                 self.forget_empty_epoch();
                 return Ok(self.end());
             }
             if end < self.log_start() {
-                drop(permit);
+                drop(lock);
                 self.truncate_fully_and_start_at(end).await?;
                 return Ok(end);
             }
             if end < self.local_start() {
-                self.truncate_into_remote(end).await?;
+                self.truncate_into_remote(&lock, end).await?;
                 return Ok(end);
             }
             let at = self.position_of(end).await.map_err(append_error)?;
@@ -66,8 +65,8 @@ impl Log {
                 self.end(),
                 at.offset
             );
-            self.truncate_durably(at, Remainder::Prefix(rebuilt)).await?;
-            drop(permit);
+            self.truncate_durably(&lock, at, Remainder::Prefix(rebuilt)).await?;
+            drop(lock);
             Ok(at.offset)
         })
     }
@@ -78,14 +77,14 @@ impl Log {
     /// As [`truncate_to`](Self::truncate_to).
     pub fn truncate_fully_and_start_at(self: &Rc<Self>, offset: i64) -> Boxed<'_, Result<(), AppendError>> {
         Box::pin(async move {
-            let permit = self.quiesce().await?;
+            let lock = self.quiesce().await?;
             tracing::info!(
                 "Truncating {} fully and starting at offset {offset}: the leader has none of its records",
                 self.name
             );
             let at = LogPosition::start_of(offset);
-            self.truncate_durably(at, Remainder::Nothing(Predecessor::default())).await?;
-            drop(permit);
+            self.truncate_durably(&lock, at, Remainder::Nothing(Predecessor::default())).await?;
+            drop(lock);
             Ok(())
         })
     }
@@ -100,13 +99,12 @@ impl Log {
     }
 
     /// Takes the append lock, and flushes and syncs all appended data.
-    pub(super) async fn quiesce(self: &Rc<Self>) -> Result<OwnedPermit, AppendError> {
-        let permit = self.appender.lock.acquire(1).await;
-        self.flush_all_appends().await.map(|()| permit)
+    pub(super) async fn quiesce(self: &Rc<Self>) -> Result<AppendLock, AppendError> {
+        let lock = self.appender.lock().await;
+        self.flush_all_appends(&lock).await.map(|()| lock)
     }
 
-    /// The caller holds the append lock.
-    pub(super) async fn flush_all_appends(self: &Rc<Self>) -> Result<(), AppendError> {
+    pub(super) async fn flush_all_appends(self: &Rc<Self>, _: &AppendLock) -> Result<(), AppendError> {
         if let Some(relocation) = self.relocation() {
             // Cancel the move, because its copy has the records that are about to be truncated.
             relocation.stop();
@@ -164,15 +162,19 @@ impl Log {
         Ok(at)
     }
 
-    /// Truncates the in-memory state to `at`. Returns the base offsets of the removed segments. The caller holds
-    /// the append lock.
-    async fn truncate_state(&self, at: LogPosition, remainder: Remainder) -> Result<Vec<i64>, AppendError> {
+    /// Truncates the in-memory state to `at`. Returns the base offsets of the removed segments.
+    async fn truncate_state(
+        &self,
+        _: &AppendLock,
+        at: LogPosition,
+        remainder: Remainder,
+    ) -> Result<Vec<i64>, AppendError> {
         // Wait for a checkpoint in progress, which would record the state before the truncation.
         let volume = self.volume();
         let _departure = volume.checkpoints.lock.acquire(1).await;
-        let _lock = self.flusher.lock.acquire(1).await;
+        let _lock = self.flusher.lock().await;
         // The lock keeps the segment that becomes active again from being closed meanwhile.
-        let _index = self.indexer.lock.acquire(1).await;
+        let _index = self.indexer.lock().await;
         self.check_appendable()?;
         // Make reads in progress retry.
         self.invalidate_cache();
@@ -186,8 +188,7 @@ impl Log {
             Remainder::Nothing(predecessor) => state.truncate_fully(at, predecessor),
         };
         drop(guard);
-        self.indexer.indexed.set(false);
-        self.count_all_index_entries();
+        self.indexer.note_truncation(at.segment, &self.state.borrow().segments);
         self.announce_progress(&self.state.borrow());
         Ok(gone)
     }
@@ -195,10 +196,11 @@ impl Log {
     /// Truncates the state, durably checkpoints that the log ends at `at`, and then truncates its files.
     pub(super) async fn truncate_durably(
         self: &Rc<Self>,
+        lock: &AppendLock,
         at: LogPosition,
         remainder: Remainder,
     ) -> Result<(), AppendError> {
-        let gone = self.truncate_state(at, remainder).await?;
+        let gone = self.truncate_state(lock, at, remainder).await?;
         let volume = self.volume();
         while let Err(failure) = volume.try_checkpointed().await {
             self.check_appendable()?;
@@ -210,7 +212,7 @@ impl Log {
             self.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
         }
         let _deleting = self.files.deleting.acquire(1).await;
-        let _lock = self.flusher.lock.acquire(1).await;
+        let _lock = self.flusher.lock().await;
         self.check_appendable()?;
         while let Err(failure) = self.truncate_files(at, &gone).await {
             let appendable = self.check_appendable();
@@ -303,7 +305,7 @@ impl LogState {
     fn finish_truncation(&mut self, at: LogPosition, gone: Vec<Segment>) -> Vec<i64> {
         let is_changed = |segment| segment == at.segment || self.segments.find(segment).is_none();
         self.unsynced.forget(is_changed);
-        self.indexes.forget(is_changed);
+
         self.unsynced.note_trimmed(at.segment);
         self.tail.forget_carry();
         self.history.begin_truncation(at.offset);

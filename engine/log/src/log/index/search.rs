@@ -17,6 +17,7 @@ use thalweg_engine_io::error::{IoFailure, ReadError};
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::small_file::read_file;
 
+use super::IndexLock;
 use super::reader::{IndexFile, StoredIndex};
 use super::writer::{WriteReason, entries_after};
 use crate::bounds::{INDEX_BUILDS_BYTES_MAX, TIME_INDEX_VERIFIED_BYTES};
@@ -99,8 +100,8 @@ impl Log {
             if let Some(found) = stored.filter(|stored| !stored.is_verified) {
                 if !self.is_max_timestamp(&segment, &found).await? {
                     self.distrust_index(base_offset, found.times);
-                } else if let Some(now) = self.state.borrow_mut().indexes.known.get_mut(&base_offset) {
-                    now.is_verified |= now.max_timestamp == found.max_timestamp;
+                } else {
+                    self.indexer.note_verified(base_offset, &found);
                 }
                 stored = self.stored_or_rebuilt(&segment).await?;
             }
@@ -189,13 +190,14 @@ impl Log {
             if self.state.borrow().stored_bytes(segment) == 0 {
                 return Ok(None);
             }
-            if let Some(stored) = self.state.borrow().indexes.known.get(&segment.base_offset) {
-                return Ok(Some(*stored));
+            if let Some(stored) = self.indexer.known(segment.base_offset) {
+                return Ok(Some(stored));
             }
             self.complete_index(segment, Purpose::Read).await?;
-            let state = self.state.borrow();
-            let stored = state.indexes.known.get(&segment.base_offset).copied();
-            Ok(stored.filter(|_| state.stored_bytes(segment) > 0))
+            Ok(self
+                .indexer
+                .known(segment.base_offset)
+                .filter(|_| self.state.borrow().stored_bytes(segment) > 0))
         })
     }
 
@@ -205,9 +207,11 @@ impl Log {
         let view = || {
             let state = self.state.borrow();
             let is_closed = state.segments.find(base_offset).is_some_and(|s| matches!(s.index, Index::Files));
-            let may_open =
-                (is_closed || self.indexer.indexed.get()) && !state.indexes.corrupt.contains(&base_offset);
-            (state.indexes.known.get(&base_offset).copied(), may_open, state.stored_bytes(segment))
+            (
+                self.indexer.known(base_offset),
+                self.indexer.may_open(base_offset, is_closed),
+                state.stored_bytes(segment),
+            )
         };
         let before @ (known, may_open, covered) = view();
         if known.is_some() || !may_open || covered == 0 {
@@ -215,24 +219,21 @@ impl Log {
         }
         let opened = self.open_index(segment, covered).await?;
         if let Some(opened) = opened.filter(|_| view() == before && segment.content == self.files.content()) {
-            self.state.borrow_mut().indexes.known.insert(base_offset, opened);
+            self.indexer.note_files(base_offset, Some(opened));
         }
         Ok(view().0)
     }
 
     /// Marks the index that `file` belongs to as corrupt, so that it is rebuilt on its next use.
     pub(super) fn distrust_index(&self, base_offset: i64, file: IndexFile) {
-        let mut state = self.state.borrow_mut();
-        if state.indexes.known.get(&base_offset).is_some_and(|now| [now.offsets, now.times].contains(&file)) {
+        if self.indexer.distrust(base_offset, file) {
             tracing::warn!("Found a corrupted index of {}, segment {base_offset}", self.name);
-            state.indexes.known.remove(&base_offset);
-            state.indexes.corrupt.insert(base_offset);
         }
     }
 
     /// Rebuilds an index that has returned a wrong result.
     pub(crate) async fn rebuild_index(self: &Rc<Self>, segment: &ColdSegment) {
-        let stored = self.state.borrow().indexes.known.get(&segment.base_offset).copied();
+        let stored = self.indexer.known(segment.base_offset);
         let Some(stored) = stored.filter(|_| segment.content == self.files.content()) else { return };
         self.distrust_index(segment.base_offset, stored.offsets);
         if let Err(error) = self.stored_or_rebuilt(segment).await {
@@ -247,7 +248,7 @@ impl Log {
     /// Rebuilds a missing index in the background. A segment that was reopened after a crash is closed
     /// without an index. During recovery, which has no journals, the rebuild is left to the first reader.
     pub(crate) fn rebuild_index_in_background(self: &Rc<Self>, base_offset: i64) {
-        let is_stored = self.state.borrow().indexes.known.contains_key(&base_offset);
+        let is_stored = self.indexer.known(base_offset).is_some();
         if is_stored || self.is_closing() || self.volume().journals().next().is_none() {
             return;
         }
@@ -274,7 +275,7 @@ impl Log {
             if self.stored_index(segment).await?.is_some() || self.unindexed_bytes(segment) == 0 {
                 return Ok(());
             }
-            let _lock = self.indexer.rebuilding.acquire(1).await;
+            let _lock = self.indexer.lock_rebuilds().await;
             // Loop, because an open segment may be closed during the rebuild, and then its whole index is missing.
             while let bytes @ 1.. = self.unindexed_bytes(segment) {
                 let entries = bytes / u64::from(self.options().index_interval_bytes.max(64));
@@ -287,9 +288,9 @@ impl Log {
                 let Some(front) = self.build_index(&fresh, bytes, purpose).await? else { break };
                 let segment = segment.clone();
                 let installed = self.shielded("index rebuild", async move |log| {
-                    let _writer = log.indexer.lock.acquire(1).await;
+                    let lock = log.indexer.lock().await;
                     if log.unindexed_bytes(&segment) == bytes {
-                        log.install_index(segment.base_offset, front).await;
+                        log.install_index(&lock, segment.base_offset, front).await;
                     }
                 });
                 installed.await;
@@ -301,7 +302,7 @@ impl Log {
     /// The bytes at the start of the segment that no index covers.
     fn unindexed_bytes(&self, segment: &ColdSegment) -> u64 {
         let state = self.state.borrow();
-        let is_missing = !state.indexes.known.contains_key(&segment.base_offset);
+        let is_missing = self.indexer.known(segment.base_offset).is_none();
         if is_missing && segment.content == self.files.content() { state.stored_bytes(segment) } else { 0 }
     }
 
@@ -338,10 +339,10 @@ impl Log {
 
     /// Prepends rebuilt entries to those in memory. For a closed segment they are written to its files, or
     /// stay in memory if that fails.
-    async fn install_index(self: &Rc<Self>, base_offset: i64, mut front: IndexBytes) {
+    async fn install_index(self: &Rc<Self>, lock: &IndexLock, base_offset: i64, mut front: IndexBytes) {
         let is_closed = {
             let (options, mut state) = (self.options(), self.state.borrow_mut());
-            state.indexes.corrupt.remove(&base_offset);
+            self.indexer.note_rebuilt(base_offset, lock);
             let Some(segment) = state.segments.find_mut(base_offset) else { return };
             let mut known = None;
             if let Index::Memory { bytes, indexer, .. } = &segment.index {
@@ -360,7 +361,7 @@ impl Log {
         if is_closed && let Err(failure) = self.write_index(base_offset, WriteReason::Closed).await {
             tracing::warn!("Failed to write the index of {}, segment {base_offset}: {failure}", self.name);
         }
-        self.count_all_index_entries();
+        self.indexer.count_all_entries(&self.state.borrow().segments);
     }
 }
 

@@ -44,25 +44,9 @@ impl WriteReason {
 }
 
 impl Log {
-    /// Updates the memory accounting for the open segments' index entries. Flushes call it, to keep it off
-    /// the append path.
-    pub(crate) fn count_open_index_entries(&self) {
-        self.indexer
-            .open_entries
-            .set(self.state.borrow().segments.open().iter().map(Segment::memory_bytes).sum());
-    }
-
-    /// Updates the memory accounting for all index entries, including those of closed segments whose files
-    /// could not be written.
-    pub(crate) fn count_all_index_entries(&self) {
-        self.count_open_index_entries();
-        let all: usize = self.state.borrow().segments.iter().map(Segment::memory_bytes).sum();
-        self.indexer.closed_entries.set(all - self.indexer.open_entries.bytes());
-    }
-
     /// The memory of the index entries that are not written to a file, as last counted.
     pub fn index_entry_bytes(&self) -> usize {
-        self.indexer.open_entries.bytes() + self.indexer.closed_entries.bytes()
+        self.indexer.entry_bytes()
     }
 
     /// Writes the in-memory index entries to files, unless the log is already writing or rebuilding an index.
@@ -70,8 +54,7 @@ impl Log {
     /// # Errors
     /// The first failed write. Its entries stay in memory.
     pub async fn spill_indexes(self: &Rc<Self>) -> Result<(), IoFailure> {
-        let Some(_permits) = self.indexer.rebuilding.try_acquire(1).zip(self.indexer.lock.try_acquire(1))
-        else {
+        let Some(_permits) = self.indexer.try_lock_all() else {
             return Ok(());
         };
         let held: Vec<(i64, Phase)> = self.with_state(|state| {
@@ -82,7 +65,7 @@ impl Log {
             let reason = if phase == Phase::Closed { WriteReason::Closed } else { WriteReason::Spill };
             self.write_index(base_offset, reason).await?;
         }
-        self.count_all_index_entries();
+        self.indexer.count_all_entries(&self.state.borrow().segments);
         Ok(())
     }
 
@@ -94,6 +77,7 @@ impl Log {
         reason: WriteReason,
     ) -> Boxed<'_, Result<(), IoFailure>> {
         Box::pin(async move {
+            debug_assert!(self.indexer.is_locked(), "an index is written without the index lock");
             let Some(segment) = self.cold_segment(base_offset).filter(|_| !self.is_removed()) else {
                 return Ok(());
             };
@@ -118,7 +102,7 @@ impl Log {
                 None => None,
             };
             if reason == WriteReason::Spill {
-                self.indexer.indexed.set(false);
+                self.indexer.note_unsynced_write();
             }
             if stored.is_none() {
                 self.remove_index(base_offset, reason).await?;
@@ -135,11 +119,7 @@ impl Log {
                 bytes.time_index = bytes.time_index[entries.time_index.len()..].to_vec();
                 *complete_from = reached;
             }
-            state.indexes.corrupt.remove(&base_offset);
-            match stored {
-                Some(stored) => state.indexes.known.insert(base_offset, stored),
-                None => state.indexes.known.remove(&base_offset),
-            };
+            self.indexer.note_files(base_offset, stored);
             Ok(())
         })
     }
@@ -200,7 +180,7 @@ impl Log {
         if offsets.is_empty()
             && times.is_empty()
             && self.end_at_open() == Some(self.end())
-            && self.indexer.indexed.get()
+            && self.indexer.is_active_indexed()
         {
             return Ok(Some(before));
         }

@@ -130,7 +130,7 @@ impl Log {
             let Some(range) = range else { return Ok(None) };
             (slice.total_bytes, slice.next_offset) = (slice.total_bytes + added.0, added.1);
             self.cold.count_fetched(range.bytes(), 0);
-            self.count_read(isolation, slice.total_bytes);
+            self.appender.count_read(isolation, slice.total_bytes);
             Ok(Some((slice, range)))
         })
     }

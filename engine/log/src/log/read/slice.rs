@@ -91,7 +91,7 @@ impl Log {
         isolation: Isolation,
     ) -> Result<LogSlice, ReadError> {
         let slice = self.read_below(request, isolation, i64::MAX).await?;
-        self.count_read(isolation, slice.total_bytes);
+        self.appender.count_read(isolation, slice.total_bytes);
         Ok(slice)
     }
 

@@ -14,7 +14,6 @@ use thalweg_engine_format::state::produced::BatchOffsets;
 use thalweg_engine_io::error::{AppendError, Rejection};
 use thalweg_engine_journal::journal::Lane;
 
-use crate::bounds::UNCOMMITTED_BYTES_MAX;
 use crate::log::append::produce::NewBatch;
 use crate::log::history::truncation::append_error;
 use crate::log::{Isolation, Log, LogState, ReadRequest};
@@ -76,9 +75,9 @@ impl Log {
         {
             self.truncate_to(first.header.base_offset).await?;
         }
-        let mut permit = self.acquire_unless_full(claim, &self.appender.lock, 1).await?;
-        if self.appender.lane_stale.get() {
-            self.change_lane().await?;
+        let mut lock = self.lock_unless_full(claim).await?;
+        if self.appender.must_switch_lane(&lock) {
+            self.change_lane(&lock).await?;
         }
         let (mut at, mut last, mut outcome, mut has_gaps) = (0, None, Ok(()), false);
         while at < batches.len() {
@@ -98,16 +97,15 @@ impl Log {
                 continue;
             }
             if self.is_behind_wide_gap(last_offset) {
-                self.cross_gap(base_offset).await?;
+                self.cross_gap(&lock, base_offset).await?;
             }
             if self.should_leave_journal() {
-                permit = self.leave_journal(permit).await;
+                lock = self.leave_journal(lock).await;
             }
             if self.tails.is_full() {
                 self.wait_for_memory(claim).await?;
             }
-            let room = batch.len().min(UNCOMMITTED_BYTES_MAX);
-            let admitted = self.acquire_unless_full(claim, &self.volume().admission, room).await?;
+            let admitted = self.volume().admit(claim, batch.len()).await?;
             if !self.is_tail_ready() {
                 self.prepare_tail().await?;
             }
@@ -122,16 +120,16 @@ impl Log {
             let new_batch = NewBatch { batch, place, epoch, produced, now_ms };
             last = self.add(new_batch, |_| (), admitted).or(last);
         }
-        drop(permit);
+        drop(lock);
         if let Some(last) = last {
             last.done().await?;
         }
         if has_gaps && self.state.borrow().needs_gapless_segments() {
             // When recovery scans the segments, it would mistake an offset gap for lost data, so checkpoint
             // past the gap.
-            let permit = self.appender.lock.acquire(1).await;
+            let lock = self.appender.lock().await;
             self.note_synced(self.flush_and_sync().await?);
-            drop(permit);
+            drop(lock);
             Box::pin(self.volume().try_checkpointed()).await?;
         }
         outcome.map(|()| self.end()).map_err(AppendError::from)

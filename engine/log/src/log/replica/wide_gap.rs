@@ -14,7 +14,7 @@ use thalweg_engine_io::error::{AppendError, IoFailure};
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_journal::bounds::JOURNAL_RETRY_MS;
 
-use crate::log::{Log, Segment};
+use crate::log::{AppendLock, Log, Segment};
 
 impl Log {
     /// Whether `last_offset` would overflow the relative offsets of a segment that begins at the log end offset.
@@ -22,8 +22,12 @@ impl Log {
         last_offset - self.end() > i64::from(i32::MAX)
     }
 
-    /// Advances the log end offset to `base_offset`. The caller holds the append lock.
-    pub(super) fn cross_gap(self: &Rc<Self>, base_offset: i64) -> Boxed<'_, Result<(), AppendError>> {
+    /// Advances the log end offset to `base_offset`.
+    pub(super) fn cross_gap<'a>(
+        self: &'a Rc<Self>,
+        _: &'a AppendLock,
+        base_offset: i64,
+    ) -> Boxed<'a, Result<(), AppendError>> {
         Box::pin(async move {
             self.wait_for_replacement().await;
             self.wait_committed(self.end() - 1).await?;
@@ -44,7 +48,7 @@ impl Log {
 
     /// Rolls a new segment at `base_offset`. The whole log must be in synced segments.
     async fn roll_to(&self, base_offset: i64) -> Result<(), AppendError> {
-        let _lock = self.flusher.lock.acquire(1).await;
+        let _lock = self.flusher.lock().await;
         self.check_appendable()?;
         // An empty segment gets a file too: it may be the one that holds the log start offset.
         if let Some(empty) =

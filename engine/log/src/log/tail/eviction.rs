@@ -119,7 +119,7 @@ impl Log {
 
     /// Reads the active segment's last partial page, with which the next chunk must start.
     pub(crate) async fn load_carry(self: &Rc<Self>) -> Result<(), AppendError> {
-        let _lock = self.flusher.lock.acquire(1).await;
+        let _lock = self.flusher.lock().await;
         self.check_appendable()?;
         let at = self.with_state(LogState::end_position);
         let path = self.path_of(FileKind::Log, at.segment);

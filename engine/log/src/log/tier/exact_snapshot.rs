@@ -23,6 +23,7 @@ use thalweg_engine_io::small_file::{read_file, replace_file};
 use thalweg_protocol::checksum::crc32c;
 
 use super::export::SegmentCursor;
+use crate::log::index::IndexLock;
 use crate::log::read::slice::joined;
 use crate::log::{Log, LogState};
 
@@ -66,7 +67,7 @@ impl Log {
     async fn last_exact_snapshot(&self, offsets: &[i64]) -> Result<(usize, Option<Vec<u8>>), IoFailure> {
         // A rewrite leaves the list empty for a moment. That would start a replay at the first segment, which local
         // retention may be about to delete.
-        let lock = self.indexer.lock.acquire(1).await;
+        let lock = self.indexer.lock().await;
         let listed = self.listed_snapshots().await;
         drop(lock);
         for (index, offset) in offsets.iter().enumerate().rev() {
@@ -112,9 +113,9 @@ impl Log {
         });
         let bytes = state.encode(segment.end);
         let stored = self.shielded("producer snapshot", async move |log| {
-            let _lock = log.indexer.lock.acquire(1).await;
+            let lock = log.indexer.lock().await;
             log.check_unchanged(content, segment.end)?;
-            if let Err(failure) = log.store_snapshot(segment.end, bytes.clone()).await {
+            if let Err(failure) = log.store_snapshot(&lock, segment.end, bytes.clone()).await {
                 tracing::debug!("Failed to store a producer snapshot of {}: {failure}", log.name);
             }
             Ok(bytes)
@@ -149,8 +150,13 @@ impl Log {
         read.or_else(|failure| if failure.is_shortage() { Err(failure) } else { Ok(None) })
     }
 
-    /// Durably writes an exact snapshot. The caller holds the index lock.
-    pub(crate) async fn store_snapshot(&self, offset: i64, bytes: Vec<u8>) -> Result<(), IoFailure> {
+    /// Durably writes an exact snapshot.
+    pub(crate) async fn store_snapshot(
+        &self,
+        _: &IndexLock,
+        offset: i64,
+        bytes: Vec<u8>,
+    ) -> Result<(), IoFailure> {
         let crc = crc32c(&bytes);
         replace_file(&self.io, &self.path_of(FileKind::Snapshot, offset), bytes.into()).await?;
         self.change_list(|list| list.extend([(offset, crc)])).await
@@ -175,7 +181,7 @@ impl Log {
 
     /// Removes the snapshots above `end` from the list, after a truncation.
     pub(crate) async fn unlist_snapshots_above(&self, end: i64) -> Result<(), IoFailure> {
-        let _lock = self.indexer.lock.acquire(1).await;
+        let _lock = self.indexer.lock().await;
         self.change_list(|list| list.retain(|offset, _| *offset <= end)).await
     }
 

@@ -24,6 +24,7 @@ use thalweg_engine_io::error::{IoFailure, ReadError};
 use thalweg_engine_io::small_file::replace_file;
 
 use super::cold::throttle::max_delay;
+use super::flush::FlushLock;
 use super::{Log, LogState};
 use crate::bounds::COLD_WAIT_MAX;
 
@@ -110,12 +111,12 @@ impl Log {
     pub(super) async fn prepare_local_start(self: &Rc<Self>, start: i64) -> Result<(), ReadError> {
         let content = self.files.content();
         let snapshot = self.exact_snapshot(start).await?;
-        let _files = self.flusher.lock.acquire(1).await;
-        let _index = self.indexer.lock.acquire(1).await;
+        let files = self.flusher.lock().await;
+        let index = self.indexer.lock().await;
         self.check_unchanged(content, start)?;
         let stored = async {
-            self.store_snapshot(start, snapshot).await?;
-            self.describe_local_start(start).await
+            self.store_snapshot(&index, start, snapshot).await?;
+            self.describe_local_start(&files, start).await
         };
         match stored.await {
             Err(failure) if !failure.is_no_space() => Err(failure.into()),
@@ -124,8 +125,8 @@ impl Log {
     }
 
     /// Stores what a recovery without a checkpoint needs: the leader epochs of the remote part, and a segment
-    /// whose name keeps the log end offset. The caller holds the flush lock.
-    pub(super) async fn describe_local_start(&self, start: i64) -> Result<(), IoFailure> {
+    /// whose name keeps the log end offset.
+    pub(super) async fn describe_local_start(&self, _: &FlushLock, start: i64) -> Result<(), IoFailure> {
         let directory = self.directory();
         if self.with_state(|state| state.active().base_offset == start && !state.active().created) {
             self.segment_file(start, &FileKind::Log.path(&directory, start)).await?;
