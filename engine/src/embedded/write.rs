@@ -142,7 +142,7 @@ impl Shard {
         let start = log.delete_records(signed(offset)).await.map_err(|error| error_at(offset, error))?;
         drop(paused);
         if log.durable_log_start() < start {
-            log.volume().try_log_starts_stored().await?;
+            log.volume().try_state_stored().await?;
         }
         Ok(())
     }

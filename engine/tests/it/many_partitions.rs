@@ -153,7 +153,7 @@ fn only_a_task_that_needs_synced_logs_makes_a_checkpoint_sync_them_all() {
     let volume = log.volume();
     let deletion = async move {
         log.delete_records(50).await.unwrap();
-        log.volume().try_log_starts_stored().await.unwrap();
+        log.volume().try_state_stored().await.unwrap();
     };
     keyed.server.run(id, deletion).unwrap();
     assert!(keyed.operations("Sync", from).iter().sum::<usize>() <= 32);
@@ -189,7 +189,7 @@ fn a_replica_recovers_a_high_watermark_beyond_its_synced_records() {
     keyed.produce(7);
     logs.iter().for_each(|log| log.advance_high_watermark(69));
     let volume = logs[0].volume();
-    keyed.server.run(logs[0].id(), async move { volume.try_log_starts_stored().await }).unwrap().unwrap();
+    keyed.server.run(logs[0].id(), async move { volume.try_state_stored().await }).unwrap().unwrap();
     let restarted = Server::start(&keyed.world.fork(2).power_loss(), &keyed.options);
     assert!(restarted.report.replayed_batches > PARTITIONS as _);
     for id in &keyed.partitions {

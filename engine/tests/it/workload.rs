@@ -242,7 +242,7 @@ impl Clients {
         let deletion = async move {
             let reached = log.delete_records(before).await.unwrap();
             match has_many_logs {
-                true => log.volume().try_log_starts_stored().await.unwrap(),
+                true => log.volume().try_state_stored().await.unwrap(),
                 false => checkpoint(storage, log).await,
             }
             reached

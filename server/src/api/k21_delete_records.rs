@@ -178,7 +178,7 @@ async fn delete_all(services: Rc<DataServices>, queries: Vec<Query>) -> Vec<Dele
     }
     let mut failed: Vec<Rc<Volume>> = Vec::new();
     for volume in touched {
-        if let Err(error) = volume.try_log_starts_stored().await {
+        if let Err(error) = volume.try_state_stored().await {
             tracing::error!(event = "delete_records_failed", %error, "DeleteRecords failed: cannot persist the new log start offsets in {}", volume.dir().display());
             failed.push(volume);
         }

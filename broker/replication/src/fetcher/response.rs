@@ -153,7 +153,7 @@ fn persist_log_start(context: &Context, replica: &Rc<Replica>, leader_start: i64
     }
     let replica = Rc::clone(replica);
     let persist = async move {
-        let _retried_with_the_next_response = replica.log.volume().try_log_starts_stored().await;
+        let _retried_with_the_next_response = replica.log.volume().try_state_stored().await;
         replica.is_persisting_start.set(false);
         replica.alert_fetchers();
     };

@@ -47,7 +47,7 @@ impl RoleWorker {
     pub(super) async fn wait_for_log_start(&self, offset: i64) -> Result<(), String> {
         let Partition { id, log, .. } = &*self.partition;
         if log.durable_log_start() < offset {
-            let stored = log.volume().try_log_starts_stored().await;
+            let stored = log.volume().try_state_stored().await;
             stored.map_err(|error| format!("cannot store the log start offset: {error}"))?;
         }
         if log.durable_log_start() < offset {

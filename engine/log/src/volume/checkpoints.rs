@@ -96,15 +96,15 @@ impl Volume {
     /// The error of the first checkpoint that fails.
     pub async fn try_checkpointed(&self) -> Result<(), IoFailure> {
         self.checkpoints.sync_wanted.set(true);
-        self.try_log_starts_stored().await
+        self.try_state_stored().await
     }
 
-    /// Waits until the current log start offsets are durable. Unlike [`try_checkpointed`](Self::try_checkpointed), it does not
-    /// make the checkpoint sync thousands of logs at once.
+    /// Waits until a durable checkpoint has what is known of the logs now: their start offsets, truncations and synced positions. Unlike
+    /// [`try_checkpointed`](Self::try_checkpointed), it does not make the checkpoint sync thousands of logs at once.
     ///
     /// # Errors
     /// The error of the first checkpoint that fails.
-    pub async fn try_log_starts_stored(&self) -> Result<(), IoFailure> {
+    pub async fn try_state_stored(&self) -> Result<(), IoFailure> {
         let Checkpoints { begun, durable, done, failures, .. } = &self.checkpoints;
         let (wanted, failed_before) = (begun.get() + 1, failures.borrow().0);
         self.request_checkpoint();

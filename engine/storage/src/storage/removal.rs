@@ -169,7 +169,7 @@ impl Storage {
         // Wait for the commits that are already queued. They still accept batches, and recovery would ignore
         // the new log's batches in them.
         loop {
-            volume.try_checkpointed().await?;
+            volume.try_state_stored().await?;
             if volume
                 .journals()
                 .all(|journal| journal.committed_sequence() + 1 >= cut_below[journal.lane().index()])

@@ -371,7 +371,7 @@ impl Log {
     async fn delete_files(&self, gone: Vec<i64>, delay: Duration) {
         // Wait until the log start offset is durable. Otherwise a crash after some of the deletions would
         // leave a hole in the log.
-        while self.volume().try_log_starts_stored().await.is_err() {
+        while self.volume().try_state_stored().await.is_err() {
             if self.volume().failure().is_some() || self.is_removed() {
                 // The next recovery deals with the segments below the log start offset.
                 return;

@@ -202,7 +202,7 @@ impl Log {
     ) -> Result<(), AppendError> {
         let gone = self.truncate_state(lock, at, remainder).await?;
         let volume = self.volume();
-        while let Err(failure) = volume.try_checkpointed().await {
+        while let Err(failure) = volume.try_state_stored().await {
             self.check_appendable()?;
             volume.check_acknowledging()?;
             tracing::warn!(

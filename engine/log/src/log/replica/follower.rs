@@ -130,7 +130,7 @@ impl Log {
             let lock = self.appender.lock().await;
             self.note_synced(self.flush_and_sync().await?);
             drop(lock);
-            Box::pin(self.volume().try_checkpointed()).await?;
+            Box::pin(self.volume().try_state_stored()).await?;
         }
         outcome.map(|()| self.end()).map_err(AppendError::from)
     }

@@ -68,6 +68,6 @@ impl Log {
 
     async fn checkpoint_end(self: &Rc<Self>) -> Result<(), IoFailure> {
         self.note_synced(self.flush_and_sync().await?);
-        self.volume().try_checkpointed().await
+        self.volume().try_state_stored().await
     }
 }
