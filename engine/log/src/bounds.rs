@@ -307,3 +307,8 @@ pub const RELOCATION_SWITCH_TIMEOUT_MS: u64 = 50;
 
 const _: () = assert!(RELOCATION_WINDOW_BYTES.is_multiple_of(PAGE_BYTES));
 const _: () = assert!(SEGMENT_WRITE_BYTES.is_multiple_of(PAGE_BYTES));
+
+/// The appends, and the truncations, that open files at the same time in one volume: its open segments divided by the share, up to
+/// the maximum.
+pub(crate) const FILE_USERS_SHARE: usize = 8;
+pub(crate) const FILE_USERS_MAX: usize = 64;

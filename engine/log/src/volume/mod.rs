@@ -9,6 +9,7 @@ mod checkpoints;
 mod cold_reads;
 mod core_use;
 mod decode_gate;
+mod file_users;
 mod first_use;
 mod lanes;
 mod local_options;
@@ -28,6 +29,7 @@ use checkpoints::Checkpoints;
 pub(crate) use cold_reads::ColdReads;
 use core_use::CoreUse;
 use decode_gate::DecodeGate;
+use file_users::FileUsers;
 use lanes::Lanes;
 use local_options::LocalOptions;
 use log_queue::FlushQueue;
@@ -120,6 +122,7 @@ pub struct Volume {
     /// The dirty pages of logs with `durability=os` or `memory`.
     pub write_behind: WriteBehind,
     pub files: SegmentFiles,
+    pub(crate) file_users: FileUsers,
     /// The tail memory of this volume's logs.
     pub tails: TailShare,
     pub(crate) options: LocalOptions,
@@ -222,6 +225,7 @@ impl Volume {
             core_use: CoreUse::default(),
             files: SegmentFiles::new(io, limits.open_segments, write_behind.open_files()),
             write_behind,
+            file_users: FileUsers::new(limits.open_segments),
             tails: TailShare::default(),
             options: LocalOptions::default(),
             sharing: SharedSyncPolicy::new(limits.shared_syncs),

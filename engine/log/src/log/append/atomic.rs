@@ -100,7 +100,7 @@ impl AtomicPart {
 /// Returns at a moment when no log has to read its segment for an append. An idle tail may be evicted while another is read.
 async fn prepare_tails(logs: &Logs) -> Result<(), AppendError> {
     while !logs.values().all(|log| log.is_tail_ready()) {
-        for log in logs.values() {
+        for log in logs.values().filter(|log| !log.is_tail_ready()) {
             log.prepare_tail().await?;
         }
     }

@@ -379,6 +379,7 @@ impl Log {
     /// page, for the next chunk, and the timestamp of the first batch, which determines the segment's age.
     pub(crate) fn prepare_tail(self: &Rc<Self>) -> Boxed<'_, Result<(), AppendError>> {
         Box::pin(async move {
+            let _permit = self.volume().file_users.tail_read().await;
             if let Some(base_offset) = self.segment_of_unknown_age() {
                 let first_ms = self.first_timestamp_on_disk(base_offset).await;
                 if let Some(segment) = self.state.borrow_mut().segments.find_mut(base_offset) {

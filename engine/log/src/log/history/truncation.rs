@@ -114,6 +114,7 @@ impl Log {
             self.check_appendable()?;
             self.wait_committed(self.end() - 1).await?;
             self.wait_direct().await;
+            let _permit = self.volume().file_users.truncation().await;
             let reached = self.flush_and_sync().await?;
             self.note_synced(reached);
             if reached.offset == self.end() {
@@ -211,6 +212,7 @@ impl Log {
             );
             self.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
         }
+        let _permit = volume.file_users.truncation().await;
         let _deleting = self.files.deleting.acquire(1).await;
         let _lock = self.flusher.lock().await;
         self.check_appendable()?;
