@@ -6,8 +6,16 @@ use thalweg_engine_io::bounds::{DIRECTORY_WRITES_MAX, PAGE_BYTES, ZERO_COPY_RESP
 use thalweg_engine_journal::bounds::{BATCH_BYTES_MAX, CHECKPOINT_EVERY_MS};
 const _: () = assert!(ZERO_COPY_RESPONSE_BYTES_MAX <= LARGE_BATCH_BYTES);
 
-/// An embedded engine frees the newest segment of a log without records from this size on. A smaller one is not worth the syncs.
+/// An embedded engine frees the deleted records of a log's newest segment from this size on, if the log is empty or the disk is full.
+/// Less is not worth the syncs.
 pub const DRAINED_SEGMENT_BYTES_MIN: u64 = 64 << 10;
+
+/// Otherwise it frees them from this size on. In either case they are at least this multiple of the remaining records.
+pub(crate) const PURGED_BYTES_MIN: u64 = 16 << 20;
+pub(crate) const PURGED_PER_CARRIED_BYTE: u64 = 2;
+
+/// The most bytes that are carried to a new segment for that. They pass through memory and the journal.
+pub(crate) const CARRIED_BYTES_MAX: u64 = 8 << 20;
 
 /// Maximum size of the cached journal, bytes. The kernel writes its dirty pages back every 30 s, and
 /// continuously once many pages are dirty. So the journal reuses a small set of files, and grows only while

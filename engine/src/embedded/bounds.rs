@@ -34,3 +34,6 @@ pub const EMBEDDED_FAILURE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An embedded engine divides a retention limit into at least this many segments.
 pub const RETAINED_SEGMENTS: u64 = 4;
+
+/// The logs whose deleted records a shard frees at a time.
+pub(crate) const EMBEDDED_PURGES_MAX: usize = 4;

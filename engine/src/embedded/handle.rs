@@ -277,8 +277,12 @@ impl LogHandle {
     }
 
     /// Deletes the records before `offset`, which becomes the start offset unless that is higher already. Once this has
-    /// succeeded, no crash brings them back. Disk space is freed in whole [segments](super::Options::segment_bytes). If no record
-    /// is left, the next [retention check](super::Options::retention_check_interval) frees the newest one too, from 64 KiB on.
+    /// succeeded, no crash brings them back.
+    ///
+    /// Disk space is freed at once in whole [segments](super::Options::segment_bytes). The next
+    /// [retention check](super::Options::retention_check_interval) frees the newest segment too, if at least two thirds of it are
+    /// deleted and at most 8 MiB are left, which it moves to a new one. That has to free 16 MiB, or 64 KiB if the log is empty or the
+    /// disk is full. The log's appends wait for a few syncs meanwhile.
     ///
     /// It costs several syncs, so call it for many records at a time.
     ///
@@ -302,7 +306,7 @@ impl LogHandle {
     /// Deletes the records from `offset` on, so that the next record gets that offset. Once this has succeeded, no crash brings them
     /// back. It costs several syncs. Records that compaction has removed do not return.
     ///
-    /// An append is never split. To be able to truncate anywhere, give each record an append of its own in a [`Batch`](super::Batch).
+    /// The offset may be inside an append, whose earlier records stay. A crash leaves the log as it was, or as requested.
     ///
     /// ```
     /// # use thalweg_engine::*;
@@ -310,15 +314,14 @@ impl LogHandle {
     /// # let engine = Engine::open(&dir, Options::default())?;
     /// # let log = engine.log("events", 0)?;
     /// log.append([Record::new("a")]).wait()?;
-    /// let offset = log.append([Record::new("mistake")]).wait()?;
-    /// log.truncate(offset).wait()?;
-    /// assert_eq!(log.offsets().wait()?, 0..1);
+    /// log.append([Record::new("b"), Record::new("mistake")]).wait()?;
+    /// log.truncate(2).wait()?;
+    /// assert_eq!(log.offsets().wait()?, 0..2);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///
     /// # Errors
-    /// [`Error::OutOfRange`], and [`Error::InvalidArgument`] unless `offset` is the start offset or follows an append that
-    /// compaction has kept. A broker's transaction is not split either.
+    /// [`Error::OutOfRange`], and [`Error::InvalidArgument`] if `offset` is inside a transaction that a broker has written.
     pub fn truncate(&self, offset: u64) -> Pending<()> {
         self.run(async move |shard, id| shard.truncate(id, offset).await)
     }

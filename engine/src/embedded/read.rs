@@ -24,6 +24,8 @@ pub(super) async fn read(log: &Rc<Log>, offset: u64, max_bytes: usize) -> Result
         let slice = log.read_isolated(request, Isolation::Committed).await;
         let slice = slice.map_err(|error| error_at(offset, error))?;
         if slice.total_bytes == 0 {
+            // Compaction may have removed the last records.
+            reader.next = from.max(slice.next_offset);
             if from >= log.last_stable_offset() {
                 check_no_open_transaction(log)?;
             }

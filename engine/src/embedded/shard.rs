@@ -2,7 +2,7 @@
 //! queue is closed. It reaches the disk only through its reactor, so tests run it on the simulated driver.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::io::ErrorKind;
 use std::ops::Range;
@@ -14,7 +14,7 @@ use std::task::Poll;
 
 use thalweg_engine_core::error::{IoFailure, ReadError, StorageError};
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
-use thalweg_engine_core::log::{Isolation, Log};
+use thalweg_engine_core::log::{Isolation, Log, free_deleted_records, has_deleted_records};
 use thalweg_engine_core::reactor::Io;
 use thalweg_engine_core::reactor::sync::{Latch, Semaphore, WaitGroup};
 use thalweg_engine_core::runtime::ShardContext;
@@ -26,7 +26,7 @@ use super::queue::{Operation, Queue};
 use super::read::{check_no_open_transaction, error_at, signed};
 use super::{Error, Options, Retention, lock};
 use crate::embedded::bounds::{
-    EMBEDDED_CLOSE_TIMEOUT, EMBEDDED_CREATIONS_MAX, EMBEDDED_FAILURE_CHECK_INTERVAL,
+    EMBEDDED_CLOSE_TIMEOUT, EMBEDDED_CREATIONS_MAX, EMBEDDED_FAILURE_CHECK_INTERVAL, EMBEDDED_PURGES_MAX,
 };
 
 /// What the shards share with each other and with the handles.
@@ -88,7 +88,8 @@ impl Shard {
 
     /// Serves the queue until it is closed, completes the operations that have started, and shuts down.
     pub async fn serve(self: Rc<Self>) {
-        self.spawn(async |shard| shard.free_drained_logs().await);
+        let purging = self.io.spawn("purges", Rc::clone(&self).free_deleted_records());
+        self.spawn(async |_| purging.await);
         let mut operations = Vec::new();
         while self.queue().take(&mut operations).await {
             for operation in operations.drain(..) {
@@ -191,18 +192,40 @@ impl Shard {
         &self.creating[number % EMBEDDED_CREATIONS_MAX]
     }
 
-    /// Frees the disk space of logs whose records are all deleted, until the engine closes. `delete_before` leaves that to this task,
-    /// because a queue may be drained many times a second.
-    async fn free_drained_logs(&self) {
+    /// Frees the disk space of deleted records in the logs' newest segments, until the engine closes. `delete_before` leaves that to
+    /// this task, because a queue may be drained many times a second.
+    async fn free_deleted_records(self: Rc<Self>) {
         let interval = self.shared.options.retention_check_interval;
         while self.io.timeout(interval, self.closing.wait()).await.is_err() {
-            let drained = self.storage.logs().into_iter().filter(|log| log.is_drained());
-            for log in drained.take_while(|_| !self.closing.is_set() && self.check_not_fenced().is_ok()) {
-                let Some(_unpinned) = self.pinning.try_acquire(1) else { break };
-                if let Err(error) = log.free_if_drained().await {
-                    tracing::warn!("Failed to free the disk space of {}: {error}. Retrying", log.name());
+            let mut running = VecDeque::new();
+            for log in self.storage.logs() {
+                if self.closing.is_set() || self.check_not_fenced().is_err() {
+                    break;
+                }
+                // An error is reported by the attempt.
+                if has_deleted_records(&log).await.unwrap_or(true) {
+                    running.push_back(self.io.spawn("purge", Rc::clone(&self).purge(log)));
+                }
+                // Those that run together share their checkpoints.
+                if running.len() == EMBEDDED_PURGES_MAX
+                    && let Some(oldest) = running.pop_front()
+                {
+                    oldest.await;
                 }
             }
+            for task in running {
+                task.await;
+            }
+        }
+    }
+
+    async fn purge(self: Rc<Self>, log: Rc<Log>) {
+        let lock = log.lock_appends().await;
+        let Some(_unpinned) = self.pinning.try_acquire(1) else { return };
+        if let Err(error) = free_deleted_records(&log, &lock).await
+            && log.is_open()
+        {
+            tracing::warn!("Failed to free the disk space of {}: {error}. Retrying", log.name());
         }
     }
 

@@ -113,13 +113,13 @@ impl Shard {
 
     pub async fn truncate(&self, id: PartitionId, offset: u64) -> Result<(), Error> {
         self.check_not_fenced()?;
-        self.log(id)?.rewind_to(signed(offset)).await.map_err(|error| match error {
+        let log = self.log(id)?;
+        let lock = log.lock_appends().await;
+        log.rewind_to(&lock, signed(offset)).await.map_err(|error| match error {
             RewindError::OutOfRange(log) => {
                 Error::OutOfRange { offset, start: log.start.cast_unsigned(), end: log.end.cast_unsigned() }
             }
-            RewindError::NoBoundary(below) => Error::InvalidArgument(format!(
-                "the log cannot end at offset {offset}, which is inside an append, a transaction or a compacted range. Try {below}"
-            )),
+            RewindError::InTransaction => Error::InvalidArgument(format!("the log cannot end at offset {offset}, which is inside a transaction that a broker has written")),
             RewindError::Append(error) => self.error_of(error),
         })
     }
@@ -131,7 +131,9 @@ impl Shard {
             )));
         }
         self.check_not_fenced()?;
-        self.log(id)?.reset_to(signed(offset)).await.map_err(|error| self.error_of(error))
+        let log = self.log(id)?;
+        let lock = log.lock_appends().await;
+        log.reset_to(&lock, signed(offset)).await.map_err(|error| self.error_of(error))
     }
 
     /// Advances the log start offset, and makes that durable.

@@ -106,6 +106,8 @@ pub(super) struct Comparison {
     /// Base offsets of the segments with a valid batch that is neither before the checkpoint's position nor
     /// in the journal.
     pub unexplained: Vec<i64>,
+    /// Whether the segments still have what a truncation has removed, although the journal continues the log.
+    pub has_truncated_batches: bool,
 }
 
 impl Comparison {
@@ -117,6 +119,7 @@ impl Comparison {
             skipped_from: None,
             only_copies: Vec::new(),
             unexplained: Vec::new(),
+            has_truncated_batches: false,
         }
     }
 
@@ -379,6 +382,14 @@ impl Segments {
             return Ok(Comparison::of(Fit::Exact, true));
         }
         let walk = self.walk(claim.synced, &claim.batches).await?;
+        // A truncation that carries batches commits them before it shortens the files, and flushes them only afterwards.
+        let is_continued =
+            first.is_some_and(|first| first.follows == claim.synced.offset) && claim.batches.is_durable();
+        let has_others = walk.matched == 0 && (walk.diverges_at.is_some() || !walk.unexplained.is_empty());
+        if claim.identity.is_truncating && is_continued && has_others && !claim.leads && !claim.has_later_run
+        {
+            return Ok(Comparison { has_truncated_batches: true, ..Comparison::of(Fit::Exact, true) });
+        }
         let starts_later = first.is_some_and(|first| first.follows > walk.end.max(claim.synced.offset));
         let has_no_place =
             first.is_some_and(|it| self.on_disk.iter().all(|s| s.base_offset > it.base_offset));
@@ -406,6 +417,7 @@ impl Segments {
             skipped_from: has_skipped.then_some(walk.gapless_end),
             only_copies: walk.only_copies,
             unexplained: walk.unexplained,
+            has_truncated_batches: false,
         })
     }
 

@@ -10,10 +10,10 @@ use thalweg_engine_format::format::names::{FileKind, FileStage, PartitionDirecto
 use thalweg_engine_format::state::seed::{LogSeed, SegmentSeed};
 use thalweg_engine_format::state::{LogPosition, Transactions};
 use thalweg_engine_io::canary::Canary;
-use thalweg_engine_io::error::{IoFailure, StartError};
+use thalweg_engine_io::error::{IoContext, IoFailure, StartError};
 use thalweg_engine_io::id::{PartitionId, TopicPartition};
 use thalweg_engine_io::io::{DirEntry, PAGE_BYTES};
-use thalweg_engine_io::small_file::sync;
+use thalweg_engine_io::small_file::{sync, unlink};
 use thalweg_engine_journal::journal::Lane;
 use thalweg_engine_log::log::relocation::ARRIVAL_NAME;
 use uuid::Uuid;
@@ -207,6 +207,9 @@ impl Directory {
                 self.report_trimmed(&partition, &seed, &plan).await?;
             }
             self.keep_unexplained_segments(&mut partition, &seed, &plan).await?;
+            if plan.comparison.as_ref().is_some_and(|comparison| comparison.has_truncated_batches) {
+                self.finish_truncation(&mut partition, &seed).await?;
+            }
         }
         self.leader_epoch = self.leader_epoch.max(seed.epochs.latest().unwrap_or(-1));
         self.found.insert(id, partition.on_disk);
@@ -438,6 +441,28 @@ impl Directory {
         let is_padded = |last: &SegmentSeed| last.bytes > 0 && last.bytes.is_multiple_of(PAGE_BYTES as u64);
         let is_copy = self.checkpoints.base.is_some() && partition.on_disk.last().is_some_and(is_padded);
         self.last_use.has_clean_mark && !is_copy && !self.rewound.contains(&partition.id)
+    }
+
+    /// Durably removes what follows the end of `seed`. This precedes the replay: once a replayed batch is in its segment, the next
+    /// recovery could not tell the truncated batches after it from appended ones.
+    async fn finish_truncation(&self, partition: &mut Partition, seed: &LogSeed) -> Result<(), IoFailure> {
+        for later in partition
+            .on_disk
+            .extract_if(.., |segment| segment.base_offset > seed.active_base)
+            .collect::<Vec<_>>()
+        {
+            for kind in FileKind::ALL {
+                unlink(&self.io, &kind.path(&partition.path, later.base_offset)).await?;
+            }
+        }
+        if let (Some(file), Some(kept)) = (partition.on_disk.last_mut(), seed.segments.last())
+            && file.base_offset == seed.active_base
+        {
+            let path = FileKind::Log.path(&partition.path, file.base_offset);
+            self.volume.truncate_unshared(&path, kept.bytes).await?.sync().await.context("sync", &path)?;
+            file.bytes = kept.bytes;
+        }
+        sync(&self.io, &partition.path).await
     }
 
     /// Renames the segments that are not part of the log and may have the only copy of a batch, because a replay would

@@ -135,11 +135,9 @@ impl RaftLogStorage<Types> for LogStore {
             self.entries.restart_at(first.log_id.index).await?;
         }
         for entries in entries.chunks(ENTRIES_PER_BATCH) {
+            let records = entries.iter().map(encode).collect::<io::Result<Vec<_>>>()?;
             let mut batch = self.engine.batch();
-            for entry in entries {
-                // Each entry is an append of its own, so that the log can be truncated after any of them.
-                batch.append_at(&self.entries, entry.log_id.index, [encode(entry)?]);
-            }
+            batch.append_at(&self.entries, entries[0].log_id.index, records);
             batch.commit_async().await?;
         }
         callback.io_completed(Ok(()));

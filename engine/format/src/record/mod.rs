@@ -7,6 +7,7 @@ pub mod decoder;
 pub mod decompress;
 mod lz4_high;
 pub mod old_format;
+pub mod part;
 pub mod record_check;
 pub mod reseal;
 pub mod sliced;

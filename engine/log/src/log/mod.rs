@@ -53,6 +53,7 @@ pub use files::retention::unlink_all;
 pub use files::throttle::Throttle;
 pub use flush::sync::Checkpointed;
 pub use flush::writer::{Goal, Written};
+pub use history::purge::{free_deleted_records, has_deleted_records};
 pub use history::rewind::RewindError;
 pub use partition::Log;
 pub use prefetch::Upcoming;

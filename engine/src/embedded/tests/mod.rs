@@ -2,9 +2,11 @@
 //! tests on real threads and disks.
 
 mod crash;
+mod many_logs;
 mod model;
 mod observer;
 mod operations;
+mod rewriting;
 mod snapshot;
 
 use std::pin::Pin;
@@ -283,7 +285,7 @@ fn reads_skip_aborted_transactions_and_markers_and_stop_at_an_open_transaction()
     let rest = machine.wait(log.read(5, 1)).unwrap();
     assert_eq!((rest.len(), rest.next_offset()), (0, 6));
     assert!(
-        matches!(machine.wait(log.truncate(5)), Err(Error::InvalidArgument(text)) if text.ends_with("Try 4"))
+        matches!(machine.wait(log.truncate(5)), Err(Error::InvalidArgument(text)) if text.contains("inside a transaction"))
     );
 
     machine.as_broker(&log, async |log| append_transactional(&log, 8, 1, "open").await);

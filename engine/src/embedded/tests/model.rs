@@ -5,8 +5,9 @@ use std::ops::Range;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
-use crate::{Engine, Error, LogHandle, Record, Records};
 use thalweg_engine_sim::Prng;
+
+use crate::{Engine, Error, LogHandle, Record, Records};
 
 pub const LOGS: usize = 3;
 pub const NAMES: [&str; LOGS] = ["a", "b", "c"];
@@ -18,21 +19,21 @@ pub const COMPACTED: usize = 2;
 pub struct Item {
     pub timestamp_ms: i64,
     bytes: usize,
-    is_first_of_append: bool,
+
     /// Whether compaction may have removed it. That outlasts a truncation of the later record.
     is_superseded: bool,
 }
 
 impl Item {
     fn of_append(prng: &mut Prng, bytes_max: u64) -> Vec<Item> {
-        let item = |number| Item {
+        let item = |_| Item {
             timestamp_ms: prng.below(1 << 40) as i64,
             bytes: prng.below(bytes_max) as usize,
-            is_first_of_append: number == 0,
+
             is_superseded: false,
         };
-        let mut items: Vec<_> = (0..2).map(item).collect();
-        items.truncate(prng.between(1, 2) as usize);
+        let mut items: Vec<_> = (0..3).map(item).collect();
+        items.truncate(prng.between(1, 3) as usize);
         items
     }
 
@@ -60,13 +61,6 @@ impl ModelLog {
     fn push(&mut self, item: Item, is_compacted: bool) {
         self.items.iter_mut().for_each(|old| old.is_superseded |= is_compacted && old.key() == item.key());
         self.items.push(item);
-    }
-
-    fn is_superseded(&self, offset: u64) -> bool {
-        offset
-            .checked_sub(self.start)
-            .and_then(|at| self.items.get(at as usize))
-            .is_some_and(|item| item.is_superseded)
     }
 
     fn admits(&self, found: &FoundLog) -> bool {
@@ -202,8 +196,7 @@ impl Operation {
                 };
                 Operation::Batch((0..3).map(part).collect())
             }
-            // Whether the log can end there would depend on the progress of compaction.
-            12..14 if model[log].is_superseded(offset.saturating_sub(1)) => Operation::Truncate(log, end),
+
             12..14 => Operation::Truncate(log, offset),
             14 => Operation::RestartAt(log, prng.pick(&[0, start, offset, end, end + (1 << 33)])),
             15..19 => Operation::DeleteBefore(log, prng.pick(&[offset, end])),
@@ -232,14 +225,7 @@ impl Operation {
             }
             Operation::Truncate(log, offset) => {
                 let kept = offset.checked_sub(changed[log].start)? as usize;
-                if changed[log]
-                    .items
-                    .get(kept..)?
-                    .first()
-                    .is_some_and(|next| kept > 0 && !next.is_first_of_append)
-                {
-                    return None;
-                }
+                changed[log].items.get(kept..)?;
                 changed[log].items.truncate(kept);
             }
             Operation::RestartAt(log, start) => changed[log] = ModelLog { start, items: Vec::new() },

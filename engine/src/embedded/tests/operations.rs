@@ -241,7 +241,7 @@ fn drained_queues_free_a_full_disk() {
     assert_eq!(machine.wait(logs[0].size_bytes()).unwrap(), 0);
     assert_eq!(append(&logs[0]).unwrap(), ends[0]);
     assert_eq!(machine.read(&logs[1], ends[1] - 1).len(), 1);
-    // Now there is room to roll the other one.
+    assert!(machine.wait(logs[1].size_bytes()).unwrap() < 600_000, "one record keeps its segment");
     machine.wait(logs[1].delete_before(ends[1])).unwrap();
     machine.runner.run_for(Duration::from_secs(6)).unwrap();
     assert_eq!(machine.wait(logs[1].size_bytes()).unwrap(), 0);

@@ -246,7 +246,11 @@ impl Pass<'_> {
                 let current = reader.current(&batch).await?;
                 let Ok(view) = BatchView::parse(&current) else { panic!("a batch that was just checked") };
                 let keeps_sequence = last_of_producer.get(&view.producer_id()) == Some(&view.last_offset());
-                let left = self.filter_batch(&reader, &batch, &view, rules, keeps_sequence).await?;
+                // A fetch from a gap at the end of the log would find no batch. A truncation leaves an empty one there.
+                let keeps_end =
+                    view.count() == 0 && view.producer_id() < 0 && view.last_offset() + 1 == self.log.end();
+                let left =
+                    self.filter_batch(&reader, &batch, &view, rules, keeps_sequence || keeps_end).await?;
                 changed |= left.as_ref().is_none_or(|left| left.as_ptr() != batch.as_ptr());
                 if let Some(left) = left {
                     writer.push(&left).await?;

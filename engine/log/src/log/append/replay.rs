@@ -31,7 +31,7 @@ impl Log {
     /// If the segment's last partial page cannot be read.
     pub async fn replay(self: &Rc<Self>, batch: &StoredBatch<'_>, gap: u32) -> Result<Replayed, AppendError> {
         let end = self.end();
-        let BatchHeader { base_offset, last_offset, total_bytes, max_timestamp, .. } = batch.header;
+        let BatchHeader { base_offset, last_offset, .. } = batch.header;
         if last_offset < end {
             return Ok(Replayed::Known);
         }
@@ -41,9 +41,20 @@ impl Log {
         if !self.is_tail_ready() {
             self.prepare_tail().await?;
         }
-        let state = &mut *self.state.borrow_mut();
+        let sealed = self.append_committed(&mut self.state.borrow_mut(), batch, Sequence(1));
+        Ok(Replayed::Appended { sealed: sealed.is_some() })
+    }
+
+    /// Appends a batch that the commit `sequence` has made durable. Returns the first offset of the chunk that was sealed, if any.
+    pub(crate) fn append_committed(
+        &self,
+        state: &mut LogState,
+        batch: &StoredBatch<'_>,
+        sequence: Sequence,
+    ) -> Option<Offset> {
+        let BatchHeader { last_offset, total_bytes, max_timestamp, .. } = batch.header;
         let sealed = self.make_room(state, total_bytes, last_offset, max_timestamp);
-        let mark = Mark { base_offset: Offset(end), start: 0, sequence: Sequence(1) };
+        let mark = Mark { base_offset: state.offsets.end(), start: 0, sequence };
         let now = self.io.now();
         state.tail.append(batch.bytes, mark, Offset(last_offset + 1), |_| (), now);
         state.segments.active_mut().record_append(total_bytes, last_offset, max_timestamp, now);
@@ -51,7 +62,7 @@ impl Log {
         state.offsets.commit(Offset(last_offset + 1));
         self.disk_space().appended(total_bytes as u64);
         state.remember(batch, self.io.wall_clock_ms());
-        Ok(Replayed::Appended { sealed: sealed.is_some() })
+        sealed
     }
 
     /// Flushes the sealed chunks and evicts them.

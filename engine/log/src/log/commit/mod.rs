@@ -38,6 +38,8 @@ pub(crate) struct JournalPosition {
     evicted: VecDeque<EvictedChunk>,
     /// Per lane, a commit sequence: a truncation has invalidated this log's entries in all earlier commits.
     pub(super) truncated_below: [Sequence; 2],
+    /// The first commit with batches that a truncation is about to carry; see `history::carry`.
+    carried_from: Option<Sequence>,
     direct: Direct,
     /// Set while the segments cannot be written and the unflushed records are in a spill file instead of the journal.
     spill: Option<Spill>,
@@ -54,7 +56,15 @@ impl JournalPosition {
     pub fn new(unflushed: Option<Unflushed>) -> JournalPosition {
         let (lane, spill, truncated_below) = (Lane::Durable, unflushed.map(Spill::from), [Sequence::NONE; 2]);
         let (may_exceed_journal, evicted, direct) = Default::default();
-        JournalPosition { lane, may_exceed_journal, evicted, truncated_below, direct, spill }
+        JournalPosition {
+            lane,
+            may_exceed_journal,
+            evicted,
+            truncated_below,
+            carried_from: None,
+            direct,
+            spill,
+        }
     }
 
     pub fn lane(&self) -> Lane {
@@ -79,10 +89,23 @@ impl JournalPosition {
         self.evicted.retain(|evicted| evicted.end_offset > synced);
     }
 
-    /// Gives up the log's entries in all commits so far.
-    pub fn truncate(&mut self, volume: &Volume) {
+    /// Keeps the durable journal from this commit on, until the log is truncated.
+    pub fn keep_from(&mut self, sequence: Option<Sequence>) {
+        self.carried_from = sequence;
+    }
+
+    pub fn is_carrying(&self) -> bool {
+        self.carried_from.is_some()
+    }
+
+    /// Gives up the log's entries in all commits so far, except for those from the commit `carried` on.
+    pub fn truncate(&mut self, volume: &Volume, carried: Option<Sequence>) {
         for journal in volume.journals() {
             self.truncated_below[journal.lane().index()] = Sequence(journal.committed_sequence()).next();
+        }
+        self.carried_from = None;
+        if let Some(carried) = carried {
+            self.truncated_below[Lane::Durable.index()] = carried;
         }
         self.evicted.clear();
         (self.direct, self.may_exceed_journal) = (Direct::default(), false);
@@ -144,7 +167,8 @@ impl Log {
         let LogState { journal, offsets, tail, .. } = &*self.state.borrow();
         let kept = (journal.lane == lane).then(|| journal.recoverable(offsets))?;
         let evicted = journal.evicted.iter().find(|evicted| evicted.end_offset > kept);
-        evicted.map(|it| it.first_sequence).or_else(|| tail.sequence_from(kept)).map(|first| first.0)
+        let first = evicted.map(|it| it.first_sequence).or_else(|| tail.sequence_from(kept));
+        first.or(journal.carried_from).map(|first| first.0)
     }
 
     /// Records that a checkpoint with this entry is durable.

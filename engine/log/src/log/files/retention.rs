@@ -17,11 +17,11 @@ use thalweg_engine_format::format::time_index::TimestampOffset;
 use thalweg_engine_format::state::LogPosition;
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::canary::Canary;
-use thalweg_engine_io::error::{AppendError, ReadError};
+use thalweg_engine_io::error::ReadError;
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_journal::disk::Discarder;
 
-use crate::bounds::{DELETED_SEGMENTS_PER_LOCK, DRAINED_SEGMENT_BYTES_MIN};
+use crate::bounds::DELETED_SEGMENTS_PER_LOCK;
 use crate::log::{Log, LogState, Phase};
 
 /// Why a segment is deleted, in Kafka's words.
@@ -238,35 +238,6 @@ impl Log {
         }
     }
 
-    /// Whether all records are deleted, and the segments that are not closed still take much space for them.
-    pub fn is_drained(&self) -> bool {
-        let open_bytes = |state: &LogState| state.segments.open().iter().map(|it| it.bytes).sum::<u64>();
-        self.is_open()
-            && self.log_start() == self.end()
-            && self.with_state(open_bytes) >= DRAINED_SEGMENT_BYTES_MIN
-    }
-
-    /// Rolls and deletes the active segment of a [drained](Self::is_drained) log. Kafka keeps that segment, and so does the broker.
-    pub async fn free_if_drained(self: &Rc<Self>) -> Result<(), AppendError> {
-        let lock = self.appender.lock().await;
-        if !self.is_drained() {
-            return Ok(());
-        }
-        if self.with_state(|state| state.active().bytes > 0) {
-            self.state.borrow_mut().roll(self.io.random());
-        }
-        match self.flush_and_sync().await.inspect_err(|_| self.enqueue()) {
-            // A truncation needs no flush, but holds up appends for a checkpoint.
-            Err(failure) if failure.is_no_space() => {
-                let _pin = self.pin_segments().await;
-                return self.remove_all_records(&lock, self.end()).await;
-            }
-            flushed => flushed?,
-        };
-        self.drop_segments(self.with_state(|state| state.below(state.local_start())), Fate::Deleted);
-        Ok(())
-    }
-
     /// Advances the log start offset to `before`, where -1 means the high watermark. Earlier records become
     /// unreadable at once, and segments entirely below it are deleted. The caller makes the change durable
     /// with a checkpoint. `before` may be in the remote part, which ends once it reaches the local start.
@@ -301,6 +272,11 @@ impl Log {
             self.drop_segments(gone, Fate::Deleted);
             Ok(self.log_start())
         })
+    }
+
+    /// Deletes the closed segments that lie wholly below the local start.
+    pub(crate) fn drop_deleted_segments(self: &Rc<Self>) {
+        self.drop_segments(self.with_state(|state| state.below(state.local_start())), Fate::Deleted);
     }
 
     /// Removes segments from the front of the log, and deletes their files in the background. It does nothing

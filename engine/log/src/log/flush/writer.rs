@@ -168,6 +168,10 @@ impl Log {
     /// Plans the next write of data below offset `until`.
     fn next_write(&self, goal: Goal, until: Offset) -> Option<Write> {
         let state = self.state.borrow();
+        if state.history.is_truncating() {
+            // The files still have the truncated batches, and are shortened next.
+            return None;
+        }
         let committed = state.writable_end(goal).min(until);
         let mut writes = state.tail.chunks().iter().filter_map(|chunk| Write::plan(chunk, committed, goal));
         let first = writes.next()?;

@@ -7,6 +7,8 @@
 //! indistinguishable from the original. It is recorded when a chunk is flushed, so it costs an append
 //! nothing.
 
+mod carry;
+pub(super) mod purge;
 mod restart;
 pub(super) mod rewind;
 pub(super) mod truncation;

@@ -6,18 +6,23 @@
 use std::ops::Range;
 use std::rc::Rc;
 
+use bytes::Bytes;
+use thalweg_engine_format::record::part::part_of_batch;
 use thalweg_engine_format::state::LogPosition;
-use thalweg_engine_io::error::AppendError;
+use thalweg_engine_io::error::{AppendError, Rejection};
+use thalweg_engine_journal::bounds::BATCH_BYTES_MAX;
 
+use super::carry::Carried;
 use super::restart::Predecessor;
 use super::truncation::{Remainder, append_error};
-use crate::log::{AppendLock, Log};
+use crate::log::read::slice::joined;
+use crate::log::{AppendLock, Isolation, Log, ReadRequest};
 
 pub enum RewindError {
     /// The log has these offsets.
     OutOfRange(Range<i64>),
-    /// No batch ends at the offset, or a transaction spans it. This lower offset is the next to try.
-    NoBoundary(i64),
+    /// A transaction spans the offset. Its coordinator would not end it a second time.
+    InTransaction,
     Append(AppendError),
 }
 
@@ -28,9 +33,9 @@ impl From<AppendError> for RewindError {
 }
 
 impl Log {
-    /// Durably removes the records from offset `end` on.
-    pub async fn rewind_to(self: &Rc<Self>, end: i64) -> Result<(), RewindError> {
-        let (lock, _pin) = (self.appender.lock().await, self.pin_segments().await);
+    /// Durably removes the records from offset `end` on. If no batch ends there, one is rewritten so that it does.
+    pub async fn rewind_to(self: &Rc<Self>, lock: &AppendLock, end: i64) -> Result<(), RewindError> {
+        let _pin = self.pin_segments().await;
         self.check_appendable()?;
         let start = self.log_start();
         if !(start..=self.end()).contains(&end) {
@@ -41,29 +46,35 @@ impl Log {
         }
         if end == start {
             // The log start offset may be inside a batch.
-            return Ok(self.remove_all_records(&lock, end).await?);
+            return Ok(self.remove_all_records(lock, end).await?);
         }
-        self.flush_all_appends(&lock).await?;
+        self.flush_all_appends(lock).await?;
         let at = self.position_of(end).await.map_err(append_error)?;
-        if at.offset != end {
-            return Err(RewindError::NoBoundary(at.offset.max(start)));
+        let (at, remainder) = if at.offset < start {
+            (LogPosition::start_of(start), Remainder::Nothing(Predecessor::default()))
+        } else {
+            let rebuilt = self.rebuild_producers(at.offset).await.map_err(append_error)?;
+            if self.splits_transaction(at.offset, &rebuilt) {
+                return Err(RewindError::InTransaction);
+            }
+            (at, Remainder::Prefix(rebuilt))
+        };
+        let mut carried = Carried::default();
+        if at.offset < end {
+            let last = last_batch(self, at, end).await?.ok_or(RewindError::InTransaction)?;
+            carried = Carried::commit(self, lock, at, last).await?;
         }
-        let rebuilt = self.rebuild_producers(end).await.map_err(append_error)?;
-        if let Some(first_offset) = self.transaction_open_at(end, &rebuilt) {
-            // Its coordinator would not end it a second time.
-            return Err(RewindError::NoBoundary(first_offset.max(start)));
-        }
-        Ok(self.truncate_durably(&lock, at, Remainder::Prefix(rebuilt)).await?)
+        Ok(self.truncate_and_carry(lock, at, remainder, carried).await?)
     }
 
     /// Durably removes all records. The next one gets `offset`.
-    pub async fn reset_to(self: &Rc<Self>, offset: i64) -> Result<(), AppendError> {
-        let (lock, _pin) = (self.appender.lock().await, self.pin_segments().await);
-        self.remove_all_records(&lock, offset).await
+    pub async fn reset_to(self: &Rc<Self>, lock: &AppendLock, offset: i64) -> Result<(), AppendError> {
+        let _pin = self.pin_segments().await;
+        self.remove_all_records(lock, offset).await
     }
 
     /// It works on a full disk too, where the records cannot be flushed first. The caller holds the pin.
-    pub(crate) async fn remove_all_records(
+    pub(super) async fn remove_all_records(
         self: &Rc<Self>,
         lock: &AppendLock,
         next_offset: i64,
@@ -82,5 +93,21 @@ impl Log {
             self.disk_space().set_full(false);
         }
         Ok(())
+    }
+}
+
+/// The batch with which the log continues `at`, in order to end at `end`. None if it would have a part of a transaction.
+async fn last_batch(log: &Rc<Log>, at: LogPosition, end: i64) -> Result<Option<Bytes>, AppendError> {
+    if end - at.segment > i64::from(i32::MAX) {
+        return Err(Rejection::OffsetsExhausted.into());
+    }
+    let spanning =
+        log.read_isolated(ReadRequest::scan(end, 1), Isolation::Replica).await.map_err(append_error)?;
+    let part = part_of_batch(&log.io, &joined(spanning.bytes), at.offset..end).await;
+    match part.map_err(|what| Rejection::Unreadable { what })? {
+        Some(batch) if batch.len() > BATCH_BYTES_MAX => {
+            Err(Rejection::TooLarge { bytes: batch.len(), max: BATCH_BYTES_MAX }.into())
+        }
+        batch => Ok(batch.map(Bytes::from)),
     }
 }

@@ -20,6 +20,7 @@ use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::small_file::sync;
 use thalweg_engine_journal::bounds::JOURNAL_RETRY_MS;
 
+use super::carry::Carried;
 use super::restart::Predecessor;
 use crate::log::files::retention::unlink_all;
 use crate::log::producers::rebuild::RebuiltProducers;
@@ -90,7 +91,7 @@ impl Log {
     }
 
     pub fn is_truncating(&self) -> bool {
-        self.state.borrow().history.is_truncating
+        self.with_state(|state| state.history.is_truncating || state.journal.is_carrying())
     }
 
     /// Changes with each truncation, after which an offset may have another record.
@@ -165,10 +166,11 @@ impl Log {
 
     /// Truncates the in-memory state to `at`. Returns the base offsets of the removed segments.
     async fn truncate_state(
-        &self,
+        self: &Rc<Self>,
         _: &AppendLock,
         at: LogPosition,
         remainder: Remainder,
+        carried: Carried,
     ) -> Result<Vec<i64>, AppendError> {
         // Wait for a checkpoint in progress, which would record the state before the truncation.
         let volume = self.volume();
@@ -183,11 +185,12 @@ impl Log {
         let state = &mut *guard;
         self.disk_space().discarded(state.tail.unwritten_bytes());
         while self.drop_front(state) {}
-        state.journal.truncate(&volume);
+        state.journal.truncate(&volume, carried.first_sequence());
         let gone = match remainder {
             Remainder::Prefix(rebuilt) => state.truncate_to(at, rebuilt, self.io.now()),
             Remainder::Nothing(predecessor) => state.truncate_fully(at, predecessor),
         };
+        carried.append_to(self, state);
         drop(guard);
         self.indexer.note_truncation(at.segment, &self.state.borrow().segments);
         self.announce_progress(&self.state.borrow());
@@ -201,7 +204,18 @@ impl Log {
         at: LogPosition,
         remainder: Remainder,
     ) -> Result<(), AppendError> {
-        let gone = self.truncate_state(lock, at, remainder).await?;
+        self.truncate_and_carry(lock, at, remainder, Carried::default()).await
+    }
+
+    /// As [`truncate_durably`](Self::truncate_durably), and the log continues with `carried`.
+    pub(super) async fn truncate_and_carry(
+        self: &Rc<Self>,
+        lock: &AppendLock,
+        at: LogPosition,
+        remainder: Remainder,
+        carried: Carried,
+    ) -> Result<(), AppendError> {
+        let gone = self.truncate_state(lock, at, remainder, carried).await?;
         let volume = self.volume();
         while let Err(failure) = volume.try_state_stored().await {
             self.check_appendable()?;
@@ -234,6 +248,9 @@ impl Log {
         self.files.sent_below.set(self.files.sent_below.get().min(at.offset));
         self.state.borrow_mut().history.is_truncating = false;
         volume.checkpoints.stale.set(true);
+        if self.has_tail() {
+            self.enqueue();
+        }
         Ok(())
     }
 

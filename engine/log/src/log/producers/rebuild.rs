@@ -33,10 +33,10 @@ pub(crate) struct RebuiltProducers {
 }
 
 impl Log {
-    /// The first offset of a transaction that would be open after a truncation to `end`.
-    pub(crate) fn transaction_open_at(&self, end: i64, rebuilt: &RebuiltProducers) -> Option<i64> {
+    /// Whether a transaction would be open after a truncation to `end`.
+    pub(crate) fn splits_transaction(&self, end: i64, rebuilt: &RebuiltProducers) -> bool {
         let known = self.state.borrow().producers.transactions.open_at(end);
-        known.into_iter().chain(rebuilt.transactions.open_at(end)).map(|open| open.first_offset).min()
+        !known.is_empty() || !rebuilt.transactions.open_at(end).is_empty()
     }
 
     /// Reads the producer state at `end` that a truncation cannot derive from memory. The caller holds the append lock.

@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::rc::Rc;
 
 use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::state::LogPosition;
 use thalweg_engine_format::unit::{Offset, Position};
 use thalweg_engine_io::error::{AppendError, IoContext, IoFailure};
 use thalweg_engine_io::io::{AlignedBuf, PAGE_BYTES};
@@ -24,9 +25,10 @@ impl Log {
         timestamp_ms: i64,
     ) -> Option<Offset> {
         let now = self.io.cached_now();
-        if state.active().must_roll(&state.options, bytes, last_offset, timestamp_ms, now)
-            || state.segments.must_leave_linked_segment()
-        {
+        let is_due = state.active().must_roll(&state.options, bytes, last_offset, timestamp_ms, now)
+            || state.segments.must_leave_linked_segment();
+        // A truncation shortens the file of the active segment.
+        if is_due && !state.history.is_truncating() {
             state.roll(self.io.random());
         }
         if state.tail.has_room(state.active().base_offset, bytes) {
@@ -122,16 +124,25 @@ impl Log {
         let _lock = self.flusher.lock().await;
         self.check_appendable()?;
         let at = self.with_state(LogState::end_position);
+        let page = self.read_last_page(at).await?;
+        self.state.borrow_mut().tail.set_carry(at, page);
+        Ok(())
+    }
+
+    /// Reads the part of a segment's page that precedes `at`.
+    pub(crate) async fn read_last_page(&self, at: LogPosition) -> Result<Vec<u8>, IoFailure> {
         let path = self.path_of(FileKind::Log, at.segment);
         let (page, wanted) = Position(at.position).split_page();
+        if wanted == 0 {
+            return Ok(Vec::new());
+        }
         let file = self.volume().files.open(&path).await?;
         let (read, buf) = file.read_at(AlignedBuf::zeroed(PAGE_BYTES), PAGE_BYTES, page.0).await;
         let read = read.context("read", &path)?;
         if read < wanted {
             let error = std::io::Error::from(ErrorKind::UnexpectedEof);
-            return Err(IoFailure::new("read", &path, error).into());
+            return Err(IoFailure::new("read", &path, error));
         }
-        self.state.borrow_mut().tail.carry = Some((at, buf[..wanted].to_vec()));
-        Ok(())
+        Ok(buf[..wanted].to_vec())
     }
 }

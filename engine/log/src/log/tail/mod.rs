@@ -260,6 +260,11 @@ impl Tail {
         }
     }
 
+    /// Sets the partial page before `at`, the log end.
+    pub fn set_carry(&mut self, at: LogPosition, page: Vec<u8>) {
+        self.carry = Some((at, page));
+    }
+
     pub fn forget_carry(&mut self) {
         self.carry = None;
     }
