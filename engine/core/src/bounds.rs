@@ -48,3 +48,10 @@ pub const HELD_WRITERS_MAX: usize = 128;
 
 /// Kernel workers of recovery's ring. Each file creation, allocation or sync blocks one of them.
 pub const RECOVERY_WORKERS: u32 = RECOVERY_LOGS_MAX as u32;
+
+/// A backup from a snapshot reads the checkpoints again after it has copied this many bytes for each log, which is several times
+/// the size of a log's entry.
+pub(crate) const BACKUP_BYTES_PER_VALIDATED_LOG: u64 = 4 << 10;
+
+/// The logs that a shard copies to a backup at a time. Their syncs overlap.
+pub(crate) const BACKUP_COPIES_MAX: usize = 4;

@@ -37,3 +37,6 @@ pub const RETAINED_SEGMENTS: u64 = 4;
 
 /// The logs whose deleted records a shard frees at a time.
 pub(crate) const EMBEDDED_PURGES_MAX: usize = 4;
+
+/// The truncations and deletions that a shard runs at a time. Thousands share a checkpoint.
+pub(crate) const EMBEDDED_REMOVALS_MAX: usize = 1 << 20;

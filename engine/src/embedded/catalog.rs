@@ -2,13 +2,14 @@
 //!
 //! Invariant: the partitions of a name get one topic id, because a broker serves them only then.
 
-use std::collections::{BTreeMap, HashMap};
-use std::path::PathBuf;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::path::{Path, PathBuf};
 
 use thalweg_engine_core::error::Corruption;
 use thalweg_engine_core::format::names::check_topic_name;
 use thalweg_engine_core::format::topic_id;
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
+use thalweg_engine_core::recovery::snapshot::missing::{self, MissingLogs};
 use uuid::Uuid;
 
 use super::Error;
@@ -26,6 +27,9 @@ pub(super) struct Catalog {
     topics: HashMap<String, Uuid>,
     /// A held file whose topic has no log, so that its name is unknown.
     orphan: Option<PathBuf>,
+    /// The logs whose directories are gone, and the directory in which they were.
+    missing: MissingLogs,
+    dir: PathBuf,
 }
 
 impl Catalog {
@@ -61,8 +65,41 @@ impl Catalog {
         self.orphan = held.find(|(id, _)| !is_known(id.topic)).map(|(_, path)| path);
     }
 
+    /// Notes the logs whose directories are gone, once all others are inserted. It skips those that were only renamed, and those
+    /// that are `held`, for which `thalweg recover` decides. Returns whether it has skipped any.
+    pub fn set_missing(
+        &mut self,
+        dir: &Path,
+        mut missing: MissingLogs,
+        held: &[(PartitionId, PathBuf)],
+    ) -> bool {
+        let known: HashSet<_> = self.logs.values().chain(held.iter().map(|(id, _)| id)).collect();
+        let before = missing.len();
+        missing.retain(|name, topic| {
+            !RESERVED_NAMES.contains(&&*name.topic)
+                && topic.is_none_or(|topic| !known.contains(&PartitionId { topic, index: name.partition }))
+        });
+        let has_skipped = missing.len() < before;
+        for (name, id) in missing.iter().filter_map(|(name, id)| Some((name, (*id)?))) {
+            if !self.topics.values().any(|taken| *taken == id) {
+                self.topics.entry(name.topic.clone()).or_insert(id);
+            }
+        }
+        (self.missing, self.dir) = (missing, dir.to_owned());
+        has_skipped
+    }
+
+    pub fn missing(&self) -> &MissingLogs {
+        &self.missing
+    }
+
+    pub fn forget_missing(&mut self, name: &TopicPartition) {
+        self.missing.remove(name);
+    }
+
     pub fn names(&self) -> Vec<(String, u32)> {
-        let names = self.logs.keys().filter(|name| !RESERVED_NAMES.contains(&&*name.topic));
+        let names: BTreeSet<_> = self.logs.keys().chain(self.missing.keys()).collect();
+        let names = names.into_iter().filter(|name| !RESERVED_NAMES.contains(&&*name.topic));
         names.map(|name| (name.topic.clone(), name.partition.cast_unsigned())).collect()
     }
 
@@ -78,6 +115,9 @@ impl Catalog {
         let name = TopicPartition { topic: topic.to_owned(), partition: partition.cast_signed() };
         if let Some(id) = self.logs.get(&name) {
             return Ok((name, *id));
+        }
+        if self.missing.contains_key(&name) {
+            return Err(Error::Corrupt(missing::damage(&self.dir, &name)));
         }
         if partition >= EMBEDDED_PARTITIONS_MAX {
             return Err(Error::InvalidArgument(format!(

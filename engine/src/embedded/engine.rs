@@ -10,11 +10,14 @@ use std::thread::JoinHandle;
 use thalweg_engine_core::dir_lock::DirLock;
 use thalweg_engine_core::error::{IoContext, IoFailure};
 use thalweg_engine_core::handover::Handover;
+use thalweg_engine_core::id::TopicPartition;
+use thalweg_engine_core::recovery::snapshot::missing;
 use thalweg_engine_core::runtime;
 use thalweg_engine_core::runtime::{Hosting, ShardContext, panic_message, spawn_embedded};
 
 use super::pending::prepared;
 use super::shard::{Shard, Shared};
+use super::snapshot::on_reactor;
 use super::{Batch, Error, LogHandle, Options, Pending, directory, lock};
 
 /// An open directory of logs. The [crate's first page](crate) is its tutorial.
@@ -68,8 +71,14 @@ impl Engine {
         if inner.shared.queues.iter().any(|_| ready_shards.recv().is_err()) {
             return Err(inner.close().err().unwrap_or_else(Error::abandoned));
         }
-        let held = directory::held_files(&dir)?;
-        lock(&inner.shared.catalog).set_held(held);
+        let (held, mut catalog) = (Vec::from_iter(directory::held_files(&dir)?), lock(&inner.shared.catalog));
+        let missing = std::mem::take(&mut *lock(&inner.shared.missing_at_open));
+        let has_skipped = catalog.set_missing(&dir, missing, &held);
+        catalog.set_held(held.into_iter());
+        drop(catalog);
+        if has_skipped {
+            inner.shared.queues[0].run(async |shard| shard.store_missing(None).await).wait()?;
+        }
         Ok(Engine(Arc::new(inner)))
     }
 
@@ -88,6 +97,7 @@ impl Engine {
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] for another name or partition, and [`Error::Corrupt`] if recovery has found the log damaged.
+    /// A log whose directory is missing counts as damaged, until that is back or [`delete_log`](Self::delete_log) has been called.
     pub fn log(&self, name: &str, partition: u32) -> Result<LogHandle, Error> {
         self.log_async(name, partition).wait()
     }
@@ -115,7 +125,7 @@ impl Engine {
         })
     }
 
-    /// Deletes a log with all its records, also a damaged one. Once this has succeeded, no crash brings it back. Its files are removed
+    /// Deletes a log with all its records, also a damaged or missing one. Once this has succeeded, no crash brings it back. Its files are removed
     /// in the background. A log that does not exist is no error.
     ///
     /// The operations of its handles fail with [`Error::Deleted`], until [`log`](Self::log) creates it again, starting at offset 0.
@@ -134,6 +144,10 @@ impl Engine {
     /// [`Error::Unusable`] if a broker has used the directory, because its metadata lists the logs. [`Error::Fenced`] if the
     /// deletion fails: the next `open` finds the whole log or none.
     pub fn delete_log(&self, name: &str, partition: u32) -> Pending<()> {
+        let missing = TopicPartition { topic: name.to_owned(), partition: partition.cast_signed() };
+        if lock(&self.shared().catalog).missing().contains_key(&missing) {
+            return self.shared().queues[0].run(async |shard| shard.store_missing(Some(missing)).await);
+        }
         let resolved = lock(&self.shared().catalog).resolve_for_deletion(name, partition);
         match resolved {
             Ok(Some((name, id))) => {
@@ -262,6 +276,9 @@ fn run(dir: &Path, shared: &Arc<Shared>, ready: Sender<()>) -> Result<(), Error>
     let driver = shared.options.driver.select().map_err(|error| Error::Unusable(error.to_string()))?;
     directory::mark_for_broker(dir)?;
     dir_lock.keep_file();
+    let own_dir = dir.to_owned();
+    *lock(&shared.missing_at_open) =
+        on_reactor(async move |io| missing::update(io, &own_dir).await.map_err(Error::of_snapshot))?;
     let (options, for_shards) = (shared.options.for_engine(dir), Arc::clone(shared));
     let main = move |context: Rc<ShardContext>| {
         IS_ENGINE_THREAD.set(true);

@@ -10,6 +10,7 @@
 //! Invariants: a shard starts operations in the order of its queue. Every operation gets a result, also if its shard stops.
 //! No log has retention or compaction unless the caller has set it in this run.
 
+mod backup;
 mod batch;
 pub(crate) mod bounds;
 mod catalog;

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::io::ErrorKind;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::Path;
 use std::pin::pin;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex};
@@ -17,9 +17,12 @@ use thalweg_engine_core::id::{PartitionId, TopicPartition};
 use thalweg_engine_core::log::{Isolation, Log, free_deleted_records, has_deleted_records};
 use thalweg_engine_core::reactor::Io;
 use thalweg_engine_core::reactor::sync::{Latch, Semaphore, WaitGroup};
+use thalweg_engine_core::recovery::snapshot::missing::{self, MissingLogs};
+use thalweg_engine_core::recovery::snapshot::{BackupTarget, CopiedLog, PinnedLogs, SnapshotError};
 use thalweg_engine_core::runtime::ShardContext;
 use thalweg_engine_core::storage::Storage;
 
+use super::backup::Backups;
 use super::catalog::Catalog;
 use super::pending::Reply;
 use super::queue::{Operation, Queue};
@@ -35,6 +38,10 @@ pub(super) struct Shared {
     /// The queue of each shard.
     pub queues: Vec<Queue>,
     pub catalog: Mutex<Catalog>,
+    /// The logs without a directory, from before recovery until the catalog has the others.
+    pub missing_at_open: Mutex<MissingLogs>,
+    /// Held during a backup. A second one would wait for the pins of the first, and hold up truncations meanwhile.
+    pub backup: Mutex<()>,
     /// The first error of a shard's shutdown.
     pub shutdown_error: Mutex<Option<Error>>,
 }
@@ -42,7 +49,14 @@ pub(super) struct Shared {
 impl Shared {
     pub fn new(options: Options) -> Shared {
         let queues = (0..options.shards).map(|_| Queue::new(options.buffer_bytes)).collect();
-        Shared { options, queues, catalog: Mutex::default(), shutdown_error: Mutex::default() }
+        Shared {
+            options,
+            queues,
+            catalog: Mutex::default(),
+            missing_at_open: Mutex::default(),
+            backup: Mutex::default(),
+            shutdown_error: Mutex::default(),
+        }
     }
 
     pub fn queue_of(&self, id: PartitionId) -> &Queue {
@@ -57,8 +71,9 @@ pub(super) struct Shard {
     index: usize,
     pub running: WaitGroup,
     closing: Latch,
-    /// Held by a backup, and while a drained log is truncated, which pins do not prevent.
-    pinning: Semaphore,
+    pub backups: Backups,
+    /// Held while the list of missing logs is written.
+    listing: Semaphore,
     /// Striped locks: they bound the concurrent creations and deletions, and serialize those of one log.
     creating: [Semaphore; EMBEDDED_CREATIONS_MAX],
     /// The number of deletions in progress, for each log that has one.
@@ -80,7 +95,8 @@ impl Shard {
             index: usize::from(context.id.0),
             running: WaitGroup::new(),
             closing: Latch::new(),
-            pinning: Semaphore::new(1),
+            backups: Backups::new(),
+            listing: Semaphore::new(1),
             creating: std::array::from_fn(|_| Semaphore::new(1)),
             deletions: RefCell::default(),
         })
@@ -171,8 +187,12 @@ impl Shard {
     }
 
     async fn remove(&self, id: PartitionId) -> Result<(), Error> {
-        if let Some(log) = self.storage.log(id) {
-            let _paused = log.pause_appends().await;
+        let paused = match self.storage.log(id) {
+            Some(log) => Some((log.pause_appends().await, log)),
+            None => None,
+        };
+        let _removal = self.backups.begin_removal(id).await;
+        if let Some((_paused, log)) = paused {
             // A removed log would acknowledge its direct appends without writing them.
             log.wait_direct().await;
         }
@@ -185,6 +205,25 @@ impl Shard {
             }
             removed => removed.map_err(Error::of_storage),
         }
+    }
+
+    /// Durably stores the catalog's missing logs, after it has deleted one of them.
+    pub async fn store_missing(&self, deleted: Option<TopicPartition>) -> Result<(), Error> {
+        let _listing = self.listing.acquire(1).await;
+        let mut left = lock(&self.shared.catalog).missing().clone();
+        left.retain(|name, _| Some(name) != deleted.as_ref());
+        missing::store(&self.io, self.dir(), &left).await?;
+        deleted.inspect(|name| lock(&self.shared.catalog).forget_missing(name));
+        Ok(())
+    }
+
+    pub fn dir(&self) -> &Path {
+        self.storage.volumes()[0].dir()
+    }
+
+    /// Copies this shard's logs as they are now.
+    pub async fn copy_to(&self, target: &BackupTarget) -> Result<Vec<CopiedLog>, SnapshotError> {
+        self.backups.run(PinnedLogs::take(&self.io, &self.storage, self.shared.options.shards), target).await
     }
 
     fn creation_lock(&self, id: PartitionId) -> &Semaphore {
@@ -221,7 +260,7 @@ impl Shard {
 
     async fn purge(self: Rc<Self>, log: Rc<Log>) {
         let lock = log.lock_appends().await;
-        let Some(_unpinned) = self.pinning.try_acquire(1) else { return };
+        let Some(_removal) = self.backups.try_begin_removal() else { return };
         if let Err(error) = free_deleted_records(&log, &lock).await
             && log.is_open()
         {
@@ -252,25 +291,6 @@ impl Shard {
     /// Waits until the log ends after `offset`. It gives up when the engine closes or the caller drops its side of `reply`.
     pub async fn wait_for(&self, id: PartitionId, offset: u64, reply: &Reply<u64>) -> Result<u64, Error> {
         self.while_wanted(reply, self.wait_past(id, signed(offset))).await
-    }
-
-    /// Keeps all segments, from when `pinned` gets the directory until the caller drops its side of `held`.
-    pub async fn pin_segments(&self, pinned: Reply<PathBuf>, held: Reply<()>) {
-        let mut pinned = Some(pinned);
-        let hold = async {
-            let mut pins = vec![self.pinning.acquire(1).await];
-            for log in self.storage.logs() {
-                pins.push(log.pin_segments().await);
-            }
-            pinned
-                .take()
-                .into_iter()
-                .for_each(|reply| reply.send(Ok(self.storage.volumes()[0].dir().to_owned())));
-            std::future::pending().await
-        };
-        if let (Err(error), Some(reply)) = (self.while_wanted(&held, hold).await, pinned) {
-            reply.send(Err(error));
-        }
     }
 
     async fn while_wanted<T>(

@@ -1,7 +1,6 @@
 //! Read-only access and backups. Each call runs `recovery::snapshot` on a temporary reactor.
 
 use std::ops::Range;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -12,13 +11,9 @@ use thalweg_engine_core::reactor::Io;
 use thalweg_engine_core::recovery::snapshot::{DirectorySnapshot, LogSnapshot};
 use thalweg_engine_core::runtime::{panic_message, spawn_embedded, with_reactor};
 
-use super::pending::pending;
-use super::queue::Queue;
+use super::backup::{like, target_outside};
 use super::read::{Reader, signed, undecodable};
-use super::{Engine, Error, Pending, Records};
-
-/// A deletion that began before the pins can disturb the first attempts.
-const BACKUP_ATTEMPTS_MAX: usize = 4;
+use super::{Error, Records};
 
 /// A read-only view of a directory's logs, as they were when it was opened or refreshed.
 ///
@@ -67,7 +62,7 @@ impl Snapshot {
     /// attempts in a row, by creating, truncating or deleting logs, or by reusing its write-ahead log faster than that is read.
     pub fn open(dir: impl AsRef<Path>) -> Result<Snapshot, Error> {
         let dir = absolute(dir.as_ref())?;
-        run(async move |io| Snapshot::open_on(io, dir).await)
+        on_reactor(async move |io| Snapshot::open_on(io, dir).await)
     }
 
     /// Advances this snapshot, but not its clones, to the present.
@@ -138,7 +133,7 @@ impl Snapshot {
     /// [`Error::Changed`], [`Error::OutOfRange`], and those of [`offsets`](Self::offsets).
     pub fn read(&self, name: &str, partition: u32, offset: u64, max_bytes: usize) -> Result<Records, Error> {
         let (snapshot, name) = (self.clone(), name.to_owned());
-        run(async move |io| snapshot.read_on(io, &name, partition, offset, max_bytes).await)
+        on_reactor(async move |io| snapshot.read_on(io, &name, partition, offset, max_bytes).await)
     }
 
     /// Copies exactly this snapshot to the new directory `path`, whose parent must exist. The copy is durable on return, and an
@@ -167,25 +162,9 @@ impl Snapshot {
     /// [`Error::Unusable`] if either directory exists, and [`Error::Corrupt`] if any log is damaged. After [`Error::Changed`] nothing
     /// is left of the copy: refresh the snapshot and try again.
     pub fn backup(&self, path: impl AsRef<Path>) -> Result<(), Error> {
-        let (view, path) = (Arc::clone(&self.view), absolute(path.as_ref())?);
-        if let Some(parent) = path.parent()
-            && canonical(parent)?.starts_with(canonical(&self.dir)?)
-        {
-            return Err(Error::Unusable(format!(
-                "cannot write a backup to {}: name a new directory outside that of the logs",
-                path.display()
-            )));
-        }
-        let dir = self.dir.clone();
-        let protect = move |copy: &Path| {
-            let (mode, allowed) = (copy.metadata()?.mode(), dir.metadata()?.mode() | !0o077);
-            if mode & allowed == mode {
-                Ok(())
-            } else {
-                std::fs::set_permissions(copy, PermissionsExt::from_mode(mode & allowed))
-            }
-        };
-        run(async move |io| view.backup(io, &path, protect).await.map_err(Error::of_snapshot))
+        let (view, path) = (Arc::clone(&self.view), target_outside(&self.dir, path.as_ref())?);
+        let protect = like(self.dir.clone());
+        on_reactor(async move |io| view.backup(io, &path, protect).await.map_err(Error::of_snapshot))
     }
 
     pub(super) async fn open_on(io: &Io, dir: PathBuf) -> Result<Snapshot, Error> {
@@ -229,57 +208,18 @@ impl Snapshot {
     }
 }
 
-impl Engine {
-    /// Copies all that is acknowledged to the new directory `path`, as [`Snapshot::backup`] does. It blocks. Appends go on meanwhile,
-    /// but no disk space is freed, so that retention, compaction and `delete_before` cannot disturb the copy.
-    ///
-    /// ```
-    /// # use thalweg_engine::*;
-    /// # let (dir, backups) = (tempfile::tempdir()?, tempfile::tempdir()?);
-    /// # let (engine, path) = (Engine::open(&dir, Options::default())?, backups.path().join("monday"));
-    /// engine.log("events", 0)?.append([Record::new("a")]).wait()?;
-    /// engine.backup(&path)?;
-    /// assert_eq!(Snapshot::open(&path)?.offsets("events", 0)?, 0..1);
-    /// # Ok::<(), Box<dyn std::error::Error>>(())
-    /// ```
-    ///
-    /// # Errors
-    /// As [`Snapshot::open`] and [`Snapshot::backup`]. [`Error::Changed`] if logs keep being truncated or deleted during the copy.
-    pub fn backup(&self, path: impl AsRef<Path>) -> Result<(), Error> {
-        let (mut dir, mut pins) = (PathBuf::new(), Vec::new());
-        // One shard after the other, so that two backups cannot wait for each other.
-        for queue in &self.shared().queues {
-            let (pinned, held) = pin_segments(queue);
-            dir = pinned.wait()?;
-            pins.push(held);
-        }
-        let mut attempts = (0..BACKUP_ATTEMPTS_MAX).map(|_| Snapshot::open(&dir)?.backup(&path));
-        attempts.find(|outcome| !matches!(outcome, Err(Error::Changed))).unwrap_or(Err(Error::Changed))
-    }
-}
-
-/// The first result says that the shard's segments are pinned. Dropping the second releases them.
-pub(super) fn pin_segments(queue: &Queue) -> (Pending<PathBuf>, Pending<()>) {
-    let (reply, held) = pending();
-    (queue.submit(|shard, pinned| shard.spawn(async |shard| shard.pin_segments(pinned, reply).await)), held)
-}
-
 impl std::fmt::Debug for Snapshot {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Snapshot({})", self.dir.display())
     }
 }
 
-fn absolute(path: &Path) -> Result<PathBuf, IoFailure> {
+pub(super) fn absolute(path: &Path) -> Result<PathBuf, IoFailure> {
     std::path::absolute(path).context("resolve", path)
 }
 
-fn canonical(path: &Path) -> Result<PathBuf, IoFailure> {
-    path.canonicalize().context("resolve", path)
-}
-
 /// Runs `work` on a thread of its own, so that the reactor leaves the caller's thread as it is.
-fn run<T: Send + 'static>(
+pub(super) fn on_reactor<T: Send + 'static>(
     work: impl AsyncFnOnce(&Io) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
     let thread = spawn_embedded("thalweg-reader", move || {

@@ -115,6 +115,7 @@ impl Shard {
         self.check_not_fenced()?;
         let log = self.log(id)?;
         let lock = log.lock_appends().await;
+        let _removal = self.backups.begin_removal(id).await;
         log.rewind_to(&lock, signed(offset)).await.map_err(|error| match error {
             RewindError::OutOfRange(log) => {
                 Error::OutOfRange { offset, start: log.start.cast_unsigned(), end: log.end.cast_unsigned() }
@@ -133,6 +134,7 @@ impl Shard {
         self.check_not_fenced()?;
         let log = self.log(id)?;
         let lock = log.lock_appends().await;
+        let _removal = self.backups.begin_removal(id).await;
         log.reset_to(&lock, signed(offset)).await.map_err(|error| self.error_of(error))
     }
 

@@ -1,8 +1,10 @@
 //! The handles over a shard on the simulated driver, which can lose power and fail syncs. `tests/it/embedded.rs` has the
 //! tests on real threads and disks.
 
+mod backup;
 mod crash;
 mod many_logs;
+mod missing;
 mod model;
 mod observer;
 mod operations;

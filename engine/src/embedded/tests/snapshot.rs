@@ -14,7 +14,7 @@ use super::{LIMIT, Machine};
 use crate::{Engine, Error, Options, Record, Records, Retention, Snapshot};
 
 impl Machine {
-    fn with_io<T: 'static>(&self, work: impl AsyncFnOnce(&Io) -> T + 'static) -> T {
+    pub fn with_io<T: 'static>(&self, work: impl AsyncFnOnce(&Io) -> T + 'static) -> T {
         let io = self.runner.io(0).clone();
         self.runner.run(0, LIMIT, async move { work(&io).await }).unwrap()
     }
@@ -216,7 +216,7 @@ fn unsuitable_directories_are_refused_in_the_terms_of_the_library() {
 }
 
 /// Leaves the logs `a` and `b` in `root/data`, each with three segments of one record. Those of `b` have a key.
-fn closed_directory(root: &Path) -> std::path::PathBuf {
+pub fn closed_directory(root: &Path) -> std::path::PathBuf {
     let engine = Engine::open(root.join("data"), Options::default().segment_bytes(4096)).unwrap();
     for name in ["a", "b"].repeat(3) {
         let record = Record { key: (name == "b").then(|| "key".into()), ..Record::new([1; 3000]) };
@@ -273,26 +273,6 @@ fn the_real_path_decides_whether_a_backup_is_inside_the_directory() {
     let snapshot = Snapshot::open(&dir).unwrap();
     assert!(matches!(snapshot.backup(link.join("backup-1")), Err(Error::Unusable(_))));
     snapshot.backup(dir.join("../backup")).unwrap();
-}
-
-/// Retention that was faster than the journal's scan made nearly every backup fail.
-#[test]
-fn the_engines_backup_keeps_deleted_segments_until_it_ends() {
-    let machine = Machine::start(&SimWorld::new(SimOptions::new(1)), Options::default().segment_bytes(4096));
-    let log = machine.log("a");
-    (0..3).for_each(|_| assert!(machine.wait(log.append([Record::new([1; 3000])])).is_ok()));
-    machine.pass_a_checkpoint();
-    let (pinned, held) = crate::embedded::snapshot::pin_segments(&machine.engine.shared().queues[0]);
-    machine.wait(pinned).unwrap();
-    let snapshot = machine.snapshot().unwrap();
-    machine.wait(log.delete_before(3)).unwrap();
-    let read_later = || {
-        machine.runner.run_for(Duration::from_secs(120)).unwrap();
-        machine.read_snapshot(&snapshot, 0)
-    };
-    assert_eq!(read_later().unwrap()[0].offset, 0);
-    drop(held);
-    assert!(matches!(read_later(), Err(Error::Changed)));
 }
 
 #[test]

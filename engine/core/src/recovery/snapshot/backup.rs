@@ -1,38 +1,16 @@
-//! Copies a snapshot to a new directory, with the files that a clean shutdown of Kafka leaves.
-//!
-//! Invariant: the directory gets its name only when it is complete and durable. Until then it has a suffix, and while it has only
-//! some of its files, [`INCOMPLETE_NAME`] keeps engines and brokers from opening it.
+//! Copies a snapshot, whose writer may change the files meanwhile. The copy counts only if that has not affected what was read.
 
 use std::collections::VecDeque;
-use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use bytes::Bytes;
-use thalweg_engine_format::format::names::FileKind;
-use thalweg_engine_format::format::offset_checkpoint::{
-    CLEANER_FILE_NAME, HIGH_WATERMARK_FILE_NAME, LOG_START_FILE_NAME, PartitionOffset,
-    RECOVERY_POINT_FILE_NAME,
-};
-use thalweg_engine_format::format::segment_index::{BatchSpan, IndexBytes, IndexLimits, SegmentIndexer};
-use thalweg_engine_format::format::{
-    clean_shutdown, epoch_checkpoint, offset_checkpoint, partition_metadata,
-};
-use thalweg_engine_format::state::EpochHistory;
-use thalweg_engine_io::error::{IoContext, IoFailure};
 use thalweg_engine_io::id::TopicPartition;
-use thalweg_engine_io::io::DirEntry;
-use thalweg_engine_io::reactor::{File, Io};
-use thalweg_engine_io::small_file::{create_with, sync, write_synced};
-use thalweg_engine_journal::disk::purge;
-use thalweg_engine_journal::handover::{ENGINE_MARK_NAME, INCOMPLETE_NAME};
+use thalweg_engine_io::reactor::Io;
 
-use super::segment::SegmentReader;
+use super::segment::{Segment, SegmentReader};
+use super::target::{BackupTarget, CopiedLog};
 use super::version::read_checkpoints;
-use super::{Batch, DirectorySnapshot, LogSnapshot, Result, SnapshotError};
-use crate::bounds::{BACKUP_OPEN_FILES_SHARE, BACKUP_SEGMENT_BYTES, READ_ONLY_CHUNK_BYTES};
-
-/// Kafka's default interval, and room for the entries of any segment.
-const INDEX_LIMITS: IndexLimits = IndexLimits { interval_bytes: 4096, index_bytes_max: 10 << 20 };
+use super::{DirectorySnapshot, LogSnapshot, Result};
+use crate::bounds::{BACKUP_BYTES_PER_VALIDATED_LOG, BACKUP_OPEN_FILES_SHARE};
 
 /// A log to copy.
 struct Source<'a> {
@@ -51,40 +29,15 @@ impl DirectorySnapshot {
         target: &Path,
         protect: impl FnOnce(&Path) -> std::io::Result<()>,
     ) -> Result<()> {
-        let refused = |why: &str| {
-            SnapshotError::Unusable(format!("cannot write a backup to {}: {why}", target.display()))
-        };
-        let (Some(parent), Some(name)) = (target.parent(), target.file_name()) else {
-            return Err(refused("name a new directory"));
-        };
-        let staging = parent.join(format!("{}.incomplete", name.display()));
-        for path in [target, &staging] {
-            match io.list_dir(path).await {
-                Err(error) if error.kind() == ErrorKind::NotFound => (),
-                Err(error) => return Err(IoFailure::new("list", path, error).into()),
-                Ok(_) => {
-                    return Err(refused(&format!(
-                        "{} exists. Remove it, or choose another name",
-                        path.display()
-                    )));
-                }
+        let sources = self.open_sources(io).await;
+        let target = BackupTarget::create(io, target, protect).await?;
+        match async { self.copy(io, &target, sources?).await }.await {
+            Ok(logs) => target.finish(io, &logs).await,
+            Err(error) => {
+                target.discard(io).await;
+                Err(error)
             }
         }
-        let sources = self.open_sources(io).await?;
-        make_dir(io, &staging).await?;
-        let mark = staging.join(INCOMPLETE_NAME);
-        let filled = match protect(&staging) {
-            Ok(()) => self.fill(io, &staging, sources).await,
-            Err(error) => Err(IoFailure::new("set the permissions of", &staging, error).into()),
-        };
-        if let Err(error) = filled {
-            discard(io, &staging).await;
-            return Err(error);
-        }
-        io.remove_dir(&mark).await.context("remove", mark)?;
-        sync(io, &staging).await?;
-        io.rename(&staging, target).await.context("rename", staging)?;
-        Ok(sync(io, parent).await?)
     }
 
     /// The logs, small ones first, so that a queue is copied before it changes.
@@ -114,136 +67,33 @@ impl DirectorySnapshot {
         Ok(sources)
     }
 
-    async fn fill(&self, io: &Io, staging: &Path, mut sources: Vec<Source<'_>>) -> Result<()> {
-        make_dir(io, &staging.join(INCOMPLETE_NAME)).await?;
-        sync(io, staging).await?;
-        for source in &mut sources {
-            self.copy_log(io, &staging.join(source.name.to_string()), source).await?;
-        }
-        let offsets = |offset: fn(&Source<'_>) -> Option<i64>| {
-            let entry = |it: &Source<'_>| Some(PartitionOffset::new(it.name, offset(it)?));
-            offset_checkpoint::encode(&Vec::from_iter(sources.iter().filter_map(entry)))
-        };
-        let files = [
-            (RECOVERY_POINT_FILE_NAME, offsets(|it| Some(it.log.offsets.end))),
-            (HIGH_WATERMARK_FILE_NAME, offsets(|it| Some(it.log.offsets.end))),
-            (LOG_START_FILE_NAME, offsets(|it| Some(it.log.offsets.start))),
-            (
-                CLEANER_FILE_NAME,
-                offsets(|it| (it.log.cleaned > 0).then_some(it.log.cleaned.max(it.log.offsets.start))),
-            ),
-            (clean_shutdown::FILE_NAME, Vec::new()),
-            (ENGINE_MARK_NAME, Vec::new()),
-        ];
-        for (name, content) in files {
-            write_synced(io, &staging.join(name), content.into()).await?;
-        }
-        Ok(sync(io, staging).await?)
-    }
-
-    async fn copy_log(&self, io: &Io, directory: &Path, source: &mut Source<'_>) -> Result<()> {
-        let (log, mut epochs) = (source.log, EpochHistory::default());
-        make_dir(io, directory).await?;
-        for segment in &log.segments {
-            let mut reader = match source.opened.pop_front() {
-                Some(reader) => reader,
-                None => SegmentReader::open(io, &log.path, segment).await?,
-            };
-            let mut writer = SegmentWriter::create(io, directory, segment.offsets.start).await?;
-            let outcome = loop {
-                match reader.next().await {
-                    Ok(Some(batch)) => writer.push(&batch, &mut epochs).await?,
-                    end => break end,
+    /// A validation reads the checkpoint of all logs, so segments share one until they outweigh that.
+    async fn copy(&self, io: &Io, target: &BackupTarget, sources: Vec<Source<'_>>) -> Result<Vec<CopiedLog>> {
+        let (mut copied, mut unvalidated, mut unvalidated_bytes) =
+            (Vec::new(), Vec::<(_, &Segment, _)>::new(), 0);
+        for Source { name, log, mut opened } in sources {
+            let mut writer = target.add_log(io, name, log).await?;
+            for segment in &log.segments {
+                let mut reader = match opened.pop_front() {
+                    Some(reader) => reader,
+                    None => SegmentReader::open(io, &log.path, segment).await?,
+                };
+                let outcome = writer.add_segment(&mut reader).await;
+                unvalidated.push((log, segment, reader.is_doubtful(&outcome)));
+                unvalidated_bytes += outcome.as_ref().unwrap_or(&0);
+                if outcome.is_err()
+                    || unvalidated_bytes >= self.logs.len() as u64 * BACKUP_BYTES_PER_VALIDATED_LOG
+                {
+                    self.validate(io, &std::mem::take(&mut unvalidated)).await?;
+                    unvalidated_bytes = 0;
                 }
-            };
-            self.validate(io, log, &reader, outcome).await?;
-            writer.finish(io).await?;
-        }
-        let mut writer = SegmentWriter::create(io, directory, log.segments_end).await?;
-        for batch @ (header, _) in &log.journaled {
-            if writer.written_bytes >= BACKUP_SEGMENT_BYTES {
-                writer.finish(io).await?;
-                writer = SegmentWriter::create(io, directory, header.base_offset).await?;
+                outcome?;
             }
-            writer.push(batch, &mut epochs).await?;
+            copied.push(writer.finish().await?);
         }
-        writer.finish(io).await?;
-        epochs.truncate_from_start(log.offsets.start);
-        write_synced(io, &directory.join(epoch_checkpoint::FILE_NAME), epochs.encode().into()).await?;
-        let topic = partition_metadata::encode(log.id.topic);
-        write_synced(io, &directory.join(partition_metadata::FILE_NAME), topic.into()).await?;
-        Ok(sync(io, directory).await?)
-    }
-}
-
-/// Removes an unfinished backup. Its mark stays until all logs are durably gone.
-async fn discard(io: &Io, staging: &Path) {
-    let is_log = |entry: &DirEntry| entry.is_dir && entry.name != INCOMPLETE_NAME;
-    for log in io.list_dir(staging).await.unwrap_or_default().into_iter().filter(is_log) {
-        purge(io, &staging.join(log.name)).await;
-    }
-    if io.list_dir(staging).await.is_ok_and(|left| !left.iter().any(is_log))
-        && sync(io, staging).await.is_ok()
-    {
-        purge(io, &staging.join(INCOMPLETE_NAME)).await;
-        purge(io, staging).await;
-    }
-}
-
-async fn make_dir(io: &Io, path: &Path) -> Result<(), IoFailure> {
-    io.make_dir(path).await.context("create directory", path)
-}
-
-/// Writes one segment with its indexes.
-struct SegmentWriter {
-    file: File,
-    path: PathBuf,
-    written_bytes: u64,
-    unwritten: Vec<u8>,
-    indexer: SegmentIndexer,
-    index: IndexBytes,
-}
-
-impl SegmentWriter {
-    async fn create(io: &Io, directory: &Path, base_offset: i64) -> Result<SegmentWriter, IoFailure> {
-        let path = FileKind::Log.path(directory, base_offset);
-        let (file, indexer) =
-            (create_with(io, &path, Bytes::new()).await?, SegmentIndexer::new(base_offset, INDEX_LIMITS));
-        Ok(SegmentWriter {
-            file,
-            path,
-            written_bytes: 0,
-            unwritten: Vec::new(),
-            indexer,
-            index: IndexBytes::default(),
-        })
-    }
-
-    async fn push(&mut self, (header, bytes): &Batch, epochs: &mut EpochHistory) -> Result<(), IoFailure> {
-        epochs.note_batch(header.format, header.leader_epoch, header.base_offset);
-        let position = u32::try_from(self.written_bytes + self.unwritten.len() as u64).unwrap_or(u32::MAX);
-        let span =
-            BatchSpan { last_offset: header.last_offset, max_timestamp: header.max_timestamp, position };
-        self.indexer.append(span, &mut self.index).map_err(|error| self.unindexable(error))?;
-        self.unwritten.extend_from_slice(bytes);
-        if self.unwritten.len() >= READ_ONLY_CHUNK_BYTES { self.flush().await } else { Ok(()) }
-    }
-
-    async fn flush(&mut self) -> Result<(), IoFailure> {
-        let (bytes, position) = (std::mem::take(&mut self.unwritten), self.written_bytes);
-        self.written_bytes += bytes.len() as u64;
-        self.file.write_at(bytes.into(), position, false).await.context("write", &self.path)
-    }
-
-    async fn finish(mut self, io: &Io) -> Result<(), IoFailure> {
-        self.flush().await?;
-        self.file.sync().await.context("sync", &self.path)?;
-        self.indexer.finish(&mut self.index).map_err(|error| self.unindexable(error))?;
-        write_synced(io, &self.path.with_extension("index"), self.index.offset_index.into()).await?;
-        write_synced(io, &self.path.with_extension("timeindex"), self.index.time_index.into()).await
-    }
-
-    fn unindexable(&self, error: impl ToString) -> IoFailure {
-        IoFailure::new("index", &self.path, std::io::Error::other(error.to_string()))
+        if !unvalidated.is_empty() {
+            self.validate(io, &unvalidated).await?;
+        }
+        Ok(copied)
     }
 }

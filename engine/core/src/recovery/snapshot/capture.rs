@@ -31,7 +31,7 @@ use thalweg_engine_journal::journal::sidecar::{HeldId, Tombstone};
 use super::journal::JournalReader;
 use super::segment::{Segment, closed_segments, follow};
 use super::version::{Version, created_ms, first_needed, read_checkpoints, run_of};
-use super::{DirectorySnapshot, LogSnapshot, Result, SnapshotError, corrupt, damaged, list};
+use super::{DirectorySnapshot, LogSnapshot, Result, SnapshotError, corrupt, damaged, list, missing};
 use crate::bounds::{READ_ONLY_ATTEMPTS_MAX, READ_ONLY_RETRY_STEP};
 use crate::recovery::checkpoints::{Checkpoints, Stored};
 use crate::recovery::completeness::{LastUse, is_guarded};
@@ -95,7 +95,7 @@ async fn attempt(io: &Io, dir: &Path) -> Result<DirectorySnapshot> {
     check_journals_suffice(io, dir, &checkpoints, &mut drafts).await?;
     if checkpoints.base.is_none() && !drafts.is_empty() {
         for name in read_offsets_of_backup(io, dir, &entries, &mut drafts).await? {
-            logs.entry(name).or_insert_with_key(|name| Err(missing_directory(dir, name)));
+            logs.entry(name).or_insert_with_key(|name| Err(missing::damage(dir, name)));
         }
     }
     for draft in drafts.values_mut() {
@@ -139,10 +139,38 @@ async fn attempt(io: &Io, dir: &Path) -> Result<DirectorySnapshot> {
     }
     if are_all_identified && !others.is_empty() {
         for name in lost_logs(io, dir, &entries, &checkpoints, others).await? {
-            logs.entry(name).or_insert_with_key(|name| Err(missing_directory(dir, name)));
+            logs.entry(name).or_insert_with_key(|name| Err(missing::damage(dir, name)));
         }
     }
+    for name in missing::read(io, dir).await?.into_keys() {
+        logs.entry(name).or_insert_with_key(|name| Err(missing::damage(dir, name)));
+    }
     Ok(DirectorySnapshot { dir: dir.to_owned(), logs })
+}
+
+/// Checks that a directory is a library's, and that its engine has all its records, so that a copy of its logs is a backup.
+pub async fn check_is_whole(io: &Io, dir: &Path) -> Result<()> {
+    let entries = io.list_dir(dir).await.context("list", dir)?;
+    check_is_of_library(dir, &entries)?;
+    if let Some(held) =
+        entries.iter().find(|entry| HeldId::parse(&entry.name).is_some_and(|held| !held.is_aside))
+    {
+        return corrupt(
+            &dir.join(&held.name),
+            "this file has records of a log whose directory is missing. Close the engine, and put it back",
+        );
+    }
+    let broken_link = entries
+        .iter()
+        .find(|entry| !entry.is_dir && !log_directories(dir, std::slice::from_ref(entry)).is_empty());
+    if let Some(link) = broken_link {
+        return corrupt(&dir.join(&link.name), "the link has no target");
+    }
+    missing::read(io, dir)
+        .await?
+        .into_keys()
+        .next()
+        .map_or(Ok(()), |name| Err(missing::damage(dir, &name).into()))
 }
 
 /// Those of the `absent` logs that have records, and that the writer has not deleted. It fails if the name of one is unknown.
@@ -175,10 +203,6 @@ async fn lost_logs(
     Ok(lost)
 }
 
-fn missing_directory(dir: &Path, name: &TopicPartition) -> Corruption {
-    damaged(&dir.join(name.to_string()), "the directory is missing")
-}
-
 /// Damage affects one log, and any other error the whole attempt.
 fn only_damage(error: SnapshotError) -> Result<Corruption> {
     if let SnapshotError::Corrupt(damage) = error { Ok(damage) } else { Err(error) }
@@ -192,7 +216,7 @@ fn check_is_of_library(dir: &Path, entries: &[DirEntry]) -> Result<()> {
     } else {
         return Ok(());
     };
-    Err(SnapshotError::Unusable(format!("cannot open {} read-only, because {why}", dir.display())))
+    Err(SnapshotError::Unusable(format!("cannot take a snapshot of {}, because {why}", dir.display())))
 }
 
 fn log_directories(dir: &Path, entries: &[DirEntry]) -> Vec<(TopicPartition, PathBuf)> {

@@ -7,13 +7,17 @@
 //! - Segments are truncated only after a checkpoint has recorded that.
 //! - Compaction replaces only closed segments that a checkpoint covers.
 //!
-//! `capture` takes the view, `journal` and `segment` read the files, `version` detects changes, and `backup` copies the view.
+//! `capture` takes the view, `journal` and `segment` read the files, `version` detects changes, and `backup` copies the view to a `target`.
+//! The writer itself needs no validation, and copies its `pinned` logs. `missing` remembers logs whose directories are gone.
 //! A broker's directory is deliberately refused: it may have transactions, a cached lane, and logs in other places.
 
 mod backup;
 mod capture;
 mod journal;
+pub mod missing;
+mod pinned;
 mod segment;
+mod target;
 mod version;
 
 use std::collections::BTreeMap;
@@ -22,7 +26,10 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+pub use capture::check_is_whole;
+pub use pinned::PinnedLogs;
 use segment::{Segment, SegmentReader};
+pub use target::{BackupTarget, CopiedLog};
 use thalweg_engine_format::batch::BatchHeader;
 use thalweg_engine_io::error::{Corruption, IoFailure};
 use thalweg_engine_io::id::{PartitionId, TopicPartition};
@@ -85,25 +92,25 @@ impl DirectorySnapshot {
         };
         let mut reader = SegmentReader::open(io, &log.path, segment).await?;
         let read = reader.read(io, offset, bytes_max).await;
-        self.validate(io, log, &reader, read).await
+        self.validate(io, &[(log, segment, reader.is_doubtful(&read))]).await.and(read)
     }
 
-    /// Returns the `outcome` of reading a segment, unless a change by the writer may have caused it.
-    async fn validate<T>(
-        &self,
-        io: &Io,
-        log: &LogSnapshot,
-        reader: &SegmentReader<'_>,
-        outcome: Result<T>,
-    ) -> Result<T> {
+    /// Fails if a change by the writer may have affected what was read of these segments. Each comes with its log, and with
+    /// whether its read [is doubtful](SegmentReader::is_doubtful).
+    async fn validate(&self, io: &Io, reads: &[(&LogSnapshot, &Segment, bool)]) -> Result<()> {
         let checkpoints = read_checkpoints(io, &self.dir).await?;
-        let files = log.files_if_unchanged(io, &checkpoints).await?;
-        // A later compaction may have removed records in favour of those that the snapshot lacks.
-        let is_doubtful = outcome.is_err() || reader.has_gap && !reader.is_original;
-        if is_doubtful && !reader.segment.is_original(&files, checkpoints.partitions.get(&log.id)) {
-            return Err(SnapshotError::Changed);
+        for reads in reads.chunk_by(|one, next| one.0.id == next.0.id) {
+            let log = reads[0].0;
+            let (files, stored) =
+                (log.files_if_unchanged(io, &checkpoints).await?, checkpoints.partitions.get(&log.id));
+            if reads
+                .iter()
+                .any(|(_, segment, is_doubtful)| *is_doubtful && !segment.is_original(&files, stored))
+            {
+                return Err(SnapshotError::Changed);
+            }
         }
-        outcome
+        Ok(())
     }
 }
 

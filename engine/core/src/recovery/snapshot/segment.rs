@@ -30,7 +30,23 @@ pub(super) struct Segment {
     last_read: Mutex<Option<OffsetPosition>>,
 }
 
+/// A segment's file, and its size when it was opened. It outlives its name.
+pub(super) struct OpenSegment {
+    file: File,
+    path: PathBuf,
+    bytes: u64,
+}
+
 impl Segment {
+    pub async fn open(&self, io: &Io, directory: &Path) -> Result<OpenSegment> {
+        let listed = self.closed.as_ref().map(|listed| directory.join(&listed.name));
+        let path = listed.unwrap_or_else(|| FileKind::Log.path(directory, self.offsets.start));
+        let opened = io.open(&path, OpenMode::Buffered).await.and_then(|file| Ok((file.len()?, file)));
+        let (bytes, file) =
+            opened.map_err(|error| changed_if_missing(IoFailure::new("open", &path, error)))?;
+        Ok(OpenSegment { file, path, bytes })
+    }
+
     pub fn new(offsets: Range<i64>, closed: Option<DirEntry>) -> Segment {
         Segment { offsets, closed, last_read: Mutex::default() }
     }
@@ -131,13 +147,12 @@ pub(super) struct SegmentReader<'a> {
 
 impl<'a> SegmentReader<'a> {
     pub async fn open(io: &Io, directory: &Path, segment: &'a Segment) -> Result<SegmentReader<'a>> {
+        Ok(SegmentReader::of(segment, segment.open(io, directory).await?))
+    }
+
+    pub fn of(segment: &'a Segment, OpenSegment { file, path, bytes }: OpenSegment) -> SegmentReader<'a> {
         let offset = segment.offsets.start;
-        let listed = segment.closed.as_ref().map(|listed| directory.join(&listed.name));
-        let path = listed.unwrap_or_else(|| FileKind::Log.path(directory, offset));
-        let opened = io.open(&path, OpenMode::Buffered).await.and_then(|file| Ok((file.len()?, file)));
-        let (bytes, file) =
-            opened.map_err(|error| changed_if_missing(IoFailure::new("open", &path, error)))?;
-        Ok(SegmentReader {
+        SegmentReader {
             segment,
             has_gap: false,
             is_original: false,
@@ -148,7 +163,13 @@ impl<'a> SegmentReader<'a> {
             position: 0,
             offset,
             buffered: Bytes::new(),
-        })
+        }
+    }
+
+    /// Whether a compaction after the snapshot may explain the `outcome` of reading. It may have removed records in favour of
+    /// those that the snapshot lacks.
+    pub fn is_doubtful<T>(&self, outcome: &Result<T>) -> bool {
+        outcome.is_err() || self.has_gap && !self.is_original
     }
 
     /// About `bytes_max` of batches, from the one with `offset` on, and the offset after them.

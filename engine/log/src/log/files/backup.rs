@@ -5,13 +5,15 @@
 //! [flushed](Log::flush_to), and opens the segment files before it drops the pin. An open file outlives its deletion.
 
 use std::io::ErrorKind;
+use std::ops::Range;
 use std::rc::Rc;
 
+use bytes::Bytes;
 use thalweg_engine_format::format::epoch_checkpoint::EpochStart;
 use thalweg_engine_format::format::transaction_index::AbortedTransaction;
 use thalweg_engine_format::state::seed::SegmentSeed;
 use thalweg_engine_format::unit::Offset;
-use thalweg_engine_io::error::{AppendError, IoFailure};
+use thalweg_engine_io::error::{AppendError, IoFailure, ReadError};
 use thalweg_engine_io::reactor::sync::OwnedPermit;
 
 use super::PIN_PERMITS;
@@ -39,9 +41,21 @@ pub struct LogCut {
     pub producer_snapshot: Vec<u8>,
 }
 
+/// Where a log's committed records are. Unlike a [`LogCut`], it needs no flush, so it works on a full or failed disk.
+pub struct CommittedCut {
+    pub offsets: Range<i64>,
+    /// The first dirty offset: the log is compacted below it.
+    pub cleaned: i64,
+    /// The offsets of each segment, with its size if it has ended. They reach up to `unwritten_from`.
+    pub segments: Vec<(Range<i64>, Option<u64>)>,
+    pub unwritten_from: i64,
+    /// The batches that are only in memory and in the journal.
+    pub unwritten: Vec<Bytes>,
+}
+
 impl Log {
     /// Keeps retention and compaction from removing or replacing a segment until the permit is dropped. It waits for a replacement
-    /// that is under way. The removal of the partition, a move to another log directory and a truncation are not held up.
+    /// that is under way. The removal of the partition, a move to another log directory and a follower's truncation are not held up.
     pub async fn pin_segments(&self) -> OwnedPermit {
         self.files.pin.acquire(PIN_PERMITS).await
     }
@@ -89,6 +103,43 @@ impl Log {
             aborted: state.producers.transactions.markers_in(i64::MIN..i64::MAX),
             producer_snapshot: self.producer_snapshot(log_end),
         }))
+    }
+
+    /// Describes the committed records. It stays valid for as long as the segments are [pinned](Self::pin_segments), or their files
+    /// are open and [kept](Self::keep_bytes_below).
+    ///
+    /// # Errors
+    /// As [`cut_for_backup`](Self::cut_for_backup).
+    pub fn committed_cut(&self) -> Result<CommittedCut, ReadError> {
+        self.check_readable()?;
+        self.half_replaced().map_or(Ok(()), Err)?;
+        let state = self.state.borrow();
+        let (flushed, committed) = (state.offsets.flushed_end(), state.offsets.committed());
+        let segments = state.local_segments();
+        let next_bases = segments.iter().skip(1).map(|next| next.base_offset).chain([i64::MAX]);
+        let written = segments.iter().zip(next_bases).map(|(segment, next)| {
+            (segment.base_offset..next.min(flushed.0), (next <= flushed.0).then_some(segment.bytes))
+        });
+        let unwritten = if flushed < committed {
+            state.tail.read(flushed, committed, usize::MAX, true)
+        } else {
+            Some(Vec::new())
+        };
+        let Some(unwritten) = unwritten else { panic!("{} has evicted unwritten records", self.name) };
+        Ok(CommittedCut {
+            offsets: state.local_start()..committed.0,
+            cleaned: state.cleaned(),
+            segments: written
+                .filter(|(offsets, _)| offsets.end > offsets.start.max(state.local_start()))
+                .collect(),
+            unwritten_from: flushed.0,
+            unwritten: unwritten.into_iter().map(|slice| slice.bytes).collect(),
+        })
+    }
+
+    /// Makes a truncation below offset `end` replace its segment with a copy, so that an open file keeps its bytes.
+    pub fn keep_bytes_below(&self, end: i64) {
+        self.files.sent_below.set(self.files.sent_below.get().max(end));
     }
 
     /// Returns when everything below offset `end` is committed and in segment files, synced or not.

@@ -41,7 +41,7 @@ pub(crate) struct Files {
     pin: Semaphore,
     /// Keeps a shutdown, and a truncation, which may reuse their names, from running amid the deletion of segments.
     pub(super) deleting: Semaphore,
-    /// Sockets may hold pages of the batches below this offset.
+    /// Sockets or a backup may hold pages of the batches below this offset.
     pub(super) sent_below: Cell<i64>,
 }
 

@@ -146,7 +146,7 @@ impl Log {
             return None;
         }
         let file = segment.volume.files.share(&segment.path, file)?;
-        self.files.sent_below.set(self.files.sent_below.get().max(span.next_offset));
+        self.keep_bytes_below(span.next_offset);
         self.cold.count_sent_from_file(span.bytes as usize);
         Some(FileRange { file, path: segment.path, span, trust })
     }

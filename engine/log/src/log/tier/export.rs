@@ -232,7 +232,7 @@ impl Log {
 
 impl LogState {
     /// The segments without those below the local start, whose deletion is pending.
-    pub(super) fn local_segments(&self) -> &[Segment] {
+    pub(crate) fn local_segments(&self) -> &[Segment] {
         self.segments.starting_at(self.local_start())
     }
 

@@ -1,0 +1,40 @@
+//! Logs whose directories are gone.
+
+use super::snapshot::closed_directory;
+use crate::{Engine, Error, Options, Snapshot};
+
+/// `Engine::log` created an empty log, so a Raft node forgot its vote.
+#[test]
+fn a_missing_log_is_an_error_until_it_is_back_or_deleted() {
+    let root = tempfile::tempdir().unwrap();
+    let (data, backup) = (closed_directory(root.path()), root.path().join("backup"));
+    Snapshot::open(&data).unwrap().backup(&backup).unwrap();
+    for dir in [&data, &backup] {
+        let open = || Engine::open(dir, Options::default()).unwrap();
+        std::fs::rename(dir.join("a-0"), root.path().join("away")).unwrap();
+        std::fs::remove_dir_all(dir.join("b-0")).unwrap();
+        for _ in 0..2 {
+            let engine = open();
+            assert!(matches!(engine.log("a", 0), Err(Error::Corrupt(_))) && engine.logs().len() == 2);
+            assert!(matches!(engine.backup(root.path().join("other")), Err(Error::Corrupt(_))));
+            assert!(matches!(Snapshot::open(dir).unwrap().offsets("b", 0), Err(Error::Corrupt(_))));
+        }
+        open().delete_log("b", 0).wait().unwrap();
+        std::fs::rename(root.path().join("away"), dir.join("a-0")).unwrap();
+        let engine = open();
+        assert_eq!(
+            ["a", "b"].map(|name| engine.log(name, 0).unwrap().offsets().wait().unwrap()),
+            [0..3, 0..0]
+        );
+        engine.close().unwrap();
+        assert!(!dir.join("thalweg.missing").exists());
+    }
+}
+
+#[test]
+fn a_deleted_log_is_not_missing() {
+    let root = tempfile::tempdir().unwrap();
+    let dir = closed_directory(root.path());
+    Engine::open(&dir, Options::default()).unwrap().delete_log("a", 0).wait().unwrap();
+    assert_eq!(Engine::open(&dir, Options::default()).unwrap().logs(), [("b".to_owned(), 0)]);
+}
