@@ -2,6 +2,7 @@
 
 use std::borrow::Borrow;
 
+use bytes::Bytes;
 use thalweg_engine_core::bounds::COMMIT_ENTRIES_MAX;
 
 use super::record::encode;
@@ -31,7 +32,7 @@ impl Batch {
         Batch { engine, parts: Vec::new(), staging: Staging::default(), bytes: 0, error: None }
     }
 
-    /// Adds an append. If it is invalid, the commit fails.
+    /// Adds an append. If it is invalid, the commit fails. One without records writes nothing, and returns the end offset of its log.
     ///
     /// ```
     /// # use thalweg_engine::*;
@@ -120,7 +121,11 @@ impl Batch {
     ) -> Result<(), Error> {
         self.check_takes(log).map_err(Error::InvalidArgument)?;
         let max = self.engine.shared().options.batch_bytes_max;
-        let batch = encode(records, max, |batch| self.staging.stage(batch))?;
+        let mut records = records.into_iter().peekable();
+        let batch = match records.peek() {
+            Some(_) => encode(records, max, |batch| self.staging.stage(batch))?,
+            None => Bytes::new(),
+        };
         self.bytes += batch.len();
         if self.bytes > max {
             return Err(Error::TooLarge { bytes: self.bytes, max });

@@ -118,7 +118,11 @@ impl LogHandle {
         offset: u64,
         records: impl IntoIterator<Item = impl Borrow<Record>>,
     ) -> Pending<()> {
-        let mut batch = self.engine.batch();
+        let (mut batch, mut records) = (self.engine.batch(), records.into_iter().peekable());
+        if records.peek().is_none() {
+            // As `append` does, and unlike a batch.
+            return Pending::ready(encode(records, 0, |_| ()));
+        }
         batch.append_at(self, offset, records).wait_for_room();
         batch.submit(drop)
     }

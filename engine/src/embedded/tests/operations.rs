@@ -115,6 +115,22 @@ fn a_batch_that_cannot_be_atomic_is_refused_as_a_whole() {
     assert!(matches!(first.restart_at(u64::MAX).wait(), Err(Error::InvalidArgument(_))));
 }
 
+/// A Raft step without entries failed, and with it the state that it had to store.
+#[test]
+fn an_append_without_records_does_not_fail_its_batch() {
+    let machine = Machine::new(1);
+    let [entries, state] = ["a", "b"].map(|name| machine.log(name));
+    let commit = |offset| {
+        let mut batch = machine.engine.batch();
+        batch.append_at(&entries, offset, [] as [Record; 0]).append(&state, [Record::new("vote")]);
+        machine.wait(batch.commit())
+    };
+    assert!(matches!(commit(1), Err(Error::Conflict { append: 0, end: 0 })));
+    assert_eq!(commit(0).unwrap(), [0, 0]);
+    assert!(matches!(machine.wait(entries.append_at(0, [] as [Record; 0])), Err(Error::InvalidArgument(_))));
+    assert_eq!(ends_after(&machine.runner.world().power_loss()), [0, 1]);
+}
+
 #[test]
 fn an_unsynced_append_returns_before_its_write_and_sync_reports_that_write() {
     let machine = Machine::new(1);

@@ -23,6 +23,7 @@ use crate::log::{Log, Origin};
 /// One batch of an atomic append. Its log has `durability=disk`.
 pub struct AtomicPart {
     pub log: Rc<Log>,
+    /// Empty for a part that only has its offset checked.
     pub batch: Bytes,
     /// The offset that the batch must get, if any.
     pub expected: Option<i64>,
@@ -56,7 +57,7 @@ pub async fn append_atomically(mut parts: Vec<AtomicPart>) -> Result<Vec<i64>, A
     let locks = volume
         .wait_while_writable(Claim::Spare, Appender::lock_all(logs.values().map(|log| &log.appender)))
         .await?;
-    for part in &mut parts {
+    for part in parts.iter_mut().filter(|part| !part.batch.is_empty()) {
         part.prepare().await?;
     }
     if first.tails.is_full_for(&volume.tails) {
@@ -67,6 +68,7 @@ pub async fn append_atomically(mut parts: Vec<AtomicPart>) -> Result<Vec<i64>, A
     prepare_tails(&logs).await?;
     let offsets = plan_offsets(&parts, bytes)?;
 
+    parts.retain(|part| !part.batch.is_empty());
     if parts.len() > 1 {
         volume.journal(Lane::Durable).reserve_atomic(parts.len(), bytes);
     }
@@ -118,6 +120,9 @@ fn plan_offsets(parts: &[AtomicPart], bytes: usize) -> Result<Vec<i64>, AtomicEr
             return Err(AtomicError::Conflict { part, end: *end });
         }
         offsets.push(*end);
+        if batch.is_empty() {
+            continue;
+        }
         let Ok(view) = BatchView::parse(batch) else { panic!("append of bytes that were not validated") };
         *end = end.checked_add(i64::from(view.last_offset_delta()) + 1).ok_or(Rejection::OffsetsExhausted)?;
     }
