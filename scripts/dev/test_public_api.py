@@ -112,6 +112,12 @@ class PublicApi(unittest.TestCase):
                 found = API["broken"](self.baseline, API["merged"]([API["rustdoc"](API["Library"](*it)) for it in crates]))
                 self.assertTrue(fact in "\n".join(found) if fact else not found, found)
 
+    def test_a_hidden_module_keeps_its_released_items_and_gains_none(self):
+        released = {"item log", "fn log::Log::end(self: &Self) -> i64"}
+        shown = {"item logs", "fn Engine::select() -> log::Selected"}
+        new = {"async fn log::Log::pin(self: &Self)", "log::Pin implements Send", "fn (<'a> log::View<'a>)::len() -> usize"}
+        self.assertEqual(API["offered"](released | shown | new, released, "io|log"), released | shown)
+
     def test_compatible_changes_pass(self):
         for replacements in COMPATIBLE:
             with self.subTest(replacements=replacements):
