@@ -52,8 +52,8 @@
 //!   acknowledged record. They are equal if the log is empty.
 //! - [`wait_for(offset)`](LogHandle::wait_for) returns `end` as soon as it is above `offset`, which may be at once.
 //! - [`next_offset`](Records::next_offset) is where the next read continues: after the records of this one.
-//! - [`delete_before`](LogHandle::delete_before) costs several syncs, so call it per read and not per record. It frees disk space
-//!   only once all records of a file ([128 MiB by default](Options::segment_bytes)) are deleted.
+//! - [`delete_before`](LogHandle::delete_before) costs several syncs, so call it per read and not per record. Disk space
+//!   is freed later, in steps of many megabytes.
 //!
 //! ```
 //! use thalweg_engine::{Engine, Error, LogHandle, Options, Record};
@@ -114,7 +114,8 @@
 //! # Throughput and retention
 //!
 //! An append that is awaited before the next one takes a disk sync. Start many before you await any, or append from many threads
-//! or tasks, and they share their syncs. One thread's appends keep their order. Beyond
+//! or tasks, and they share their syncs. One thread's appends to one log keep their order. A crash may keep an
+//! unacknowledged append and lose an earlier one to another log, unless they are in one [`Batch`]. Beyond
 //! [32 MiB in flight](Options::buffer_bytes), `append` blocks until the disk has caught up, and
 //! [`append_async`](LogHandle::append_async) waits without blocking.
 //!
@@ -145,6 +146,14 @@
 //! With many busy logs, raise the open file limit (`ulimit -n`). The engine leaves the limit as it is, and keeps
 //! at most half as many segment files open.
 //!
+//! # When raft-engine is the better choice
+//!
+//! For Raft logs alone, `raft-engine` is faster if one thread writes to many groups: several times with a thousand of them. It also
+//! truncates, purges and appends in one atomic write, whose cost does not depend on the number of groups. Here, each truncation
+//! and each `delete_before` writes a checkpoint of some hundred bytes for every log of its shard, which concurrent ones share.
+//!
+//! Choose this engine if many threads append, if logs are long and read in order, or if Kafka's tools should read them.
+//!
 //! # Features
 //!
 //! Two are on by default: `zstd` reads what a broker has stored with that codec, and `sim` has the broker's simulated disk. The
@@ -155,6 +164,9 @@
 //! The logs are Kafka partitions. Set a standalone Thalweg broker's `log.dirs` to the directory, also after a crash, and it serves
 //! each name as a topic without retention or compaction. It adds empty logs for missing partition numbers. The directory's lock
 //! admits one engine or broker at a time. `thalweg backup`, `restore`, `verify` and `recover` work while the engine is closed.
+//!
+//! **One start of a broker changes the directory for good.** From then on, the broker's metadata lists the logs, and they may hold
+//! transactions. [`Engine::backup`], [`Snapshot`] and [`Engine::delete_log`] are then refused. To keep them, give the broker a backup.
 //!
 //! The engine also opens the directory of a stopped standalone broker, which must be its only one. It ignores the topics'
 //! settings, and deletes or compacts only on request; the broker applies them again when it runs, also to records from the engine.
