@@ -15,8 +15,8 @@ use thalweg_engine_io::io::PAGE_BYTES;
 use thalweg_engine_io::reactor::Io;
 use thalweg_engine_journal::segment_scan::SegmentScan;
 
-use super::adopt::is_trimmed;
 use super::checkpoints::Stored;
+use super::scan::is_trimmed;
 use super::survey::Batches;
 
 /// The number of bytes before the synced position that are checked for zeros, to detect a preallocated

@@ -5,8 +5,7 @@
 //! remaining files give evidence. Offset and time indexes are not checked here: a log rebuilds them on
 //! demand.
 
-use std::cell::RefCell;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::path::Path;
 use std::rc::Rc;
 
@@ -17,20 +16,19 @@ use thalweg_engine_format::state::seed::LogSeed;
 use thalweg_engine_format::state::{EpochHistory, OpenTransaction, ProducerState, Producers};
 use thalweg_engine_io::canary::Canary;
 use thalweg_engine_io::error::IoFailure;
-use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_io::io::DirEntry;
+use thalweg_engine_io::reactor::Io;
 use thalweg_engine_io::small_file::read_file;
 use thalweg_engine_log::log::{Log, Rescan};
 
-use super::directory::{Directory, live, segments_on_disk};
+use super::directory::{live, segments_on_disk};
+use super::logs::Logs;
+use super::writeback::Writeback;
 use crate::bounds::{RECOVERY_RESCANS_MAX, RECOVERY_VERIFIED_BYTES_MAX};
 
-/// The state of each partition's derived files at startup.
+/// The state of a partition's derived files at startup.
 #[derive(Default)]
-pub(super) struct DerivedFiles(RefCell<BTreeMap<PartitionId, Findings>>);
-
-#[derive(Default)]
-struct Findings {
+pub(super) struct Findings {
     source: Source,
     has_transaction_index: bool,
     has_damaged_transaction_index: bool,
@@ -64,40 +62,57 @@ enum Need {
     Yes,
 }
 
-impl DerivedFiles {
+impl Findings {
+    /// Reads the partition's transaction indexes, and records which derived files are among `files`.
+    pub async fn read(
+        io: &Io,
+        path: &Path,
+        files: &[DirEntry],
+    ) -> Result<(Findings, Vec<AbortedTransaction>), IoFailure> {
+        let (mut findings, mut aborted, mut indexed) = (Findings::default(), Vec::new(), HashSet::new());
+        for file in files.iter().filter_map(live) {
+            match file.kind {
+                SegmentFileKind::OffsetIndex => drop(indexed.insert(file.base_offset)),
+                SegmentFileKind::ProducerSnapshot => findings.snapshots.push(file.base_offset),
+                SegmentFileKind::TransactionIndex => {
+                    findings.has_transaction_index = true;
+                    let entries = read_transaction_index(io, path, file.base_offset).await?;
+                    findings.has_damaged_transaction_index |= entries.is_none();
+                    aborted.extend(entries.unwrap_or_default());
+                }
+                _ => (),
+            }
+        }
+        let mut segments = segments_on_disk(files).into_iter();
+        let unindexed = segments.find(|segment| segment.bytes > 0 && !indexed.contains(&segment.base_offset));
+        findings.first_unindexed = unindexed.map(|segment| segment.base_offset);
+        findings.snapshots.sort_unstable();
+        Ok((findings, aborted))
+    }
+
     /// Records that the seed's state comes from a checkpoint, which may have a `checksum` of the aborted
     /// transactions from `log_start` on.
-    pub fn note_checkpoint(&self, seed: &LogSeed, log_start: i64, checksum: Option<u64>, is_clean: bool) {
+    pub fn note_checkpoint(&mut self, seed: &LogSeed, log_start: i64, checksum: Option<u64>, is_clean: bool) {
         let found = seed.transactions.aborted_checksum(log_start..seed.end_offset);
         let indexed_end = if is_clean { i64::MAX } else { seed.active_base };
         let older = Source::OlderCheckpoint { indexed_end };
-        self.note(
-            seed,
-            checksum.map_or(older, |stored| Source::Checkpoint { has_all_aborted: stored == found }),
-        );
+        self.source =
+            checksum.map_or(older, |stored| Source::Checkpoint { has_all_aborted: stored == found });
     }
 
-    /// Records that the seed's state comes from the derived files.
-    pub fn note_adopted(&self, seed: &LogSeed, is_clean: bool) {
-        self.note(seed, Source::Files { is_clean });
+    /// Records that the log's state comes from the derived files.
+    pub fn note_adopted(&mut self, is_clean: bool) {
+        self.source = Source::Files { is_clean };
     }
 
-    pub fn is_adopted(&self, id: PartitionId) -> bool {
-        self.0.borrow().get(&id).is_some_and(|findings| matches!(findings.source, Source::Files { .. }))
+    pub fn is_adopted(&self) -> bool {
+        matches!(self.source, Source::Files { .. })
     }
 
-    pub fn has_snapshot(&self, id: PartitionId, offset: i64) -> bool {
-        self.0.borrow().get(&id).is_some_and(|findings| findings.snapshots.binary_search(&offset).is_ok())
+    pub fn has_snapshot(&self, offset: i64) -> bool {
+        self.snapshots.binary_search(&offset).is_ok()
     }
 
-    fn note(&self, seed: &LogSeed, source: Source) {
-        if let Some(id) = seed.id {
-            self.0.borrow_mut().entry(id).or_default().source = source;
-        }
-    }
-}
-
-impl Findings {
     fn need_for_aborted(&self, log: &Log) -> Need {
         let indexed_end = match self.source {
             _ if self.has_damaged_transaction_index => return Need::Yes,
@@ -120,49 +135,33 @@ impl Findings {
             Need::No
         }
     }
-}
 
-impl Directory {
-    /// The last step of recovery: scans the logs whose derived files were missing or damaged.
-    pub(super) async fn rebuild_derived(&mut self) -> Result<(), IoFailure> {
-        if Canary::DerivedFilesNotRebuilt.is_active() {
-            return Ok(());
-        }
-        let (mut allowance, mut started) = (RECOVERY_VERIFIED_BYTES_MAX, 0);
-        for (id, findings) in self.derived.0.take() {
-            let Some(log) = self.served(id).cloned() else { continue };
-            self.rebuild_epochs(&log, &findings).await?;
-            let Some(rescan) = self.plan_rescan(&log, &findings, &mut allowance).await? else { continue };
-            self.writeback.start(async move { log.rescan(rescan).await }).await?;
-            started += 1;
-            if started % RECOVERY_RESCANS_MAX == 0 {
-                self.writeback.finish().await?;
-            }
-        }
-        self.writeback.finish().await
-    }
-
-    async fn rebuild_epochs(&mut self, log: &Rc<Log>, findings: &Findings) -> Result<(), IoFailure> {
-        if matches!(findings.source, Source::Files { .. })
-            && log.closed_bytes() > 0
-            && self.stored_epochs(&log.directory()).await?.starts().is_empty()
+    /// Whether the producer state needs a scan. A log without a checkpoint starts from the snapshot at the
+    /// base of its last segment.
+    async fn need_for_producers(&self, log: &Log) -> Result<Need, IoFailure> {
+        let Source::Files { is_clean } = self.source else { return Ok(Need::No) };
+        if log.closed_bytes() == 0
+            || read_snapshot(log.io(), &log.directory(), log.active_base()).await?.is_some()
         {
-            log.rebuild_epochs().await?;
-            self.leader_epoch = self.leader_epoch.max(log.last_epoch());
+            return Ok(Need::No);
         }
-        Ok(())
+        if !is_clean || self.has_transaction_index || log.has_transactions() {
+            return Ok(Need::Yes);
+        }
+        Ok(match read_snapshot(log.io(), &log.directory(), log.end()).await? {
+            Some((_, open)) if open.is_empty() => Need::No,
+            // Kafka before 0.11 has neither snapshots nor producer ids.
+            None if self.snapshots.is_empty() && log.with_state(|state| state.producers().is_empty()) => {
+                Need::IfSmall
+            }
+            _ => Need::Yes,
+        })
     }
 
     /// Decides whether and from where to scan a log. `allowance` is the bytes that may still be scanned
     /// without evidence of a missing file.
-    async fn plan_rescan(
-        &self,
-        log: &Log,
-        findings: &Findings,
-        allowance: &mut u64,
-    ) -> Result<Option<Rescan>, IoFailure> {
-        let (aborted, producers) =
-            (findings.need_for_aborted(log), self.need_for_producers(log, findings).await?);
+    async fn plan_rescan(&self, log: &Log, allowance: &mut u64) -> Result<Option<Rescan>, IoFailure> {
+        let (aborted, producers) = (self.need_for_aborted(log), self.need_for_producers(log).await?);
         let is_small = aborted.max(producers) > Need::No && log.size_bytes() <= *allowance;
         if is_small && [aborted, producers].contains(&Need::IfSmall) {
             *allowance -= log.size_bytes();
@@ -185,118 +184,95 @@ impl Directory {
         if producers > Need::No {
             rescan.producers = Some(Producers::default());
             let starts = if is_wanted(aborted) { &bases[..1] } else { &bases[..] };
-            for &from in starts.iter().rev().filter(|base| findings.snapshots.binary_search(base).is_ok()) {
-                if let Some((producers, open)) = self.snapshot(&log.directory(), from).await? {
+            for &from in starts.iter().rev().filter(|base| self.snapshots.binary_search(base).is_ok()) {
+                if let Some((producers, open)) = read_snapshot(log.io(), &log.directory(), from).await? {
                     return Ok(Some(Rescan { from, producers: Some(producers), open }));
                 }
             }
         }
         Ok(Some(rescan))
     }
+}
 
-    /// Whether the producer state needs a scan. A log without a checkpoint starts from the snapshot at the
-    /// base of its last segment.
-    async fn need_for_producers(&self, log: &Log, findings: &Findings) -> Result<Need, IoFailure> {
-        let Source::Files { is_clean } = findings.source else { return Ok(Need::No) };
-        if log.closed_bytes() == 0 || self.snapshot(&log.directory(), log.active_base()).await?.is_some() {
-            return Ok(Need::No);
+/// Scans the logs whose derived files were missing or damaged.
+pub(super) async fn rebuild(logs: &mut Logs, writeback: &mut Writeback) -> Result<(), IoFailure> {
+    if Canary::DerivedFilesNotRebuilt.is_active() {
+        return Ok(());
+    }
+    let (mut allowance, mut started, mut latest_epoch) = (RECOVERY_VERIFIED_BYTES_MAX, 0, -1);
+    for open in logs.iter().filter(|open| open.is_served()) {
+        let (log, findings) = (Rc::clone(open.log()), &open.notes().findings);
+        if findings.is_adopted()
+            && log.closed_bytes() > 0
+            && read_epochs(log.io(), &log.directory()).await?.starts().is_empty()
+        {
+            log.rebuild_epochs().await?;
+            latest_epoch = latest_epoch.max(log.last_epoch());
         }
-        if !is_clean || findings.has_transaction_index || log.has_transactions() {
-            return Ok(Need::Yes);
+        let Some(rescan) = findings.plan_rescan(&log, &mut allowance).await? else { continue };
+        writeback.start(async move { log.rescan(rescan).await }).await?;
+        started += 1;
+        if started % RECOVERY_RESCANS_MAX == 0 {
+            writeback.finish().await?;
         }
-        Ok(match self.snapshot(&log.directory(), log.end()).await? {
-            Some((_, open)) if open.is_empty() => Need::No,
-            // Kafka before 0.11 has neither snapshots nor producer ids.
-            None if findings.snapshots.is_empty() && log.with_state(|state| state.producers().is_empty()) => {
-                Need::IfSmall
-            }
-            _ => Need::Yes,
-        })
     }
+    logs.note_epoch(latest_epoch);
+    writeback.finish().await
+}
 
-    /// Reads the partition's transaction indexes, and records which derived files are among `files`.
-    pub(super) async fn aborted_transactions(
-        &self,
-        id: PartitionId,
-        path: &Path,
-        files: &[DirEntry],
-    ) -> Result<Vec<AbortedTransaction>, IoFailure> {
-        let (mut findings, mut aborted, mut indexed) = (Findings::default(), Vec::new(), HashSet::new());
-        for file in files.iter().filter_map(live) {
-            match file.kind {
-                SegmentFileKind::OffsetIndex => drop(indexed.insert(file.base_offset)),
-                SegmentFileKind::ProducerSnapshot => findings.snapshots.push(file.base_offset),
-                SegmentFileKind::TransactionIndex => {
-                    findings.has_transaction_index = true;
-                    let entries = self.transaction_index(path, file.base_offset).await?;
-                    findings.has_damaged_transaction_index |= entries.is_none();
-                    aborted.extend(entries.unwrap_or_default());
-                }
-                _ => (),
-            }
-        }
-        let mut segments = segments_on_disk(files).into_iter();
-        let unindexed = segments.find(|segment| segment.bytes > 0 && !indexed.contains(&segment.base_offset));
-        findings.first_unindexed = unindexed.map(|segment| segment.base_offset);
-        findings.snapshots.sort_unstable();
-        self.derived.0.borrow_mut().insert(id, findings);
-        Ok(aborted)
-    }
+/// Reads one transaction index. None if it is corrupt.
+async fn read_transaction_index(
+    io: &Io,
+    directory: &Path,
+    base_offset: i64,
+) -> Result<Option<Vec<AbortedTransaction>>, IoFailure> {
+    let path = FileKind::TransactionIndex.path(directory, base_offset);
+    let is_possible = |one: &AbortedTransaction| {
+        (0..one.last_offset).contains(&one.first_offset)
+            && one.last_offset >= base_offset
+            && one.last_stable_offset.saturating_sub(1) <= one.last_offset
+    };
+    let fault = match transaction_index::decode(&read_file(io, &path).await?.unwrap_or_default()) {
+        Ok(entries) if entries.iter().all(is_possible) => return Ok(Some(entries)),
+        Ok(_) => "an entry has impossible offsets".to_owned(),
+        Err(fault) => fault.to_string(),
+    };
+    tracing::warn!("Found a corrupted index file {}: {fault}", path.display());
+    Ok(None)
+}
 
-    /// Reads one transaction index. None if it is corrupt.
-    async fn transaction_index(
-        &self,
-        directory: &Path,
-        base_offset: i64,
-    ) -> Result<Option<Vec<AbortedTransaction>>, IoFailure> {
-        let path = FileKind::TransactionIndex.path(directory, base_offset);
-        let is_possible = |one: &AbortedTransaction| {
-            (0..one.last_offset).contains(&one.first_offset)
-                && one.last_offset >= base_offset
-                && one.last_stable_offset.saturating_sub(1) <= one.last_offset
-        };
-        let fault = match transaction_index::decode(&read_file(&self.io, &path).await?.unwrap_or_default()) {
-            Ok(entries) if entries.iter().all(is_possible) => return Ok(Some(entries)),
-            Ok(_) => "an entry has impossible offsets".to_owned(),
-            Err(fault) => fault.to_string(),
-        };
-        tracing::warn!("Found a corrupted index file {}: {fault}", path.display());
-        Ok(None)
-    }
+/// Reads `leader-epoch-checkpoint`. The result is empty if the file is missing or corrupt.
+pub(super) async fn read_epochs(io: &Io, directory: &Path) -> Result<EpochHistory, IoFailure> {
+    let path = directory.join(epoch_checkpoint::FILE_NAME);
+    let Some(bytes) = read_file(io, &path).await? else { return Ok(EpochHistory::default()) };
+    Ok(EpochHistory::decode(&bytes).unwrap_or_else(|fault| {
+        tracing::warn!(
+            "Failed to read {}: {fault}. Rebuilding the leader epochs from the batches",
+            path.display()
+        );
+        EpochHistory::default()
+    }))
+}
 
-    /// Reads `leader-epoch-checkpoint`. The result is empty if the file is missing or corrupt.
-    pub(super) async fn stored_epochs(&self, directory: &Path) -> Result<EpochHistory, IoFailure> {
-        let path = directory.join(epoch_checkpoint::FILE_NAME);
-        let Some(bytes) = read_file(&self.io, &path).await? else { return Ok(EpochHistory::default()) };
-        Ok(EpochHistory::decode(&bytes).unwrap_or_else(|fault| {
-            tracing::warn!(
-                "Failed to read {}: {fault}. Rebuilding the leader epochs from the batches",
-                path.display()
-            );
-            EpochHistory::default()
-        }))
-    }
+/// Gives `seed` the producers and open transactions in `NNN.snapshot`, or none if the file is missing or corrupt.
+pub(super) async fn load_producers(io: &Io, seed: &mut LogSeed, offset: i64) -> Result<(), IoFailure> {
+    let (producers, open) = read_snapshot(io, &seed.directory, offset).await?.unwrap_or_default();
+    seed.producers = producers;
+    open.into_iter().for_each(|open| seed.transactions.begin(open.producer_id, open.first_offset));
+    Ok(())
+}
 
-    /// Gives `seed` the producers and open transactions in `NNN.snapshot`, or none if the file is missing or corrupt.
-    pub(super) async fn load_producers(&self, seed: &mut LogSeed, offset: i64) -> Result<(), IoFailure> {
-        let (producers, open) = self.snapshot(&seed.directory, offset).await?.unwrap_or_default();
-        seed.producers = producers;
-        open.into_iter().for_each(|open| seed.transactions.begin(open.producer_id, open.first_offset));
-        Ok(())
-    }
-
-    pub(super) async fn snapshot(
-        &self,
-        directory: &Path,
-        offset: i64,
-    ) -> Result<Option<(Producers, Vec<OpenTransaction>)>, IoFailure> {
-        let path = FileKind::Snapshot.path(directory, offset);
-        let Some(bytes) = read_file(&self.io, &path).await? else { return Ok(None) };
-        let decoded = snapshot::decode(&bytes).inspect_err(|fault| {
-            tracing::warn!("Failed to read {}: {fault}. Ignoring this producer snapshot", path.display());
-        });
-        let Ok(entries) = decoded else { return Ok(None) };
-        let ProducerState { producers, transactions } = ProducerState::of(&entries, offset);
-        Ok(Some((producers, transactions.open_at(i64::MAX))))
-    }
+pub(super) async fn read_snapshot(
+    io: &Io,
+    directory: &Path,
+    offset: i64,
+) -> Result<Option<(Producers, Vec<OpenTransaction>)>, IoFailure> {
+    let path = FileKind::Snapshot.path(directory, offset);
+    let Some(bytes) = read_file(io, &path).await? else { return Ok(None) };
+    let decoded = snapshot::decode(&bytes).inspect_err(|fault| {
+        tracing::warn!("Failed to read {}: {fault}. Ignoring this producer snapshot", path.display());
+    });
+    let Ok(entries) = decoded else { return Ok(None) };
+    let ProducerState { producers, transactions } = ProducerState::of(&entries, offset);
+    Ok(Some((producers, transactions.open_at(i64::MAX))))
 }

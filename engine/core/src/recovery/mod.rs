@@ -1,53 +1,69 @@
 //! Recovery: turns the content of the log directories into logs that can be served.
 //!
-//! 1. Read the checkpoints and partition directories, and survey the journals.
-//! 2. Compare each partition's directory with them (`reconciliation`).
-//! 3. Replay the journals, and make everything that was accepted durable in segments.
-//! 4. Write a new base checkpoint, which opens the next generation. Only then may the old journal files be reused.
+//! Each log directory goes through these phases. A phase gets what earlier ones have found as values, and knows of no later one.
+//!
+//! | phase | gives |
+//! |---|---|
+//! | `directory`, `past_run` | the checkpoints, and how the last run ended |
+//! | `inventory` | the partition directories |
+//! | `survey` | each partition's batches in the journals |
+//! | `reconciliation` | for each partition, which of its directory, the journal and held files make up its log |
+//! | `opening` | the `logs`, as far as checkpoints and segments have them |
+//! | `replay` | the same with the batches of the journals |
+//! | `settle` | the same, durable in segments |
+//! | `seal` | a new base checkpoint, which opens the next generation. Only then may the old journal files be reused. |
 //!
 //! A crash during recovery is harmless, because the old files stay valid until the new base checkpoint is durable.
 //!
 //! Recovery runs on one reactor before the shards start. It does not depend on topic configurations or requests.
 
-mod adopt;
 mod checkpoints;
 mod comparison;
 mod completeness;
 mod derived;
 mod directory;
 mod holding;
+mod inventory;
 mod journals;
-mod leading;
+mod kafkas_offsets;
 mod links;
+mod logs;
 mod loss;
-mod partition;
+mod opening;
+mod past_run;
 pub mod preview;
 mod put_back;
 mod reconciliation;
 mod recovery_points;
 mod relocation;
-mod remote_part;
+mod repairs;
 mod replacement;
+mod replay;
 pub mod resolve;
 mod room;
+mod scan;
 mod seal;
+mod settle;
 pub mod snapshot;
-mod spill;
+mod stale;
 mod survey;
+mod surveyed;
 mod takeover;
 mod topic_ids;
 mod writeback;
 
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
+
 use std::sync::Arc;
 
-use adopt::TrailingBytes;
 use directory::Directory;
 pub(crate) use directory::REFUSED_MARK;
-use holding::HeldFiles;
+use holding::Holdings;
 pub use links::broken_links;
+use logs::OpenLog;
+use seal::Settled;
+use surveyed::{Surroundings, Surveyed};
 pub(crate) use takeover::KAFKAS_CHECKPOINTS;
 use thalweg_engine_format::options::LogOptions;
 use thalweg_engine_format::state::seed::LogSeed;
@@ -166,7 +182,6 @@ pub(crate) async fn recover_as(
     is_tiered: bool,
 ) -> Result<Recovered, StartError> {
     let mut report = RecoveryReport { clean: true, ..RecoveryReport::default() };
-    let mut directories = Vec::new();
     for (dir, what) in &options.failed_dirs {
         report.leave_out(dir, what);
     }
@@ -192,40 +207,27 @@ pub(crate) async fn recover_as(
     if is_outdated {
         topic_ids = TopicIds::read(io, &dirs, handover).await;
     }
-    let topic_ids = Rc::new(topic_ids);
-    for dir in dirs {
-        match Directory::read(io, dir, options, handover, Rc::clone(&topic_ids), &links).await {
-            Ok(mut directory) => {
-                directory.is_tiered = is_tiered;
-                directories.push(directory);
-            }
-            Err(error) => report.leave_out(dir, &explained(&error)),
-        }
+    let mut directories = Vec::new();
+    for path in dirs {
+        let survey = async {
+            Surveyed::of(Directory::read(io, path, options.shards, handover, &links).await?, &topic_ids).await
+        };
+        directories.extend(survey.await.inspect_err(|error| report.leave_out(path, &explained(error))));
     }
-    // A partition's directory may have been moved to another log directory, away from its journal.
-    let found: HashSet<_> = directories.iter().flat_map(|it| &it.partitions).map(|it| it.id).collect();
-    let taken = directories.iter().flat_map(Directory::externally_removed);
-    let written_elsewhere: HashMap<_, _> = taken.map(|stored| (stored.id, stored.synced.offset)).collect();
-    let hold =
-        async |directory: &mut Directory, _: &mut RecoveryReport| Ok(directory.hold_missing(&found).await?);
-    let directories = run_on_each(directories, &mut report, hold).await;
-    let mut held = HeldFiles::new();
-    for file in directories.iter().flat_map(|directory| &directory.held) {
-        held.entry(file.id.partition).or_default().push(file.clone());
-    }
-    // Sort each partition's held files, newest first.
-    held.values_mut().for_each(|files| files.sort_by(|one, other| other.cmp(one)));
-    let recover = async |directory: &mut Directory, report: &mut RecoveryReport| {
-        recover_one(directory, &held, report).await?;
-        Ok(directory.report_older_copies(&written_elsewhere).await?)
-    };
-    let directories = run_on_each(directories, &mut report, recover).await;
+    let found: HashSet<_> = directories.iter().flat_map(Surveyed::partitions).collect();
+    let taken = directories.iter().flat_map(Surveyed::externally_removed);
+    let written_elsewhere = taken.map(|stored| (stored.id, stored.synced.offset)).collect();
+    let directories =
+        run_on_each(directories, &mut report, async |it, _| it.hold_missing(&found).await).await;
+    let held = Holdings::of_all(directories.iter().map(Surveyed::holdings));
+    let all = Surroundings { options, is_tiered, held, written_elsewhere };
+    let directories =
+        run_on_each(directories, &mut report, async |it, report| it.recover(&all, report).await).await;
     report.check_any_works(directories.len())?;
     check_no_partition_is_twice(&directories)?;
     recovery_points::report_losses(&directories).await;
-    report.clean =
-        directories.iter().all(|it| it.checkpoints.clean && !it.has_rewound && it.applied.is_empty());
-    let known = directories.iter().map(|directory| directory.leader_epoch).max().unwrap_or(-1);
+    report.clean = directories.iter().all(|it| it.is_clean);
+    let known = directories.iter().map(|directory| directory.logs.leader_epoch()).max().unwrap_or(-1);
     // A log that was lost during a clean stop starts again at offset 0. In the same epoch, its old remote segments would pass
     // for copies of the new records.
     let leader_epoch = if report.clean && !is_tiered { known.max(0) } else { known + 1 };
@@ -233,12 +235,12 @@ pub(crate) async fn recover_as(
         volumes: Vec::new(),
         logs: Vec::new(),
         relocations: settled.intents,
-        removed: directories.iter().flat_map(|directory| directory.removed.iter().cloned()).collect(),
+        removed: directories.iter().flat_map(|directory| directory.renamed.removed.iter().cloned()).collect(),
         leader_epoch,
         report,
     };
     for directory in directories {
-        let dir = directory.path.clone();
+        let dir = directory.dir.path.clone();
         let (volume, logs) = match directory.seal(leader_epoch, options.shards).await {
             Ok(sealed) => sealed,
             Err(error) => {
@@ -262,10 +264,10 @@ pub(crate) async fn recover_as(
 
 /// Fails if a partition is in two directories, because it is unknown which has the acknowledged records. This
 /// catches the duplicates that only a checkpoint or a completed move reveals.
-fn check_no_partition_is_twice(directories: &[Directory]) -> Result<(), StartError> {
+fn check_no_partition_is_twice(directories: &[Settled]) -> Result<(), StartError> {
     let mut seen: HashMap<PartitionId, PathBuf> = HashMap::new();
-    for (id, log) in directories.iter().flat_map(|directory| &directory.logs) {
-        if let Some(other) = seen.insert(*id, log.directory()) {
+    for log in directories.iter().flat_map(|directory| directory.logs.iter()).map(OpenLog::log) {
+        if let Some(other) = seen.insert(log.id(), log.directory()) {
             return Err(duplicate(&other, &log.directory()));
         }
     }
@@ -298,35 +300,18 @@ fn explained(error: &StartError) -> String {
 }
 
 /// Runs one step of recovery on each directory, and takes those offline on which it fails.
-async fn run_on_each(
-    directories: Vec<Directory>,
+async fn run_on_each<T>(
+    directories: Vec<Surveyed>,
     report: &mut RecoveryReport,
-    step: impl AsyncFn(&mut Directory, &mut RecoveryReport) -> Result<(), StartError>,
-) -> Vec<Directory> {
+    step: impl AsyncFn(Surveyed, &mut RecoveryReport) -> Result<T, StartError>,
+) -> Vec<T> {
     let mut working = Vec::new();
-    for mut directory in directories {
-        match step(&mut directory, report).await {
-            Ok(()) => working.push(directory),
-            Err(error) => report.leave_out(&directory.path, &explained(&error)),
+    for directory in directories {
+        let path = directory.path().to_owned();
+        match step(directory, report).await {
+            Ok(next) => working.push(next),
+            Err(error) => report.leave_out(&path, &explained(&error)),
         }
     }
     working
-}
-
-async fn recover_one(
-    directory: &mut Directory,
-    held: &HeldFiles,
-    report: &mut RecoveryReport,
-) -> Result<(), StartError> {
-    directory.reconcile(held).await?;
-    directory.replay_held_files(report).await?;
-    directory.replay(report).await?;
-    directory.adopt_unexplained(TrailingBytes::Torn).await?;
-    directory.refuse_logs_with_gaps().await?;
-    directory.save_trailing_bytes().await?;
-    directory.settle().await?;
-    directory.truncate_trailing_bytes().await?;
-    directory.drop_doubtful_indexes().await?;
-    directory.rebuild_derived().await?;
-    Ok(())
 }

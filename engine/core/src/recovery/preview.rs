@@ -21,11 +21,11 @@ use thalweg_engine_journal::journal::sidecar::HeldId;
 use thalweg_engine_journal::journal::{JournalFileId, Lane};
 use thalweg_engine_log::log::relocation::ARRIVAL_NAME;
 
-use super::adopt::corruption;
 use super::checkpoints::{Checkpoints, Stored};
 use super::comparison::{Claim, Fit, Segments, Trust};
 use super::directory::{REFUSED_MARK, has, list, reason_of_refusal, segments_on_disk};
-use super::spill::spill_files_of;
+use super::past_run::spill_files_of;
+use super::scan::corruption;
 use super::survey::Batches;
 use super::topic_ids::TopicIds;
 

@@ -12,15 +12,17 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 
-use thalweg_engine_format::state::seed::SegmentSeed;
-use thalweg_engine_io::error::{Corruption, IoFailure, ReadError, StartError};
+use thalweg_engine_format::state::seed::{LogSeed, SegmentSeed};
+use thalweg_engine_io::error::{Corruption, IoFailure, ReadError};
 
 use super::checkpoints::Stored;
 use super::comparison::{Claim, Comparison, Fit, Segments, Trust};
 use super::directory::Directory;
-use super::holding::{Applied, Held, HeldFiles, Hold};
-use super::partition::Partition;
-use super::survey::Batches;
+use super::holding::{Applied, Held, HeldFiles, Hold, Holdings};
+use super::inventory::Partition;
+use super::past_run::PastRun;
+use super::relocation::Arrival;
+use super::survey::{Batches, Survey};
 use crate::bounds::RECOVERY_COMPARISONS_MAX;
 
 /// How a partition is recovered.
@@ -40,11 +42,22 @@ pub(super) struct Plan {
     pub has_later_checkpoint: bool,
     /// The offset at which the log has to end for the journal's first batch to follow.
     pub journal_start: Option<i64>,
+    /// Whether the partition's entries in the journals do not apply to its directory.
+    pub skips_journal: bool,
+    /// The held files, from any log directory, that match the directory.
+    pub applied: Vec<Applied>,
     /// The partition's batches in the journal.
     journaled: Batches,
 }
 
 impl Plan {
+    /// The checkpoint's local start, if the segments from there on are missing. Retention stores the new local start
+    /// before it deletes a file, so it explains no missing segment.
+    pub fn start_of_missing(&self, past: &PastRun, seed: &LogSeed) -> Option<i64> {
+        let stored = self.stored.as_ref().filter(|_| self.trust != Trust::Outdated && !past.has_kafka_run)?;
+        (stored.log_start.max(stored.identity.first_file) < seed.log_start).then_some(stored.log_start)
+    }
+
     /// For a log that is ahead of its journal: its first segment, if the checkpoint's own has been deleted.
     /// A segment's directory entry is durable before the next is created, so a power loss cannot explain the missing file.
     pub fn start_after_deletions(&self, stored: &Stored, on_disk: &[SegmentSeed]) -> Option<i64> {
@@ -56,6 +69,27 @@ impl Plan {
             is_unexplained || self.journal_start.is_some_and(|start| start > stored.synced.offset);
         (stored.may_exceed_journal() && first > stored.synced.segment && needs_segments && !is_journaled)
             .then_some(first)
+    }
+
+    /// Decides whether the journal is replayed, once the held files are considered. Returns the file for its batches, if they must be
+    /// held. `own` is the directory's own checkpoint entry.
+    fn conclude(&mut self, past: &PastRun, partition: &Partition, own: Option<Stored>) -> Option<Hold> {
+        let is_truncated = matches!(self.mismatch, Some(Fit::Truncated { .. }))
+            && !past.has_kafka_run
+            && !partition.is_refused;
+        let is_skipped = self.mismatch.is_some() || self.conflict.is_some() || partition.is_refused;
+        self.skips_journal |= is_skipped;
+        let is_held = match is_skipped {
+            true => !self.journaled.is_empty() || is_truncated,
+            false => self.starts_after_journal(&partition.on_disk),
+        };
+        let journaled = std::mem::take(&mut self.journaled);
+        is_held.then(|| Hold {
+            stored: own.unwrap_or_else(|| Stored::empty(partition.id, partition.name.topic.clone())),
+            is_aside: past.has_kafka_run || partition.is_refused || !is_skipped,
+            is_attested: journaled.is_attested(),
+            may_be_empty: is_truncated,
+        })
     }
 
     /// Whether the log will start after some of the journal's batches, although no checkpoint has their deletion.
@@ -78,189 +112,175 @@ impl Plan {
     }
 }
 
-impl Directory {
-    /// Compares each partition with its checkpoint, and opens its log.
-    pub(super) async fn reconcile(&mut self, held: &HeldFiles) -> Result<(), StartError> {
-        let mut partitions = std::mem::take(&mut self.partitions);
-        partitions.iter_mut().for_each(|partition| self.ignore_old_arrival(partition));
-        let mut plans = self.compare_all(&partitions).await;
-        let mut holds = BTreeMap::new();
-        for (partition, plan) in partitions.iter().zip(&mut plans) {
-            // Save the directory's own entry, because a held file may replace it in the plan.
-            let own = plan.stored.clone();
-            for held in held.get(&partition.id).into_iter().flatten().filter(|_| !partition.is_refused) {
-                self.consider(held, partition, plan).await?;
-            }
-            let is_truncated = matches!(plan.mismatch, Some(Fit::Truncated { .. }))
-                && !self.has_kafka_run
-                && !partition.is_refused;
-            let is_skipped = plan.mismatch.is_some() || plan.conflict.is_some() || partition.is_refused;
-            self.not_replayed.extend(is_skipped.then_some(partition.id));
-            let is_held = match is_skipped {
-                true => !plan.journaled.is_empty() || is_truncated,
-                false => plan.starts_after_journal(&partition.on_disk),
-            };
-            if is_held {
-                let stored = own.unwrap_or_else(|| Stored::empty(partition.id, partition.name.topic.clone()));
-                let is_aside = self.has_kafka_run || partition.is_refused || !is_skipped;
-                let is_attested = plan.journaled.is_attested();
-                holds
-                    .insert(partition.id, Hold { stored, is_aside, is_attested, may_be_empty: is_truncated });
-            }
-            plan.journaled = Batches::default();
+/// Plans the recovery of each partition, and holds the journal's batches that do not apply. It takes the partitions' batches out of
+/// the survey.
+pub(super) async fn reconcile(
+    dir: &Directory,
+    mut partitions: Vec<Partition>,
+    survey: &mut Survey,
+    holdings: &mut Holdings,
+    held: &HeldFiles,
+) -> Result<Vec<(Partition, Plan)>, IoFailure> {
+    partitions.iter_mut().for_each(|partition| ignore_old_arrival(&dir.past, survey, partition));
+    let mut plans = compare_all(dir, survey, &partitions).await;
+    let mut holds = BTreeMap::new();
+    for (partition, plan) in partitions.iter().zip(&mut plans) {
+        // Save the directory's own entry, because a held file may replace it in the plan.
+        let (own, mut applied_batches) = (plan.stored.clone(), Vec::new());
+        for held in held.get(&partition.id).into_iter().flatten().filter(|_| !partition.is_refused) {
+            consider(dir, held, partition, plan, &mut applied_batches).await?;
         }
-        let written = self.hold(&holds).await?;
-        let written: BTreeMap<_, _> = written.into_iter().map(|held| (held.id.partition, held)).collect();
-        for (partition, mut plan) in partitions.into_iter().zip(plans) {
-            match (written.get(&partition.id), plan.mismatch) {
-                (Some(held), Some(fit)) if !held.id.is_aside => {
-                    plan.conflict = Some(conflict(&partition, held, fit))
-                }
-                (Some(held), _) if held.id.is_aside => report_aside(&partition, held, &plan),
-                _ => (),
-            }
-            self.open_partition(partition, plan).await?;
-        }
-        Ok(())
+        holds.extend(plan.conclude(&dir.past, partition, own).map(|hold| (partition.id, hold)));
     }
-
-    async fn compare_all(&mut self, partitions: &[Partition]) -> Vec<Plan> {
-        let (mut running, mut plans) = (VecDeque::new(), Vec::with_capacity(partitions.len()));
-        for partition in partitions {
-            if running.len() >= RECOVERY_COMPARISONS_MAX
-                && let Some(oldest) = running.pop_front()
-            {
-                plans.push(oldest.await);
+    let written = holdings.hold(dir, survey, &holds).await?;
+    let written: BTreeMap<_, _> = written.into_iter().map(|held| (held.id.partition, held)).collect();
+    for (partition, plan) in partitions.iter().zip(&mut plans) {
+        match (written.get(&partition.id), plan.mismatch) {
+            (Some(held), Some(fit)) if !held.id.is_aside => {
+                plan.conflict = Some(conflict(partition, held, fit))
             }
-            let (stored, trust) = (self.stored(partition).map(Cow::into_owned), self.trust(partition));
-            let batches = self.survey.batches.remove(&partition.id).unwrap_or_default();
-            let empty = Stored::empty(partition.id, String::new());
-            let is_known = stored.is_some() || !batches.is_empty();
-            let mut claim = Claim::new(stored.as_ref().unwrap_or(&empty), batches, trust);
-            claim.has_later_run = self.has_later_run();
-            let segments = self.segments_of(partition);
-            let compare = async move {
-                let comparison =
-                    if is_known { Some(compare_or_trust(&segments, &claim).await) } else { None };
-                let mismatch = comparison.as_ref().map(|it| it.fit).filter(|fit| !fit.allows_replay());
-                let (journal_start, journaled) =
-                    (claim.batches.first.map(|first| first.follows), claim.batches);
-                Plan {
-                    stored,
-                    trust,
-                    comparison,
-                    mismatch,
-                    conflict: None,
-                    is_held: false,
-                    has_later_checkpoint: false,
-                    journal_start,
-                    journaled,
-                }
-            };
-            running.push_back(self.io.spawn("comparison of a log", compare));
-        }
-        for task in running {
-            plans.push(task.await);
-        }
-        plans
-    }
-
-    pub(super) fn segments_of(&self, partition: &Partition) -> Segments {
-        Segments {
-            io: self.io.clone(),
-            directory: partition.path.clone(),
-            on_disk: partition.on_disk.clone(),
+            (Some(held), _) if held.id.is_aside => report_aside(partition, held, plan),
+            _ => (),
         }
     }
+    Ok(partitions.into_iter().zip(plans).collect())
+}
 
-    /// Adds a held file to the plan if it matches the directory. Otherwise it takes the partition offline,
-    /// unless the file is set aside.
-    async fn consider(
-        &mut self,
-        held: &Held,
-        partition: &Partition,
-        plan: &mut Plan,
-    ) -> Result<(), IoFailure> {
-        // A power loss leaves segments ahead of a cached journal too. A replica may then have fetched the records before
-        // the held ones again, from a leader that no longer has those.
-        let may_have_refetched = plan.trust == Trust::Unclean
-            && self.may_have_holes()
-            && plan.stored.as_ref().is_some_and(|stored| stored.high_watermark().is_some());
-        let is_replaced = match &plan.comparison {
-            Some(Comparison { fit: Fit::Ahead, .. }) if may_have_refetched => false,
-            Some(comparison) => comparison.fit != Fit::Exact && plan.trust != Trust::Outdated,
-            None => true,
-        };
-        // Nothing shows that an empty directory is the one that the file continues.
-        if held.id.is_aside && !(is_replaced && partition.on_disk.iter().any(|segment| segment.bytes > 0)) {
-            return Ok(());
+/// Ignores the checkpoint of a move from before the log directory's journal, if that has batches of the partition. They are those of
+/// a log that was created since, and the checkpoint would make them count as obsolete.
+fn ignore_old_arrival(past: &PastRun, survey: &Survey, partition: &mut Partition) {
+    let is_journaled = survey.batches.get(&partition.id).is_some_and(|batches| !batches.is_empty());
+    if is_journaled && past.has_only_old_arrival(partition) {
+        partition.arrival = Arrival::None;
+    }
+}
+
+async fn compare_all(dir: &Directory, survey: &mut Survey, partitions: &[Partition]) -> Vec<Plan> {
+    let (mut running, mut plans) = (VecDeque::new(), Vec::with_capacity(partitions.len()));
+    for partition in partitions {
+        if running.len() >= RECOVERY_COMPARISONS_MAX
+            && let Some(oldest) = running.pop_front()
+        {
+            plans.push(oldest.await);
         }
-        let (stored, batches) = match held.read(&self.io).await {
-            Ok(read) => read,
-            Err(ReadError::Io(failure)) => return Err(failure),
-            Err(_) if held.id.is_aside => return Ok(()),
-            Err(damage) => {
-                plan.conflict = Some(conflict(partition, held, damage));
-                return Ok(());
+        let (stored, trust) = (dir.past.stored(partition).map(Cow::into_owned), dir.past.trust(partition));
+        let batches = survey.batches.remove(&partition.id).unwrap_or_default();
+        let empty = Stored::empty(partition.id, String::new());
+        let is_known = stored.is_some() || !batches.is_empty();
+        let mut claim = Claim::new(stored.as_ref().unwrap_or(&empty), batches, trust);
+        claim.has_later_run = dir.past.has_later_run();
+        let segments = partition.segments(&dir.io);
+        let compare = async move {
+            let comparison = if is_known { Some(compare_or_trust(&segments, &claim).await) } else { None };
+            let mismatch = comparison.as_ref().map(|it| it.fit).filter(|fit| !fit.allows_replay());
+            let (journal_start, journaled) = (claim.batches.first.map(|first| first.follows), claim.batches);
+            Plan {
+                stored,
+                trust,
+                comparison,
+                mismatch,
+                conflict: None,
+                is_held: false,
+                has_later_checkpoint: false,
+                journal_start,
+                skips_journal: false,
+                applied: Vec::new(),
+                journaled,
             }
         };
-        // Skip the file if retention has deleted the part of the log that it continues.
-        let start = batches.first.map_or(i64::MAX, |first| first.base_offset).min(stored.synced.offset);
-        if held.id.is_aside && partition.on_disk.first().is_some_and(|first| first.base_offset > start) {
-            return Ok(());
-        }
-        // The held file may have been written with an outdated checkpoint. Prefer the latest one if it has
-        // been restored.
-        let latest = self.checkpoints.of_held.get(&(partition.id, held.id.generation));
-        let latest =
-            latest.filter(|it| it.synced.offset >= stored.synced.offset && it.truncated_below() == [0, 0]);
-        let stored = latest.cloned().unwrap_or(stored);
-        let claim = Claim::new(&stored, batches, Trust::Unclean);
-        let mut comparison = self.segments_of(partition).compare(&claim).await?;
-        let is_journal_replayed = plan.mismatch.is_none() && !plan.journaled.is_empty();
-        let others =
-            self.applied_batches.iter().filter(|(id, _)| *id == partition.id).map(|(_, batches)| batches);
-        let mut others = others.chain(is_journal_replayed.then_some(&plan.journaled));
-        if let offset @ Some(_) = others.find_map(|other| claim.batches.diverges_from(other)) {
-            comparison.fit = Fit::Diverged { offset };
-        }
-        let is_conflict = !comparison.fit.allows_replay() && !held.id.is_aside;
-        let has_moved = held.dir != self.path && plan.has_moved_since(&stored, claim.batches.end);
-        if is_conflict && has_moved {
-            let (aside, _) = held.rename(&self.io, true).await?;
-            tracing::warn!(
-                event = "journal_held",
-                "The journal's records of {} are not replayed: the partition has moved to {} since. They are kept in {}",
-                partition.name,
-                self.path.display(),
-                aside.path().display()
-            );
-            return Ok(());
-        }
-        let may_hide = comparison.may_hide_segments(claim.batches.end.max(stored.synced.offset));
-        if !comparison.fit.allows_replay() || held.id.is_aside && (comparison.has_gap || may_hide) {
-            if is_conflict {
-                plan.conflict.get_or_insert_with(|| conflict(partition, held, comparison.fit));
-            }
-            return Ok(());
-        }
-        let (end, skipped_from) = (claim.batches.end, comparison.skipped_from);
-        let is_first = self.applied_batches.last().is_none_or(|(id, _)| *id != partition.id);
-        if is_first && !is_journal_replayed && !has_moved {
-            // The directory's own checkpoint may describe a log that temporarily replaced this one.
-            self.not_replayed.insert(partition.id);
-            let is_later =
-                |own: &Stored| own.identity.anchor.is_some() && own.synced.offset > stored.synced.offset;
-            plan.has_later_checkpoint = plan.comparison.as_ref().is_some_and(|own| own.is_anchored)
-                && plan.stored.as_ref().is_some_and(is_later);
-            (plan.stored, plan.trust, plan.comparison) = (Some(stored), Trust::Unclean, Some(comparison));
-            (plan.is_held, plan.journal_start) = (true, claim.batches.first.map(|first| first.follows));
-        }
-        self.applied.push(Applied { held: held.clone(), end, skipped_from });
-        self.applied_batches.retain(|(id, _)| *id == partition.id);
-        self.applied_batches.push((partition.id, claim.batches));
-        Ok(())
+        running.push_back(dir.io.spawn("comparison of a log", compare));
     }
+    for task in running {
+        plans.push(task.await);
+    }
+    plans
+}
+
+/// Adds a held file to the plan if it matches the directory. Otherwise it takes the partition offline,
+/// unless the file is set aside. `applied_batches` are those of the files that the plan has so far.
+async fn consider(
+    dir: &Directory,
+    held: &Held,
+    partition: &Partition,
+    plan: &mut Plan,
+    applied_batches: &mut Vec<Batches>,
+) -> Result<(), IoFailure> {
+    // A power loss leaves segments ahead of a cached journal too. A replica may then have fetched the records before
+    // the held ones again, from a leader that no longer has those.
+    let may_have_refetched = plan.trust == Trust::Unclean
+        && dir.past.may_have_holes()
+        && plan.stored.as_ref().is_some_and(|stored| stored.high_watermark().is_some());
+    let is_replaced = match &plan.comparison {
+        Some(Comparison { fit: Fit::Ahead, .. }) if may_have_refetched => false,
+        Some(comparison) => comparison.fit != Fit::Exact && plan.trust != Trust::Outdated,
+        None => true,
+    };
+    // Nothing shows that an empty directory is the one that the file continues.
+    if held.id.is_aside && !(is_replaced && partition.on_disk.iter().any(|segment| segment.bytes > 0)) {
+        return Ok(());
+    }
+    let (stored, batches) = match held.read(&dir.io).await {
+        Ok(read) => read,
+        Err(ReadError::Io(failure)) => return Err(failure),
+        Err(_) if held.id.is_aside => return Ok(()),
+        Err(damage) => {
+            plan.conflict = Some(conflict(partition, held, damage));
+            return Ok(());
+        }
+    };
+    // Skip the file if retention has deleted the part of the log that it continues.
+    let start = batches.first.map_or(i64::MAX, |first| first.base_offset).min(stored.synced.offset);
+    if held.id.is_aside && partition.on_disk.first().is_some_and(|first| first.base_offset > start) {
+        return Ok(());
+    }
+    // The held file may have been written with an outdated checkpoint. Prefer the latest one if it has
+    // been restored.
+    let latest = dir.past.checkpoints.of_held.get(&(partition.id, held.id.generation));
+    let latest =
+        latest.filter(|it| it.synced.offset >= stored.synced.offset && it.truncated_below() == [0, 0]);
+    let stored = latest.cloned().unwrap_or(stored);
+    let claim = Claim::new(&stored, batches, Trust::Unclean);
+    let mut comparison = partition.segments(&dir.io).compare(&claim).await?;
+    let is_journal_replayed = plan.mismatch.is_none() && !plan.journaled.is_empty();
+    let mut others = applied_batches.iter().chain(is_journal_replayed.then_some(&plan.journaled));
+    if let offset @ Some(_) = others.find_map(|other| claim.batches.diverges_from(other)) {
+        comparison.fit = Fit::Diverged { offset };
+    }
+    let is_conflict = !comparison.fit.allows_replay() && !held.id.is_aside;
+    let has_moved = held.dir != dir.path && plan.has_moved_since(&stored, claim.batches.end);
+    if is_conflict && has_moved {
+        let (aside, _) = held.rename(&dir.io, true).await?;
+        tracing::warn!(
+            event = "journal_held",
+            "The journal's records of {} are not replayed: the partition has moved to {} since. They are kept in {}",
+            partition.name,
+            dir.path.display(),
+            aside.path().display()
+        );
+        return Ok(());
+    }
+    let may_hide = comparison.may_hide_segments(claim.batches.end.max(stored.synced.offset));
+    if !comparison.fit.allows_replay() || held.id.is_aside && (comparison.has_gap || may_hide) {
+        if is_conflict {
+            plan.conflict.get_or_insert_with(|| conflict(partition, held, comparison.fit));
+        }
+        return Ok(());
+    }
+    let (end, skipped_from) = (claim.batches.end, comparison.skipped_from);
+
+    if applied_batches.is_empty() && !is_journal_replayed && !has_moved {
+        // The directory's own checkpoint may describe a log that temporarily replaced this one.
+        plan.skips_journal = true;
+        let is_later =
+            |own: &Stored| own.identity.anchor.is_some() && own.synced.offset > stored.synced.offset;
+        plan.has_later_checkpoint = plan.comparison.as_ref().is_some_and(|own| own.is_anchored)
+            && plan.stored.as_ref().is_some_and(is_later);
+        (plan.stored, plan.trust, plan.comparison) = (Some(stored), Trust::Unclean, Some(comparison));
+        (plan.is_held, plan.journal_start) = (true, claim.batches.first.map(|first| first.follows));
+    }
+    plan.applied.push(Applied { held: held.clone(), end, skipped_from });
+    applied_batches.push(claim.batches);
+    Ok(())
 }
 
 /// Compares the directory, and assumes a match on a read error. An unreadable segment then fails only its own

@@ -19,6 +19,7 @@ use thalweg_engine_journal::journal::spill::SpillReader;
 use thalweg_engine_journal::journal::{JournalFileId, Lane};
 
 use super::directory::Directory;
+use super::inventory::Partition;
 
 /// The batches of one partition in a journal or a held file.
 #[derive(Clone, Debug, Default)]
@@ -154,35 +155,34 @@ pub(super) struct Survey {
     newest_generation: u64,
 }
 
-impl Directory {
+impl Survey {
     /// Surveys the journals of an unclean directory. Checkpoints that they show to be outdated are distrusted.
-    pub(super) async fn survey_journals(&mut self) -> Result<(), IoFailure> {
-        while !self.checkpoints.clean {
-            self.survey = self.scan_journals().await?;
-            if Canary::StaleCheckpointTrusted.is_active() || !self.distrust_outdated_checkpoints() {
-                self.sync_unattested().await?;
-                self.survey_torn_batches().await?;
-                return self.survey_spill_files().await;
+    pub async fn take(dir: &mut Directory, partitions: &[Partition]) -> Result<Survey, IoFailure> {
+        while !dir.past.checkpoints.clean {
+            let mut survey = Survey::scan_journals(dir, dir.past.floors(partitions)).await?;
+            if Canary::StaleCheckpointTrusted.is_active() || !survey.distrust_outdated_checkpoints(dir) {
+                survey.sync_unattested(dir).await?;
+                survey.note_torn_batches(dir).await?;
+                survey.add_spill_files(dir).await?;
+                return Ok(survey);
             }
         }
-        Ok(())
+        Ok(Survey::default())
     }
 
-    /// The commit sequence at which the replay of a journal starts.
-    pub(super) fn needed(&self, shard: ShardId, lane: Lane) -> u64 {
-        self.checkpoints.needed.get(&shard).map_or(1, |needed| needed[lane.index()])
-    }
-
-    async fn scan_journals(&self) -> Result<Survey, IoFailure> {
-        let mut survey = Survey { floors: Rc::new(self.floors()), ..Survey::default() };
+    async fn scan_journals(
+        dir: &Directory,
+        floors: HashMap<PartitionId, Floor>,
+    ) -> Result<Survey, IoFailure> {
+        let mut survey = Survey { floors: Rc::new(floors), ..Survey::default() };
         let batches: Rc<RefCell<HashMap<PartitionId, Batches>>> = Rc::default();
         let newest = Rc::new(Cell::new(0));
         let mut groups: BTreeMap<_, Vec<JournalFileId>> = BTreeMap::new();
-        for file in &self.last_use.journal_files {
+        for file in &dir.past.last_use.journal_files {
             groups.entry((file.lane, file.shard)).or_default().push(*file);
         }
         for ((lane, shard), files) in groups {
-            let (generation, needed) = (self.generation, self.needed(shard, lane));
+            let (generation, needed) = (dir.past.generation, dir.past.needed(shard, lane));
             let (floors, found, seen) = (Rc::clone(&survey.floors), Rc::clone(&batches), Rc::clone(&newest));
             let observer = Rc::new(move |header: &CommitHeader, entries: &[EntryHeader]| {
                 seen.set(seen.get().max(header.id.generation));
@@ -203,11 +203,11 @@ impl Directory {
                     );
                 }
             });
-            let run = (self.journal, generation);
+            let run = (dir.past.journal, generation);
             let mut scan =
-                Scan::observed(&self.io, &self.path, &files, run, observer, OpenMode::Direct).await?;
+                Scan::observed(&dir.io, &dir.path, &files, run, observer, OpenMode::Direct).await?;
             if lane == Lane::Durable {
-                self.warn_if_journal_is_outdated(shard, &scan);
+                warn_if_journal_is_outdated(dir, shard, &scan);
             }
             // Drop the unneeded commits, because all scans stay in memory until the replay.
             scan.commits.retain(|found| found.damage.is_some() || found.header.id.sequence >= needed);
@@ -220,7 +220,7 @@ impl Directory {
             durable.map(|journal| (journal.shard, journal.scan.durable_sequence())).collect();
         for (id, batches) in &mut survey.batches {
             batches.sorted.sort_unstable();
-            let attested = attested.get(&id.owning_shard(self.shards)).copied().unwrap_or(0);
+            let attested = attested.get(&id.owning_shard(dir.past.shards)).copied().unwrap_or(0);
             if let Some(first) = &mut batches.first {
                 first.unattested.take_if(|(lane, sequence)| *lane == Lane::Durable && *sequence <= attested);
             }
@@ -230,26 +230,26 @@ impl Directory {
 
     /// Makes the last commits durable, before a segment or a held file gets their records. A cached journal is left out:
     /// any power loss may leave it behind the segments, so recovery expects that.
-    async fn sync_unattested(&self) -> Result<(), IoFailure> {
-        let durable = self.survey.journals.iter().filter(|journal| journal.lane == Lane::Durable);
+    async fn sync_unattested(&self, dir: &Directory) -> Result<(), IoFailure> {
+        let durable = self.journals.iter().filter(|journal| journal.lane == Lane::Durable);
         for ScannedJournal { shard, lane, scan } in durable {
-            scan.sync_from(self.needed(*shard, *lane).max(scan.durable_sequence() + 1)).await?;
+            scan.sync_from(dir.past.needed(*shard, *lane).max(scan.durable_sequence() + 1)).await?;
         }
         Ok(())
     }
 
     /// Verifies the payloads of the commits that are not proven durable.
-    async fn survey_torn_batches(&mut self) -> Result<(), IoFailure> {
-        for ScannedJournal { shard, lane, scan } in &self.survey.journals {
+    async fn note_torn_batches(&mut self, dir: &Directory) -> Result<(), IoFailure> {
+        for ScannedJournal { shard, lane, scan } in &self.journals {
             let attested = if *lane == Lane::Durable { scan.durable_sequence() } else { 0 };
-            let mut commits = scan.valid_from(&self.io, self.needed(*shard, *lane).max(attested + 1));
+            let mut commits = scan.valid_from(&dir.io, dir.past.needed(*shard, *lane).max(attested + 1));
             while let Some((found, bytes)) = commits.next().await? {
                 let opened = OpenedCommit::decode(&found.header, &bytes).map(|opened| opened.entries);
                 let is_void = scan.atomic_fault(found, &bytes).is_some();
                 for (entry, range) in opened.unwrap_or_default() {
                     if (is_void || check_payload(&entry, &bytes[range]).is_err())
                         && !Canary::TornBatchCountsAsCopy.is_active()
-                        && let Some(batches) = self.survey.batches.get_mut(&entry.partition)
+                        && let Some(batches) = self.batches.get_mut(&entry.partition)
                         && batches.has(entry.base_offset, entry.batch_crc)
                     {
                         batches.torn.insert(entry.base_offset);
@@ -261,12 +261,13 @@ impl Directory {
     }
 
     /// Adds the spill files' batches to the survey. Corruption is reported later, by the replay.
-    async fn survey_spill_files(&mut self) -> Result<(), IoFailure> {
-        for spill in self.spills() {
-            let floor = self.survey.floors.get(&spill.partition).map_or(0, |floor| floor.offset);
+    async fn add_spill_files(&mut self, dir: &Directory) -> Result<(), IoFailure> {
+        for spill in dir.past.spills() {
+            let floor = self.floors.get(&spill.partition).map_or(0, |floor| floor.offset);
             let mut reader =
-                SpillReader::open(&self.io, &self.path.join(spill.file_name()), self.journal, spill).await?;
-            let batches = self.survey.batches.entry(spill.partition).or_default();
+                SpillReader::open(&dir.io, &dir.path.join(spill.file_name()), dir.past.journal, spill)
+                    .await?;
+            let batches = self.batches.entry(spill.partition).or_default();
             if let Err(ReadError::Io(failure)) = batches.add_file(&mut reader, floor).await {
                 return Err(failure);
             }
@@ -274,51 +275,52 @@ impl Directory {
         Ok(())
     }
 
-    fn warn_if_journal_is_outdated(&self, shard: ShardId, scan: &Scan) {
-        let last = scan.commits.last().map_or(0, |last| last.header.id.sequence);
-        if last + 1 < self.needed(shard, Lane::Durable) && scan.newest_generation <= self.generation {
-            tracing::warn!(
-                event = "offsets_reused",
-                "The journal of shard {} in {} ends before its checkpoint. If it was restored from a copy, the newest records may \
-                 be lost, and their offsets will be assigned again",
-                shard.0,
-                self.path.display()
-            );
-        }
-    }
-
     /// Distrusts the checkpoints that the journals show to be outdated. Returns whether that changes which
     /// commits are needed.
-    fn distrust_outdated_checkpoints(&mut self) -> bool {
+    fn distrust_outdated_checkpoints(&self, dir: &mut Directory) -> bool {
         let report = |what: String| {
             tracing::warn!(
                 event = "checkpoint_outdated",
                 "{what} in log directory {} is missing or does not match the journal, as after a restore of single files. \
                  Scanning the segments instead. The offsets of records that are in no segment will be assigned again",
-                self.path.display()
+                dir.path.display()
             );
         };
-        if self.survey.newest_generation > self.generation {
+        if self.newest_generation > dir.past.generation {
             report("The latest checkpoint".to_owned());
-            self.generation = self.survey.newest_generation;
-            self.checkpoints.distrust_all();
+            dir.past.generation = self.newest_generation;
+            dir.past.checkpoints.distrust_all();
             return true;
         }
         // Only sidecar files can prove that a gap in the commits is not a missing journal file.
         let may_be_outdated = |journal: &&ScannedJournal| {
-            let is_start_known = self.checkpoints.needed.contains_key(&journal.shard) || !self.distrusted();
-            journal.lane == Lane::Durable && is_start_known && self.checkpoints.has_sidecars
+            journal.lane == Lane::Durable
+                && dir.past.is_start_known(journal.shard)
+                && dir.past.checkpoints.has_sidecars
         };
         let is_reused =
-            |it: &&ScannedJournal| has_reused_a_needed_file(&it.scan, self.needed(it.shard, it.lane));
-        let outdated = self.survey.journals.iter().filter(may_be_outdated).filter(is_reused);
+            |it: &&ScannedJournal| has_reused_a_needed_file(&it.scan, dir.past.needed(it.shard, it.lane));
+        let outdated = self.journals.iter().filter(may_be_outdated).filter(is_reused);
         let outdated: Vec<ShardId> = outdated.map(|journal| journal.shard).collect();
         for shard in &outdated {
             report(format!("The checkpoint of shard {}", shard.0));
-            self.checkpoints.needed.remove(shard);
-            self.checkpoints.damaged.push(*shard);
+            dir.past.checkpoints.needed.remove(shard);
+            dir.past.checkpoints.damaged.push(*shard);
         }
         !outdated.is_empty()
+    }
+}
+
+fn warn_if_journal_is_outdated(dir: &Directory, shard: ShardId, scan: &Scan) {
+    let last = scan.commits.last().map_or(0, |last| last.header.id.sequence);
+    if last + 1 < dir.past.needed(shard, Lane::Durable) && scan.newest_generation <= dir.past.generation {
+        tracing::warn!(
+            event = "offsets_reused",
+            "The journal of shard {} in {} ends before its checkpoint. If it was restored from a copy, the newest records may \
+                 be lost, and their offsets will be assigned again",
+            shard.0,
+            dir.path.display()
+        );
     }
 }
 

@@ -124,6 +124,41 @@ impl TopicIds {
         Ok(())
     }
 
+    /// The topic id of a partition's directory. It also writes or deletes `partition.metadata` to match what
+    /// Kafka expects.
+    /// None if the directory is no partition, or an unfinished creation, which is deleted.
+    pub async fn settle(
+        &self,
+        dir: &Directory,
+        path: &Path,
+        parsed: &PartitionDirectory,
+        files: &[DirEntry],
+    ) -> Result<Option<Uuid>, StartError> {
+        let TopicId { stored, id } = self.take(&dir.io, path, &parsed.topic).await?;
+        let has_segment = !segments_on_disk(files).is_empty();
+        let is_known = || dir.past.checkpoints.knows(PartitionId { topic: id, index: parsed.partition });
+        if stored.is_none() && !has_segment && !is_known() {
+            match is_unmarked(files) {
+                true => purge(&dir.io, path).await,
+                false => {
+                    tracing::warn!("Ignoring partition directory {}: it has no segments", path.display())
+                }
+            }
+            return Ok(None);
+        }
+        let is_of_name = id == topic_id::from_name(&parsed.topic);
+        match stored {
+            // Without a segment, keep the file, because nothing else would identify the directory as a partition.
+            Some(_) if is_of_name && has_segment && dir.handover == Handover::Plain => {
+                unmark(&dir.io, path).await?;
+            }
+            None if is_of_name => (),
+            stored if stored == Some(id) => (),
+            _ => mark_with_id(&dir.io, path, id).await?,
+        }
+        Ok(Some(id))
+    }
+
     async fn take(&self, io: &Io, path: &Path, topic: &str) -> Result<TopicId, StartError> {
         let found = self.0.borrow_mut().remove(path);
         match found {
@@ -203,42 +238,6 @@ fn agreed(topic: &str, partitions: impl Iterator<Item = (i32, Option<Uuid>)>) ->
         ([], single) if single.iter().any(is_made_up) => Some(own),
         ([(id, _)], single) if single.iter().all(is_made_up) => Some(*id),
         _ => None,
-    }
-}
-
-impl Directory {
-    /// The topic id of a partition's directory. It also writes or deletes `partition.metadata` to match what
-    /// Kafka expects.
-    /// None if the directory is no partition, or an unfinished creation, which is deleted.
-    pub(super) async fn topic_id(
-        &self,
-        path: &Path,
-        parsed: &PartitionDirectory,
-        files: &[DirEntry],
-    ) -> Result<Option<Uuid>, StartError> {
-        let TopicId { stored, id } = self.topic_ids.take(&self.io, path, &parsed.topic).await?;
-        let has_segment = !segments_on_disk(files).is_empty();
-        let is_known = || self.checkpoints.knows(PartitionId { topic: id, index: parsed.partition });
-        if stored.is_none() && !has_segment && !is_known() {
-            match is_unmarked(files) {
-                true => purge(&self.io, path).await,
-                false => {
-                    tracing::warn!("Ignoring partition directory {}: it has no segments", path.display())
-                }
-            }
-            return Ok(None);
-        }
-        let is_of_name = id == topic_id::from_name(&parsed.topic);
-        match stored {
-            // Without a segment, keep the file, because nothing else would identify the directory as a partition.
-            Some(_) if is_of_name && has_segment && self.handover == Handover::Plain => {
-                unmark(&self.io, path).await?;
-            }
-            None if is_of_name => (),
-            stored if stored == Some(id) => (),
-            _ => mark_with_id(&self.io, path, id).await?,
-        }
-        Ok(Some(id))
     }
 }
 

@@ -36,7 +36,7 @@ use crate::bounds::{READ_ONLY_ATTEMPTS_MAX, READ_ONLY_RETRY_STEP};
 use crate::recovery::checkpoints::{Checkpoints, Stored};
 use crate::recovery::completeness::{LastUse, is_guarded};
 use crate::recovery::directory::{REFUSED_MARK, has, reason_of_refusal, segments_on_disk};
-use crate::recovery::spill::spill_files_of;
+use crate::recovery::past_run::spill_files_of;
 use crate::recovery::survey::Floor;
 
 impl DirectorySnapshot {

@@ -18,8 +18,8 @@ use thalweg_protocol::batch::{BatchView, HEADER_BYTES};
 
 use super::{Batch, Result, SnapshotError, changed_if_missing, list};
 use crate::bounds::READ_ONLY_CHUNK_BYTES;
-use crate::recovery::adopt::corruption;
 use crate::recovery::checkpoints::Stored;
+use crate::recovery::scan::corruption;
 
 pub(super) struct Segment {
     /// From the base offset to the next segment's, or to the end of what the snapshot takes from segments.

@@ -4,43 +4,29 @@
 use std::rc::Rc;
 
 use thalweg_engine_io::error::{Corruption, ReadError, StartError};
-use thalweg_engine_io::io::DirEntry;
 use thalweg_engine_journal::journal::spill::{SpillFileId, SpillReader};
 use thalweg_engine_log::log::Log;
 
-use super::RecoveryReport;
-use super::adopt::corruption;
-use super::directory::Directory;
+use super::Replay;
+use crate::recovery::scan::corruption;
 
-/// The spill files of a generation, in replay order.
-pub(super) fn spill_files_of(entries: &[DirEntry], generation: u64) -> Vec<SpillFileId> {
-    let mut spills: Vec<_> = entries.iter().filter_map(|entry| SpillFileId::parse(&entry.name)).collect();
-    spills.retain(|spill| spill.generation == generation);
-    spills.sort_unstable();
-    spills
-}
-
-impl Directory {
+impl Replay<'_> {
     /// Replays the spill files that continue their logs. It runs before the journal replay, and again after
     /// it (`is_last`) for what is still missing. A file that begins after its log's end is newer than the
     /// checkpoint, for which the journals are then sufficient.
-    pub(super) async fn replay_spill_files(
-        &mut self,
-        is_last: bool,
-        report: &mut RecoveryReport,
-    ) -> Result<(), StartError> {
-        for spill in self.spills() {
-            let Some(log) = self.logs.get(&spill.partition).cloned() else { continue };
-            if self.is_skipped(spill.partition) || log.end() >= spill.end {
+    pub(super) async fn replay_spill_files(&mut self, is_last: bool) -> Result<(), StartError> {
+        for spill in self.dir.past.spills() {
+            let Some(log) = self.logs.replayed(spill.partition).cloned() else { continue };
+            if log.end() >= spill.end {
                 continue;
             }
-            let path = self.path.join(spill.file_name());
+            let path = self.dir.path.join(spill.file_name());
             let damage = if log.end() >= spill.start {
-                match self.replay_spill_file(spill, &log, report).await? {
+                match self.replay_spill_file(spill, &log).await? {
                     Ok(()) => continue,
                     Err(damage) => damage,
                 }
-            } else if self.distrusted() {
+            } else if self.dir.past.is_distrusted() {
                 let end = log.end();
                 let what =
                     format!("offset gap: the log ends at offset {end}, but this spill file starts later");
@@ -49,7 +35,7 @@ impl Directory {
                 continue;
             };
             if is_last && log.end() < spill.end {
-                self.refuse(spill.partition, damage);
+                self.logs.refuse(spill.partition, damage);
             }
         }
         Ok(())
@@ -60,10 +46,9 @@ impl Directory {
         &mut self,
         spill: SpillFileId,
         log: &Rc<Log>,
-        report: &mut RecoveryReport,
     ) -> Result<Result<(), Corruption>, StartError> {
-        let path = self.path.join(spill.file_name());
-        let mut reader = SpillReader::open(&self.io, &path, self.journal, spill).await?;
+        let path = self.dir.path.join(spill.file_name());
+        let mut reader = SpillReader::open(&self.dir.io, &path, self.dir.past.journal, spill).await?;
         loop {
             let part = match reader.next().await {
                 Ok(Some(part)) => part,
@@ -77,9 +62,9 @@ impl Directory {
                 Err(error) => return Err(StartError::Unsupported(error.to_string())),
             };
             for (batch, gap) in part.stored_batches() {
-                self.replay_into(log, &batch, gap, report).await?;
+                self.replay_into(log, &batch, gap).await?;
             }
-            self.writeback.bound_memory(self.logs.values()).await?;
+            self.bound_memory().await?;
         }
     }
 }
