@@ -151,7 +151,7 @@ impl Engine {
         let resolved = lock(&self.shared().catalog).resolve_for_deletion(name, partition);
         match resolved {
             Ok(Some((name, id))) => {
-                self.shared().queue_of(id).run(async move |shard| shard.delete(&name, id).await)
+                self.shared().queue_of(id).run_removal(async move |shard| shard.delete(&name, id).await)
             }
             Ok(None) => self.shared().queues[0].run(async |_| Ok(())),
             Err(error) => Pending::ready(Err(error)),

@@ -220,6 +220,8 @@ impl LogHandle {
 
     /// The start offset, which is the first that can be read, and the end offset, which follows the last acknowledged record.
     ///
+    /// The first call, and the first after records were removed, ask the engine's thread. The result of the others is usually ready at once.
+    ///
     /// ```
     /// # use thalweg_engine::*;
     /// # let dir = tempfile::tempdir()?;
@@ -230,7 +232,10 @@ impl LogHandle {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn offsets(&self) -> Pending<Range<u64>> {
-        self.run(async |shard, id| shard.offsets(id))
+        match self.queue().offsets.get(self.id).filter(|_| !self.queue().is_closed()) {
+            Some(offsets) => Pending::ready(Ok(offsets)),
+            None => self.run(async |shard, id| shard.offsets(id)),
+        }
     }
 
     /// The offset of the first record whose timestamp is at least `timestamp_ms`, if there is one.
@@ -304,7 +309,8 @@ impl LogHandle {
     /// # Errors
     /// [`Error::OutOfRange`] if `offset` is beyond the end offset.
     pub fn delete_before(&self, offset: u64) -> Pending<()> {
-        self.run(async move |shard, id| shard.delete_before(id, offset).await)
+        let id = self.id;
+        self.queue().run_removal(async move |shard| shard.delete_before(id, offset).await)
     }
 
     /// Deletes the records from `offset` on, so that the next record gets that offset. Once this has succeeded, no crash brings them
@@ -327,7 +333,8 @@ impl LogHandle {
     /// # Errors
     /// [`Error::OutOfRange`], and [`Error::InvalidArgument`] if `offset` is inside a transaction that a broker has written.
     pub fn truncate(&self, offset: u64) -> Pending<()> {
-        self.run(async move |shard, id| shard.truncate(id, offset).await)
+        let id = self.id;
+        self.queue().run_removal(async move |shard| shard.truncate(id, offset).await)
     }
 
     /// Deletes all records, and makes `offset` the start and the end offset. It may be lower or higher than they were. A crash leaves
@@ -346,7 +353,8 @@ impl LogHandle {
     /// # Errors
     /// [`Error::InvalidArgument`] for an offset above 2<sup>62</sup>.
     pub fn restart_at(&self, offset: u64) -> Pending<()> {
-        self.run(async move |shard, id| shard.restart_at(id, offset).await)
+        let id = self.id;
+        self.queue().run_removal(async move |shard| shard.restart_at(id, offset).await)
     }
 
     fn run<T: Send + 'static>(

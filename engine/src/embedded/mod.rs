@@ -18,6 +18,7 @@ mod directory;
 mod engine;
 mod error;
 mod handle;
+mod offsets;
 mod options;
 mod pending;
 mod queue;

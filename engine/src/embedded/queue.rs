@@ -12,6 +12,7 @@ use std::task::{Poll, Waker};
 use slab::Slab;
 use thalweg_engine_core::id::PartitionId;
 
+use super::offsets::KnownOffsets;
 use super::pending::{Pending, Reply, pending};
 use super::shard::Shard;
 use super::staging::Staging;
@@ -33,6 +34,7 @@ pub(super) struct Queue {
     buffered_bytes: AtomicUsize,
     buffered_bytes_max: usize,
     has_room: Condvar,
+    pub offsets: KnownOffsets,
 }
 
 #[derive(Default)]
@@ -82,8 +84,8 @@ fn push(mut state: MutexGuard<'_, State>, operation: Operation) {
 
 impl Queue {
     pub fn new(buffered_bytes_max: usize) -> Queue {
-        let (state, buffered_bytes, has_room) = Default::default();
-        Queue { state, buffered_bytes, buffered_bytes_max, has_room }
+        let (state, buffered_bytes, has_room, offsets) = Default::default();
+        Queue { state, buffered_bytes, buffered_bytes_max, has_room, offsets }
     }
 
     /// Queues an operation.
@@ -115,6 +117,22 @@ impl Queue {
         operation: impl AsyncFnOnce(&Shard) -> Result<T, Error> + Send + 'static,
     ) -> Pending<T> {
         self.submit(move |shard, reply| shard.spawn(async move |shard| reply.send(operation(shard).await)))
+    }
+
+    /// Like [`run`](Self::run), for an operation that may change a log's offsets as soon as it starts.
+    pub fn run_removal(
+        &self,
+        operation: impl AsyncFnOnce(&Shard) -> Result<(), Error> + Send + 'static,
+    ) -> Pending<()> {
+        self.offsets.note_removal_queued();
+        self.submit(move |shard, reply| {
+            shard.spawn(async move |shard| reply.send(operation(shard).await));
+            shard.spawn(async |shard| shard.queue().offsets.note_removal_started());
+        })
+    }
+
+    pub fn is_closed(&self) -> bool {
+        lock(&self.state).closed.is_some()
     }
 
     /// Queues an append, also if the buffer is full.

@@ -177,6 +177,7 @@ impl Shard {
     /// Durably deletes the log if it exists. Later operations are refused at once, and earlier ones go first.
     pub async fn delete(&self, name: &TopicPartition, id: PartitionId) -> Result<(), Error> {
         *self.deletions.borrow_mut().entry(id).or_default() += 1;
+        self.queue().offsets.forget(id);
         let _lock = self.creation_lock(id).acquire(1).await;
         let removed = self.remove(id).await;
         let mut deletions = self.deletions.borrow_mut();
@@ -284,8 +285,7 @@ impl Shard {
     }
 
     pub fn offsets(&self, id: PartitionId) -> Result<Range<u64>, Error> {
-        let log = self.log(id)?;
-        Ok(log.log_start().cast_unsigned()..log.high_watermark().cast_unsigned())
+        self.log(id).map(|log| self.queue().offsets.publish(&log))
     }
 
     /// Waits until the log ends after `offset`. It gives up when the engine closes or the caller drops its side of `reply`.

@@ -85,7 +85,9 @@ impl Shard {
             if let Some(reply) = reply.take_if(|_| when == ReplyWhen::Assigned) {
                 reply.send(Ok(offset));
             }
-            begun.committed().await.map(|_| offset).map_err(|error| self.error_of(error))
+            begun.committed().await.map_err(|error| self.error_of(error))?;
+            self.queue().offsets.renew(&log);
+            Ok(offset)
         }
         .await;
         self.queue().release(bytes + EMBEDDED_APPEND_OVERHEAD_BYTES);
@@ -98,8 +100,13 @@ impl Shard {
         let resolve = |Part { id, batch, expected }| {
             Ok(AtomicPart { log: self.appendable_log(id)?, batch, expected: expected.map(signed) })
         };
-        match append_atomically(parts.into_iter().map(resolve).collect::<Result<_, Error>>()?).await {
-            Ok(offsets) => Ok(offsets.into_iter().map(i64::cast_unsigned).collect()),
+        let parts: Vec<_> = parts.into_iter().map(resolve).collect::<Result<_, Error>>()?;
+        let logs = Vec::from_iter(parts.iter().map(|part| Rc::clone(&part.log)));
+        match append_atomically(parts).await {
+            Ok(offsets) => {
+                logs.iter().for_each(|log| self.queue().offsets.renew(log));
+                Ok(offsets.into_iter().map(i64::cast_unsigned).collect())
+            }
             Err(AtomicError::Conflict { part, end }) => {
                 Err(Error::Conflict { append: part, end: end.cast_unsigned() })
             }

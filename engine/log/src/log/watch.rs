@@ -72,6 +72,11 @@ impl WatchSet {
         .await;
     }
 
+    /// Whether [`take_changed`](Self::take_changed) would return a key.
+    pub fn has_changed(&self) -> bool {
+        !self.reports().keys.is_empty()
+    }
+
     fn report(&self, key: u64, wakes: bool) {
         let mut reports = self.reports();
         reports.keys.insert(key);

@@ -7,6 +7,7 @@ mod many_logs;
 mod missing;
 mod model;
 mod observer;
+mod offsets;
 mod operations;
 mod rewriting;
 mod snapshot;
