@@ -1,11 +1,11 @@
 //! Checks and marks the directory, with blocking calls.
 
 use std::fs::File;
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use thalweg_engine_core::error::{IoContext, IoFailure};
-use thalweg_engine_core::format::names::{DirectoryStage, PartitionDirectory};
+use thalweg_engine_core::format::names::{DirectoryStage, PartitionDirectory, SegmentFileKind};
 use thalweg_engine_core::format::{meta_properties, partition_metadata};
 use thalweg_engine_core::handover::{
     ENGINE_MARK_NAME, GUARD_NAME, INCOMPLETE_NAME, KRAFT_MARK_NAME, MEMBER_BACKUP_MARK_NAME,
@@ -47,6 +47,47 @@ pub(super) fn check_is_standalone(dir: &Path) -> Result<(), Error> {
         "the engine does not open {}, because {why}. Use it through its broker, or choose another directory",
         dir.display()
     )))
+}
+
+/// Refuses a directory in which another program's files are named like a log's. Recovery would take their content for a torn write,
+/// and move it aside. A broker's logs may lack their `partition.metadata`, and it has adopted them already.
+pub(super) fn check_has_no_foreign_log(dir: &Path) -> Result<(), Error> {
+    let names = list(dir)?;
+    if names.iter().any(|name| name == meta_properties::FILE_NAME) {
+        return Ok(());
+    }
+    let is_live = |name: &&String| {
+        PartitionDirectory::parse(name).is_some_and(|parsed| matches!(parsed.stage, DirectoryStage::Live))
+    };
+    for log in names.iter().filter(is_live).map(|name| dir.join(name)) {
+        if !log.is_dir() || log.join(partition_metadata::FILE_NAME).exists() {
+            continue;
+        }
+        for name in list(&log)? {
+            let (Some(base_offset), path) = (SegmentFileKind::Log.live_offset(&name), log.join(name)) else {
+                continue;
+            };
+            let mut head = Vec::new();
+            File::open(&path).and_then(|file| file.take(8).read_to_end(&mut head)).context("read", &path)?;
+            if !may_begin_segment(&head, base_offset) {
+                return Err(Error::Unusable(format!(
+                    "the engine does not open {}, because {} is named like a segment of a log, but is none. Move {} elsewhere, \
+                     or give the engine a directory of its own",
+                    dir.display(),
+                    path.display(),
+                    log.display()
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Whether the first bytes of a file are preallocated space, or the offset of a batch in the segment at `base_offset`.
+fn may_begin_segment(head: &[u8], base_offset: i64) -> bool {
+    let is_within =
+        |offset| (0..=i64::from(i32::MAX)).contains(&i64::from_be_bytes(offset).saturating_sub(base_offset));
+    head.iter().all(|byte| *byte == 0) || head.try_into().is_ok_and(is_within)
 }
 
 /// Durably tells the directory's broker, if it has one, that any log may get records. The broker would otherwise finish an

@@ -273,6 +273,7 @@ fn run(dir: &Path, shared: &Arc<Shared>, ready: Sender<()>) -> Result<(), Error>
     let _abandon = AbandonOnDrop(shared);
     let mut dir_lock = DirLock::acquire(dir).map_err(Error::of_lock)?;
     directory::check_is_standalone(dir)?;
+    directory::check_has_no_foreign_log(dir)?;
     let driver = shared.options.driver.select().map_err(|error| Error::Unusable(error.to_string()))?;
     directory::mark_for_broker(dir)?;
     dir_lock.keep_file();

@@ -300,6 +300,24 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
         .collect()
 }
 
+/// Its content was moved to a `.torn` file.
+#[test]
+fn a_foreign_file_that_is_named_like_a_segment_is_refused_and_unchanged() {
+    let dir = tempdir().unwrap();
+    open(&dir).log("own", 0).unwrap().append([Record::new("a")]).wait().unwrap();
+    fs::remove_file(dir.path().join("own-0/partition.metadata")).unwrap();
+    fs::create_dir(dir.path().join("report-2026")).unwrap();
+    for content in ["started at noon\n", "ok"] {
+        fs::write(dir.path().join("report-2026/00000000000000000001.log"), content).unwrap();
+        let before = files(dir.path());
+        let refusal = Engine::open(&dir, Options::default());
+        assert!(matches!(refusal, Err(Error::Unusable(why)) if why.contains("report-2026")));
+        assert_eq!(files(dir.path()), before);
+    }
+    fs::remove_dir_all(dir.path().join("report-2026")).unwrap();
+    assert_eq!(values(&open(&dir).log("own", 0).unwrap()), ["a"]);
+}
+
 #[test]
 fn the_directory_of_a_cluster_member_or_of_kafka_is_refused_and_unchanged() {
     let standalone = [("meta.properties", "#\nversion=0\n"), ("__cluster_metadata-0/partition.metadata", "")];
