@@ -3,8 +3,9 @@
     with-stored-cluster DIR [KEY=VALUE...] -- COMMAND...
 
 DIR has the data of ZooKeeper in zk/, of the current etcd in etcd-1/ or of etcd 3.4 in etcd/, and the log directories of broker N
-in bN*/. KEY=VALUE are settings of all brokers. The command runs once every partition has a leader and a full ISR, and finds a
-broker's HOST:PORT in $BOOTSTRAP. The exit code is the command's, or 1 if the cluster fails. Logs are written to DIR.
+in bN*/. KEY=VALUE are settings of all brokers. The command runs once every partition has kept its leader and a full ISR for some
+seconds, and finds a broker's HOST:PORT in $BOOTSTRAP. The exit code is the command's, or 1 if the cluster fails. Logs are written
+to DIR.
 """
 
 import os
@@ -21,6 +22,8 @@ from system.harness.node import Broker, ZooKeeper
 from system.harness.store import Store, connection, members
 from system.harness.view import look
 
+STABLE_S = 4
+
 
 def has_no_brokers(store: Store) -> bool:
     """The stored sessions have expired. Until then they register addresses that may be somebody else's on this machine."""
@@ -35,6 +38,17 @@ def is_in_sync(asked: Broker, brokers: list[Broker]) -> bool:
     found = look(asked, None)
     return found is not None and len(found.brokers) == len(brokers) and bool(found.partitions) and all(
         partition.leader >= 0 and partition.in_sync == partition.replicas for partition in found.partitions)
+
+
+def is_stable(brokers: list[Broker]) -> bool:
+    """Leaders move back to their preferred replicas soon after the ISRs are full. A new leader's high watermark then lags until its
+    followers have fetched, and its coordinators have to load."""
+    before = [look(asked, None) for asked in brokers]
+    for _ in range(STABLE_S * 4):
+        time.sleep(0.25)
+        if [look(asked, None) for asked in brokers] != before:
+            return False
+    return all(is_in_sync(asked, brokers) for asked in brokers)
 
 
 def stored_metadata(home: Path) -> Store:
@@ -60,8 +74,7 @@ def run(home: Path, settings: dict[str, str], command: list[str]) -> int:
             broker.start()
         for broker in brokers:
             broker.await_start(lambda: all(is_in_sync(asked, brokers) for asked in brokers))
-        # A new leader's high watermark lags until its followers have fetched.
-        time.sleep(1)
+        brokers[0].await_start(lambda: is_stable(brokers))
         code = subprocess.run(command, env={**os.environ, "BOOTSTRAP": brokers[0].address}, check=False).returncode
         for broker in brokers:
             broker.ask_to_stop()
