@@ -19,7 +19,7 @@ use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::io::DirEntry;
 use thalweg_engine_io::reactor::Io;
 use thalweg_engine_io::small_file::read_file;
-use thalweg_engine_log::log::{Log, Rescan};
+use thalweg_engine_log::log::{Log, Rescan, rebuild_epochs};
 
 use super::directory::{live, segments_on_disk};
 use super::logs::Logs;
@@ -206,11 +206,11 @@ pub(super) async fn rebuild(logs: &mut Logs, writeback: &mut Writeback) -> Resul
             && log.closed_bytes() > 0
             && read_epochs(log.io(), &log.directory()).await?.starts().is_empty()
         {
-            log.rebuild_epochs().await?;
+            rebuild_epochs(&log).await?;
             latest_epoch = latest_epoch.max(log.last_epoch());
         }
         let Some(rescan) = findings.plan_rescan(&log, &mut allowance).await? else { continue };
-        writeback.start(async move { log.rescan(rescan).await }).await?;
+        writeback.start(async move { rescan.run(&log).await }).await?;
         started += 1;
         if started % RECOVERY_RESCANS_MAX == 0 {
             writeback.finish().await?;

@@ -10,7 +10,7 @@ use thalweg_engine_format::state::seed::{SegmentSeed, Unflushed};
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::small_file::{sync, unlink};
 use thalweg_engine_journal::segment_scan::SegmentScan;
-use thalweg_engine_log::log::Log;
+use thalweg_engine_log::log::{Log, TransactionIndexes};
 
 use super::derived;
 use super::directory::Directory;
@@ -42,7 +42,7 @@ pub(super) async fn settle(
         remove_leftovers(dir, log, &notes.found).await?;
         // A crash has interrupted a truncation, or an index has survived records that were not synced.
         if notes.last_indexed_abort.is_some_and(|last| last >= log.end()) {
-            log.trim_transaction_indexes(log.end()).await?;
+            TransactionIndexes::of(log).trim(log.end()).await?;
         }
         notes.repairs.apply(dir, log).await?;
     }

@@ -4,16 +4,13 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use thalweg_engine_format::batch::BatchHeader;
-use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::options::{AppendOptions, TimestampType};
 use thalweg_engine_format::state::produced::BatchOffsets;
 use thalweg_engine_format::state::producer::Verdict;
 use thalweg_engine_format::state::{Produced, ProducedBatch, TransactionMarker};
 use thalweg_engine_format::unit::{Offset, Sequence};
-use thalweg_engine_io::error::{AppendError, ProduceError, Rejection};
+use thalweg_engine_io::error::{AppendError, IoFailure, ProduceError, Rejection};
 use thalweg_engine_io::id::METADATA_TOPIC_ID;
-use thalweg_engine_io::io::{AlignedBuf, PAGE_BYTES};
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::reactor::sync::OwnedPermit;
 use thalweg_engine_journal::bounds::BATCH_BYTES_MAX;
@@ -25,6 +22,7 @@ use thalweg_protocol::batch::{BatchView, MAGIC_AT, NO_TIMESTAMP, stamp, stamp_lo
 use super::pending::Wait;
 use crate::bounds::MEMORY_EVERY_MS;
 use crate::log::commit::gap_between;
+use crate::log::flush::segment_file::SegmentFile;
 use crate::log::tail::Mark;
 use crate::log::{AppendLock, Log, LogState, PendingAppend, VerificationGuard};
 
@@ -298,8 +296,12 @@ impl Log {
         {
             return Ok(Placed::Duplicate { appended: duplicate(state, &batch) });
         }
-        if let (Origin::Producer(_), Some(Produced::Records { claim, .. })) = (origin, &produced) {
-            self.admit_producer(state, claim)?;
+        if let (Origin::Producer(_), Some(Produced::Records { claim, .. })) = (origin, &produced)
+            // The broker's own topics are exempt.
+            && !state.options.uses_reserve
+        {
+            let admitted = state.producers.admit(claim, self.io.cached_now());
+            admitted.map_err(|error| IoFailure::new("add a producer to", self.directory(), error))?;
         }
         let base_offset = state.end();
         let Some(last_offset) =
@@ -380,13 +382,13 @@ impl Log {
     pub(crate) fn prepare_tail(self: &Rc<Self>) -> Boxed<'_, Result<(), AppendError>> {
         Box::pin(async move {
             let _permit = self.volume().file_users.tail_read().await;
-            if let Some(base_offset) = self.segment_of_unknown_age() {
-                let first_ms = self.first_timestamp_on_disk(base_offset).await;
+            if let Some(base_offset) = self.with_state(LogState::segment_of_unknown_age) {
+                let first_ms = SegmentFile::of(self, base_offset).first_timestamp().await;
                 if let Some(segment) = self.state.borrow_mut().segments.find_mut(base_offset) {
                     segment.first_timestamp_ms.get_or_insert(first_ms.unwrap_or(NO_TIMESTAMP));
                 }
             }
-            while self.needs_carry() {
+            while self.with_state(LogState::needs_carry) {
                 self.load_carry().await?;
             }
             Ok(())
@@ -394,26 +396,18 @@ impl Log {
     }
 
     pub(crate) fn is_tail_ready(&self) -> bool {
-        self.segment_of_unknown_age().is_none() && !self.needs_carry()
+        self.with_state(|state| state.segment_of_unknown_age().is_none() && !state.needs_carry())
     }
+}
 
+impl LogState {
     fn segment_of_unknown_age(&self) -> Option<i64> {
-        let state = self.state.borrow();
-        let active = state.active();
+        let active = self.active();
         (active.bytes > 0 && active.first_timestamp_ms.is_none()).then_some(active.base_offset)
     }
 
-    /// Reads the timestamp of the segment's first batch, bypassing the caches. None on an error, which a
-    /// later read reports.
-    pub(crate) async fn first_timestamp_on_disk(&self, base_offset: i64) -> Option<i64> {
-        let file = self.volume().files.open(&self.path_of(FileKind::Log, base_offset)).await.ok()?;
-        let (read, page) = file.read_at(AlignedBuf::zeroed(PAGE_BYTES), PAGE_BYTES, 0).await;
-        BatchHeader::decode(page.get(..read.ok()?)?).ok().map(|header| header.max_timestamp)
-    }
-
     fn needs_carry(&self) -> bool {
-        let state = self.state.borrow();
-        state.tail.needs_carry(state.end_position())
+        self.tail.needs_carry(self.end_position())
     }
 }
 

@@ -123,6 +123,13 @@ impl ColdSegment {
 }
 
 impl ColdCache {
+    /// Evicts the `chunks` that a sequential scan has finished with, and reads ahead into the freed memory.
+    pub(crate) fn evict_and_read_ahead(self: &Rc<Self>, segment: &ColdSegment, chunks: std::ops::Range<u64>) {
+        let next = chunks.end;
+        self.evict(segment, chunks);
+        self.read_ahead(segment, next);
+    }
+
     /// Creates the cache. `paced_rate` limits cold reads, in bytes per second, while producers are active;
     /// None means no limit.
     pub fn new(io: &Io, bytes_max: usize, reads_max: usize, paced_rate: Option<u64>) -> Rc<ColdCache> {

@@ -68,6 +68,27 @@ impl Direct {
         self.on.as_ref().is_none_or(|on| on.waiting.is_none() && !on.is_running)
     }
 
+    /// Takes the batches for the next write. If there are none, the writer task must end, and the next append
+    /// starts a new one.
+    fn take_waiting(&mut self) -> Option<Waiting> {
+        let on = self.on.as_mut()?;
+        let waiting = on.waiting.take();
+        on.is_running = waiting.is_some();
+        waiting
+    }
+
+    fn note_written(&mut self, written: &Waiting, began: Monotonic, now: Monotonic) {
+        self.end = written.end;
+        let Some(on) = &mut self.on else { return };
+        on.linger.note(&Ended {
+            began,
+            now,
+            batches: written.batches.len(),
+            waited: written.batches.iter().map(|(arrived, _)| now.since(*arrived)).sum(),
+            arrived: on.waiting.as_ref().map_or(0, |next| next.batches.len()),
+        });
+    }
+
     /// Returns to the journal. Recovery still has to scan the segments for the data that was written directly.
     pub fn stop(&mut self) {
         debug_assert!(self.is_idle(), "a log that goes back to its journal has nothing on its way");
@@ -110,38 +131,9 @@ impl Log {
     /// Switches to direct appends, and gives the append lock back.
     pub(crate) fn leave_journal(self: &Rc<Self>, append_lock: AppendLock) -> Boxed<'_, AppendLock> {
         Box::pin(self.shielded("switch to direct appends", async move |log| {
-            log.begin_direct().await;
+            begin_direct(&log).await;
             append_lock
         }))
-    }
-
-    async fn begin_direct(self: &Rc<Self>) {
-        // First flush and sync all of the log's data that is in the journal.
-        if self.wait_committed(self.end() - 1).await.is_err() {
-            return;
-        }
-        let Ok(reached) = self.flush_and_sync().await else {
-            self.state.borrow_mut().journal.direct.stop();
-            return;
-        };
-        self.note_synced(reached);
-        let mut state = self.state.borrow_mut();
-        if reached.offset != state.end()
-            || !state.journal.may_exceed_journal
-            || !state.journal.direct.is_wanted()
-        {
-            return;
-        }
-        state.journal.direct.on = Some(Box::new(DirectWriter {
-            waiting: None,
-            is_running: false,
-            linger: Linger::new(self.io.now()),
-        }));
-        tracing::debug!(
-            "Writing large appends to {} directly to its segments from offset {}",
-            self.name,
-            state.end()
-        );
     }
 
     /// Makes the next batch go to the journal. The caller holds the append lock.
@@ -174,102 +166,9 @@ impl Log {
         }
         let ticket = waiting.ticket.clone();
         if !std::mem::replace(&mut on.is_running, true) {
-            self.io.spawn("direct append", Rc::clone(self).write_direct()).detach();
+            self.io.spawn("direct append", write_direct(Rc::clone(self))).detach();
         }
         Ok(ticket)
-    }
-
-    async fn write_direct(self: Rc<Self>) {
-        loop {
-            self.wait_for_more_batches().await;
-            let Some(waiting) = self.take_waiting() else { break };
-            let (room, began) = (Rc::clone(self.volume().disk_space()), self.io.now());
-            if let Err(failure) = room.timed_write(self.write_durably(waiting.end)).await {
-                tracing::warn!(
-                    "Direct write to a segment of {} failed: {failure}. Falling back to the journal",
-                    self.name
-                );
-                self.fall_back(waiting);
-                break;
-            }
-            self.note_direct(&waiting, began);
-            Rc::clone(&self).committed(waiting.end.0, waiting.bytes);
-            drop(waiting.batches);
-            waiting.ticket.finish(Ok(()));
-        }
-        self.progress.changed.notify_all();
-        // The flush trims and indexes any segment that was rolled meanwhile.
-        self.enqueue();
-    }
-
-    /// Lingers briefly for more batches, if that has improved throughput and latency.
-    async fn wait_for_more_batches(&self) {
-        let (complete, delay) = {
-            let state = self.state.borrow();
-            let Some(on) = &state.journal.direct.on else { return };
-            let Some(waiting) = &on.waiting else { return };
-            (waiting.complete.notified(), on.linger.delay(waiting.batches.len(), self.io.now()))
-        };
-        if !delay.is_zero() {
-            let _ = self.io.timeout(delay, complete).await;
-        }
-    }
-
-    /// Takes the batches for the next write. If there are none, the writer task must end, and the next append
-    /// starts a new one.
-    fn take_waiting(&self) -> Option<Waiting> {
-        let mut state = self.state.borrow_mut();
-        let on = state.journal.direct.on.as_mut()?;
-        let waiting = on.waiting.take();
-        on.is_running = waiting.is_some();
-        waiting
-    }
-
-    fn note_direct(&self, written: &Waiting, began: Monotonic) {
-        let now = self.io.now();
-        let direct = &mut self.state.borrow_mut().journal.direct;
-        direct.end = written.end;
-        let Some(on) = &mut direct.on else { return };
-        on.linger.note(&Ended {
-            began,
-            now,
-            batches: written.batches.len(),
-            waited: written.batches.iter().map(|(arrived, _)| now.since(*arrived)).sum(),
-            arrived: on.waiting.as_ref().map_or(0, |next| next.batches.len()),
-        });
-    }
-
-    /// Submits all uncommitted batches to the journal after a failed direct write.
-    fn fall_back(self: &Rc<Self>, failed: Waiting) {
-        let journal = self.volume().journal(Lane::Durable);
-        let mut state = self.state.borrow_mut();
-        let next = state.journal.direct.on.take().and_then(|on| on.waiting);
-        let groups: Vec<Waiting> = [Some(failed), next].into_iter().flatten().collect();
-        state.journal.direct.stop();
-        let (from, end) = (state.offsets.committed(), state.offsets.end());
-        let slices = state.tail.read(from, end, usize::MAX, true).unwrap_or_default();
-        drop(state);
-        let mut last = None;
-        let (mut tickets, mut permits) = (Vec::new(), Vec::new());
-        for group in groups {
-            tickets.push(group.ticket);
-            permits.extend(group.batches.into_iter().map(|(_, admitted)| admitted));
-        }
-        let batches = slices.iter().flat_map(|slice| batches_of(&slice.bytes));
-        let mut follows = from.0;
-        for ((bytes, offsets), admitted) in batches.zip(permits) {
-            let entry = Entry { partition: self.id, bytes, gap: gap_between(follows, offsets.start) };
-            follows = offsets.end;
-            last = Some(journal.submit(entry, follows, Rc::clone(self) as Rc<_>, admitted).ticket);
-        }
-        let completion = async move {
-            let outcome = match last {
-                Some(last) => last.done().await,
-                None => Ok(()),
-            };
-            tickets.iter().for_each(|ticket| ticket.finish(outcome.clone()));
-        };
-        self.io.spawn("direct append", completion).detach();
     }
 
     /// Waits until no direct write is queued or in flight.
@@ -282,6 +181,99 @@ impl Log {
             progress.await;
         }
     }
+}
+
+async fn begin_direct(log: &Rc<Log>) {
+    // First flush and sync all of the log's data that is in the journal.
+    if log.wait_committed(log.end() - 1).await.is_err() {
+        return;
+    }
+    let Ok(reached) = log.flush_and_sync().await else {
+        log.state.borrow_mut().journal.direct.stop();
+        return;
+    };
+    log.note_synced(reached);
+    let mut state = log.state.borrow_mut();
+    if reached.offset != state.end() || !state.journal.may_exceed_journal || !state.journal.direct.is_wanted()
+    {
+        return;
+    }
+    state.journal.direct.on =
+        Some(Box::new(DirectWriter { waiting: None, is_running: false, linger: Linger::new(log.io.now()) }));
+    tracing::debug!(
+        "Writing large appends to {} directly to its segments from offset {}",
+        log.name,
+        state.end()
+    );
+}
+
+async fn write_direct(log: Rc<Log>) {
+    loop {
+        wait_for_more_batches(&log).await;
+        let Some(waiting) = log.state.borrow_mut().journal.direct.take_waiting() else { break };
+        let (room, began) = (Rc::clone(log.volume().disk_space()), log.io.now());
+        if let Err(failure) = room.timed_write(log.write_durably(waiting.end)).await {
+            tracing::warn!(
+                "Direct write to a segment of {} failed: {failure}. Falling back to the journal",
+                log.name
+            );
+            fall_back(&log, waiting);
+            break;
+        }
+        log.state.borrow_mut().journal.direct.note_written(&waiting, began, log.io.now());
+        Rc::clone(&log).committed(waiting.end.0, waiting.bytes);
+        drop(waiting.batches);
+        waiting.ticket.finish(Ok(()));
+    }
+    log.progress.changed.notify_all();
+    // The flush trims and indexes any segment that was rolled meanwhile.
+    log.enqueue();
+}
+
+/// Lingers briefly for more batches, if that has improved throughput and latency.
+async fn wait_for_more_batches(log: &Log) {
+    let (complete, delay) = {
+        let state = log.state.borrow();
+        let Some(on) = &state.journal.direct.on else { return };
+        let Some(waiting) = &on.waiting else { return };
+        (waiting.complete.notified(), on.linger.delay(waiting.batches.len(), log.io.now()))
+    };
+    if !delay.is_zero() {
+        let _ = log.io.timeout(delay, complete).await;
+    }
+}
+
+/// Submits all uncommitted batches to the journal after a failed direct write.
+fn fall_back(log: &Rc<Log>, failed: Waiting) {
+    let journal = log.volume().journal(Lane::Durable);
+    let mut state = log.state.borrow_mut();
+    let next = state.journal.direct.on.take().and_then(|on| on.waiting);
+    let groups: Vec<Waiting> = [Some(failed), next].into_iter().flatten().collect();
+    state.journal.direct.stop();
+    let (from, end) = (state.offsets.committed(), state.offsets.end());
+    let slices = state.tail.read(from, end, usize::MAX, true).unwrap_or_default();
+    drop(state);
+    let mut last = None;
+    let (mut tickets, mut permits) = (Vec::new(), Vec::new());
+    for group in groups {
+        tickets.push(group.ticket);
+        permits.extend(group.batches.into_iter().map(|(_, admitted)| admitted));
+    }
+    let batches = slices.iter().flat_map(|slice| batches_of(&slice.bytes));
+    let mut follows = from.0;
+    for ((bytes, offsets), admitted) in batches.zip(permits) {
+        let entry = Entry { partition: log.id, bytes, gap: gap_between(follows, offsets.start) };
+        follows = offsets.end;
+        last = Some(journal.submit(entry, follows, Rc::clone(log) as Rc<_>, admitted).ticket);
+    }
+    let completion = async move {
+        let outcome = match last {
+            Some(last) => last.done().await,
+            None => Ok(()),
+        };
+        tickets.iter().for_each(|ticket| ticket.finish(outcome.clone()));
+    };
+    log.io.spawn("direct append", completion).detach();
 }
 
 /// The batches of a slice, each with its offsets.

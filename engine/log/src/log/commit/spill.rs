@@ -24,9 +24,9 @@ use thalweg_engine_journal::journal::commit::Entry;
 use thalweg_engine_journal::journal::spill::{SpillFileId, SpillWriter};
 
 use super::{JournalPosition, gap_between};
-use crate::log::files::retention::unlink_all;
+use crate::log::files::deletion::unlink_all;
 use crate::log::offsets::LogOffsets;
-use crate::log::read::slice::joined;
+use crate::log::read::slice::{Read, joined};
 use crate::log::status::Status;
 use crate::log::{Isolation, Log, LogState, ReadRequest};
 
@@ -56,41 +56,15 @@ impl Log {
     pub async fn spill(self: &Rc<Self>, cause: &IoFailure) {
         // The lock keeps the log from being flushed or removed meanwhile.
         let _lock = self.flusher.lock().await;
-        let Some(missing) = self.refuse_appends(cause) else { return };
+        let Some(missing) = refuse_appends(self, cause) else { return };
         let generation = self.volume().generation();
-        if let Err(error) = self.create_spill_file(missing, generation).await {
+        if let Err(error) = create_spill_file(self, missing, generation).await {
             tracing::error!(
                 event = "spill_failed",
                 "Failed to write a spill file for {}: {error}. Its unflushed records stay in the journal",
                 self.name
             );
         }
-    }
-
-    /// Starts to reject appends. Returns the offsets that only the journal has, if any.
-    fn refuse_appends(&self, cause: &IoFailure) -> Option<Range<i64>> {
-        let mut state = self.state.borrow_mut();
-        if !matches!(state.status, Status::Open | Status::Closing) {
-            return None;
-        }
-        let missing = state.journal.kept(&state.offsets).0..state.offsets.committed().0;
-        if state.journal.spill.is_none() {
-            tracing::error!(
-                event = "log_spilled",
-                "Failed to flush {} to its segments: {cause}. Appends to it are rejected until a flush succeeds",
-                self.name
-            );
-        }
-        let spill = state.journal.spill.get_or_insert_with(|| Spill {
-            cause: cause.clone(),
-            until: missing.end,
-            kept: missing.start,
-            files: Vec::new(),
-        });
-        spill.until = missing.end;
-        drop(state);
-        self.progress.changed.notify_all();
-        (!missing.is_empty()).then_some(missing)
     }
 
     /// Spills the replayed records when recovery cannot flush the log because of `cause`. The file is for the
@@ -104,7 +78,7 @@ impl Log {
         generation: u64,
     ) -> Result<Unflushed, ReadError> {
         let missing = self.with_state(|state| state.synced().offset..state.offsets.committed().0);
-        let file = self.create_spill_file(missing, generation).await?;
+        let file = create_spill_file(self, missing, generation).await?;
         Ok(Unflushed { cause, file })
     }
 
@@ -112,77 +86,6 @@ impl Log {
     pub fn unflushed_cause(&self) -> Option<IoFailure> {
         let state = self.state.borrow();
         state.journal.spill.as_ref().filter(|spill| spill.until == NEVER).map(|spill| spill.cause.clone())
-    }
-
-    async fn create_spill_file(
-        self: &Rc<Self>,
-        missing: Range<i64>,
-        generation: u64,
-    ) -> Result<PathBuf, ReadError> {
-        let volume = self.volume();
-        let id = SpillFileId { generation, partition: self.id, start: missing.start, end: missing.end };
-        let path = volume.dir().join(id.file_name());
-        if !volume.disk_space().fits_above_reserve(self.state.borrow().unsynced_bytes()) {
-            return Err(
-                IoFailure::new("allocate space for", path, std::io::ErrorKind::StorageFull.into()).into()
-            );
-        }
-        let beside = path.with_added_extension("tmp");
-        if let Err(error) = self.write_spill_file(&beside, id).await {
-            unlink_all(&self.volume().discarder, vec![beside]).await;
-            return Err(error);
-        }
-        if let Some(spill) = &mut self.state.borrow_mut().journal.spill {
-            spill.files.push(path.clone());
-        }
-        rename(&self.io, &beside, &path).await?;
-        sync(&self.io, volume.dir()).await?;
-        if let Some(spill) = &mut self.state.borrow_mut().journal.spill {
-            spill.kept = missing.end;
-        }
-        Ok(path)
-    }
-
-    async fn write_spill_file(self: &Rc<Self>, path: &Path, id: SpillFileId) -> Result<(), ReadError> {
-        let journal = self.volume().journal_id();
-        let mut writer = SpillWriter::create(&self.io, path, journal, id.generation).await?;
-        let mut offset = id.start;
-        while offset < id.end {
-            let bytes = self.unsynced_from(offset, id.end).await?;
-            let mut batches = Vec::new();
-            let mut at = 0;
-            for BatchHeader { base_offset, last_offset, total_bytes, .. } in
-                StoredBatch::all(&bytes).map(|batch| batch.header)
-            {
-                if base_offset != offset && self.local_start() > offset {
-                    break;
-                }
-                let (batch, gap) = (bytes.slice(at..at + total_bytes), gap_between(offset, base_offset));
-                batches.push(Entry { partition: self.id, bytes: batch, gap });
-                offset = last_offset + 1;
-                at += total_bytes;
-            }
-            if batches.is_empty() || at < bytes.len() {
-                // The records were deleted meanwhile. The next checkpoint records that, and the spill is then
-                // retried for the rest.
-                return Err(ReadError::OutOfRange { log_start: self.log_start(), high_watermark: id.end });
-            }
-            writer.add(&batches).await?;
-        }
-        Ok(writer.finish().await?)
-    }
-
-    /// Reads whole batches from `offset` on, even below the log start offset: they are part of the log until
-    /// a checkpoint records their deletion.
-    async fn unsynced_from(self: &Rc<Self>, offset: i64, end: i64) -> Result<Bytes, ReadError> {
-        let tail = self.state.borrow().tail.read(Offset(offset), Offset(end), COMMIT_BYTES_MAX, true);
-        if let Some(slices) = tail {
-            return Ok(joined(slices.into_iter().map(|slice| slice.bytes).collect()));
-        }
-        let request = ReadRequest::scan(offset, COMMIT_BYTES_MAX);
-        let slice =
-            self.consistent(async || self.read_cold(&request, Isolation::Replica, i64::MAX).await).await?;
-        Ok(joined(slice.bytes))
     }
 
     /// Resumes appends and deletes the spill files, if a durable checkpoint up to `offset` covers the whole log.
@@ -194,11 +97,102 @@ impl Log {
             unlink_all(&self.volume().discarder, spill.files).await;
         }
     }
+}
 
-    /// Takes the paths of the spill files of a removed log.
-    pub(crate) fn take_spill_files(&self) -> Vec<PathBuf> {
-        self.state.borrow_mut().journal.spill.take().map_or(Vec::new(), |spill| spill.files)
+/// Starts to reject appends. Returns the offsets that only the journal has, if any.
+fn refuse_appends(log: &Log, cause: &IoFailure) -> Option<Range<i64>> {
+    let mut state = log.state.borrow_mut();
+    if !matches!(state.status, Status::Open | Status::Closing) {
+        return None;
     }
+    let missing = state.journal.kept(&state.offsets).0..state.offsets.committed().0;
+    if state.journal.spill.is_none() {
+        tracing::error!(
+            event = "log_spilled",
+            "Failed to flush {} to its segments: {cause}. Appends to it are rejected until a flush succeeds",
+            log.name
+        );
+    }
+    let spill = state.journal.spill.get_or_insert_with(|| Spill {
+        cause: cause.clone(),
+        until: missing.end,
+        kept: missing.start,
+        files: Vec::new(),
+    });
+    spill.until = missing.end;
+    drop(state);
+    log.progress.changed.notify_all();
+    (!missing.is_empty()).then_some(missing)
+}
+
+async fn create_spill_file(
+    log: &Rc<Log>,
+    missing: Range<i64>,
+    generation: u64,
+) -> Result<PathBuf, ReadError> {
+    let volume = log.volume();
+    let id = SpillFileId { generation, partition: log.id, start: missing.start, end: missing.end };
+    let path = volume.dir().join(id.file_name());
+    if !volume.disk_space().fits_above_reserve(log.state.borrow().unsynced_bytes()) {
+        return Err(IoFailure::new("allocate space for", path, std::io::ErrorKind::StorageFull.into()).into());
+    }
+    let beside = path.with_added_extension("tmp");
+    if let Err(error) = write_spill_file(log, &beside, id).await {
+        unlink_all(&log.volume().discarder, vec![beside]).await;
+        return Err(error);
+    }
+    if let Some(spill) = &mut log.state.borrow_mut().journal.spill {
+        spill.files.push(path.clone());
+    }
+    rename(&log.io, &beside, &path).await?;
+    sync(&log.io, volume.dir()).await?;
+    if let Some(spill) = &mut log.state.borrow_mut().journal.spill {
+        spill.kept = missing.end;
+    }
+    Ok(path)
+}
+
+async fn write_spill_file(log: &Rc<Log>, path: &Path, id: SpillFileId) -> Result<(), ReadError> {
+    let journal = log.volume().journal_id();
+    let mut writer = SpillWriter::create(&log.io, path, journal, id.generation).await?;
+    let mut offset = id.start;
+    while offset < id.end {
+        let bytes = unsynced_from(log, offset, id.end).await?;
+        let mut batches = Vec::new();
+        let mut at = 0;
+        for BatchHeader { base_offset, last_offset, total_bytes, .. } in
+            StoredBatch::all(&bytes).map(|batch| batch.header)
+        {
+            if base_offset != offset && log.local_start() > offset {
+                break;
+            }
+            let (batch, gap) = (bytes.slice(at..at + total_bytes), gap_between(offset, base_offset));
+            batches.push(Entry { partition: log.id, bytes: batch, gap });
+            offset = last_offset + 1;
+            at += total_bytes;
+        }
+        if batches.is_empty() || at < bytes.len() {
+            // The records were deleted meanwhile. The next checkpoint records that, and the spill is then
+            // retried for the rest.
+            return Err(ReadError::OutOfRange { log_start: log.log_start(), high_watermark: id.end });
+        }
+        writer.add(&batches).await?;
+    }
+    Ok(writer.finish().await?)
+}
+
+/// Reads whole batches from `offset` on, even below the log start offset: they are part of the log until
+/// a checkpoint records their deletion.
+async fn unsynced_from(log: &Rc<Log>, offset: i64, end: i64) -> Result<Bytes, ReadError> {
+    let tail = log.state.borrow().tail.read(Offset(offset), Offset(end), COMMIT_BYTES_MAX, true);
+    if let Some(slices) = tail {
+        return Ok(joined(slices.into_iter().map(|slice| slice.bytes).collect()));
+    }
+    let request = ReadRequest::scan(offset, COMMIT_BYTES_MAX);
+    let slice = log
+        .consistent(async || Read::below(log, &request, Isolation::Replica, i64::MAX).in_segments().await)
+        .await?;
+    Ok(joined(slice.bytes))
 }
 
 impl LogState {
@@ -211,6 +205,11 @@ impl LogState {
 }
 
 impl JournalPosition {
+    /// Takes the paths of the spill files of a removed log.
+    pub(crate) fn take_spill_files(&mut self) -> Vec<PathBuf> {
+        self.spill.take().map_or(Vec::new(), |spill| spill.files)
+    }
+
     /// The offset below which all records survive without the journal.
     pub(crate) fn kept(&self, offsets: &LogOffsets) -> Offset {
         self.spill.as_ref().map_or(offsets.synced_end(), |spill| Offset(spill.kept).max(offsets.synced_end()))

@@ -16,7 +16,6 @@ use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{AppendError, IoFailure, ReadError};
 use thalweg_engine_io::reactor::sync::OwnedPermit;
 
-use super::PIN_PERMITS;
 use crate::log::status::Status;
 use crate::log::{AppendLock, Goal, Log};
 
@@ -57,12 +56,12 @@ impl Log {
     /// Keeps retention and compaction from removing or replacing a segment until the permit is dropped. It waits for a replacement
     /// that is under way. The removal of the partition, a move to another log directory and a follower's truncation are not held up.
     pub async fn pin_segments(&self) -> OwnedPermit {
-        self.files.pin.acquire(PIN_PERMITS).await
+        self.files.pin().await
     }
 
     /// Held by compaction from its first change of the log's state until the new segment is in place.
     pub async fn exclude_pins(&self) -> OwnedPermit {
-        self.files.pin.acquire(1).await
+        self.files.exclude_pins().await
     }
 
     /// Makes appends wait until the permit is dropped.
@@ -101,7 +100,7 @@ impl Log {
             segments: segments.map(|s| SegmentSeed { base_offset: s.base_offset, bytes: s.bytes }).collect(),
             epochs: epochs.map(|s| EpochStart { epoch: s.epoch, start_offset: s.start_offset }).collect(),
             aborted: state.producers.transactions.markers_in(i64::MIN..i64::MAX),
-            producer_snapshot: self.producer_snapshot(log_end),
+            producer_snapshot: state.producer_snapshot(log_end),
         }))
     }
 
@@ -139,7 +138,7 @@ impl Log {
 
     /// Makes a truncation below offset `end` replace its segment with a copy, so that an open file keeps its bytes.
     pub fn keep_bytes_below(&self, end: i64) {
-        self.files.sent_below.set(self.files.sent_below.get().max(end));
+        self.files.note_sent_below(end);
     }
 
     /// Returns when everything below offset `end` is committed and in segment files, synced or not.

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use thalweg_engine_format::format::transaction_index::AbortedTransaction;
 use thalweg_engine_io::error::{IoFailure, ReadError};
 
-use crate::log::{Log, Phase};
+use crate::log::{Log, Phase, TransactionIndexes};
 
 /// A closed segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +94,6 @@ impl Log {
             return Ok(());
         }
         self.state.borrow_mut().producers.transactions.forget_aborted(gone);
-        self.write_aborted(group).await
+        TransactionIndexes::of(self).write(group).await
     }
 }

@@ -22,7 +22,6 @@ use thalweg_engine_io::small_file::{rename, sync};
 use thalweg_engine_journal::disk::purge_slowly;
 
 use super::relocation::{Copy, Relocation, RelocationError};
-use super::{LogLocation, Swap};
 use crate::bounds::RELOCATION_SWITCH_TIMEOUT_MS;
 use crate::log::flush::unsynced::Unsynced;
 use crate::log::tier::exact_snapshot::LIST_NAME;
@@ -41,11 +40,11 @@ pub struct WrittenSegment {
 impl Log {
     /// The move to another log directory, if one is in progress.
     pub fn relocation(&self) -> Option<Rc<Relocation>> {
-        self.files.relocation.borrow().clone()
+        self.files.relocation()
     }
 
     pub fn set_relocation(&self, relocation: Option<Rc<Relocation>>) {
-        self.files.relocation.replace(relocation);
+        self.files.set_relocation(relocation);
     }
 
     pub fn has_segment(&self, base_offset: i64) -> bool {
@@ -91,60 +90,74 @@ impl Log {
             let _ = self.flush(Goal::Committed).await?;
             let _files = self.flusher.lock().await;
             let _indexes = self.indexer.lock().await;
-            if !self.is_quiescent() {
+            if !self.state.borrow().offsets.is_flushed() || !self.is_open() || self.files.is_swapping() {
                 return Ok(false);
             }
             relocation.check(self)?;
             // From here on, no segment is read or deleted, and the move cannot be cancelled.
-            self.files.set_swap(Swap::Running);
+            self.files.begin_swap();
             // Make reads in progress retry, because their files may disappear.
-            self.invalidate_cache();
-            let outcome = self.switch_directory(copy, relocation, head, &source).await;
-            self.files.set_swap(Swap::Idle);
+            self.files.invalidate(&self.cold);
+            let outcome = Cutover { log: self, relocation, source: &source }.run(copy, head).await;
+            self.files.end_swap();
             outcome.map(|()| true)
         })
     }
 
-    fn is_quiescent(&self) -> bool {
-        self.state.borrow().offsets.is_flushed() && self.is_open() && !self.files.is_swapping()
+    /// The path of this partition's directory in `volume`, with the suffix for `stage`.
+    pub fn directory_in(&self, volume: &Volume, stage: DirectoryStage) -> PathBuf {
+        let live = PartitionDirectory::live(&self.name.topic, self.name.partition);
+        volume.dir().join(PartitionDirectory { stage, ..live }.directory_name())
     }
 
-    async fn switch_directory(
-        &self,
-        copy: &mut Copy,
-        relocation: &Relocation,
-        head: &Checkpoint,
-        source: &Rc<Volume>,
-    ) -> Result<(), RelocationError> {
+    /// An id that makes a directory's name unique.
+    pub fn new_id(&self) -> uuid::Uuid {
+        uuid::Uuid::from_u64_pair(self.io.random(), self.io.random())
+    }
+}
+
+/// The steps during which the log is quiescent, and holds all its locks.
+struct Cutover<'l> {
+    log: &'l Log,
+    relocation: &'l Relocation,
+    source: &'l Volume,
+}
+
+impl Cutover<'_> {
+    async fn run(&self, copy: &mut Copy, head: &Checkpoint) -> Result<(), RelocationError> {
+        let log = self.log;
         copy.stop_throttling();
-        copy.catch_up(self).await?;
-        copy.copy_open_indexes(self).await?;
-        if self.is_tiered() {
+        copy.catch_up(log).await?;
+        copy.copy_open_indexes(log).await?;
+        if log.is_tiered() {
             // These may have changed since their segments were copied, or belong to none.
             let snapshot =
-                SegmentFile::live(self.local_start(), SegmentFileKind::ProducerSnapshot).file_name();
-            copy.copy_named(self, &[&snapshot, LIST_NAME, epoch_checkpoint::FILE_NAME]).await?;
+                SegmentFile::live(log.local_start(), SegmentFileKind::ProducerSnapshot).file_name();
+            copy.copy_named(log, &[&snapshot, LIST_NAME, epoch_checkpoint::FILE_NAME]).await?;
         }
-        let live = self.free_name_in(&relocation.target).await?;
+        let live = self.free_name().await?;
         copy.complete(self.checkpoint_after_move(), head).await?;
-        let away = self.retire_original(source).await?;
-        let directory = self.activate_copy(relocation, live, source, &away).await?;
-        self.use_location(LogLocation::new(directory, Rc::clone(&relocation.target)));
+        let away = self.retire_original().await?;
+        let directory = self.activate_copy(live, &away).await?;
+        self.use_location(directory);
         Ok(())
     }
 
     /// The log's checkpoint entry for its new directory.
     fn checkpoint_after_move(&self) -> PartitionCheckpoint {
-        let written = self.state.borrow().offsets.written();
-        let now = self.checkpoint_entry_up_to(written);
+        let log = self.log;
+        let written = log.state.borrow().offsets.written();
+        let now = log.checkpoint_entry_up_to(written);
         // `truncated_below` refers to the source's journals, so it is reset.
         PartitionCheckpoint { moves: now.moves + 1, cut_below: [0, 0], ..now }
     }
 
-    /// The partition's path in `target`. Fails if that exists, for example as a leftover of a deleted topic.
-    async fn free_name_in(&self, target: &Volume) -> Result<PathBuf, IoFailure> {
-        let live = target.dir().join(self.name.to_string());
-        let entries = self.io.list_dir(target.dir()).await.context("list", target.dir())?;
+    /// The partition's path in the target. Fails if that exists, for example as a leftover of a deleted topic.
+    async fn free_name(&self) -> Result<PathBuf, IoFailure> {
+        let Self { log, relocation, .. } = *self;
+        let target = &relocation.target;
+        let live = target.dir().join(log.name.to_string());
+        let entries = log.io.list_dir(target.dir()).await.context("list", target.dir())?;
         match entries.iter().any(|entry| live.ends_with(&entry.name)) {
             true => Err(IoFailure::new("rename the copy to", live, ErrorKind::AlreadyExists.into())),
             false => Ok(live),
@@ -152,21 +165,22 @@ impl Log {
     }
 
     /// The commit point: durably renames the original directory for deletion. Returns its new path.
-    async fn retire_original(&self, source: &Volume) -> Result<PathBuf, RelocationError> {
-        self.leave_tombstone().await.inspect_err(|failure| source.fence(failure.clone()))?;
-        let here = self.directory();
-        let away = self.directory_in(source, DirectoryStage::Delete(self.new_id()));
-        if let Err(failure) = rename(&self.io, &here, &away).await {
+    async fn retire_original(&self) -> Result<PathBuf, RelocationError> {
+        let Self { log, source, .. } = *self;
+        log.leave_tombstone().await.inspect_err(|failure| source.fence(failure.clone()))?;
+        let here = log.directory();
+        let away = log.directory_in(source, DirectoryStage::Delete(log.new_id()));
+        if let Err(failure) = rename(&log.io, &here, &away).await {
             if failure.is_no_space() {
                 return Err(failure.into());
             }
             source.fence(failure.clone());
             return Err(RelocationError::Undecided(failure));
         }
-        if let Err(failure) = sync(&self.io, source.dir()).await {
+        if let Err(failure) = sync(&log.io, source.dir()).await {
             source.fence(failure.clone());
             // Rename it back for the log's readers. The next recovery decides which copy is live.
-            let _ = self.io.rename(&away, &here).await;
+            let _ = log.io.rename(&away, &here).await;
             return Err(RelocationError::Undecided(failure));
         }
         Ok(away)
@@ -174,42 +188,38 @@ impl Log {
 
     /// Gives the copy the partition's name, and removes the original, which is at `away`. If that rename
     /// fails, the original is renamed back.
-    async fn activate_copy(
-        &self,
-        relocation: &Relocation,
-        live: PathBuf,
-        source: &Volume,
-        away: &Path,
-    ) -> Result<PathBuf, RelocationError> {
+    async fn activate_copy(&self, live: PathBuf, away: &Path) -> Result<PathBuf, RelocationError> {
+        let Self { log, relocation, source } = *self;
         let target = &relocation.target;
-        if let Err(failure) = rename(&self.io, &relocation.directory, &live).await {
+        if let Err(failure) = rename(&log.io, &relocation.directory, &live).await {
             target.fence(failure.clone());
-            if self.free_name_in(target).await.is_err_and(|it| it.source.kind() == ErrorKind::AlreadyExists) {
+            if self.free_name().await.is_err_and(|it| it.source.kind() == ErrorKind::AlreadyExists) {
                 // The rename took effect despite the error.
                 return Ok(live);
             }
-            let back = self.io.rename(away, &self.directory()).await;
-            if let Err(error) = back.and(self.io.sync_dir(source.dir()).await) {
+            let back = log.io.rename(away, &log.directory()).await;
+            if let Err(error) = back.and(log.io.sync_dir(source.dir()).await) {
                 source.fence(IoFailure::new("rename", away, error));
                 return Err(RelocationError::Undecided(failure));
             }
             return Err(failure.into());
         }
-        if let Err(failure) = sync(&self.io, target.dir()).await {
+        if let Err(failure) = sync(&log.io, target.dir()).await {
             // Keep the original. The next recovery removes it.
             target.fence(failure);
             return Ok(live);
         }
         let (discarder, away) = (source.discarder.clone(), away.to_path_buf());
-        self.io.spawn("partition removal", async move { purge_slowly(&discarder, &away).await }).detach();
+        log.io.spawn("partition removal", async move { purge_slowly(&discarder, &away).await }).detach();
         Ok(live)
     }
 
-    fn use_location(&self, location: LogLocation) {
-        let (source, target) = (self.volume(), Rc::clone(&location.volume));
-        source.forget_files(&self.directory());
-        self.files.location.replace(location);
-        let mut guard = self.state.borrow_mut();
+    fn use_location(&self, directory: PathBuf) {
+        let Self { log, relocation, source } = *self;
+        let target = &relocation.target;
+        source.forget_files(&log.directory());
+        log.files.move_to(directory, Rc::clone(target));
+        let mut guard = log.state.borrow_mut();
         let state = &mut *guard;
         source.tails.hand_over(state.tail.memory_bytes(), &target.tails);
         // The copy is synced, and its own checkpoint file records that until the target directory's checkpoint does.
@@ -224,22 +234,11 @@ impl Log {
         }
         // A closed segment's index may have been rebuilt since it was copied.
         let first_open = state.segments.open().first().map_or(i64::MAX, |segment| segment.base_offset);
-        self.indexer.reopen_below(first_open);
+        log.indexer.reopen_below(first_open);
         drop(guard);
-        self.invalidate_cache();
+        log.files.invalidate(&log.cold);
         source.checkpoints.stale.set(true);
         // Until the target has a new checkpoint, only a file in the partition's own directory records the log's state.
         target.request_checkpoint();
-    }
-
-    /// The path of this partition's directory in `volume`, with the suffix for `stage`.
-    pub fn directory_in(&self, volume: &Volume, stage: DirectoryStage) -> PathBuf {
-        let live = PartitionDirectory::live(&self.name.topic, self.name.partition);
-        volume.dir().join(PartitionDirectory { stage, ..live }.directory_name())
-    }
-
-    /// An id that makes a directory's name unique.
-    pub fn new_id(&self) -> uuid::Uuid {
-        uuid::Uuid::from_u64_pair(self.io.random(), self.io.random())
     }
 }

@@ -13,7 +13,7 @@ use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::small_file::{rename, sync};
 use thalweg_engine_journal::disk::purge_slowly;
 
-use super::retention::unlink_all;
+use super::deletion::unlink_all;
 use crate::log::Log;
 use crate::log::status::Status;
 use crate::volume::Volume;
@@ -31,7 +31,7 @@ impl Log {
         let io = self.io.clone();
         sync(&io, volume.dir()).await?;
         let background = volume.discarder.clone();
-        let spill_files = self.take_spill_files();
+        let spill_files = self.state.borrow_mut().journal.take_spill_files();
         let removal = async move {
             unlink_all(&background, spill_files).await;
             purge_slowly(&background, &away).await;

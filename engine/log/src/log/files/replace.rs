@@ -22,11 +22,10 @@ use thalweg_engine_format::format::segment_index::IndexBytes;
 use thalweg_engine_format::format::time_index::TimestampOffset;
 use thalweg_engine_io::error::{Corruption, IoContext, IoFailure};
 use thalweg_engine_io::io::OpenMode;
-use thalweg_engine_io::reactor::File;
+use thalweg_engine_io::reactor::{File, Io};
 use thalweg_engine_io::small_file::{rename, sync, write_synced};
 
-use super::Swap;
-use super::retention::unlink_all;
+use super::deletion::unlink_all;
 use crate::log::status::Status;
 use crate::log::{Log, Phase, Segment};
 
@@ -60,7 +59,7 @@ impl Log {
         if self.is_removed() {
             return Ok(None);
         }
-        let path = staged(&self.path_of(FileKind::Log, base_offset), FileStage::Cleaned);
+        let path = staged(&self.files.path_of(FileKind::Log, base_offset), FileStage::Cleaned);
         self.io.open(&path, OpenMode::DirectCreate).await.map(Some).context("create", &path)
     }
 
@@ -71,17 +70,10 @@ impl Log {
             return;
         }
         let kinds = [FileKind::Index, FileKind::TimeIndex, FileKind::Log];
-        let paths = kinds.map(|kind| staged(&self.path_of(kind, base_offset), FileStage::Cleaned));
+        let paths = kinds.map(|kind| staged(&self.files.path_of(kind, base_offset), FileStage::Cleaned));
         let records = self.io.open(&paths[2], OpenMode::Direct).await.ok();
         unlink_all(&self.volume().discarder, paths).await;
-        self.free_in_background(records);
-    }
-
-    /// Frees the blocks of an unlinked file gradually, in the background.
-    fn free_in_background(&self, unnamed: Option<File>) {
-        let Some(file) = unnamed else { return };
-        let discarder = self.volume().discarder.clone();
-        self.io.spawn("segment deletion", async move { discarder.shorten(&file).await }).detach();
+        free_in_background(self, records);
     }
 
     /// Durably replaces the consecutive closed segments with the base offsets `group` by `cleaned`.
@@ -94,23 +86,24 @@ impl Log {
         group: &[i64],
         cleaned: CleanedSegment,
     ) -> Result<Replacement, IoFailure> {
+        let swap = SegmentSwap { log: self, group, cleaned: &cleaned };
         let one = self.flusher.lock().await;
         let _index = self.indexer.lock().await;
         // Check before any file is written by path, because another partition may have the directory's name by now.
-        if !self.holds_group(group) {
+        if !swap.is_current() {
             return Ok(Replacement::Stale);
         }
-        self.write_indexes(&cleaned).await?;
-        if !self.holds_group(group) {
+        swap.write_indexes().await?;
+        if !swap.is_current() {
             return Ok(Replacement::Stale);
         }
         // From here on, no segment is read or deleted.
-        self.files.set_swap(Swap::Running);
-        self.invalidate_cache();
-        let outcome = self.swap_files(group, cleaned.base_offset).await;
+        self.files.begin_swap();
+        self.files.invalidate(&self.cold);
+        let outcome = swap.swap_files().await;
         match &outcome {
-            Ok(_) => self.swap_state(group, &cleaned),
-            Err(failure) => self.note_half_replaced(failure),
+            Ok(_) => swap.swap_state(),
+            Err(failure) => swap.note_half_replaced(failure),
         }
         let deleted = outcome?;
         drop(one);
@@ -126,96 +119,120 @@ impl Log {
         Ok(Replacement::Done)
     }
 
-    fn holds_group(&self, group: &[i64]) -> bool {
-        let state = self.state.borrow();
+    pub(crate) async fn sync_directory(&self) -> Result<(), IoFailure> {
+        sync(&self.io, &self.directory()).await
+    }
+}
+
+/// The replacement of the segments with the base offsets `group` by `cleaned`.
+struct SegmentSwap<'l> {
+    log: &'l Log,
+    group: &'l [i64],
+    cleaned: &'l CleanedSegment,
+}
+
+impl SegmentSwap<'_> {
+    fn is_current(&self) -> bool {
+        let Self { log, group, .. } = *self;
+        let state = log.state.borrow();
         let from = state.segments.partition_point(|segment| Some(&segment.base_offset) < group.first());
         let held = state.segments.iter().skip(from).take(group.len());
         let sound = held.filter(|segment| segment.phase == Phase::Closed).map(|segment| segment.base_offset);
         matches!(state.status, Status::Open) && sound.eq(group.iter().copied())
     }
 
-    async fn write_indexes(&self, cleaned: &CleanedSegment) -> Result<(), IoFailure> {
+    async fn write_indexes(&self) -> Result<(), IoFailure> {
+        let Self { log, cleaned, .. } = *self;
         for (kind, content) in
             INDEXES.into_iter().zip([&cleaned.index.offset_index, &cleaned.index.time_index])
         {
-            let path = staged(&self.path_of(kind, cleaned.base_offset), FileStage::Cleaned);
-            write_synced(&self.io, &path, Bytes::copy_from_slice(content)).await?;
+            let path = staged(&log.files.path_of(kind, cleaned.base_offset), FileStage::Cleaned);
+            write_synced(&log.io, &path, Bytes::copy_from_slice(content)).await?;
         }
         Ok(())
     }
 
     /// The commit point: durably renames the `.cleaned` files to `.swap`.
-    async fn decide_on(&self, base_offset: i64) -> Result<(), IoFailure> {
+    async fn decide(&self) -> Result<(), IoFailure> {
+        let Self { log, cleaned, .. } = *self;
+        let base_offset = cleaned.base_offset;
         for kind in INDEXES.into_iter().chain([FileKind::Log]) {
-            let live = self.path_of(kind, base_offset);
-            rename(&self.io, &staged(&live, FileStage::Cleaned), &staged(&live, FileStage::Swap)).await?;
+            let live = log.files.path_of(kind, base_offset);
+            rename(&log.io, &staged(&live, FileStage::Cleaned), &staged(&live, FileStage::Swap)).await?;
         }
-        self.sync_directory().await
+        log.sync_directory().await
     }
 
     /// Performs the renames. Returns the `.deleted` files of the segments after the first.
-    async fn swap_files(&self, group: &[i64], base_offset: i64) -> Result<Vec<PathBuf>, IoFailure> {
-        self.decide_on(base_offset).await?;
+    async fn swap_files(&self) -> Result<Vec<PathBuf>, IoFailure> {
+        let Self { log, group, cleaned } = *self;
+        let base_offset = cleaned.base_offset;
+        self.decide().await?;
         let mut deleted = Vec::new();
         for base in &group[1..] {
             for kind in FileKind::ALL {
-                deleted.extend(self.rename_to_deleted(&self.path_of(kind, *base)).await?);
+                deleted.extend(rename_to_deleted(&log.io, &log.files.path_of(kind, *base)).await?);
             }
         }
         for kind in INDEXES {
-            let live = self.path_of(kind, base_offset);
-            rename(&self.io, &staged(&live, FileStage::Swap), &live).await?;
+            let live = log.files.path_of(kind, base_offset);
+            rename(&log.io, &staged(&live, FileStage::Swap), &live).await?;
         }
-        self.sync_directory().await?;
-        let live = self.path_of(FileKind::Log, base_offset);
+        log.sync_directory().await?;
+        let live = log.files.path_of(FileKind::Log, base_offset);
         // Keep the old file open, so that the rename does not free all its blocks at once, which would stall
         // the journal.
-        let old = self.io.open(&live, OpenMode::Direct).await.ok();
-        rename(&self.io, &staged(&live, FileStage::Swap), &live).await?;
-        self.sync_directory().await?;
-        self.free_in_background(old);
+        let old = log.io.open(&live, OpenMode::Direct).await.ok();
+        rename(&log.io, &staged(&live, FileStage::Swap), &live).await?;
+        log.sync_directory().await?;
+        free_in_background(log, old);
         Ok(deleted)
     }
 
-    fn swap_state(&self, group: &[i64], cleaned: &CleanedSegment) {
-        let mut state = self.state.borrow_mut();
+    fn swap_state(&self) {
+        let Self { log, group, cleaned } = *self;
+        let mut state = log.state.borrow_mut();
         let mut segment = Segment::recovered(cleaned.base_offset, cleaned.bytes);
         segment.max_timestamp = cleaned.max_timestamp;
         state.segments.replace(group.len(), segment);
         state.unsynced.forget(|base| group.contains(&base));
-        self.indexer.forget(|base| group.contains(&base));
+        log.indexer.forget(|base| group.contains(&base));
         drop(state);
-        self.indexer.count_all_entries(&self.state.borrow().segments);
+        log.indexer.count_all_entries(&log.state.borrow().segments);
         for base in group {
-            self.volume().forget_files(&self.path_of(FileKind::Log, *base));
+            log.volume().forget_files(&log.files.path_of(FileKind::Log, *base));
         }
-        self.invalidate_cache();
-        self.files.set_swap(Swap::Idle);
+        log.files.invalidate(&log.cold);
+        log.files.end_swap();
     }
 
     /// Records a failed swap, after which the state of the files is unknown. Appends continue, but no segment
     /// is read or deleted until a restart completes the swap.
     fn note_half_replaced(&self, failure: &IoFailure) {
+        let log = self.log;
         tracing::error!(
             event = "segment_swap_failed",
             "Failed to swap in the compacted segments of {}: {failure}. Its older records are unreadable \
              until a restart completes the swap. Restart the broker",
-            self.name
+            log.name
         );
         let what = format!("swapping in compacted segments was interrupted ({failure}). Restart the broker");
-        self.files.set_swap(Swap::Failed(Corruption::at(&failure.path, 0, what)));
+        log.files.fail_swap(Corruption::at(&failure.path, 0, what));
     }
+}
 
-    /// Adds the suffix `.deleted` to a file's name. Returns the new path, or None if the file does not exist.
-    pub(crate) async fn rename_to_deleted(&self, live: &Path) -> Result<Option<PathBuf>, IoFailure> {
-        let deleted = staged(live, FileStage::Deleted);
-        match rename(&self.io, live, &deleted).await {
-            Err(failure) if failure.source.kind() == std::io::ErrorKind::NotFound => Ok(None),
-            renamed => renamed.map(|()| Some(deleted)),
-        }
-    }
+/// Frees the blocks of an unlinked file gradually, in the background.
+fn free_in_background(log: &Log, unnamed: Option<File>) {
+    let Some(file) = unnamed else { return };
+    let discarder = log.volume().discarder.clone();
+    log.io.spawn("segment deletion", async move { discarder.shorten(&file).await }).detach();
+}
 
-    pub(crate) async fn sync_directory(&self) -> Result<(), IoFailure> {
-        sync(&self.io, &self.directory()).await
+/// Adds the suffix `.deleted` to a file's name. Returns the new path, or None if the file does not exist.
+pub(crate) async fn rename_to_deleted(io: &Io, live: &Path) -> Result<Option<PathBuf>, IoFailure> {
+    let deleted = staged(live, FileStage::Deleted);
+    match rename(io, live, &deleted).await {
+        Err(failure) if failure.source.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        renamed => renamed.map(|()| Some(deleted)),
     }
 }

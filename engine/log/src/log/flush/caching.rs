@@ -10,30 +10,28 @@ use crate::bounds::CACHED_LOG_RATE_MIN;
 use crate::log::Log;
 use crate::log::tail::Chunk;
 
-impl Log {
-    /// Whether a write should go through the page cache. `is_commit` means that producers wait for it.
-    pub(super) fn should_cache_write(&self, is_commit: bool) -> bool {
-        let now = self.io.cached_now();
-        let cpu_time = || self.io.driver().cpu_wanted().saturating_sub(self.io.driver().busy_polled());
-        self.reader.lag(self.end(), now)
-            || !is_commit
-                && self.cold.pace.is_load_moderate(now, cpu_time)
-                && self.state.borrow().tail.growth_rate(now) >= CACHED_LOG_RATE_MIN
-    }
+/// Whether a write should go through the page cache. `is_commit` means that producers wait for it.
+pub(super) fn should_cache_write(log: &Log, is_commit: bool) -> bool {
+    let now = log.io.cached_now();
+    let cpu_time = || log.io.driver().cpu_wanted().saturating_sub(log.io.driver().busy_polled());
+    log.reader.lag(log.end(), now)
+        || !is_commit
+            && log.cold.pace.is_load_moderate(now, cpu_time)
+            && log.state.borrow().tail.growth_rate(now) >= CACHED_LOG_RATE_MIN
+}
 
-    /// Updates the trusted spans after bytes `from..to` of the chunk were written. A batch is added as soon
-    /// as its first byte is cached: a fetch never reads unwritten data, and a direct write of the remainder
-    /// removes the batch again.
-    pub(super) fn note_caching(&self, chunk: &Chunk, from: usize, to: usize, is_cached: bool) {
-        let (key, now) = ((self.files.content(), chunk.segment), self.io.cached_now());
-        if is_cached {
-            // The next chunk writes the last page but has no record of the batches that start in it, so add them now.
-            let to = if chunk.sealed && to >= chunk.flush_end() { chunk.filled() } else { to };
-            let batches = chunk.batches_starting_in(from..to);
-            let spans = batches.map(|(position, header)| Span::of_batch(position, &header, now));
-            self.cold.trusted.add(key, spans, now);
-        } else {
-            self.cold.trusted.forget_from(key, (chunk.file_start + from).0);
-        }
+/// Updates the trusted spans after bytes `from..to` of the chunk were written. A batch is added as soon
+/// as its first byte is cached: a fetch never reads unwritten data, and a direct write of the remainder
+/// removes the batch again.
+pub(super) fn note_caching(log: &Log, chunk: &Chunk, from: usize, to: usize, is_cached: bool) {
+    let (key, now) = ((log.files.content(), chunk.segment), log.io.cached_now());
+    if is_cached {
+        // The next chunk writes the last page but has no record of the batches that start in it, so add them now.
+        let to = if chunk.sealed && to >= chunk.flush_end() { chunk.filled() } else { to };
+        let batches = chunk.batches_starting_in(from..to);
+        let spans = batches.map(|(position, header)| Span::of_batch(position, &header, now));
+        log.cold.trusted.add(key, spans, now);
+    } else {
+        log.cold.trusted.forget_from(key, (chunk.file_start + from).0);
     }
 }

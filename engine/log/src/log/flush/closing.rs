@@ -15,144 +15,148 @@ use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::reactor::sync::OwnedPermit;
 
 use super::FlushLock;
+use super::segment_file::SegmentFile;
+use super::sync::Syncer;
 use crate::bounds::{CLOSING_RETRY_MS, SEGMENT_CLOSINGS_MAX};
-use crate::log::index::writer::WriteReason;
-use crate::log::{Log, LogState, Phase, Segment};
+use crate::log::index::search::rebuild_in_background;
+use crate::log::index::writer::{IndexWrite, WriteReason};
+use crate::log::producers::snapshot::write_snapshot;
+use crate::log::tier::exact_snapshot::ExactSnapshots;
+use crate::log::{Log, LogState, Phase, Segment, TransactionIndexes};
 
-impl Log {
-    /// Truncates rolled, fully written segments to their data length.
-    pub(super) fn trim_rolled_segments<'a>(&'a self, _: &'a FlushLock) -> Boxed<'a, Result<(), IoFailure>> {
-        Box::pin(async move {
-            loop {
-                let next = self.state.borrow().rolled(Phase::Closing);
-                let Some((base_offset, _)) = next else { return Ok(()) };
-                let bytes = self.state.borrow().segments.find(base_offset).map_or(0, |segment| segment.bytes);
-                self.trim_segment(base_offset, bytes).await?;
-                let mut state = self.state.borrow_mut();
-                state.unsynced.note(base_offset);
-                if let Some(segment) = state.segments.find_mut(base_offset) {
-                    segment.phase = Phase::Whole;
-                    segment.allocated = bytes;
-                }
-            }
-        })
-    }
-
-    /// Writes the indexes and producer snapshots of the segments in [`Phase::Whole`].
-    ///
-    /// # Errors
-    /// The first failed step.
-    pub(super) fn close_segments(self: &Rc<Self>) -> Boxed<'_, Result<(), IoFailure>> {
-        Box::pin(async move {
-            if self.state.borrow().rolled(Phase::Whole).is_none() {
-                return Ok(());
-            }
-            let _lock = self.indexer.lock().await;
-            // Fix the target now, or continuous appends could keep the loop running forever.
-            let written = self.state.borrow().offsets.written().offset;
-            while !self.is_removed() {
-                let mut group = self.state.borrow().ready_to_close(written);
-                if group.is_empty() {
-                    break;
-                }
-                let permits = self.permits_for_group(group.len());
-                group.truncate(1 + permits.len());
-                self.close_group(group).await.inspect_err(|_| self.flusher.note_failure())?;
-            }
-            Ok(())
-        })
-    }
-
-    /// Closes segments in a background task, until none is left.
-    pub(super) fn close_in_background(self: &Rc<Self>) {
-        if self.state.borrow().rolled(Phase::Whole).is_none() || !self.flusher.begin_closing() {
-            return;
-        }
-        let log = Rc::clone(self);
-        let closing = async move {
-            loop {
-                let volume = log.volume();
-                let permit = volume.closings.acquire(1).await;
-                let closed = log.close_segments().await;
-                // Release the permit, so that other logs go first.
-                drop(permit);
-                let Err(failure) = closed else {
-                    if log.is_removed() || log.state.borrow().rolled(Phase::Whole).is_none() {
-                        break;
-                    }
-                    continue;
-                };
-                if volume.failure().is_some() {
-                    break;
-                }
-                // The volume reports a full disk once for all its logs.
-                if !failure.is_no_space() {
-                    tracing::error!(
-                        event = "segment_close_failed",
-                        "Failed to close a segment of {}: {failure}. Retrying",
-                        log.name
-                    );
-                }
-                log.io.sleep(Duration::from_millis(CLOSING_RETRY_MS)).await;
-            }
-            log.flusher.end_closing();
-        };
-        self.io.spawn("segment closing", closing).detach();
-    }
-
-    /// Closes consecutive segments, given as offset ranges, with one sync of the directory. A snapshot need
-    /// not be durable, but recovery takes it as proof that the preceding index is.
-    async fn close_group(self: &Rc<Self>, group: Vec<Range<i64>>) -> Result<(), IoFailure> {
-        self.concurrently(group.clone(), async |log, segment| {
-            log.write_index(segment.start, WriteReason::Closing).await
-        })
-        .await?;
-        // This also syncs the active segment's directory entry, which the next roll would otherwise wait for.
-        self.sync_names().await?;
-        for segment in &group {
-            if !self.state.borrow().producers.transactions.markers_in(segment.clone()).is_empty() {
-                self.write_aborted(segment.clone()).await?;
+/// Truncates rolled, fully written segments to their data length.
+pub(super) fn trim_rolled_segments<'a>(log: &'a Log, _: &'a FlushLock) -> Boxed<'a, Result<(), IoFailure>> {
+    Box::pin(async move {
+        loop {
+            let next = log.state.borrow().rolled(Phase::Closing);
+            let Some((base_offset, _)) = next else { return Ok(()) };
+            let bytes = log.state.borrow().segments.find(base_offset).map_or(0, |segment| segment.bytes);
+            SegmentFile::of(log, base_offset).trim(bytes).await?;
+            let mut state = log.state.borrow_mut();
+            state.unsynced.note(base_offset);
+            if let Some(segment) = state.segments.find_mut(base_offset) {
+                segment.phase = Phase::Whole;
+                segment.allocated = bytes;
             }
         }
-        self.concurrently(group.clone(), async |log, segment| log.write_snapshot(segment.end).await).await?;
-        self.list_rolled_snapshots(group.last().map_or(i64::MIN, |last| last.end)).await?;
-        for closed in group {
-            if let Some(segment) = self.state.borrow_mut().segments.find_mut(closed.start) {
-                segment.phase = Phase::Closed;
+    })
+}
+
+/// Writes the indexes and producer snapshots of the segments in [`Phase::Whole`].
+///
+/// # Errors
+/// The first failed step.
+pub(super) fn close_segments(log: &Rc<Log>) -> Boxed<'_, Result<(), IoFailure>> {
+    Box::pin(async move {
+        if log.state.borrow().rolled(Phase::Whole).is_none() {
+            return Ok(());
+        }
+        let _lock = log.indexer.lock().await;
+        // Fix the target now, or continuous appends could keep the loop running forever.
+        let written = log.state.borrow().offsets.written().offset;
+        while !log.is_removed() {
+            let mut group = log.state.borrow().ready_to_close(written);
+            if group.is_empty() {
+                break;
             }
-            self.rebuild_index_in_background(closed.start);
+            let permits = permits_for_group(log, group.len());
+            group.truncate(1 + permits.len());
+            close_group(log, group).await.inspect_err(|_| log.flusher.note_failure())?;
         }
-        if self.state.borrow().options.compact {
-            // Compaction takes only segments that a checkpoint covers, so that checkpoint must not be postponed.
-            self.volume().checkpoints.stale.set(true);
-        }
-        self.indexer.count_open_entries(&self.state.borrow().segments);
         Ok(())
-    }
+    })
+}
 
-    /// Takes the free permits for closing up to `segments` segments at once. The first segment needs none, so
-    /// that a checkpoint never waits for other logs.
-    pub(super) fn permits_for_group(&self, segments: usize) -> Vec<OwnedPermit> {
-        let volume = self.volume();
-        (1..segments).map_while(|_| volume.closings.try_acquire(1)).collect()
+/// Closes segments in a background task, until none is left.
+pub(super) fn close_in_background(log: &Rc<Log>) {
+    if log.state.borrow().rolled(Phase::Whole).is_none() || !log.flusher.begin_closing() {
+        return;
     }
-
-    /// Runs `work` for all items concurrently. Every task runs to completion, even if another fails.
-    pub(super) async fn concurrently<T: 'static>(
-        self: &Rc<Self>,
-        items: impl IntoIterator<Item = T>,
-        work: impl AsyncFn(Rc<Log>, T) -> Result<(), IoFailure> + Copy + 'static,
-    ) -> Result<(), IoFailure> {
-        let start = |item| {
-            let log = Rc::clone(self);
-            self.io.spawn("segment files", async move { work(log, item).await })
-        };
-        let mut outcome = Ok(());
-        for task in items.into_iter().map(start).collect::<Vec<_>>() {
-            outcome = outcome.and(task.await);
+    let (io, log) = (&log.io, Rc::clone(log));
+    let closing = async move {
+        loop {
+            let volume = log.volume();
+            let permit = volume.closings.acquire(1).await;
+            let closed = close_segments(&log).await;
+            // Release the permit, so that other logs go first.
+            drop(permit);
+            let Err(failure) = closed else {
+                if log.is_removed() || log.state.borrow().rolled(Phase::Whole).is_none() {
+                    break;
+                }
+                continue;
+            };
+            if volume.failure().is_some() {
+                break;
+            }
+            // The volume reports a full disk once for all its logs.
+            if !failure.is_no_space() {
+                tracing::error!(
+                    event = "segment_close_failed",
+                    "Failed to close a segment of {}: {failure}. Retrying",
+                    log.name
+                );
+            }
+            log.io.sleep(Duration::from_millis(CLOSING_RETRY_MS)).await;
         }
-        outcome
+        log.flusher.end_closing();
+    };
+    io.spawn("segment closing", closing).detach();
+}
+
+/// Closes consecutive segments, given as offset ranges, with one sync of the directory. A snapshot need
+/// not be durable, but recovery takes it as proof that the preceding index is.
+async fn close_group(log: &Rc<Log>, group: Vec<Range<i64>>) -> Result<(), IoFailure> {
+    concurrently(log, group.clone(), async |log, segment| {
+        IndexWrite::of(&log, segment.start, WriteReason::Closing).run().await
+    })
+    .await?;
+    // This also syncs the active segment's directory entry, which the next roll would otherwise wait for.
+    Syncer::of(log).names().await?;
+    for segment in &group {
+        if !log.state.borrow().producers.transactions.markers_in(segment.clone()).is_empty() {
+            TransactionIndexes::of(log).write(segment.clone()).await?;
+        }
     }
+    concurrently(log, group.clone(), async |log, segment| write_snapshot(&log, segment.end).await).await?;
+    ExactSnapshots::of(log).list_rolled(group.last().map_or(i64::MIN, |last| last.end)).await?;
+    for closed in group {
+        if let Some(segment) = log.state.borrow_mut().segments.find_mut(closed.start) {
+            segment.phase = Phase::Closed;
+        }
+        rebuild_in_background(log, closed.start);
+    }
+    if log.state.borrow().options.compact {
+        // Compaction takes only segments that a checkpoint covers, so that checkpoint must not be postponed.
+        log.volume().checkpoints.stale.set(true);
+    }
+    log.indexer.count_open_entries(&log.state.borrow().segments);
+    Ok(())
+}
+
+/// Takes the free permits for closing up to `segments` segments at once. The first segment needs none, so
+/// that a checkpoint never waits for other logs.
+pub(super) fn permits_for_group(log: &Log, segments: usize) -> Vec<OwnedPermit> {
+    let volume = log.volume();
+    (1..segments).map_while(|_| volume.closings.try_acquire(1)).collect()
+}
+
+/// Runs `work` for all items concurrently. Every task runs to completion, even if another fails.
+pub(super) async fn concurrently<T: 'static>(
+    log: &Rc<Log>,
+    items: impl IntoIterator<Item = T>,
+    work: impl AsyncFn(Rc<Log>, T) -> Result<(), IoFailure> + Copy + 'static,
+) -> Result<(), IoFailure> {
+    let io = &log.io;
+    let start = |item| {
+        let log = Rc::clone(log);
+        io.spawn("segment files", async move { work(log, item).await })
+    };
+    let mut outcome = Ok(());
+    for task in items.into_iter().map(start).collect::<Vec<_>>() {
+        outcome = outcome.and(task.await);
+    }
+    outcome
 }
 
 impl LogState {

@@ -1,10 +1,10 @@
 //! Flushing: writes the tail to segment files, syncs them, and closes those that were rolled.
 //! [`Flusher`] owns the lock that orders the writes.
 
-mod allocation;
 mod caching;
 mod closing;
 mod flusher;
+pub(super) mod segment_file;
 mod segment_write;
 mod shutdown;
 pub(super) mod sync;

@@ -12,6 +12,7 @@ use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_journal::journal::Lane;
 
 use super::FlushLock;
+use super::closing::{close_segments, concurrently, permits_for_group, trim_rolled_segments};
 use super::unsynced::SyncMark;
 use crate::log::{Goal, Log, LogState};
 
@@ -50,39 +51,25 @@ impl Log {
             let (written, mut rolled) = {
                 let lock = self.flusher.lock().await;
                 // Another segment may have been rolled and flushed since the last trim.
-                self.trim_rolled_segments(&lock).await?;
+                trim_rolled_segments(self, &lock).await?;
                 let state = self.state.borrow();
                 (state.offsets.written(), state.unsynced.marks())
             };
-            self.close_segments().await?;
+            close_segments(self).await?;
             let last = rolled.split_off(rolled.partition_point(|mark| mark.segment < written.segment));
             while !rolled.is_empty() {
-                let permits = self.permits_for_group(rolled.len());
+                let permits = permits_for_group(self, rolled.len());
                 let group: Vec<SyncMark> = rolled.drain(..=permits.len()).collect();
-                self.concurrently(group, async |log, mark| log.sync_unless_gone(mark).await).await?;
+                concurrently(self, group, async |log, mark| Syncer::of(&log).unless_gone(mark).await).await?;
             }
             // The lock excludes direct appends during this sync.
             let _lock = self.flusher.lock().await;
             for mark in last {
-                self.sync_unless_gone(mark).await?;
+                Syncer::of(self).unless_gone(mark).await?;
             }
-            self.sync_new_names().await?;
+            Syncer::of(self).new_names().await?;
             Ok(written)
         })
-    }
-
-    /// Syncs a segment, unless retention has deleted it since its mark was taken.
-    async fn sync_unless_gone(&self, mark: SyncMark) -> Result<(), IoFailure> {
-        if self.is_gone(mark) {
-            return Ok(());
-        }
-        self.sync_segment(mark)
-            .await
-            .or_else(|failure| if self.is_gone(mark) { Ok(()) } else { Err(failure) })
-    }
-
-    fn is_gone(&self, mark: SyncMark) -> bool {
-        self.is_removed() || !self.has_segment(mark.segment)
     }
 
     /// As [`sync`](Self::sync), but without blocking writes, because the kernel may have many dirty pages to
@@ -92,82 +79,9 @@ impl Log {
     /// After a failed sync the volume is fenced.
     pub async fn sync_in_background(self: &Rc<Self>) -> Result<LogPosition, IoFailure> {
         let content = self.files.content();
-        let reached = self.sync_written().await?;
+        let reached = Syncer::of(self).written().await?;
         // After a truncation the position may be of records that are gone.
         Ok(if content == self.files.content() { reached } else { self.state.borrow().synced() })
-    }
-
-    async fn sync_written(self: &Rc<Self>) -> Result<LogPosition, IoFailure> {
-        let (end, segments) = {
-            let _lock = self.flusher.lock().await;
-            let state = self.state.borrow();
-            (state.closed_end(), state.unsynced.marks())
-        };
-        if self.is_removed() {
-            return Ok(self.state.borrow().synced());
-        }
-        self.sync_new_names().await?;
-        for mark in segments {
-            if self.volume().write_behind.has_many_dirty_bytes(&self.path_of(FileKind::Log, mark.segment)) {
-                return Ok(end.min(LogPosition::start_of(mark.segment)));
-            }
-            if let Err(failure) = self.sync_segment(mark).await {
-                // If the segment was deleted or moved meanwhile, the failure does not concern this log.
-                return if self.is_gone(mark) { Ok(self.state.borrow().synced()) } else { Err(failure) };
-            }
-        }
-        Ok(end)
-    }
-
-    /// Syncs all segments with unsynced writes.
-    pub(super) async fn sync_segments(&self, _: &FlushLock) -> Result<(), IoFailure> {
-        let segments = self.state.borrow().unsynced.marks();
-        for mark in segments {
-            self.sync_segment(mark).await?;
-        }
-        Ok(())
-    }
-
-    async fn sync_segment(&self, mark: SyncMark) -> Result<(), IoFailure> {
-        self.sync_file(mark.segment).await?;
-        self.state.borrow_mut().unsynced.synced(mark);
-        Ok(())
-    }
-
-    fn sync_file(&self, segment: i64) -> Boxed<'_, Result<(), IoFailure>> {
-        Box::pin(async move {
-            let path = self.path_of(FileKind::Log, segment);
-            let file = self.volume().files.open(&path).await?;
-            self.synced_or_fenced(file.sync_serialized().await.context("sync", &path))
-        })
-    }
-
-    pub(super) async fn sync_new_names(&self) -> Result<(), IoFailure> {
-        let is_due = self.state.borrow().unsynced.has_names() && !self.is_removed();
-        if is_due { self.sync_names().await } else { Ok(()) }
-    }
-
-    pub(crate) fn sync_names(&self) -> Boxed<'_, Result<(), IoFailure>> {
-        Box::pin(async move {
-            let (directory, names) = (self.directory(), self.state.borrow().unsynced.names());
-            match self.io.sync_dir(&directory).await {
-                // The log was removed or moved meanwhile, so the old directory needs no sync.
-                Err(error) if error.kind() == ErrorKind::NotFound && self.has_left(&directory) => {
-                    return Ok(());
-                }
-                synced => self.synced_or_fenced(synced.context("sync", &directory))?,
-            }
-            self.state.borrow_mut().unsynced.names_synced(names);
-            Ok(())
-        })
-    }
-
-    fn has_left(&self, directory: &Path) -> bool {
-        self.is_removed() || self.files.is_swapping() || self.directory() != directory
-    }
-
-    fn synced_or_fenced(&self, outcome: Result<(), IoFailure>) -> Result<(), IoFailure> {
-        outcome.inspect_err(|failure| self.volume().fence(failure.clone()))
     }
 
     /// Records that the segments are synced up to `position`.
@@ -177,26 +91,6 @@ impl Log {
             state.producers.transactions.forget_synced(position.offset);
             state.journal.forget_evicted(Offset(position.offset));
         }
-    }
-
-    /// Before a segment file is created, syncs the previous segment's directory entry, and its growth if it
-    /// had been trimmed. Otherwise a power loss could leave a gap before the new file, which a recovery
-    /// without a checkpoint would mistake for deletion or compaction.
-    pub(super) async fn sync_before_creating_segment(&self) -> Result<(), IoFailure> {
-        self.sync_growth().await?;
-        let has_names = self.state.borrow().unsynced.has_names();
-        if has_names { self.sync_names().await } else { Ok(()) }
-    }
-
-    /// Syncs a segment that has grown since it was trimmed, so that it cannot look complete after a power loss.
-    pub(super) async fn sync_growth(&self) -> Result<(), IoFailure> {
-        let is_there = |base: &i64| self.state.borrow().segments.find(*base).is_some_and(|it| it.created);
-        let grown = self.state.borrow().unsynced.trimmed_segment.filter(is_there);
-        if let Some(segment) = grown {
-            self.sync_file(segment).await?;
-        }
-        self.state.borrow_mut().unsynced.trimmed_segment = None;
-        Ok(())
     }
 
     /// Whether any committed data is not in a synced segment yet.
@@ -211,5 +105,133 @@ impl Log {
         let is_durable =
             |state: &LogState| state.journal.lane() == Lane::Durable || state.options.lane() == Lane::Durable;
         self.is_dirty() && is_durable(&self.state.borrow())
+    }
+}
+
+/// Syncs what the log's [`Unsynced`](super::unsynced::Unsynced) lists, and strikes it off. A failed sync fences the volume.
+pub(crate) struct Syncer<'l> {
+    log: &'l Log,
+}
+
+impl<'l> Syncer<'l> {
+    pub fn of(log: &'l Log) -> Syncer<'l> {
+        Syncer { log }
+    }
+
+    async fn written(&self) -> Result<LogPosition, IoFailure> {
+        let log = self.log;
+        let (end, segments) = {
+            let _lock = log.flusher.lock().await;
+            let state = log.state.borrow();
+            (state.closed_end(), state.unsynced.marks())
+        };
+        if log.is_removed() {
+            return Ok(log.state.borrow().synced());
+        }
+        self.new_names().await?;
+        for mark in segments {
+            if log.volume().write_behind.has_many_dirty_bytes(&log.files.path_of(FileKind::Log, mark.segment))
+            {
+                return Ok(end.min(LogPosition::start_of(mark.segment)));
+            }
+            if let Err(failure) = self.segment(mark).await {
+                // If the segment was deleted or moved meanwhile, the failure does not concern this log.
+                return if self.is_gone(mark) { Ok(log.state.borrow().synced()) } else { Err(failure) };
+            }
+        }
+        Ok(end)
+    }
+
+    /// Syncs all segments with unsynced writes.
+    pub async fn segments(&self, _: &FlushLock) -> Result<(), IoFailure> {
+        let log = self.log;
+        let segments = log.state.borrow().unsynced.marks();
+        for mark in segments {
+            self.segment(mark).await?;
+        }
+        Ok(())
+    }
+
+    /// Syncs a segment, unless retention has deleted it since its mark was taken.
+    async fn unless_gone(&self, mark: SyncMark) -> Result<(), IoFailure> {
+        if self.is_gone(mark) {
+            return Ok(());
+        }
+        self.segment(mark).await.or_else(|failure| if self.is_gone(mark) { Ok(()) } else { Err(failure) })
+    }
+
+    fn is_gone(&self, mark: SyncMark) -> bool {
+        let log = self.log;
+        log.is_removed() || !log.has_segment(mark.segment)
+    }
+
+    async fn segment(&self, mark: SyncMark) -> Result<(), IoFailure> {
+        let log = self.log;
+        self.file(mark.segment).await?;
+        log.state.borrow_mut().unsynced.synced(mark);
+        Ok(())
+    }
+
+    fn file(&self, segment: i64) -> Boxed<'_, Result<(), IoFailure>> {
+        let log = self.log;
+        Box::pin(async move {
+            let path = log.files.path_of(FileKind::Log, segment);
+            let file = log.volume().files.open(&path).await?;
+            self.synced_or_fenced(file.sync_serialized().await.context("sync", &path))
+        })
+    }
+
+    pub async fn new_names(&self) -> Result<(), IoFailure> {
+        let log = self.log;
+        let is_due = log.state.borrow().unsynced.has_names() && !log.is_removed();
+        if is_due { self.names().await } else { Ok(()) }
+    }
+
+    pub fn names(&self) -> Boxed<'_, Result<(), IoFailure>> {
+        let log = self.log;
+        Box::pin(async move {
+            let (directory, names) = (log.directory(), log.state.borrow().unsynced.names());
+            match log.io.sync_dir(&directory).await {
+                // The log was removed or moved meanwhile, so the old directory needs no sync.
+                Err(error) if error.kind() == ErrorKind::NotFound && self.has_left(&directory) => {
+                    return Ok(());
+                }
+                synced => self.synced_or_fenced(synced.context("sync", &directory))?,
+            }
+            log.state.borrow_mut().unsynced.names_synced(names);
+            Ok(())
+        })
+    }
+
+    fn has_left(&self, directory: &Path) -> bool {
+        let log = self.log;
+        log.is_removed() || log.files.is_swapping() || log.directory() != directory
+    }
+
+    fn synced_or_fenced(&self, outcome: Result<(), IoFailure>) -> Result<(), IoFailure> {
+        let log = self.log;
+        outcome.inspect_err(|failure| log.volume().fence(failure.clone()))
+    }
+
+    /// Before a segment file is created, syncs the previous segment's directory entry, and its growth if it
+    /// had been trimmed. Otherwise a power loss could leave a gap before the new file, which a recovery
+    /// without a checkpoint would mistake for deletion or compaction.
+    pub async fn before_creating_segment(&self) -> Result<(), IoFailure> {
+        let log = self.log;
+        self.growth().await?;
+        let has_names = log.state.borrow().unsynced.has_names();
+        if has_names { self.names().await } else { Ok(()) }
+    }
+
+    /// Syncs a segment that has grown since it was trimmed, so that it cannot look complete after a power loss.
+    pub async fn growth(&self) -> Result<(), IoFailure> {
+        let log = self.log;
+        let is_there = |base: &i64| log.state.borrow().segments.find(*base).is_some_and(|it| it.created);
+        let grown = log.state.borrow().unsynced.trimmed_segment.filter(is_there);
+        if let Some(segment) = grown {
+            self.file(segment).await?;
+        }
+        log.state.borrow_mut().unsynced.trimmed_segment = None;
+        Ok(())
     }
 }

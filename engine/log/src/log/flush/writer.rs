@@ -4,7 +4,7 @@
 //! covers a page, and `written` is always a prefix of the log. Nothing is written before it is committed to
 //! the journal, unless the write itself is the commit (`direct`).
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::rc::Rc;
 
 use thalweg_engine_format::format::names::FileKind;
@@ -16,11 +16,15 @@ use thalweg_engine_io::reactor::{Boxed, File};
 use thalweg_engine_journal::journal::Lane;
 
 use super::FlushLock;
+use super::caching::{note_caching, should_cache_write};
+use super::closing::{close_in_background, close_segments, trim_rolled_segments};
 use super::flusher::Queue;
+use super::segment_file::SegmentFile;
 use super::segment_write::{Part, Route, Write};
+use super::sync::Syncer;
 use crate::bounds::SEGMENT_WRITES_BYTES_MAX;
-use crate::log::Log;
 use crate::log::tail::Chunk;
+use crate::log::{Log, LogState};
 
 /// How much of the tail is to be written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -57,7 +61,7 @@ impl Log {
     /// memory and in the journal.
     pub async fn flush(self: &Rc<Self>, goal: Goal) -> Result<Written, IoFailure> {
         let written = self.write_chunks(goal).await?;
-        self.close_segments().await?;
+        close_segments(self).await?;
         Ok(written)
     }
 
@@ -68,7 +72,7 @@ impl Log {
     pub async fn write_out(self: &Rc<Self>, goal: Goal) -> Result<Written, IoFailure> {
         let written = self.write_chunks(goal).await?;
         self.tails.reclaim(&self.volume().tails);
-        self.close_in_background();
+        close_in_background(self);
         Ok(written)
     }
 
@@ -103,17 +107,18 @@ impl Log {
             }
             self.indexer.count_open_entries(&self.state.borrow().segments);
             // Retry any trimming that failed during the last flush.
-            self.trim_rolled_segments(&lock).await.inspect_err(|_| self.flusher.note_failure())?;
+            trim_rolled_segments(self, &lock).await.inspect_err(|_| self.flusher.note_failure())?;
             let until = match goal {
                 Goal::Sealed => Offset(i64::MAX),
                 // Fix the target now, or continuous appends could keep the loop running forever.
                 goal => self.state.borrow().writable_end(goal),
             };
+            let flush = Flush { log: self, _lock: &lock, goal };
             loop {
-                let next = self.next_write(goal, until);
+                let next = flush.next_write(until);
                 let Some(write) = next else { return Ok(Written::Complete) };
-                self.write_and_record(&lock, &write, goal).await?;
-                self.trim_rolled_segments(&lock).await.inspect_err(|_| self.flusher.note_failure())?;
+                flush.perform(&write).await?;
+                trim_rolled_segments(self, &lock).await.inspect_err(|_| self.flusher.note_failure())?;
                 if goal == Goal::Sealed && self.flusher.is_contended(&lock) {
                     return Ok(Written::Yielded);
                 }
@@ -130,19 +135,20 @@ impl Log {
         let volume = self.volume();
         let mut shared_sync =
             if volume.sharing.is_on() { Some(volume.shared_sync.join().await) } else { None };
+        let flush = Flush { log: self, _lock: &lock, goal: Goal::Appended };
         while !self.is_removed()
-            && let Some(mut write) = self.next_write(Goal::Appended, end)
+            && let Some(mut write) = flush.next_write(end)
         {
             write.is_durable = shared_sync.is_none();
-            self.write_and_record(&lock, &write, Goal::Appended).await?;
+            flush.perform(&write).await?;
         }
         if let Some(shared_sync) = &mut shared_sync {
             shared_sync.wait_written().await;
             if !self.is_removed() {
-                self.sync_segments(&lock).await?;
+                Syncer::of(self).segments(&lock).await?;
             }
         }
-        self.sync_new_names().await?;
+        Syncer::of(self).new_names().await?;
         let state = self.state.borrow();
         // A rolled segment may not be trimmed yet, and recovery takes its length from the file size.
         let is_synced = state.unsynced.is_empty() && !state.has_closing();
@@ -153,64 +159,66 @@ impl Log {
         }
         Ok(())
     }
+}
+
+/// The writes towards one goal, under the flush lock.
+struct Flush<'l> {
+    log: &'l Log,
+    _lock: &'l FlushLock,
+    goal: Goal,
+}
+
+impl Flush<'_> {
+    fn next_write(&self, until: Offset) -> Option<Write> {
+        self.log.state.borrow().next_write(self.goal, until, self.log.tails.has_many_logs())
+    }
 
     /// Performs a write. Records whether the disk is failing or full, and what has been written.
-    async fn write_and_record(&self, _: &FlushLock, write: &Write, goal: Goal) -> Result<(), IoFailure> {
-        let outcome = self.write(write, goal).await;
-        self.flusher.note_write(&outcome);
+    async fn perform(&self, write: &Write) -> Result<(), IoFailure> {
+        let log = self.log;
+        let outcome = self.write(write).await;
+        log.flusher.note_write(&outcome);
         // Any other error clears the disk-full state too: this log may be the only one that could detect free space.
-        self.disk_space().set_full(outcome.as_ref().is_err_and(IoFailure::is_no_space));
+        log.disk_space().set_full(outcome.as_ref().is_err_and(IoFailure::is_no_space));
         let route = outcome?;
         write.parts().for_each(|part| self.note_part_written(part, route));
         Ok(())
     }
 
-    /// Plans the next write of data below offset `until`.
-    fn next_write(&self, goal: Goal, until: Offset) -> Option<Write> {
-        let state = self.state.borrow();
-        if state.history.is_truncating() {
-            // The files still have the truncated batches, and are shortened next.
-            return None;
-        }
-        let committed = state.writable_end(goal).min(until);
-        let mut writes = state.tail.chunks().iter().filter_map(|chunk| Write::plan(chunk, committed, goal));
-        let first = writes.next()?;
-        Some(if goal != Goal::Appended && self.tails.has_many_logs() { first.merge(writes) } else { first })
-    }
-
-    async fn write(&self, write: &Write, goal: Goal) -> Result<Route, IoFailure> {
+    async fn write(&self, write: &Write) -> Result<Route, IoFailure> {
+        let Self { log, goal, .. } = *self;
         // Acquire this first, because it may take long, and logs with `durability=disk` also need the other permits.
         let room = if goal == Goal::Appended { None } else { self.reserve_write_behind(write).await };
         let is_paced = goal == Goal::Sealed && room.is_none();
-        let _permit = if is_paced { self.volume().pace().await } else { None };
+        let _permit = if is_paced { log.volume().pace().await } else { None };
         let bytes = write.bytes();
-        let end = write.position + bytes;
-        if !self.has_room_for(write.segment, end) {
+        let (end, segment) = (write.position + bytes, SegmentFile::of(log, write.segment));
+        if !segment.has_room_for(end) {
             // Create and allocate the file before taking a write slot: that takes as long as a write, but
             // uses no disk bandwidth.
-            self.file_for(write.segment, end).await?;
+            segment.allocated_to(end).await?;
         }
-        let _slot = self.volume().writes.acquire(bytes.min(SEGMENT_WRITES_BYTES_MAX)).await;
+        let _slot = log.volume().writes.acquire(bytes.min(SEGMENT_WRITES_BYTES_MAX)).await;
         // Look up the file only now, because the log may have been moved during the waits.
-        let (file, path) = self.file_for(write.segment, end).await?;
+        let (file, path) = segment.allocated_to(end).await?;
         if !write.is_durable {
-            self.state.borrow_mut().unsynced.note(write.segment);
+            log.state.borrow_mut().unsynced.note(write.segment);
         }
         if let Some(room) = room {
-            if self.state.borrow().unsynced.trimmed_segment == Some(write.segment) {
+            if log.state.borrow().unsynced.trimmed_segment == Some(write.segment) {
                 // Sync now, before so many pages are dirty that the sync takes long.
-                self.sync_growth().await?;
+                Syncer::of(log).growth().await?;
             }
             return self.write_behind(write, &path, room).await.map(|()| Route::PageCache);
         }
         let is_commit = goal == Goal::Appended;
         let (file, route) = self.choose_route(file, &path, is_commit).await;
         // Write in pieces, because one large write would delay the journal's commits in the device queue.
-        let piece_bytes = if is_commit { usize::MAX } else { self.volume().write_bytes_max() };
-        let began = self.io.now();
+        let piece_bytes = if is_commit { usize::MAX } else { log.volume().write_bytes_max() };
+        let began = log.io.now();
         write.perform(&file, route, piece_bytes).await.context("write", &path)?;
         if !is_commit {
-            self.volume().sharing.note_background_flush(bytes as u64, began, self.io.now());
+            log.volume().sharing.note_background_flush(bytes as u64, began, log.io.now());
         }
         Ok(route)
     }
@@ -218,8 +226,9 @@ impl Log {
     /// Chooses between the page cache and direct I/O. Falls back to direct I/O if the file cannot be opened
     /// for buffered I/O.
     async fn choose_route(&self, direct: File, path: &Path, is_commit: bool) -> (File, Route) {
-        if self.should_cache_write(is_commit)
-            && let Ok(buffered) = self.volume().files.open_buffered(path).await
+        let log = self.log;
+        if should_cache_write(log, is_commit)
+            && let Ok(buffered) = log.volume().files.open_buffered(path).await
         {
             return (buffered, Route::PageCache);
         }
@@ -229,68 +238,53 @@ impl Log {
     /// Reserves write-behind capacity for a log in the cached lane, if the disk lags or readers need the data
     /// cached. The capacity is bounded per log directory, and is held until the pages are written back.
     async fn reserve_write_behind(&self, write: &Write) -> Option<OwnedPermit> {
-        let volume = self.volume();
-        if self.state.borrow().journal.lane() == Lane::Durable
-            || !volume.disk_lags() && !self.should_cache_write(false)
+        let log = self.log;
+        let volume = log.volume();
+        if log.state.borrow().journal.lane() == Lane::Durable
+            || !volume.disk_lags() && !should_cache_write(log, false)
         {
             return None;
         }
-        let path = self.path_of(FileKind::Log, write.segment);
+        let path = log.files.path_of(FileKind::Log, write.segment);
         volume.write_behind.acquire(&path, write.bytes()).await
     }
 
     async fn write_behind(&self, write: &Write, path: &Path, room: OwnedPermit) -> Result<(), IoFailure> {
-        let open = self.volume().write_behind.open(&self.io, path).await?;
+        let log = self.log;
+        let open = log.volume().write_behind.open(&log.io, path).await?;
         let Position(position) = write.position;
         open.file
             .write_both(write.pages(), write.last_page.clone(), position, false)
             .await
             .context("write", path)?;
-        self.volume().write_behind.add(open, path, position, room, self.io.now());
+        log.volume().write_behind.add(open, path, position, room, log.io.now());
         Ok(())
     }
 
-    /// Whether the segment's file exists and is allocated up to `end`.
-    fn has_room_for(&self, segment: i64, end: Position) -> bool {
-        self.state
-            .borrow()
-            .segments
-            .find(segment)
-            .is_none_or(|segment| segment.created && Position(segment.allocated) >= end)
-    }
-
-    /// Returns the segment's file, allocated up to `end`, and its path.
-    async fn file_for(&self, segment: i64, end: Position) -> Result<(File, PathBuf), IoFailure> {
-        let path = self.path_of(FileKind::Log, segment);
-        let file = self.segment_file(segment, &path).await?;
-        self.allocate(&file, &path, segment, end).await?;
-        Ok((file, path))
-    }
-
-    pub(crate) async fn segment_file(&self, segment: i64, path: &Path) -> Result<File, IoFailure> {
-        let created = self.state.borrow().segments.find(segment).is_some_and(|segment| segment.created);
-        if created {
-            return self.open_to_write(segment, path).await;
-        }
-        self.sync_before_creating_segment().await?;
-        let file = self.volume().files.create(path).await?;
-        let mut state = self.state.borrow_mut();
-        state.unsynced.note_name();
-        if let Some(segment) = state.segments.find_mut(segment) {
-            segment.created = true;
-        }
-        Ok(file)
-    }
-
     fn note_part_written(&self, part: &Part, route: Route) {
-        let state = &mut *self.state.borrow_mut();
-        self.disk_space().flushed(part.fresh_bytes);
+        let log = self.log;
+        let state = &mut *log.state.borrow_mut();
+        log.disk_space().flushed(part.fresh_bytes);
         let is_it = |chunk: &&mut Chunk| chunk.first_offset() == part.first_offset;
         let Some(chunk) = state.tail.chunks_mut().iter_mut().find(is_it) else { return };
-        self.note_caching(chunk, part.from, part.to, route == Route::PageCache);
+        note_caching(log, chunk, part.from, part.to, route == Route::PageCache);
         chunk.written = chunk.written.max(part.to);
         let (byte, offset) = chunk.boundary_at(chunk.written);
         state.history.note_flush(chunk, state.offsets.synced_end());
         state.offsets.write(LogPosition::new(chunk.segment, chunk.file_start + byte, offset));
+    }
+}
+
+impl LogState {
+    /// Plans the next write of data below offset `until`.
+    fn next_write(&self, goal: Goal, until: Offset, may_merge: bool) -> Option<Write> {
+        if self.history.is_truncating() {
+            // The files still have the truncated batches, and are shortened next.
+            return None;
+        }
+        let committed = self.writable_end(goal).min(until);
+        let mut writes = self.tail.chunks().iter().filter_map(|chunk| Write::plan(chunk, committed, goal));
+        let first = writes.next()?;
+        Some(if goal != Goal::Appended && may_merge { first.merge(writes) } else { first })
     }
 }

@@ -7,6 +7,7 @@
 //! indistinguishable from the original. It is recorded when a chunk is flushed, so it costs an append
 //! nothing.
 
+mod boundary;
 mod carry;
 pub(super) mod purge;
 mod restart;

@@ -14,10 +14,12 @@ use thalweg_engine_io::error::{AppendError, Rejection};
 
 use super::carry::Carried;
 use super::restart::Predecessor;
-use super::truncation::{Remainder, append_error};
+use super::truncation::{Remainder, Truncation, append_error};
 use crate::bounds::{
     CARRIED_BYTES_MAX, DRAINED_SEGMENT_BYTES_MIN, PURGED_BYTES_MIN, PURGED_PER_CARRIED_BYTE,
 };
+use crate::log::files::deletion::drop_deleted_segments;
+use crate::log::index::search::SegmentIndex;
 use crate::log::read::slice::joined;
 use crate::log::{AppendLock, Isolation, Log, ReadRequest};
 
@@ -52,8 +54,10 @@ impl Usage {
         let Some(segment) = log.cold_segment(start).filter(|_| is_candidate && may_be_worth_it) else {
             return Ok(None);
         };
-        let skipped =
-            log.consistent(async || log.position_hint(&segment, start).await).await.map_err(append_error)?;
+        let skipped = log
+            .consistent(async || SegmentIndex::of(log, &segment).position_hint(start).await)
+            .await
+            .map_err(append_error)?;
         let remaining = log.with_state(|state| state.active().bytes).saturating_sub(skipped);
         Ok(Some(Usage { deleted: open_bytes.saturating_sub(remaining), remaining }))
     }
@@ -77,7 +81,7 @@ pub async fn free_deleted_records(log: &Rc<Log>, lock: &AppendLock) -> Result<()
     log.flush_all_appends(lock).await?;
     let at = LogPosition::start_of(log.log_start());
     let carried = Carried::commit(log, lock, at, remaining_batches(log).await?).await?;
-    log.truncate_and_carry(lock, at, Remainder::Nothing(Predecessor::default()), carried).await
+    Truncation::to(log, lock, at).run(Remainder::Nothing(Predecessor::default()), carried).await
 }
 
 async fn free_drained(log: &Rc<Log>, lock: &AppendLock) -> Result<(), AppendError> {
@@ -89,7 +93,7 @@ async fn free_drained(log: &Rc<Log>, lock: &AppendLock) -> Result<(), AppendErro
         Err(failure) if failure.is_no_space() => return log.reset_to(lock, log.end()).await,
         flushed => flushed?,
     };
-    log.drop_deleted_segments();
+    drop_deleted_segments(log);
     Ok(())
 }
 

@@ -10,8 +10,11 @@ use thalweg_engine_format::state::{EpochHistory, LogPosition, ProducerState};
 use thalweg_engine_io::error::{AppendError, Rejection};
 use thalweg_engine_io::reactor::Boxed;
 
-use super::truncation::Remainder;
+use super::carry::Carried;
+use super::truncation::{Remainder, Truncation};
 use crate::bounds::RECEIVED_STATE_BYTES_MAX;
+use crate::log::tier::describe_local_start;
+use crate::log::tier::exact_snapshot::ExactSnapshots;
 use crate::log::{AppendLock, Log};
 
 /// What an empty log knows of the records before it.
@@ -43,46 +46,46 @@ impl Log {
             let predecessor = validated(log_start, next_offset, leader_epochs, producer_snapshot, now_ms)
                 .map_err(|what| Rejection::Unreadable { what })?;
             let lock = self.quiesce().await?;
-            self.restart_at(&lock, next_offset, predecessor).await
+            restart_at(self, &lock, next_offset, predecessor).await
         })
     }
+}
 
-    /// Truncates the log to `end`, which is in its remote part. The snapshot at the local start is all that is
-    /// left of the producer state. The caller has quiesced the log.
-    pub(super) async fn truncate_into_remote(
-        self: &Rc<Self>,
-        lock: &AppendLock,
-        end: i64,
-    ) -> Result<(), AppendError> {
-        let state = self.state_in_snapshot(self.local_start(), end).await?;
-        let mut epochs = self.epoch_history();
-        epochs.truncate_from_end(end);
-        self.restart_at(lock, end, Predecessor { remote_start: Some(self.log_start()), epochs, state }).await
-    }
+/// Truncates the log to `end`, which is in its remote part. The snapshot at the local start is all that is
+/// left of the producer state. The caller has quiesced the log.
+pub(super) async fn truncate_into_remote(
+    log: &Rc<Log>,
+    lock: &AppendLock,
+    end: i64,
+) -> Result<(), AppendError> {
+    let state = ExactSnapshots::of(log).state_in(log.local_start(), end).await?;
+    let mut epochs = log.epoch_history();
+    epochs.truncate_from_end(end);
+    restart_at(log, lock, end, Predecessor { remote_start: Some(log.log_start()), epochs, state }).await
+}
 
-    async fn restart_at(
-        self: &Rc<Self>,
-        lock: &AppendLock,
-        offset: i64,
-        predecessor: Predecessor,
-    ) -> Result<(), AppendError> {
-        tracing::info!(
-            event = "log_restarted_after_remote",
-            "Truncating {} fully and starting at offset {offset}. The records from offset {} up to there are in remote storage",
-            self.name,
-            predecessor.remote_start.unwrap_or(offset)
-        );
-        {
-            let index = self.indexer.lock().await;
-            self.check_appendable()?;
-            self.store_snapshot(&index, offset, predecessor.state.encode(offset)).await?;
-        }
-        let at = LogPosition::start_of(offset);
-        self.truncate_durably(lock, at, Remainder::Nothing(predecessor)).await?;
-        let files = self.flusher.lock().await;
-        self.check_appendable()?;
-        Ok(self.describe_local_start(&files, offset).await?)
+async fn restart_at(
+    log: &Rc<Log>,
+    lock: &AppendLock,
+    offset: i64,
+    predecessor: Predecessor,
+) -> Result<(), AppendError> {
+    tracing::info!(
+        event = "log_restarted_after_remote",
+        "Truncating {} fully and starting at offset {offset}. The records from offset {} up to there are in remote storage",
+        log.name,
+        predecessor.remote_start.unwrap_or(offset)
+    );
+    {
+        let index = log.indexer.lock().await;
+        log.check_appendable()?;
+        ExactSnapshots::of(log).store(&index, offset, predecessor.state.encode(offset)).await?;
     }
+    let at = LogPosition::start_of(offset);
+    Truncation::to(log, lock, at).run(Remainder::Nothing(predecessor), Carried::default()).await?;
+    let files = log.flusher.lock().await;
+    log.check_appendable()?;
+    Ok(describe_local_start(log, &files, offset).await?)
 }
 
 fn validated(

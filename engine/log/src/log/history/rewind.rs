@@ -12,9 +12,11 @@ use thalweg_engine_format::state::LogPosition;
 use thalweg_engine_io::error::{AppendError, Rejection};
 use thalweg_engine_journal::bounds::BATCH_BYTES_MAX;
 
+use super::boundary::position_of;
 use super::carry::Carried;
 use super::restart::Predecessor;
-use super::truncation::{Remainder, append_error};
+use super::truncation::{Remainder, Truncation, append_error};
+use crate::log::producers::rebuild::rebuild_producers;
 use crate::log::read::slice::joined;
 use crate::log::{AppendLock, Isolation, Log, ReadRequest};
 
@@ -49,12 +51,12 @@ impl Log {
             return Ok(self.remove_all_records(lock, end).await?);
         }
         self.flush_all_appends(lock).await?;
-        let at = self.position_of(end).await.map_err(append_error)?;
+        let at = position_of(self, end).await.map_err(append_error)?;
         let (at, remainder) = if at.offset < start {
             (LogPosition::start_of(start), Remainder::Nothing(Predecessor::default()))
         } else {
-            let rebuilt = self.rebuild_producers(at.offset).await.map_err(append_error)?;
-            if self.splits_transaction(at.offset, &rebuilt) {
+            let rebuilt = rebuild_producers(self, at.offset).await.map_err(append_error)?;
+            if self.state.borrow().producers.splits_transaction(at.offset, &rebuilt) {
                 return Err(RewindError::InTransaction);
             }
             (at, Remainder::Prefix(rebuilt))
@@ -64,7 +66,7 @@ impl Log {
             let last = last_batch(self, at, end).await?.ok_or(RewindError::InTransaction)?;
             carried = Carried::commit(self, lock, at, last).await?;
         }
-        Ok(self.truncate_and_carry(lock, at, remainder, carried).await?)
+        Ok(Truncation::to(self, lock, at).run(remainder, carried).await?)
     }
 
     /// Durably removes all records. The next one gets `offset`.
@@ -87,7 +89,9 @@ impl Log {
             flushed => flushed?,
         }
         let at = LogPosition::start_of(next_offset);
-        self.truncate_durably(lock, at, Remainder::Nothing(Predecessor::default())).await?;
+        Truncation::to(self, lock, at)
+            .run(Remainder::Nothing(Predecessor::default()), Carried::default())
+            .await?;
         if self.flusher.forget_failure() {
             // The next write shows whether the disk is still full.
             self.disk_space().set_full(false);

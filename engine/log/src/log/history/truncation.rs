@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::state::LogPosition;
-use thalweg_engine_format::unit::{Offset, Position};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::canary::Canary;
 use thalweg_engine_io::error::{AppendError, IoContext, IoFailure, ReadError};
 use thalweg_engine_io::io::Monotonic;
@@ -20,12 +20,15 @@ use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::small_file::sync;
 use thalweg_engine_journal::bounds::JOURNAL_RETRY_MS;
 
+use super::boundary::position_of;
 use super::carry::Carried;
-use super::restart::Predecessor;
-use crate::log::files::retention::unlink_all;
-use crate::log::producers::rebuild::RebuiltProducers;
+use super::restart::{Predecessor, truncate_into_remote};
+use crate::log::files::deletion::unlink_all;
+use crate::log::files::replace::rename_to_deleted;
+use crate::log::producers::rebuild::{RebuiltProducers, rebuild_producers};
 use crate::log::segment::linked::if_linked;
-use crate::log::{AppendLock, Log, LogState, Segment};
+use crate::log::tier::exact_snapshot::ExactSnapshots;
+use crate::log::{AppendLock, Log, LogState, Segment, TransactionIndexes};
 
 /// What a truncation leaves on disk.
 pub(super) enum Remainder {
@@ -55,18 +58,18 @@ impl Log {
                 return Ok(end);
             }
             if end < self.local_start() {
-                self.truncate_into_remote(&lock, end).await?;
+                truncate_into_remote(self, &lock, end).await?;
                 return Ok(end);
             }
-            let at = self.position_of(end).await.map_err(append_error)?;
-            let rebuilt = self.rebuild_producers(at.offset).await.map_err(append_error)?;
+            let at = position_of(self, end).await.map_err(append_error)?;
+            let rebuilt = rebuild_producers(self, at.offset).await.map_err(append_error)?;
             tracing::info!(
                 "Truncating {} from offset {} to {} to match the leader's log",
                 self.name,
                 self.end(),
                 at.offset
             );
-            self.truncate_durably(&lock, at, Remainder::Prefix(rebuilt)).await?;
+            Truncation::to(self, &lock, at).run(Remainder::Prefix(rebuilt), Carried::default()).await?;
             drop(lock);
             Ok(at.offset)
         })
@@ -84,7 +87,9 @@ impl Log {
                 self.name
             );
             let at = LogPosition::start_of(offset);
-            self.truncate_durably(&lock, at, Remainder::Nothing(Predecessor::default())).await?;
+            Truncation::to(self, &lock, at)
+                .run(Remainder::Nothing(Predecessor::default()), Carried::default())
+                .await?;
             drop(lock);
             Ok(())
         })
@@ -123,170 +128,124 @@ impl Log {
             }
         }
     }
+}
 
-    /// The end of the last batch that is entirely below `offset`. That is below `offset` if a gap follows the
-    /// batch: a log must not end in a gap, because a fetch from there would find no batch.
-    pub(super) async fn position_of(self: &Rc<Self>, offset: i64) -> Result<LogPosition, ReadError> {
-        self.consistent(async || {
-            let Some(segment) = self.cold_segment(offset) else { return Err(ReadError::Removed) };
-            if let Some(found) = self.seek(&segment, offset).await? {
-                // Usually a batch ends right before this one, which saves a scan of the segment.
-                let end = found.base_offset.min(offset);
-                if self.has_batch_at(end - 1).await? {
-                    return Ok(LogPosition::new(segment.base_offset, Position(found.position), Offset(end)));
-                }
-            }
-            let at = self.end_below(offset, offset).await?;
-            if at.position > 0 || at.segment <= self.local_start() {
-                return Ok(at);
-            }
-            let before = self.end_below(at.segment, at.segment - 1).await?;
-            Ok(if before.offset < at.segment && before.position > 0 { before } else { at })
-        })
-        .await
+/// Makes a log end `at` a position. Appends are paused throughout.
+pub(super) struct Truncation<'l> {
+    log: &'l Rc<Log>,
+    _lock: &'l AppendLock,
+    at: LogPosition,
+}
+
+impl<'l> Truncation<'l> {
+    pub fn to(log: &'l Rc<Log>, _lock: &'l AppendLock, at: LogPosition) -> Truncation<'l> {
+        Truncation { log, _lock, at }
     }
 
-    async fn has_batch_at(self: &Rc<Self>, offset: i64) -> Result<bool, ReadError> {
-        let Some(segment) = self.cold_segment(offset) else { return Ok(false) };
-        Ok(self.seek(&segment, offset).await?.is_some_and(|found| found.base_offset <= offset))
-    }
-
-    /// Scans the segment that holds offset `inside` for the end of the last batch that is entirely below `offset`.
-    async fn end_below(self: &Rc<Self>, offset: i64, inside: i64) -> Result<LogPosition, ReadError> {
-        let Some(segment) = self.cold_segment(inside) else { return Err(ReadError::Removed) };
-        let mut at = LogPosition::start_of(segment.base_offset);
-        while let Some(found) = self.header_at(&segment, at.position).await?
-            && found.last_offset < offset
-        {
-            at.position += found.total as u64;
-            at.offset = found.last_offset + 1;
-        }
-        Ok(at)
-    }
-
-    /// Truncates the in-memory state to `at`. Returns the base offsets of the removed segments.
-    async fn truncate_state(
-        self: &Rc<Self>,
-        _: &AppendLock,
-        at: LogPosition,
-        remainder: Remainder,
-        carried: Carried,
-    ) -> Result<Vec<i64>, AppendError> {
-        // Wait for a checkpoint in progress, which would record the state before the truncation.
-        let volume = self.volume();
-        let _departure = volume.checkpoints.lock.acquire(1).await;
-        let _lock = self.flusher.lock().await;
-        // The lock keeps the segment that becomes active again from being closed meanwhile.
-        let _index = self.indexer.lock().await;
-        self.check_appendable()?;
-        // Make reads in progress retry.
-        self.invalidate_cache();
-        let mut guard = self.state.borrow_mut();
-        let state = &mut *guard;
-        self.disk_space().discarded(state.tail.unwritten_bytes());
-        while self.drop_front(state) {}
-        state.journal.truncate(&volume, carried.first_sequence());
-        let gone = match remainder {
-            Remainder::Prefix(rebuilt) => state.truncate_to(at, rebuilt, self.io.now()),
-            Remainder::Nothing(predecessor) => state.truncate_fully(at, predecessor),
-        };
-        carried.append_to(self, state);
-        drop(guard);
-        self.indexer.note_truncation(at.segment, &self.state.borrow().segments);
-        self.announce_progress(&self.state.borrow());
-        Ok(gone)
-    }
-
-    /// Truncates the state, durably checkpoints that the log ends at `at`, and then truncates its files.
-    pub(super) async fn truncate_durably(
-        self: &Rc<Self>,
-        lock: &AppendLock,
-        at: LogPosition,
-        remainder: Remainder,
-    ) -> Result<(), AppendError> {
-        self.truncate_and_carry(lock, at, remainder, Carried::default()).await
-    }
-
-    /// As [`truncate_durably`](Self::truncate_durably), and the log continues with `carried`.
-    pub(super) async fn truncate_and_carry(
-        self: &Rc<Self>,
-        lock: &AppendLock,
-        at: LogPosition,
-        remainder: Remainder,
-        carried: Carried,
-    ) -> Result<(), AppendError> {
-        let gone = self.truncate_state(lock, at, remainder, carried).await?;
-        let volume = self.volume();
+    /// Truncates the state, durably checkpoints where the log ends, and then truncates its files. The log continues with `carried`.
+    pub async fn run(&self, remainder: Remainder, carried: Carried) -> Result<(), AppendError> {
+        let Self { log, at, .. } = *self;
+        let gone = self.truncate_state(remainder, carried).await?;
+        let volume = log.volume();
         while let Err(failure) = volume.try_state_stored().await {
-            self.check_appendable()?;
+            log.check_appendable()?;
             volume.check_acknowledging()?;
             tracing::warn!(
                 "Failed to write the checkpoint that must precede the truncation of {}: {failure}. Retrying",
-                self.name
+                log.name
             );
-            self.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
+            log.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
         }
         let _permit = volume.file_users.truncation().await;
-        let _deleting = self.files.deleting.acquire(1).await;
-        let _lock = self.flusher.lock().await;
-        self.check_appendable()?;
-        while let Err(failure) = self.truncate_files(at, &gone).await {
-            let appendable = self.check_appendable();
+        let _deleting = log.files.lock_deletions().await;
+        let _lock = log.flusher.lock().await;
+        log.check_appendable()?;
+        while let Err(failure) = self.truncate_files(&gone).await {
+            let appendable = log.check_appendable();
             if failure.is_shortage() && matches!(appendable, Err(AppendError::Removed)) {
                 return appendable;
             }
             if failure.is_shortage() && appendable.is_ok() && volume.failure().is_none() {
-                tracing::warn!("Failed to truncate {}: {failure}. Retrying", self.name);
-                self.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
+                tracing::warn!("Failed to truncate {}: {failure}. Retrying", log.name);
+                log.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
                 continue;
             }
             // Fence the volume, or later appends would be written among the truncated data.
             volume.fence(failure.clone());
             return Err(failure.into());
         }
-        self.invalidate_cache();
-        self.files.sent_below.set(self.files.sent_below.get().min(at.offset));
-        self.state.borrow_mut().history.is_truncating = false;
+        log.files.invalidate(&log.cold);
+        log.files.note_truncated(at.offset);
+        log.state.borrow_mut().history.is_truncating = false;
         volume.checkpoints.stale.set(true);
-        if self.has_tail() {
-            self.enqueue();
+        if log.has_tail() {
+            log.enqueue();
         }
         Ok(())
     }
 
-    async fn truncate_files(&self, at: LogPosition, gone: &[i64]) -> Result<(), IoFailure> {
-        assert!(self.is_truncating(), "files are shortened outside a truncation");
-        let directory = self.directory();
-        let is_created = self.state.borrow().active().created;
+    /// Truncates the in-memory state to `at`. Returns the base offsets of the removed segments.
+    async fn truncate_state(&self, remainder: Remainder, carried: Carried) -> Result<Vec<i64>, AppendError> {
+        let Self { log, at, .. } = *self;
+        // Wait for a checkpoint in progress, which would record the state before the truncation.
+        let volume = log.volume();
+        let _departure = volume.checkpoints.lock.acquire(1).await;
+        let _lock = log.flusher.lock().await;
+        // The lock keeps the segment that becomes active again from being closed meanwhile.
+        let _index = log.indexer.lock().await;
+        log.check_appendable()?;
+        // Make reads in progress retry.
+        log.files.invalidate(&log.cold);
+        let mut guard = log.state.borrow_mut();
+        let state = &mut *guard;
+        log.disk_space().discarded(state.tail.unwritten_bytes());
+        while log.drop_front(state) {}
+        state.journal.truncate(&volume, carried.first_sequence());
+        let gone = match remainder {
+            Remainder::Prefix(rebuilt) => state.truncate_to(at, rebuilt, log.io.now()),
+            Remainder::Nothing(predecessor) => state.truncate_fully(at, predecessor),
+        };
+        carried.append_to(log, state);
+        drop(guard);
+        log.indexer.note_truncation(at.segment, &log.state.borrow().segments);
+        log.announce_progress(&log.state.borrow());
+        Ok(gone)
+    }
+
+    async fn truncate_files(&self, gone: &[i64]) -> Result<(), IoFailure> {
+        let Self { log, at, .. } = *self;
+        assert!(log.is_truncating(), "files are shortened outside a truncation");
+        let directory = log.directory();
+        let is_created = log.state.borrow().active().created;
         if is_created {
             let path = FileKind::Log.path(&directory, at.segment);
-            let file = if at.offset < self.files.sent_below.get() && !Canary::SentPagesTruncated.is_active() {
-                self.volume().open_copy(&path, at.position).await?
+            let file = if log.files.has_sent_from(at.offset) && !Canary::SentPagesTruncated.is_active() {
+                log.volume().open_copy(&path, at.position).await?
             } else {
-                self.volume().truncate_unshared(&path, at.position).await?
+                log.volume().truncate_unshared(&path, at.position).await?
             };
-            self.state.borrow_mut().segments.linked_end = if_linked(&self.io, &directory, at);
+            log.state.borrow_mut().segments.linked_end = if_linked(&log.io, &directory, at);
             file.sync().await.context("sync", &path)?;
         }
         let mut deleted: Vec<PathBuf> = Vec::new();
         for &base_offset in gone {
             // The snapshot at the new local start has replaced that of a segment with the same base offset.
-            let keeps_snapshot = base_offset == at.segment && self.is_remote(base_offset - 1);
+            let keeps_snapshot = base_offset == at.segment && log.is_remote(base_offset - 1);
             for kind in
                 FileKind::ALL.into_iter().filter(|kind| !keeps_snapshot || *kind != FileKind::Snapshot)
             {
                 let live = kind.path(&directory, base_offset);
-                self.volume().forget_files(&live);
-                deleted.extend(self.rename_to_deleted(&live).await?);
+                log.volume().forget_files(&live);
+                deleted.extend(rename_to_deleted(&log.io, &live).await?);
             }
         }
-        self.trim_transaction_indexes(at.offset).await?;
-        if self.is_tiered() {
-            self.unlist_snapshots_above(at.offset).await?;
+        TransactionIndexes::of(log).trim(at.offset).await?;
+        if log.is_tiered() {
+            ExactSnapshots::of(log).unlist_above(at.offset).await?;
         }
-        sync(&self.io, &directory).await?;
-        let discarder = self.volume().discarder.clone();
-        self.io.spawn("segment deletion", async move { unlink_all(&discarder, deleted).await }).detach();
+        sync(&log.io, &directory).await?;
+        let discarder = log.volume().discarder.clone();
+        log.io.spawn("segment deletion", async move { unlink_all(&discarder, deleted).await }).detach();
         Ok(())
     }
 }

@@ -14,6 +14,7 @@ use thalweg_engine_io::io::{AlignedBuf, OpenMode};
 use thalweg_engine_io::reactor::File;
 use thalweg_engine_io::reactor::sync::OwnedPermit;
 
+use super::search::{SegmentIndex, distrust};
 use crate::bounds::UNINDEXED_BYTES_MAX;
 use crate::log::Log;
 use crate::log::cold::ColdSegment;
@@ -50,41 +51,34 @@ struct Reader<'a> {
     current: Option<(usize, Rc<[u8]>)>,
 }
 
-impl Log {
+impl SegmentIndex<'_> {
     /// Opens the index files, if they exist and their last entries are plausible for the first `covered`
     /// bytes. It reads no segment data.
-    pub(super) async fn open_index(
-        &self,
-        segment: &ColdSegment,
-        covered: u64,
-    ) -> Result<Option<StoredIndex>, IoFailure> {
-        let mut reader = Reader::unsized_of(self, segment, FileKind::Index);
+    pub(super) async fn open(&self, covered: u64) -> Result<Option<StoredIndex>, IoFailure> {
+        let Self { log, segment } = *self;
+        let mut reader = Reader::unsized_of(log, segment, FileKind::Index);
         if !reader.measure().await? {
             return Ok(None);
         }
         let (offsets, last) = (reader.index, reader.offset_entry(reader.len().wrapping_sub(1)).await?);
-        reader = Reader::unsized_of(self, segment, FileKind::TimeIndex);
+        reader = Reader::unsized_of(log, segment, FileKind::TimeIndex);
         if !reader.measure().await? {
             return Ok(None);
         }
         let (times, max_timestamp) = (reader.index, reader.time_entry(reader.len().wrapping_sub(1)).await?);
-        let expected = segment.base_offset..self.cold_end(segment.base_offset);
+        let expected = segment.base_offset..log.cold_end(segment.base_offset);
         let unindexed = covered.saturating_sub(last.map_or(0, |last| u64::from(last.position)));
         let is_possible = last.is_some() == (offsets.bytes > 0)
             && last.is_none_or(|last| u64::from(last.position) < covered && expected.contains(&last.offset))
-            && unindexed <= UNINDEXED_BYTES_MAX + u64::from(self.options().index_interval_bytes)
+            && unindexed <= UNINDEXED_BYTES_MAX + u64::from(log.options().index_interval_bytes)
             && max_timestamp.is_none_or(|max| max.timestamp >= 0 && expected.contains(&max.offset));
         Ok(is_possible.then_some(StoredIndex { offsets, times, max_timestamp, is_verified: false }))
     }
 
     /// The position of the last entry at or below `offset`; 0 if there is none.
-    pub(super) async fn stored_position(
-        &self,
-        segment: &ColdSegment,
-        stored: &StoredIndex,
-        offset: i64,
-    ) -> Result<u64, IoFailure> {
-        let mut reader = Reader::of(self, segment, FileKind::Index, stored.offsets);
+    pub(super) async fn stored_position(&self, stored: &StoredIndex, offset: i64) -> Result<u64, IoFailure> {
+        let Self { log, segment } = *self;
+        let mut reader = Reader::of(log, segment, FileKind::Index, stored.offsets);
         let (mut low, mut high, mut position) = (0, reader.len(), 0);
         while low < high {
             let middle = low + (high - low) / 2;
@@ -100,11 +94,11 @@ impl Log {
     /// missing. None if the entries are out of order.
     pub(super) async fn stored_offsets_before(
         &self,
-        segment: &ColdSegment,
         stored: &StoredIndex,
         timestamp_ms: i64,
     ) -> Result<Option<[i64; 2]>, IoFailure> {
-        let mut reader = Reader::of(self, segment, FileKind::TimeIndex, stored.times);
+        let Self { log, segment } = *self;
+        let mut reader = Reader::of(log, segment, FileKind::TimeIndex, stored.times);
         let (mut low, mut high) = (0, reader.len());
         while low < high {
             let middle = low + (high - low) / 2;
@@ -140,7 +134,7 @@ impl<'a> Reader<'a> {
     }
 
     fn path(&self) -> PathBuf {
-        self.log.path_of(self.kind, self.base_offset)
+        self.log.files.path_of(self.kind, self.base_offset)
     }
 
     /// Reads the file's size. Returns false if the file is missing or ends with a partial entry.
@@ -196,7 +190,7 @@ impl<'a> Reader<'a> {
             self.log.cold.indexes.keep(key, Rc::clone(&block));
         } else {
             // The file was deleted or truncated while the broker runs.
-            self.log.distrust_index(self.base_offset, self.index);
+            distrust(self.log, self.base_offset, self.index);
         }
         Ok(block)
     }

@@ -19,9 +19,10 @@ use thalweg_engine_io::small_file::read_file;
 
 use super::IndexLock;
 use super::reader::{IndexFile, StoredIndex};
-use super::writer::{WriteReason, entries_after};
+use super::writer::{IndexWrite, WriteReason, entries_after};
 use crate::bounds::{INDEX_BUILDS_BYTES_MAX, TIME_INDEX_VERIFIED_BYTES};
 use crate::log::cold::ColdSegment;
+use crate::log::read::seek::Seek;
 use crate::log::read::walk::{Step, Walk};
 use crate::log::read::window::BatchLocation;
 use crate::log::{Index, Log, LogState, Phase};
@@ -34,99 +35,39 @@ enum Purpose {
     Background,
 }
 
-impl Log {
+/// The index of one segment, wherever its entries are.
+pub(crate) struct SegmentIndex<'l> {
+    pub(super) log: &'l Rc<Log>,
+    pub(super) segment: &'l ColdSegment,
+}
+
+impl<'l> SegmentIndex<'l> {
+    pub fn of(log: &'l Rc<Log>, segment: &'l ColdSegment) -> SegmentIndex<'l> {
+        SegmentIndex { log, segment }
+    }
+
     /// The byte position in the segment at which a search for `offset` starts.
-    pub(crate) async fn position_hint(
-        self: &Rc<Self>,
-        segment: &ColdSegment,
-        offset: i64,
-    ) -> Result<u64, ReadError> {
-        let in_memory = || self.state.borrow().segments.find(segment.base_offset)?.position_hint(offset);
+    pub async fn position_hint(&self, offset: i64) -> Result<u64, ReadError> {
+        let Self { log, segment } = *self;
+        let in_memory = || log.state.borrow().segments.find(segment.base_offset)?.position_hint(offset);
         let mut position = in_memory().unwrap_or(0);
         if position == 0 {
-            position = match self.stored_or_rebuilt(segment).await? {
-                Some(stored) => self.stored_position(segment, &stored, offset).await?,
+            position = match self.stored_or_rebuilt().await? {
+                Some(stored) => self.stored_position(&stored, offset).await?,
                 None => in_memory().unwrap_or(0),
             };
         }
         Ok(if position < segment.valid { position } else { 0 })
     }
 
-    /// Two offsets in the segment at or before the first record with the timestamp. The earlier one is valid
-    /// even if one index entry is corrupt, which the segment data would not reveal.
-    pub(crate) async fn time_hints(
-        self: &Rc<Self>,
-        base_offset: i64,
-        timestamp_ms: i64,
-    ) -> Result<[i64; 2], ReadError> {
-        let mut hints = [base_offset; 2];
-        let Some(segment) = self.cold_segment_at(base_offset) else { return Ok(hints) };
-        let stored = self.stored_or_rebuilt(&segment).await?;
-        if let Some(stored) = stored {
-            match self.stored_offsets_before(&segment, &stored, timestamp_ms).await? {
-                Some(offsets) => hints = offsets,
-                None => self.rebuild_index(&segment).await,
-            }
-        }
-        if let Some(Index::Memory { bytes, .. }) =
-            self.state.borrow().segments.find(base_offset).map(|s| &s.index)
-        {
-            // Find the greatest entry strictly below the timestamp. All records before an entry have at most
-            // its timestamp.
-            let times =
-                entries_after(base_offset, &bytes.time_index, stored.and_then(|stored| stored.max_timestamp));
-            let entry = TimeIndexView::new(base_offset, times).lookup(timestamp_ms.saturating_sub(1));
-            hints = hints.map(|hint| hint.max(entry.offset));
-        }
-        Ok(hints)
-    }
-
-    /// The greatest timestamp of a segment.
-    pub(crate) fn segment_max_timestamp(
-        self: &Rc<Self>,
-        base_offset: i64,
-    ) -> Boxed<'_, Result<Option<TimestampOffset>, ReadError>> {
-        Box::pin(async move {
-            let known =
-                || self.state.borrow().segments.find(base_offset).and_then(|segment| segment.max_timestamp);
-            let is_closed = |state: &LogState| {
-                state.segments.find(base_offset).is_some_and(|segment| matches!(segment.index, Index::Files))
-            };
-            if known().is_some() && self.with_state(is_closed) {
-                return Ok(known());
-            }
-            let Some(segment) = self.cold_segment_at(base_offset) else { return Ok(None) };
-            let mut stored = self.stored_or_rebuilt(&segment).await?;
-            if let Some(found) = stored.filter(|stored| !stored.is_verified) {
-                if !self.is_max_timestamp(&segment, &found).await? {
-                    self.distrust_index(base_offset, found.times);
-                } else {
-                    self.indexer.note_verified(base_offset, &found);
-                }
-                stored = self.stored_or_rebuilt(&segment).await?;
-            }
-            let max = later(stored.and_then(|stored| stored.max_timestamp), known());
-            // A segment that was truncated or replaced meanwhile has other records.
-            if segment.content == self.files.content()
-                && let Some(segment) = self.state.borrow_mut().segments.find_mut(base_offset)
-            {
-                (segment.max_timestamp, segment.untimed) = (max, max.is_none());
-            }
-            Ok(max)
-        })
-    }
-
     /// Checks the last entry of a time index against the batch that it points to, some batches after it, and
     /// those at the segment's end. An index that has lost its last entries makes the segment look older than
     /// it is. Corrupt batches are skipped.
-    async fn is_max_timestamp(
-        self: &Rc<Self>,
-        segment: &ColdSegment,
-        stored: &StoredIndex,
-    ) -> Result<bool, ReadError> {
+    async fn is_max_timestamp(&self, stored: &StoredIndex) -> Result<bool, ReadError> {
+        let Self { log, segment } = *self;
         let entry = stored.max_timestamp;
         let start = match entry {
-            Some(entry) => match self.seek(segment, entry.offset).await {
+            Some(entry) => match Seek::of(log, segment).batch_with(entry.offset).await {
                 Ok(Some(found)) if found.max_timestamp == entry.timestamp => Some(found.position),
                 Ok(_) => return Ok(false),
                 Err(ReadError::Corrupt(_)) => None,
@@ -135,11 +76,11 @@ impl Log {
             None => Some(0),
         };
         let (timestamp, mut reached) = (entry.map_or(-1, |entry| entry.timestamp), 0);
-        let end = self.state.borrow().stored_bytes(segment);
-        let last = self.stored_position(segment, stored, i64::MAX).await?;
+        let end = log.state.borrow().stored_bytes(segment);
+        let last = self.stored_position(stored, i64::MAX).await?;
         let mut is_max_timestamp = true;
         for start in start.into_iter().chain([last]) {
-            let mut walk = Walk::new(self, segment, start.max(reached));
+            let mut walk = Walk::new(log, segment, start.max(reached));
             let (first, end) = (walk.chunk(), end.min(walk.position + TIME_INDEX_VERIFIED_BYTES));
             while is_max_timestamp && walk.position < end {
                 match walk.next().await? {
@@ -149,23 +90,24 @@ impl Log {
                 }
             }
             reached = walk.position;
-            self.cold.evict(segment, first.saturating_sub(1)..walk.chunk() + 2);
+            log.cold.evict(segment, first.saturating_sub(1)..walk.chunk() + 2);
         }
         // Evict the index blocks: retention runs this check once on every log, and must not fill the cache of
         // an idle broker.
         for file in [stored.offsets, stored.times] {
-            self.cold.indexes.forget(file.version, file.bytes);
+            log.cold.indexes.forget(file.version, file.bytes);
         }
         Ok(is_max_timestamp)
     }
 
     /// All index entries of a closed segment: its files if they are sound, and otherwise from its batches.
-    pub(crate) async fn whole_index(self: &Rc<Self>, segment: &ColdSegment) -> Result<IndexBytes, ReadError> {
-        let stored = self.stored_or_rebuilt(segment).await?;
-        let is_all = self.state.borrow().stored_bytes(segment) == segment.valid;
+    pub async fn whole(&self) -> Result<IndexBytes, ReadError> {
+        let Self { log, segment } = *self;
+        let stored = self.stored_or_rebuilt().await?;
+        let is_all = log.state.borrow().stored_bytes(segment) == segment.valid;
         if let Some(stored) = stored.filter(|_| is_all) {
             let read = async |kind: FileKind, file: IndexFile| {
-                let bytes = read_file(&self.io, &self.path_of(kind, segment.base_offset)).await;
+                let bytes = read_file(&log.io, &log.files.path_of(kind, segment.base_offset)).await;
                 bytes.ok()?.filter(|bytes| bytes.len() == file.bytes)
             };
             if let Some(offset_index) = read(FileKind::Index, stored.offsets).await
@@ -174,42 +116,37 @@ impl Log {
                 return Ok(IndexBytes { offset_index, time_index });
             }
         }
-        Ok(self.build_index(segment, segment.valid, Purpose::Read).await?.unwrap_or_default())
-    }
-
-    fn cold_segment_at(&self, base_offset: i64) -> Option<ColdSegment> {
-        self.cold_segment(base_offset).filter(|segment| segment.base_offset == base_offset)
+        Ok(self.build(segment.valid, Purpose::Read).await?.unwrap_or_default())
     }
 
     /// The segment's index files, rebuilt if necessary. None if all entries are in memory, or the segment has changed.
-    fn stored_or_rebuilt<'a>(
-        self: &'a Rc<Self>,
-        segment: &'a ColdSegment,
-    ) -> Boxed<'a, Result<Option<StoredIndex>, ReadError>> {
+    fn stored_or_rebuilt(&self) -> Boxed<'_, Result<Option<StoredIndex>, ReadError>> {
+        let Self { log, segment } = *self;
         Box::pin(async move {
-            if self.state.borrow().stored_bytes(segment) == 0 {
+            if log.state.borrow().stored_bytes(segment) == 0 {
                 return Ok(None);
             }
-            if let Some(stored) = self.indexer.known(segment.base_offset) {
+            if let Some(stored) = log.indexer.known(segment.base_offset) {
                 return Ok(Some(stored));
             }
-            self.complete_index(segment, Purpose::Read).await?;
-            Ok(self
+            self.complete(Purpose::Read).await?;
+            Ok(log
                 .indexer
                 .known(segment.base_offset)
-                .filter(|_| self.state.borrow().stored_bytes(segment) > 0))
+                .filter(|_| log.state.borrow().stored_bytes(segment) > 0))
         })
     }
 
     /// Opens the index files, unless they are already open or known to be unusable. It reads no segment data.
-    pub(super) async fn stored_index(&self, segment: &ColdSegment) -> Result<Option<StoredIndex>, IoFailure> {
+    pub(super) async fn stored(&self) -> Result<Option<StoredIndex>, IoFailure> {
+        let Self { log, segment } = *self;
         let base_offset = segment.base_offset;
         let view = || {
-            let state = self.state.borrow();
+            let state = log.state.borrow();
             let is_closed = state.segments.find(base_offset).is_some_and(|s| matches!(s.index, Index::Files));
             (
-                self.indexer.known(base_offset),
-                self.indexer.may_open(base_offset, is_closed),
+                log.indexer.known(base_offset),
+                log.indexer.may_open(base_offset, is_closed),
                 state.stored_bytes(segment),
             )
         };
@@ -217,80 +154,51 @@ impl Log {
         if known.is_some() || !may_open || covered == 0 {
             return Ok(known);
         }
-        let opened = self.open_index(segment, covered).await?;
-        if let Some(opened) = opened.filter(|_| view() == before && segment.content == self.files.content()) {
-            self.indexer.note_files(base_offset, Some(opened));
+        let opened = self.open(covered).await?;
+        if let Some(opened) = opened.filter(|_| view() == before && segment.content == log.files.content()) {
+            log.indexer.note_files(base_offset, Some(opened));
         }
         Ok(view().0)
     }
 
-    /// Marks the index that `file` belongs to as corrupt, so that it is rebuilt on its next use.
-    pub(super) fn distrust_index(&self, base_offset: i64, file: IndexFile) {
-        if self.indexer.distrust(base_offset, file) {
-            tracing::warn!("Found a corrupted index of {}, segment {base_offset}", self.name);
-        }
-    }
-
     /// Rebuilds an index that has returned a wrong result.
-    pub(crate) async fn rebuild_index(self: &Rc<Self>, segment: &ColdSegment) {
-        let stored = self.indexer.known(segment.base_offset);
-        let Some(stored) = stored.filter(|_| segment.content == self.files.content()) else { return };
-        self.distrust_index(segment.base_offset, stored.offsets);
-        if let Err(error) = self.stored_or_rebuilt(segment).await {
+    pub async fn rebuild(&self) {
+        let Self { log, segment } = *self;
+        let stored = log.indexer.known(segment.base_offset);
+        let Some(stored) = stored.filter(|_| segment.content == log.files.content()) else { return };
+        distrust(log, segment.base_offset, stored.offsets);
+        if let Err(error) = self.stored_or_rebuilt().await {
             tracing::warn!(
                 "Failed to rebuild the index of {}, segment {}: {error}",
-                self.name,
+                log.name,
                 segment.base_offset
             );
         }
     }
 
-    /// Rebuilds a missing index in the background. A segment that was reopened after a crash is closed
-    /// without an index. During recovery, which has no journals, the rebuild is left to the first reader.
-    pub(crate) fn rebuild_index_in_background(self: &Rc<Self>, base_offset: i64) {
-        let is_stored = self.indexer.known(base_offset).is_some();
-        if is_stored || self.is_closing() || self.volume().journals().next().is_none() {
-            return;
-        }
-        let log = Rc::clone(self);
-        let rebuild = async move {
-            let complete = async || match log.cold_segment_at(base_offset) {
-                Some(segment) => log.complete_index(&segment, Purpose::Background).await,
-                None => Ok(()),
-            };
-            if let Err(error @ ReadError::Io(_)) = log.consistent(complete).await {
-                tracing::warn!("Failed to build the index of {}, segment {base_offset}: {error}", log.name);
-            }
-        };
-        self.io.spawn("index rebuild", rebuild).detach();
-    }
-
     /// Ensures that the index, in files and memory together, covers the segment from its start.
-    fn complete_index<'a>(
-        self: &'a Rc<Self>,
-        segment: &'a ColdSegment,
-        purpose: Purpose,
-    ) -> Boxed<'a, Result<(), ReadError>> {
+    fn complete(&self, purpose: Purpose) -> Boxed<'_, Result<(), ReadError>> {
+        let Self { log, segment } = *self;
         Box::pin(async move {
-            if self.stored_index(segment).await?.is_some() || self.unindexed_bytes(segment) == 0 {
+            if self.stored().await?.is_some() || self.unindexed_bytes() == 0 {
                 return Ok(());
             }
-            let _lock = self.indexer.lock_rebuilds().await;
+            let _lock = log.indexer.lock_rebuilds().await;
             // Loop, because an open segment may be closed during the rebuild, and then its whole index is missing.
-            while let bytes @ 1.. = self.unindexed_bytes(segment) {
-                let entries = bytes / u64::from(self.options().index_interval_bytes.max(64));
+            while let bytes @ 1.. = self.unindexed_bytes() {
+                let entries = bytes / u64::from(log.options().index_interval_bytes.max(64));
                 let expected = entries * (index::ENTRY_BYTES + time_index::ENTRY_BYTES) as u64;
                 let expected =
                     usize::try_from(expected).unwrap_or(usize::MAX).clamp(1, INDEX_BUILDS_BYTES_MAX);
                 let _memory = segment.volume.index_builds.acquire(expected).await;
-                tracing::info!("Rebuilding the index of {}, segment {}", self.name, segment.base_offset);
-                let Some(fresh) = self.cold_segment_at(segment.base_offset) else { break };
-                let Some(front) = self.build_index(&fresh, bytes, purpose).await? else { break };
+                tracing::info!("Rebuilding the index of {}, segment {}", log.name, segment.base_offset);
+                let Some(fresh) = segment_at(log, segment.base_offset) else { break };
+                let Some(front) = SegmentIndex::of(log, &fresh).build(bytes, purpose).await? else { break };
                 let segment = segment.clone();
-                let installed = self.shielded("index rebuild", async move |log| {
+                let installed = log.shielded("index rebuild", async move |log| {
                     let lock = log.indexer.lock().await;
-                    if log.unindexed_bytes(&segment) == bytes {
-                        log.install_index(&lock, segment.base_offset, front).await;
+                    if SegmentIndex::of(&log, &segment).unindexed_bytes() == bytes {
+                        install(&log, &lock, segment.base_offset, front).await;
                     }
                 });
                 installed.await;
@@ -300,24 +208,21 @@ impl Log {
     }
 
     /// The bytes at the start of the segment that no index covers.
-    fn unindexed_bytes(&self, segment: &ColdSegment) -> u64 {
-        let state = self.state.borrow();
-        let is_missing = self.indexer.known(segment.base_offset).is_none();
-        if is_missing && segment.content == self.files.content() { state.stored_bytes(segment) } else { 0 }
+    fn unindexed_bytes(&self) -> u64 {
+        let Self { log, segment } = *self;
+        let state = log.state.borrow();
+        let is_missing = log.indexer.known(segment.base_offset).is_none();
+        if is_missing && segment.content == log.files.content() { state.stored_bytes(segment) } else { 0 }
     }
 
     /// Builds the index entries for the batches below byte `to`. None if a shutdown cancels it.
-    async fn build_index(
-        self: &Rc<Self>,
-        segment: &ColdSegment,
-        to: u64,
-        purpose: Purpose,
-    ) -> Result<Option<IndexBytes>, ReadError> {
-        let mut indexer = SegmentIndexer::new(segment.base_offset, self.options().index_limits());
+    async fn build(&self, to: u64, purpose: Purpose) -> Result<Option<IndexBytes>, ReadError> {
+        let Self { log, segment } = *self;
+        let mut indexer = SegmentIndexer::new(segment.base_offset, log.options().index_limits());
         let mut bytes = IndexBytes::default();
-        let (mut walk, mut chunk) = (Walk::new(self, segment, 0), 0);
+        let (mut walk, mut chunk) = (Walk::new(log, segment, 0), 0);
         while walk.position < to {
-            if purpose == Purpose::Background && self.is_closing() {
+            if purpose == Purpose::Background && log.is_closing() {
                 return Ok(None);
             }
             let Some(step) = walk.next().await? else { break };
@@ -328,41 +233,137 @@ impl Log {
                 let _ = indexer.append(span, &mut bytes);
             }
             if walk.chunk() > chunk {
-                self.evict_and_read_ahead(segment, chunk..walk.chunk());
+                log.cold.evict_and_read_ahead(segment, chunk..walk.chunk());
                 chunk = walk.chunk();
             }
         }
-        self.cold.evict(segment, chunk..to.div_ceil(COLD_CHUNK_BYTES as u64));
+        log.cold.evict(segment, chunk..to.div_ceil(COLD_CHUNK_BYTES as u64));
         let _ = indexer.finish(&mut bytes);
         Ok(Some(bytes))
     }
+}
 
-    /// Prepends rebuilt entries to those in memory. For a closed segment they are written to its files, or
-    /// stay in memory if that fails.
-    async fn install_index(self: &Rc<Self>, lock: &IndexLock, base_offset: i64, mut front: IndexBytes) {
-        let is_closed = {
-            let (options, mut state) = (self.options(), self.state.borrow_mut());
-            self.indexer.note_rebuilt(base_offset, lock);
-            let Some(segment) = state.segments.find_mut(base_offset) else { return };
-            let mut known = None;
-            if let Index::Memory { bytes, indexer, .. } = &segment.index {
-                let last = TimeIndexView::new(base_offset, &front.time_index).last();
-                front.offset_index.extend_from_slice(&bytes.offset_index);
-                front.time_index.extend_from_slice(entries_after(base_offset, &bytes.time_index, last));
-                known = indexer.max_timestamp();
-            }
-            segment.index_from(&options, Some(front));
-            segment.max_timestamp = later(segment.max_timestamp, known);
-            if let (Index::Memory { indexer, .. }, Some(max)) = (&mut segment.index, segment.max_timestamp) {
-                indexer.note_max(max);
-            }
-            segment.phase == Phase::Closed
-        };
-        if is_closed && let Err(failure) = self.write_index(base_offset, WriteReason::Closed).await {
-            tracing::warn!("Failed to write the index of {}, segment {base_offset}: {failure}", self.name);
+/// Two offsets in the segment at or before the first record with the timestamp. The earlier one is valid
+/// even if one index entry is corrupt, which the segment data would not reveal.
+pub(crate) async fn time_hints(
+    log: &Rc<Log>,
+    base_offset: i64,
+    timestamp_ms: i64,
+) -> Result<[i64; 2], ReadError> {
+    let mut hints = [base_offset; 2];
+    let Some(segment) = segment_at(log, base_offset) else { return Ok(hints) };
+    let index = SegmentIndex::of(log, &segment);
+    let stored = index.stored_or_rebuilt().await?;
+    if let Some(stored) = stored {
+        match index.stored_offsets_before(&stored, timestamp_ms).await? {
+            Some(offsets) => hints = offsets,
+            None => index.rebuild().await,
         }
-        self.indexer.count_all_entries(&self.state.borrow().segments);
     }
+    if let Some(Index::Memory { bytes, .. }) = log.state.borrow().segments.find(base_offset).map(|s| &s.index)
+    {
+        // Find the greatest entry strictly below the timestamp. All records before an entry have at most
+        // its timestamp.
+        let times =
+            entries_after(base_offset, &bytes.time_index, stored.and_then(|stored| stored.max_timestamp));
+        let entry = TimeIndexView::new(base_offset, times).lookup(timestamp_ms.saturating_sub(1));
+        hints = hints.map(|hint| hint.max(entry.offset));
+    }
+    Ok(hints)
+}
+
+/// The greatest timestamp of a segment.
+pub(crate) fn max_timestamp(
+    log: &Rc<Log>,
+    base_offset: i64,
+) -> Boxed<'_, Result<Option<TimestampOffset>, ReadError>> {
+    Box::pin(async move {
+        let known =
+            || log.state.borrow().segments.find(base_offset).and_then(|segment| segment.max_timestamp);
+        let is_closed = |state: &LogState| {
+            state.segments.find(base_offset).is_some_and(|segment| matches!(segment.index, Index::Files))
+        };
+        if known().is_some() && log.with_state(is_closed) {
+            return Ok(known());
+        }
+        let Some(segment) = segment_at(log, base_offset) else { return Ok(None) };
+        let index = SegmentIndex::of(log, &segment);
+        let mut stored = index.stored_or_rebuilt().await?;
+        if let Some(found) = stored.filter(|stored| !stored.is_verified) {
+            if !index.is_max_timestamp(&found).await? {
+                distrust(log, base_offset, found.times);
+            } else {
+                log.indexer.note_verified(base_offset, &found);
+            }
+            stored = index.stored_or_rebuilt().await?;
+        }
+        let max = later(stored.and_then(|stored| stored.max_timestamp), known());
+        // A segment that was truncated or replaced meanwhile has other records.
+        if segment.content == log.files.content()
+            && let Some(segment) = log.state.borrow_mut().segments.find_mut(base_offset)
+        {
+            (segment.max_timestamp, segment.untimed) = (max, max.is_none());
+        }
+        Ok(max)
+    })
+}
+
+/// Rebuilds a missing index in the background. A segment that was reopened after a crash is closed
+/// without an index. During recovery, which has no journals, the rebuild is left to the first reader.
+pub(crate) fn rebuild_in_background(log: &Rc<Log>, base_offset: i64) {
+    let is_stored = log.indexer.known(base_offset).is_some();
+    if is_stored || log.is_closing() || log.volume().journals().next().is_none() {
+        return;
+    }
+    let (io, log) = (&log.io, Rc::clone(log));
+    let rebuild = async move {
+        let complete = async || match segment_at(&log, base_offset) {
+            Some(segment) => SegmentIndex::of(&log, &segment).complete(Purpose::Background).await,
+            None => Ok(()),
+        };
+        if let Err(error @ ReadError::Io(_)) = log.consistent(complete).await {
+            tracing::warn!("Failed to build the index of {}, segment {base_offset}: {error}", log.name);
+        }
+    };
+    io.spawn("index rebuild", rebuild).detach();
+}
+
+fn segment_at(log: &Log, base_offset: i64) -> Option<ColdSegment> {
+    log.cold_segment(base_offset).filter(|segment| segment.base_offset == base_offset)
+}
+
+/// Marks the index that `file` belongs to as corrupt, so that it is rebuilt on its next use.
+pub(super) fn distrust(log: &Log, base_offset: i64, file: IndexFile) {
+    if log.indexer.distrust(base_offset, file) {
+        tracing::warn!("Found a corrupted index of {}, segment {base_offset}", log.name);
+    }
+}
+
+/// Prepends rebuilt entries to those in memory. For a closed segment they are written to its files, or
+/// stay in memory if that fails.
+async fn install(log: &Rc<Log>, lock: &IndexLock, base_offset: i64, mut front: IndexBytes) {
+    let is_closed = {
+        let (options, mut state) = (log.options(), log.state.borrow_mut());
+        log.indexer.note_rebuilt(base_offset, lock);
+        let Some(segment) = state.segments.find_mut(base_offset) else { return };
+        let mut known = None;
+        if let Index::Memory { bytes, indexer, .. } = &segment.index {
+            let last = TimeIndexView::new(base_offset, &front.time_index).last();
+            front.offset_index.extend_from_slice(&bytes.offset_index);
+            front.time_index.extend_from_slice(entries_after(base_offset, &bytes.time_index, last));
+            known = indexer.max_timestamp();
+        }
+        segment.index_from(&options, Some(front));
+        segment.max_timestamp = later(segment.max_timestamp, known);
+        if let (Index::Memory { indexer, .. }, Some(max)) = (&mut segment.index, segment.max_timestamp) {
+            indexer.note_max(max);
+        }
+        segment.phase == Phase::Closed
+    };
+    if is_closed && let Err(failure) = IndexWrite::of(log, base_offset, WriteReason::Closed).run().await {
+        tracing::warn!("Failed to write the index of {}, segment {base_offset}: {failure}", log.name);
+    }
+    log.indexer.count_all_entries(&log.state.borrow().segments);
 }
 
 impl LogState {

@@ -15,11 +15,11 @@ use thalweg_engine_format::format::time_index::{TimeIndexView, TimestampOffset};
 use thalweg_engine_format::format::{index, time_index};
 use thalweg_engine_io::error::{IoContext, IoFailure};
 use thalweg_engine_io::io::OpenMode;
-use thalweg_engine_io::reactor::Boxed;
+use thalweg_engine_io::reactor::{Boxed, Io};
 use thalweg_engine_io::small_file::{create_with, read_file, rename_into_place, replace_file, unlink};
 
 use super::reader::{IndexFile, StoredIndex};
-use super::search::later;
+use super::search::{SegmentIndex, later};
 use crate::log::{Index, Log, Phase, Segment};
 
 const KINDS: [FileKind; 2] = [FileKind::Index, FileKind::TimeIndex];
@@ -63,27 +63,37 @@ impl Log {
         });
         for (base_offset, phase) in held {
             let reason = if phase == Phase::Closed { WriteReason::Closed } else { WriteReason::Spill };
-            self.write_index(base_offset, reason).await?;
+            IndexWrite::of(self, base_offset, reason).run().await?;
         }
         self.indexer.count_all_entries(&self.state.borrow().segments);
         Ok(())
     }
+}
+
+/// One write of a segment's entries from memory to its files.
+pub(crate) struct IndexWrite<'l> {
+    log: &'l Rc<Log>,
+    base_offset: i64,
+    reason: WriteReason,
+}
+
+impl<'l> IndexWrite<'l> {
+    pub fn of(log: &'l Rc<Log>, base_offset: i64, reason: WriteReason) -> IndexWrite<'l> {
+        IndexWrite { log, base_offset, reason }
+    }
 
     /// Writes a segment's in-memory index entries. The caller holds the index lock. If the earlier entries are
     /// unknown, the segment is left without index files: Thalweg and Kafka both rebuild them.
-    pub(crate) fn write_index(
-        self: &Rc<Self>,
-        base_offset: i64,
-        reason: WriteReason,
-    ) -> Boxed<'_, Result<(), IoFailure>> {
+    pub fn run(&self) -> Boxed<'_, Result<(), IoFailure>> {
+        let Self { log, base_offset, reason } = *self;
         Box::pin(async move {
-            debug_assert!(self.indexer.is_locked(), "an index is written without the index lock");
-            let Some(segment) = self.cold_segment(base_offset).filter(|_| !self.is_removed()) else {
+            debug_assert!(log.indexer.is_locked(), "an index is written without the index lock");
+            let Some(segment) = log.cold_segment(base_offset).filter(|_| !log.is_removed()) else {
                 return Ok(());
             };
-            let before = self.stored_index(&segment).await?;
+            let before = SegmentIndex::of(log, &segment).stored().await?;
             let (entries, complete_from, reached) = {
-                let mut state = self.state.borrow_mut();
+                let mut state = log.state.borrow_mut();
                 let Some(Segment {
                     index: Index::Memory { indexer, bytes, complete_from },
                     bytes: reached,
@@ -97,17 +107,17 @@ impl Log {
                 (bytes.clone(), *complete_from, *reached)
             };
             let stored = match before {
-                _ if complete_from == 0 => Some(self.create_index(base_offset, &entries, reason).await?),
-                Some(before) => self.extend_index(base_offset, before, &entries, reason).await?,
+                _ if complete_from == 0 => Some(self.create(&entries).await?),
+                Some(before) => self.extend(before, &entries).await?,
                 None => None,
             };
             if reason == WriteReason::Spill {
-                self.indexer.note_unsynced_write();
+                log.indexer.note_unsynced_write();
             }
             if stored.is_none() {
-                self.remove_index(base_offset, reason).await?;
+                self.remove().await?;
             }
-            let state = &mut *self.state.borrow_mut();
+            let state = &mut *log.state.borrow_mut();
             let Some(segment) = state.segments.find_mut(base_offset) else { return Ok(()) };
             if reason.is_final() {
                 // The greatest timestamp seen since startup may not cover the whole segment, so keep only a verified one.
@@ -119,34 +129,30 @@ impl Log {
                 bytes.time_index = bytes.time_index[entries.time_index.len()..].to_vec();
                 *complete_from = reached;
             }
-            self.indexer.note_files(base_offset, stored);
+            log.indexer.note_files(base_offset, stored);
             Ok(())
         })
     }
 
-    async fn create_index(
-        &self,
-        base_offset: i64,
-        entries: &IndexBytes,
-        reason: WriteReason,
-    ) -> Result<StoredIndex, IoFailure> {
+    async fn create(&self, entries: &IndexBytes) -> Result<StoredIndex, IoFailure> {
+        let Self { log, base_offset, reason } = *self;
         for (kind, content) in KINDS.into_iter().zip([&entries.offset_index, &entries.time_index]) {
-            let (path, bytes) = (self.path_of(kind, base_offset), Bytes::copy_from_slice(content));
+            let (path, bytes) = (log.files.path_of(kind, base_offset), Bytes::copy_from_slice(content));
             if reason.is_final() {
-                rename_into_place(&self.io, &path, bytes).await?;
+                rename_into_place(&log.io, &path, bytes).await?;
                 continue;
             }
             // Unlink the old file instead of truncating it, because a backup may have a hard link to it.
-            unlink(&self.io, &path).await?;
-            let file = create_with(&self.io, &path, bytes).await?;
+            unlink(&log.io, &path).await?;
+            let file = create_with(&log.io, &path, bytes).await?;
             if reason == WriteReason::Shutdown && !content.is_empty() {
                 file.sync().await.context("sync", &path)?;
             }
         }
-        self.settle_index_names(reason).await?;
+        self.settle_names().await?;
         Ok(StoredIndex {
-            offsets: self.index_file_of(entries.offset_index.len()),
-            times: self.index_file_of(entries.time_index.len()),
+            offsets: self.file_of(entries.offset_index.len()),
+            times: self.file_of(entries.time_index.len()),
             max_timestamp: TimeIndexView::new(base_offset, &entries.time_index).last(),
             is_verified: true,
         })
@@ -154,14 +160,13 @@ impl Log {
 
     /// Appends as many entries as `segment.index.bytes` allows, and always the greatest timestamp. None if a
     /// file is missing or has shrunk.
-    async fn extend_index(
+    async fn extend(
         &self,
-        base_offset: i64,
         before: StoredIndex,
         entries: &IndexBytes,
-        reason: WriteReason,
     ) -> Result<Option<StoredIndex>, IoFailure> {
-        let bytes_max = self.options().index_limits().index_bytes_max;
+        let Self { log, base_offset, reason } = *self;
+        let bytes_max = log.options().index_limits().index_bytes_max;
         let room = |file: IndexFile, entry: usize| bytes_max.saturating_sub(file.bytes) / entry * entry;
         let offsets = &entries.offset_index;
         let offsets = &offsets[..offsets.len().min(room(before.offsets, index::ENTRY_BYTES))];
@@ -179,77 +184,80 @@ impl Log {
         // created may need a sync.
         if offsets.is_empty()
             && times.is_empty()
-            && self.end_at_open() == Some(self.end())
-            && self.indexer.is_active_indexed()
+            && log.end_at_open() == Some(log.end())
+            && log.indexer.is_active_indexed()
         {
             return Ok(Some(before));
         }
         for (kind, (content, at)) in
             KINDS.into_iter().zip([(offsets, before.offsets.bytes), (times, times_at)])
         {
-            if !self.write_entries(&self.path_of(kind, base_offset), content, at, is_synced).await? {
+            if !write_entries(&log.io, &log.files.path_of(kind, base_offset), content, at, is_synced).await? {
                 return Ok(None);
             }
         }
-        self.settle_index_names(reason).await?;
+        self.settle_names().await?;
         Ok(Some(StoredIndex {
-            offsets: self.index_file_of(before.offsets.bytes + offsets.len()),
-            times: self.index_file_of(times_at + times.len()),
+            offsets: self.file_of(before.offsets.bytes + offsets.len()),
+            times: self.file_of(times_at + times.len()),
             max_timestamp: later(before.max_timestamp, greatest),
             is_verified: before.is_verified || greatest.is_some(),
         }))
     }
 
-    /// Writes `entries` at byte `at`. Returns false if the file is missing or ends before `at`.
-    async fn write_entries(
-        &self,
-        path: &Path,
-        entries: &[u8],
-        at: usize,
-        is_synced: bool,
-    ) -> Result<bool, IoFailure> {
-        let file = match self.io.open(path, OpenMode::WriteBehind).await {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
-            opened => opened.context("open", path)?,
-        };
-        if file.len().context("stat", path)? < at as u64 {
-            return Ok(false);
-        }
-        if !entries.is_empty() && file.users().is_ok_and(|users| users.hard_links > 1) {
-            // Copy on write: a broker that uses the other hard link would write different entries at the same position.
-            let before = read_file(&self.io, path).await?.unwrap_or_default();
-            let Some(before) = before.get(..at) else { return Ok(false) };
-            return replace_file(&self.io, path, [before, entries].concat().into()).await.map(|()| true);
-        }
-        file.write_at(Bytes::copy_from_slice(entries), at as u64, false).await.context("write", path)?;
-        if is_synced && at + entries.len() > 0 {
-            file.sync().await.context("sync", path)?;
-        }
-        Ok(true)
-    }
-
     /// Deletes the index files, because stale ones from an earlier shutdown would be mistaken for the segment's index.
-    async fn remove_index(&self, base_offset: i64, reason: WriteReason) -> Result<(), IoFailure> {
+    async fn remove(&self) -> Result<(), IoFailure> {
+        let Self { log, base_offset, .. } = *self;
         for kind in KINDS {
-            unlink(&self.io, &self.path_of(kind, base_offset)).await?;
+            unlink(&log.io, &log.files.path_of(kind, base_offset)).await?;
         }
-        self.settle_index_names(reason).await
+        self.settle_names().await
     }
 
-    async fn settle_index_names(&self, reason: WriteReason) -> Result<(), IoFailure> {
+    async fn settle_names(&self) -> Result<(), IoFailure> {
+        let Self { log, reason, .. } = *self;
         match reason {
             WriteReason::Spill | WriteReason::Closing => Ok(()),
-            WriteReason::Closed => self.sync_directory().await,
+            WriteReason::Closed => log.sync_directory().await,
             WriteReason::Shutdown => {
-                self.state.borrow_mut().unsynced.note_name();
+                log.state.borrow_mut().unsynced.note_name();
                 Ok(())
             }
         }
     }
 
-    fn index_file_of(&self, bytes: usize) -> IndexFile {
-        IndexFile { version: self.cold.new_key(), bytes }
+    fn file_of(&self, bytes: usize) -> IndexFile {
+        let log = self.log;
+        IndexFile { version: log.cold.new_key(), bytes }
     }
+}
+
+/// Writes `entries` at byte `at`. Returns false if the file is missing or ends before `at`.
+async fn write_entries(
+    io: &Io,
+    path: &Path,
+    entries: &[u8],
+    at: usize,
+    is_synced: bool,
+) -> Result<bool, IoFailure> {
+    let file = match io.open(path, OpenMode::WriteBehind).await {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
+        opened => opened.context("open", path)?,
+    };
+    if file.len().context("stat", path)? < at as u64 {
+        return Ok(false);
+    }
+    if !entries.is_empty() && file.users().is_ok_and(|users| users.hard_links > 1) {
+        // Copy on write: a broker that uses the other hard link would write different entries at the same position.
+        let before = read_file(io, path).await?.unwrap_or_default();
+        let Some(before) = before.get(..at) else { return Ok(false) };
+        return replace_file(io, path, [before, entries].concat().into()).await.map(|()| true);
+    }
+    file.write_at(Bytes::copy_from_slice(entries), at as u64, false).await.context("write", path)?;
+    if is_synced && at + entries.len() > 0 {
+        file.sync().await.context("sync", path)?;
+    }
+    Ok(true)
 }
 
 /// The time entries that are later than `last`. The others were created without knowing the segment's earlier

@@ -8,12 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use thalweg_engine_format::state::producer::ProducerSequence;
-use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::io::Monotonic;
 
 use super::LogProducers;
 use crate::bounds::{PRODUCER_STATE_BYTES, REFUSED_PRODUCER_WINDOW};
-use crate::log::{Log, LogState};
+use crate::log::Log;
 
 /// The memory that producer state takes, and its limit.
 #[derive(Debug)]
@@ -73,25 +72,18 @@ impl Log {
             Some(ProducerCharge { budget: Arc::clone(budget), entries: 0, refused_at: None });
         state.producers.recharge();
     }
+}
 
-    /// Checks that the producer is known, or that there is memory for it. The broker's own topics are exempt.
-    pub(crate) fn admit_producer(
-        &self,
-        state: &mut LogState,
-        claim: &ProducerSequence,
-    ) -> Result<(), IoFailure> {
-        let Some(ProducerCharge { budget, refused_at, .. }) = &mut state.producers.charge else {
-            return Ok(());
-        };
-        let (used_bytes, now) = (budget.used_bytes(), self.io.cached_now());
+impl LogProducers {
+    /// Checks that the producer is known, or that there is memory for it.
+    pub(crate) fn admit(&mut self, claim: &ProducerSequence, now: Monotonic) -> io::Result<()> {
+        let Some(ProducerCharge { budget, refused_at, .. }) = &mut self.charge else { return Ok(()) };
+        let used_bytes = budget.used_bytes();
         let has_room = used_bytes + PRODUCER_STATE_BYTES <= budget.bytes_max;
         // A later batch of a refused producer would overtake the retry of its first.
         let may_overtake =
             claim.base_sequence > 0 && refused_at.is_some_and(|at| now.since(at) < REFUSED_PRODUCER_WINDOW);
-        if has_room && !may_overtake
-            || state.options.uses_reserve
-            || state.producers.table.epoch(claim.producer_id).is_some()
-        {
+        if has_room && !may_overtake || self.table.epoch(claim.producer_id).is_some() {
             return Ok(());
         }
         if !has_room {
@@ -101,12 +93,9 @@ impl Log {
             "producer state takes {used_bytes} of {} bytes. Raise producer.state.bytes, or lower producer.id.expiration.ms",
             budget.bytes_max
         );
-        let error = io::Error::new(io::ErrorKind::OutOfMemory, what);
-        Err(IoFailure::new("add a producer to", self.directory(), error))
+        Err(io::Error::new(io::ErrorKind::OutOfMemory, what))
     }
-}
 
-impl LogProducers {
     /// Updates the budget after producers were added or removed.
     pub(super) fn recharge(&mut self) {
         if let Some(charge) = &mut self.charge {
@@ -116,5 +105,28 @@ impl LogProducers {
 
     pub fn release_charge(&mut self) {
         self.charge = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn claim(base_sequence: i32) -> ProducerSequence {
+        ProducerSequence { producer_id: 7, epoch: 0, base_sequence, last_sequence: base_sequence }
+    }
+
+    #[test]
+    fn a_later_batch_does_not_overtake_the_refused_first_one_when_memory_is_back() {
+        let (budget, start) = (ProducerBudget::new(PRODUCER_STATE_BYTES), Monotonic::default());
+        let charge = || ProducerCharge { budget: Arc::clone(&budget), entries: 0, refused_at: None };
+        let (mut other, mut producers) =
+            (charge(), LogProducers { charge: Some(charge()), ..LogProducers::default() });
+        other.set(1);
+        assert!(producers.admit(&claim(0), start).is_err());
+        drop(other);
+        assert!(producers.admit(&claim(1), start).is_err());
+        assert!(producers.admit(&claim(0), start).is_ok());
+        assert!(producers.admit(&claim(1), start.after(REFUSED_PRODUCER_WINDOW)).is_ok());
     }
 }

@@ -6,7 +6,8 @@
 pub(super) mod budget;
 pub(super) mod rebuild;
 pub(super) mod rescan;
-mod snapshot;
+pub(super) mod snapshot;
+pub(super) mod transaction_index;
 pub(super) mod verification;
 
 use std::ops::Range;

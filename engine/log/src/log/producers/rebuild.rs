@@ -19,6 +19,7 @@ use thalweg_engine_io::error::ReadError;
 use thalweg_protocol::batch::BatchView;
 
 use super::LogProducers;
+use crate::log::tier::exact_snapshot::ExactSnapshots;
 use crate::log::{Isolation, Log, ReadRequest};
 
 /// The number of offsets that the first attempt reads back. Each further attempt reads four times as many.
@@ -32,51 +33,114 @@ pub(crate) struct RebuiltProducers {
     transactions: Transactions,
 }
 
-impl Log {
+/// Reads the producer state at `end` that a truncation cannot derive from memory. The caller holds the append lock.
+pub(crate) async fn rebuild_producers(log: &Rc<Log>, end: i64) -> Result<RebuiltProducers, ReadError> {
+    let has_none = log.with_state(|state| state.producers.is_empty());
+    if has_none || Canary::ProducerStateNotRebuilt.is_active() {
+        return Ok(RebuiltProducers::default());
+    }
+    let mut affected = BTreeMap::new();
+    visit(log, end..log.end(), |batch, produced| {
+        let producers = &log.state.borrow().producers;
+        if !producers.is_empty_abort(batch, produced) {
+            affected
+                .entry(batch.producer_id())
+                .or_insert_with(|| producers.needs_history(produced, is_first_of_epoch(log, batch), end));
+        }
+    })
+    .await?;
+    let producer_ids: BTreeSet<i64> =
+        affected.into_iter().filter_map(|(id, needs)| needs.then_some(id)).collect();
+    if producer_ids.is_empty() {
+        return Ok(RebuiltProducers::default());
+    }
+    let mut window = FIRST_WINDOW;
+    loop {
+        let from = end.saturating_sub(window).max(log.local_start());
+        let (rebuilt, is_complete) = replay_producers(log, from..end, &producer_ids).await?;
+        if is_complete || from <= log.local_start() {
+            return Ok(rebuilt);
+        }
+        window = window.saturating_mul(4);
+    }
+}
+
+/// Whether the batch is the first of its producer epoch. Sequence 0 shows that, except in
+/// `__consumer_offsets`, where every transactional offset commit has it.
+fn is_first_of_epoch(log: &Log, batch: &BatchView<'_>) -> bool {
+    batch.base_sequence() == 0 && log.name.topic != "__consumer_offsets"
+}
+
+/// Replays the batches of the producers `ids` in `offsets`. Also returns whether the result is complete:
+/// each producer has a batch in the range, and the start of any transaction that it leaves open.
+async fn replay_producers(
+    log: &Rc<Log>,
+    offsets: Range<i64>,
+    ids: &BTreeSet<i64>,
+) -> Result<(RebuiltProducers, bool), ReadError> {
+    let mut rebuilt = RebuiltProducers { producer_ids: ids.clone(), ..RebuiltProducers::default() };
+    if log.is_remote(offsets.start - 1) {
+        let ProducerState { mut producers, transactions } =
+            ExactSnapshots::of(log).state_in(offsets.start, offsets.start).await?;
+        producers.forget(|id| !ids.contains(&id));
+        let open =
+            transactions.open_at(offsets.start).into_iter().filter(|open| ids.contains(&open.producer_id));
+        (rebuilt.producers, rebuilt.transactions) = (producers, Transactions::recovered(open, [], []));
+    }
+    let (mut with_batch, mut with_boundary) = (BTreeSet::new(), BTreeSet::new());
+    let now_ms = log.io.wall_clock_ms();
+    visit(log, offsets, |batch, produced| {
+        let id = batch.producer_id();
+        if !ids.contains(&id) {
+            return;
+        }
+        note_stored(batch, &mut rebuilt.producers, &mut rebuilt.transactions, now_ms);
+        if matches!(produced, Produced::Records { .. }) {
+            with_batch.insert(id);
+        }
+        if batch.is_control() || !batch.is_transactional() || is_first_of_epoch(log, batch) {
+            with_boundary.insert(id);
+        }
+    })
+    .await?;
+    Ok((rebuilt, with_batch == *ids && with_boundary == *ids))
+}
+
+/// Calls `show` for each batch with a producer id in a range of offsets.
+async fn visit(
+    log: &Rc<Log>,
+    offsets: Range<i64>,
+    mut show: impl FnMut(&BatchView<'_>, &Produced),
+) -> Result<(), ReadError> {
+    let mut offset = offsets.start.max(log.local_start());
+    while offset < offsets.end {
+        let request = ReadRequest::scan(offset, 4 * COLD_CHUNK_BYTES);
+        let slice = log.read_isolated(request, Isolation::Replica).await?;
+        let bytes = slice.bytes.concat();
+        let batches = StoredBatch::all(&bytes).filter_map(|batch| batch.view());
+        for batch in batches.take_while(|batch| batch.base_offset() < offsets.end) {
+            Produced::of(&batch).inspect(|produced| show(&batch, produced));
+        }
+        if slice.next_offset <= offset {
+            break;
+        }
+        offset = slice.next_offset;
+    }
+    Ok(())
+}
+
+impl LogProducers {
     /// Whether a transaction would be open after a truncation to `end`.
     pub(crate) fn splits_transaction(&self, end: i64, rebuilt: &RebuiltProducers) -> bool {
-        let known = self.state.borrow().producers.transactions.open_at(end);
-        !known.is_empty() || !rebuilt.transactions.open_at(end).is_empty()
+        !self.transactions.open_at(end).is_empty() || !rebuilt.transactions.open_at(end).is_empty()
     }
 
-    /// Reads the producer state at `end` that a truncation cannot derive from memory. The caller holds the append lock.
-    pub(crate) async fn rebuild_producers(self: &Rc<Self>, end: i64) -> Result<RebuiltProducers, ReadError> {
-        let has_none = self.with_state(|state| state.producers.is_empty());
-        if has_none || Canary::ProducerStateNotRebuilt.is_active() {
-            return Ok(RebuiltProducers::default());
-        }
-        let mut affected = BTreeMap::new();
-        self.visit(end..self.end(), |batch, produced| {
-            if !self.is_empty_abort(batch, produced) {
-                affected
-                    .entry(batch.producer_id())
-                    .or_insert_with(|| self.needs_history(batch, produced, end));
-            }
-        })
-        .await?;
-        let producer_ids: BTreeSet<i64> =
-            affected.into_iter().filter_map(|(id, needs)| needs.then_some(id)).collect();
-        if producer_ids.is_empty() {
-            return Ok(RebuiltProducers::default());
-        }
-        let mut window = FIRST_WINDOW;
-        loop {
-            let from = end.saturating_sub(window).max(self.local_start());
-            let (rebuilt, is_complete) = self.replay_producers(from..end, &producer_ids).await?;
-            if is_complete || from <= self.local_start() {
-                return Ok(rebuilt);
-            }
-            window = window.saturating_mul(4);
-        }
-    }
-
-    /// Whether a producer has state before `end` that memory may lack. `batch` is its first batch that is truncated.
-    fn needs_history(&self, batch: &BatchView<'_>, produced: &Produced, end: i64) -> bool {
-        let state = self.state.borrow();
+    /// Whether a producer has state before `end` that memory may lack. `produced` is from its first batch that is truncated.
+    fn needs_history(&self, produced: &Produced, is_first_of_epoch: bool, end: i64) -> bool {
         match produced {
-            Produced::Records { .. } if self.is_first_of_epoch(batch) => false,
+            Produced::Records { .. } if is_first_of_epoch => false,
             Produced::Records { is_transactional: true, .. } => true,
-            Produced::Records { claim, .. } => !state.producers.table.has_batch_below(claim.producer_id, end),
+            Produced::Records { claim, .. } => !self.table.has_batch_below(claim.producer_id, end),
             Produced::Marker(_) => true,
         }
     }
@@ -86,77 +150,9 @@ impl Log {
     fn is_empty_abort(&self, batch: &BatchView<'_>, produced: &Produced) -> bool {
         let offset = batch.base_offset();
         matches!(produced, Produced::Marker(marker) if !marker.commits)
-            && self.state.borrow().producers.transactions.markers_in(offset..offset + 1).is_empty()
+            && self.transactions.markers_in(offset..offset + 1).is_empty()
     }
 
-    /// Whether the batch is the first of its producer epoch. Sequence 0 shows that, except in
-    /// `__consumer_offsets`, where every transactional offset commit has it.
-    fn is_first_of_epoch(&self, batch: &BatchView<'_>) -> bool {
-        batch.base_sequence() == 0 && self.name.topic != "__consumer_offsets"
-    }
-
-    /// Replays the batches of the producers `ids` in `offsets`. Also returns whether the result is complete:
-    /// each producer has a batch in the range, and the start of any transaction that it leaves open.
-    async fn replay_producers(
-        self: &Rc<Self>,
-        offsets: Range<i64>,
-        ids: &BTreeSet<i64>,
-    ) -> Result<(RebuiltProducers, bool), ReadError> {
-        let mut rebuilt = RebuiltProducers { producer_ids: ids.clone(), ..RebuiltProducers::default() };
-        if self.is_remote(offsets.start - 1) {
-            let ProducerState { mut producers, transactions } =
-                self.state_in_snapshot(offsets.start, offsets.start).await?;
-            producers.forget(|id| !ids.contains(&id));
-            let open = transactions
-                .open_at(offsets.start)
-                .into_iter()
-                .filter(|open| ids.contains(&open.producer_id));
-            (rebuilt.producers, rebuilt.transactions) = (producers, Transactions::recovered(open, [], []));
-        }
-        let (mut with_batch, mut with_boundary) = (BTreeSet::new(), BTreeSet::new());
-        let now_ms = self.io.wall_clock_ms();
-        self.visit(offsets, |batch, produced| {
-            let id = batch.producer_id();
-            if !ids.contains(&id) {
-                return;
-            }
-            note_stored(batch, &mut rebuilt.producers, &mut rebuilt.transactions, now_ms);
-            if matches!(produced, Produced::Records { .. }) {
-                with_batch.insert(id);
-            }
-            if batch.is_control() || !batch.is_transactional() || self.is_first_of_epoch(batch) {
-                with_boundary.insert(id);
-            }
-        })
-        .await?;
-        Ok((rebuilt, with_batch == *ids && with_boundary == *ids))
-    }
-
-    /// Calls `show` for each batch with a producer id in a range of offsets.
-    async fn visit(
-        self: &Rc<Self>,
-        offsets: Range<i64>,
-        mut show: impl FnMut(&BatchView<'_>, &Produced),
-    ) -> Result<(), ReadError> {
-        let mut offset = offsets.start.max(self.local_start());
-        while offset < offsets.end {
-            let request = ReadRequest::scan(offset, 4 * COLD_CHUNK_BYTES);
-            let slice = self.read_isolated(request, Isolation::Replica).await?;
-            let bytes = slice.bytes.concat();
-            let batches = StoredBatch::all(&bytes).filter_map(|batch| batch.view());
-            for batch in batches.take_while(|batch| batch.base_offset() < offsets.end) {
-                Produced::of(&batch).inspect(|produced| show(&batch, produced));
-            }
-            if slice.next_offset <= offset {
-                break;
-            }
-            offset = slice.next_offset;
-        }
-        Ok(())
-    }
-}
-
-impl LogProducers {
     /// Restores the producer and transaction state that the log had when it ended at `end`.
     pub(crate) fn truncate_to(&mut self, end: i64, rebuilt: RebuiltProducers) {
         self.table.truncate_to(end);

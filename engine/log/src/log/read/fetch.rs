@@ -10,6 +10,7 @@ use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
 use thalweg_engine_io::error::ReadError;
 use thalweg_engine_io::reactor::{Boxed, File};
 
+use super::slice::Read;
 use crate::bounds::{CACHED_READ_COST_SHARE, LARGE_BATCH_BYTES, SEND_FILE_BYTES_MIN};
 use crate::log::cold::ColdSegment;
 use crate::log::cold::trusted::Trust;
@@ -35,8 +36,9 @@ impl Log {
         request: ReadRequest,
         isolation: Isolation,
     ) -> Result<(LogSlice, Option<FileRange>), ReadError> {
-        if let Some(candidate) = self.candidate(&request, isolation)
-            && let Some((slice, range)) = self.fetch_range(candidate, request, isolation).await?
+        let from_file = FileFetch { log: self, request: &request, isolation };
+        if let Some(candidate) = from_file.candidate()
+            && let Some((slice, range)) = from_file.fetch_range(candidate).await?
         {
             return Ok((slice, Some(range)));
         }
@@ -45,26 +47,35 @@ impl Log {
         if !is_cold || slice.total_bytes < SEND_FILE_BYTES_MIN {
             return Ok((slice, None));
         }
-        let range = self.move_to_file_range(&mut slice, request.offset, content).await;
+        let range = from_file.move_to_file_range(&mut slice, content).await;
         Ok((slice, range))
     }
+}
 
+/// The part of a fetch that looks for a file range.
+struct FileFetch<'l> {
+    log: &'l Rc<Log>,
+    request: &'l ReadRequest,
+    isolation: Isolation,
+}
+
+impl FileFetch<'_> {
     /// Replaces the batches that a read has just validated with a file range, which saves copying them into the socket.
     fn move_to_file_range<'a>(
         &'a self,
         slice: &'a mut LogSlice,
-        offset: i64,
         content: u64,
     ) -> Boxed<'a, Option<FileRange>> {
+        let Self { log, request, .. } = *self;
         Box::pin(async move {
-            let segment = self.cold_segment(offset).filter(|segment| segment.content == content)?;
+            let segment = log.cold_segment(request.offset).filter(|segment| segment.content == content)?;
             let limit = Limit {
                 bytes_max: LARGE_BATCH_BYTES,
                 first_bytes_max: 0,
                 end_offset: slice.next_offset.min(slice.high_watermark),
                 end_position: segment.valid,
             };
-            let candidate = self.candidate_within(segment, offset, limit)?;
+            let candidate = self.candidate_within(segment, request.offset, limit)?;
             let kept_bytes = slice.total_bytes.checked_sub(candidate.span.bytes as usize)?;
             if candidate.span.next_offset != slice.next_offset {
                 return None;
@@ -75,7 +86,7 @@ impl Log {
             // Evict the chunks: the page cache serves other readers, and the next read reuses memory that is
             // still in the CPU cache.
             let chunk_of = |position| position / COLD_CHUNK_BYTES as u64;
-            self.cold.evict(&segment, chunk_of(span.position)..chunk_of(span.end()));
+            log.cold.evict(&segment, chunk_of(span.position)..chunk_of(span.end()));
             let mut left = kept_bytes;
             slice.bytes.retain_mut(|piece| {
                 piece.truncate(left);
@@ -86,42 +97,38 @@ impl Log {
         })
     }
 
-    fn candidate(&self, request: &ReadRequest, isolation: Isolation) -> Option<Candidate> {
+    fn candidate(&self) -> Option<Candidate> {
+        let Self { log, request, isolation } = *self;
         if request.max_bytes < SEND_FILE_BYTES_MIN
-            || request.offset >= self.state.borrow().offsets.written().offset
+            || request.offset >= log.state.borrow().offsets.written().offset
         {
             return None;
         }
-        let segment = self.cold_segment(request.offset)?;
+        let segment = log.cold_segment(request.offset)?;
         let limit = Limit {
             bytes_max: request.max_bytes.min(LARGE_BATCH_BYTES),
             first_bytes_max: if request.at_least_one { LARGE_BATCH_BYTES } else { 0 },
-            end_offset: self.visible_end(isolation).min(self.high_watermark()),
+            end_offset: log.visible_end(isolation).min(log.high_watermark()),
             end_position: segment.valid,
         };
         self.candidate_within(segment, request.offset, limit)
     }
 
-    fn candidate_within(&self, segment: ColdSegment, offset: i64, limit: Limit) -> Option<Candidate> {
-        let ((prefix_end, span), trust) = self.cold.trusted.run_from(segment.key(), offset, limit)?;
-        (span.bytes as usize >= SEND_FILE_BYTES_MIN).then_some(Candidate { segment, prefix_end, span, trust })
-    }
-
     /// Completes a fetch with the candidate's range. None if the range cannot be sent from the file.
     fn fetch_range(
-        self: &Rc<Self>,
+        &self,
         candidate: Candidate,
-        request: ReadRequest,
-        isolation: Isolation,
     ) -> Boxed<'_, Result<Option<(LogSlice, FileRange)>, ReadError>> {
+        let Self { log, request, isolation } = *self;
         Box::pin(async move {
             let Candidate { segment, prefix_end, span, .. } = &candidate;
             let Ok(file) = segment.volume.files.open_buffered(&segment.path).await else { return Ok(None) };
-            if !self.is_in_tail(request.offset) {
+            let read = Read::below(log, request, isolation, *prefix_end);
+            if !log.is_in_tail(request.offset) {
                 let cost_bytes = span.bytes as usize / CACHED_READ_COST_SHARE;
-                self.cold.throttle(cost_bytes, self.max_delay(&request, isolation)).await;
+                log.cold.throttle(cost_bytes, read.max_delay()).await;
             }
-            let mut slice = self.read_below(request, isolation, *prefix_end).await?;
+            let mut slice = read.run().await?;
             // After a batch from the tail, `next_offset` is the base offset of the next batch, even across an offset gap.
             let is_adjacent = (*prefix_end..=span.base_offset).contains(&slice.next_offset);
             let is_visible = span.next_offset <= slice.visible_end.min(slice.high_watermark);
@@ -129,25 +136,32 @@ impl Log {
             let range = (is_adjacent && is_visible).then(|| self.confirm(candidate, &file)).flatten();
             let Some(range) = range else { return Ok(None) };
             (slice.total_bytes, slice.next_offset) = (slice.total_bytes + added.0, added.1);
-            self.cold.count_fetched(range.bytes(), 0);
-            self.appender.count_read(isolation, slice.total_bytes);
+            log.cold.count_fetched(range.bytes(), 0);
+            log.appender.count_read(isolation, slice.total_bytes);
             Ok(Some((slice, range)))
         })
     }
 
+    fn candidate_within(&self, segment: ColdSegment, offset: i64, limit: Limit) -> Option<Candidate> {
+        let log = self.log;
+        let ((prefix_end, span), trust) = log.cold.trusted.run_from(segment.key(), offset, limit)?;
+        (span.bytes as usize >= SEND_FILE_BYTES_MIN).then_some(Candidate { segment, prefix_end, span, trust })
+    }
+
     /// Checks that the candidate is still valid, and returns its range. The caller must send the range.
     fn confirm(&self, Candidate { segment, span, trust, .. }: Candidate, file: &File) -> Option<FileRange> {
+        let log = self.log;
         // If pages were evicted, the caller falls back to a read, which drops their spans.
-        if self.files.is_swapping()
-            || segment.content != self.files.content()
+        if log.files.is_swapping()
+            || segment.content != log.files.content()
             || !trust.holds()
             || !file.is_cached(span.range())
         {
             return None;
         }
         let file = segment.volume.files.share(&segment.path, file)?;
-        self.keep_bytes_below(span.next_offset);
-        self.cold.count_sent_from_file(span.bytes as usize);
+        log.keep_bytes_below(span.next_offset);
+        log.cold.count_sent_from_file(span.bytes as usize);
         Some(FileRange { file, path: segment.path, span, trust })
     }
 }

@@ -5,7 +5,6 @@
 //! To keep many such readers from exhausting memory, each shard has a budget, and a read that exceeds it
 //! waits. If the machine lacks the memory for a batch, the read fails and the batch stays in the log.
 
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -13,12 +12,9 @@ use bytes::Bytes;
 use thalweg_engine_io::error::ReadError;
 use thalweg_engine_io::reactor::Io;
 
-use super::window::{BatchLocation, SegmentWindow};
 use crate::bounds::{
     LARGE_BATCH_HEADROOM_DIVISOR, LARGE_BATCH_PAUSE, LARGE_BATCH_TIMEOUT, LARGE_BATCHES_BYTES_MAX,
 };
-use crate::log::cold::ColdSegment;
-use crate::log::{Log, LogSlice, ReadRequest};
 
 /// The total size of the large batches that a shard has read and that are still referenced.
 #[derive(Clone, Default)]
@@ -39,6 +35,14 @@ struct Piece {
 impl AsRef<[u8]> for Piece {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
+    }
+}
+
+impl Room {
+    /// Returns `parts` as pieces that keep the reservation until the last of them is dropped.
+    pub fn hold_for(self, parts: Vec<Bytes>) -> Vec<Bytes> {
+        let room = Arc::new(self);
+        parts.into_iter().map(|bytes| Bytes::from_owner(Piece { bytes, _room: Arc::clone(&room) })).collect()
     }
 }
 
@@ -78,29 +82,6 @@ pub fn check_memory(io: &Io, bytes: usize) -> Result<(), ReadError> {
     let available = io.driver().memory_available();
     let usable = available - available / LARGE_BATCH_HEADROOM_DIVISOR;
     if bytes as u64 > usable { Err(ReadError::NoMemory { bytes, available: usable }) } else { Ok(()) }
-}
-
-impl Log {
-    /// Reads one large batch and returns it in `slice`.
-    pub(super) async fn collect_large(
-        self: &Rc<Self>,
-        segment: &ColdSegment,
-        found: &BatchLocation,
-        request: &ReadRequest,
-        slice: LogSlice,
-    ) -> Result<LogSlice, ReadError> {
-        let room = Arc::new(self.cold.large.room_for(&self.io, found.total).await?);
-        let mut window = SegmentWindow::new(self, segment, found.position).for_request(request);
-        window.check(found).await?;
-        let parts = window.into_slices(found.position..found.end());
-        let piece = |bytes| Bytes::from_owner(Piece { bytes, _room: Arc::clone(&room) });
-        Ok(LogSlice {
-            bytes: parts.into_iter().map(piece).collect(),
-            total_bytes: found.total,
-            next_offset: found.last_offset + 1,
-            ..slice
-        })
-    }
 }
 
 #[cfg(test)]

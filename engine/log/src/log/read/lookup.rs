@@ -15,7 +15,7 @@ use thalweg_protocol::batch::{BatchView, Codec, Records, TimestampType};
 
 use super::slice::joined;
 use crate::bounds::LOOKUP_RECORDS_PER_TURN;
-use crate::log::index::search::later;
+use crate::log::index::search::{later, max_timestamp, time_hints};
 use crate::log::{Isolation, Log, ReadRequest};
 
 /// The result of a timestamp lookup.
@@ -50,33 +50,13 @@ impl Log {
         isolation: Isolation,
     ) -> Boxed<'_, Result<Option<TimestampedOffset>, ReadError>> {
         Box::pin(async move {
+            let lookup = TimestampLookup { log: self, isolation };
             self.consistent(async || match timestamp_ms {
-                Some(timestamp_ms) => self.find_timestamp(timestamp_ms, isolation).await,
-                None => self.find_max_timestamp(isolation).await,
+                Some(timestamp_ms) => lookup.first_from(timestamp_ms).await,
+                None => lookup.greatest().await,
             })
             .await
         })
-    }
-
-    async fn find_timestamp(
-        self: &Rc<Self>,
-        timestamp_ms: i64,
-        isolation: Isolation,
-    ) -> Result<Option<TimestampedOffset>, ReadError> {
-        for base_offset in self.segment_bases() {
-            let Some(max) = self.segment_max_timestamp(base_offset).await? else { continue };
-            if max.timestamp >= timestamp_ms {
-                let hints = self.time_hints(base_offset, timestamp_ms).await?;
-                let [earlier, later] = hints.map(|hint| hint.max(self.local_start()));
-                return match self.scan_for(earlier, timestamp_ms, isolation).await {
-                    Err(ReadError::Corrupt(_)) if later > earlier => {
-                        self.scan_for(later, timestamp_ms, isolation).await
-                    }
-                    outcome => outcome,
-                };
-            }
-        }
-        Ok(None)
     }
 
     /// The first record with the greatest timestamp (KIP-734).
@@ -87,39 +67,61 @@ impl Log {
         Box::pin(async move { self.look_up_timestamp(None, Isolation::Uncommitted).await })
     }
 
-    async fn find_max_timestamp(
-        self: &Rc<Self>,
-        isolation: Isolation,
-    ) -> Result<Option<TimestampedOffset>, ReadError> {
+    pub fn segment_bases(&self) -> Vec<i64> {
+        self.state.borrow().segments.iter().map(|segment| segment.base_offset).collect()
+    }
+}
+
+/// A search among the records that one reader may see.
+struct TimestampLookup<'l> {
+    log: &'l Rc<Log>,
+    isolation: Isolation,
+}
+
+impl TimestampLookup<'_> {
+    async fn first_from(&self, timestamp_ms: i64) -> Result<Option<TimestampedOffset>, ReadError> {
+        let log = self.log;
+        for base_offset in log.segment_bases() {
+            let Some(max) = max_timestamp(log, base_offset).await? else { continue };
+            if max.timestamp >= timestamp_ms {
+                let hints = time_hints(log, base_offset, timestamp_ms).await?;
+                let [earlier, later] = hints.map(|hint| hint.max(log.local_start()));
+                return match self.scan_for(earlier, timestamp_ms).await {
+                    Err(ReadError::Corrupt(_)) if later > earlier => self.scan_for(later, timestamp_ms).await,
+                    outcome => outcome,
+                };
+            }
+        }
+        Ok(None)
+    }
+
+    async fn greatest(&self) -> Result<Option<TimestampedOffset>, ReadError> {
+        let log = self.log;
         let mut greatest = None;
-        for base_offset in self.segment_bases() {
-            greatest = later(greatest, self.segment_max_timestamp(base_offset).await?);
+        for base_offset in log.segment_bases() {
+            greatest = later(greatest, max_timestamp(log, base_offset).await?);
         }
         let Some(greatest) = greatest else { return Ok(None) };
         // The maximum is updated on append, so its record may not be visible to consumers yet.
-        if greatest.offset >= self.high_watermark() {
+        if greatest.offset >= log.high_watermark() {
             // If the commit fails, search without that record.
-            let _ = self.wait_committed(greatest.offset).await;
+            let _ = log.wait_committed(greatest.offset).await;
         }
-        self.scan_for(greatest.offset.max(self.local_start()), greatest.timestamp, isolation).await
-    }
-
-    pub fn segment_bases(&self) -> Vec<i64> {
-        self.state.borrow().segments.iter().map(|segment| segment.base_offset).collect()
+        self.scan_for(greatest.offset.max(log.local_start()), greatest.timestamp).await
     }
 
     /// Scans batches from the one that contains `offset` until one reaches the timestamp, and searches its records.
     fn scan_for(
-        self: &Rc<Self>,
+        &self,
         offset: i64,
         timestamp_ms: i64,
-        isolation: Isolation,
     ) -> Boxed<'_, Result<Option<TimestampedOffset>, ReadError>> {
+        let Self { log, isolation } = *self;
         Box::pin(async move {
             let mut offset = offset;
-            while offset < self.visible_end(isolation) {
+            while offset < log.visible_end(isolation) {
                 let request = ReadRequest { offset, max_bytes: 64 << 10, at_least_one: true, once: false };
-                let slice = self.read_isolated(request, isolation).await?;
+                let slice = log.read_isolated(request, isolation).await?;
                 if slice.total_bytes == 0 {
                     break;
                 }
@@ -127,61 +129,61 @@ impl Log {
                 let mut at = 0;
                 while at < bytes.len() {
                     let header =
-                        BatchHeader::decode(&bytes[at..]).map_err(|what| self.unreadable(offset, &what))?;
+                        BatchHeader::decode(&bytes[at..]).map_err(|what| unreadable(log, offset, &what))?;
                     let end = at + header.total_bytes;
                     if header.max_timestamp >= timestamp_ms {
                         let batch = bytes.slice(at..end);
-                        if let Some(found) = self.find_in_batch(batch, timestamp_ms).await? {
+                        if let Some(found) = find_in_batch(log, batch, timestamp_ms).await? {
                             return Ok(Some(found));
                         }
                     }
                     offset = header.last_offset + 1;
                     at = end;
                 }
-                self.io.yield_now().await;
+                log.io.yield_now().await;
             }
             Ok(None)
         })
     }
+}
 
-    async fn find_in_batch(
-        &self,
-        batch: Bytes,
-        timestamp_ms: i64,
-    ) -> Result<Option<TimestampedOffset>, ReadError> {
-        let fault = |what: &str| self.unreadable(-1, what);
-        let (batch, _) = first_batch(&self.io, &batch).await.map_err(|what| fault(&what))?;
-        let view = BatchView::parse(&batch).map_err(|error| fault(&error.to_string()))?;
-        let leader_epoch = view.leader_epoch();
-        // The log start offset may lie inside a batch.
-        let log_start = self.local_start();
-        if view.timestamp_type() == TimestampType::LogAppendTime {
-            let offset = view.base_offset().max(log_start);
-            return Ok(Some(TimestampedOffset { offset, timestamp_ms: view.max_timestamp(), leader_epoch }));
-        }
-        let codec = view.codec().ok_or_else(|| fault("unknown compression codec"))?;
-        let unpacked = match codec {
-            Codec::None => None,
-            codec => Some(decompress(&self.io, codec, view.body()).await.map_err(|what| fault(&what))?),
-        };
-        let body = unpacked.as_deref().unwrap_or(view.body());
-        for (index, record) in Records::new(body, view.count()).enumerate() {
-            if index % LOOKUP_RECORDS_PER_TURN == LOOKUP_RECORDS_PER_TURN - 1 {
-                self.io.yield_now().await;
-            }
-            let record = record.map_err(|error| fault(&error.to_string()))?;
-            let record_ms = view.base_timestamp().saturating_add(record.timestamp_delta);
-            let offset = view.base_offset() + i64::from(record.offset_delta);
-            if record_ms >= timestamp_ms && offset >= log_start {
-                return Ok(Some(TimestampedOffset { offset, timestamp_ms: record_ms, leader_epoch }));
-            }
-        }
-        Ok(None)
+async fn find_in_batch(
+    log: &Log,
+    batch: Bytes,
+    timestamp_ms: i64,
+) -> Result<Option<TimestampedOffset>, ReadError> {
+    let fault = |what: &str| unreadable(log, -1, what);
+    let (batch, _) = first_batch(&log.io, &batch).await.map_err(|what| fault(&what))?;
+    let view = BatchView::parse(&batch).map_err(|error| fault(&error.to_string()))?;
+    let leader_epoch = view.leader_epoch();
+    // The log start offset may lie inside a batch.
+    let log_start = log.local_start();
+    if view.timestamp_type() == TimestampType::LogAppendTime {
+        let offset = view.base_offset().max(log_start);
+        return Ok(Some(TimestampedOffset { offset, timestamp_ms: view.max_timestamp(), leader_epoch }));
     }
+    let codec = view.codec().ok_or_else(|| fault("unknown compression codec"))?;
+    let unpacked = match codec {
+        Codec::None => None,
+        codec => Some(decompress(&log.io, codec, view.body()).await.map_err(|what| fault(&what))?),
+    };
+    let body = unpacked.as_deref().unwrap_or(view.body());
+    for (index, record) in Records::new(body, view.count()).enumerate() {
+        if index % LOOKUP_RECORDS_PER_TURN == LOOKUP_RECORDS_PER_TURN - 1 {
+            log.io.yield_now().await;
+        }
+        let record = record.map_err(|error| fault(&error.to_string()))?;
+        let record_ms = view.base_timestamp().saturating_add(record.timestamp_delta);
+        let offset = view.base_offset() + i64::from(record.offset_delta);
+        if record_ms >= timestamp_ms && offset >= log_start {
+            return Ok(Some(TimestampedOffset { offset, timestamp_ms: record_ms, leader_epoch }));
+        }
+    }
+    Ok(None)
+}
 
-    fn unreadable(&self, offset: i64, what: &str) -> ReadError {
-        let corruption = Corruption { path: self.directory(), position: 0, offset, what: what.to_string() };
-        tracing::error!(event = "segment_corrupt", "{}: {corruption}", self.name);
-        ReadError::Corrupt(corruption)
-    }
+fn unreadable(log: &Log, offset: i64, what: &str) -> ReadError {
+    let corruption = Corruption { path: log.directory(), position: 0, offset, what: what.to_string() };
+    tracing::error!(event = "segment_corrupt", "{}: {corruption}", log.name);
+    ReadError::Corrupt(corruption)
 }

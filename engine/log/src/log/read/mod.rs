@@ -8,7 +8,7 @@ mod fetch;
 pub(super) mod file_range;
 pub(super) mod large;
 pub(super) mod lookup;
-mod seek;
+pub(super) mod seek;
 pub(super) mod slice;
 pub(super) mod walk;
 pub(super) mod window;

@@ -15,6 +15,7 @@ use super::window::{BatchLocation, SegmentWindow};
 use crate::bounds::LARGE_BATCH_BYTES;
 use crate::log::Log;
 use crate::log::cold::ColdSegment;
+use crate::log::index::search::SegmentIndex;
 
 /// The result of a search for an offset.
 struct Search {
@@ -38,63 +39,62 @@ impl Search {
     }
 }
 
-impl Log {
+/// A search for offsets in one segment.
+pub(crate) struct Seek<'l> {
+    log: &'l Rc<Log>,
+    segment: &'l ColdSegment,
+}
+
+impl<'l> Seek<'l> {
+    pub fn of(log: &'l Rc<Log>, segment: &'l ColdSegment) -> Seek<'l> {
+        Seek { log, segment }
+    }
+
     /// Finds the first batch whose last offset is at or above `offset`. None if the segment has no such batch.
-    pub(crate) async fn seek(
-        self: &Rc<Self>,
-        segment: &ColdSegment,
-        offset: i64,
-    ) -> Result<Option<BatchLocation>, ReadError> {
-        if let Some(position) = self.reader.ends.position(segment, offset) {
-            match self.header_at(segment, position).await {
+    pub async fn batch_with(&self, offset: i64) -> Result<Option<BatchLocation>, ReadError> {
+        let Self { log, segment } = *self;
+        if let Some(position) = log.reader.ends.position(segment, offset) {
+            match log.header_at(segment, position).await {
                 Ok(Some(found)) if found.base_offset == offset => return Ok(Some(found)),
                 // The data was corrupted since the previous read. The full search determines the extent.
                 Ok(_) | Err(ReadError::Corrupt(_)) => (),
                 Err(error) => return Err(error),
             }
         }
-        let hint = self.position_hint(segment, offset).await?;
-        let search = self.search_from_hint(segment, hint, offset).await?;
+        let hint = SegmentIndex::of(log, segment).position_hint(offset).await?;
+        let search = self.search_from_hint(hint, offset).await?;
         if let Some(skipped) = search.skipped.filter(|_| !search.contains(offset)) {
             // Boxed, because it is rare and would enlarge the future of every read.
-            Box::pin(self.validate_skipped(segment, &skipped, search.start)).await?;
+            Box::pin(self.validate_skipped(&skipped, search.start)).await?;
         }
         Ok(search.found)
     }
 
     /// Checks the CRC of a batch before a gap, and its base offset, which no CRC covers, against the batch before it.
-    async fn validate_skipped(
-        self: &Rc<Self>,
-        segment: &ColdSegment,
-        skipped: &BatchLocation,
-        search_start: u64,
-    ) -> Result<(), ReadError> {
+    async fn validate_skipped(&self, skipped: &BatchLocation, search_start: u64) -> Result<(), ReadError> {
+        let Self { log, segment } = *self;
         if skipped.position == search_start && search_start > 0 {
-            let earlier = self.position_hint(segment, skipped.base_offset - 1).await?;
+            let earlier = SegmentIndex::of(log, segment).position_hint(skipped.base_offset - 1).await?;
             let earlier = if earlier < search_start { earlier } else { 0 };
-            let owner = self.search_from_hint(segment, earlier, skipped.base_offset).await?.found;
+            let owner = self.search_from_hint(earlier, skipped.base_offset).await?.found;
             if owner.is_none_or(|owner| owner.position != skipped.position) {
-                return Err(self.damage(segment, skipped.position, skipped.base_offset, OFFSETS_GO_BACK));
+                return Err(log.damage(segment, skipped.position, skipped.base_offset, OFFSETS_GO_BACK));
             }
         }
         let _room = match skipped.total {
             ..=LARGE_BATCH_BYTES => None,
-            bytes => Some(self.cold.large.room_for(&self.io, bytes).await?),
+            bytes => Some(log.cold.large.room_for(&log.io, bytes).await?),
         };
-        SegmentWindow::new(self, segment, skipped.position).check(skipped).await.map(drop)
+        SegmentWindow::new(log, segment, skipped.position).check(skipped).await.map(drop)
     }
 
-    fn search_from_hint<'a>(
-        self: &'a Rc<Self>,
-        segment: &'a ColdSegment,
-        hint: u64,
-        offset: i64,
-    ) -> Boxed<'a, Result<Search, ReadError>> {
+    fn search_from_hint(&self, hint: u64, offset: i64) -> Boxed<'_, Result<Search, ReadError>> {
+        let segment = self.segment;
         Box::pin(async move {
-            match self.search_from(segment, hint, offset).await {
+            match self.search_from(hint, offset).await {
                 Ok(search) if search.is_plausible(segment, offset) => Ok(search),
                 Ok(_) | Err(ReadError::Corrupt(_)) => {
-                    let found = Box::pin(self.walk_to(segment, hint, offset)).await?;
+                    let found = Box::pin(self.walk_to(hint, offset)).await?;
                     Ok(Search { start: 0, skipped: None, found })
                 }
                 Err(error) => Err(error),
@@ -104,13 +104,9 @@ impl Log {
 
     /// Searches with full validation after a search from `hint` has failed. If no corruption explains the
     /// failure, the index is rebuilt.
-    async fn walk_to(
-        self: &Rc<Self>,
-        segment: &ColdSegment,
-        hint: u64,
-        offset: i64,
-    ) -> Result<Option<BatchLocation>, ReadError> {
-        let mut walk = Walk::new(self, segment, self.earlier_hint(segment, hint, offset).await?);
+    async fn walk_to(&self, hint: u64, offset: i64) -> Result<Option<BatchLocation>, ReadError> {
+        let Self { log, segment } = *self;
+        let mut walk = Walk::new(log, segment, self.earlier_hint(hint, offset).await?);
         let mut is_index_wrong = hint > 0;
         let found = loop {
             match walk.next().await? {
@@ -122,24 +118,20 @@ impl Log {
             }
         };
         if is_index_wrong {
-            self.rebuild_index(segment).await;
+            SegmentIndex::of(log, segment).rebuild().await;
         }
         Ok(found)
     }
 
     /// The position of an earlier index entry than `hint` that points to a batch, or 0.
-    async fn earlier_hint(
-        self: &Rc<Self>,
-        segment: &ColdSegment,
-        hint: u64,
-        offset: i64,
-    ) -> Result<u64, ReadError> {
+    async fn earlier_hint(&self, hint: u64, offset: i64) -> Result<u64, ReadError> {
+        let Self { log, segment } = *self;
         let (mut tried, mut back) = (hint, 1_i64);
         while tried > 0 && offset.saturating_sub(back) >= segment.base_offset {
-            let position = self.position_hint(segment, offset - back).await?;
+            let position = SegmentIndex::of(log, segment).position_hint(offset - back).await?;
             back = back.saturating_mul(2);
             if position != std::mem::replace(&mut tried, position)
-                && self
+                && log
                     .header_at(segment, position)
                     .await
                     .is_ok_and(|at| at.is_some_and(|at| at.base_offset < offset))
@@ -150,18 +142,14 @@ impl Log {
         Ok(0)
     }
 
-    async fn search_from(
-        self: &Rc<Self>,
-        segment: &ColdSegment,
-        start: u64,
-        offset: i64,
-    ) -> Result<Search, ReadError> {
+    async fn search_from(&self, start: u64, offset: i64) -> Result<Search, ReadError> {
+        let Self { log, segment } = *self;
         let mut skipped: Option<BatchLocation> = None;
         loop {
             let position = skipped.map_or(start, |skipped| skipped.end());
-            match self.header_at(segment, position).await? {
+            match log.header_at(segment, position).await? {
                 Some(found) if skipped.is_some_and(|skipped| found.base_offset <= skipped.last_offset) => {
-                    return Err(self.damage(segment, position, found.base_offset, OFFSETS_GO_BACK));
+                    return Err(log.damage(segment, position, found.base_offset, OFFSETS_GO_BACK));
                 }
                 Some(found) if found.last_offset < offset => skipped = Some(found),
                 found => return Ok(Search { start, skipped, found }),

@@ -17,6 +17,7 @@ use thalweg_engine_io::error::{Corruption, IoFailure, ReadError};
 use thalweg_engine_io::io::PAGE_BYTES;
 use thalweg_engine_io::reactor::Boxed;
 
+use super::seek::Seek;
 use super::window::{BatchLocation, SegmentWindow};
 use crate::bounds::LARGE_BATCH_BYTES;
 use crate::log::cold::ColdSegment;
@@ -90,33 +91,8 @@ impl Log {
         request: ReadRequest,
         isolation: Isolation,
     ) -> Result<LogSlice, ReadError> {
-        let slice = self.read_below(request, isolation, i64::MAX).await?;
+        let slice = Read::below(self, &request, isolation, i64::MAX).run().await?;
         self.appender.count_read(isolation, slice.total_bytes);
-        Ok(slice)
-    }
-
-    /// Reads only batches below offset `end`.
-    pub(super) async fn read_below(
-        self: &Rc<Self>,
-        request: ReadRequest,
-        isolation: Isolation,
-        end: i64,
-    ) -> Result<LogSlice, ReadError> {
-        let slice = loop {
-            self.check_readable()?;
-            if let Some(slice) = self.read_tail(&request, isolation, end)? {
-                break slice;
-            }
-            // Boxed, because a fetch moves this future for each partition, and most read the tail.
-            let cold = Box::pin(self.attempt(async || self.read_cold(&request, isolation, end).await));
-            if let Some(slice) = cold.await? {
-                break slice;
-            }
-        };
-        if isolation == Isolation::Committed && request.offset < self.local_start() {
-            // The records were deleted during the read, and so was the list of their aborted transactions.
-            return Err(self.with_state(LogState::out_of_range));
-        }
         Ok(slice)
     }
 
@@ -163,16 +139,7 @@ impl Log {
         {
             return Ok(None);
         }
-        outcome.map(Some).map_err(|error| self.attributed(error))
-    }
-
-    /// Reports corruption as an I/O error if a failed sync explains it. The journal has the missing data, and
-    /// the next recovery restores it.
-    fn attributed(&self, error: ReadError) -> ReadError {
-        let ReadError::Corrupt(corruption) = &error else { return error };
-        let base = corruption.path.file_stem().and_then(|stem| stem.to_str()?.parse::<i64>().ok());
-        let failure = base.and_then(|base| self.failed_sync(base, corruption.position));
-        failure.map_or(error, Into::into)
+        outcome.map(Some).map_err(|error| attributed(self, error))
     }
 
     /// The I/O failure that may explain missing data at this position: one in the log directory, if the
@@ -185,78 +152,12 @@ impl Log {
         (base_offset > segment || base_offset == segment && at >= synced_pages).then_some(failure)
     }
 
-    fn read_tail(
-        &self,
-        request: &ReadRequest,
-        isolation: Isolation,
-        end: i64,
-    ) -> Result<Option<LogSlice>, ReadError> {
-        let state = self.state.borrow();
-        if request.offset < state.local_start() || request.offset > state.end() {
-            return Err(state.out_of_range());
-        }
-        let mut slice = state.empty_slice(request.offset, isolation);
-        let end = end.min(slice.visible_end);
-        if request.offset >= end {
-            return Ok(Some(slice));
-        }
-        let tail =
-            state.tail.read(Offset(request.offset), Offset(end), request.max_bytes, request.at_least_one);
-        let Some(slices) = tail else { return Ok(None) };
-        for part in slices {
-            slice.total_bytes += part.bytes.len();
-            slice.next_offset = part.next_offset.0;
-            slice.bytes.push(part.bytes);
-        }
-        if !request.once {
-            self.cold.count_fetched(slice.total_bytes, 0);
-        }
-        Ok(Some(slice))
-    }
-
-    pub(crate) fn read_cold<'a>(
-        self: &'a Rc<Self>,
-        request: &'a ReadRequest,
-        isolation: Isolation,
-        end: i64,
-    ) -> Boxed<'a, Result<LogSlice, ReadError>> {
-        Box::pin(async move {
-            let mut offset = request.offset;
-            loop {
-                let Some(segment) = self.cold_segment(offset) else { return Err(ReadError::Removed) };
-                let segment = ColdSegment { max_delay: self.max_delay(request, isolation), ..segment };
-                let start = self.seek(&segment, offset).await?;
-                if let Some(first) = start {
-                    return self.collect(&segment, first, request, isolation, end).await;
-                }
-                // This segment has nothing at or above the offset, so continue with the next segment or the tail.
-                let next = self.state.borrow().segments.base_after(segment.base_offset);
-                let missing =
-                    || self.damage(&segment, segment.valid, offset, "expected a record batch, found none");
-                offset = offset.max(next.ok_or_else(missing)?);
-                let again = ReadRequest { offset, ..*request };
-                if let Some(slice) = self.read_tail(&again, isolation, end)? {
-                    return Ok(slice);
-                }
-            }
-        })
-    }
-
-    /// The maximum throttle delay per chunk. Only consumers are throttled here: followers have their own
-    /// limits, and clients wait for the broker's internal reads.
-    pub(crate) fn max_delay(&self, request: &ReadRequest, isolation: Isolation) -> Duration {
-        if request.once || isolation == Isolation::Replica {
-            return Duration::ZERO;
-        }
-        max_delay(self.state.borrow().tail.growth_rate(self.io.cached_now()))
-    }
-
     /// The on-disk part of the segment that would hold `offset`.
     pub(crate) fn cold_segment(&self, offset: i64) -> Option<ColdSegment> {
         let state = self.state.borrow();
         let Segment { base_offset, bytes, .. } = *state.segments.starting_at(offset).first()?;
         let (path, valid) =
-            (self.path_of(FileKind::Log, base_offset), state.written_bytes(base_offset, bytes));
+            (self.files.path_of(FileKind::Log, base_offset), state.written_bytes(base_offset, bytes));
         let (volume, content) = (self.volume(), self.files.content());
         Some(ColdSegment { base_offset, volume, path, valid, content, max_delay: Duration::ZERO })
     }
@@ -268,67 +169,6 @@ impl Log {
         position: u64,
     ) -> Result<Option<BatchLocation>, ReadError> {
         SegmentWindow::new(self, segment, position).header(position).await
-    }
-
-    /// Collects whole batches from `first` on, up to the request's limits or the end of the segment's written data.
-    pub(crate) async fn collect(
-        self: &Rc<Self>,
-        segment: &ColdSegment,
-        first: BatchLocation,
-        request: &ReadRequest,
-        isolation: Isolation,
-        end_offset: i64,
-    ) -> Result<LogSlice, ReadError> {
-        let mut slice = self.state.borrow().empty_slice(request.offset, isolation);
-        let visible_end = slice.visible_end.min(end_offset);
-        // With an end offset, the caller sends the rest with sendfile, so there is no need to read ahead.
-        let reads_on = end_offset == i64::MAX;
-        let mut window = SegmentWindow::new(self, segment, first.position).for_request(request);
-        let mut next = Some(first);
-        let mut end = first.position;
-        while let Some(found) = next.filter(|found| found.last_offset < visible_end) {
-            let fits = slice.total_bytes + found.total <= request.max_bytes;
-            let forced = request.at_least_one && slice.total_bytes == 0;
-            if !fits && !forced {
-                break;
-            }
-            if found.total > LARGE_BATCH_BYTES {
-                if slice.total_bytes > 0 {
-                    break;
-                }
-                return self.collect_large(segment, &found, request, slice).await;
-            }
-            next = match window.check(&found).await {
-                Ok(following) => following,
-                // Serve the valid batches before the corrupt one. The next read reports the error.
-                Err(_) if slice.total_bytes > 0 => break,
-                Err(error) => return Err(error),
-            };
-            slice.total_bytes += found.total;
-            slice.next_offset = found.last_offset + 1;
-            end = found.end();
-        }
-        if end == first.position {
-            return Ok(slice);
-        }
-        if let Some(next) = next.filter(|next| next.base_offset == slice.next_offset) {
-            self.reader.ends.advance(segment, request.offset, &next);
-        }
-        slice.bytes = window.into_slices(first.position..end);
-        let chunks = first.position / COLD_CHUNK_BYTES as u64..end / COLD_CHUNK_BYTES as u64;
-        if request.once {
-            self.evict_and_read_ahead(segment, chunks);
-        } else if reads_on {
-            self.cold.read_ahead(segment, chunks.end);
-        }
-        Ok(slice)
-    }
-
-    /// Evicts the `chunks` that a sequential scan has finished with, and reads ahead into the freed memory.
-    pub(crate) fn evict_and_read_ahead(self: &Rc<Self>, segment: &ColdSegment, chunks: std::ops::Range<u64>) {
-        let next = chunks.end;
-        self.cold.evict(segment, chunks);
-        self.cold.read_ahead(segment, next);
     }
 
     /// The offset after the last batch that a segment's file can hold. No CRC covers a base offset, so this
@@ -352,6 +192,182 @@ impl Log {
         }
         ReadError::Corrupt(corruption)
     }
+}
+
+/// One read, of the batches below offset `end`.
+pub(crate) struct Read<'l> {
+    log: &'l Rc<Log>,
+    request: &'l ReadRequest,
+    isolation: Isolation,
+    end: i64,
+}
+
+impl<'l> Read<'l> {
+    pub fn below(log: &'l Rc<Log>, request: &'l ReadRequest, isolation: Isolation, end: i64) -> Read<'l> {
+        Read { log, request, isolation, end }
+    }
+
+    /// Reads from the tail, or else from the segments.
+    pub async fn run(&self) -> Result<LogSlice, ReadError> {
+        let Self { log, request, isolation, .. } = *self;
+        let slice = loop {
+            log.check_readable()?;
+            if let Some(slice) = self.in_tail()? {
+                break slice;
+            }
+            // Boxed, because a fetch moves this future for each partition, and most read the tail.
+            let cold = Box::pin(log.attempt(async || self.in_segments().await));
+            if let Some(slice) = cold.await? {
+                break slice;
+            }
+        };
+        if isolation == Isolation::Committed && request.offset < log.local_start() {
+            // The records were deleted during the read, and so was the list of their aborted transactions.
+            return Err(log.with_state(LogState::out_of_range));
+        }
+        Ok(slice)
+    }
+
+    fn in_tail(&self) -> Result<Option<LogSlice>, ReadError> {
+        let Self { log, request, isolation, end } = *self;
+        let state = log.state.borrow();
+        if request.offset < state.local_start() || request.offset > state.end() {
+            return Err(state.out_of_range());
+        }
+        let mut slice = state.empty_slice(request.offset, isolation);
+        let visible_end = end.min(slice.visible_end);
+        if request.offset >= visible_end {
+            return Ok(Some(slice));
+        }
+        let tail = state.tail.read(
+            Offset(request.offset),
+            Offset(visible_end),
+            request.max_bytes,
+            request.at_least_one,
+        );
+        let Some(slices) = tail else { return Ok(None) };
+        for part in slices {
+            slice.total_bytes += part.bytes.len();
+            slice.next_offset = part.next_offset.0;
+            slice.bytes.push(part.bytes);
+        }
+        if !request.once {
+            log.cold.count_fetched(slice.total_bytes, 0);
+        }
+        Ok(Some(slice))
+    }
+
+    pub fn in_segments(&self) -> Boxed<'_, Result<LogSlice, ReadError>> {
+        let Self { log, request, .. } = *self;
+        Box::pin(async move {
+            let mut offset = request.offset;
+            loop {
+                let Some(segment) = log.cold_segment(offset) else { return Err(ReadError::Removed) };
+                let segment = ColdSegment { max_delay: self.max_delay(), ..segment };
+                let start = Seek::of(log, &segment).batch_with(offset).await?;
+                if let Some(first) = start {
+                    return self.collect(&segment, first).await;
+                }
+                // This segment has nothing at or above the offset, so continue with the next segment or the tail.
+                let next = log.state.borrow().segments.base_after(segment.base_offset);
+                let missing =
+                    || log.damage(&segment, segment.valid, offset, "expected a record batch, found none");
+                offset = offset.max(next.ok_or_else(missing)?);
+                let again = ReadRequest { offset, ..*request };
+                if let Some(slice) = (Read { request: &again, ..*self }).in_tail()? {
+                    return Ok(slice);
+                }
+            }
+        })
+    }
+
+    /// The maximum throttle delay per chunk. Only consumers are throttled here: followers have their own
+    /// limits, and clients wait for the broker's internal reads.
+    pub fn max_delay(&self) -> Duration {
+        let Self { log, request, isolation, .. } = *self;
+        if request.once || isolation == Isolation::Replica {
+            return Duration::ZERO;
+        }
+        max_delay(log.state.borrow().tail.growth_rate(log.io.cached_now()))
+    }
+
+    /// Collects whole batches from `first` on, up to the request's limits or the end of the segment's written data.
+    pub async fn collect(&self, segment: &ColdSegment, first: BatchLocation) -> Result<LogSlice, ReadError> {
+        let Self { log, request, isolation, end } = *self;
+        let mut slice = log.state.borrow().empty_slice(request.offset, isolation);
+        let visible_end = slice.visible_end.min(end);
+        // With an end offset, the caller sends the rest with sendfile, so there is no need to read ahead.
+        let reads_on = end == i64::MAX;
+        let mut window = SegmentWindow::new(log, segment, first.position).for_request(request);
+        let mut next = Some(first);
+        let mut reached = first.position;
+        while let Some(found) = next.filter(|found| found.last_offset < visible_end) {
+            let fits = slice.total_bytes + found.total <= request.max_bytes;
+            let forced = request.at_least_one && slice.total_bytes == 0;
+            if !fits && !forced {
+                break;
+            }
+            if found.total > LARGE_BATCH_BYTES {
+                if slice.total_bytes > 0 {
+                    break;
+                }
+                return self.collect_large(segment, &found, slice).await;
+            }
+            next = match window.check(&found).await {
+                Ok(following) => following,
+                // Serve the valid batches before the corrupt one. The next read reports the error.
+                Err(_) if slice.total_bytes > 0 => break,
+                Err(error) => return Err(error),
+            };
+            slice.total_bytes += found.total;
+            slice.next_offset = found.last_offset + 1;
+            reached = found.end();
+        }
+        if reached == first.position {
+            return Ok(slice);
+        }
+        if let Some(next) = next.filter(|next| next.base_offset == slice.next_offset) {
+            log.reader.ends.advance(segment, request.offset, &next);
+        }
+        slice.bytes = window.into_slices(first.position..reached);
+        let chunks = first.position / COLD_CHUNK_BYTES as u64..reached / COLD_CHUNK_BYTES as u64;
+        if request.once {
+            log.cold.evict_and_read_ahead(segment, chunks);
+        } else if reads_on {
+            log.cold.read_ahead(segment, chunks.end);
+        }
+        Ok(slice)
+    }
+
+    /// Reads one large batch and returns it in `slice`.
+    async fn collect_large(
+        &self,
+        segment: &ColdSegment,
+        found: &BatchLocation,
+        slice: LogSlice,
+    ) -> Result<LogSlice, ReadError> {
+        let Self { log, request, .. } = *self;
+        let room = log.cold.large.room_for(&log.io, found.total).await?;
+        let mut window = SegmentWindow::new(log, segment, found.position).for_request(request);
+        window.check(found).await?;
+        let parts = window.into_slices(found.position..found.end());
+
+        Ok(LogSlice {
+            bytes: room.hold_for(parts),
+            total_bytes: found.total,
+            next_offset: found.last_offset + 1,
+            ..slice
+        })
+    }
+}
+
+/// Reports corruption as an I/O error if a failed sync explains it. The journal has the missing data, and
+/// the next recovery restores it.
+fn attributed(log: &Log, error: ReadError) -> ReadError {
+    let ReadError::Corrupt(corruption) = &error else { return error };
+    let base = corruption.path.file_stem().and_then(|stem| stem.to_str()?.parse::<i64>().ok());
+    let failure = base.and_then(|base| log.failed_sync(base, corruption.position));
+    failure.map_or(error, Into::into)
 }
 
 /// Joins the parts of a batch, and copies only if it spans chunks.

@@ -7,13 +7,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::state::LogPosition;
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{AppendError, IoFailure};
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_journal::bounds::JOURNAL_RETRY_MS;
 
+use crate::log::flush::segment_file::SegmentFile;
 use crate::log::{AppendLock, Log, Segment};
 
 impl Log {
@@ -54,7 +54,7 @@ impl Log {
         if let Some(empty) =
             self.with_state(|state| (!state.active().created).then(|| state.active().base_offset))
         {
-            self.segment_file(empty, &self.path_of(FileKind::Log, empty)).await?;
+            SegmentFile::of(self, empty).open_or_create().await?;
         }
         let state = &mut *self.state.borrow_mut();
         while self.drop_front(state) {}

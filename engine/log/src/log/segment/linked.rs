@@ -12,11 +12,9 @@ use std::path::Path;
 use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::state::LogPosition;
 use thalweg_engine_io::canary::Canary;
-use thalweg_engine_io::error::{IoContext, IoFailure};
-use thalweg_engine_io::reactor::{File, Io};
+use thalweg_engine_io::reactor::Io;
 
 use super::Segments;
-use crate::log::Log;
 
 /// Returns `end` if its segment file is a symbolic link or has several hard links.
 pub(crate) fn if_linked(io: &Io, directory: &Path, end: LogPosition) -> Option<LogPosition> {
@@ -32,29 +30,5 @@ impl Segments {
             let active = self.active();
             end.position > 0 && (end.segment, end.position) == (active.base_offset, active.bytes)
         })
-    }
-}
-
-impl Log {
-    /// Opens an existing segment for a write. The caller holds the flush lock.
-    pub(crate) async fn open_to_write(&self, segment: i64, path: &Path) -> Result<File, IoFailure> {
-        let Some(end) = self.linked_end(segment) else { return self.volume().files.open(path).await };
-        let file = self.volume().open_unshared(path, end.position).await?;
-        self.state.borrow_mut().segments.linked_end = None;
-        Ok(file)
-    }
-
-    /// Truncates a segment file to its data length, `bytes`.
-    pub(crate) async fn trim_segment(&self, segment: i64, bytes: u64) -> Result<(), IoFailure> {
-        let path = self.path_of(FileKind::Log, segment);
-        if self.linked_end(segment).is_some() {
-            return self.volume().truncate_unshared(&path, bytes).await.map(drop);
-        }
-        let file = self.volume().files.open(&path).await?;
-        file.truncate(bytes).await.context("truncate", &path)
-    }
-
-    fn linked_end(&self, segment: i64) -> Option<LogPosition> {
-        self.state.borrow().segments.linked_end.filter(|end| end.segment == segment)
     }
 }

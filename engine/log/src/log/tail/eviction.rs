@@ -131,7 +131,7 @@ impl Log {
 
     /// Reads the part of a segment's page that precedes `at`.
     pub(crate) async fn read_last_page(&self, at: LogPosition) -> Result<Vec<u8>, IoFailure> {
-        let path = self.path_of(FileKind::Log, at.segment);
+        let path = self.files.path_of(FileKind::Log, at.segment);
         let (page, wanted) = Position(at.position).split_page();
         if wanted == 0 {
             return Ok(Vec::new());

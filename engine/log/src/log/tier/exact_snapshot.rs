@@ -24,6 +24,7 @@ use thalweg_protocol::checksum::crc32c;
 
 use super::export::SegmentCursor;
 use crate::log::index::IndexLock;
+use crate::log::producers::snapshot::write_if_changed;
 use crate::log::read::slice::joined;
 use crate::log::{Log, LogState};
 
@@ -33,46 +34,27 @@ pub(crate) const LIST_NAME: &str = "thalweg.snapshots";
 /// An entry of the list: the snapshot's offset, and the CRC-32C of its file.
 const ENTRY_BYTES: usize = 8 + 4;
 
-impl Log {
-    /// The producer snapshot at `end`, the end of a closed segment. It is exact, unless a segment below it is
-    /// unreadable, or the first segment's predecessors were deleted before the log was tiered.
-    ///
-    /// # Errors
-    /// If the log is truncated or removed meanwhile, or a shortage prevents a read that may succeed later.
-    pub(super) async fn exact_snapshot(self: &Rc<Self>, end: i64) -> Result<Vec<u8>, ReadError> {
-        if self.with_state(|state| state.producers.is_empty()) {
-            return Ok(snapshot::encode(&[]));
-        }
-        let content = self.files.content();
-        let bases: Vec<i64> = self.with_state(|state| {
-            let bases = state.local_segments().iter().map(|segment| segment.base_offset);
-            bases.take_while(|base| *base <= end).collect()
-        });
-        let (first, known) = self.last_exact_snapshot(&bases).await?;
-        let mut bytes = match known {
-            Some(bytes) => bytes,
-            None => {
-                let base = bases.first().copied().unwrap_or(end);
-                self.state_in_snapshot(base, base).await?.encode(base)
-            }
-        };
-        for pair in bases[first..].windows(2) {
-            bytes = self.next_snapshot(content, pair[0]..pair[1], &bytes).await?;
-        }
-        self.check_unchanged(content, end)?;
-        Ok(bytes)
+/// A log's snapshot files, and the list of the exact ones. Only the holder of the index lock changes them.
+pub(crate) struct ExactSnapshots<'l> {
+    log: &'l Log,
+}
+
+impl<'l> ExactSnapshots<'l> {
+    pub fn of(log: &'l Log) -> ExactSnapshots<'l> {
+        ExactSnapshots { log }
     }
 
     /// The last exact snapshot at one of these offsets, and its index among them. Without one, the index is 0.
-    async fn last_exact_snapshot(&self, offsets: &[i64]) -> Result<(usize, Option<Vec<u8>>), IoFailure> {
+    async fn last_among(&self, offsets: &[i64]) -> Result<(usize, Option<Vec<u8>>), IoFailure> {
+        let log = self.log;
         // A rewrite leaves the list empty for a moment. That would start a replay at the first segment, which local
         // retention may be about to delete.
-        let lock = self.indexer.lock().await;
-        let listed = self.listed_snapshots().await;
+        let lock = log.indexer.lock().await;
+        let listed = self.listed().await;
         drop(lock);
         for (index, offset) in offsets.iter().enumerate().rev() {
             if let Some(crc) = listed.get(offset)
-                && let Some(bytes) = self.snapshot_file(*offset).await?
+                && let Some(bytes) = self.file(*offset).await?
                 && crc32c(&bytes) == *crc
             {
                 return Ok((index, Some(bytes)));
@@ -81,91 +63,34 @@ impl Log {
         Ok((0, None))
     }
 
-    /// Computes the snapshot at a segment's end from the one `before` it, and stores it if possible.
-    async fn next_snapshot(
-        self: &Rc<Self>,
-        content: u64,
-        segment: Range<i64>,
-        before: &[u8],
-    ) -> Result<Vec<u8>, ReadError> {
-        let mut state = ProducerState::of(&snapshot::decode(before).unwrap_or_default(), segment.start);
-        if let Err(error) = self.replay_segment(segment.start, &mut state).await {
-            self.check_unchanged(content, segment.start)?;
-            let is_shortage = match &error {
-                ReadError::Io(failure) => failure.is_shortage(),
-                other => matches!(other, ReadError::NoMemory { .. }),
-            };
-            if is_shortage {
-                return Err(error);
-            }
-            tracing::warn!(
-                event = "producer_snapshot_inexact",
-                "Failed to read segment {} of {}: {error}. The producer snapshot at its end may lack producers",
-                segment.start,
-                self.name
-            );
-            state = self.state_in_snapshot(segment.end, segment.end).await?;
-        }
-        // Without this, expired producers would be handed on from snapshot to snapshot for ever.
-        self.with_state(|now| {
-            let is_open = |id| state.transactions.of_producer(id).is_some();
-            state.producers.forget(|id| now.producers.table.epoch(id).is_none() && !is_open(id));
-        });
-        let bytes = state.encode(segment.end);
-        let stored = self.shielded("producer snapshot", async move |log| {
-            let lock = log.indexer.lock().await;
-            log.check_unchanged(content, segment.end)?;
-            if let Err(failure) = log.store_snapshot(&lock, segment.end, bytes.clone()).await {
-                tracing::debug!("Failed to store a producer snapshot of {}: {failure}", log.name);
-            }
-            Ok(bytes)
-        });
-        stored.await
-    }
-
-    async fn replay_segment(self: &Rc<Self>, base: i64, state: &mut ProducerState) -> Result<(), ReadError> {
-        let mut cursor = SegmentCursor::open(self, base).await?;
-        loop {
-            let bytes = joined(cursor.read(4 * COLD_CHUNK_BYTES).await?);
-            if bytes.is_empty() {
-                return Ok(());
-            }
-            for batch in StoredBatch::all(&bytes).filter_map(|batch| batch.view()) {
-                note_stored(&batch, &mut state.producers, &mut state.transactions, batch.max_timestamp());
-            }
-        }
-    }
-
     /// The state at offset `end`, as far as the snapshot file at `offset` shows it. It is empty without that file.
     ///
     /// # Errors
     /// If a shortage prevents the read. A file that is unreadable for another reason counts as missing.
-    pub(crate) async fn state_in_snapshot(&self, offset: i64, end: i64) -> Result<ProducerState, IoFailure> {
-        let entries = self.snapshot_file(offset).await?.and_then(|bytes| snapshot::decode(&bytes).ok());
+    pub async fn state_in(&self, offset: i64, end: i64) -> Result<ProducerState, IoFailure> {
+        let entries = self.file(offset).await?.and_then(|bytes| snapshot::decode(&bytes).ok());
         Ok(ProducerState::before(entries.unwrap_or_default(), end))
     }
 
-    async fn snapshot_file(&self, offset: i64) -> Result<Option<Vec<u8>>, IoFailure> {
-        let read = read_file(&self.io, &self.path_of(FileKind::Snapshot, offset)).await;
+    async fn file(&self, offset: i64) -> Result<Option<Vec<u8>>, IoFailure> {
+        let log = self.log;
+        let read = read_file(&log.io, &log.files.path_of(FileKind::Snapshot, offset)).await;
         read.or_else(|failure| if failure.is_shortage() { Err(failure) } else { Ok(None) })
     }
 
     /// Durably writes an exact snapshot.
-    pub(crate) async fn store_snapshot(
-        &self,
-        _: &IndexLock,
-        offset: i64,
-        bytes: Vec<u8>,
-    ) -> Result<(), IoFailure> {
+    pub async fn store(&self, _: &IndexLock, offset: i64, bytes: Vec<u8>) -> Result<(), IoFailure> {
+        let log = self.log;
         let crc = crc32c(&bytes);
-        replace_file(&self.io, &self.path_of(FileKind::Snapshot, offset), bytes.into()).await?;
+        replace_file(&log.io, &log.files.path_of(FileKind::Snapshot, offset), bytes.into()).await?;
         self.change_list(|list| list.extend([(offset, crc)])).await
     }
 
     /// Lists the snapshots up to offset `end` that were taken at a roll, once they are written. The caller
     /// holds the index lock.
-    pub(crate) async fn list_rolled_snapshots(&self, end: i64) -> Result<(), IoFailure> {
-        let written: Vec<(i64, u32)> = self.with_state(|state| {
+    pub async fn list_rolled(&self, end: i64) -> Result<(), IoFailure> {
+        let log = self.log;
+        let written: Vec<(i64, u32)> = log.with_state(|state| {
             let rolled = state.tier.iter().flat_map(|tier| &tier.rolled);
             rolled.filter(|(at, _)| *at <= end).map(|(at, bytes)| (*at, crc32c(bytes))).collect()
         });
@@ -173,37 +98,124 @@ impl Log {
             return Ok(());
         }
         self.change_list(|list| list.extend(written)).await?;
-        if let Some(tier) = &mut self.state.borrow_mut().tier {
+        if let Some(tier) = &mut log.state.borrow_mut().tier {
             tier.rolled.retain(|(offset, _)| *offset > end);
         }
         Ok(())
     }
 
     /// Removes the snapshots above `end` from the list, after a truncation.
-    pub(crate) async fn unlist_snapshots_above(&self, end: i64) -> Result<(), IoFailure> {
-        let _lock = self.indexer.lock().await;
+    pub async fn unlist_above(&self, end: i64) -> Result<(), IoFailure> {
+        let log = self.log;
+        let _lock = log.indexer.lock().await;
         self.change_list(|list| list.retain(|offset, _| *offset <= end)).await
     }
 
     async fn change_list(&self, change: impl FnOnce(&mut BTreeMap<i64, u32>)) -> Result<(), IoFailure> {
-        let mut list = self.listed_snapshots().await;
+        let log = self.log;
+        let mut list = self.listed().await;
         change(&mut list);
         let mut bytes = Vec::new();
-        for (offset, crc) in list.range(self.local_start()..) {
+        for (offset, crc) in list.range(log.local_start()..) {
             bytes.extend(offset.to_le_bytes());
             bytes.extend(crc.to_le_bytes());
         }
-        self.write_if_changed(&self.directory().join(LIST_NAME), bytes).await
+        write_if_changed(&log.io, &log.directory().join(LIST_NAME), bytes).await
     }
 
     /// The checksums of the exact snapshots, by offset. An unreadable list only causes a replay. The caller holds
     /// the index lock.
-    async fn listed_snapshots(&self) -> BTreeMap<i64, u32> {
-        let bytes = read_file(&self.io, &self.directory().join(LIST_NAME)).await.ok().flatten();
+    async fn listed(&self) -> BTreeMap<i64, u32> {
+        let log = self.log;
+        let bytes = read_file(&log.io, &log.directory().join(LIST_NAME)).await.ok().flatten();
         let entry = |entry: &[u8]| {
             Some((i64::from_le_bytes(*entry.first_chunk()?), u32::from_le_bytes(*entry.last_chunk()?)))
         };
         bytes.unwrap_or_default().chunks_exact(ENTRY_BYTES).filter_map(entry).collect()
+    }
+}
+
+/// The producer snapshot at `end`, the end of a closed segment. It is exact, unless a segment below it is
+/// unreadable, or the first segment's predecessors were deleted before the log was tiered.
+///
+/// # Errors
+/// If the log is truncated or removed meanwhile, or a shortage prevents a read that may succeed later.
+pub(super) async fn exact_snapshot(log: &Rc<Log>, end: i64) -> Result<Vec<u8>, ReadError> {
+    if log.with_state(|state| state.producers.is_empty()) {
+        return Ok(snapshot::encode(&[]));
+    }
+    let content = log.files.content();
+    let bases: Vec<i64> = log.with_state(|state| {
+        let bases = state.local_segments().iter().map(|segment| segment.base_offset);
+        bases.take_while(|base| *base <= end).collect()
+    });
+    let (first, known) = ExactSnapshots::of(log).last_among(&bases).await?;
+    let mut bytes = match known {
+        Some(bytes) => bytes,
+        None => {
+            let base = bases.first().copied().unwrap_or(end);
+            ExactSnapshots::of(log).state_in(base, base).await?.encode(base)
+        }
+    };
+    for pair in bases[first..].windows(2) {
+        bytes = next_snapshot(log, content, pair[0]..pair[1], &bytes).await?;
+    }
+    log.check_unchanged(content, end)?;
+    Ok(bytes)
+}
+
+/// Computes the snapshot at a segment's end from the one `before` it, and stores it if possible.
+async fn next_snapshot(
+    log: &Rc<Log>,
+    content: u64,
+    segment: Range<i64>,
+    before: &[u8],
+) -> Result<Vec<u8>, ReadError> {
+    let mut state = ProducerState::of(&snapshot::decode(before).unwrap_or_default(), segment.start);
+    if let Err(error) = replay_segment(log, segment.start, &mut state).await {
+        log.check_unchanged(content, segment.start)?;
+        let is_shortage = match &error {
+            ReadError::Io(failure) => failure.is_shortage(),
+            other => matches!(other, ReadError::NoMemory { .. }),
+        };
+        if is_shortage {
+            return Err(error);
+        }
+        tracing::warn!(
+            event = "producer_snapshot_inexact",
+            "Failed to read segment {} of {}: {error}. The producer snapshot at its end may lack producers",
+            segment.start,
+            log.name
+        );
+        state = ExactSnapshots::of(log).state_in(segment.end, segment.end).await?;
+    }
+    // Without this, expired producers would be handed on from snapshot to snapshot for ever.
+    log.with_state(|now| {
+        let is_open = |id| state.transactions.of_producer(id).is_some();
+        state.producers.forget(|id| now.producers.table.epoch(id).is_none() && !is_open(id));
+    });
+    let bytes = state.encode(segment.end);
+    let stored = log.shielded("producer snapshot", async move |log| {
+        let lock = log.indexer.lock().await;
+        log.check_unchanged(content, segment.end)?;
+        if let Err(failure) = ExactSnapshots::of(&log).store(&lock, segment.end, bytes.clone()).await {
+            tracing::debug!("Failed to store a producer snapshot of {}: {failure}", log.name);
+        }
+        Ok(bytes)
+    });
+    stored.await
+}
+
+async fn replay_segment(log: &Rc<Log>, base: i64, state: &mut ProducerState) -> Result<(), ReadError> {
+    let mut cursor = SegmentCursor::open(log, base).await?;
+    loop {
+        let bytes = joined(cursor.read(4 * COLD_CHUNK_BYTES).await?);
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        for batch in StoredBatch::all(&bytes).filter_map(|batch| batch.view()) {
+            note_stored(&batch, &mut state.producers, &mut state.transactions, batch.max_timestamp());
+        }
     }
 }
 

@@ -12,9 +12,13 @@ use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
 use thalweg_engine_io::error::{IoFailure, ReadError};
 use thalweg_engine_io::reactor::Boxed;
 
+use super::exact_snapshot::exact_snapshot;
 use crate::log::cold::ColdSegment;
 use crate::log::cold::throttle::max_delay;
 use crate::log::files::retention::WriteTimes;
+use crate::log::index::search::{SegmentIndex, max_timestamp};
+use crate::log::read::seek::Seek;
+use crate::log::read::slice::Read;
 use crate::log::{Goal, Isolation, Log, LogState, Phase, ReadRequest, Segment};
 
 /// A segment on this broker's disk.
@@ -55,6 +59,36 @@ pub struct SegmentExport {
 }
 
 impl SegmentExport {
+    async fn start(log: &Rc<Log>, base_offset: i64) -> Result<SegmentExport, ReadError> {
+        let mut segments = log.with_state(LogState::describe_segments).into_iter();
+        let Some(mut segment) = segments.find(|it| it.base_offset == base_offset && it.is_uploadable) else {
+            return Err(log.with_state(LogState::out_of_range));
+        };
+        add_timestamp(log, &mut segment, &WriteTimes::of(log)).await?;
+        let cursor = SegmentCursor::open(log, base_offset).await?;
+        segment.bytes = cursor.bytes;
+        let index = SegmentIndex::of(log, &cursor.segment).whole().await?;
+        let producer_snapshot = exact_snapshot(log, segment.next_offset).await?.into();
+        let state = log.state.borrow();
+        let aborted = state.producers.transactions.markers_in(base_offset..segment.next_offset);
+        let mut history = state.epochs.clone();
+        history.truncate_from_end(segment.next_offset);
+        let indexes = SegmentIndexes {
+            offset: index.offset_index.into(),
+            time: index.time_index.into(),
+            producer_snapshot,
+            leader_epochs: history.encode().into(),
+            transactions: (!aborted.is_empty()).then(|| transaction_index::encode(&aborted).into()),
+        };
+        history.truncate_from_start(base_offset);
+        let mut epochs = history.starts().to_vec();
+        // The cache has forgotten the part of the segment that lies below the log start.
+        if let Some(first) = epochs.first_mut().filter(|first| first.start_offset <= state.log_start()) {
+            first.start_offset = base_offset;
+        }
+        Ok(SegmentExport { segment, epochs, indexes, cursor })
+    }
+
     /// The next batches of the segment's file, validated. They are at most `bytes_max` bytes, unless a single
     /// batch is larger, and none at the end.
     ///
@@ -80,7 +114,7 @@ impl SegmentCursor {
         log.check_unchanged(log.files.content(), base_offset)?;
         let segment = log.cold_segment(base_offset).ok_or(ReadError::Removed)?;
         let next_offset = log.cold_end(base_offset);
-        let last = log.seek(&segment, next_offset - 1).await;
+        let last = Seek::of(log, &segment).batch_with(next_offset - 1).await;
         log.check_unchanged(segment.content, base_offset)?;
         let bytes = last?.map_or(segment.valid, |last| last.end());
         Ok(SegmentCursor { log: Rc::clone(log), segment, next_offset, bytes, position: 0 })
@@ -111,7 +145,9 @@ impl SegmentCursor {
         let segment = ColdSegment { max_delay: max_delay(growth_rate), ..self.segment.clone() };
         if let Some(first) = log.header_at(&segment, self.position).await? {
             let request = ReadRequest::scan(first.base_offset, bytes_max);
-            let slice = log.collect(&segment, first, &request, Isolation::Replica, self.next_offset).await?;
+            let slice = Read::below(log, &request, Isolation::Replica, self.next_offset)
+                .collect(&segment, first)
+                .await?;
             if slice.total_bytes > 0 {
                 return Ok(slice.bytes);
             }
@@ -128,7 +164,7 @@ impl Log {
     /// See [`ReadError`].
     pub async fn local_segments(self: &Rc<Self>) -> Result<Vec<LocalSegment>, ReadError> {
         self.check_readable()?;
-        if let Err(failure) = self.checkpoint_closed_segments().await {
+        if let Err(failure) = checkpoint_closed_segments(self).await {
             // The volume reports this. The segments that an earlier checkpoint covers can still be uploaded.
             tracing::debug!("Failed to checkpoint the closed segments of {}: {failure}", self.name);
         }
@@ -136,7 +172,7 @@ impl Log {
             let (mut segments, written) =
                 (self.with_state(LogState::describe_segments), WriteTimes::of(self));
             for segment in &mut segments {
-                self.add_timestamp(segment, &written).await?;
+                add_timestamp(self, segment, &written).await?;
             }
             let local_start = self.local_start();
             segments.retain(|segment| segment.is_active || segment.next_offset > local_start);
@@ -154,80 +190,50 @@ impl Log {
         Box::pin(async move {
             self.wait_for_replacement().await;
             let content = self.files.content();
-            let export = self.start_export(base_offset).await;
+            let export = SegmentExport::start(self, base_offset).await;
             self.check_unchanged(content, base_offset)?;
             export
         })
     }
+}
 
-    async fn start_export(self: &Rc<Self>, base_offset: i64) -> Result<SegmentExport, ReadError> {
-        let mut segments = self.with_state(LogState::describe_segments).into_iter();
-        let Some(mut segment) = segments.find(|it| it.base_offset == base_offset && it.is_uploadable) else {
-            return Err(self.with_state(LogState::out_of_range));
-        };
-        self.add_timestamp(&mut segment, &WriteTimes::of(self)).await?;
-        let cursor = SegmentCursor::open(self, base_offset).await?;
-        segment.bytes = cursor.bytes;
-        let index = self.whole_index(&cursor.segment).await?;
-        let producer_snapshot = self.exact_snapshot(segment.next_offset).await?.into();
-        let state = self.state.borrow();
-        let aborted = state.producers.transactions.markers_in(base_offset..segment.next_offset);
-        let mut history = state.epochs.clone();
-        history.truncate_from_end(segment.next_offset);
-        let indexes = SegmentIndexes {
-            offset: index.offset_index.into(),
-            time: index.time_index.into(),
-            producer_snapshot,
-            leader_epochs: history.encode().into(),
-            transactions: (!aborted.is_empty()).then(|| transaction_index::encode(&aborted).into()),
-        };
-        history.truncate_from_start(base_offset);
-        let mut epochs = history.starts().to_vec();
-        // The cache has forgotten the part of the segment that lies below the log start.
-        if let Some(first) = epochs.first_mut().filter(|first| first.start_offset <= state.log_start()) {
-            first.start_offset = base_offset;
-        }
-        Ok(SegmentExport { segment, epochs, indexes, cursor })
+async fn add_timestamp(
+    log: &Rc<Log>,
+    segment: &mut LocalSegment,
+    written: &WriteTimes<'_>,
+) -> Result<(), ReadError> {
+    let mut newest_ms = None;
+    if segment.bytes > 0 || !segment.is_active {
+        let max = max_timestamp(log, segment.base_offset).await?;
+        newest_ms = written.newest_ms(segment.base_offset, max).await;
     }
+    segment.max_timestamp_ms = newest_ms.unwrap_or_else(|| log.io.wall_clock_ms());
+    Ok(())
+}
 
-    async fn add_timestamp(
-        self: &Rc<Self>,
-        segment: &mut LocalSegment,
-        written: &WriteTimes<'_>,
-    ) -> Result<(), ReadError> {
-        let mut newest_ms = None;
-        if segment.bytes > 0 || !segment.is_active {
-            let max = self.segment_max_timestamp(segment.base_offset).await?;
-            newest_ms = written.newest_ms(segment.base_offset, max).await;
-        }
-        segment.max_timestamp_ms = newest_ms.unwrap_or_else(|| self.io.wall_clock_ms());
-        Ok(())
+/// Makes a durable checkpoint cover the closed segments that are stable.
+async fn checkpoint_closed_segments(log: &Rc<Log>) -> Result<(), IoFailure> {
+    let (end, offsets) = log.with_state(|state| {
+        let stable = state.visible_end(Isolation::Committed);
+        let is_due = |pair: &&[Segment]| pair[0].phase == Phase::Closed && pair[1].base_offset <= stable;
+        let last = state.local_segments().windows(2).rfind(is_due);
+        (last.map_or(i64::MIN, |pair| pair[1].base_offset), state.offsets)
+    });
+    let volume = log.volume();
+    if end <= offsets.checkpointed().offset || log.is_closing() || volume.failure().is_some() {
+        return Ok(());
     }
-
-    /// Makes a durable checkpoint cover the closed segments that are stable.
-    async fn checkpoint_closed_segments(self: &Rc<Self>) -> Result<(), IoFailure> {
-        let (end, offsets) = self.with_state(|state| {
-            let stable = state.visible_end(Isolation::Committed);
-            let is_due = |pair: &&[Segment]| pair[0].phase == Phase::Closed && pair[1].base_offset <= stable;
-            let last = state.local_segments().windows(2).rfind(is_due);
-            (last.map_or(i64::MIN, |pair| pair[1].base_offset), state.offsets)
+    if end > offsets.synced().offset && !log.waits_for_checkpoint() {
+        // A checkpoint does not sync a log without `durability=disk`.
+        let synced = log.shielded("flush for an upload", async |log| {
+            let _ = log.write_out(Goal::Committed).await?;
+            log.sync_in_background().await.map(|reached| log.note_synced(reached))
         });
-        let volume = self.volume();
-        if end <= offsets.checkpointed().offset || self.is_closing() || volume.failure().is_some() {
-            return Ok(());
-        }
-        if end > offsets.synced().offset && !self.waits_for_checkpoint() {
-            // A checkpoint does not sync a log without `durability=disk`.
-            let synced = self.shielded("flush for an upload", async |log| {
-                let _ = log.write_out(Goal::Committed).await?;
-                log.sync_in_background().await.map(|reached| log.note_synced(reached))
-            });
-            synced.await?;
-        }
-        // No checkpoint follows that of a shutdown.
-        let _ = self.io.timeout(crate::bounds::EXPORT_CHECKPOINT_TIMEOUT, volume.try_checkpointed()).await;
-        Ok(())
+        synced.await?;
     }
+    // No checkpoint follows that of a shutdown.
+    let _ = log.io.timeout(crate::bounds::EXPORT_CHECKPOINT_TIMEOUT, volume.try_checkpointed()).await;
+    Ok(())
 }
 
 impl LogState {

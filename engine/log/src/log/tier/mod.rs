@@ -16,7 +16,6 @@ pub(super) mod export;
 use std::rc::Rc;
 
 use thalweg_engine_format::format::epoch_checkpoint;
-use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::state::EpochHistory;
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
@@ -25,8 +24,10 @@ use thalweg_engine_io::small_file::replace_file;
 
 use super::cold::throttle::max_delay;
 use super::flush::FlushLock;
+use super::flush::segment_file::SegmentFile;
 use super::{Log, LogState};
 use crate::bounds::COLD_WAIT_MAX;
+use exact_snapshot::{ExactSnapshots, exact_snapshot};
 
 /// The limits of a tiered log's local part. None means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -103,38 +104,6 @@ impl Log {
         self.with_state(|state| state.tiering().is_some() || state.offsets.remote_start().is_some())
     }
 
-    /// Stores what the log needs once the segments below `start` are gone from the disk. A full disk does not
-    /// prevent their deletion, which frees space: the checkpoint has the same state for the usual recovery.
-    ///
-    /// # Errors
-    /// If a file cannot be read or written, or the log has changed meanwhile.
-    pub(super) async fn prepare_local_start(self: &Rc<Self>, start: i64) -> Result<(), ReadError> {
-        let content = self.files.content();
-        let snapshot = self.exact_snapshot(start).await?;
-        let files = self.flusher.lock().await;
-        let index = self.indexer.lock().await;
-        self.check_unchanged(content, start)?;
-        let stored = async {
-            self.store_snapshot(&index, start, snapshot).await?;
-            self.describe_local_start(&files, start).await
-        };
-        match stored.await {
-            Err(failure) if !failure.is_no_space() => Err(failure.into()),
-            _ => Ok(()),
-        }
-    }
-
-    /// Stores what a recovery without a checkpoint needs: the leader epochs of the remote part, and a segment
-    /// whose name keeps the log end offset.
-    pub(super) async fn describe_local_start(&self, _: &FlushLock, start: i64) -> Result<(), IoFailure> {
-        let directory = self.directory();
-        if self.with_state(|state| state.active().base_offset == start && !state.active().created) {
-            self.segment_file(start, &FileKind::Log.path(&directory, start)).await?;
-        }
-        let epochs = self.with_state(|state| state.epochs.encode());
-        replace_file(&self.io, &directory.join(epoch_checkpoint::FILE_NAME), epochs.into()).await
-    }
-
     /// Fails if the log's files have changed since it had this cache key, or it has lost the segment at `base_offset`.
     pub(super) fn check_unchanged(&self, content: u64, base_offset: i64) -> Result<(), ReadError> {
         self.check_readable()?;
@@ -143,6 +112,38 @@ impl Log {
         }
         Err(self.with_state(LogState::out_of_range))
     }
+}
+
+/// Stores what the log needs once the segments below `start` are gone from the disk. A full disk does not
+/// prevent their deletion, which frees space: the checkpoint has the same state for the usual recovery.
+///
+/// # Errors
+/// If a file cannot be read or written, or the log has changed meanwhile.
+pub(super) async fn prepare_local_start(log: &Rc<Log>, start: i64) -> Result<(), ReadError> {
+    let content = log.files.content();
+    let snapshot = exact_snapshot(log, start).await?;
+    let files = log.flusher.lock().await;
+    let index = log.indexer.lock().await;
+    log.check_unchanged(content, start)?;
+    let stored = async {
+        ExactSnapshots::of(log).store(&index, start, snapshot).await?;
+        describe_local_start(log, &files, start).await
+    };
+    match stored.await {
+        Err(failure) if !failure.is_no_space() => Err(failure.into()),
+        _ => Ok(()),
+    }
+}
+
+/// Stores what a recovery without a checkpoint needs: the leader epochs of the remote part, and a segment
+/// whose name keeps the log end offset.
+pub(super) async fn describe_local_start(log: &Log, _: &FlushLock, start: i64) -> Result<(), IoFailure> {
+    let directory = log.directory();
+    if log.with_state(|state| state.active().base_offset == start && !state.active().created) {
+        SegmentFile::of(log, start).open_or_create().await?;
+    }
+    let epochs = log.with_state(|state| state.epochs.encode());
+    replace_file(&log.io, &directory.join(epoch_checkpoint::FILE_NAME), epochs.into()).await
 }
 
 impl LogState {

@@ -1,0 +1,195 @@
+//! The owner of where a log's files are, and of who may read, delete or replace them.
+//!
+//! Readers ask for the [`content`](Files::content) key before and after they read. Retention and truncation take the deletion lock, a
+//! backup and compaction a pin, and compaction and a move mark their swap.
+//!
+//! Invariants: no segment is read or deleted during a swap, and the cache key changes whenever a file's name may get other bytes.
+//! Lock order: the append lock, a pin, the deletion lock, the flush lock. A swap holds the flush lock and the index lock.
+
+use std::cell::{Cell, RefCell};
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_io::error::Corruption;
+use thalweg_engine_io::reactor::sync::{Notify, OwnedPermit, Semaphore};
+use thalweg_engine_journal::disk::DiskSpace;
+
+use super::relocation::Relocation;
+use crate::log::ColdCache;
+use crate::volume::Volume;
+
+/// A backup takes all. Compaction takes one, so that it excludes a backup but not retention.
+const PIN_PERMITS: usize = 2;
+
+pub(crate) struct Files {
+    location: RefCell<LogLocation>,
+    /// The move to another log directory, if one is in progress.
+    relocation: RefCell<Option<Rc<Relocation>>>,
+    /// This log's key in the cold cache, independent of the directory name. It changes when segments are
+    /// replaced, which invalidates all cached data.
+    content: Cell<u64>,
+    swap: RefCell<Swap>,
+    swap_ended: Notify,
+    /// Keeps segment files from being deleted or replaced.
+    pin: Semaphore,
+    /// Keeps a shutdown, and a truncation, which may reuse their names, from running amid the deletion of segments.
+    deleting: Semaphore,
+    /// Sockets or a backup may hold pages of the batches below this offset.
+    sent_below: Cell<i64>,
+}
+
+/// The replacement of segment files, by compaction or by a move.
+#[derive(Default)]
+enum Swap {
+    #[default]
+    Idle,
+    Running,
+    /// It has failed halfway. Only a restart completes it.
+    Failed(Corruption),
+}
+
+/// Where a log is on disk. It changes when the partition is moved to another log directory.
+struct LogLocation {
+    /// `topic-N` in the volume's directory.
+    directory: PathBuf,
+    volume: Rc<Volume>,
+    /// The free space of the file system that holds the directory. That is the volume's, unless a symlink
+    /// leads elsewhere.
+    disk_space: Rc<DiskSpace>,
+}
+
+impl LogLocation {
+    fn new(directory: PathBuf, volume: Rc<Volume>) -> LogLocation {
+        LogLocation { disk_space: volume.disk_space_for(&directory), directory, volume }
+    }
+}
+
+impl Files {
+    pub fn new(directory: PathBuf, volume: Rc<Volume>, content: u64) -> Files {
+        let (location, content) = (RefCell::new(LogLocation::new(directory, volume)), Cell::new(content));
+        let (pin, deleting) = (Semaphore::new(PIN_PERMITS), Semaphore::new(1));
+        let (relocation, swap, swap_ended, sent_below) = Default::default();
+        Files { location, relocation, content, swap, swap_ended, pin, deleting, sent_below }
+    }
+
+    /// `topic-N` in one of the log directories.
+    pub fn directory(&self) -> PathBuf {
+        self.location.borrow().directory.clone()
+    }
+
+    pub fn volume(&self) -> Rc<Volume> {
+        Rc::clone(&self.location.borrow().volume)
+    }
+
+    /// The free space of the file system that holds the segments.
+    pub fn disk_space(&self) -> Rc<DiskSpace> {
+        Rc::clone(&self.location.borrow().disk_space)
+    }
+
+    /// Whether the segments are on another file system than the journal.
+    pub fn is_on_other_disk(&self) -> bool {
+        let location = self.location.borrow();
+        !Rc::ptr_eq(&location.disk_space, location.volume.disk_space())
+    }
+
+    pub fn path_of(&self, kind: FileKind, base_offset: i64) -> PathBuf {
+        kind.path(&self.location.borrow().directory, base_offset)
+    }
+
+    /// Records that the files are in another log directory now.
+    pub fn move_to(&self, directory: PathBuf, volume: Rc<Volume>) {
+        assert!(self.is_swapping(), "a log moves while its files are being read");
+        self.location.replace(LogLocation::new(directory, volume));
+    }
+
+    pub fn relocation(&self) -> Option<Rc<Relocation>> {
+        self.relocation.borrow().clone()
+    }
+
+    pub fn set_relocation(&self, relocation: Option<Rc<Relocation>>) {
+        self.relocation.replace(relocation);
+    }
+
+    pub fn content(&self) -> u64 {
+        self.content.get()
+    }
+
+    /// Invalidates all cached and trusted data when the files change. Reads in progress start again.
+    pub fn invalidate(&self, cache: &ColdCache) {
+        cache.forget(self.content.replace(cache.new_key()), None);
+    }
+
+    /// Keeps every segment file from being deleted or replaced.
+    pub async fn pin(&self) -> OwnedPermit {
+        self.pin.acquire(PIN_PERMITS).await
+    }
+
+    /// Keeps others from pinning the files. Retention goes on.
+    pub async fn exclude_pins(&self) -> OwnedPermit {
+        self.pin.acquire(1).await
+    }
+
+    /// Whether segments may leave the log now.
+    pub fn may_delete(&self) -> bool {
+        !self.is_swapping() && self.pin.available() > 0
+    }
+
+    pub async fn lock_deletions(&self) -> OwnedPermit {
+        self.deleting.acquire(1).await
+    }
+
+    /// Records that the bytes of the batches below offset `end` are in others' hands.
+    pub fn note_sent_below(&self, end: i64) {
+        self.sent_below.set(self.sent_below.get().max(end));
+    }
+
+    /// Whether a truncation to `end` would change such bytes, so that it has to copy the segment.
+    pub fn has_sent_from(&self, end: i64) -> bool {
+        end < self.sent_below.get()
+    }
+
+    pub fn note_truncated(&self, end: i64) {
+        self.sent_below.set(self.sent_below.get().min(end));
+    }
+
+    /// Whether a swap is running, or has failed.
+    pub fn is_swapping(&self) -> bool {
+        !matches!(*self.swap.borrow(), Swap::Idle)
+    }
+
+    pub fn begin_swap(&self) {
+        self.set_swap(Swap::Running);
+    }
+
+    pub fn end_swap(&self) {
+        self.set_swap(Swap::Idle);
+    }
+
+    /// Keeps the files from being read or deleted until a restart.
+    pub fn fail_swap(&self, corruption: Corruption) {
+        self.set_swap(Swap::Failed(corruption));
+    }
+
+    /// Waits until a replacement of segment files has finished or failed.
+    pub async fn wait_for_swap(&self) {
+        while matches!(*self.swap.borrow(), Swap::Running) {
+            self.swap_ended.notified().await;
+        }
+    }
+
+    /// The error of a segment replacement that failed halfway. The files are then not read until a restart.
+    pub fn failed_swap(&self) -> Option<Corruption> {
+        let Swap::Failed(corruption) = &*self.swap.borrow() else { return None };
+        Some(corruption.clone())
+    }
+
+    fn set_swap(&self, swap: Swap) {
+        if !matches!(swap, Swap::Running) {
+            self.swap_ended.notify_all();
+        }
+        if !matches!(*self.swap.borrow(), Swap::Failed(_)) {
+            self.swap.replace(swap);
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! Removes segments from the front of a log. Their files are renamed to `.deleted` once the new log start offset is durable, and
+//! unlinked after `file.delete.delay.ms`, in the background. The active segment stays.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::time::Duration;
+
+use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::state::LogPosition;
+use thalweg_engine_format::unit::Offset;
+use thalweg_engine_io::error::ReadError;
+use thalweg_engine_io::reactor::Boxed;
+use thalweg_engine_journal::disk::Discarder;
+
+use super::replace::rename_to_deleted;
+use crate::bounds::DELETED_SEGMENTS_PER_LOCK;
+use crate::log::flush::sync::Syncer;
+use crate::log::{Log, LogState, Phase};
+
+/// Why a segment is deleted, in Kafka's words.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum DeletionReason {
+    RetentionTime { ms: i64 },
+    RetentionSize { bytes: u64 },
+    LogStart { offset: i64 },
+    Empty,
+}
+
+impl fmt::Display for DeletionReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::RetentionTime { ms } => write!(f, "log retention time {ms}ms breach"),
+            Self::RetentionSize { bytes } => write!(f, "log retention size {bytes} breach"),
+            Self::LogStart { offset } => write!(f, "log start offset {offset} breach"),
+            Self::Empty => f.write_str("having no records"),
+        }
+    }
+}
+
+/// What becomes of the records of deleted segments.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fate {
+    Deleted,
+    /// They stay in the log, in remote storage.
+    Remote,
+}
+
+/// The base offset of a segment to delete, and why.
+pub(super) type Deletion = (i64, DeletionReason);
+
+impl Log {
+    /// Advances the log start offset to `before`, where -1 means the high watermark. Earlier records become
+    /// unreadable at once, and segments entirely below it are deleted. The caller makes the change durable
+    /// with a checkpoint. `before` may be in the remote part, which ends once it reaches the local start.
+    ///
+    /// # Errors
+    /// [`ReadError::OutOfRange`] when `before` is above the high watermark.
+    pub fn delete_records(self: &Rc<Self>, before: i64) -> Boxed<'_, Result<i64, ReadError>> {
+        Box::pin(async move {
+            let target = if before == -1 { self.high_watermark() } else { before };
+            // Wait for a cutover to another log directory, which has already recorded the log start offset.
+            self.wait_for_replacement().await;
+            while self.with_state(|state| state.must_keep_below(Offset(target))) {
+                if !self.wait_for_early_batches().await {
+                    return Err(self.volume().failure().map_or(ReadError::Removed, Into::into));
+                }
+                self.wait_for_replacement().await;
+            }
+            self.check_readable()?;
+            let gone = {
+                let state = &mut *self.state.borrow_mut();
+                if target > state.high_watermark() || target < 0 {
+                    return Err(state.out_of_range());
+                }
+                state.offsets.start_at(Offset(target));
+                let log_start = state.log_start();
+                self.volume().checkpoints.stale.set(true);
+                state.epochs.truncate_from_start(log_start);
+                state.producers.transactions.trim(state.local_start());
+                self.inform_watches(state);
+                state.below(state.local_start())
+            };
+            drop_segments(self, gone, Fate::Deleted);
+            Ok(self.log_start())
+        })
+    }
+}
+
+/// Deletes the closed segments that lie wholly below the local start.
+pub(crate) fn drop_deleted_segments(log: &Rc<Log>) {
+    drop_segments(log, log.with_state(|state| state.below(state.local_start())), Fate::Deleted);
+}
+
+/// Removes segments from the front of the log, and deletes their files in the background. It does nothing
+/// during a segment swap, or while a backup or early replication needs them; the next retention check
+/// retries.
+pub(super) fn drop_segments(log: &Rc<Log>, gone: Vec<Deletion>, fate: Fate) -> usize {
+    if !log.files.may_delete() {
+        return 0;
+    }
+    let Some((last, _)) = gone.last().copied() else { return 0 };
+    let next = {
+        let mut state = log.state.borrow_mut();
+        let next = state.segments.base_after(last).unwrap_or(state.end());
+        if state.must_keep_below(Offset(next)) {
+            return 0;
+        }
+        assert!(next <= state.high_watermark().max(state.local_start()), "deletion of unreplicated records");
+        state.segments.remove_through(last);
+        log.indexer.forget(|base| base <= last);
+        // Segments that were already below the local start say nothing about the remote part.
+        if fate == Fate::Deleted && next > state.local_start() {
+            state.offsets.start_at(Offset(next));
+        }
+        state.offsets.start_locally_at(Offset(next));
+        let (log_start, local_start) = (state.log_start(), state.local_start());
+        state.epochs.truncate_from_start(log_start);
+        state.producers.transactions.trim(local_start);
+        state.raise_to(LogPosition::start_of(next));
+        state.note_deleted_segments();
+        log.volume().request_checkpoint();
+        while state.tail.chunks().front().is_some_and(|chunk| chunk.segment <= last) {
+            log.drop_front(&mut state);
+        }
+        log.inform_watches(&state);
+        next
+    };
+    log.cold.forget(log.files.content(), Some(next));
+    log.indexer.count_all_entries(&log.state.borrow().segments);
+    report_deletions(log, &gone, next, fate);
+    let gone: Vec<i64> = gone.into_iter().map(|(base, _)| base).collect();
+    log.state.borrow_mut().history.begin_deletion(&gone);
+    let (io, log) = (&log.io, Rc::clone(log));
+    let delay = Duration::from_millis(log.options().file_delete_delay_ms);
+    let count = gone.len();
+    io.spawn("segment deletion", async move { delete_files(&log, gone, delay).await }).detach();
+    count
+}
+
+/// Logs one line for each run of segments with the same reason. `next` is the base offset after the last of them.
+fn report_deletions(log: &Log, gone: &[Deletion], next: i64, fate: Fate) {
+    let (kind, tier) = if fate == Fate::Remote { ("uploaded ", "local ") } else { ("", "") };
+    let mut runs = gone.chunk_by(|one, other| one.1 == other.1).peekable();
+    while let Some(run) = runs.next() {
+        let end = runs.peek().map_or(next, |following| following[0].0);
+        tracing::info!(
+            event = "segments_deleted",
+            "Deleting segments of {}: {} {kind}segments below offset {end}, due to {tier}{}",
+            log.name,
+            run.len(),
+            run[0].1
+        );
+    }
+}
+
+async fn delete_files(log: &Log, gone: Vec<i64>, delay: Duration) {
+    // Wait until the log start offset is durable. Otherwise a crash after some of the deletions would
+    // leave a hole in the log.
+    while log.volume().try_state_stored().await.is_err() {
+        if log.volume().failure().is_some() || log.is_removed() {
+            // The next recovery deals with the segments below the log start offset.
+            return;
+        }
+    }
+    let (mut renamed, mut are_all_gone) = (Vec::new(), true);
+    let deleting = log.files.lock_deletions().await;
+    if log.is_closing() {
+        // The final checkpoint lists these files as pending, so the next start would delete restored ones too.
+        return;
+    }
+    // Release the flush lock between groups, because appends may wait for it.
+    for group in gone.chunks(DELETED_SEGMENTS_PER_LOCK) {
+        let _lock = log.flusher.lock().await;
+        if log.is_removed() {
+            return;
+        }
+        for (base, kind) in group.iter().flat_map(|base| FileKind::ALL.map(|kind| (*base, kind))) {
+            let path = log.files.path_of(kind, base);
+            log.volume().forget_files(&path);
+            match rename_to_deleted(&log.io, &path).await {
+                Ok(deleted) => renamed.extend(deleted),
+                Err(_) => are_all_gone = false,
+            }
+        }
+    }
+    if are_all_gone && Syncer::of(log).names().await.is_ok() {
+        log.state.borrow_mut().history.end_deletion(&gone);
+        log.volume().checkpoints.stale.set(true);
+    }
+    drop(deleting);
+    log.io.sleep(delay).await;
+    if !log.is_removed() {
+        unlink_all(&log.volume().discarder, renamed).await;
+    }
+}
+
+pub async fn unlink_all(discarder: &Discarder, paths: impl IntoIterator<Item = PathBuf>) {
+    for path in paths {
+        let is_deleted = path.extension().is_some_and(|extension| extension == "deleted");
+        let unlinked =
+            if is_deleted { discarder.discard_file(&path).await } else { discarder.io().unlink(&path).await };
+        match unlinked {
+            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                tracing::warn!("Failed to delete {}: {error}", path.display());
+            }
+            _ => (),
+        }
+    }
+}
+
+impl LogState {
+    /// Removes all references to the deleted segments below `floor` from the written, synced and unsynced state.
+    fn raise_to(&mut self, floor: LogPosition) {
+        self.offsets.drop_below(floor);
+        self.unsynced.forget(|base| base < floor.segment);
+        self.journal.forget_evicted(self.offsets.synced_end());
+    }
+
+    /// The closed segments that lie wholly below `offset`.
+    pub(super) fn below(&self, offset: i64) -> Vec<Deletion> {
+        let pairs = self.segments.iter().zip(self.segments.iter().skip(1));
+        pairs
+            .take_while(|(segment, next)| segment.phase == Phase::Closed && next.base_offset <= offset)
+            .map(|(segment, _)| (segment.base_offset, DeletionReason::LogStart { offset }))
+            .collect()
+    }
+}

@@ -1,0 +1,50 @@
+//! Finds the position at which a log can end.
+
+use std::rc::Rc;
+
+use thalweg_engine_format::state::LogPosition;
+use thalweg_engine_format::unit::{Offset, Position};
+use thalweg_engine_io::error::ReadError;
+
+use crate::log::Log;
+use crate::log::read::seek::Seek;
+
+/// The end of the last batch that is entirely below `offset`. That is below `offset` if a gap follows the
+/// batch: a log must not end in a gap, because a fetch from there would find no batch.
+pub(super) async fn position_of(log: &Rc<Log>, offset: i64) -> Result<LogPosition, ReadError> {
+    log.consistent(async || {
+        let Some(segment) = log.cold_segment(offset) else { return Err(ReadError::Removed) };
+        if let Some(found) = Seek::of(log, &segment).batch_with(offset).await? {
+            // Usually a batch ends right before this one, which saves a scan of the segment.
+            let end = found.base_offset.min(offset);
+            if has_batch_at(log, end - 1).await? {
+                return Ok(LogPosition::new(segment.base_offset, Position(found.position), Offset(end)));
+            }
+        }
+        let at = end_below(log, offset, offset).await?;
+        if at.position > 0 || at.segment <= log.local_start() {
+            return Ok(at);
+        }
+        let before = end_below(log, at.segment, at.segment - 1).await?;
+        Ok(if before.offset < at.segment && before.position > 0 { before } else { at })
+    })
+    .await
+}
+
+async fn has_batch_at(log: &Rc<Log>, offset: i64) -> Result<bool, ReadError> {
+    let Some(segment) = log.cold_segment(offset) else { return Ok(false) };
+    Ok(Seek::of(log, &segment).batch_with(offset).await?.is_some_and(|found| found.base_offset <= offset))
+}
+
+/// Scans the segment that holds offset `inside` for the end of the last batch that is entirely below `offset`.
+async fn end_below(log: &Rc<Log>, offset: i64, inside: i64) -> Result<LogPosition, ReadError> {
+    let Some(segment) = log.cold_segment(inside) else { return Err(ReadError::Removed) };
+    let mut at = LogPosition::start_of(segment.base_offset);
+    while let Some(found) = log.header_at(&segment, at.position).await?
+        && found.last_offset < offset
+    {
+        at.position += found.total as u64;
+        at.offset = found.last_offset + 1;
+    }
+    Ok(at)
+}
