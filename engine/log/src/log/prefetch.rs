@@ -30,61 +30,61 @@ impl Log {
         }
         if let Some(watches) = &*self.progress.watches.borrow() {
             match (depth, upcoming) {
-                (_, Upcoming::Append(_)) if !self.replica.replicates_early.get() => (),
+                (_, Upcoming::Append(_)) if !self.replica.replicates_early() => (),
                 (Depth::Parts, _) => prefetch(&**watches),
                 (Depth::Lists, _) => watches.prefetch_lists(),
                 _ => watches.prefetch_armed(),
             }
         }
         match upcoming {
-            Upcoming::Append(batches) => self.prefetch_append(depth, batches),
+            Upcoming::Append(batches) => prefetch_append(self, depth, batches),
             Upcoming::Commit if depth == Depth::Parts => {
                 self.progress.changed.prefetch();
                 self.state.borrow().tail.chunks().iter().rev().take(2).for_each(prefetch);
             }
             // The commit releases its reference to the chunk's memory.
-            Upcoming::Commit if depth == Depth::Lists => self.prefetch_read(depth),
-            Upcoming::Fetch(offset) if offset < self.end() => self.prefetch_read(depth),
+            Upcoming::Commit if depth == Depth::Lists => prefetch_read(self, depth),
+            Upcoming::Fetch(offset) if offset < self.end() => prefetch_read(self, depth),
             Upcoming::Commit | Upcoming::Fetch(_) => (),
         }
     }
+}
 
-    fn prefetch_append(&self, depth: Depth, batches: &[u8]) {
-        let state = self.state.borrow();
-        let (Some(chunk), active) = (state.tail.chunks().back(), state.active()) else { return };
-        match depth {
-            Depth::Struct => (),
-            Depth::Parts => {
-                self.appender.prefetch();
-                prefetch(chunk);
-                prefetch(active);
-                prefetch_end(state.epochs.starts());
+fn prefetch_append(log: &Log, depth: Depth, batches: &[u8]) {
+    let state = log.state.borrow();
+    let (Some(chunk), active) = (state.tail.chunks().back(), state.active()) else { return };
+    match depth {
+        Depth::Struct => (),
+        Depth::Parts => {
+            log.appender.prefetch();
+            prefetch(chunk);
+            prefetch(active);
+            prefetch_end(state.epochs.starts());
+        }
+        Depth::Lists => {
+            chunk.prefetch_marks();
+            if let Index::Memory { indexer, bytes, .. } = &active.index {
+                prefetch(&**indexer);
+                prefetch_end(&bytes.offset_index);
+                prefetch_end(&bytes.time_index);
             }
-            Depth::Lists => {
-                chunk.prefetch_marks();
-                if let Index::Memory { indexer, bytes, .. } = &active.index {
-                    prefetch(&**indexer);
-                    prefetch_end(&bytes.offset_index);
-                    prefetch_end(&bytes.time_index);
-                }
-            }
-            Depth::Items => {
-                chunk.prefetch_room(batches.len());
-                if let Ok(view) = BatchView::parse(batches) {
-                    state.producers.table.prefetch(view.producer_id());
-                }
+        }
+        Depth::Items => {
+            chunk.prefetch_room(batches.len());
+            if let Ok(view) = BatchView::parse(batches) {
+                state.producers.table.prefetch(view.producer_id());
             }
         }
     }
+}
 
-    fn prefetch_read(&self, depth: Depth) {
-        let state = self.state.borrow();
-        let Some(chunk) = state.tail.chunks().back() else { return };
-        match depth {
-            Depth::Struct => (),
-            Depth::Parts => prefetch(chunk),
-            Depth::Lists => chunk.prefetch_marks(),
-            Depth::Items => chunk.prefetch_last_batch(),
-        }
+fn prefetch_read(log: &Log, depth: Depth) {
+    let state = log.state.borrow();
+    let Some(chunk) = state.tail.chunks().back() else { return };
+    match depth {
+        Depth::Struct => (),
+        Depth::Parts => prefetch(chunk),
+        Depth::Lists => chunk.prefetch_marks(),
+        Depth::Items => chunk.prefetch_last_batch(),
     }
 }

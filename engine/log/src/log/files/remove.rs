@@ -27,7 +27,7 @@ impl Log {
         self.close_permanently().await;
         self.leave_tombstone().await?;
         let volume = self.volume();
-        let away = self.rename_away(&volume).await?;
+        let away = rename_away(self, &volume).await?;
         let io = self.io.clone();
         sync(&io, volume.dir()).await?;
         let background = volume.discarder.clone();
@@ -67,22 +67,22 @@ impl Log {
         }
         self.cold.forget(self.files.content(), None);
     }
+}
 
-    /// Renames the directory to a `-delete` name, and returns the new path.
-    async fn rename_away(&self, volume: &Volume) -> Result<PathBuf, IoFailure> {
-        let directory = self.directory();
-        let mut away = self.directory_in(volume, DirectoryStage::Delete(self.id.topic));
-        let mut renamed = rename(&self.io, &directory, &away).await;
-        let is_taken = |kind| matches!(kind, ErrorKind::DirectoryNotEmpty | ErrorKind::AlreadyExists);
-        if renamed.as_ref().is_err_and(|failure| is_taken(failure.source.kind())) {
-            // An earlier replica of this partition is still being deleted.
-            away = self.directory_in(volume, DirectoryStage::Delete(self.new_id()));
-            renamed = rename(&self.io, &directory, &away).await;
-        }
-        match renamed {
-            // NotFound is no error: an earlier attempt has renamed the directory, or it was deleted externally.
-            Err(failure) if failure.source.kind() != ErrorKind::NotFound => Err(failure),
-            _ => Ok(away),
-        }
+/// Renames the directory to a `-delete` name, and returns the new path.
+async fn rename_away(log: &Log, volume: &Volume) -> Result<PathBuf, IoFailure> {
+    let directory = log.directory();
+    let mut away = log.directory_in(volume, DirectoryStage::Delete(log.id.topic));
+    let mut renamed = rename(&log.io, &directory, &away).await;
+    let is_taken = |kind| matches!(kind, ErrorKind::DirectoryNotEmpty | ErrorKind::AlreadyExists);
+    if renamed.as_ref().is_err_and(|failure| is_taken(failure.source.kind())) {
+        // An earlier replica of this partition is still being deleted.
+        away = log.directory_in(volume, DirectoryStage::Delete(log.new_id()));
+        renamed = rename(&log.io, &directory, &away).await;
+    }
+    match renamed {
+        // NotFound is no error: an earlier attempt has renamed the directory, or it was deleted externally.
+        Err(failure) if failure.source.kind() != ErrorKind::NotFound => Err(failure),
+        _ => Ok(away),
     }
 }

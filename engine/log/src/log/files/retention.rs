@@ -79,7 +79,8 @@ impl RetentionCheck<'_> {
         }
         let (gone, fate) = {
             let state = log.state.borrow();
-            candidates.retain(|(base, _)| !log.keeps_for_epoch(&state, *base));
+            let bases = || state.segments.iter().rev().map(|segment| segment.base_offset);
+            candidates.retain(|(base, _)| !log.replica.keeps_for_epoch(*base, bases(), state.end()));
             // DeleteRecords leaves segments below the log start offset if they were not closed yet.
             let below = state.below(state.local_start());
             let fate =

@@ -16,7 +16,7 @@ impl Log {
     /// On the leader: sets whether followers may fetch new batches before they are committed here. Batches
     /// that are already fetchable stay so. [`begin_epoch`](Self::begin_epoch) turns it off.
     pub fn allow_early_replication(&self, is_allowed: bool) {
-        self.replica.replicates_early.set(is_allowed);
+        self.replica.allow_early_replication(is_allowed);
     }
 
     /// On the leader: records that every in-sync follower has the records below `offset`. The high watermark
@@ -37,19 +37,12 @@ impl Log {
 
     /// Makes retention keep the last batch until the first [`begin_epoch`](Self::begin_epoch).
     pub fn await_role(&self) {
-        self.replica.awaits_role.set(true);
-    }
-
-    /// Whether retention must keep the segment at `base_offset`: the log has no role yet, and no later segment has a batch.
-    pub(crate) fn keeps_for_epoch(&self, state: &LogState, base_offset: i64) -> bool {
-        let later = base_offset + 1..state.end();
-        self.replica.awaits_role.get()
-            && !state.segments.iter().rev().any(|next| later.contains(&next.base_offset))
+        self.replica.await_role();
     }
 
     /// Lets followers fetch the batch that was just appended, if that is safe.
     pub(crate) fn replicate_early(&self, state: &mut LogState) {
-        if !self.replica.replicates_early.get() || !state.has_committed_in(self.leader_epoch()) {
+        if !self.replica.replicates_early() || !state.has_committed_in(self.leader_epoch()) {
             return;
         }
         // If an earlier batch is uncommitted, its commit wakes the followers. Waking every waiter for each

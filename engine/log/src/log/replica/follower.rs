@@ -14,6 +14,7 @@ use thalweg_engine_format::state::produced::BatchOffsets;
 use thalweg_engine_io::error::{AppendError, Rejection};
 use thalweg_engine_journal::journal::Lane;
 
+use super::wide_gap::{cross_gap, is_behind_wide_gap};
 use crate::log::append::produce::NewBatch;
 use crate::log::history::truncation::append_error;
 use crate::log::{Isolation, Log, LogState, ReadRequest};
@@ -96,8 +97,8 @@ impl Log {
             if last_offset < self.end() {
                 continue;
             }
-            if self.is_behind_wide_gap(last_offset) {
-                self.cross_gap(&lock, base_offset).await?;
+            if is_behind_wide_gap(self.end(), last_offset) {
+                cross_gap(self, &lock, base_offset).await?;
             }
             if self.should_leave_journal() {
                 lock = self.leave_journal(lock).await;

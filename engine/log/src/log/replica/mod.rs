@@ -1,60 +1,29 @@
 //! The log as one of a partition's replicas: its role, its leader epochs and its high watermark.
-//!
-//! Invariant: the epoch and the leadership change together. That takes no lock, so an append checks the role in the step in which it
-//! assigns offsets.
 
 mod early;
 mod follower;
+mod role;
 mod wide_gap;
 
-use std::cell::Cell;
 use std::ops::Range;
 
 use thalweg_engine_format::batch::BatchHeader;
 use thalweg_engine_format::state::EpochEnd;
-use thalweg_engine_format::state::seed::LogSeed;
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::canary::Canary;
 use thalweg_protocol::batch::MAGIC;
 
 use super::{Isolation, Log};
 
-pub(crate) struct Replica {
-    role: Cell<LogRole>,
-    /// Followers may fetch batches before they are committed.
-    pub(super) replicates_early: Cell<bool>,
-    /// Whether the log was loaded at the startup of a cluster member and has not become leader or follower yet.
-    awaits_role: Cell<bool>,
-    end_at_open: Option<i64>,
-}
-
-/// A log's leader epoch, and whether this broker leads in it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LogRole {
-    leader_epoch: i32,
-    leads: bool,
-}
-
-impl Replica {
-    pub fn new(seed: &LogSeed, leader_epoch: i32) -> Replica {
-        let role = Cell::new(LogRole { leader_epoch, leads: seed.high_watermark().is_none() });
-        let end_at_open = (seed.corruption.is_none() && seed.left_out.is_none()).then_some(seed.end_offset);
-        Replica { role, replicates_early: Cell::new(false), awaits_role: Cell::new(false), end_at_open }
-    }
-
-    pub fn leads(&self) -> bool {
-        self.role.get().leads
-    }
-}
+pub use role::LogRole;
+pub(crate) use role::Replica;
 
 impl Log {
     /// Starts a leader epoch, as leader or as follower. A follower rejects producers' batches, including
     /// those that are already waiting. A leader starts the epoch at its log end offset, even before it
     /// appends a record.
     pub fn begin_epoch(&self, epoch: i32, leads: bool) {
-        self.replica.role.set(LogRole { leader_epoch: epoch, leads });
-        self.replica.awaits_role.set(false);
-        self.allow_early_replication(false);
+        self.replica.begin_epoch(epoch, leads);
         self.set_replicated(-1);
         if leads {
             let mut state = self.state.borrow_mut();
@@ -68,7 +37,7 @@ impl Log {
 
     /// The role that the last [`begin_epoch`](Self::begin_epoch) has set.
     pub fn role(&self) -> LogRole {
-        self.replica.role.get()
+        self.replica.role()
     }
 
     /// As [`wait_past`](Self::wait_past), and also resolves when the log no longer has this `role`.
@@ -121,13 +90,13 @@ impl Log {
 
     /// The log end offset when this process opened or created the log. None if recovery could not restore the whole log.
     pub fn end_at_open(&self) -> Option<i64> {
-        self.replica.end_at_open
+        self.replica.end_at_open()
     }
 
     /// The leader epoch that is written into appended batches. A standalone broker bumps it after every
     /// unclean shutdown; in a cluster, [`begin_epoch`](Self::begin_epoch) sets it.
     pub fn leader_epoch(&self) -> i32 {
-        self.role().leader_epoch
+        self.replica.leader_epoch()
     }
 
     /// The end offset of `epoch`, for an OffsetForLeaderEpoch response.

@@ -18,6 +18,7 @@ use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_io::io::PAGE_BYTES;
 use thalweg_engine_io::reactor::sync::{Notified, Notify};
 
+use super::eviction::{drop_idle_chunks, evict_tail, has_large_last_chunk, holds_chunk};
 use crate::bounds::{
     CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, CHUNK_SHARE_MIN, MANY_LOGS, MANY_LOGS_MIN, SCANNED_LOGS_PER_TURN,
     SEGMENT_BACKLOG_BYTES, SEGMENT_WRITERS, SLOW_CHUNKS_SHARE,
@@ -44,8 +45,7 @@ impl TailShare {
 
     /// Some of this directory's logs that have a large last chunk. It forgets those that no longer have one.
     fn with_large_last_chunks(&self) -> Vec<Rc<Log>> {
-        let is_current =
-            |log: &Rc<Log>| log.has_large_last_chunk() && std::ptr::eq(self, &log.volume().tails);
+        let is_current = |log: &Rc<Log>| has_large_last_chunk(log) && std::ptr::eq(self, &log.volume().tails);
         let (mut large, mut logs, mut stale) = (self.large.borrow_mut(), Vec::new(), Vec::new());
         for (id, log) in large.iter() {
             match log.upgrade::<Log>().filter(is_current) {
@@ -203,7 +203,7 @@ impl TailCache {
 
     /// Makes a log's last chunk a candidate for eviction, if it is large and the cache is over budget.
     pub(crate) fn note_last_chunk(&self, log: &Rc<Log>) {
-        if self.is_over() && log.has_large_last_chunk() {
+        if self.is_over() && has_large_last_chunk(log) {
             log.volume().tails.large.borrow_mut().insert(log.id(), QueuedLog::new(log));
         }
     }
@@ -212,7 +212,7 @@ impl TailCache {
     /// If there are many, each call continues where the last one has stopped.
     pub fn trim(&self, log: impl Fn(PartitionId) -> Option<Rc<Log>>) {
         let keeps_chunks = |log: Rc<Log>| {
-            log.drop_idle_chunks();
+            drop_idle_chunks(&log);
             self.note_last_chunk(&log);
             log.has_tail()
         };
@@ -260,7 +260,7 @@ impl TailCache {
         for _ in 0..sealed {
             let Some((log, first_offset)) = share.sealed.borrow().front().cloned() else { return false };
             // The chunk may be gone already, because it was idle, or its segment or log was deleted.
-            if let Some(log) = log.upgrade::<Log>().filter(|log| log.holds_chunk(first_offset)) {
+            if let Some(log) = log.upgrade::<Log>().filter(|log| holds_chunk(log, first_offset)) {
                 if self.bytes.get() <= self.bytes_max {
                     return false;
                 }
@@ -284,7 +284,7 @@ impl TailCache {
         let has_excess = || self.bytes.get() > kept_bytes && share.bytes.get() > self.share_bytes / 2;
         while has_excess() {
             let logs = share.with_large_last_chunks();
-            if logs.iter().filter(|log| has_excess() && log.evict_tail()).count() == 0 {
+            if logs.iter().filter(|log| has_excess() && evict_tail(log)).count() == 0 {
                 return !logs.is_empty() && self.is_full_for(share);
             }
         }

@@ -53,16 +53,6 @@ impl Log {
         sealed
     }
 
-    /// Whether the oldest chunk in memory is sealed and starts at or before `first_offset`.
-    pub(super) fn holds_chunk(&self, first_offset: Offset) -> bool {
-        self.state
-            .borrow()
-            .tail
-            .chunks()
-            .front()
-            .is_some_and(|chunk| chunk.sealed && chunk.first_offset() <= first_offset)
-    }
-
     /// Evicts the oldest chunk if it is completely written to its segment. Returns whether it was evicted.
     pub(crate) fn drop_oldest_chunk(&self) -> bool {
         let mut state = self.state.borrow_mut();
@@ -80,43 +70,6 @@ impl Log {
 
     pub fn has_tail(&self) -> bool {
         !self.state.borrow().tail.chunks().is_empty()
-    }
-
-    /// Evicts chunks that have been idle for long, including the open one, so that an idle log holds no memory.
-    pub(crate) fn drop_idle_chunks(&self) {
-        let now = self.io.now();
-        let mut state = self.state.borrow_mut();
-        loop {
-            let (synced, end) = (state.offsets.synced_end(), state.offsets.end());
-            let idle = |chunk: &Chunk| now.since(chunk.touched).as_millis() >= u128::from(CHUNK_IDLE_MS);
-            let droppable =
-                |chunk: &Chunk| idle(chunk) && chunk.end_offset <= synced && (chunk.sealed || synced == end);
-            if !state.tail.chunks().front().is_some_and(droppable) || !self.drop_front(&mut state) {
-                return;
-            }
-        }
-    }
-
-    /// Whether the tail is a single chunk above the size of a slow log's, which a flush makes evictable. A log that is exempt
-    /// from backpressure does not count, because its flushes may never catch up.
-    pub(super) fn has_large_last_chunk(&self) -> bool {
-        let is_large = |state: &LogState| {
-            let chunks = state.tail.chunks();
-            chunks.len() == 1 && chunks[0].capacity() > CHUNK_BYTES_MIN
-        };
-        self.with_state(is_large) && self.claim() == Claim::Spare && !self.is_failing() && !self.is_removed()
-    }
-
-    /// Evicts the whole tail if it is committed and written, and returns whether it did. The last partial page stays in
-    /// memory, so the next append does not wait for a read.
-    pub(super) fn evict_tail(&self) -> bool {
-        let state = &mut *self.state.borrow_mut();
-        if !state.offsets.is_flushed() {
-            return false;
-        }
-        state.tail.keep_last_page(state.offsets.written());
-        while self.drop_front(state) {}
-        true
     }
 
     /// Reads the active segment's last partial page, with which the next chunk must start.
@@ -145,4 +98,51 @@ impl Log {
         }
         Ok(buf[..wanted].to_vec())
     }
+}
+
+/// Whether the oldest chunk in memory is sealed and starts at or before `first_offset`.
+pub(super) fn holds_chunk(log: &Log, first_offset: Offset) -> bool {
+    log.state
+        .borrow()
+        .tail
+        .chunks()
+        .front()
+        .is_some_and(|chunk| chunk.sealed && chunk.first_offset() <= first_offset)
+}
+
+/// Evicts chunks that have been idle for long, including the open one, so that an idle log holds no memory.
+pub(super) fn drop_idle_chunks(log: &Log) {
+    let now = log.io.now();
+    let mut state = log.state.borrow_mut();
+    loop {
+        let (synced, end) = (state.offsets.synced_end(), state.offsets.end());
+        let idle = |chunk: &Chunk| now.since(chunk.touched).as_millis() >= u128::from(CHUNK_IDLE_MS);
+        let droppable =
+            |chunk: &Chunk| idle(chunk) && chunk.end_offset <= synced && (chunk.sealed || synced == end);
+        if !state.tail.chunks().front().is_some_and(droppable) || !log.drop_front(&mut state) {
+            return;
+        }
+    }
+}
+
+/// Whether the tail is a single chunk above the size of a slow log's, which a flush makes evictable. A log that is exempt
+/// from backpressure does not count, because its flushes may never catch up.
+pub(super) fn has_large_last_chunk(log: &Log) -> bool {
+    let is_large = |state: &LogState| {
+        let chunks = state.tail.chunks();
+        chunks.len() == 1 && chunks[0].capacity() > CHUNK_BYTES_MIN
+    };
+    log.with_state(is_large) && log.claim() == Claim::Spare && !log.is_failing() && !log.is_removed()
+}
+
+/// Evicts the whole tail if it is committed and written, and returns whether it did. The last partial page stays in
+/// memory, so the next append does not wait for a read.
+pub(super) fn evict_tail(log: &Log) -> bool {
+    let state = &mut *log.state.borrow_mut();
+    if !state.offsets.is_flushed() {
+        return false;
+    }
+    state.tail.keep_last_page(state.offsets.written());
+    while log.drop_front(state) {}
+    true
 }
