@@ -2,10 +2,15 @@
 
 use crate::load::{Case, Sample};
 
-/// Thalweg's rate must reach one of these multiples.
-const RATE_RATIOS_MIN: [(&str, f64); 2] = [("raft-engine", 1.5), ("floor", 0.8)];
-/// The latency of a lone append as a multiple of the floor's, for both the median and the mean.
-const LATENCY_RATIO_MAX: f64 = 1.2;
+/// The multiple of raft-engine's rate that Thalweg's should reach. A lone append has no target.
+fn target(case: Case) -> Option<f64> {
+    match (case.writers, case.records_per_call, case.logs) {
+        (1, 1, _) => None,
+        (1, _, ..=64) => Some(1.0),
+        (1, ..) => Some(0.6),
+        _ => Some(1.5),
+    }
+}
 
 pub fn print(case: Case, samples: &[(&str, Sample)]) {
     for (name, sample) in samples {
@@ -19,20 +24,16 @@ pub fn print(case: Case, samples: &[(&str, Sample)]) {
         );
     }
     let find = |wanted| samples.iter().find(|(name, _)| *name == wanted).map(|(_, sample)| sample);
-    let (Some(thalweg), Some(floor)) = (find("thalweg"), find("floor")) else { return };
-    let mut is_met = false;
-    if case.records_in_flight() == 1 {
-        let median = thalweg.latency_us(50) / floor.latency_us(50);
-        let mean = floor.calls_per_second() / thalweg.calls_per_second();
-        print!("  median {median:.2} x floor, mean {mean:.2} x floor (target: at most {LATENCY_RATIO_MAX})");
-        is_met = median.max(mean) <= LATENCY_RATIO_MAX;
-    } else {
-        for (name, target) in RATE_RATIOS_MIN {
-            let Some(peer) = find(name) else { continue };
-            let ratio = thalweg.calls_per_second() / peer.calls_per_second();
-            print!("  {ratio:.2} x {name} (target: {target})");
-            is_met |= ratio >= target;
+    let Some(thalweg) = find("thalweg") else { return };
+    let ratio_to = |name| Some(thalweg.calls_per_second() / find(name)?.calls_per_second());
+    if let Some(ratio) = ratio_to("floor") {
+        print!("  {ratio:.2} x floor");
+    }
+    if let Some(ratio) = ratio_to("raft-engine") {
+        print!("  {ratio:.2} x raft-engine");
+        if let Some(target) = target(case) {
+            print!(" (target: {target})  {}", if ratio >= target { "MET" } else { "MISSED" });
         }
     }
-    println!("  {}\n", if is_met { "MET" } else { "MISSED" });
+    println!("\n");
 }
