@@ -15,8 +15,8 @@ use tokio::sync::RwLock;
 
 use crate::Types;
 
-/// The entries of one batch must fit `Options::batch_bytes_max`.
-const ENTRIES_PER_BATCH: usize = 256;
+/// A leader may send more at once than fits `Options::batch_bytes_max`. A larger entry gets an append of its own.
+const APPEND_BYTES: usize = 1 << 20;
 const READ_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -134,10 +134,13 @@ impl RaftLogStorage<Types> for LogStore {
         {
             self.entries.restart_at(first.log_id.index).await?;
         }
-        for entries in entries.chunks(ENTRIES_PER_BATCH) {
-            let records = entries.iter().map(encode).collect::<io::Result<Vec<_>>>()?;
+        let records = entries.iter().map(encode).collect::<io::Result<Vec<_>>>()?;
+        let (mut first, mut rest) = (0, &records[..]);
+        while !rest.is_empty() {
+            let (appended, later) = rest.split_at(count_within(rest, APPEND_BYTES));
             let mut batch = self.engine.batch();
-            batch.append_at(&self.entries, entries[0].log_id.index, records);
+            batch.append_at(&self.entries, entries[first].log_id.index, appended);
+            (first, rest) = (first + appended.len(), later);
             batch.commit_async().await?;
         }
         callback.io_completed(Ok(()));
@@ -159,6 +162,16 @@ impl RaftLogStorage<Types> for LogStore {
         self.remove_before(last.index + 1).await?;
         Ok(self.states.delete_before(current).await?)
     }
+}
+
+/// How many of the first records have values of at most `bytes_max` in all, but at least one.
+fn count_within(records: &[Record], bytes_max: usize) -> usize {
+    let mut bytes = 0;
+    let fits = |record: &&Record| {
+        bytes += record.value.as_ref().map_or(0, |value| value.len());
+        bytes <= bytes_max
+    };
+    records.iter().take_while(fits).count().max(1)
 }
 
 async fn last<T: DeserializeOwned>(log: &LogHandle) -> io::Result<Option<T>> {
