@@ -27,7 +27,7 @@ pub(super) struct Catalog {
     topics: HashMap<String, Uuid>,
     /// A held file whose topic has no log, so that its name is unknown.
     orphan: Option<PathBuf>,
-    /// The logs whose directories are gone, and the directory in which they were.
+    /// The logs whose directories are gone or incomplete, and the directory in which they were.
     missing: MissingLogs,
     dir: PathBuf,
 }
@@ -73,14 +73,17 @@ impl Catalog {
         mut missing: MissingLogs,
         held: &[(PartitionId, PathBuf)],
     ) -> bool {
-        let known: HashSet<_> = self.logs.values().chain(held.iter().map(|(id, _)| id)).collect();
+        let served = self.logs.iter().filter(|(name, _)| !missing.contains_key(name)).map(|(_, id)| id);
+        let known: HashSet<_> = served.chain(held.iter().map(|(id, _)| id)).collect();
         let before = missing.len();
-        missing.retain(|name, topic| {
+        missing.retain(|name, log| {
             !RESERVED_NAMES.contains(&&*name.topic)
-                && topic.is_none_or(|topic| !known.contains(&PartitionId { topic, index: name.partition }))
+                && log
+                    .topic
+                    .is_none_or(|topic| !known.contains(&PartitionId { topic, index: name.partition }))
         });
         let has_skipped = missing.len() < before;
-        for (name, id) in missing.iter().filter_map(|(name, id)| Some((name, (*id)?))) {
+        for (name, id) in missing.iter().filter_map(|(name, log)| Some((name, log.topic?))) {
             if !self.topics.values().any(|taken| *taken == id) {
                 self.topics.entry(name.topic.clone()).or_insert(id);
             }
@@ -91,6 +94,10 @@ impl Catalog {
 
     pub fn missing(&self) -> &MissingLogs {
         &self.missing
+    }
+
+    pub fn id_of(&self, name: &TopicPartition) -> Option<PartitionId> {
+        self.logs.get(name).copied()
     }
 
     pub fn forget_missing(&mut self, name: &TopicPartition) {
@@ -113,11 +120,11 @@ impl Catalog {
             return Err(invalid(&"it is reserved for the broker"));
         }
         let name = TopicPartition { topic: topic.to_owned(), partition: partition.cast_signed() };
-        if let Some(id) = self.logs.get(&name) {
-            return Ok((name, *id));
-        }
         if self.missing.contains_key(&name) {
             return Err(Error::Corrupt(missing::damage(&self.dir, &name)));
+        }
+        if let Some(id) = self.logs.get(&name) {
+            return Ok((name, *id));
         }
         if partition >= EMBEDDED_PARTITIONS_MAX {
             return Err(Error::InvalidArgument(format!(

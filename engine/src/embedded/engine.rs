@@ -97,7 +97,8 @@ impl Engine {
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] for another name or partition, and [`Error::Corrupt`] if recovery has found the log damaged.
-    /// A log whose directory is missing counts as damaged, until that is back or [`delete_log`](Self::delete_log) has been called.
+    /// So is a log whose directory is missing or lacks its first or last records, until the files are back or
+    /// [`delete_log`](Self::delete_log) has been called. The error also says how to go on with an older copy.
     pub fn log(&self, name: &str, partition: u32) -> Result<LogHandle, Error> {
         self.log_async(name, partition).wait()
     }
@@ -146,7 +147,7 @@ impl Engine {
     pub fn delete_log(&self, name: &str, partition: u32) -> Pending<()> {
         let missing = TopicPartition { topic: name.to_owned(), partition: partition.cast_signed() };
         if lock(&self.shared().catalog).missing().contains_key(&missing) {
-            return self.shared().queues[0].run(async |shard| shard.store_missing(Some(missing)).await);
+            return self.shared().queues[0].run(async |shard| shard.delete_missing(missing).await);
         }
         let resolved = lock(&self.shared().catalog).resolve_for_deletion(name, partition);
         match resolved {

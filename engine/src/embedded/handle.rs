@@ -16,7 +16,8 @@ use super::{Engine, Error, Record, Records, Retention};
 /// One log of an [`Engine`]: a sequence of records, each with an offset that counts up from 0.
 ///
 /// Clones refer to the same log, and any thread may use them. A handle keeps its engine open, unless that is
-/// [closed](Engine::close) explicitly. Operations start in the order of their calls. Reads see only acknowledged records.
+/// [closed](Engine::close) explicitly. Changes take effect in the order of their calls. Reads and [`offsets`](Self::offsets)
+/// show what is acknowledged, so await a change before you look for its effect.
 #[derive(Clone)]
 pub struct LogHandle {
     pub(super) engine: Engine,

@@ -208,6 +208,16 @@ impl Shard {
         }
     }
 
+    /// Durably deletes what is left of a missing log, on whichever shard, and then its entry in the list.
+    pub async fn delete_missing(&self, name: TopicPartition) -> Result<(), Error> {
+        let remains = lock(&self.shared.catalog).id_of(&name);
+        if let Some(id) = remains {
+            let name = name.clone();
+            self.shared.queue_of(id).run_removal(async move |shard| shard.delete(&name, id).await).await?;
+        }
+        self.store_missing(Some(name)).await
+    }
+
     /// Durably stores the catalog's missing logs, after it has deleted one of them.
     pub async fn store_missing(&self, deleted: Option<TopicPartition>) -> Result<(), Error> {
         let _listing = self.listing.acquire(1).await;

@@ -1,4 +1,4 @@
-//! Logs whose directories are gone.
+//! Logs whose directories are gone or incomplete.
 
 use super::snapshot::closed_directory;
 use crate::{Engine, Error, Options, Snapshot};
@@ -37,4 +37,33 @@ fn a_deleted_log_is_not_missing() {
     let dir = closed_directory(root.path());
     Engine::open(&dir, Options::default()).unwrap().delete_log("a", 0).wait().unwrap();
     assert_eq!(Engine::open(&dir, Options::default()).unwrap().logs(), [("b".to_owned(), 0)]);
+}
+
+/// The log was served without those records, and gave their offsets to new ones.
+#[test]
+fn a_log_without_its_first_or_last_segment_is_an_error_until_that_is_back_or_given_up() {
+    for (segment, left) in [(0, 1..3), (2, 0..2)] {
+        let root = tempfile::tempdir().unwrap();
+        let (dir, away) = (closed_directory(root.path()), root.path().join("away"));
+        let file = dir.join(format!("a-0/{segment:020}.log"));
+        let open = || Engine::open(&dir, Options::default().shards(2)).unwrap();
+        let offsets = |engine: Engine| engine.log("a", 0).and_then(|log| log.offsets().wait());
+        let take_away = || {
+            std::fs::rename(&file, &away).unwrap();
+            for _ in 0..2 {
+                assert!(matches!(offsets(open()), Err(Error::Corrupt(_))) && open().log("b", 0).is_ok());
+            }
+            assert!(matches!(open().backup(root.path().join("backup")), Err(Error::Corrupt(_))));
+        };
+        take_away();
+        std::fs::rename(&away, &file).unwrap();
+        assert_eq!(offsets(open()).unwrap(), 0..3);
+        take_away();
+        let list = std::fs::read(dir.join("thalweg.missing")).unwrap();
+        std::fs::write(dir.join("thalweg.missing"), "\n").unwrap();
+        assert_eq!(offsets(open()).unwrap(), left);
+        std::fs::write(dir.join("thalweg.missing"), list).unwrap();
+        open().delete_log("a", 0).wait().unwrap();
+        assert_eq!(offsets(open()).unwrap(), 0..0);
+    }
 }

@@ -143,7 +143,8 @@ async fn attempt(io: &Io, dir: &Path) -> Result<DirectorySnapshot> {
         }
     }
     for name in missing::read(io, dir).await?.into_keys() {
-        logs.entry(name).or_insert_with_key(|name| Err(missing::damage(dir, name)));
+        let damage = missing::damage(dir, &name);
+        logs.insert(name, Err(damage));
     }
     Ok(DirectorySnapshot { dir: dir.to_owned(), logs })
 }

@@ -1,14 +1,15 @@
-//! Remembers the logs of a library whose directories are gone. A broker has its metadata for that.
+//! Remembers the logs of a library whose directories are gone, or lack their first or last records. A broker has its metadata for that.
 //!
 //! A checkpoint shows such a log only until the next recovery replaces it. Invariant: the list has the log before that recovery
-//! begins, and until its directory is back or the program deletes it.
+//! begins, and until its files are back or the program deletes it.
 
 use std::collections::{BTreeMap, HashSet};
 use std::path::Path;
 
 use thalweg_engine_format::format::names::{DirectoryStage, PartitionDirectory};
 use thalweg_engine_format::format::offset_checkpoint::{self, RECOVERY_POINT_FILE_NAME};
-use thalweg_engine_format::format::topic_id;
+use thalweg_engine_format::format::{meta_properties, topic_id};
+use thalweg_engine_format::state::seed::SegmentSeed;
 use thalweg_engine_io::error::{Corruption, IoContext, IoFailure};
 use thalweg_engine_io::id::{PartitionId, TopicPartition};
 use thalweg_engine_io::io::DirEntry;
@@ -18,13 +19,46 @@ use thalweg_engine_journal::journal::sidecar::Tombstone;
 use uuid::Uuid;
 
 use super::{Result, damaged};
-use crate::recovery::checkpoints::Checkpoints;
+use crate::recovery::checkpoints::{Checkpoints, Stored};
+use crate::recovery::directory::{has, segments_on_disk};
 
 const FILE_NAME: &str = "thalweg.missing";
 const UNKNOWN_ID: &str = "-";
 
-/// Each missing log with its topic id. A backup does not record the ids.
-pub type MissingLogs = BTreeMap<TopicPartition, Option<Uuid>>;
+pub type MissingLogs = BTreeMap<TopicPartition, Missing>;
+
+/// What a checkpoint has recorded of a log. A backup records none of it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Missing {
+    pub topic: Option<Uuid>,
+    extent: Option<Extent>,
+}
+
+/// Where the records of a log that is not empty begin and end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Extent {
+    log_start: i64,
+    last_segment: i64,
+    last_bytes: u64,
+}
+
+impl Extent {
+    fn of(stored: &Stored) -> Option<Extent> {
+        let (log_start, synced) = (stored.log_start, stored.synced);
+        (log_start < synced.offset).then_some(Extent {
+            log_start,
+            last_segment: synced.segment,
+            last_bytes: synced.position,
+        })
+    }
+
+    /// A segment is deleted or shortened only after a checkpoint has recorded that, so no crash explains a lack.
+    fn is_within(self, on_disk: &[SegmentSeed]) -> bool {
+        let is_last = |it: &SegmentSeed| it.base_offset == self.last_segment && it.bytes >= self.last_bytes;
+        on_disk.first().is_some_and(|first| first.base_offset <= self.log_start)
+            && (self.last_bytes == 0 || on_disk.iter().any(is_last))
+    }
+}
 
 /// Durably brings the list up to date, and returns it. Call it before recovery.
 pub async fn update(io: &Io, dir: &Path) -> Result<MissingLogs> {
@@ -32,12 +66,27 @@ pub async fn update(io: &Io, dir: &Path) -> Result<MissingLogs> {
     let listed = read(io, dir).await?;
     let mut missing = with_records(io, dir, &entries).await?;
     missing.extend(listed.clone());
-    for entry in entries.iter().filter_map(|entry| PartitionDirectory::parse(&entry.name)) {
-        let name = TopicPartition { topic: entry.topic, partition: entry.partition };
-        // A deletion may have failed to leave its tombstone.
-        if entry.stage == DirectoryStage::Live
-            || matches!(entry.stage, DirectoryStage::Delete(_)) && !listed.contains_key(&name)
-        {
+    // Its own metadata tells a broker what its logs should have, and it may have changed them since the list was written.
+    let has_broker = has(&entries, meta_properties::FILE_NAME);
+    for entry in &entries {
+        let Some(PartitionDirectory { topic, partition, stage }) = PartitionDirectory::parse(&entry.name)
+        else {
+            continue;
+        };
+        let name = TopicPartition { topic, partition };
+        let is_settled = match (stage, missing.get(&name).and_then(|it| it.extent).filter(|_| !has_broker)) {
+            // Recovery reports a directory that cannot be listed.
+            (DirectoryStage::Live, Some(extent)) => io
+                .list_dir(&dir.join(&entry.name))
+                .await
+                .ok()
+                .is_none_or(|files| extent.is_within(&segments_on_disk(&files))),
+            (DirectoryStage::Live, None) => true,
+            // A deletion may have failed to leave its tombstone.
+            (DirectoryStage::Delete(_), _) => !listed.contains_key(&name),
+            _ => false,
+        };
+        if is_settled {
             missing.remove(&name);
         }
     }
@@ -59,7 +108,7 @@ async fn with_records(io: &Io, dir: &Path, entries: &[DirEntry]) -> Result<Missi
             .into_iter()
             .flatten()
             .map(|end| end.into_pair());
-        return Ok(ends.filter(|(_, end)| *end > 0).map(|(name, _)| (name, None)).collect());
+        return Ok(ends.filter(|(_, end)| *end > 0).map(|(name, _)| (name, Missing::default())).collect());
     }
     let deleted: HashSet<_> =
         entries.iter().filter_map(|entry| Some(Tombstone::parse(&entry.name)?.partition)).collect();
@@ -69,7 +118,8 @@ async fn with_records(io: &Io, dir: &Path, entries: &[DirEntry]) -> Result<Missi
     };
     let stored =
         checkpoints.partitions.values().filter(|stored| stored.synced.offset > 0 && is_current(&stored.id));
-    Ok(stored.map(|stored| (stored.name.clone(), Some(stored.id.topic))).collect())
+    let missing = |stored: &Stored| Missing { topic: Some(stored.id.topic), extent: Extent::of(stored) };
+    Ok(stored.map(|stored| (stored.name.clone(), missing(stored))).collect())
 }
 
 pub(super) async fn read(io: &Io, dir: &Path) -> Result<MissingLogs> {
@@ -91,26 +141,44 @@ pub async fn store(io: &Io, dir: &Path, missing: &MissingLogs) -> Result<(), IoF
 
 /// The error for a use of a missing log.
 pub fn damage(dir: &Path, name: &TopicPartition) -> Corruption {
-    let what = "the directory of this log is missing, and has had records. Close the engine, and put it back. If it is lost, call \
-                Engine::delete_log";
+    let what = format!(
+        "the directory of this log is missing, or lacks records that it has had. Close the engine, and put its files back. If they \
+         are lost, call Engine::delete_log. To go on with what is left, remove the line of {name} from {FILE_NAME} instead"
+    );
     damaged(&dir.join(name.to_string()), what)
 }
 
 fn encode(missing: &MissingLogs) -> String {
-    let line = |(name, id): (&TopicPartition, &Option<Uuid>)| {
-        format!("{name} {}\n", id.map_or(UNKNOWN_ID.to_owned(), topic_id::format))
+    let line = |(name, Missing { topic, extent }): (&TopicPartition, &Missing)| {
+        let extent = extent.map(|it| format!(" {} {} {}", it.log_start, it.last_segment, it.last_bytes));
+        format!(
+            "{name} {}{}\n",
+            topic.map_or(UNKNOWN_ID.to_owned(), topic_id::format),
+            extent.unwrap_or_default()
+        )
     };
     missing.iter().map(line).collect()
 }
 
 fn decode(bytes: &[u8]) -> Option<MissingLogs> {
     let entry = |line: &str| {
-        let (name, id) = line.split_once(' ')?;
+        let words = Vec::from_iter(line.split_ascii_whitespace());
+        let [name, id, extent @ ..] = &words[..] else { return None };
         let name = PartitionDirectory::parse(name).filter(|name| name.stage == DirectoryStage::Live)?;
-        let id = if id == UNKNOWN_ID { None } else { Some(topic_id::parse(id).ok()?) };
-        Some((TopicPartition { topic: name.topic, partition: name.partition }, id))
+        let topic = if *id == UNKNOWN_ID { None } else { Some(topic_id::parse(id).ok()?) };
+        let extent = match extent {
+            [] => None,
+            [start, segment, bytes] => Some(Extent {
+                log_start: start.parse().ok()?,
+                last_segment: segment.parse().ok()?,
+                last_bytes: bytes.parse().ok()?,
+            }),
+            _ => return None,
+        };
+        Some((TopicPartition { topic: name.topic, partition: name.partition }, Missing { topic, extent }))
     };
-    str::from_utf8(bytes).ok()?.lines().map(entry).collect()
+    // An editor may leave an empty line, or another line ending.
+    str::from_utf8(bytes).ok()?.lines().filter(|line| !line.trim().is_empty()).map(entry).collect()
 }
 
 #[cfg(test)]
@@ -120,8 +188,9 @@ mod tests {
     #[test]
     fn a_list_reads_back_and_no_changed_byte_drops_a_log() {
         let name = |topic: &str, partition| TopicPartition { topic: topic.to_owned(), partition };
-        let missing =
-            MissingLogs::from([(name("a-b", 0), Some(Uuid::from_u128(77))), (name("votes", 12), None)]);
+        let extent = Some(Extent { log_start: 3, last_segment: 10, last_bytes: 700 });
+        let known = Missing { topic: Some(Uuid::from_u128(77)), extent };
+        let missing = MissingLogs::from([(name("a-b", 0), known), (name("votes", 12), Missing::default())]);
         let bytes = encode(&missing).into_bytes();
         assert_eq!(decode(&bytes), Some(missing));
         for (at, byte) in (0..bytes.len()).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))) {
