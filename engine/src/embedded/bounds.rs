@@ -40,3 +40,9 @@ pub(crate) const EMBEDDED_PURGES_MAX: usize = 4;
 
 /// The truncations and deletions that a shard runs at a time. Thousands share a checkpoint.
 pub(crate) const EMBEDDED_REMOVALS_MAX: usize = 1 << 20;
+
+/// With less free space, a checkpoint may not fit. One of 10,000 logs has some megabytes.
+pub(crate) const EMBEDDED_SCARCE_BYTES: u64 = 16 << 20;
+
+/// How often a checkpoint has to lack space before a truncation is refused. A failure gives up the reserve, so the next one may fit.
+pub(crate) const EMBEDDED_CHECKPOINT_ATTEMPTS: usize = 3;

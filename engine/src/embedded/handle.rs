@@ -333,6 +333,7 @@ impl LogHandle {
     ///
     /// # Errors
     /// [`Error::OutOfRange`], and [`Error::InvalidArgument`] if `offset` is inside a transaction that a broker has written.
+    /// [`Error::NoSpace`] if another program has also taken the space that the engine keeps in reserve.
     pub fn truncate(&self, offset: u64) -> Pending<()> {
         let id = self.id;
         self.queue().run_removal(async move |shard| shard.truncate(id, offset).await)
@@ -352,7 +353,7 @@ impl LogHandle {
     /// ```
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] for an offset above 2<sup>62</sup>.
+    /// [`Error::InvalidArgument`] for an offset above 2<sup>62</sup>, and [`Error::NoSpace`] as for [`truncate`](Self::truncate).
     pub fn restart_at(&self, offset: u64) -> Pending<()> {
         let id = self.id;
         self.queue().run_removal(async move |shard| shard.restart_at(id, offset).await)

@@ -20,7 +20,8 @@ use super::read::{check_no_open_transaction, error_at, signed};
 use super::shard::Shard;
 use super::wakeup::Wakeup;
 use crate::embedded::bounds::{
-    EMBEDDED_APPEND_OVERHEAD_BYTES, EMBEDDED_GROUP_APPENDS_MAX, EMBEDDED_START_OFFSET_MAX,
+    EMBEDDED_APPEND_OVERHEAD_BYTES, EMBEDDED_CHECKPOINT_ATTEMPTS, EMBEDDED_GROUP_APPENDS_MAX,
+    EMBEDDED_SCARCE_BYTES, EMBEDDED_START_OFFSET_MAX,
 };
 
 /// When the caller gets the offset of an append.
@@ -122,12 +123,15 @@ impl Shard {
         self.check_not_fenced()?;
         let log = self.log(id)?;
         let lock = log.lock_appends().await;
+        check_checkpoint_fits(&log).await?;
         let _removal = self.backups.begin_removal(id).await;
         log.rewind_to(&lock, signed(offset)).await.map_err(|error| match error {
             RewindError::OutOfRange(log) => {
                 Error::OutOfRange { offset, start: log.start.cast_unsigned(), end: log.end.cast_unsigned() }
             }
-            RewindError::InTransaction => Error::InvalidArgument(format!("the log cannot end at offset {offset}, which is inside a transaction that a broker has written")),
+            RewindError::InTransaction => Error::InvalidArgument(format!(
+                "the log cannot end at offset {offset}, which is inside a transaction that a broker has written"
+            )),
             RewindError::Append(error) => self.error_of(error),
         })
     }
@@ -141,6 +145,7 @@ impl Shard {
         self.check_not_fenced()?;
         let log = self.log(id)?;
         let lock = log.lock_appends().await;
+        check_checkpoint_fits(&log).await?;
         let _removal = self.backups.begin_removal(id).await;
         log.reset_to(&lock, signed(offset)).await.map_err(|error| self.error_of(error))
     }
@@ -167,4 +172,19 @@ impl Shard {
     fn error_of(&self, error: AppendError) -> Error {
         self.check_not_fenced().err().unwrap_or_else(|| Error::of_append(error))
     }
+}
+
+/// A truncation cannot be undone once it has begun, and then waits for its checkpoint for as long as the disk is full. So where space
+/// is scarce, a checkpoint is tried first.
+async fn check_checkpoint_fits(log: &Log) -> Result<(), Error> {
+    let volume = log.volume();
+    if log.io().driver().disk_space(volume.dir()).is_ok_and(|(free, _)| free >= EMBEDDED_SCARCE_BYTES) {
+        return Ok(());
+    }
+    for _ in 0..EMBEDDED_CHECKPOINT_ATTEMPTS {
+        if !volume.try_state_stored().await.is_err_and(|failure| failure.is_no_space()) {
+            return Ok(());
+        }
+    }
+    Err(Error::NoSpace(volume.dir().to_owned()))
 }

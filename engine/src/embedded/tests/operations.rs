@@ -264,6 +264,23 @@ fn drained_queues_free_a_full_disk() {
     assert_eq!(ends_after(&machine.runner.world().power_loss()), [ends[0] + 1, ends[1]]);
 }
 
+/// It waited for its checkpoint until there was space, and so did `close`.
+#[test]
+fn a_truncation_that_cannot_be_stored_fails_and_changes_nothing() {
+    let machine = Machine::new(1);
+    let log = machine.log("a");
+    machine.wait(log.append(["a", "b", "c"].map(Record::new))).unwrap();
+    machine.runner.run_for(Duration::from_secs(30)).unwrap();
+    machine.runner.world().set_disk_bytes(0);
+    assert!(matches!(machine.wait(log.truncate(1)), Err(Error::NoSpace(_))));
+    assert!(matches!(machine.wait(log.restart_at(9)), Err(Error::NoSpace(_))));
+    assert_eq!(machine.read(&log, 0).len(), 3);
+    machine.runner.world().set_disk_bytes(1 << 30);
+    machine.runner.run_for(Duration::from_secs(30)).unwrap();
+    machine.wait(log.truncate(1)).unwrap();
+    assert_eq!(machine.read(&log, 0).len(), 1);
+}
+
 /// A compacted log in which each of the keys 0 to 9 has the offsets `key` and `key + 10`, with one record in each segment.
 fn overwritten_log(seed: u64) -> (Machine, LogHandle) {
     let machine = machine_with(seed, Options::default().segment_bytes(4096));
