@@ -146,7 +146,8 @@ def a_second_restore_of_one_snapshot_under_stopped_brokers_loses_nothing(cluster
 
 
 def a_quorum_that_is_recovered_from_an_outdated_member_loses_nothing(cluster: Cluster) -> None:
-    """Broker 1 fails together with the survivor, which therefore still has it in every ISR. It stays stopped until the others wait."""
+    """Broker 1 fails together with the survivor, which therefore still has it in every ISR.
+    It stays stopped until the others wait."""
     (survivor, *lost), (stale, *serving) = cluster.etcd.members, cluster.brokers
     survivor.kill()
     stale.kill()

@@ -41,8 +41,8 @@ def is_in_sync(asked: Broker, brokers: list[Broker]) -> bool:
 
 
 def is_stable(brokers: list[Broker]) -> bool:
-    """Leaders move back to their preferred replicas soon after the ISRs are full. A new leader's high watermark then lags until its
-    followers have fetched, and its coordinators have to load."""
+    """Leaders move back to their preferred replicas soon after the ISRs are full. A new leader's high watermark then lags until
+    its followers have fetched, and its coordinators have to load."""
     before = [look(asked, None) for asked in brokers]
     for _ in range(STABLE_S * 4):
         time.sleep(0.25)
