@@ -17,7 +17,7 @@ use super::{Error, Records};
 
 /// A read-only view of a directory's logs, as they were when it was opened or refreshed.
 ///
-/// It takes no lock and writes nothing to the directory. So it works beside an [`Engine`] in any process of the same
+/// It takes no lock and writes nothing to the directory. So it works beside an [`Engine`](super::Engine) in any process of the same
 /// machine, after a crash, on a backup, and without write permission. Its methods block. Clones are cheap, and any thread may use them.
 ///
 /// # What it promises
@@ -143,7 +143,7 @@ impl Snapshot {
     /// `PATH.incomplete`; engines and brokers refuse it if it has only some of the records.
     ///
     /// It opens the logs' files first, up to a quarter of the open file limit, so that later retention and compaction do not disturb it.
-    /// It fails if they have removed a segment since [`open`](Self::open) began. [`Engine::backup`] prevents that.
+    /// It fails if they have removed a segment since [`open`](Self::open) began. [`Engine::backup`](super::Engine::backup) prevents that.
     ///
     /// ```
     /// # use thalweg_engine::*;

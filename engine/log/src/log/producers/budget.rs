@@ -24,7 +24,7 @@ pub struct ProducerBudget {
 
 impl ProducerBudget {
     /// A budget of `bytes_max` (`producer.state.bytes`), for
-    /// [`Storage::set_producer_budget`](crate::storage::Storage::set_producer_budget).
+    /// `Storage::set_producer_budget`.
     pub fn new(bytes_max: usize) -> Arc<ProducerBudget> {
         Arc::new(ProducerBudget { bytes_max, entries: AtomicUsize::new(0) })
     }
