@@ -34,10 +34,6 @@ impl Case {
         format!("{}/{contender}/{}", self.group, self.logs)
     }
 
-    pub fn records_in_flight(self) -> usize {
-        self.writers * self.records_per_call
-    }
-
     /// Each writer makes at least one call.
     pub fn run(self, logs: &dyn Logs, time: Duration) -> Sample {
         let (start, cpu_before) = (Instant::now(), cpu_time());
