@@ -206,6 +206,19 @@ impl Leadership {
         }
     }
 
+    /// Stops waiting for followers outside the ISR whose brokers have left the cluster, as Kafka 4 does. Under ZooKeeper's rules nothing
+    /// else does: the controller begins a new leader epoch only for a member of the ISR.
+    pub(crate) fn forget_departed(&mut self, is_live: impl Fn(i32) -> bool) {
+        let is_member = |id: i32| {
+            self.assignment.isr.iter().chain(self.proposed_isr.iter().flatten()).any(|one| *one == id)
+        };
+        for (id, progress) in &mut self.followers {
+            if progress.caught_up.is_some() && !is_member(*id) && !is_live(*id) {
+                (progress.caught_up, progress.last_fetch, progress.has_fetched) = (None, None, false);
+            }
+        }
+    }
+
     /// Whether the high watermark depends on any follower.
     pub(crate) fn waits_for_followers(&self, now: Monotonic) -> bool {
         self.is_under_min_isr() || self.awaited(now).next().is_some()

@@ -30,6 +30,22 @@ fn the_high_watermark_is_the_lowest_end_offset_in_the_isr() {
     assert!(!leader.record_fetch(9, 12, 12, at(2)), "no replica");
 }
 
+/// A broker that stopped just before it joined the ISR held up `acks=all` for 30 s.
+#[test]
+fn a_departed_follower_holds_up_the_high_watermark_only_as_a_member_of_the_isr() {
+    let mut leader = leads(&[1, 2], 10);
+    leader.record_fetch(3, 10, 10, at(1));
+    leader.record_fetch(2, 12, 12, at(2));
+    leader.forget_departed(|_| true);
+    assert_eq!(leader.high_watermark(14, at(2)), 10, "3 has caught up, and is about to join");
+    leader.begin_proposal(&leader.isr_expansion(10).unwrap());
+    leader.forget_departed(|_| false);
+    assert_eq!(leader.high_watermark(14, at(2)), 10, "the proposal may have succeeded");
+    leader.end_proposal(None);
+    leader.forget_departed(|_| false);
+    assert_eq!(leader.high_watermark(14, at(2)), 12);
+}
+
 #[test]
 fn a_follower_behind_the_epoch_start_does_not_join() {
     let mut leader = leads(&[1], 10);

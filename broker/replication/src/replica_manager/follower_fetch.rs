@@ -40,6 +40,7 @@ impl ReplicaManager {
             if self.follows_metadata_log() && !leadership.identify(follower, broker_epoch, registration()) {
                 return Err(ResponseError::NotLeaderOrFollower);
             }
+            isr::forget_departed(self, leadership);
             if !leadership.record_fetch(follower, held.end, replica.log.committed(), self.io.cached_now()) {
                 return Err(ResponseError::NotLeaderOrFollower);
             }

@@ -28,6 +28,13 @@ pub(super) fn maybe_expand(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>)
     }
 }
 
+/// Under KRaft controllers, the brokers' registrations have that effect already.
+pub(super) fn forget_departed(replicas: &ReplicaManager, leadership: &mut Leadership) {
+    leadership.forget_departed(|id| {
+        replicas.follows_metadata_log() || replicas.metadata.image().live_broker(id).is_some()
+    });
+}
+
 /// Periodically proposes to remove the followers that have lagged for longer than `lag_max`.
 pub(super) async fn expire_followers(replicas: Rc<ReplicaManager>, lag_max: Duration) {
     loop {
@@ -36,6 +43,7 @@ pub(super) async fn expire_followers(replicas: Rc<ReplicaManager>, lag_max: Dura
         for replica in replicas.table.leaders() {
             turns.step().await;
             // A follower outside the ISR that has stopped fetching must stop holding back the high watermark.
+            replica.as_leader_mut(|leadership| forget_departed(&replicas, leadership));
             replica.update_high_watermark(replicas.io.now());
             maybe_shrink(&replicas, &replica);
         }
