@@ -86,6 +86,9 @@ pub const BACKUP_CUT_TIMEOUT: Duration = Duration::from_secs(600);
 /// How many cuts a backup requests, if partitions are deleted or moved before it has opened their segments.
 pub const BACKUP_CUTS_MAX: usize = 10;
 
+/// The descriptors that the segments of a backup's source leave for the copy, and for connections to an object store.
+pub const BACKUP_SPARE_FILES: u64 = 128;
+
 /// A backup on the broker's disk leaves the disk's size divided by this free, above the broker's own reserve, and within this range.
 pub const BACKUP_HEADROOM_SHARE: u64 = 20;
 pub const BACKUP_HEADROOM_BYTES: std::ops::RangeInclusive<u64> = 16 << 20..=2 << 30;

@@ -104,7 +104,8 @@ impl Copier {
             self.advance(bytes);
         }
         // Preserve the modification time: retention uses it if the records have no timestamps.
-        let modified = segment.file.metadata().and_then(|metadata| metadata.modified()).ok();
+        let modified =
+            segment.file.get(&segment.path)?.metadata().and_then(|metadata| metadata.modified()).ok();
         writer.finish(modified, |damage| {
             let what = format!("{} has a damaged batch at byte {}", segment.path.display(), from + damage);
             if !self.ignores_damage {

@@ -22,7 +22,7 @@ pub(super) fn failed<E: Into<io::Error>>(action: &str, path: &Path) -> impl FnOn
             }
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => ". Free some space, and run the tool again",
             _ if error.raw_os_error() == Some(libc::EMFILE) => {
-                ". Raise the hard limit of open files (ulimit -Hn) above the number of segments"
+                ". Raise the hard limit of open files (ulimit -Hn)"
             }
             _ => "",
         };

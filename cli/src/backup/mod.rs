@@ -38,6 +38,7 @@ mod room;
 mod running;
 pub mod scanner;
 mod segment;
+mod segment_file;
 mod source;
 pub(crate) mod standalone;
 mod status;

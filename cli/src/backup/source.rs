@@ -1,13 +1,10 @@
-//! The source of a copy: a consistent cut of each partition, with its segment files open. An open file stays
-//! readable after retention or compaction deletes it.
+//! The source of a copy: a consistent cut of each partition, with its segment files open as far as the open file
+//! limit allows.
 
-use std::fs::File;
 use std::io::ErrorKind;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use nix::libc;
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use thalweg_engine_core::format::meta_properties::MetaProperties;
 use thalweg_engine_core::format::{epoch_checkpoint, partition_metadata, snapshot, topic_id};
 use thalweg_engine_core::io::{AlignedBuf, PAGE_BYTES};
@@ -18,6 +15,7 @@ use uuid::Uuid;
 use super::Result;
 use super::files::{self, Access, failed};
 use super::lineage::Version;
+use super::segment_file::SegmentFile;
 use super::status::Status;
 use crate::failure::Failure;
 
@@ -131,30 +129,23 @@ pub(super) struct Segment {
     pub bytes: u64,
     pub path: PathBuf,
     pub access: Access,
-    pub file: File,
+    pub file: SegmentFile,
 }
 
 impl Segment {
-    /// Opens the segment for direct I/O where possible, because cached pages would slow down the broker's
-    /// direct writes.
     pub fn open(dir: &Path, base_offset: i64, bytes: u64) -> Result<Segment> {
         let path = FileKind::Log.path(dir, base_offset);
-        let file = match File::options().read(true).custom_flags(libc::O_DIRECT).open(&path) {
-            Err(error) if error.kind() == ErrorKind::InvalidInput => File::open(&path),
-            file => file,
-        };
-        let file = file.map_err(failed("open", &path))?;
-        let access = Access::of(&file.metadata().map_err(failed("read", &path))?);
-        Ok(Segment { base_offset, bytes, path, access, file })
+        let (file, metadata) = SegmentFile::open(&path)?;
+        Ok(Segment { base_offset, bytes, path, access: Access::of(&metadata), file })
     }
 
     /// Reads `len` bytes at `position`, or as many as fit in `buffer`.
     pub fn read<'a>(&self, buffer: &'a mut AlignedBuf, position: u64, len: u64) -> Result<&'a [u8]> {
         let skipped = (position % PAGE_BYTES as u64) as usize;
         let end = usize::try_from(len).unwrap_or(usize::MAX).saturating_add(skipped).min(buffer.len());
-        let (pages, mut filled) = (end.next_multiple_of(PAGE_BYTES), 0);
+        let (file, pages, mut filled) = (self.file.get(&self.path)?, end.next_multiple_of(PAGE_BYTES), 0);
         while filled < end {
-            match self.file.read_at(&mut buffer[filled..pages], position - skipped as u64 + filled as u64) {
+            match file.read_at(&mut buffer[filled..pages], position - skipped as u64 + filled as u64) {
                 Err(error) if error.kind() == ErrorKind::Interrupted => (),
                 // An unaligned read after a short one fails with direct I/O.
                 Err(error) if filled % PAGE_BYTES == 0 => return Err(failed("read", &self.path)(error)),
@@ -173,11 +164,4 @@ impl Segment {
     pub fn read_exactly(&self, position: u64, len: usize) -> Result<Vec<u8>> {
         Ok(self.read(&mut AlignedBuf::zeroed(len + PAGE_BYTES), position, len as u64)?.to_vec())
     }
-}
-
-/// Raises the open files limit to the hard limit, since all segments are open at once.
-pub(super) fn raise_open_files_limit() {
-    // If it fails, the error of a later `open` names the limit.
-    let _raised = getrlimit(Resource::RLIMIT_NOFILE)
-        .and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
 }

@@ -33,7 +33,7 @@ const REFUSED_NAME: &str = "thalweg.refused";
 
 /// Opens the partitions of the topics that `is_wanted`, which include the metadata log.
 pub(super) fn read(dirs: &LogDirs, is_wanted: impl Fn(&str) -> bool) -> Result<Source> {
-    source::raise_open_files_limit();
+    super::segment_file::raise_open_files_limit();
     dirs.dirs.iter().try_for_each(|dir| log_dir::check_clean(dir, "A backup also works while it runs."))?;
     let is_library = dirs.identity == library::IDENTITY;
     let is_member = !is_library && is_member(dirs)?;
