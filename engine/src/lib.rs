@@ -52,7 +52,7 @@
 //!   acknowledged record. They are equal if the log is empty.
 //! - [`wait_for(offset)`](LogHandle::wait_for) returns `end` as soon as it is above `offset`, which may be at once.
 //! - [`next_offset`](Records::next_offset) is where the next read continues: after the records of this one.
-//! - [`delete_before`](LogHandle::delete_before) costs several syncs, so call it per read and not per record. Disk space
+//! - [`delete_before`](LogHandle::delete_before) costs a sync, so call it per read and not per record. Disk space
 //!   is freed later, in steps of many megabytes.
 //!
 //! ```
@@ -99,7 +99,7 @@
 //!
 //! | to | use |
 //! |---|---|
-//! | store a record together with its cursor, or entries with their state | [`Engine::batch`] |
+//! | store a record together with its cursor, or replace and purge entries together with their state | [`Engine::batch`] |
 //! | append only if nobody else has | [`append_at`](LogHandle::append_at) |
 //! | drop conflicting entries, or continue after a snapshot | [`truncate`](LogHandle::truncate), [`restart_at`](LogHandle::restart_at) |
 //! | replay from a point in time | [`offset_for_timestamp`](LogHandle::offset_for_timestamp) |
@@ -148,9 +148,9 @@
 //!
 //! # When raft-engine is the better choice
 //!
-//! For Raft logs alone, `raft-engine` is faster if one thread writes to many groups: several times with a thousand of them. It also
-//! truncates, purges and appends in one atomic write, whose cost does not depend on the number of groups. Here, each truncation
-//! and each `delete_before` writes a checkpoint of some hundred bytes for every log of its shard, which concurrent ones share.
+//! For Raft logs alone, `raft-engine` is faster if one thread writes to many groups: several times with a thousand of them. Its
+//! truncations are one write, whereas here a truncation first flushes its log and then shortens a file, which takes several syncs.
+//! It also needs no file per group.
 //!
 //! Choose this engine if many threads append, if logs are long and read in order, or if Kafka's tools should read them.
 //!

@@ -13,7 +13,7 @@ pub struct Offset(pub i64);
 pub struct Position(pub u64);
 
 /// The number of a commit within its journal and generation, from 1.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Sequence(pub u64);
 
 impl Position {

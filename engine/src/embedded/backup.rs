@@ -100,12 +100,14 @@ impl Backups {
         copied
     }
 
-    /// Returns once records of the log may be removed, for as long as the permit is held.
-    pub async fn begin_removal(&self, id: PartitionId) -> OwnedPermit {
+    /// Returns once records of these logs may be removed, for as long as the permit is held.
+    pub async fn begin_removal(&self, ids: impl IntoIterator<Item = PartitionId>) -> OwnedPermit {
         let permit = self.removals.acquire(1).await;
         let running = self.running.borrow().clone();
         if let Some(logs) = running {
-            logs.release(id).await;
+            for id in ids {
+                logs.release(id).await;
+            }
         }
         permit
     }

@@ -11,9 +11,10 @@ use thalweg_engine_core::dir_lock::DirLock;
 use thalweg_engine_core::error::{IoContext, IoFailure};
 use thalweg_engine_core::handover::Handover;
 use thalweg_engine_core::id::TopicPartition;
+use thalweg_engine_core::journal::FirstFile;
 use thalweg_engine_core::recovery::snapshot::missing;
 use thalweg_engine_core::runtime;
-use thalweg_engine_core::runtime::{Hosting, ShardContext, panic_message, spawn_embedded};
+use thalweg_engine_core::runtime::{Hosting, RunMode, ShardContext, panic_message, spawn_embedded};
 
 use super::pending::prepared;
 use super::shard::{Shard, Shared};
@@ -96,9 +97,8 @@ impl Engine {
     /// ```
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] for another name or partition, and [`Error::Corrupt`] if recovery has found the log damaged.
-    /// So is a log whose directory is missing or lacks its first or last records, until the files are back or
-    /// [`delete_log`](Self::delete_log) has been called. The error also says how to go on with an older copy.
+    /// [`Error::InvalidArgument`] for another name or partition. [`Error::Corrupt`] if recovery has found the log damaged, if its
+    /// directory is missing, or if that lacks its first or last records. The error says how to go on, with or without the files.
     pub fn log(&self, name: &str, partition: u32) -> Result<LogHandle, Error> {
         self.log_async(name, partition).wait()
     }
@@ -159,7 +159,7 @@ impl Engine {
         }
     }
 
-    /// Begins a [`Batch`]: appends to several logs, of which a crash leaves all or none.
+    /// Begins a [`Batch`]: appends, truncations and deletions in several logs, of which a crash leaves all or none.
     ///
     /// ```
     /// # use thalweg_engine::*;
@@ -289,7 +289,9 @@ fn run(dir: &Path, shared: &Arc<Shared>, ready: Sender<()>) -> Result<(), Error>
         let _sent = ready.send(());
         shard.serve()
     };
-    runtime::run_as(Hosting::Embedded, &driver, options, Handover::Plain, |context| context, |_, _| (), main)
-        .map_err(Error::of_start)?;
+    let mut mode = RunMode::new(Hosting::Embedded, Handover::Plain);
+    // It takes some milliseconds in a new directory. Otherwise each of the first appends would take two device flushes.
+    mode.first_file = FirstFile::Now;
+    runtime::run_mode(mode, &driver, options, |context| context, |_, _| (), main).map_err(Error::of_start)?;
     lock(&shared.shutdown_error).take().map_or(Ok(()), Err)
 }

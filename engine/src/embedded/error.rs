@@ -1,6 +1,6 @@
 //! The one error type of [`Engine`](super::Engine) and its handles.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use thalweg_engine_core::dir_lock::LockError;
 use thalweg_engine_core::error::{AppendError, Corruption, IoFailure, Rejection, StartError, StorageError};
@@ -60,7 +60,7 @@ pub enum Error {
         "the log has an open transaction at offset {0}. Run a broker on the directory until the transaction ends or times out"
     )]
     OpenTransaction(u64),
-    /// The disk is full. Appends succeed again once there is space.
+    /// The disk is full. Operations succeed again once there is space.
     #[error("no space left in {}. Delete records or other files", .0.display())]
     NoSpace(PathBuf),
     /// A system call has failed. A retry may succeed.
@@ -110,6 +110,14 @@ impl Error {
     /// The error of an operation whose shard has stopped without a result.
     pub(super) fn abandoned() -> Error {
         Error::Crashed("one of its threads has failed".to_owned())
+    }
+
+    /// Reports a lack of space in `dir` as such. It is not for an append that may still be stored.
+    pub(super) fn or_no_space(self, dir: &Path) -> Error {
+        match self {
+            Error::Io(failure) if failure.is_no_space() => Error::NoSpace(dir.to_owned()),
+            other => other,
+        }
     }
 
     pub(super) fn of_corruption(corruption: Corruption) -> Error {

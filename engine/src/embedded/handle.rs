@@ -189,9 +189,10 @@ impl LogHandle {
     ///
     /// # Errors
     /// [`Error::OutOfRange`] if `offset` was deleted or is beyond the end, [`Error::Corrupt`] at a damaged record, and
-    /// [`Error::OpenTransaction`].
+    /// [`Error::OpenTransaction`]. The records of a missing segment file count as damaged if the next one has no key. Otherwise
+    /// compaction may have removed them, and they are skipped.
     pub fn read(&self, offset: u64, max_bytes: usize) -> Pending<Records> {
-        self.run(async move |shard, id| read(&shard.log(id)?, offset, max_bytes).await)
+        self.run(async move |shard, id| read(&shard.readable_log(id).await?, offset, max_bytes).await)
     }
 
     /// Waits until the end offset is above `offset`, and returns it. Dropping the result cancels the wait.
@@ -235,7 +236,7 @@ impl LogHandle {
     pub fn offsets(&self) -> Pending<Range<u64>> {
         match self.queue().offsets.get(self.id).filter(|_| !self.queue().is_closed()) {
             Some(offsets) => Pending::ready(Ok(offsets)),
-            None => self.run(async |shard, id| shard.offsets(id)),
+            None => self.run(async |shard, id| shard.offsets(id).await),
         }
     }
 
@@ -294,7 +295,7 @@ impl LogHandle {
     /// deleted and at most 8 MiB are left, which it moves to a new one. That has to free 16 MiB, or 64 KiB if the log is empty or the
     /// disk is full. The log's appends wait for a few syncs meanwhile.
     ///
-    /// It costs several syncs, so call it for many records at a time.
+    /// It costs one sync, like an append.
     ///
     /// ```
     /// # use thalweg_engine::*;
@@ -315,7 +316,7 @@ impl LogHandle {
     }
 
     /// Deletes the records from `offset` on, so that the next record gets that offset. Once this has succeeded, no crash brings them
-    /// back. It costs several syncs. Records that compaction has removed do not return.
+    /// back. It costs several syncs of this log's files. Records that compaction has removed do not return.
     ///
     /// The offset may be inside an append, whose earlier records stay. A crash leaves the log as it was, or as requested.
     ///

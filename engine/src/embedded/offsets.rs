@@ -6,8 +6,9 @@
 use std::collections::HashMap;
 
 use std::ops::Range;
+use std::rc::Rc;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::log::{Isolation, Log, LogWatch, WatchSet};
@@ -17,7 +18,10 @@ use super::lock;
 #[derive(Default)]
 pub(super) struct KnownOffsets {
     logs: Mutex<HashMap<PartitionId, Known>>,
-    /// The deletions and truncations that were called and have not started. A later call must not overtake them.
+    /// Until a caller has asked for offsets, appends need not take the lock. Only the shard uses it.
+    is_used: AtomicBool,
+    /// The deletions and truncations that were called and have not started, or are in a batch that has not ended. A later call must
+    /// not overtake them.
     removals_queued: AtomicUsize,
 }
 
@@ -43,19 +47,26 @@ impl KnownOffsets {
     pub fn publish(&self, log: &Log) -> Range<u64> {
         let (changes, offsets) = (WatchSet::default(), offsets_of(log));
         let watch = changes.watch(0);
+        self.is_used.store(true, Ordering::Relaxed);
         if log.watch(&watch, Isolation::Uncommitted) {
             lock(&self.logs).insert(log.id(), Known { offsets: offsets.clone(), changes, watch });
         }
         offsets
     }
 
-    /// Brings the log's entry up to date, if it has one. That of a closed log stays invalid.
-    pub fn renew(&self, log: &Log) {
-        if let Some(known) = lock(&self.logs).get_mut(&log.id())
-            && log.watch(&known.watch, Isolation::Uncommitted)
-        {
-            known.changes.take_changed();
-            known.offsets = offsets_of(log);
+    /// Brings the entries of these logs up to date, if they have one. That of a closed log stays invalid.
+    pub fn renew(&self, logs: &[Rc<Log>]) {
+        if !self.is_used.load(Ordering::Relaxed) {
+            return;
+        }
+        let mut all = lock(&self.logs);
+        for log in logs {
+            if let Some(known) = all.get_mut(&log.id())
+                && log.watch(&known.watch, Isolation::Uncommitted)
+            {
+                known.changes.take_changed();
+                known.offsets = offsets_of(log);
+            }
         }
     }
 
@@ -68,7 +79,7 @@ impl KnownOffsets {
         self.removals_queued.fetch_add(1, Ordering::SeqCst);
     }
 
-    pub fn note_removal_started(&self) {
+    pub fn note_removal_visible(&self) {
         self.removals_queued.fetch_sub(1, Ordering::SeqCst);
     }
 }

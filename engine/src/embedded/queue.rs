@@ -127,7 +127,7 @@ impl Queue {
         self.offsets.note_removal_queued();
         self.submit(move |shard, reply| {
             shard.spawn(async move |shard| reply.send(operation(shard).await));
-            shard.spawn(async |shard| shard.queue().offsets.note_removal_started());
+            shard.spawn(async |shard| shard.queue().offsets.note_removal_visible());
         })
     }
 

@@ -16,8 +16,14 @@ use super::{Error, Header, Records, StoredRecord};
 
 /// Reads from `offset` until it has records or reaches the end of the log.
 pub(super) async fn read(log: &Rc<Log>, offset: u64, max_bytes: usize) -> Result<Records, Error> {
-    let mut reader =
-        Reader { io: log.io(), records: Vec::new(), next: signed(offset), bytes_left: max_bytes };
+    let compacted_below = log.with_state(|state| state.cleaned());
+    let mut reader = Reader {
+        io: log.io(),
+        records: Vec::new(),
+        next: signed(offset),
+        compacted_below,
+        bytes_left: max_bytes,
+    };
     loop {
         let from = reader.next;
         let request = ReadRequest { offset: from, max_bytes, at_least_one: true, once: false };
@@ -74,8 +80,28 @@ pub(super) fn error_at(offset: u64, error: ReadError) -> Error {
     }
 }
 
-pub(super) fn undecodable(directory: PathBuf, offset: i64, what: &str) -> Error {
-    let what = format!("the batch at offset {offset} cannot be decoded: {what}");
+/// Why a read cannot continue.
+pub(super) enum Undecodable {
+    Invalid(String),
+    /// The records below this offset are missing, and compaction cannot have removed them.
+    MissingUpTo(i64),
+}
+
+impl From<String> for Undecodable {
+    fn from(what: String) -> Undecodable {
+        Undecodable::Invalid(what)
+    }
+}
+
+pub(super) fn undecodable(directory: PathBuf, offset: i64, why: &Undecodable) -> Error {
+    let what = match why {
+        Undecodable::Invalid(what) => format!("the batch at offset {offset} cannot be decoded: {what}"),
+        Undecodable::MissingUpTo(next) => format!(
+            "the records from offset {offset} to {} are missing. Close the engine and put their segment file back, or read on from \
+             offset {next}",
+            next - 1
+        ),
+    };
     Error::Corrupt(Corruption::of_file(directory, what))
 }
 
@@ -84,12 +110,18 @@ pub(super) struct Reader<'a> {
     pub records: Vec<StoredRecord>,
     /// The first offset that has not been decoded.
     pub next: i64,
+    /// Compaction explains the gaps that end by this offset.
+    pub compacted_below: i64,
     /// The remaining budget. It counts decompressed bytes, because a small batch can expand enormously.
     pub bytes_left: usize,
 }
 
 impl Reader<'_> {
-    pub async fn decode(&mut self, mut stored: Bytes, aborted: &[AbortedTransaction]) -> Result<(), String> {
+    pub async fn decode(
+        &mut self,
+        mut stored: Bytes,
+        aborted: &[AbortedTransaction],
+    ) -> Result<(), Undecodable> {
         while !stored.is_empty() && (self.bytes_left > 0 || self.records.is_empty()) {
             let (batch, stored_bytes) = first_batch(self.io, &stored).await?;
             let batch = match batch {
@@ -99,10 +131,13 @@ impl Reader<'_> {
             stored = stored.slice(stored_bytes..);
             let view = BatchView::parse(&batch).map_err(|error| error.to_string())?;
             if !view.is_control() && !is_aborted(&view, aborted) {
-                let body = match view.codec().ok_or("unknown compression codec")? {
+                let body = match view.codec().ok_or_else(|| "unknown compression codec".to_owned())? {
                     Codec::None => batch.slice_ref(view.body()),
                     codec => Bytes::from(decompress(self.io, codec, view.body()).await?),
                 };
+                if view.base_offset() > self.next.max(self.compacted_below) && is_keyless(&view, &body) {
+                    return Err(Undecodable::MissingUpTo(view.base_offset()));
+                }
                 let before = self.records.len();
                 self.push_records(&view, &body).inspect_err(|_| self.records.truncate(before))?;
                 self.bytes_left = self.bytes_left.saturating_sub(body.len());
@@ -137,6 +172,13 @@ impl Reader<'_> {
         }
         Ok(())
     }
+}
+
+/// Whether the batch begins with a record without a key. A compacted log has none.
+fn is_keyless(view: &BatchView<'_>, body: &[u8]) -> bool {
+    batch::Records::new(body, view.count())
+        .next()
+        .is_some_and(|record| record.is_ok_and(|record| record.key.is_none()))
 }
 
 fn is_aborted(view: &BatchView<'_>, aborted: &[AbortedTransaction]) -> bool {

@@ -87,6 +87,7 @@ impl Shard {
             lock(&shared.catalog).insert(log.name(), log.id());
         }
         context.storage.space_out_syncs();
+        context.storage.volumes().iter().for_each(|volume| volume.has_outside_readers.set(true));
         context.storage.start_maintenance();
         Rc::new(Shard {
             io: context.io.clone(),
@@ -155,6 +156,13 @@ impl Shard {
         log.corruption().map_or(Ok(log), |corruption| Err(Error::of_corruption(corruption)))
     }
 
+    /// The log for a reader, who must not see it without its part of a [`Batch`](super::Batch) that other logs already have.
+    pub async fn readable_log(&self, id: PartitionId) -> Result<Rc<Log>, Error> {
+        let log = self.log(id)?;
+        log.wait_for_pending_change().await;
+        Ok(log)
+    }
+
     pub fn check_not_fenced(&self) -> Result<(), Error> {
         let failure = self.storage.volumes().iter().find_map(|volume| volume.failure());
         failure.map_or(Ok(()), |failure| Err(Error::Fenced(failure)))
@@ -168,7 +176,8 @@ impl Shard {
         if self.storage.log(id).is_none() {
             self.check_not_fenced()?;
             let options = Arc::new(self.shared.options.for_log(Retention::default()));
-            self.storage.create(name, id, options).await.map_err(Error::of_storage)?;
+            let created = self.storage.create(name, id, options).await;
+            created.map_err(|error| Error::of_storage(error).or_no_space(self.dir()))?;
             lock(&self.shared.catalog).insert(name, id);
         }
         self.log(id).map(drop)
@@ -192,7 +201,7 @@ impl Shard {
             Some(log) => Some((log.pause_appends().await, log)),
             None => None,
         };
-        let _removal = self.backups.begin_removal(id).await;
+        let _removal = self.backups.begin_removal([id]).await;
         if let Some((_paused, log)) = paused {
             // A removed log would acknowledge its direct appends without writing them.
             log.wait_direct().await;
@@ -223,7 +232,9 @@ impl Shard {
         let _listing = self.listing.acquire(1).await;
         let mut left = lock(&self.shared.catalog).missing().clone();
         left.retain(|name, _| Some(name) != deleted.as_ref());
-        missing::store(&self.io, self.dir(), &left).await?;
+        missing::store(&self.io, self.dir(), &left)
+            .await
+            .map_err(|failure| Error::Io(failure).or_no_space(self.dir()))?;
         deleted.inspect(|name| lock(&self.shared.catalog).forget_missing(name));
         Ok(())
     }
@@ -285,7 +296,12 @@ impl Shard {
         timestamp_ms: i64,
     ) -> Result<Option<u64>, Error> {
         loop {
-            match self.log(id)?.look_up_timestamp(Some(timestamp_ms), Isolation::Committed).await {
+            match self
+                .readable_log(id)
+                .await?
+                .look_up_timestamp(Some(timestamp_ms), Isolation::Committed)
+                .await
+            {
                 Ok(found) => return Ok(found.map(|found| found.offset.cast_unsigned())),
                 // The records were deleted during the search.
                 Err(ReadError::OutOfRange { .. }) => self.io.yield_now().await,
@@ -294,8 +310,8 @@ impl Shard {
         }
     }
 
-    pub fn offsets(&self, id: PartitionId) -> Result<Range<u64>, Error> {
-        self.log(id).map(|log| self.queue().offsets.publish(&log))
+    pub async fn offsets(&self, id: PartitionId) -> Result<Range<u64>, Error> {
+        self.readable_log(id).await.map(|log| self.queue().offsets.publish(&log))
     }
 
     /// Waits until the log ends after `offset`. It gives up when the engine closes or the caller drops its side of `reply`.
@@ -323,7 +339,7 @@ impl Shard {
 
     async fn wait_past(&self, id: PartitionId, offset: i64) -> Result<u64, Error> {
         loop {
-            let log = self.log(id)?;
+            let log = self.readable_log(id).await?;
             if log.last_stable_offset() > offset {
                 return Ok(log.high_watermark().cast_unsigned());
             }

@@ -30,14 +30,14 @@ use super::{Error, Records};
 /// - Its content never changes: a read returns the snapshot's records, with verified checksums, or an error.
 ///
 /// The writer does not wait for it. Reads may fail with [`Error::Changed`] once the writer has deleted or compacted their records,
-/// has been opened again, or has truncated or deleted the log, even shortly before the snapshot. Refresh it then.
+/// has been opened again, or has truncated or deleted the log. Refresh it then.
 ///
 /// # Costs
 ///
-/// Opening and refreshing scan the write-ahead log, unless the engine is closed. The records that no checkpoint covers stay in
-/// memory: usually those of a few seconds, and at most [`journal_bytes`](super::Options::journal_bytes) per shard. Each read
-/// starts threads and reads the checkpoints, so read a megabyte at a time. A writer replaces a file that it would reuse or truncate
-/// while that is being read, which costs it writes.
+/// Opening scans the write-ahead log, unless the engine is closed. Refreshing reads only the part that no checkpoint covers, and both
+/// list the files of every log. The records of that part stay in memory: usually those of a few seconds, and at most
+/// [`journal_bytes`](super::Options::journal_bytes) per shard. Each read starts threads, so read a megabyte at a time. A writer
+/// replaces a file that it would reuse or truncate while that is being read, which costs it writes.
 #[derive(Clone)]
 pub struct Snapshot {
     dir: PathBuf,
@@ -82,7 +82,8 @@ impl Snapshot {
     /// # Errors
     /// As [`open`](Self::open). The snapshot then stays as it was.
     pub fn refresh(&mut self) -> Result<(), Error> {
-        *self = Snapshot::open(&self.dir)?;
+        let earlier = self.clone();
+        *self = on_reactor(async move |io| earlier.refreshed_on(io).await)?;
         Ok(())
     }
 
@@ -172,6 +173,11 @@ impl Snapshot {
         Ok(Snapshot { dir, view: Arc::new(view) })
     }
 
+    pub(super) async fn refreshed_on(&self, io: &Io) -> Result<Snapshot, Error> {
+        let view = self.view.capture_again(io).await.map_err(Error::of_snapshot)?;
+        Ok(Snapshot { dir: self.dir.clone(), view: Arc::new(view) })
+    }
+
     pub(super) async fn read_on(
         &self,
         io: &Io,
@@ -184,7 +190,13 @@ impl Snapshot {
         if !(start..=end).contains(&offset) {
             return Err(Error::OutOfRange { offset, start, end });
         }
-        let mut reader = Reader { io, records: Vec::new(), next: signed(offset), bytes_left: usize::MAX };
+        let mut reader = Reader {
+            io,
+            records: Vec::new(),
+            next: signed(offset),
+            compacted_below: log.cleaned,
+            bytes_left: usize::MAX,
+        };
         while reader.records.is_empty() && reader.next < log.offsets.end {
             let (batches, next) =
                 self.view.read(io, log, reader.next, max_bytes).await.map_err(Error::of_snapshot)?;

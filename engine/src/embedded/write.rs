@@ -1,6 +1,7 @@
 //! The operations that change a log, as its shard runs them. Each queues for the log's append lock in its first poll, so they take
 //! effect in the order of their calls.
 
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -8,10 +9,10 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use thalweg_engine_core::bounds::COMMIT_BYTES_MAX;
-use thalweg_engine_core::error::AppendError;
+use thalweg_engine_core::error::{AppendError, ReadError};
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::log::{
-    AppendOptions, AtomicError, AtomicPart, Log, Origin, RewindError, append_atomically,
+    AppendOptions, AtomicError, AtomicPart, AtomicWrite, Log, NewEnd, Origin, Removal, RewindError,
 };
 
 use super::Error;
@@ -64,6 +65,25 @@ pub(super) struct Part {
     pub expected: Option<u64>,
 }
 
+/// The truncations and deletions of a [`Batch`](super::Batch), by log.
+pub(super) type Removals = BTreeMap<PartitionId, Bounds>;
+
+/// Where a log is to end and to start.
+#[derive(Default)]
+pub(super) struct Bounds {
+    pub end: Option<NewEnd>,
+    pub start: Option<u64>,
+}
+
+pub(super) fn check_start_offset(offset: u64) -> Result<(), Error> {
+    if offset > EMBEDDED_START_OFFSET_MAX {
+        return Err(Error::InvalidArgument(format!(
+            "a log can restart at offsets up to {EMBEDDED_START_OFFSET_MAX}, but not at {offset}"
+        )));
+    }
+    Ok(())
+}
+
 impl Shard {
     /// Runs the appends concurrently, so that one that has to wait does not delay those to other logs.
     pub async fn append_group(&self, AppendGroup { appends, wakeup, .. }: AppendGroup) {
@@ -87,7 +107,7 @@ impl Shard {
                 reply.send(Ok(offset));
             }
             begun.committed().await.map_err(|error| self.error_of(error))?;
-            self.queue().offsets.renew(&log);
+            self.queue().offsets.renew(std::slice::from_ref(&log));
             Ok(offset)
         }
         .await;
@@ -97,22 +117,25 @@ impl Shard {
         }
     }
 
-    pub async fn append_atomically(&self, parts: Vec<Part>) -> Result<Vec<u64>, Error> {
+    pub async fn write_atomically(&self, parts: Vec<Part>, removals: Removals) -> Result<Vec<u64>, Error> {
         let resolve = |Part { id, batch, expected }| {
             Ok(AtomicPart { log: self.appendable_log(id)?, batch, expected: expected.map(signed) })
         };
         let parts: Vec<_> = parts.into_iter().map(resolve).collect::<Result<_, Error>>()?;
+        let resolve = |(id, Bounds { end, start }): (&PartitionId, &Bounds)| {
+            Ok(Removal { log: self.appendable_log(*id)?, end: *end, start: start.map(signed) })
+        };
+        let resolved = removals.iter().map(resolve).collect::<Result<_, Error>>()?;
         let logs = Vec::from_iter(parts.iter().map(|part| Rc::clone(&part.log)));
-        match append_atomically(parts).await {
-            Ok(offsets) => {
-                logs.iter().for_each(|log| self.queue().offsets.renew(log));
-                Ok(offsets.into_iter().map(i64::cast_unsigned).collect())
-            }
-            Err(AtomicError::Conflict { part, end }) => {
-                Err(Error::Conflict { append: part, end: end.cast_unsigned() })
-            }
-            Err(AtomicError::Append(error)) => Err(self.error_of(error)),
-        }
+        let write = AtomicWrite::begin(parts, resolved).await.map_err(|error| self.error_of(error))?;
+        let _removal = if removals.is_empty() {
+            None
+        } else {
+            Some(self.backups.begin_removal(removals.into_keys()).await)
+        };
+        let offsets = write.commit().await.map_err(|error| self.error_of_change(error))?;
+        self.queue().offsets.renew(&logs);
+        Ok(offsets.into_iter().map(i64::cast_unsigned).collect())
     }
 
     pub async fn sync(&self, id: PartitionId) -> Result<(), Error> {
@@ -124,48 +147,58 @@ impl Shard {
         let log = self.log(id)?;
         let lock = log.lock_appends().await;
         check_checkpoint_fits(&log).await?;
-        let _removal = self.backups.begin_removal(id).await;
-        log.rewind_to(&lock, signed(offset)).await.map_err(|error| match error {
-            RewindError::OutOfRange(log) => {
-                Error::OutOfRange { offset, start: log.start.cast_unsigned(), end: log.end.cast_unsigned() }
-            }
-            RewindError::InTransaction => Error::InvalidArgument(format!(
-                "the log cannot end at offset {offset}, which is inside a transaction that a broker has written"
-            )),
-            RewindError::Append(error) => self.error_of(error),
+        let _removal = self.backups.begin_removal([id]).await;
+        let truncated = log.rewind_to(&lock, signed(offset)).await;
+        truncated.map_err(|error| match error {
+            RewindError::Append(error) => self.error_of_removal(error),
+            error => self.error_of_change(AtomicError::of_rewind(signed(offset), error)),
         })
     }
 
     pub async fn restart_at(&self, id: PartitionId, offset: u64) -> Result<(), Error> {
-        if offset > EMBEDDED_START_OFFSET_MAX {
-            return Err(Error::InvalidArgument(format!(
-                "a log can restart at offsets up to {EMBEDDED_START_OFFSET_MAX}, but not at {offset}"
-            )));
-        }
+        check_start_offset(offset)?;
         self.check_not_fenced()?;
         let log = self.log(id)?;
         let lock = log.lock_appends().await;
         check_checkpoint_fits(&log).await?;
-        let _removal = self.backups.begin_removal(id).await;
-        log.reset_to(&lock, signed(offset)).await.map_err(|error| self.error_of(error))
+        let _removal = self.backups.begin_removal([id]).await;
+        log.reset_to(&lock, signed(offset)).await.map_err(|error| self.error_of_removal(error))
     }
 
     /// Advances the log start offset, and makes that durable.
     pub async fn delete_before(&self, id: PartitionId, offset: u64) -> Result<(), Error> {
         let log = self.log(id)?;
         self.check_not_fenced()?;
-        let paused = log.pause_appends().await;
-        let start = log.delete_records(signed(offset)).await.map_err(|error| error_at(offset, error))?;
-        drop(paused);
-        if log.durable_log_start() < start {
-            log.volume().try_state_stored().await?;
-        }
-        Ok(())
+        let deleted = log.delete_records_durably(signed(offset), Some(log.lock_appends().await)).await;
+        deleted.map(drop).map_err(|error| match error {
+            ReadError::Io(failure) => self.error_of_removal(failure.into()),
+            error => error_at(offset, error),
+        })
     }
 
     fn appendable_log(&self, id: PartitionId) -> Result<Rc<Log>, Error> {
         let log = self.log(id)?;
         check_no_open_transaction(&log).map(|()| log)
+    }
+
+    fn error_of_change(&self, error: AtomicError) -> Error {
+        match error {
+            AtomicError::Conflict { part, end } => Error::Conflict { append: part, end: end.cast_unsigned() },
+            AtomicError::OutOfRange { offset, offsets } => Error::OutOfRange {
+                offset: offset.cast_unsigned(),
+                start: offsets.start.cast_unsigned(),
+                end: offsets.end.cast_unsigned(),
+            },
+            AtomicError::InTransaction(offset) => Error::InvalidArgument(format!(
+                "the log cannot end at offset {offset}, which is inside a transaction that a broker has written"
+            )),
+            AtomicError::Append(error) => self.error_of(error),
+        }
+    }
+
+    /// An append that waited for space in vain may still be stored, which [`Error::NoSpace`] would deny. A removal can be repeated.
+    fn error_of_removal(&self, error: AppendError) -> Error {
+        self.error_of(error).or_no_space(self.dir())
     }
 
     /// The operation that meets a failure of the disk reports it like all later ones.
@@ -174,8 +207,8 @@ impl Shard {
     }
 }
 
-/// A truncation cannot be undone once it has begun, and then waits for its checkpoint for as long as the disk is full. So where space
-/// is scarce, a checkpoint is tried first.
+/// A truncation cannot be undone once it has begun. On a full disk it needs a checkpoint, and would wait for that indefinitely. So where
+/// space is scarce, a checkpoint is tried first.
 async fn check_checkpoint_fits(log: &Log) -> Result<(), Error> {
     let volume = log.volume();
     if log.io().driver().disk_space(volume.dir()).is_ok_and(|(free, _)| free >= EMBEDDED_SCARCE_BYTES) {

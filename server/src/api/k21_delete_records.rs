@@ -18,7 +18,7 @@ use kafka_protocol::messages::delete_records_response::{
 use thalweg_engine_core::canary::Canary;
 use thalweg_engine_core::error::ReadError;
 use thalweg_engine_core::id::{PartitionId, ShardId};
-use thalweg_engine_core::volume::Volume;
+use thalweg_engine_core::reactor::sync::oneshot;
 use thalweg_metadata::{MetadataImage, tiering};
 use thalweg_replication::{LogStart, ReplicationWait, WaitCondition};
 use thalweg_runtime::{Turns, detached_call_on, scatter};
@@ -148,50 +148,38 @@ fn checked(image: &MetadataImage, name: &str, index: i32) -> Result<PartitionId,
     }
 }
 
-/// Advances the log start offsets, and makes them durable with one sync per log directory.
+/// Advances the log start offsets durably. The deletions run concurrently, so that they share their syncs.
 async fn delete_all(services: Rc<DataServices>, queries: Vec<Query>) -> Vec<Deleted> {
-    let mut responses = Vec::with_capacity(queries.len());
-    let mut touched: Vec<Rc<Volume>> = Vec::new();
-    let mut turns = Turns::new(&services.io);
+    let (mut deletions, mut turns) = (Vec::with_capacity(queries.len()), Turns::new(&services.io));
     for (id, before) in queries {
         turns.step().await;
-        let log = match services.replicas.leader_log(id) {
-            Ok(log) => log,
-            Err(error) => {
-                responses.push((None, Err(error)));
-                continue;
-            }
-        };
-        let leader_epoch = log.leader_epoch();
-        let response = log.delete_records(before).await;
-        let response = response.map(|start| (start, leader_epoch)).map_err(|error| match error {
-            ReadError::Corrupt(_) => ResponseError::KafkaStorageError,
-            error => errors::of_read(&error),
-        });
-        // If the log has moved to another directory meanwhile, the move has already stored the new log start
-        // offset durably.
-        let volume = log.volume();
-        if response.is_ok() && !touched.iter().any(|touched| Rc::ptr_eq(touched, &volume)) {
-            touched.push(Rc::clone(&volume));
-        }
-        responses.push((Some(volume), response));
+        let (own, (sender, deleted)) = (Rc::clone(&services), oneshot());
+        services
+            .io
+            .spawn("delete records", async move { sender.send(delete(&own, id, before).await) })
+            .detach();
+        deletions.push(deleted);
     }
-    let mut failed: Vec<Rc<Volume>> = Vec::new();
-    for volume in touched {
-        if let Err(error) = volume.try_state_stored().await {
-            tracing::error!(event = "delete_records_failed", %error, "DeleteRecords failed: cannot persist the new log start offsets in {}", volume.dir().display());
-            failed.push(volume);
-        }
+    let mut responses = Vec::with_capacity(deletions.len());
+    for deleted in deletions {
+        turns.step().await;
+        responses.push(deleted.await.unwrap_or(Err(ResponseError::KafkaStorageError)));
     }
-    let is_kept = |volume: &Option<Rc<Volume>>| {
-        !failed.iter().any(|bad| volume.as_ref().is_some_and(|v| Rc::ptr_eq(v, bad)))
-    };
-    let durable = |(volume, response): (Option<Rc<Volume>>, Deleted)| {
-        response.and_then(
-            |start| if is_kept(&volume) { Ok(start) } else { Err(ResponseError::KafkaStorageError) },
-        )
-    };
-    responses.into_iter().map(durable).collect()
+    responses
+}
+
+async fn delete(services: &DataServices, id: PartitionId, before: i64) -> Deleted {
+    let log = services.replicas.leader_log(id)?;
+    let leader_epoch = log.leader_epoch();
+    let start = log.delete_records_durably(before, None).await.map_err(|error| match error {
+        ReadError::Io(error) => {
+            tracing::error!(event = "delete_records_failed", %error, "DeleteRecords failed: cannot persist the new log start offset of {}", log.name());
+            ResponseError::KafkaStorageError
+        }
+        ReadError::Corrupt(_) => ResponseError::KafkaStorageError,
+        error => errors::of_read(&error),
+    })?;
+    Ok((start, leader_epoch))
 }
 
 fn result(index: i32, response: QueryResult) -> DeleteRecordsPartitionResult {

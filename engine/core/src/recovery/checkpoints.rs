@@ -1,4 +1,5 @@
-//! Merges the checkpoints of a log directory: the base checkpoint, overlaid with each shard's running checkpoint.
+//! Merges the checkpoints of a log directory: the base checkpoint, overlaid with each shard's running checkpoint, and then
+//! with the amendments that the caller has found in the journals.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
@@ -6,16 +7,18 @@ use std::ops::Deref;
 use std::path::Path;
 
 use thalweg_engine_format::checkpoint;
-use thalweg_engine_format::checkpoint::{Checkpoint, PartitionCheckpoint};
+use thalweg_engine_format::checkpoint::{Amendment, Checkpoint, PartitionCheckpoint};
 use thalweg_engine_format::state::LogIdentity;
+use thalweg_engine_format::unit::Sequence;
 use thalweg_engine_io::error::{IoFailure, StartError};
 use thalweg_engine_io::id::{PartitionId, ShardId, TopicPartition};
 use thalweg_engine_io::io::DirEntry;
 use thalweg_engine_io::reactor::Io;
 use thalweg_engine_io::small_file::read_file_within;
 use thalweg_engine_journal::bounds::CHECKPOINT_BYTES_MAX;
-use thalweg_engine_journal::journal::JournalFileId;
 use thalweg_engine_journal::journal::held::HeldId;
+use thalweg_engine_journal::journal::sidecar::Tombstone;
+use thalweg_engine_journal::journal::{JournalFileId, Lane};
 use uuid::Uuid;
 
 /// A partition's entry in a checkpoint.
@@ -160,6 +163,28 @@ impl Checkpoints {
         match &self.base {
             Some(base) => base.generation == running.generation && base.journal == running.journal,
             None => self.base_damaged,
+        }
+    }
+
+    /// Applies the amendments of a journal of the checkpoints' generation, in their order. Those of a log that has been removed since
+    /// are skipped.
+    pub fn amend(&mut self, amendments: &[(Sequence, Amendment)], tombstones: &[Tombstone]) {
+        let Some(generation) = self.base.as_ref().map(|base| base.generation) else { return };
+        let mut removed_below = HashMap::new();
+        for tombstone in tombstones.iter().filter(|tombstone| tombstone.generation == generation) {
+            let below = removed_below.entry(tombstone.partition).or_insert(Sequence::NONE);
+            *below = Sequence(tombstone.below[Lane::Durable.index()]).max(*below);
+        }
+        for (sequence, amendment) in amendments {
+            let id = amendment.partition.id;
+            if removed_below.get(&id).is_some_and(|below| sequence < below) {
+                continue;
+            }
+            let new = || Stored { checkpoint: amendment.partition.clone(), identity: amendment.identity };
+            let stored = self.partitions.entry(id).or_insert_with(new);
+            amendment.clone().apply_to(&mut stored.checkpoint, &mut stored.identity);
+            self.superseded.remove(&id);
+            self.of_held.entry((id, generation)).and_modify(|of_held| of_held.clone_from(stored));
         }
     }
 

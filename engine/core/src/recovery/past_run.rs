@@ -1,14 +1,16 @@
 //! What the last run left in a log directory besides records, and what follows from it: how far each checkpoint is trusted, and
 //! which damage a crash explains.
 //!
-//! Only the [survey](super::survey) changes it, if the journals show that a checkpoint is outdated. The decisions do no I/O.
+//! Only the [survey](super::survey) changes it, if the journals amend a checkpoint or show that it is outdated. The decisions do
+//! no I/O.
 
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
-use thalweg_engine_format::checkpoint::PartitionCheckpoint;
+use thalweg_engine_format::checkpoint::{Amendment, PartitionCheckpoint};
 use thalweg_engine_format::state::seed::SegmentSeed;
+use thalweg_engine_format::unit::Sequence;
 use thalweg_engine_io::error::StartError;
 use thalweg_engine_io::id::{PartitionId, ShardId, TopicPartition};
 use thalweg_engine_io::io::{DirEntry, PAGE_BYTES};
@@ -100,6 +102,12 @@ impl PastRun {
             checkpoints,
             last_use,
         }
+    }
+
+    /// See [`Checkpoints::amend`].
+    pub fn amend(&mut self, amendments: &[(Sequence, Amendment)]) {
+        self.checkpoints.amend(amendments, &self.tombstones);
+        self.synced_by_name = self.checkpoints.synced_by_name();
     }
 
     /// Chooses the next generation. Reused journal files still have the commits of earlier ones, so no number

@@ -236,8 +236,11 @@ async fn consider(
     // The held file may have been written with an outdated checkpoint. Prefer the latest one if it has
     // been restored.
     let latest = dir.past.checkpoints.of_held.get(&(partition.id, held.id.generation));
+    // An amendment may have made the held file's entry the later one.
+    let is_later =
+        |it: &&Stored| it.synced.offset >= stored.synced.offset && it.log_start >= stored.log_start;
     let latest =
-        latest.filter(|it| it.synced.offset >= stored.synced.offset && it.truncated_below() == [0, 0]);
+        latest.filter(is_later).filter(|it| it.truncated_below() == [0, 0] && !stored.identity.is_truncating);
     let stored = latest.cloned().unwrap_or(stored);
     let claim = Claim::new(&stored, batches, Trust::Unclean);
     let mut comparison = partition.segments(&dir.io).compare(&claim).await?;

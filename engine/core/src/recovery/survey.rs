@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 
 use thalweg_engine_format::batch::BatchHeader;
+use thalweg_engine_format::unit::Sequence;
 use thalweg_engine_io::canary::Canary;
 use thalweg_engine_io::error::{IoFailure, ReadError};
 use thalweg_engine_io::id::{PartitionId, ShardId};
@@ -122,7 +123,7 @@ impl Batches {
 }
 
 /// The bounds below which a partition's journal entries are obsolete.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Floor {
     /// The checkpoint covers the records below this offset.
     pub offset: i64,
@@ -156,11 +157,16 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    /// Surveys the journals of an unclean directory. Checkpoints that they show to be outdated are distrusted.
+    /// Surveys the journals of an unclean directory. Checkpoints that they show to be outdated are distrusted, and the others
+    /// get their amendments.
     pub async fn take(dir: &mut Directory, partitions: &[Partition]) -> Result<Survey, IoFailure> {
         while !dir.past.checkpoints.clean {
             let mut survey = Survey::scan_journals(dir, dir.past.floors(partitions)).await?;
             if Canary::StaleCheckpointTrusted.is_active() || !survey.distrust_outdated_checkpoints(dir) {
+                if let Some(floors) = survey.amend_checkpoints(dir, partitions).await? {
+                    drop(survey);
+                    survey = Survey::scan_journals(dir, floors).await?;
+                }
                 survey.sync_unattested(dir).await?;
                 survey.note_torn_batches(dir).await?;
                 survey.add_spill_files(dir).await?;
@@ -190,6 +196,7 @@ impl Survey {
                 let is_needed = header.id.generation == generation && sequence >= needed;
                 let is_admitted = |entry: &&EntryHeader| {
                     is_needed
+                        && !entry.is_amendment()
                         && floors.get(&entry.partition).is_none_or(|it| it.admits(entry, lane, sequence))
                 };
                 for entry in entries.iter().filter(is_admitted) {
@@ -226,6 +233,26 @@ impl Survey {
             }
         }
         Ok(survey)
+    }
+
+    /// Applies the journals' amendments. Returns the new floors, if that has made other batches obsolete.
+    async fn amend_checkpoints(
+        &self,
+        dir: &mut Directory,
+        partitions: &[Partition],
+    ) -> Result<Option<HashMap<PartitionId, Floor>>, IoFailure> {
+        let mut amendments = Vec::new();
+        for ScannedJournal { shard, lane, scan } in &self.journals {
+            // Otherwise an amendment may be of a log that was deleted long ago.
+            if dir.past.is_start_known(*shard) {
+                amendments.extend(scan.amendments(Sequence(dir.past.needed(*shard, *lane))).await?);
+            }
+        }
+        if amendments.is_empty() {
+            return Ok(None);
+        }
+        dir.past.amend(&amendments);
+        Ok(Some(dir.past.floors(partitions)).filter(|floors| *floors != *self.floors))
     }
 
     /// Makes the last commits durable, before a segment or a held file gets their records. A cached journal is left out:

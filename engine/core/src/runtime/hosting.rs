@@ -26,7 +26,7 @@ pub enum Hosting {
 }
 
 impl Hosting {
-    /// How a shard creates its first journal file.
+    /// How a broker's shard creates its first journal file. One in another program, often a test, prefers a quick start.
     pub fn first_file(self) -> FirstFile {
         if self == Hosting::Embedded { FirstFile::Unwritten } else { FirstFile::Now }
     }

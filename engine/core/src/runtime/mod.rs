@@ -25,6 +25,7 @@ use thalweg_engine_io::io::{
 };
 use thalweg_engine_io::reactor::{Io, Mesh, MeshEnd, spawn_shard};
 use thalweg_engine_journal::handover::Handover;
+use thalweg_engine_journal::journal::FirstFile;
 use thalweg_engine_log::volume::SharedSyncs;
 use thalweg_engine_storage::clean::CleanerOptions;
 pub use thalweg_engine_storage::storage::{CleanPartition, CleanStop, write_clean_stop};
@@ -143,12 +144,14 @@ pub struct RunMode {
     pub handover: Handover,
     /// Whether the program has tiered storage: see [`recover_tiered`](crate::recovery::recover_tiered).
     pub is_tiered: bool,
+    /// How a shard creates its first journal file.
+    pub first_file: FirstFile,
 }
 
 impl RunMode {
     /// A program without tiered storage.
     pub fn new(hosting: Hosting, handover: Handover) -> RunMode {
-        RunMode { hosting, handover, is_tiered: false }
+        RunMode { hosting, handover, is_tiered: false, first_file: hosting.first_file() }
     }
 }
 
@@ -170,7 +173,14 @@ pub fn run_mode<C: 'static>(
         Hosting::Embedded => driver.probe_within_limits(&options.dirs),
     };
     capabilities.notes.iter().for_each(|note| tracing::warn!(event = "capability_missing", "{note}"));
-    let shared = Arc::new(ShardCode { make, attach, main, hosting, halt: Halt::for_shards(options.shards) });
+    let shared = Arc::new(ShardCode {
+        make,
+        attach,
+        main,
+        hosting,
+        first_file: mode.first_file,
+        halt: Halt::for_shards(options.shards),
+    });
     let cores = Cores::claim(usize::from(options.shards), hosting);
     let linger = if cores.may_busy_poll { options.idle_poll } else { Duration::ZERO };
     // The threads start before recovery, so a start that fails to create them changes no file. They exit if
@@ -360,6 +370,7 @@ struct ShardCode<Make, Attach, Main> {
     attach: Attach,
     main: Main,
     hosting: Hosting,
+    first_file: FirstFile,
     halt: Halt,
 }
 
@@ -380,8 +391,7 @@ fn run_shard<C: 'static>(
     }
     let mut mesh = None;
     let served = catch_unwind(AssertUnwindSafe(|| {
-        let storage =
-            io.block_on(Storage::open_with(code.hosting.first_file(), &io, seed)).map_err(failed)??;
+        let storage = io.block_on(Storage::open_with(code.first_file, &io, seed)).map_err(failed)??;
         if !gate.pass() {
             return Ok(None);
         }

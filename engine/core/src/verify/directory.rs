@@ -12,6 +12,7 @@ use thalweg_engine_format::format::names::{DirectoryStage, PartitionDirectory, S
 use thalweg_engine_format::format::{clean_shutdown, meta_properties};
 use thalweg_engine_io::id::{PartitionId, TopicPartition};
 use thalweg_engine_journal::handover::{GUARD_NAMES, KRAFT_MARK_NAME};
+use thalweg_engine_journal::journal::JournalFileId;
 use thalweg_engine_journal::journal::sidecar::Tombstone;
 use thalweg_engine_log::log::relocation::ARRIVAL_NAME;
 
@@ -57,7 +58,10 @@ impl LogDir {
         let traces = traces(path, &names, report);
         let checkpoints = Checkpoints::read(path, &names, traces, report);
         let offsets = Offsets::read(path, &names, traces.has_clean_marker, report);
-        Some(LogDir { path: path.to_owned(), names, checkpoints, offsets, partitions })
+        let mut dir = LogDir { path: path.to_owned(), names, checkpoints, offsets, partitions };
+        let (journal_files, removed) = (Vec::from_iter(dir.entries(JournalFileId::parse)), dir.removed());
+        dir.checkpoints.amend(path, &journal_files, &removed);
+        Some(dir)
     }
 
     /// Verifies this log directory. `all` has all of the broker's log directories, including this one.

@@ -212,11 +212,26 @@ impl<'a> Journals<'a> {
             let dropped =
                 || PayloadFault { why: "its atomic commit is incomplete".to_owned(), is_bit_flip: false };
             let Some(fault) = commit.check(source, placed)?.or_else(|| is_dropped.then(dropped)) else {
-                report.count_batch(range.len());
-                self.journaled.entry(entry.partition).or_default().add(entry, is_attested);
+                if !entry.is_amendment() {
+                    report.count_batch(range.len());
+                    self.journaled.entry(entry.partition).or_default().add(entry, is_attested);
+                }
                 continue;
             };
             let name = stored.map_or_else(|| entry.partition.to_string(), |stored| stored.name.to_string());
+            if entry.is_amendment() {
+                let at = commit.position + range.start as u64;
+                let what =
+                    format!("the truncation or deletion of {name} at byte {at} is invalid: {}", fault.why);
+                match is_attested {
+                    true => report.damaged(path, what),
+                    false => report.repairable(
+                        path,
+                        format!("{what}. A crash interrupted its write, and a start skips it"),
+                    ),
+                }
+                continue;
+            }
             let what = format!(
                 "the batch of {name} at byte {} is invalid: {}",
                 commit.position + range.start as u64,

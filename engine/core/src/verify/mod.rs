@@ -9,6 +9,7 @@
 //! can affect only the data after the synced position. Records are not decompressed, since the batch CRC
 //! covers them.
 
+mod amendments;
 mod checkpoints;
 mod commits;
 mod directory;

@@ -1,5 +1,6 @@
 //! One Raft group in two logs. In the first, an entry's index is its offset. The last record of the second has the vote and the
-//! other state. All groups of an engine share their syncs.
+//! other state. All groups of an engine share their syncs. The engine must have one shard,
+//! so that a batch can change both logs.
 
 use std::io;
 use std::ops::{Bound, RangeBounds};
@@ -18,6 +19,8 @@ use crate::Types;
 /// A leader may send more at once than fits `Options::batch_bytes_max`. A larger entry gets an append of its own.
 const APPEND_BYTES: usize = 1 << 20;
 const READ_BYTES: usize = 64 << 10;
+/// A name has at most this many partitions.
+const GROUPS_PER_NAME: u32 = 10_000;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct State {
@@ -37,17 +40,12 @@ pub struct LogStore {
 
 impl LogStore {
     pub async fn open(engine: &Engine, group: u32) -> io::Result<LogStore> {
-        let store = LogStore {
-            engine: engine.clone(),
-            entries: engine.log_async("raft-entries", group).await?,
-            states: engine.log_async("raft-state", group).await?,
-            removal: Arc::default(),
+        let log = |name: &str| match group / GROUPS_PER_NAME {
+            0 => engine.log_async(name, group),
+            number => engine.log_async(&format!("{name}.{number}"), group % GROUPS_PER_NAME),
         };
-        // A crash may have interrupted a purge.
-        if let Some(purged) = store.state().await?.purged {
-            store.remove_before(purged.index + 1).await?;
-        }
-        Ok(store)
+        let (entries, states) = (log("raft-entries").await?, log("raft-state").await?);
+        Ok(LogStore { engine: engine.clone(), entries, states, removal: Arc::default() })
     }
 
     async fn state(&self) -> io::Result<State> {
@@ -55,17 +53,11 @@ impl LogStore {
         Ok(last(&self.states).await?.unwrap_or_default())
     }
 
-    /// Durably changes the state, and returns the offset of its record.
-    async fn update(&mut self, change: impl FnOnce(&mut State)) -> io::Result<u64> {
+    /// Durably changes the state.
+    async fn update(&mut self, change: impl FnOnce(&mut State)) -> io::Result<()> {
         let mut state = self.state().await?;
         change(&mut state);
-        Ok(self.states.append_async([encode(&state)?]).await?)
-    }
-
-    /// A snapshot from the leader may reach beyond the end of the log.
-    async fn remove_before(&self, index: u64) -> io::Result<()> {
-        let is_beyond = index > self.entries.offsets().await?.end;
-        Ok(if is_beyond { self.entries.restart_at(index) } else { self.entries.delete_before(index) }.await?)
+        Ok(self.states.append_async([encode(&state)?]).await.map(drop)?)
     }
 }
 
@@ -112,11 +104,11 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &VoteOf<Types>) -> io::Result<()> {
-        self.update(|state| state.vote = Some(*vote)).await.map(drop)
+        self.update(|state| state.vote = Some(*vote)).await
     }
 
     async fn save_committed(&mut self, committed: Option<LogIdOf<Types>>) -> io::Result<()> {
-        self.update(|state| state.committed = committed).await.map(drop)
+        self.update(|state| state.committed = committed).await
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogIdOf<Types>>> {
@@ -157,10 +149,18 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn purge(&mut self, last: LogIdOf<Types>) -> io::Result<()> {
-        let current = self.update(|state| state.purged = Some(last)).await?;
+        let state = encode(&State { purged: Some(last), ..self.state().await? })?;
         let _exclusive = self.removal.write().await;
-        self.remove_before(last.index + 1).await?;
-        Ok(self.states.delete_before(current).await?)
+        let (entries, states) = (self.entries.offsets().await?, self.states.offsets().await?);
+        // One batch keeps the state and the entries in step through a crash. It also succeeds on a full disk, because it frees space.
+        let mut batch = self.engine.batch();
+        match last.index + 1 {
+            // A snapshot from the leader may reach beyond the end of the log.
+            start if start > entries.end => batch.restart_at(&self.entries, start),
+            start => batch.delete_before(&self.entries, start),
+        };
+        batch.delete_before(&self.states, states.end).append(&self.states, [state]);
+        Ok(batch.commit_async().await.map(drop)?)
     }
 }
 

@@ -26,7 +26,7 @@ type Guard = (Engine, TempDir);
 async fn open() -> io::Result<(Guard, LogStore, StateMachine)> {
     let dir = tempfile::tempdir()?;
     let engine = Engine::open(&dir, Options::default())?;
-    let store = LogStore::open(&engine, 0).await?;
+    let store = LogStore::open(&engine, 12_345).await?;
     Ok(((engine, dir), store, StateMachine::default()))
 }
 

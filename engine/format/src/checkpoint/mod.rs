@@ -5,11 +5,13 @@
 //! A directory has two kinds of checkpoint. The *base* (`thalweg-checkpoint`) is written once per start, when
 //! recovery has made everything durable, and begins a generation. A shard's *running* checkpoint
 //! (`thalweg-checkpoint.N`) overrides the base for the partitions in it; one of another generation is
-//! ignored.
+//! ignored. An [`Amendment`] in the journal overrides both for one partition.
 
+mod amendment;
 mod decoder;
 mod encoder;
 
+pub use amendment::Amendment;
 pub use decoder::{CheckpointFault, decode, decode_with_identities, has_remote_parts};
 pub use encoder::{Encoder, encode};
 use thalweg_engine_io::id::{PartitionId, TopicPartition};

@@ -6,7 +6,7 @@ use super::{OpenTransaction, ProducedBatch, ProducerEntry, ProducerMarker, Produ
 use crate::format::snapshot::{self, ABSENT};
 
 /// The producers of a log at one offset, and the transactions that are open there.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct ProducerState {
     pub producers: Producers,
     pub transactions: Transactions,

@@ -120,6 +120,8 @@ pub struct DiskSpace {
     blocked_commits: Cell<usize>,
     /// Less than the reserve was free at the last check.
     short: Cell<bool>,
+    /// Whether more than the reserve was free at the last call of `has_regained_space`.
+    had_space: Cell<bool>,
     /// Latency of the writes that an acknowledgement waits for.
     pub awaited_writes: Histogram,
 }
@@ -156,6 +158,7 @@ impl DiskSpace {
             full: Cell::new(None),
             blocked_commits: Cell::new(0),
             short: Cell::new(false),
+            had_space: Cell::new(true),
             awaited_writes: Histogram::default(),
         }
     }
@@ -382,7 +385,14 @@ impl DiskSpace {
         BlockedCommit(self)
     }
 
-    fn is_full(&self) -> bool {
+    /// Whether the disk counts as full although space has become free since the last call, so that a write should be tried again.
+    pub fn has_regained_space(&self) -> bool {
+        let has_space = self.spare_bytes() > 0;
+        !self.had_space.replace(has_space) && has_space && self.is_full()
+    }
+
+    /// Whether a write has found no space.
+    pub fn is_full(&self) -> bool {
         self.full.get().is_some() || self.blocked_commits.get() > 0
     }
 

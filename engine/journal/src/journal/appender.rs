@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use thalweg_engine_format::checkpoint::Amendment;
 use thalweg_engine_format::unit::{Offset, Sequence};
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::id::ShardId;
@@ -14,7 +15,7 @@ use uuid::Uuid;
 
 use super::commit::Entry;
 use super::file::{JournalFileId, Lane};
-use super::group::{CommitObserver, CommitTicket, Group};
+use super::group::{CommitObserver, CommitTicket, Group, Unobserved};
 use super::space::Space;
 use super::writer::CommitWriter;
 use crate::bounds::{COMMITS_IN_FLIGHT_MAX, CONCURRENT_COMMIT_BYTES_MIN};
@@ -45,7 +46,7 @@ impl JournalSettings {
 }
 
 /// When a journal that finds no file creates one.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FirstFile {
     Now,
     /// Now, but without pre-writing it. That shortens the start, and slows the commits that first fill the file.
@@ -159,8 +160,35 @@ impl Journal {
         observer: Rc<dyn CommitObserver>,
         admitted: OwnedPermit,
     ) -> Submitted {
+        self.add(entry, observer, Offset(end), Some(admitted))
+    }
+
+    /// Queues an entry that its log applies only once it is durable. An amendment makes its commit atomic, so that it counts only
+    /// together with all that was submitted before it.
+    pub fn submit_ahead(&self, entry: Entry) -> Submitted {
+        assert_eq!(self.lane(), Lane::Durable, "the cached lane may lose any part of its end");
+        self.open_group(1, entry.bytes.len()).is_atomic |= Amendment::is_in(&entry.bytes);
+        self.add(entry, Rc::new(Unobserved), Offset::default(), None)
+    }
+
+    /// Makes sure that the next entry joins a commit after `floor`, and returns its sequence. It is the first of `entries` with
+    /// `bytes` in total, and the caller submits it without yielding.
+    pub fn open_commit_after(&self, floor: Sequence, entries: usize, bytes: usize) -> Sequence {
+        while self.open_group(entries, bytes).sequence <= floor {
+            self.queue.borrow_mut().push_back(self.new_group());
+        }
+        self.open_group(entries, bytes).sequence
+    }
+
+    fn add(
+        &self,
+        entry: Entry,
+        observer: Rc<dyn CommitObserver>,
+        end: Offset,
+        admitted: Option<OwnedPermit>,
+    ) -> Submitted {
         let mut group = self.open_group(1, entry.bytes.len());
-        group.add(entry, observer, Offset(end), admitted);
+        group.add(entry, observer, end, admitted);
         let submitted = Submitted { sequence: group.sequence.0, ticket: group.ticket.clone() };
         drop(group);
         if self.may_start() {

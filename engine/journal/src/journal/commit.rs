@@ -11,6 +11,7 @@ use std::fmt;
 
 use bytes::{Buf, Bytes};
 use thalweg_engine_format::batch::{BatchHeader, StoredBatch};
+use thalweg_engine_format::checkpoint::Amendment;
 use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_io::io::{AlignedBuf, PAGE_BYTES};
 use thalweg_protocol::batch;
@@ -31,6 +32,8 @@ const VERSION_WITH_GAPS: u16 = 3;
 /// corruption.
 const VERSION_WITH_OLD_FORMATS: u16 = 4;
 
+/// The version of a commit with an [`Amendment`]. Older readers would skip it, and serve truncated or deleted records.
+const VERSION_WITH_AMENDMENTS: u16 = 5;
 /// The byte of the header that has flags. Readers ignore those that they do not know.
 const FLAGS_AT: usize = 14;
 /// If a crash tears the commit, none of its entries is replayed.
@@ -106,7 +109,7 @@ impl CommitLink {
     }
 }
 
-/// One batch in a commit's table.
+/// One batch or amendment in a commit's table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EntryHeader {
     pub partition: PartitionId,
@@ -114,13 +117,18 @@ pub struct EntryHeader {
     pub base_offset: i64,
     pub last_offset_delta: i32,
     pub leader_epoch: i32,
-    /// The batch's own checksum.
+    /// The batch's own checksum, or that of a whole amendment.
     pub batch_crc: u32,
     /// See [`Entry::gap`].
     pub gap: u32,
 }
 
 impl EntryHeader {
+    /// Whether the payload is an [`Amendment`]. Its offsets lie below those of every log.
+    pub fn is_amendment(&self) -> bool {
+        self.base_offset == Amendment::BASE_OFFSET
+    }
+
     pub fn last_offset(&self) -> i64 {
         self.base_offset + i64::from(self.last_offset_delta)
     }
@@ -135,7 +143,7 @@ pub enum CommitFault {
     Damaged(String),
 }
 
-/// A batch for a commit. `bytes` already has its base offset and leader epoch.
+/// A batch or an amendment for a commit. A batch already has its base offset and leader epoch.
 #[derive(Clone, Debug)]
 pub struct Entry {
     pub partition: PartitionId,
@@ -211,7 +219,9 @@ pub fn is_atomic(commit: &[u8]) -> bool {
 fn version_for(entries: &[Entry]) -> u16 {
     let is_old =
         |entry: &Entry| entry.bytes.get(batch::MAGIC_AT).is_some_and(|format| *format != batch::MAGIC as u8);
-    if entries.iter().any(is_old) {
+    if entries.iter().any(|entry| Amendment::is_in(&entry.bytes)) {
+        VERSION_WITH_AMENDMENTS
+    } else if entries.iter().any(is_old) {
         VERSION_WITH_OLD_FORMATS
     } else if entries.iter().any(|entry| entry.gap > 0) {
         VERSION_WITH_GAPS
@@ -263,7 +273,7 @@ pub fn rebuild_header(
             }
         }
         for (version, flags) in
-            (VERSION..=VERSION_WITH_OLD_FORMATS).flat_map(|it| [(it, 0), (it, FLAG_ATOMIC)])
+            (VERSION..=VERSION_WITH_AMENDMENTS).flat_map(|it| [(it, 0), (it, FLAG_ATOMIC)])
         {
             for in_flight in 1..=COMMITS_IN_FLIGHT_MAX as u64 {
                 let follows = CommitLink { id, previous_crc, attests: id.sequence.saturating_sub(in_flight) };
@@ -281,15 +291,20 @@ pub fn rebuild_header(
 }
 
 fn encode_entry(slot: &mut [u8], entry: &Entry) {
-    let Ok(header) = BatchHeader::decode(&entry.bytes) else { panic!("a journal entry that is not a batch") };
-    let last_offset_delta = (header.last_offset - header.base_offset) as i32;
+    let (base_offset, last_offset_delta, leader_epoch, crc) = match BatchHeader::decode(&entry.bytes) {
+        _ if Amendment::is_in(&entry.bytes) => (Amendment::BASE_OFFSET, 0, 0, crc32c(&entry.bytes)),
+        Ok(batch) => {
+            (batch.base_offset, (batch.last_offset - batch.base_offset) as i32, batch.leader_epoch, batch.crc)
+        }
+        Err(_) => panic!("a journal entry that is not a batch"),
+    };
     slot[0..16].copy_from_slice(entry.partition.topic.as_bytes());
     slot[16..20].copy_from_slice(&entry.partition.index.to_le_bytes());
     slot[20..24].copy_from_slice(&u32::try_from(entry.bytes.len()).unwrap_or(u32::MAX).to_le_bytes());
-    slot[24..32].copy_from_slice(&header.base_offset.to_le_bytes());
+    slot[24..32].copy_from_slice(&base_offset.to_le_bytes());
     slot[32..36].copy_from_slice(&last_offset_delta.to_le_bytes());
-    slot[36..40].copy_from_slice(&header.leader_epoch.to_le_bytes());
-    slot[40..44].copy_from_slice(&header.crc.to_le_bytes());
+    slot[36..40].copy_from_slice(&leader_epoch.to_le_bytes());
+    slot[40..44].copy_from_slice(&crc.to_le_bytes());
     slot[44..48].copy_from_slice(&entry.gap.to_le_bytes());
 }
 
@@ -304,9 +319,9 @@ pub fn decode_header(bytes: &[u8], journal: Uuid, available: u64) -> Result<Comm
         return Err(CommitFault::Absent);
     }
     let version = u16::from_le_bytes([header[12], header[13]]);
-    if !(VERSION_ONE_AT_A_TIME..=VERSION_WITH_OLD_FORMATS).contains(&version) {
+    if !(VERSION_ONE_AT_A_TIME..=VERSION_WITH_AMENDMENTS).contains(&version) {
         return Err(CommitFault::Damaged(format!(
-            "unsupported commit version {version} (supported: {VERSION_ONE_AT_A_TIME} to {VERSION_WITH_OLD_FORMATS})"
+            "unsupported commit version {version} (supported: {VERSION_ONE_AT_A_TIME} to {VERSION_WITH_AMENDMENTS})"
         )));
     }
     let id = CommitId { generation: (&header[32..]).get_u64_le(), sequence: (&header[40..]).get_u64_le() };
@@ -378,6 +393,9 @@ fn decode_entry(mut slot: &[u8]) -> EntryHeader {
 /// # Errors
 /// A description of the mismatch.
 pub fn check_payload(entry: &EntryHeader, payload: &[u8]) -> Result<(), String> {
+    if entry.is_amendment() {
+        return decode_amendment(entry, payload).map(drop);
+    }
     let entry_bytes = payload.len();
     let batch = StoredBatch::first(payload)
         .map_err(|what| format!("invalid batch: {what}"))?
@@ -398,6 +416,20 @@ pub fn check_payload(entry: &EntryHeader, payload: &[u8]) -> Result<(), String> 
         return Err(format!("batch CRC does not match {:#010x}", entry.batch_crc));
     }
     Ok(())
+}
+
+/// Verifies and decodes the payload of an entry that [is an amendment](EntryHeader::is_amendment).
+///
+/// # Errors
+/// A description of the fault.
+pub fn decode_amendment(entry: &EntryHeader, payload: &[u8]) -> Result<Amendment, String> {
+    let amendment =
+        Amendment::decode(payload).map_err(|fault| format!("invalid checkpoint amendment at {fault}"))?;
+    // A torn commit may keep the payload that an earlier one had at this position.
+    if crc32c(payload) != entry.batch_crc || amendment.partition.id != entry.partition {
+        return Err("the checkpoint amendment does not match the commit's entry".to_owned());
+    }
+    Ok(amendment)
 }
 
 #[deprecated(since = "0.2.0", note = "renamed to `is_remnant`")]

@@ -29,6 +29,15 @@ pub trait CommitObserver {
     fn failed(self: Rc<Self>);
 }
 
+/// For an entry whose submitter acts on the ticket alone.
+pub(super) struct Unobserved;
+
+impl CommitObserver for Unobserved {
+    fn committed(self: Rc<Self>, _: i64, _: usize) {}
+    fn delayed(self: Rc<Self>) {}
+    fn failed(self: Rc<Self>) {}
+}
+
 #[derive(Default)]
 struct TicketState {
     outcome: Option<Result<(), IoFailure>>,
@@ -127,13 +136,13 @@ impl Group {
         entry: Entry,
         observer: Rc<dyn CommitObserver>,
         end: Offset,
-        admitted: OwnedPermit,
+        admitted: Option<OwnedPermit>,
     ) {
         self.reserved_entries = self.reserved_entries.saturating_sub(1);
         self.payload_bytes += entry.bytes.len();
         self.entries.push(entry);
         self.observers.push((observer, end));
-        self.admitted.push(admitted);
+        self.admitted.extend(admitted);
     }
 
     /// Fails the callers that accept a timeout, because the commit may take long. The group is still

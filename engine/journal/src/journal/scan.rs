@@ -10,6 +10,8 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use thalweg_engine_format::checkpoint::Amendment;
+use thalweg_engine_format::unit::Sequence;
 use thalweg_engine_io::error::{IoContext, IoFailure};
 use thalweg_engine_io::io::{AlignedBuf, OpenMode, PAGE_BYTES};
 use thalweg_engine_io::reactor::sync::Semaphore;
@@ -30,6 +32,17 @@ pub struct FoundCommit {
     pub damage: Option<String>,
     /// The rebuilt header, if the one on disk is damaged.
     repaired: Option<Bytes>,
+    has_amendments: bool,
+}
+
+impl FoundCommit {
+    /// The commit's `bytes` from the disk, with the rebuilt header if there is one.
+    fn repair(&self, bytes: Bytes) -> Bytes {
+        match &self.repaired {
+            Some(header) => Bytes::from([&header[..], &bytes[header.len()..]].concat()),
+            None => bytes,
+        }
+    }
 }
 
 /// A journal file opened for reading.
@@ -165,9 +178,18 @@ impl Scan {
             };
             if let Ok(header) = commit::decode_header(&rebuilt, journal, len as u64) {
                 let whole = [&rebuilt[..], &bytes[rebuilt.len()..header.table_end()]].concat();
-                observer(&header, &commit::decode_table(&header, &whole).unwrap_or_default());
+                let entries = commit::decode_table(&header, &whole).unwrap_or_default();
+                observer(&header, &entries);
+                let has_amendments = entries.iter().any(EntryHeader::is_amendment);
                 let repaired = Some(Bytes::copy_from_slice(&rebuilt));
-                return Ok(Some(FoundCommit { file, position, header, damage: None, repaired }));
+                return Ok(Some(FoundCommit {
+                    file,
+                    position,
+                    header,
+                    damage: None,
+                    repaired,
+                    has_amendments,
+                }));
             }
         }
         Ok(None)
@@ -185,6 +207,29 @@ impl Scan {
     pub fn valid_from<'s>(&'s self, io: &'s Io, needed: u64) -> ValidCommits<'s> {
         let from = self.commits.partition_point(|found| found.header.id.sequence < needed);
         ValidCommits { scan: self, io, next: from, prefetched: VecDeque::new(), prefetched_bytes: 0 }
+    }
+
+    /// The amendments from commit `needed` on, in order. It leaves out those that are damaged, or whose commit may be torn.
+    ///
+    /// # Errors
+    /// If a read fails.
+    pub async fn amendments(&self, needed: Sequence) -> Result<Vec<(Sequence, Amendment)>, IoFailure> {
+        let mut amendments = Vec::new();
+        for found in self.commits.iter().filter(|found| found.has_amendments) {
+            let sequence = Sequence(found.header.id.sequence);
+            if sequence < needed {
+                continue;
+            }
+            let bytes = found.repair(self.bytes_of(found).await?);
+            let opened = OpenedCommit::decode(&found.header, &bytes).ok();
+            let Some(opened) = opened.filter(|_| self.atomic_fault(found, &bytes).is_none()) else {
+                continue;
+            };
+            for (entry, range) in opened.entries.into_iter().filter(|(entry, _)| entry.is_amendment()) {
+                amendments.extend(commit::decode_amendment(&entry, &bytes[range]).map(|it| (sequence, it)));
+            }
+        }
+        Ok(amendments)
     }
 
     /// The highest sequence up to which a valid commit records all commits as durable.
@@ -310,11 +355,7 @@ impl<'s> ValidCommits<'s> {
         let Some((found, reading)) = self.prefetched.pop_front() else { return Ok(None) };
         let bytes = reading.await?;
         self.prefetched_bytes -= padded_len(found);
-        let bytes = match &found.repaired {
-            Some(header) => Bytes::from([&header[..], &bytes[header.len()..]].concat()),
-            None => bytes,
-        };
-        Ok(Some((found, bytes)))
+        Ok(Some((found, found.repair(bytes))))
     }
 
     fn read_ahead(&mut self) {
@@ -393,9 +434,10 @@ impl ScannedFile {
             };
             let table = window.bytes(self, position, header.table_end()).await?;
             let table = commit::decode_table(&header, table);
+            let has_amendments = table.iter().flatten().any(EntryHeader::is_amendment);
             let damage = table.map(|entries| observer(&header, &entries)).err().map(describe_fault);
             let sound = damage.is_none();
-            found.push(FoundCommit { file: index, position, header, damage, repaired: None });
+            found.push(FoundCommit { file: index, position, header, damage, repaired: None, has_amendments });
             // The length in a damaged header is not trusted.
             position += if sound { header.padded_bytes() } else { PAGE_BYTES as u64 };
         }

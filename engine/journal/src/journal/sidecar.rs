@@ -65,6 +65,28 @@ impl Tombstone {
     }
 }
 
+/// `TOPIC-N/thalweg.truncated.GENERATION.SEQUENCE`: a library's log was last truncated with this truncation sequence. It is there
+/// before the segments change, for readers in other processes. It need not be durable, and recovery ignores it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Truncated {
+    pub generation: u64,
+    pub below: u64,
+}
+
+impl Truncated {
+    const PREFIX: &str = "thalweg.truncated.";
+
+    pub fn file_name(self) -> String {
+        format!("{}{}.{}", Self::PREFIX, self.generation, self.below)
+    }
+
+    pub fn parse(name: &str) -> Option<Truncated> {
+        let parts = &mut name.strip_prefix(Self::PREFIX)?.split('.');
+        let truncated = Truncated { generation: number(parts)?, below: number(parts)? };
+        (truncated.file_name() == name).then_some(truncated)
+    }
+}
+
 /// `thalweg-rewound.TOPICID.N`: the log lacks records that this broker has acknowledged. A standalone broker removes it at the start,
 /// and a cluster member once the replica may take a role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

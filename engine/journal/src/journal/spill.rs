@@ -204,6 +204,9 @@ impl SpillReader {
         if entry.partition != self.partition {
             return Err(format!("batch belongs to another partition ({})", entry.partition));
         }
+        if entry.is_amendment() {
+            return Err("found a checkpoint amendment, expected a batch".to_owned());
+        }
         commit::check_payload(entry, batch)
     }
 

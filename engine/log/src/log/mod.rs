@@ -37,7 +37,7 @@ mod tier;
 mod watch;
 
 pub use append::AppendLock;
-pub use append::atomic::{AtomicError, AtomicPart, append_atomically};
+pub use append::atomic::{AtomicError, AtomicPart, AtomicWrite};
 pub use append::pending::PendingAppend;
 pub use append::produce::{Appended, Origin};
 pub use append::replay::Replayed;
@@ -54,6 +54,7 @@ pub use files::throttle::Throttle;
 pub use flush::sync::Checkpointed;
 pub use flush::writer::{Goal, Written};
 pub use history::purge::{free_deleted_records, has_deleted_records};
+pub use history::removals::{NewEnd, Removal};
 pub use history::rewind::RewindError;
 pub use partition::Log;
 pub use prefetch::Upcoming;

@@ -204,8 +204,13 @@ impl LogOffsets {
 
     /// Records a durable checkpoint with this log start offset and synced position.
     pub fn checkpoint(&mut self, log_start: Offset, position: LogPosition) {
-        self.durable_start = log_start;
+        self.store_start(log_start);
         self.checkpointed = self.checkpointed.max(position);
+    }
+
+    /// Records that a restart finds this log start offset or a higher one.
+    pub fn store_start(&mut self, log_start: Offset) {
+        self.durable_start = self.durable_start.max(log_start);
     }
 
     /// Records that all written data is synced and covered by a durable checkpoint.

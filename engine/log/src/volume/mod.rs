@@ -145,6 +145,8 @@ pub struct Volume {
     /// Logs whose small full chunks wait, so that one write takes several.
     pub deferred: FlushQueue,
     pub checkpoints: Checkpoints,
+    /// Whether other processes may read the logs' files, and so have to be told of truncations.
+    pub has_outside_readers: Cell<bool>,
 }
 
 impl Volume {
@@ -241,6 +243,7 @@ impl Volume {
             backlog: FlushQueue::default(),
             deferred: FlushQueue::default(),
             checkpoints: Checkpoints::new(),
+            has_outside_readers: Cell::new(false),
             seed,
         })
     }

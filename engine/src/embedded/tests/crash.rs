@@ -87,7 +87,7 @@ fn run_until_crash(
             1 => Operation::waiting_burst(prng, bytes_max),
             _ => Operation::burst(prng, model, bytes_max),
         };
-        let observer = prng.chance(0.25).then(|| Observer::start(machine, prng));
+        let observer = prng.chance(0.3).then(|| Observer::start(machine, observers.last(), prng));
         let burst = run(machine, logs, operations, prng);
         if let Some(observer) = observer {
             assert!(machine.runner.run_until(LIMIT, || observer.is_done.get()).is_ok() || world.is_dead());

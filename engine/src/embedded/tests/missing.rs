@@ -67,3 +67,25 @@ fn a_log_without_its_first_or_last_segment_is_an_error_until_that_is_back_or_giv
         assert_eq!(offsets(open()).unwrap(), 0..0);
     }
 }
+
+#[test]
+fn the_remains_of_an_earlier_deletion_do_not_excuse_a_missing_segment() {
+    let root = tempfile::tempdir().unwrap();
+    let dir = closed_directory(root.path());
+    std::fs::create_dir(dir.join(format!("a-0.{:032}-delete", 7))).unwrap();
+    std::fs::remove_file(dir.join(format!("a-0/{:020}.log", 2))).unwrap();
+    assert!(matches!(Engine::open(&dir, Options::default()).unwrap().log("a", 0), Err(Error::Corrupt(_))));
+}
+
+/// A read skipped them without an error, as if they had been compacted.
+#[test]
+fn the_records_of_a_missing_middle_segment_are_an_error() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = || Engine::open(&dir, Options::default().segment_bytes(4096)).unwrap().log("a", 0).unwrap();
+    assert!((0..3).all(|_| open().append([crate::Record::new([7; 3000])]).wait().is_ok()));
+    std::fs::remove_file(dir.path().join(format!("a-0/{:020}.log", 1))).unwrap();
+    let log = open();
+    let read = |offset| log.read(offset, 1 << 20).wait().map(|records| records.next_offset());
+    assert_eq!((read(0).unwrap(), read(2).unwrap()), (1, 3));
+    assert!(matches!(read(1), Err(Error::Corrupt(damage)) if damage.what.contains("read on from offset 2")));
+}

@@ -9,6 +9,7 @@ mod model;
 mod observer;
 mod offsets;
 mod operations;
+mod removals;
 mod rewriting;
 mod snapshot;
 

@@ -147,6 +147,8 @@ pub enum Operation {
     AppendAndSync(usize, Vec<Item>),
     AppendAt(usize, u64, Vec<Item>),
     Batch(Vec<(usize, Option<u64>, Vec<Item>)>),
+    /// A batch that begins with removals: each is one of the next three, and no two truncate or restart the same log.
+    Replace(Vec<Operation>, Vec<(usize, Option<u64>, Vec<Item>)>),
     Truncate(usize, u64),
     RestartAt(usize, u64),
     DeleteBefore(usize, u64),
@@ -189,7 +191,27 @@ impl Operation {
             3 => Operation::AppendAsync(log, items(prng)),
             4 => Operation::AppendAndSync(log, items(prng)),
             5 => Operation::AppendAt(log, prng.pick(&[offset, end]), items(prng)),
-            6..12 => {
+            9..12 => {
+                let mut removals = match prng.below(4) {
+                    0 => vec![Operation::RestartAt(log, prng.pick(&[0, offset, end + (1 << 33)]))],
+                    1 => Vec::new(),
+                    _ => vec![Operation::Truncate(log, offset)],
+                };
+                let other = prng.below(LOGS as u64) as usize;
+                let offset = prng.between(model[other].start, model[other].end());
+                removals.extend(match prng.below(3) {
+                    0 if other != log => Some(Operation::Truncate(other, offset)),
+                    1 => Some(Operation::DeleteBefore(other, offset)),
+                    _ => None,
+                });
+                let logs = [log, prng.below(LOGS as u64) as usize];
+                let count = prng.below(3) as usize;
+                Operation::Replace(
+                    removals,
+                    logs[..count].iter().map(|log| (*log, None, items(prng))).collect(),
+                )
+            }
+            6..9 => {
                 let part = |_| {
                     let log = prng.below(LOGS as u64) as usize;
                     (log, prng.chance(0.2).then(|| model[log].end()), items(prng))
@@ -222,6 +244,10 @@ impl Operation {
                     .iter()
                     .map(|(log, expected, items)| append(*log, *expected, items))
                     .collect::<Option<_>>()?;
+            }
+            Operation::Replace(ref removals, ref parts) => {
+                removals.iter().try_for_each(|removal| removal.apply(&mut changed).map(drop))?;
+                offsets = Operation::Batch(parts.clone()).apply(&mut changed)?;
             }
             Operation::Truncate(log, offset) => {
                 let kept = offset.checked_sub(changed[log].start)? as usize;
@@ -265,8 +291,17 @@ impl Operation {
             Operation::AppendAt(log, offset, ref items) => {
                 outcome(logs[log].append_at(offset, records(items)), move |()| vec![offset])
             }
-            Operation::Batch(ref parts) => {
+            Operation::Batch(ref parts) => Operation::Replace(Vec::new(), parts.clone()).start(engine, logs),
+            Operation::Replace(ref removals, ref parts) => {
                 let mut batch = engine.batch();
+                for removal in removals {
+                    match *removal {
+                        Operation::Truncate(log, offset) => batch.truncate(&logs[log], offset),
+                        Operation::RestartAt(log, offset) => batch.restart_at(&logs[log], offset),
+                        Operation::DeleteBefore(log, offset) => batch.delete_before(&logs[log], offset),
+                        _ => unreachable!(),
+                    };
+                }
                 for (log, expected, items) in parts {
                     match expected {
                         Some(offset) => batch.append_at(&logs[*log], *offset, records(items)),

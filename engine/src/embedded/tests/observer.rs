@@ -20,7 +20,9 @@ pub struct Observer {
 }
 
 impl Observer {
-    pub fn start(machine: &Machine, prng: &mut Prng) -> Rc<Observer> {
+    /// It refreshes the snapshot of an `earlier` one, if that has any.
+    pub fn start(machine: &Machine, earlier: Option<&Rc<Observer>>, prng: &mut Prng) -> Rc<Observer> {
+        let earlier = earlier.and_then(|earlier| earlier.seen.get()).map(|(snapshot, _)| snapshot.clone());
         let observer =
             Rc::new(Observer { path: format!("/backup{}", prng.below(u64::MAX)), ..Observer::default() });
         let (io, own, span) =
@@ -28,7 +30,10 @@ impl Observer {
         let delay = Duration::from_micros(prng.below(span));
         let task = async move {
             io.sleep(delay).await;
-            let snapshot = Snapshot::open_on(&io, "/data".into()).await.unwrap();
+            let snapshot = match earlier {
+                Some(earlier) => earlier.refreshed_on(&io).await.unwrap(),
+                None => Snapshot::open_on(&io, "/data".into()).await.unwrap(),
+            };
             if let Some(found) = unless_changed(read(&io, &snapshot).await) {
                 own.seen.set((snapshot.clone(), found)).unwrap();
                 let copied = snapshot

@@ -234,7 +234,10 @@ fn a_close_ends_a_truncation_that_cannot_write_its_checkpoint() {
     let machine = Machine::new(1);
     let log = machine.log("a");
     machine.wait(log.append([Record::new("a")])).unwrap();
-    machine.runner.world().inject(Fault::error(Errno::EMFILE).on(OpKind::Open).path("thalweg-checkpoint"));
+    // It needs one because it cannot tell the readers in other processes otherwise.
+    for path in ["thalweg-checkpoint", "thalweg.truncated"] {
+        machine.runner.world().inject(Fault::error(Errno::EMFILE).on(OpKind::Open).path(path));
+    }
     let truncation = log.truncate(0);
     machine.engine.shared().queues[0].close(Error::Closed);
     assert!(matches!(machine.wait(truncation), Err(Error::Fenced(_))));

@@ -19,21 +19,21 @@ impl Machine {
         self.runner.run(0, LIMIT, async move { work(&io).await }).unwrap()
     }
 
-    fn snapshot(&self) -> Result<Snapshot, Error> {
+    pub fn snapshot(&self) -> Result<Snapshot, Error> {
         self.with_io(async |io| Snapshot::open_on(io, "/data".into()).await)
     }
 
-    fn read_snapshot(&self, snapshot: &Snapshot, offset: u64) -> Result<Records, Error> {
+    pub fn read_snapshot(&self, snapshot: &Snapshot, offset: u64) -> Result<Records, Error> {
         let snapshot = snapshot.clone();
         self.with_io(async move |io| snapshot.read_on(io, "a", 0, offset, 1).await)
     }
 
-    fn pass_a_checkpoint(&self) {
+    pub fn pass_a_checkpoint(&self) {
         self.runner.run_for(Duration::from_secs(11)).unwrap();
     }
 
     /// Flips a bit of `text` in the file whose path contains `part`.
-    fn damage(&self, part: &str, text: &str) {
+    pub fn damage(&self, part: &str, text: &str) {
         let files = self
             .runner
             .world()

@@ -68,6 +68,10 @@ impl Storage {
                 volume.index_spill_wanted.notify_one();
             }
             volume.refresh_disk_space();
+            if volume.disk_space().has_regained_space() {
+                // Only a successful flush ends the refusal of appends.
+                volume.request_checkpoint();
+            }
             if volume.needs_checkpoint() {
                 volume.checkpoints.wanted.notify_one();
             }

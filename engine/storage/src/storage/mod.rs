@@ -122,7 +122,7 @@ impl Storage {
         Storage::open_with(FirstFile::Now, io, seed).await
     }
 
-    /// Like [`open`](Self::open). An embedded engine does not wait until its first journal file is pre-written.
+    /// Like [`open`](Self::open). The first journal file need not be pre-written.
     pub async fn open_with(
         first_file: FirstFile,
         io: &Io,

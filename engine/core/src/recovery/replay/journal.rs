@@ -148,11 +148,18 @@ impl JournalReplay<'_, '_> {
             }
         }
         for ((entry, range), fault) in opened.entries.iter().zip(faults) {
+            let (position, path) = (found.position + range.start as u64, scan.path_of(found));
+            if entry.is_amendment() {
+                // The survey has applied the valid ones. Without a damaged one, truncated or deleted records could come back.
+                if let Some(what) = fault.filter(|_| !may_be_torn && !self.is_before_truncation(entry, found))
+                {
+                    self.replay.logs.refuse(entry.partition, corruption(path, position, -1, what));
+                }
+                continue;
+            }
             if self.is_obsolete(entry, lane, found.header.id.sequence) {
                 continue;
             }
-            let position = found.position + range.start as u64;
-            let path = scan.path_of(found);
             match fault {
                 Some(_) if self.has(entry) => (),
                 // The segment may have the batch, which the comparison took for a copy of this one.
@@ -181,6 +188,11 @@ impl JournalReplay<'_, '_> {
         let floor =
             self.floors.get(&entry.partition).filter(|_| self.replay.logs.log(entry.partition).is_some());
         floor.is_some_and(|floor| !floor.admits(entry, lane, sequence))
+    }
+
+    fn is_before_truncation(&self, entry: &EntryHeader, found: &FoundCommit) -> bool {
+        let floor = self.floors.get(&entry.partition);
+        floor.is_some_and(|floor| found.header.id.sequence < floor.sequences[Lane::Durable.index()])
     }
 
     /// Whether the log already has this batch, so that its copy in the journal does not matter.

@@ -59,7 +59,7 @@ impl DirectorySnapshot {
         let checkpoints = read_checkpoints(io, &self.dir).await?;
         for Source { log, opened, .. } in sources.iter_mut().filter(|source| !source.opened.is_empty()) {
             let (files, stored) =
-                (log.files_if_unchanged(io, &checkpoints).await?, checkpoints.partitions.get(&log.id));
+                (log.files_if_unchanged(io, &checkpoints).await?, log.version.entry_in(&checkpoints, log.id));
             opened
                 .iter_mut()
                 .for_each(|reader| reader.is_original = reader.segment.is_original(&files, stored));
@@ -67,7 +67,7 @@ impl DirectorySnapshot {
         Ok(sources)
     }
 
-    /// A validation reads the checkpoint of all logs, so segments share one until they outweigh that.
+    /// A validation may read the checkpoint of all logs, so segments share one until they outweigh that.
     async fn copy(&self, io: &Io, target: &BackupTarget, sources: Vec<Source<'_>>) -> Result<Vec<CopiedLog>> {
         let (mut copied, mut unvalidated, mut unvalidated_bytes) =
             (Vec::new(), Vec::<(_, &Segment, _)>::new(), 0);

@@ -1,50 +1,73 @@
 //! Takes a snapshot. The order of the steps makes it consistent:
 //!
-//! 1. Identify the logs, and read the checkpoints.
+//! 1. Identify the logs, and read the checkpoints. Amend them with what step 3 of an earlier attempt has found.
 //! 2. List the segments, and follow those of logs that bypass the journal.
-//! 3. Read the journals. They come last, so they have the rest of each atomic append of which step 2 has seen a part.
+//! 3. Read the journals. They come last, so they have the rest of each atomic append of which step 2 has seen a part. A truncation
+//!    that step 1 did not know ends the attempt.
 //! 4. Read the checkpoints again, and check that the writer has not invalidated an earlier step.
 //!
 //! A race with the writer can look like damage, so damage counts only if two attempts in a row find the same.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
-use thalweg_engine_format::batch::BatchHeader;
-use thalweg_engine_format::format::names::{DirectoryStage, FileKind, PartitionDirectory};
+use thalweg_engine_format::checkpoint::Amendment;
+use thalweg_engine_format::format::names::{DirectoryStage, PartitionDirectory};
 use thalweg_engine_format::format::offset_checkpoint::{
     CLEANER_FILE_NAME, LOG_START_FILE_NAME, PartitionOffset, RECOVERY_POINT_FILE_NAME,
 };
-use thalweg_engine_format::format::{clean_shutdown, meta_properties, offset_checkpoint, partition_metadata};
+use thalweg_engine_format::format::{clean_shutdown, meta_properties, offset_checkpoint};
 use thalweg_engine_format::state::LogPosition;
+use thalweg_engine_format::unit::Sequence;
 use thalweg_engine_io::error::{Corruption, IoContext};
 use thalweg_engine_io::id::{PartitionId, ShardId, TopicPartition};
 use thalweg_engine_io::io::DirEntry;
 use thalweg_engine_io::reactor::Io;
 use thalweg_engine_io::small_file::read_file;
 use thalweg_engine_journal::handover::{INCOMPLETE_NAME, METADATA_LOG_NAME};
-use thalweg_engine_journal::journal::Lane;
 use thalweg_engine_journal::journal::commit::EntryHeader;
-use thalweg_engine_journal::journal::sidecar::{HeldId, Tombstone};
+use thalweg_engine_journal::journal::sidecar::HeldId;
 
-use super::journal::JournalReader;
-use super::segment::{Segment, closed_segments, follow};
-use super::version::{Version, created_ms, first_needed, read_checkpoints, run_of};
-use super::{DirectorySnapshot, LogSnapshot, Result, SnapshotError, corrupt, damaged, list, missing};
+use super::draft::Draft;
+use super::journal::{Bookmark, JournalEnd, JournalReader};
+use super::version::{Run, created_ms, first_needed, read_checkpoints, run_of};
+use super::{DirectorySnapshot, Result, SnapshotError, corrupt, damaged, list, missing, tombstones};
 use crate::bounds::{READ_ONLY_ATTEMPTS_MAX, READ_ONLY_RETRY_STEP};
-use crate::recovery::checkpoints::{Checkpoints, Stored};
+use crate::recovery::checkpoints::Checkpoints;
 use crate::recovery::completeness::{LastUse, is_guarded};
-use crate::recovery::directory::{REFUSED_MARK, has, reason_of_refusal, segments_on_disk};
+use crate::recovery::directory::has;
 use crate::recovery::past_run::spill_files_of;
-use crate::recovery::survey::Floor;
+
+/// What earlier attempts and snapshots have found in the journals of one run.
+#[derive(Clone, Default)]
+pub(super) struct Progress {
+    run: Option<Run>,
+    amendments: Vec<(Sequence, Amendment)>,
+    /// Has the shards whose journals were read to their end.
+    bookmarks: HashMap<ShardId, Option<Bookmark>>,
+}
+
+impl Progress {
+    pub fn shards(&self) -> u16 {
+        self.run.map_or(0, |(.., shards)| shards)
+    }
+}
 
 impl DirectorySnapshot {
     /// Takes a snapshot with all that was acknowledged before this call.
     pub async fn capture(io: &Io, dir: &Path) -> Result<DirectorySnapshot> {
+        DirectorySnapshot::capture_after(io, dir, Progress::default()).await
+    }
+
+    /// Takes another snapshot of the same directory. It needs no scan of the journals if the writer is still the same.
+    pub async fn capture_again(&self, io: &Io) -> Result<DirectorySnapshot> {
+        DirectorySnapshot::capture_after(io, &self.dir, self.progress.clone()).await
+    }
+
+    async fn capture_after(io: &Io, dir: &Path, mut progress: Progress) -> Result<DirectorySnapshot> {
         let mut previous = Vec::new();
         for number in 0..READ_ONLY_ATTEMPTS_MAX {
-            let outcome = attempt(io, dir).await;
+            let outcome = attempt(io, dir, &mut progress).await;
             let damage: Vec<Corruption> = match &outcome {
                 Ok(snapshot) => {
                     snapshot.logs.values().filter_map(|log| log.as_ref().err().cloned()).collect()
@@ -64,16 +87,7 @@ impl DirectorySnapshot {
     }
 }
 
-/// A log during an attempt.
-struct Draft {
-    log: LogSnapshot,
-    stored: Stored,
-    /// Where the batches in the segments ended, if the log bypasses the journal.
-    followed_to: Option<LogPosition>,
-    damage: Option<Corruption>,
-}
-
-async fn attempt(io: &Io, dir: &Path) -> Result<DirectorySnapshot> {
+async fn attempt(io: &Io, dir: &Path, progress: &mut Progress) -> Result<DirectorySnapshot> {
     let entries = io.list_dir(dir).await.context("list", dir)?;
     check_is_of_library(dir, &entries)?;
     let (mut drafts, mut logs) = (BTreeMap::new(), BTreeMap::new());
@@ -91,7 +105,11 @@ async fn attempt(io: &Io, dir: &Path) -> Result<DirectorySnapshot> {
     }
     let are_all_identified = logs.is_empty();
 
-    let checkpoints = read_checkpoints(io, dir).await?;
+    let mut checkpoints = read_checkpoints(io, dir).await?;
+    if progress.run != run_of(&checkpoints) || checkpoints.clean {
+        *progress = Progress { run: run_of(&checkpoints), ..Progress::default() };
+    }
+    checkpoints.amend(&progress.amendments, &tombstones(&entries));
     check_journals_suffice(io, dir, &checkpoints, &mut drafts).await?;
     if checkpoints.base.is_none() && !drafts.is_empty() {
         for name in read_offsets_of_backup(io, dir, &entries, &mut drafts).await? {
@@ -106,20 +124,11 @@ async fn attempt(io: &Io, dir: &Path) -> Result<DirectorySnapshot> {
 
     // The logs without a directory, each with the sequence of its last commit, or 0.
     let others = checkpoints.partitions.keys().filter(|id| !drafts.contains_key(id));
-    let (mut ends, mut others) = (Vec::new(), BTreeMap::from_iter(others.map(|id| (*id, 0))));
-    if let Some(base) = checkpoints.base.as_ref().filter(|_| !checkpoints.clean) {
-        for shard in (0..base.shards).map(ShardId) {
-            let journal = JournalReader { io, dir, base, shard };
-            let replay =
-                |sequence, entry: &EntryHeader, payload: &[u8]| match drafts.get_mut(&entry.partition) {
-                    Some(draft) => draft.replay(sequence, entry, payload),
-                    None => drop(others.insert(entry.partition, sequence)),
-                };
-            ends.push((journal.read(first_needed(&checkpoints, shard)..u64::MAX, replay).await?, journal));
-        }
-    }
+    let mut others = BTreeMap::from_iter(others.map(|id| (*id, 0)));
+    let ends = replay_journals((io, dir, &checkpoints), progress, &mut drafts, &mut others).await?;
 
     let later = read_checkpoints(io, dir).await?;
+
     if run_of(&later) != run_of(&checkpoints) {
         return Err(SnapshotError::Changed);
     }
@@ -128,6 +137,7 @@ async fn attempt(io: &Io, dir: &Path) -> Result<DirectorySnapshot> {
     }
     for mut draft in drafts.into_values() {
         draft.validate(io, &later).await?;
+
         logs.insert(draft.stored.checkpoint.name, draft.damage.map_or(Ok(draft.log), Err));
     }
     // A log that was created meanwhile may have a part of an atomic append.
@@ -146,7 +156,48 @@ async fn attempt(io: &Io, dir: &Path) -> Result<DirectorySnapshot> {
         let damage = missing::damage(dir, &name);
         logs.insert(name, Err(damage));
     }
-    Ok(DirectorySnapshot { dir: dir.to_owned(), logs })
+    Ok(DirectorySnapshot {
+        dir: dir.to_owned(),
+        logs,
+        progress: progress.clone(),
+        checkpoints: Default::default(),
+    })
+}
+
+/// Step 3. `others` gets the sequence of the last commit of each log without a draft.
+async fn replay_journals<'a>(
+    (io, dir, checkpoints): (&'a Io, &'a Path, &'a Checkpoints),
+    progress: &mut Progress,
+    drafts: &mut BTreeMap<PartitionId, Draft>,
+    others: &mut BTreeMap<PartitionId, u64>,
+) -> Result<Vec<(JournalEnd, JournalReader<'a>)>> {
+    let Some(base) = checkpoints.base.as_ref().filter(|_| !checkpoints.clean) else { return Ok(Vec::new()) };
+    let (mut ends, mut amendments, mut is_truncated) = (Vec::new(), Vec::new(), false);
+    let known: HashSet<_> =
+        progress.amendments.iter().map(|(sequence, it)| (*sequence, it.partition.id)).collect();
+    for shard in (0..base.shards).map(ShardId) {
+        let (journal, needed) = (JournalReader { io, dir, base, shard }, first_needed(checkpoints, shard));
+        let replay = |sequence, entry: &EntryHeader, payload: &[u8]| match drafts.get_mut(&entry.partition) {
+            Some(draft) if entry.is_amendment() => {
+                let Ok(amendment) = Amendment::decode(payload) else {
+                    panic!("a payload that was just checked")
+                };
+                is_truncated |= !draft
+                    .amend(&amendment.partition, known.contains(&(Sequence(sequence), entry.partition)));
+                amendments.push((Sequence(sequence), amendment));
+            }
+            Some(draft) => draft.replay(sequence, entry, payload),
+            None => drop(others.insert(entry.partition, sequence)),
+        };
+        let end = match progress.bookmarks.remove(&shard) {
+            Some(bookmark) => journal.follow(needed, bookmark, replay).await?,
+            None => journal.read(needed..u64::MAX, replay).await?,
+        };
+        progress.bookmarks.extend((!end.is_attested).then_some((shard, end.start)));
+        ends.push((end, journal));
+    }
+    progress.amendments = amendments;
+    if is_truncated { Err(SnapshotError::Changed) } else { Ok(ends) }
 }
 
 /// Checks that a directory is a library's, and that its engine has all its records, so that a copy of its logs is a backup.
@@ -182,7 +233,7 @@ async fn lost_logs(
     earlier: &Checkpoints,
     mut absent: BTreeMap<PartitionId, u64>,
 ) -> Result<Vec<TopicPartition>> {
-    for tombstone in entries.iter().filter_map(|entry| Tombstone::parse(&entry.name)) {
+    for tombstone in tombstones(entries) {
         absent.remove(&tombstone.partition);
     }
     // A tombstone stays until a checkpoint needs nothing of its log, so the checkpoints must be newer than `entries`.
@@ -291,129 +342,4 @@ async fn read_offsets_of_backup(
         stored.cleaned = cleaned.get(&stored.name).copied().unwrap_or(0);
     }
     Ok(ends.into_keys().collect())
-}
-
-impl Draft {
-    /// None if the log's creation is unfinished.
-    async fn identify(io: &Io, name: &TopicPartition, path: PathBuf) -> Result<Option<Draft>> {
-        if io.driver().path_status(&path).is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
-            return corrupt(&path, "the directory is missing, or is a link without a target");
-        }
-        let (files, mark) = (list(io, &path).await?, path.join(partition_metadata::FILE_NAME));
-        if has(&files, REFUSED_MARK) {
-            return Err(reason_of_refusal(io, &path).await?.into());
-        }
-        let Some(created_ms) = created_ms(&files) else {
-            return if segments_on_disk(&files).is_empty() {
-                Ok(None)
-            } else {
-                corrupt(&mark, "the file is missing")
-            };
-        };
-        let topic = partition_metadata::decode(&read_file(io, &mark).await?.ok_or(SnapshotError::Changed)?);
-        let id = PartitionId { topic: topic.map_err(|fault| damaged(&mark, fault))?, index: name.partition };
-        let (version, segments, journaled) = Default::default();
-        let log = LogSnapshot {
-            path,
-            offsets: 0..0,
-            id,
-            version,
-            created_ms,
-            cleaned: 0,
-            segments,
-            segments_end: 0,
-            journaled,
-        };
-        Ok(Some(Draft {
-            log,
-            stored: Stored::empty(id, name.topic.clone()),
-            followed_to: None,
-            damage: None,
-        }))
-    }
-
-    async fn add_segments(&mut self, io: &Io, checkpoints: &Checkpoints) -> Result<()> {
-        let Draft { log, stored, .. } = self;
-        log.version = Version::of(checkpoints, log.id);
-        match checkpoints.partitions.get(&log.id) {
-            Some(found) if found.name == stored.name => stored.clone_from(found),
-            None if !checkpoints.clean => (),
-            _ => {
-                let what = "the checkpoint lacks this log. Open the directory for writing to add it";
-                return corrupt(&log.path, what);
-            }
-        }
-        let (start, synced) = (stored.log_start, stored.synced);
-        if start < synced.segment {
-            log.segments = closed_segments(io, &log.path, synced.segment).await?;
-        }
-        let mut ends = vec![synced];
-        if stored.may_exceed_journal() {
-            ends.extend(follow(io, &log.path, synced, i64::MAX).await?);
-            self.followed_to = ends.last().copied();
-        }
-        for end in ends {
-            log.segments.pop_if(|last| last.offsets.start == end.segment);
-            log.segments.extend((end.position > 0).then(|| Segment::new(end.segment..end.offset, None)));
-            log.segments_end = end.offset;
-        }
-        log.segments.retain(|segment| segment.offsets.end > start);
-        (log.offsets, log.cleaned) = (start..log.segments_end, stored.cleaned);
-        let first = log.segments.first().map_or(log.segments_end, |first| first.offsets.start);
-        if first > start {
-            let what = format!("the segments with offsets {start} to {} are missing", first - 1);
-            return corrupt(&log.path, what);
-        }
-        let is_needed = synced.position > 0 && start < synced.offset;
-        if is_needed
-            && !segments_on_disk(&list(io, &log.path).await?)
-                .iter()
-                .any(|it| it.base_offset == synced.segment)
-        {
-            return corrupt(&FileKind::Log.path(&log.path, synced.segment), "the file is missing");
-        }
-        Ok(())
-    }
-
-    fn replay(&mut self, sequence: u64, entry: &EntryHeader, payload: &[u8]) {
-        let floor = Floor { offset: self.log.segments_end, sequences: self.stored.truncated_below() };
-        if self.damage.is_some() || !floor.admits(entry, Lane::Durable, sequence) {
-            return;
-        }
-        let end = self.log.offsets.end;
-        match BatchHeader::decode(payload) {
-            Ok(header) if header.base_offset == end => {
-                self.log.offsets.end = header.last_offset + 1;
-                self.log.journaled.push((header, Bytes::copy_from_slice(payload)));
-            }
-            _ => {
-                let what = format!(
-                    "the log ends at offset {end}, but the journal continues at {}",
-                    entry.base_offset
-                );
-                self.damage = Some(damaged(&self.log.path, what));
-            }
-        }
-    }
-
-    async fn validate(&mut self, io: &Io, later: &Checkpoints) -> Result<()> {
-        let (log, before) = (&self.log, self.stored.synced);
-        log.files_if_unchanged(io, later).await?;
-        let synced = later.partitions.get(&log.id).map_or(before, |stored| stored.synced);
-        // Compaction may have merged the last closed segment with later ones before it was listed.
-        if before.position == 0 && log.offsets.start < before.segment && synced.segment > before.segment {
-            return Err(SnapshotError::Changed);
-        }
-        // The batches may have ended only because their file was compacted or deleted. Otherwise they continue now.
-        if let Some(at) = self.followed_to.filter(|at| at.offset < synced.offset)
-            && follow(io, &log.path, at, at.offset + 1).await?.is_empty()
-        {
-            return Err(SnapshotError::Changed);
-        }
-        if log.offsets.start > log.offsets.end {
-            let what = format!("the log ends at offset {}, before its start", log.offsets.end);
-            self.damage.get_or_insert(damaged(&log.path, what));
-        }
-        Ok(())
-    }
 }

@@ -10,15 +10,18 @@ use thalweg_engine_format::format::names::{DirectoryStage, PartitionDirectory};
 use thalweg_engine_format::format::offset_checkpoint::{self, RECOVERY_POINT_FILE_NAME};
 use thalweg_engine_format::format::{meta_properties, topic_id};
 use thalweg_engine_format::state::seed::SegmentSeed;
+use thalweg_engine_format::unit::Sequence;
 use thalweg_engine_io::error::{Corruption, IoContext, IoFailure};
-use thalweg_engine_io::id::{PartitionId, TopicPartition};
+use thalweg_engine_io::id::{PartitionId, ShardId, TopicPartition};
 use thalweg_engine_io::io::DirEntry;
 use thalweg_engine_io::reactor::Io;
 use thalweg_engine_io::small_file::{read_file, replace_file, sync, unlink};
-use thalweg_engine_journal::journal::sidecar::Tombstone;
+
 use uuid::Uuid;
 
-use super::{Result, damaged};
+use super::journal::JournalReader;
+use super::version::first_needed;
+use super::{Result, damaged, tombstones};
 use crate::recovery::checkpoints::{Checkpoints, Stored};
 use crate::recovery::directory::{has, segments_on_disk};
 
@@ -63,32 +66,12 @@ impl Extent {
 /// Durably brings the list up to date, and returns it. Call it before recovery.
 pub async fn update(io: &Io, dir: &Path) -> Result<MissingLogs> {
     let entries = io.list_dir(dir).await.context("list", dir)?;
-    let listed = read(io, dir).await?;
-    let mut missing = with_records(io, dir, &entries).await?;
-    missing.extend(listed.clone());
-    // Its own metadata tells a broker what its logs should have, and it may have changed them since the list was written.
-    let has_broker = has(&entries, meta_properties::FILE_NAME);
-    for entry in &entries {
-        let Some(PartitionDirectory { topic, partition, stage }) = PartitionDirectory::parse(&entry.name)
-        else {
-            continue;
-        };
-        let name = TopicPartition { topic, partition };
-        let is_settled = match (stage, missing.get(&name).and_then(|it| it.extent).filter(|_| !has_broker)) {
-            // Recovery reports a directory that cannot be listed.
-            (DirectoryStage::Live, Some(extent)) => io
-                .list_dir(&dir.join(&entry.name))
-                .await
-                .ok()
-                .is_none_or(|files| extent.is_within(&segments_on_disk(&files))),
-            (DirectoryStage::Live, None) => true,
-            // A deletion may have failed to leave its tombstone.
-            (DirectoryStage::Delete(_), _) => !listed.contains_key(&name),
-            _ => false,
-        };
-        if is_settled {
-            missing.remove(&name);
-        }
+    let (listed, mut checkpoints) = (read(io, dir).await?, Checkpoints::read(io, dir, &entries).await?);
+    let mut missing = lacking(io, dir, &entries, &checkpoints, &listed).await?;
+    if missing != listed && !checkpoints.clean {
+        // A truncation or a deletion that only the journal has may explain what the files lack.
+        amend_from_journals(io, dir, &entries, &mut checkpoints).await?;
+        missing = lacking(io, dir, &entries, &checkpoints, &listed).await?;
     }
     if missing != listed {
         store(io, dir, &missing).await?;
@@ -96,9 +79,71 @@ pub async fn update(io: &Io, dir: &Path) -> Result<MissingLogs> {
     Ok(missing)
 }
 
+/// Those of the checkpoints' and the `listed` logs whose files are not all there.
+async fn lacking(
+    io: &Io,
+    dir: &Path,
+    entries: &[DirEntry],
+    checkpoints: &Checkpoints,
+    listed: &MissingLogs,
+) -> Result<MissingLogs, IoFailure> {
+    let mut missing = with_records(io, dir, entries, checkpoints).await?;
+    missing.extend(listed.clone());
+    // Its own metadata tells a broker what its logs should have, and it may have changed them since the list was written.
+    let has_broker = has(entries, meta_properties::FILE_NAME);
+    let (mut live, mut deleted) = (HashSet::new(), Vec::new());
+    for parsed in entries.iter().filter_map(|entry| PartitionDirectory::parse(&entry.name)) {
+        let name = TopicPartition { topic: parsed.topic, partition: parsed.partition };
+        match parsed.stage {
+            DirectoryStage::Live => drop(live.insert(name)),
+            DirectoryStage::Delete(_) => deleted.push(name),
+            _ => (),
+        }
+    }
+    // A deletion may have failed to leave its tombstone.
+    for name in deleted.iter().filter(|name| !live.contains(name) && !listed.contains_key(name)) {
+        missing.remove(name);
+    }
+    for name in Vec::from_iter(missing.keys().filter(|name| live.contains(name)).cloned()) {
+        let is_whole = match missing[&name].extent.filter(|_| !has_broker) {
+            // Recovery reports a directory that cannot be listed.
+            Some(extent) => {
+                let files = io.list_dir(&dir.join(name.to_string())).await.ok();
+                files.is_none_or(|files| extent.is_within(&segments_on_disk(&files)))
+            }
+            None => true,
+        };
+        if is_whole {
+            missing.remove(&name);
+        }
+    }
+    Ok(missing)
+}
+
+async fn amend_from_journals(
+    io: &Io,
+    dir: &Path,
+    entries: &[DirEntry],
+    checkpoints: &mut Checkpoints,
+) -> Result<()> {
+    let Some(base) = checkpoints.base.clone().filter(|_| !checkpoints.is_any_distrusted()) else {
+        return Ok(());
+    };
+    for shard in (0..base.shards).map(ShardId) {
+        let scan = JournalReader { io, dir, base: &base, shard }.scan().await?;
+        let amendments = scan.amendments(Sequence(first_needed(checkpoints, shard))).await?;
+        checkpoints.amend(&amendments, &tombstones(entries));
+    }
+    Ok(())
+}
+
 /// The logs that had records at the last checkpoint, and were not deleted since.
-async fn with_records(io: &Io, dir: &Path, entries: &[DirEntry]) -> Result<MissingLogs, IoFailure> {
-    let checkpoints = Checkpoints::read(io, dir, entries).await?;
+async fn with_records(
+    io: &Io,
+    dir: &Path,
+    entries: &[DirEntry],
+    checkpoints: &Checkpoints,
+) -> Result<MissingLogs, IoFailure> {
     if checkpoints.base.is_none() {
         // A backup has only Kafka's offset checkpoints. Recovery reports a damaged one.
         let bytes =
@@ -110,8 +155,7 @@ async fn with_records(io: &Io, dir: &Path, entries: &[DirEntry]) -> Result<Missi
             .map(|end| end.into_pair());
         return Ok(ends.filter(|(_, end)| *end > 0).map(|(name, _)| (name, Missing::default())).collect());
     }
-    let deleted: HashSet<_> =
-        entries.iter().filter_map(|entry| Some(Tombstone::parse(&entry.name)?.partition)).collect();
+    let deleted: HashSet<_> = tombstones(entries).iter().map(|tombstone| tombstone.partition).collect();
     // If a shard's checkpoint is damaged, the base may list logs that were deleted long ago.
     let is_current = |id: &PartitionId| {
         checkpoints.damaged.is_empty() && !checkpoints.superseded.contains(id) && !deleted.contains(id)
@@ -142,8 +186,9 @@ pub async fn store(io: &Io, dir: &Path, missing: &MissingLogs) -> Result<(), IoF
 /// The error for a use of a missing log.
 pub fn damage(dir: &Path, name: &TopicPartition) -> Corruption {
     let what = format!(
-        "the directory of this log is missing, or lacks records that it has had. Close the engine, and put its files back. If they \
-         are lost, call Engine::delete_log. To go on with what is left, remove the line of {name} from {FILE_NAME} instead"
+        "the directory of this log is missing, or lacks records that it has had. Close the engine, put the files back, and open it \
+         again. If they are lost, close the engine and remove the line of {name} from {FILE_NAME}: the log then has the records \
+         that are left, and may assign offsets again. Engine::delete_log deletes those records too"
     );
     damaged(&dir.join(name.to_string()), what)
 }

@@ -4,15 +4,18 @@
 //!
 //! - A journaled batch reaches a segment only after its commit is durable.
 //! - A commit is overwritten only after a checkpoint no longer needs it.
-//! - Segments are truncated only after a checkpoint has recorded that.
+//! - Segments are truncated only after a checkpoint, or a file in their directory, shows that.
 //! - Compaction replaces only closed segments that a checkpoint covers.
 //!
-//! `capture` takes the view, `journal` and `segment` read the files, `version` detects changes, and `backup` copies the view to a `target`.
+//! `capture` takes the view from a `draft` of each log. `journal`, `follow` and `segment` read the files, `version` detects changes, and
+//! `backup` copies the view to a `target`.
 //! The writer itself needs no validation, and copies its `pinned` logs. `missing` remembers logs whose directories are gone.
 //! A broker's directory is deliberately refused: it may have transactions, a cached lane, and logs in other places.
 
 mod backup;
 mod capture;
+mod draft;
+mod follow;
 mod journal;
 pub mod missing;
 mod pinned;
@@ -26,6 +29,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use capture::Progress;
 pub use capture::check_is_whole;
 pub use pinned::PinnedLogs;
 use segment::{Segment, SegmentReader};
@@ -35,7 +39,8 @@ use thalweg_engine_io::error::{Corruption, IoFailure};
 use thalweg_engine_io::id::{PartitionId, TopicPartition};
 use thalweg_engine_io::io::DirEntry;
 use thalweg_engine_io::reactor::Io;
-use version::{Version, created_ms, read_checkpoints};
+use thalweg_engine_journal::journal::sidecar::Tombstone;
+use version::{CheckpointCache, Version, created_ms};
 
 use super::checkpoints::Checkpoints;
 
@@ -60,6 +65,8 @@ type Batch = (BatchHeader, Bytes);
 pub struct DirectorySnapshot {
     dir: PathBuf,
     pub logs: BTreeMap<TopicPartition, Result<LogSnapshot, Corruption>>,
+    progress: Progress,
+    checkpoints: CheckpointCache,
 }
 
 /// One log: `segments` hold its records up to `segments_end`, and `journaled` the rest.
@@ -70,7 +77,7 @@ pub struct LogSnapshot {
     version: Version,
     created_ms: i64,
     /// The log is compacted below this offset.
-    cleaned: i64,
+    pub cleaned: i64,
     segments: Vec<Segment>,
     segments_end: i64,
     journaled: Vec<Batch>,
@@ -98,11 +105,11 @@ impl DirectorySnapshot {
     /// Fails if a change by the writer may have affected what was read of these segments. Each comes with its log, and with
     /// whether its read [is doubtful](SegmentReader::is_doubtful).
     async fn validate(&self, io: &Io, reads: &[(&LogSnapshot, &Segment, bool)]) -> Result<()> {
-        let checkpoints = read_checkpoints(io, &self.dir).await?;
+        let checkpoints = self.checkpoints.current(io, &self.dir, self.progress.shards()).await?;
         for reads in reads.chunk_by(|one, next| one.0.id == next.0.id) {
             let log = reads[0].0;
             let (files, stored) =
-                (log.files_if_unchanged(io, &checkpoints).await?, checkpoints.partitions.get(&log.id));
+                (log.files_if_unchanged(io, &checkpoints).await?, log.version.entry_in(&checkpoints, log.id));
             if reads
                 .iter()
                 .any(|(_, segment, is_doubtful)| *is_doubtful && !segment.is_original(&files, stored))
@@ -132,13 +139,17 @@ impl LogSnapshot {
     async fn files_if_unchanged(&self, io: &Io, checkpoints: &Checkpoints) -> Result<Vec<DirEntry>> {
         let files = list(io, &self.path).await?;
         let is_same =
-            Version::of(checkpoints, self.id) == self.version && created_ms(&files) == Some(self.created_ms);
+            self.version.holds(checkpoints, self.id, &files) && created_ms(&files) == Some(self.created_ms);
         if is_same { Ok(files) } else { Err(SnapshotError::Changed) }
     }
 }
 
 async fn list(io: &Io, path: &Path) -> Result<Vec<DirEntry>> {
     io.list_dir(path).await.map_err(|error| changed_if_missing(IoFailure::new("list", path, error)))
+}
+
+fn tombstones(entries: &[DirEntry]) -> Vec<Tombstone> {
+    entries.iter().filter_map(|entry| Tombstone::parse(&entry.name)).collect()
 }
 
 /// The error for a file that has existed earlier.

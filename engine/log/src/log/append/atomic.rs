@@ -1,26 +1,31 @@
-//! Appends to several logs of one volume, of which a crash leaves all or none.
+//! Changes to several logs of one volume, of which a crash leaves all or none.
 //!
-//! All batches go into one commit of the durable journal, which recovery replays only if it is whole. Everything that can wait or
-//! fail comes first, with the append locks of all logs held. The batches then get their offsets without a yield.
+//! All batches and [amendments](crate::log::history::amend) go into one commit of the durable journal, which recovery replays only if it
+//! is whole. Everything that can wait or be refused comes first, with the append locks of all logs held. The entries are then submitted
+//! without a yield. A log loses records only once that commit is durable, and its readers wait in between.
 //!
 //! It deliberately supports no producer state and no replication: only the embedded engine uses it.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
 use thalweg_engine_format::options::AppendOptions;
 use thalweg_engine_io::error::{AppendError, Rejection};
 use thalweg_engine_io::id::PartitionId;
+use thalweg_engine_io::reactor::sync::OwnedPermit;
 use thalweg_engine_journal::disk::Claim;
-use thalweg_engine_journal::journal::Lane;
-use thalweg_protocol::batch::BatchView;
+use thalweg_engine_journal::journal::{CommitTicket, Lane};
+use thalweg_protocol::batch::{BatchView, stamp};
 
-use super::Appender;
 use super::produce::Placed;
-use crate::log::{Log, Origin};
+use super::{AppendLock, Appender};
+use crate::log::history::removals::{Removal, Removals};
+use crate::log::{Log, Origin, RewindError};
+use crate::volume::Volume;
 
-/// One batch of an atomic append. Its log has `durability=disk`.
+/// One batch of an atomic write. Its log has `durability=disk`.
 pub struct AtomicPart {
     pub log: Rc<Log>,
     /// Empty for a part that only has its offset checked.
@@ -29,12 +34,20 @@ pub struct AtomicPart {
     pub expected: Option<i64>,
 }
 
+/// Why an atomic write has failed. Only after [`Append`](Self::Append) may it have taken effect.
 pub enum AtomicError {
-    /// The part with this index would get the offset `end`. Nothing was appended.
+    /// The part with this index would get the offset `end`.
     Conflict {
         part: usize,
         end: i64,
     },
+    /// A removal names an `offset` outside the `offsets` of its log.
+    OutOfRange {
+        offset: i64,
+        offsets: Range<i64>,
+    },
+    /// A log would end at this offset, which is inside a transaction.
+    InTransaction(i64),
     Append(AppendError),
 }
 
@@ -44,47 +57,80 @@ impl<E: Into<AppendError>> From<E> for AtomicError {
     }
 }
 
-type Logs = BTreeMap<PartitionId, Rc<Log>>;
-
-/// Returns the base offset of each part, once all are durable. In each log, the order of the first polls decides among this and
-/// other appends.
-pub async fn append_atomically(mut parts: Vec<AtomicPart>) -> Result<Vec<i64>, AtomicError> {
-    let Some(first) = parts.first().map(|part| Rc::clone(&part.log)) else { return Ok(Vec::new()) };
-    let logs: Logs = parts.iter().map(|part| (part.log.id, Rc::clone(&part.log))).collect();
-    let volume = first.volume();
-    assert!(logs.values().all(|log| Rc::ptr_eq(&log.volume(), &volume)), "logs with different journals");
-
-    let locks = volume
-        .wait_while_writable(Claim::Spare, Appender::lock_all(logs.values().map(|log| &log.appender)))
-        .await?;
-    for part in parts.iter_mut().filter(|part| !part.batch.is_empty()) {
-        part.prepare().await?;
-    }
-    if first.tails.is_full_for(&volume.tails) {
-        first.wait_for_memory(Claim::Spare).await?;
-    }
-    let bytes: usize = parts.iter().map(|part| part.batch.len()).sum();
-    let mut admitted = volume.admit(Claim::Spare, bytes).await?;
-    prepare_tails(&logs).await?;
-    let offsets = plan_offsets(&parts, bytes)?;
-
-    parts.retain(|part| !part.batch.is_empty());
-    if parts.len() > 1 {
-        volume.journal(Lane::Durable).reserve_atomic(parts.len(), bytes);
-    }
-    let mut commit = None;
-    for AtomicPart { log, batch, .. } in parts {
-        match log.assign_and_add(Origin::Producer(None), &batch, admitted.split(batch.len())) {
-            Ok(Placed::New { ticket: Some(ticket), .. }) => commit = Some(ticket),
-            // Going on would commit the earlier parts without this one.
-            _ => panic!("{} has refused its part of an atomic append", log.name),
+impl AtomicError {
+    /// The error of a truncation to `offset`.
+    pub fn of_rewind(offset: i64, error: RewindError) -> AtomicError {
+        match error {
+            RewindError::OutOfRange(offsets) => AtomicError::OutOfRange { offset, offsets },
+            RewindError::InTransaction => AtomicError::InTransaction(offset),
+            RewindError::Append(error) => AtomicError::Append(error),
         }
     }
-    drop(locks);
-    if let Some(commit) = commit {
-        commit.done().await?;
+}
+
+/// An atomic write that has the append locks of its logs.
+pub struct AtomicWrite {
+    volume: Rc<Volume>,
+    claim: Claim,
+    parts: Vec<AtomicPart>,
+    removals: Vec<Removal>,
+    /// One of them proves the lock of every log, because they are taken and released together.
+    locks: Vec<AppendLock>,
+}
+
+impl AtomicWrite {
+    /// Takes the locks of a write with at least one part or removal. The removals come before the parts, and each log has at most one.
+    /// In each log, the order of the first polls decides among this and other changes.
+    pub async fn begin(parts: Vec<AtomicPart>, removals: Vec<Removal>) -> Result<AtomicWrite, AppendError> {
+        let all = parts.iter().map(|part| &part.log).chain(removals.iter().map(|removal| &removal.log));
+        let logs: BTreeMap<PartitionId, &Rc<Log>> = all.map(|log| (log.id, log)).collect();
+        let Some(volume) = logs.values().next().map(|log| log.volume()) else {
+            panic!("an empty atomic write")
+        };
+        assert!(logs.values().all(|log| Rc::ptr_eq(&log.volume(), &volume)), "logs with different journals");
+        // A program may have to record a deletion in order to make it, and only that frees a full disk.
+        let claim = if removals.iter().any(Removal::frees_records) { Claim::Reserve } else { Claim::Spare };
+        let locks = volume
+            .wait_while_writable(claim, Appender::lock_all(logs.values().map(|log| &log.appender)))
+            .await?;
+        Ok(AtomicWrite { volume, claim, parts, removals, locks })
     }
-    Ok(offsets)
+
+    /// Returns the base offset of each part, once all changes are durable and the logs have them.
+    pub async fn commit(self) -> Result<Vec<i64>, AtomicError> {
+        let AtomicWrite { volume, claim, mut parts, removals, locks } = self;
+        for part in parts.iter_mut().filter(|part| !part.batch.is_empty()) {
+            part.prepare().await?;
+        }
+        let mut removals = Removals::plan(&removals, &locks[0]).await?;
+        if let Some(first) = parts.first().filter(|first| first.log.tails.is_full_for(&volume.tails)) {
+            first.log.wait_for_memory(claim).await?;
+        }
+        let bytes: usize = parts.iter().map(|part| part.batch.len()).sum();
+        let admitted = volume.admit(claim, bytes).await?;
+        prepare_tails(&parts, &removals).await?;
+        volume.check_committing()?;
+        let offsets = plan_offsets(&parts, &mut removals, (claim, bytes))?;
+
+        parts.retain(|part| !part.batch.is_empty() && !removals.truncates(&part.log));
+        if removals.is_empty() {
+            if parts.len() > 1 {
+                volume.journal(Lane::Durable).reserve_atomic(parts.len(), bytes);
+            }
+            let commit = submit(parts, admitted);
+            drop(removals);
+            drop(locks);
+            if let Some(commit) = commit {
+                commit.done().await?;
+            }
+        } else {
+            let bytes = parts.iter().map(|part| part.batch.len()).sum();
+            let commit = removals.submit(&volume.journal(Lane::Durable), (parts.len(), bytes))?;
+            submit(parts, admitted);
+            removals.apply_after(commit).await?;
+        }
+        Ok(offsets)
+    }
 }
 
 impl AtomicPart {
@@ -100,22 +146,32 @@ impl AtomicPart {
 }
 
 /// Returns at a moment when no log has to read its segment for an append. An idle tail may be evicted while another is read.
-async fn prepare_tails(logs: &Logs) -> Result<(), AppendError> {
-    while !logs.values().all(|log| log.is_tail_ready()) {
-        for log in logs.values().filter(|log| !log.is_tail_ready()) {
+async fn prepare_tails(parts: &[AtomicPart], removals: &Removals<'_>) -> Result<(), AppendError> {
+    let is_due = |log: &&Rc<Log>| !log.is_tail_ready() && !removals.truncates(log);
+    let due = || parts.iter().map(|part| &part.log).filter(is_due);
+    while due().next().is_some() {
+        for log in due() {
             log.prepare_tail().await?;
         }
     }
     Ok(())
 }
 
-/// The base offsets that the parts get now, or the reason why one of them would be refused.
-fn plan_offsets(parts: &[AtomicPart], bytes: usize) -> Result<Vec<i64>, AtomicError> {
+/// The base offsets that the parts get now, or the reason why one of them would be refused. Those of a log that is to be truncated
+/// become part of that truncation.
+fn plan_offsets(
+    parts: &[AtomicPart],
+    removals: &mut Removals<'_>,
+    (claim, bytes): (Claim, usize),
+) -> Result<Vec<i64>, AtomicError> {
     let (mut ends, mut offsets) = (BTreeMap::new(), Vec::with_capacity(parts.len()));
     for (part, AtomicPart { log, batch, expected }) in parts.iter().enumerate() {
         log.check_appendable()?;
-        log.check_room(Claim::Spare, bytes)?;
-        let end = ends.entry(log.id).or_insert_with(|| log.end());
+        log.check_room(claim, bytes)?;
+        let truncation = removals.truncation_of(log);
+        let end = ends
+            .entry(log.id)
+            .or_insert_with(|| truncation.as_ref().map_or_else(|| log.end(), |it| it.offsets().end));
         if expected.is_some_and(|expected| expected != *end) {
             return Err(AtomicError::Conflict { part, end: *end });
         }
@@ -124,7 +180,26 @@ fn plan_offsets(parts: &[AtomicPart], bytes: usize) -> Result<Vec<i64>, AtomicEr
             continue;
         }
         let Ok(view) = BatchView::parse(batch) else { panic!("append of bytes that were not validated") };
-        *end = end.checked_add(i64::from(view.last_offset_delta()) + 1).ok_or(Rejection::OffsetsExhausted)?;
+        let next =
+            end.checked_add(i64::from(view.last_offset_delta()) + 1).ok_or(Rejection::OffsetsExhausted)?;
+        if let Some(truncation) = truncation {
+            let mut stamped = batch.to_vec();
+            stamp(&mut stamped, *end, log.leader_epoch());
+            truncation.carry(&stamped.into())?;
+        }
+        *end = next;
     }
     Ok(offsets)
+}
+
+/// Appends the parts to their logs, and returns their commit.
+fn submit(parts: Vec<AtomicPart>, mut admitted: OwnedPermit) -> Option<CommitTicket> {
+    let append = |AtomicPart { log, batch, .. }| {
+        match log.assign_and_add(Origin::Producer(None), &batch, admitted.split(batch.len())) {
+            Ok(Placed::New { ticket: Some(ticket), .. }) => ticket,
+            // Going on would commit the earlier parts without this one.
+            _ => panic!("{} has refused its part of an atomic append", log.name),
+        }
+    };
+    parts.into_iter().map(append).fold(None, |_, ticket| Some(ticket))
 }

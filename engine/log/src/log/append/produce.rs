@@ -198,7 +198,7 @@ impl Log {
         }
     }
 
-    fn is_metadata(&self) -> bool {
+    pub(crate) fn is_metadata(&self) -> bool {
         self.id.topic == METADATA_TOPIC_ID
     }
 

@@ -38,11 +38,23 @@ pub(crate) struct JournalPosition {
     evicted: VecDeque<EvictedChunk>,
     /// Per lane, a commit sequence: a truncation has invalidated this log's entries in all earlier commits.
     pub(super) truncated_below: [Sequence; 2],
-    /// The first commit with batches that a truncation is about to carry; see `history::carry`.
-    carried_from: Option<Sequence>,
+    change: Change,
+    /// The commit of the latest amendment that recorded a state which the log already had.
+    last_amendment: Option<CommitTicket>,
+    /// Whether a tombstone says that the log has no later entries in this volume's journals.
+    has_tombstone: bool,
     direct: Direct,
     /// Set while the segments cannot be written and the unflushed records are in a spill file instead of the journal.
     spill: Option<Spill>,
+}
+
+/// How far a [`PendingChange`](super::history::amend::PendingChange) has come.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Change {
+    None,
+    Begun,
+    /// The durable journal has it from this commit on.
+    Submitted(Sequence),
 }
 
 /// The bookkeeping for an evicted chunk whose data is written to its segment but not synced yet.
@@ -61,7 +73,9 @@ impl JournalPosition {
             may_exceed_journal,
             evicted,
             truncated_below,
-            carried_from: None,
+            change: Change::None,
+            last_amendment: None,
+            has_tombstone: false,
             direct,
             spill,
         }
@@ -89,24 +103,39 @@ impl JournalPosition {
         self.evicted.retain(|evicted| evicted.end_offset > synced);
     }
 
-    /// Keeps the durable journal from this commit on, until the log is truncated.
-    pub fn keep_from(&mut self, sequence: Option<Sequence>) {
-        self.carried_from = sequence;
+    pub fn begin_change(&mut self) {
+        assert!(!self.has_pending_change(), "two changes of one log overlap");
+        self.change = Change::Begun;
     }
 
-    pub fn is_carrying(&self) -> bool {
-        self.carried_from.is_some()
+    /// Keeps the durable journal from this commit on, until the change ends.
+    pub fn keep_from(&mut self, sequence: Sequence) {
+        self.change = Change::Submitted(sequence);
     }
 
-    /// Gives up the log's entries in all commits so far, except for those from the commit `carried` on.
-    pub fn truncate(&mut self, volume: &Volume, carried: Option<Sequence>) {
-        for journal in volume.journals() {
-            self.truncated_below[journal.lane().index()] = Sequence(journal.committed_sequence()).next();
-        }
-        self.carried_from = None;
-        if let Some(carried) = carried {
-            self.truncated_below[Lane::Durable.index()] = carried;
-        }
+    pub fn end_change(&mut self) {
+        self.change = Change::None;
+    }
+
+    pub fn has_pending_change(&self) -> bool {
+        self.change != Change::None
+    }
+
+    pub fn takes_amendments(&self) -> bool {
+        !self.has_tombstone && self.spill.is_none()
+    }
+
+    pub fn note_amendment(&mut self, commit: CommitTicket) {
+        self.last_amendment = Some(commit);
+    }
+
+    pub fn last_amendment(&self) -> Option<CommitTicket> {
+        self.last_amendment.clone()
+    }
+
+    /// Gives up the log's entries in the commits `below` these sequences.
+    pub fn truncate(&mut self, below: [Sequence; 2]) {
+        self.truncated_below = below;
         self.evicted.clear();
         (self.direct, self.may_exceed_journal) = (Direct::default(), false);
     }
@@ -115,6 +144,7 @@ impl JournalPosition {
     pub fn change_volume(&mut self) {
         self.evicted.clear();
         (self.truncated_below, self.may_exceed_journal) = ([Sequence::NONE; 2], false);
+        (self.last_amendment, self.has_tombstone) = (None, false);
         self.direct.stop();
     }
 }
@@ -165,10 +195,22 @@ impl Log {
     /// Sequence of the first commit that is still needed to recover this log; None when none is.
     pub fn first_needed_sequence(&self, lane: Lane) -> Option<u64> {
         let LogState { journal, offsets, tail, .. } = &*self.state.borrow();
-        let kept = (journal.lane == lane).then(|| journal.recoverable(offsets))?;
-        let evicted = journal.evicted.iter().find(|evicted| evicted.end_offset > kept);
-        let first = evicted.map(|it| it.first_sequence).or_else(|| tail.sequence_from(kept));
-        first.or(journal.carried_from).map(|first| first.0)
+        let kept = journal.recoverable(offsets);
+        let of_batches = || {
+            let evicted = journal.evicted.iter().find(|evicted| evicted.end_offset > kept);
+            evicted.map(|it| it.first_sequence).or_else(|| tail.sequence_from(kept))
+        };
+        let of_change = match journal.change {
+            Change::Submitted(first) if lane == Lane::Durable => Some(first),
+            _ => None,
+        };
+        (journal.lane == lane)
+            .then(of_batches)
+            .flatten()
+            .into_iter()
+            .chain(of_change)
+            .min()
+            .map(|first| first.0)
     }
 
     /// Records that a checkpoint with this entry is durable.
@@ -243,6 +285,15 @@ impl CommitObserver for Log {
     fn failed(self: Rc<Self>) {
         self.progress.changed.notify_all();
     }
+}
+
+/// For each lane, the sequence after the last commit that has ended.
+pub(super) fn sequences_after_commits(volume: &Volume) -> [Sequence; 2] {
+    let mut after = [Sequence::NONE; 2];
+    for journal in volume.journals() {
+        after[journal.lane().index()] = Sequence(journal.committed_sequence()).next();
+    }
+    after
 }
 
 /// The number of unused offsets between the log end offset and the next batch. A gap within one segment fits

@@ -21,6 +21,7 @@ impl Log {
     /// # Errors
     /// If the log directory cannot be synced.
     pub async fn leave_tombstone(&self) -> Result<(), IoFailure> {
+        self.state.borrow_mut().journal.has_tombstone = true;
         let has_had_no_record =
             self.with_state(|it| it.end() == 0 && it.journal.truncated_below == [Sequence::NONE; 2]);
         if has_had_no_record || Canary::RemovalNotRecorded.is_active() {

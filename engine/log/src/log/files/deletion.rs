@@ -16,7 +16,7 @@ use thalweg_engine_journal::disk::Discarder;
 use super::replace::rename_to_deleted;
 use crate::bounds::DELETED_SEGMENTS_PER_LOCK;
 use crate::log::flush::sync::Syncer;
-use crate::log::{Log, LogState, Phase};
+use crate::log::{AppendLock, Log, LogState, Phase};
 
 /// Why a segment is deleted, in Kafka's words.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -51,40 +51,65 @@ pub(super) type Deletion = (i64, DeletionReason);
 
 impl Log {
     /// Advances the log start offset to `before`, where -1 means the high watermark. Earlier records become
-    /// unreadable at once, and segments entirely below it are deleted. The caller makes the change durable
-    /// with a checkpoint. `before` may be in the remote part, which ends once it reaches the local start.
+    /// unreadable at once, and segments entirely below it are deleted. The next checkpoint makes the change
+    /// durable. `before` may be in the remote part, which ends once it reaches the local start.
     ///
     /// # Errors
     /// [`ReadError::OutOfRange`] when `before` is above the high watermark.
     pub fn delete_records(self: &Rc<Self>, before: i64) -> Boxed<'_, Result<i64, ReadError>> {
         Box::pin(async move {
-            let target = if before == -1 { self.high_watermark() } else { before };
-            // Wait for a cutover to another log directory, which has already recorded the log start offset.
-            self.wait_for_replacement().await;
-            while self.with_state(|state| state.must_keep_below(Offset(target))) {
-                if !self.wait_for_early_batches().await {
-                    return Err(self.volume().failure().map_or(ReadError::Removed, Into::into));
-                }
-                self.wait_for_replacement().await;
-            }
-            self.check_readable()?;
-            let gone = {
-                let state = &mut *self.state.borrow_mut();
-                if target > state.high_watermark() || target < 0 {
-                    return Err(state.out_of_range());
-                }
-                state.offsets.start_at(Offset(target));
-                let log_start = state.log_start();
-                self.volume().checkpoints.stale.set(true);
-                state.epochs.truncate_from_start(log_start);
-                state.producers.transactions.trim(state.local_start());
-                self.inform_watches(state);
-                state.below(state.local_start())
-            };
-            drop_segments(self, gone, Fate::Deleted);
-            Ok(self.log_start())
+            let start = advance_start(self, before).await?;
+            self.volume().checkpoints.stale.set(true);
+            Ok(start)
         })
     }
+
+    /// As [`delete_records`](Self::delete_records), and waits until that is durable. It releases `turn`, which orders the call among
+    /// the log's other changes, as soon as the records are unreadable.
+    ///
+    /// # Errors
+    /// As `delete_records`, and [`ReadError::Io`] if the new log start offset may not be durable.
+    pub async fn delete_records_durably(
+        self: &Rc<Self>,
+        before: i64,
+        turn: Option<AppendLock>,
+    ) -> Result<i64, ReadError> {
+        let start = advance_start(self, before).await?;
+        drop(turn);
+        if self.durable_log_start() < start {
+            self.store_state().await.inspect_err(|_| self.volume().checkpoints.stale.set(true))?;
+        }
+        Ok(start)
+    }
+}
+
+/// Advances the log start offset in memory, and returns it.
+pub(crate) async fn advance_start(log: &Rc<Log>, before: i64) -> Result<i64, ReadError> {
+    let target = if before == -1 { log.high_watermark() } else { before };
+    // Wait for a cutover to another log directory, which has already recorded the log start offset.
+    log.wait_for_replacement().await;
+    while log.with_state(|state| state.must_keep_below(Offset(target))) {
+        if !log.wait_for_early_batches().await {
+            return Err(log.volume().failure().map_or(ReadError::Removed, Into::into));
+        }
+        log.wait_for_replacement().await;
+    }
+    log.check_readable()?;
+    let gone = {
+        let state = &mut *log.state.borrow_mut();
+        if target > state.high_watermark() || target < 0 {
+            return Err(state.out_of_range());
+        }
+        state.offsets.start_at(Offset(target));
+        let log_start = state.log_start();
+
+        state.epochs.truncate_from_start(log_start);
+        state.producers.transactions.trim(state.local_start());
+        log.inform_watches(state);
+        state.below(state.local_start())
+    };
+    drop_segments(log, gone, Fate::Deleted);
+    Ok(log.log_start())
 }
 
 /// Deletes the closed segments that lie wholly below the local start.
@@ -119,7 +144,7 @@ pub(super) fn drop_segments(log: &Rc<Log>, gone: Vec<Deletion>, fate: Fate) -> u
         state.producers.transactions.trim(local_start);
         state.raise_to(LogPosition::start_of(next));
         state.note_deleted_segments();
-        log.volume().request_checkpoint();
+        log.volume().checkpoints.stale.set(true);
         while state.tail.chunks().front().is_some_and(|chunk| chunk.segment <= last) {
             log.drop_front(&mut state);
         }
@@ -154,10 +179,10 @@ fn report_deletions(log: &Log, gone: &[Deletion], next: i64, fate: Fate) {
     }
 }
 
-async fn delete_files(log: &Log, gone: Vec<i64>, delay: Duration) {
+async fn delete_files(log: &Rc<Log>, gone: Vec<i64>, delay: Duration) {
     // Wait until the log start offset is durable. Otherwise a crash after some of the deletions would
     // leave a hole in the log.
-    while log.volume().try_state_stored().await.is_err() {
+    while log.store_state().await.is_err() {
         if log.volume().failure().is_some() || log.is_removed() {
             // The next recovery deals with the segments below the log start offset.
             return;

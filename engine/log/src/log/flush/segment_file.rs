@@ -50,14 +50,17 @@ impl<'l> SegmentFile<'l> {
     pub async fn allocated_to(&self, end: Position) -> Result<(File, PathBuf), IoFailure> {
         let Self { log, base_offset } = *self;
         let path = log.files.path_of(FileKind::Log, base_offset);
-        let file = self.open_or_create().await?;
+        let file = self.open_or_create_at(&path).await?;
         self.allocate(&file, &path, end).await?;
         Ok((file, path))
     }
 
     pub async fn open_or_create(&self) -> Result<File, IoFailure> {
+        self.open_or_create_at(&self.log.files.path_of(FileKind::Log, self.base_offset)).await
+    }
+
+    async fn open_or_create_at(&self, path: &Path) -> Result<File, IoFailure> {
         let Self { log, base_offset } = *self;
-        let path = &log.files.path_of(FileKind::Log, base_offset);
         let created = log.state.borrow().segments.find(base_offset).is_some_and(|segment| segment.created);
         if created {
             return self.open_to_write(path).await;

@@ -1,17 +1,20 @@
 //! What has happened to a log apart from appends, and its entry in a checkpoint, by whose identity the next start recognizes it.
 //!
-//! Invariant: a truncation shortens files only while `is_truncating`, after a checkpoint has recorded that. Its lock order: the append
+//! Invariant: a truncation shortens files only while `is_truncating`, after that is durable. Its lock order: the append
 //! lock, the volume's checkpoint lock, the flush lock, the index lock.
 //!
 //! The identity comes from the content and not from an id file, because a copy would include that file and be
 //! indistinguishable from the original. It is recorded when a chunk is flushed, so it costs an append
 //! nothing.
 
+pub(super) mod amend;
 mod boundary;
 mod carry;
 pub(super) mod purge;
+pub(super) mod removals;
 mod restart;
 pub(super) mod rewind;
+mod shortening;
 pub(super) mod truncation;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -30,7 +33,7 @@ pub(crate) struct History {
     pub(super) cleaned: i64,
     /// How often the log was moved to another log directory.
     pub(super) moves: u32,
-    /// Whether a truncation is in progress: no durable checkpoint records it yet, or the segments still hold
+    /// Whether a truncation is in progress: it is not durable yet, or the segments still hold
     /// truncated data.
     is_truncating: bool,
     /// The number of truncations since the log was opened.

@@ -9,12 +9,10 @@ use std::rc::Rc;
 use bytes::Bytes;
 use thalweg_engine_format::batch::StoredBatch;
 use thalweg_engine_format::record::part::part_of_batch;
-use thalweg_engine_format::state::LogPosition;
+
 use thalweg_engine_io::error::{AppendError, Rejection};
 
-use super::carry::Carried;
-use super::restart::Predecessor;
-use super::truncation::{Remainder, Truncation, append_error};
+use super::truncation::{Truncation, append_error};
 use crate::bounds::{
     CARRIED_BYTES_MAX, DRAINED_SEGMENT_BYTES_MIN, PURGED_BYTES_MIN, PURGED_PER_CARRIED_BYTE,
 };
@@ -31,7 +29,7 @@ struct Usage {
 }
 
 impl Usage {
-    /// Carrying records pauses appends for two checkpoints, so it has to gain more than a roll, unless the disk is full.
+    /// Carrying records pauses appends for several syncs, so it has to gain more than a roll, unless the disk is full.
     fn is_worth_freeing(self, is_disk_full: bool) -> bool {
         let least =
             if self.remaining == 0 || is_disk_full { DRAINED_SEGMENT_BYTES_MIN } else { PURGED_BYTES_MIN };
@@ -79,9 +77,9 @@ pub async fn free_deleted_records(log: &Rc<Log>, lock: &AppendLock) -> Result<()
     }
     let _pin = log.pin_segments().await;
     log.flush_all_appends(lock).await?;
-    let at = LogPosition::start_of(log.log_start());
-    let carried = Carried::commit(log, lock, at, remaining_batches(log).await?).await?;
-    Truncation::to(log, lock, at).run(Remainder::Nothing(Predecessor::default()), carried).await
+    let mut truncation = Truncation::of_all(log, lock, log.log_start());
+    truncation.carry(&remaining_batches(log).await?)?;
+    truncation.run().await
 }
 
 async fn free_drained(log: &Rc<Log>, lock: &AppendLock) -> Result<(), AppendError> {

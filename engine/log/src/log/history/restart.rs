@@ -10,7 +10,6 @@ use thalweg_engine_format::state::{EpochHistory, LogPosition, ProducerState};
 use thalweg_engine_io::error::{AppendError, Rejection};
 use thalweg_engine_io::reactor::Boxed;
 
-use super::carry::Carried;
 use super::truncation::{Remainder, Truncation};
 use crate::bounds::RECEIVED_STATE_BYTES_MAX;
 use crate::log::tier::describe_local_start;
@@ -82,7 +81,7 @@ async fn restart_at(
         ExactSnapshots::of(log).store(&index, offset, predecessor.state.encode(offset)).await?;
     }
     let at = LogPosition::start_of(offset);
-    Truncation::to(log, lock, at).run(Remainder::Nothing(predecessor), Carried::default()).await?;
+    Truncation::to(log, lock, at, Remainder::Nothing(predecessor)).run().await?;
     let files = log.flusher.lock().await;
     log.check_appendable()?;
     Ok(describe_local_start(log, &files, offset).await?)

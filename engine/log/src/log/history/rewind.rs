@@ -8,13 +8,12 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use thalweg_engine_format::record::part::part_of_batch;
-use thalweg_engine_format::state::LogPosition;
+
 use thalweg_engine_io::error::{AppendError, Rejection};
 use thalweg_engine_journal::bounds::BATCH_BYTES_MAX;
 
 use super::boundary::position_of;
-use super::carry::Carried;
-use super::restart::Predecessor;
+
 use super::truncation::{Remainder, Truncation, append_error};
 use crate::log::producers::rebuild::rebuild_producers;
 use crate::log::read::slice::joined;
@@ -38,76 +37,83 @@ impl Log {
     /// Durably removes the records from offset `end` on. If no batch ends there, one is rewritten so that it does.
     pub async fn rewind_to(self: &Rc<Self>, lock: &AppendLock, end: i64) -> Result<(), RewindError> {
         let _pin = self.pin_segments().await;
-        self.check_appendable()?;
-        let start = self.log_start();
-        if !(start..=self.end()).contains(&end) {
-            return Err(RewindError::OutOfRange(start..self.end()));
+        if end == self.log_start() && end < self.end() {
+            return Ok(remove_all_records(self, lock, end).await?);
         }
-        if end == self.end() {
-            return Ok(self.wait_committed(end - 1).await?);
+        match plan_rewind(self, lock, end).await? {
+            Some(truncation) => Ok(truncation.run().await?),
+            None => Ok(self.wait_committed(end - 1).await?),
         }
-        if end == start {
-            // The log start offset may be inside a batch.
-            return Ok(self.remove_all_records(lock, end).await?);
-        }
-        self.flush_all_appends(lock).await?;
-        let at = position_of(self, end).await.map_err(append_error)?;
-        let (at, remainder) = if at.offset < start {
-            (LogPosition::start_of(start), Remainder::Nothing(Predecessor::default()))
-        } else {
-            let rebuilt = rebuild_producers(self, at.offset).await.map_err(append_error)?;
-            if self.state.borrow().producers.splits_transaction(at.offset, &rebuilt) {
-                return Err(RewindError::InTransaction);
-            }
-            (at, Remainder::Prefix(rebuilt))
-        };
-        let mut carried = Carried::default();
-        if at.offset < end {
-            let last = last_batch(self, at, end).await?.ok_or(RewindError::InTransaction)?;
-            carried = Carried::commit(self, lock, at, last).await?;
-        }
-        Ok(Truncation::to(self, lock, at).run(remainder, carried).await?)
     }
 
     /// Durably removes all records. The next one gets `offset`.
     pub async fn reset_to(self: &Rc<Self>, lock: &AppendLock, offset: i64) -> Result<(), AppendError> {
         let _pin = self.pin_segments().await;
-        self.remove_all_records(lock, offset).await
-    }
-
-    /// It works on a full disk too, where the records cannot be flushed first. The caller holds the pin.
-    pub(super) async fn remove_all_records(
-        self: &Rc<Self>,
-        lock: &AppendLock,
-        next_offset: i64,
-    ) -> Result<(), AppendError> {
-        let is_committed = || self.with_state(|state| state.offsets.committed() == state.offsets.end());
-        match self.flush_all_appends(lock).await {
-            Err(AppendError::Io(failure)) if failure.is_no_space() && is_committed() => {
-                self.wait_direct().await
-            }
-            flushed => flushed?,
-        }
-        let at = LogPosition::start_of(next_offset);
-        Truncation::to(self, lock, at)
-            .run(Remainder::Nothing(Predecessor::default()), Carried::default())
-            .await?;
-        if self.flusher.forget_failure() {
-            // The next write shows whether the disk is still full.
-            self.disk_space().set_full(false);
-        }
-        Ok(())
+        remove_all_records(self, lock, offset).await
     }
 }
 
-/// The batch with which the log continues `at`, in order to end at `end`. None if it would have a part of a transaction.
-async fn last_batch(log: &Rc<Log>, at: LogPosition, end: i64) -> Result<Option<Bytes>, AppendError> {
-    if end - at.segment > i64::from(i32::MAX) {
+/// Prepares the truncation after which the log ends at `end`. None if it does so already. The caller holds the pin.
+pub(crate) async fn plan_rewind<'l>(
+    log: &'l Rc<Log>,
+    lock: &'l AppendLock,
+    end: i64,
+) -> Result<Option<Truncation<'l>>, RewindError> {
+    log.check_appendable()?;
+    let start = log.log_start();
+    if !(start..=log.end()).contains(&end) {
+        return Err(RewindError::OutOfRange(start..log.end()));
+    }
+    if end == log.end() {
+        return Ok(None);
+    }
+    log.flush_all_appends(lock).await?;
+    // The log start offset may be inside a batch.
+    let at = if end == start { None } else { Some(position_of(log, end).await.map_err(append_error)?) };
+    let mut truncation = match at.filter(|at| at.offset >= start) {
+        Some(at) => {
+            let rebuilt = rebuild_producers(log, at.offset).await.map_err(append_error)?;
+            if log.state.borrow().producers.splits_transaction(at.offset, &rebuilt) {
+                return Err(RewindError::InTransaction);
+            }
+            Truncation::to(log, lock, at, Remainder::Prefix(rebuilt))
+        }
+        None => Truncation::of_all(log, lock, start),
+    };
+    truncation.prepare_to_carry().await.map_err(AppendError::from)?;
+    let kept_end = truncation.offsets().end;
+    if kept_end < end {
+        let last = last_batch(log, kept_end..end).await?.ok_or(RewindError::InTransaction)?;
+        truncation.carry(&last).map_err(AppendError::from)?;
+    }
+    Ok(Some(truncation))
+}
+
+/// It works on a full disk too, where the records cannot be flushed first. The caller holds the pin.
+async fn remove_all_records(log: &Rc<Log>, lock: &AppendLock, next_offset: i64) -> Result<(), AppendError> {
+    let is_committed = || log.with_state(|state| state.offsets.committed() == state.offsets.end());
+    match log.flush_all_appends(lock).await {
+        Err(AppendError::Io(failure)) if failure.is_no_space() && is_committed() => log.wait_direct().await,
+        flushed => flushed?,
+    }
+    Truncation::of_all(log, lock, next_offset).run().await?;
+    if log.flusher.forget_failure() {
+        // The next write shows whether the disk is still full.
+        log.disk_space().set_full(false);
+    }
+    Ok(())
+}
+
+/// The batch that has the records with these `offsets`, and ends with the last of them. None if it would have a part of a transaction.
+async fn last_batch(log: &Rc<Log>, offsets: Range<i64>) -> Result<Option<Bytes>, AppendError> {
+    if offsets.end - offsets.start > i64::from(i32::MAX) {
         return Err(Rejection::OffsetsExhausted.into());
     }
-    let spanning =
-        log.read_isolated(ReadRequest::scan(end, 1), Isolation::Replica).await.map_err(append_error)?;
-    let part = part_of_batch(&log.io, &joined(spanning.bytes), at.offset..end).await;
+    let spanning = log
+        .read_isolated(ReadRequest::scan(offsets.end, 1), Isolation::Replica)
+        .await
+        .map_err(append_error)?;
+    let part = part_of_batch(&log.io, &joined(spanning.bytes), offsets).await;
     match part.map_err(|what| Rejection::Unreadable { what })? {
         Some(batch) if batch.len() > BATCH_BYTES_MAX => {
             Err(Rejection::TooLarge { bytes: batch.len(), max: BATCH_BYTES_MAX }.into())

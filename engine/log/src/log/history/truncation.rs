@@ -1,34 +1,34 @@
-//! Log truncation: back to the offset where the log diverges from the leader's, or fully, to restart at a
-//! later offset.
+//! Log truncation: back to the offset where the log diverges from the leader's, or fully, to restart at a later offset.
 //!
-//! Truncated records must not reappear, although journals still have their batches and segments their bytes.
-//! So before any file is shortened, a durable checkpoint records where the log ends and which commits no
-//! longer apply to it. Appends resume only after the files are shortened. A crash before the checkpoint
-//! leaves the log unchanged, and it is truncated again.
+//! Truncated records must not reappear, although journals still have their batches and segments their bytes. So the steps are:
+//!
+//! 1. An [amendment](super::amend) records where the log will end, and which commits cease to apply to it. This is the commit point.
+//! 2. The state is truncated, and gets the [carried](super::carry) batches.
+//! 3. The files are [shortened](super::shortening), and appends resume.
+//!
+//! Where an amendment is not possible, a checkpoint between steps 2 and 3 is the commit point. A crash before that point leaves the
+//! log unchanged, and recovery completes the truncation after it.
 
-use std::path::PathBuf;
 use std::rc::Rc;
-use std::time::Duration;
 
-use thalweg_engine_format::format::names::FileKind;
-use thalweg_engine_format::state::LogPosition;
-use thalweg_engine_format::unit::Offset;
-use thalweg_engine_io::canary::Canary;
-use thalweg_engine_io::error::{AppendError, IoContext, IoFailure, ReadError};
+use bytes::Bytes;
+use thalweg_engine_format::checkpoint::{Amendment, PartitionCheckpoint};
+use thalweg_engine_format::state::{LogIdentity, LogPosition};
+use thalweg_engine_format::unit::{Offset, Sequence};
+use thalweg_engine_io::error::{AppendError, IoFailure, ReadError, Rejection};
 use thalweg_engine_io::io::Monotonic;
 use thalweg_engine_io::reactor::Boxed;
-use thalweg_engine_io::small_file::sync;
-use thalweg_engine_journal::bounds::JOURNAL_RETRY_MS;
+use thalweg_engine_journal::disk::Claim;
+use thalweg_engine_journal::journal::{CommitTicket, Journal, Lane};
 
+use super::amend::{PendingChange, entry_of, may_amend};
 use super::boundary::position_of;
 use super::carry::Carried;
 use super::restart::{Predecessor, truncate_into_remote};
-use crate::log::files::deletion::unlink_all;
-use crate::log::files::replace::rename_to_deleted;
+use super::shortening::Shortening;
+use crate::log::commit::sequences_after_commits;
 use crate::log::producers::rebuild::{RebuiltProducers, rebuild_producers};
-use crate::log::segment::linked::if_linked;
-use crate::log::tier::exact_snapshot::ExactSnapshots;
-use crate::log::{AppendLock, Log, LogState, Segment, TransactionIndexes};
+use crate::log::{AppendLock, Log, LogState, Segment};
 
 /// What a truncation leaves on disk.
 pub(super) enum Remainder {
@@ -69,7 +69,7 @@ impl Log {
                 self.end(),
                 at.offset
             );
-            Truncation::to(self, &lock, at).run(Remainder::Prefix(rebuilt), Carried::default()).await?;
+            Truncation::to(self, &lock, at, Remainder::Prefix(rebuilt)).run().await?;
             drop(lock);
             Ok(at.offset)
         })
@@ -86,17 +86,14 @@ impl Log {
                 "Truncating {} fully and starting at offset {offset}: the leader has none of its records",
                 self.name
             );
-            let at = LogPosition::start_of(offset);
-            Truncation::to(self, &lock, at)
-                .run(Remainder::Nothing(Predecessor::default()), Carried::default())
-                .await?;
+            Truncation::of_all(self, &lock, offset).run().await?;
             drop(lock);
             Ok(())
         })
     }
 
     pub fn is_truncating(&self) -> bool {
-        self.with_state(|state| state.history.is_truncating || state.journal.is_carrying())
+        self.with_state(|state| state.history.is_truncating || state.journal.has_pending_change())
     }
 
     /// Changes with each truncation, after which an offset may have another record.
@@ -130,123 +127,171 @@ impl Log {
     }
 }
 
-/// Makes a log end `at` a position. Appends are paused throughout.
-pub(super) struct Truncation<'l> {
+/// Makes a log end `at` a position. Its appends are committed, and paused throughout.
+pub(crate) struct Truncation<'l> {
     log: &'l Rc<Log>,
     _lock: &'l AppendLock,
     at: LogPosition,
+    remainder: Remainder,
+    carried: Carried,
+    /// The truncation sequence of each lane, once the amendment is submitted.
+    amended_below: Option<[Sequence; 2]>,
 }
 
 impl<'l> Truncation<'l> {
-    pub fn to(log: &'l Rc<Log>, _lock: &'l AppendLock, at: LogPosition) -> Truncation<'l> {
-        Truncation { log, _lock, at }
+    pub(super) fn to(
+        log: &'l Rc<Log>,
+        _lock: &'l AppendLock,
+        at: LogPosition,
+        remainder: Remainder,
+    ) -> Truncation<'l> {
+        Truncation { log, _lock, at, remainder, carried: Carried::none(at), amended_below: None }
     }
 
-    /// Truncates the state, durably checkpoints where the log ends, and then truncates its files. The log continues with `carried`.
-    pub async fn run(&self, remainder: Remainder, carried: Carried) -> Result<(), AppendError> {
-        let Self { log, at, .. } = *self;
-        let gone = self.truncate_state(remainder, carried).await?;
-        let volume = log.volume();
-        while let Err(failure) = volume.try_state_stored().await {
+    /// Removes all records. The next one gets `offset`.
+    pub fn of_all(log: &'l Rc<Log>, lock: &'l AppendLock, offset: i64) -> Truncation<'l> {
+        Truncation::to(log, lock, LogPosition::start_of(offset), Remainder::Nothing(Predecessor::default()))
+    }
+
+    /// Must precede [`carry`](Self::carry), unless the log is truncated fully.
+    pub async fn prepare_to_carry(&mut self) -> Result<(), IoFailure> {
+        self.carried.prepare(self.log).await
+    }
+
+    /// Makes the log continue with valid `batches` that have their offsets.
+    pub fn carry(&mut self, batches: &Bytes) -> Result<(), Rejection> {
+        self.carried.push(self.log, batches)
+    }
+
+    /// The offsets that the log will have.
+    pub fn offsets(&self) -> std::ops::Range<i64> {
+        let start = if matches!(self.remainder, Remainder::Prefix(_)) {
+            self.log.log_start()
+        } else {
+            self.at.offset
+        };
+        start..self.carried.end()
+    }
+
+    /// Performs all steps.
+    pub async fn run(mut self) -> Result<(), AppendError> {
+        let (log, volume, is_carrying) = (self.log, self.log.volume(), self.carried.count() > 0);
+        if is_carrying {
+            // The batches may take several commits. Until the last one, recovery must skip them as records that the segments have.
+            log.store_state().await?;
+        }
+        let _admitted =
+            if is_carrying { Some(volume.admit(Claim::All, self.carried.bytes()).await?) } else { None };
+        let mut change = PendingChange::begin(log);
+        let has_remote_part = matches!(&self.remainder, Remainder::Nothing(it) if it.remote_start.is_some());
+        if is_carrying || may_amend(log) && !has_remote_part {
             log.check_appendable()?;
-            volume.check_acknowledging()?;
-            tracing::warn!(
-                "Failed to write the checkpoint that must precede the truncation of {}: {failure}. Retrying",
-                log.name
-            );
-            log.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
-        }
-        let _permit = volume.file_users.truncation().await;
-        let _deleting = log.files.lock_deletions().await;
-        let _lock = log.flusher.lock().await;
-        log.check_appendable()?;
-        while let Err(failure) = self.truncate_files(&gone).await {
-            let appendable = log.check_appendable();
-            if failure.is_shortage() && matches!(appendable, Err(AppendError::Removed)) {
-                return appendable;
+            volume.check_committing()?;
+            let (journal, (entries, bytes)) = (volume.journal(Lane::Durable), self.journal_size());
+            let first = journal.open_commit_after(self.floor(), entries, bytes);
+            change.note_submitted(first);
+            // Without a timeout: the truncation takes effect whenever this commit succeeds.
+            if let Err(failure) = self.submit(&journal, first, None).outcome().await {
+                change.end();
+                return Err(failure.into());
             }
-            if failure.is_shortage() && appendable.is_ok() && volume.failure().is_none() {
-                tracing::warn!("Failed to truncate {}: {failure}. Retrying", log.name);
-                log.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
-                continue;
-            }
-            // Fence the volume, or later appends would be written among the truncated data.
-            volume.fence(failure.clone());
-            return Err(failure.into());
+        } else if let Some(earlier) = log.with_state(|state| state.journal.last_amendment()) {
+            // The truncation sequence must lie above its commit.
+            earlier.done().await?;
         }
-        log.files.invalidate(&log.cold);
-        log.files.note_truncated(at.offset);
-        log.state.borrow_mut().history.is_truncating = false;
-        volume.checkpoints.stale.set(true);
-        if log.has_tail() {
-            log.enqueue();
-        }
-        Ok(())
+        let shortening = self.truncate_state().await?;
+        change.end();
+        shortening.run().await
     }
 
-    /// Truncates the in-memory state to `at`. Returns the base offsets of the removed segments.
-    async fn truncate_state(&self, remainder: Remainder, carried: Carried) -> Result<Vec<i64>, AppendError> {
-        let Self { log, at, .. } = *self;
+    /// The number of journal entries that [`submit`](Self::submit) adds, and their bytes.
+    pub fn journal_size(&self) -> (usize, usize) {
+        let amendment = self.amendment([Sequence::NONE; 2]).encode();
+        (self.carried.count() + 1, self.carried.bytes() + amendment.len())
+    }
+
+    /// The truncation's first commit must lie above this, so that recovery can tell it from the previous truncation.
+    pub fn floor(&self) -> Sequence {
+        self.log.with_state(|state| state.journal.truncated_below[Lane::Durable.index()])
+    }
+
+    /// Step 1, from the commit `first` on. The amendment also raises the log start offset to `start`.
+    pub fn submit(&mut self, journal: &Journal, first: Sequence, start: Option<i64>) -> CommitTicket {
+        assert!(first > self.floor(), "two truncations of {} have the same sequence", self.log.name);
+        let mut below = sequences_after_commits(&self.log.volume());
+        below[Lane::Durable.index()] = first;
+        self.amended_below = Some(below);
+        let mut amendment = self.amendment(below);
+        start.into_iter().for_each(|start| amendment.start_at(start));
+        self.carried.submit(journal);
+        journal.submit_ahead(entry_of(&amendment)).ticket
+    }
+
+    /// The entry that a checkpoint would have after step 2, but without the carried batches.
+    fn amendment(&self, below: [Sequence; 2]) -> Amendment {
+        let (at, before, state) = (self.at, self.log.checkpoint_entry(), self.log.state.borrow());
+        let (log_start, epochs, producers) = match &self.remainder {
+            Remainder::Prefix(rebuilt) => {
+                let (mut epochs, mut producers) = (before.epochs.clone(), state.producers.uncharged_copy());
+                epochs.truncate_from_end(at.offset);
+                producers.truncate_to(at.offset, rebuilt.clone());
+                (before.log_start.min(at.offset), epochs, producers.into_state())
+            }
+            Remainder::Nothing(predecessor) => {
+                (at.offset, predecessor.epochs.clone(), predecessor.state.clone())
+            }
+        };
+        let partition = PartitionCheckpoint {
+            log_start,
+            synced: at,
+            cleaned: before.cleaned.min(at.offset),
+            leads: false,
+            epochs,
+            producers: producers.producers.entries().into_iter().cloned().collect(),
+            open: producers.transactions.open_at(at.offset),
+            aborted: producers.transactions.unindexed(at.offset),
+            told: before.high_watermark().map(|told| told.clamp(log_start, at.offset)),
+            cut_below: below.map(|sequence| sequence.0),
+            ..before
+        };
+        let aborted_checksum = Some(producers.transactions.aborted_checksum(log_start..at.offset));
+        let identity =
+            LogIdentity { anchor: None, first_file: i64::MIN, is_truncating: true, aborted_checksum };
+        Amendment { partition, identity }
+    }
+
+    /// Step 2. It fails only if the log is no longer open.
+    pub async fn truncate_state(self) -> Result<Shortening<'l>, AppendError> {
+        let Truncation { log, at, remainder, carried, amended_below, .. } = self;
         // Wait for a checkpoint in progress, which would record the state before the truncation.
         let volume = log.volume();
         let _departure = volume.checkpoints.lock.acquire(1).await;
         let _lock = log.flusher.lock().await;
         // The lock keeps the segment that becomes active again from being closed meanwhile.
         let _index = log.indexer.lock().await;
-        log.check_appendable()?;
+        if amended_below.is_none() || !log.is_open() {
+            log.check_appendable()?;
+        }
         // Make reads in progress retry.
         log.files.invalidate(&log.cold);
         let mut guard = log.state.borrow_mut();
         let state = &mut *guard;
         log.disk_space().discarded(state.tail.unwritten_bytes());
         while log.drop_front(state) {}
-        state.journal.truncate(&volume, carried.first_sequence());
+        state.journal.truncate(amended_below.unwrap_or_else(|| sequences_after_commits(&volume)));
+        let is_full = matches!(remainder, Remainder::Nothing(_));
         let gone = match remainder {
             Remainder::Prefix(rebuilt) => state.truncate_to(at, rebuilt, log.io.now()),
             Remainder::Nothing(predecessor) => state.truncate_fully(at, predecessor),
         };
+        if amended_below.is_some() && is_full {
+            state.offsets.store_start(Offset(at.offset));
+        }
         carried.append_to(log, state);
         drop(guard);
         log.indexer.note_truncation(at.segment, &log.state.borrow().segments);
         log.announce_progress(&log.state.borrow());
-        Ok(gone)
-    }
-
-    async fn truncate_files(&self, gone: &[i64]) -> Result<(), IoFailure> {
-        let Self { log, at, .. } = *self;
-        assert!(log.is_truncating(), "files are shortened outside a truncation");
-        let directory = log.directory();
-        let is_created = log.state.borrow().active().created;
-        if is_created {
-            let path = FileKind::Log.path(&directory, at.segment);
-            let file = if log.files.has_sent_from(at.offset) && !Canary::SentPagesTruncated.is_active() {
-                log.volume().open_copy(&path, at.position).await?
-            } else {
-                log.volume().truncate_unshared(&path, at.position).await?
-            };
-            log.state.borrow_mut().segments.linked_end = if_linked(&log.io, &directory, at);
-            file.sync().await.context("sync", &path)?;
-        }
-        let mut deleted: Vec<PathBuf> = Vec::new();
-        for &base_offset in gone {
-            // The snapshot at the new local start has replaced that of a segment with the same base offset.
-            let keeps_snapshot = base_offset == at.segment && log.is_remote(base_offset - 1);
-            for kind in
-                FileKind::ALL.into_iter().filter(|kind| !keeps_snapshot || *kind != FileKind::Snapshot)
-            {
-                let live = kind.path(&directory, base_offset);
-                log.volume().forget_files(&live);
-                deleted.extend(rename_to_deleted(&log.io, &live).await?);
-            }
-        }
-        TransactionIndexes::of(log).trim(at.offset).await?;
-        if log.is_tiered() {
-            ExactSnapshots::of(log).unlist_above(at.offset).await?;
-        }
-        sync(&log.io, &directory).await?;
-        let discarder = log.volume().discarder.clone();
-        log.io.spawn("segment deletion", async move { unlink_all(&discarder, deleted).await }).detach();
-        Ok(())
+        Ok(Shortening { log, at, gone, is_amended: amended_below.is_some() })
     }
 }
 

@@ -50,6 +50,15 @@ impl LogProducers {
         self.recharge();
     }
 
+    /// A copy that does not count against the budget.
+    pub fn uncharged_copy(&self) -> LogProducers {
+        LogProducers { table: self.table.clone(), transactions: self.transactions.clone(), charge: None }
+    }
+
+    pub fn into_state(self) -> ProducerState {
+        ProducerState { producers: self.table, transactions: self.transactions }
+    }
+
     /// Encodes the state as the snapshot at `offset`.
     pub fn snapshot(&self, offset: i64) -> Vec<u8> {
         producer_snapshot::encode(&self.table, &self.transactions, offset)

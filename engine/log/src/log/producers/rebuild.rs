@@ -26,7 +26,7 @@ use crate::log::{Isolation, Log, ReadRequest};
 const FIRST_WINDOW: i64 = 16;
 
 /// The state of some producers at an offset.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct RebuiltProducers {
     producer_ids: BTreeSet<i64>,
     producers: Producers,

@@ -1,0 +1,103 @@
+//! Makes one log's checkpoint entry durable through the journal, as an [`Amendment`]. A checkpoint of all logs takes its place where the
+//! journal may have no room, and for the few logs whose entries are read without the journal.
+//!
+//! Invariant: an amendment's commit stays needed until a checkpoint has the same state. That holds by itself if the log had the state
+//! first. If the commit comes first, a [`PendingChange`] keeps it.
+
+use std::rc::Rc;
+
+use thalweg_engine_format::checkpoint::Amendment;
+use thalweg_engine_format::unit::{Offset, Sequence};
+use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_journal::journal::commit::Entry;
+use thalweg_engine_journal::journal::{Journal, Lane};
+
+use crate::log::Log;
+
+impl Log {
+    /// Waits until the log's start offset and synced position are durable.
+    ///
+    /// # Errors
+    /// If the commit fails or times out, or the checkpoint that takes its place fails.
+    pub async fn store_state(self: &Rc<Self>) -> Result<(), IoFailure> {
+        self.wait_for_pending_change().await;
+        let volume = self.volume();
+        if !may_amend(self) {
+            return volume.try_state_stored().await;
+        }
+        let (amendment, truncations) = (current(self), self.truncations());
+        let ticket = volume.journal(Lane::Durable).submit_ahead(entry_of(&amendment)).ticket;
+        self.state.borrow_mut().journal.note_amendment(ticket.clone());
+        ticket.done().await?;
+        if truncations == self.truncations() {
+            self.state.borrow_mut().offsets.store_start(Offset(amendment.partition.log_start));
+        }
+        Ok(())
+    }
+
+    /// Waits until the log has applied a truncation or deletion that may be durable already.
+    pub async fn wait_for_pending_change(&self) {
+        self.wait_until(|state| !state.journal.has_pending_change()).await;
+    }
+}
+
+/// Whether an amendment is preferred to a checkpoint now.
+pub(super) fn may_amend(log: &Log) -> bool {
+    let volume = log.volume();
+    let has_room = |journal: &Journal| journal.has_files() && !journal.is_nearly_full();
+    log.is_open()
+        // Two truncations through checkpoints may have the same sequence, which would not tell their states apart.
+        && log.with_state(|state| !state.history.is_truncating() && state.journal.takes_amendments())
+        // Startup checks read the metadata log, and look for remote parts, without the journal.
+        && !log.is_metadata()
+        && !log.is_tiered()
+        && !volume.disk_space().is_full()
+        && volume.check_committing().is_ok()
+        && volume.journals().next().is_some_and(|durable| has_room(durable))
+}
+
+/// The log's entry as a checkpoint would have it now.
+pub(crate) fn current(log: &Log) -> Amendment {
+    let partition = log.checkpoint_entry();
+    Amendment { identity: log.identity(partition.synced), partition }
+}
+
+pub(crate) fn entry_of(amendment: &Amendment) -> Entry {
+    Entry { partition: amendment.partition.id, bytes: amendment.encode().into(), gap: 0 }
+}
+
+/// A change that becomes durable before the log has it. The holder has the append lock, and no other amendment of the log begins.
+pub(crate) struct PendingChange {
+    log: Rc<Log>,
+    is_submitted: bool,
+}
+
+impl PendingChange {
+    pub fn begin(log: &Rc<Log>) -> PendingChange {
+        assert!(log.appender.is_locked(), "{} is changed without its append lock", log.name);
+        log.state.borrow_mut().journal.begin_change();
+        PendingChange { log: Rc::clone(log), is_submitted: false }
+    }
+
+    /// Records that the change is in the durable journal from this commit on.
+    pub fn note_submitted(&mut self, first: Sequence) {
+        self.is_submitted = true;
+        self.log.state.borrow_mut().journal.keep_from(first);
+    }
+
+    /// Ends the change, because the log has it, or because its commit has failed and fenced the volume.
+    pub fn end(mut self) {
+        self.is_submitted = false;
+    }
+}
+
+impl Drop for PendingChange {
+    fn drop(&mut self) {
+        if self.is_submitted {
+            // The change was abandoned, but recovery will apply it. Later appends would not continue that log.
+            return self.log.close_to_appends();
+        }
+        self.log.state.borrow_mut().journal.end_change();
+        self.log.progress.changed.notify_all();
+    }
+}
