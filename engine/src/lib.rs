@@ -178,6 +178,8 @@
 
 #[doc(hidden)]
 pub mod bounds;
+#[doc(hidden)]
+pub mod canary;
 #[warn(missing_docs)]
 mod embedded;
 
@@ -185,8 +187,8 @@ mod embedded;
 // startup and maintenance to their caller. ARCHITECTURE.md describes them.
 #[doc(hidden)]
 pub use thalweg_engine_core::{
-    canary, checkpoint, clean, dir_lock, disk, error, format, handover, id, journal, log, meter, reactor,
-    recovery, relocation, remote_part, runtime, small_file, storage, verify, volume,
+    checkpoint, clean, dir_lock, disk, error, format, handover, id, journal, log, meter, reactor, recovery,
+    relocation, remote_part, runtime, small_file, storage, verify, volume,
 };
 #[doc(hidden)]
 pub mod io {

@@ -80,6 +80,7 @@ mod authorizer;
 mod bounds;
 #[doc(hidden)]
 pub mod broker;
+mod canary;
 mod connection;
 mod conversion;
 #[cfg(test)]

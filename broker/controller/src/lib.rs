@@ -23,6 +23,7 @@
 mod access;
 mod address;
 mod bounds;
+mod canary;
 mod cluster;
 mod config_check;
 mod controller;

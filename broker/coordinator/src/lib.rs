@@ -17,6 +17,7 @@
 #![warn(unreachable_pub)]
 
 mod bounds;
+mod canary;
 pub mod group;
 mod offset;
 mod placement;

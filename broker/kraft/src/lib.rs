@@ -17,6 +17,7 @@
 
 mod admin;
 mod bounds;
+mod canary;
 mod channel;
 mod config;
 mod directory;

@@ -9,7 +9,6 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use thalweg_engine_core::canary::Canary;
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
 use thalweg_engine_core::log::Log;
 use thalweg_engine_core::reactor::sync::OwnedPermit;
@@ -18,6 +17,7 @@ use thalweg_replication::{ReplicaManager, StrayReason as Reason};
 use thalweg_runtime::{join_in_batches, on_all_shards};
 
 use crate::bounds::directory::{CONCURRENT_STRAY_RENAMES, STRAY_RENAME_BACKOFF};
+use crate::canary::Canary;
 use crate::member::Member;
 
 /// A stray that could not be renamed.

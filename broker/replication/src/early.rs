@@ -20,9 +20,9 @@
 
 use std::cell::Cell;
 
-use thalweg_engine_core::canary::Canary;
 use thalweg_metadata::IsrProposal;
 
+use crate::canary::Canary;
 use crate::leadership::Assignment;
 
 /// The early replication state of one replica. It is kept across role changes.

@@ -11,10 +11,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use thalweg_engine_core::canary::Canary;
 use thalweg_engine_core::io::Monotonic;
 use thalweg_metadata::IsrProposal;
 use uuid::Uuid;
+
+use crate::canary::Canary;
 
 /// A partition's leader, ISR and replicas, as the controller has decided them.
 #[derive(Debug, Clone, PartialEq, Eq)]

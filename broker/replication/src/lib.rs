@@ -25,6 +25,7 @@
 #![warn(unreachable_pub)]
 
 pub mod bounds;
+mod canary;
 mod divergence;
 mod early;
 mod electability;

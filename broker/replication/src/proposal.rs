@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use thalweg_engine_core::canary::Canary;
 use thalweg_metadata::{IsrOutcome, IsrProposal};
 
 use crate::bounds::{PROPOSAL_BACKOFF, STALE_PROPOSAL_BACKOFF};
+use crate::canary::Canary;
 
 /// The leader's next step after an AlterPartition response. The proposed members count for the high watermark
 /// until the proposal is withdrawn or its metadata record arrives.

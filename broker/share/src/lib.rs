@@ -17,6 +17,7 @@
 #![warn(unreachable_pub)]
 
 pub mod bounds;
+mod canary;
 mod failure;
 mod service;
 mod session;

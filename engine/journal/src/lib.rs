@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 pub mod bounds;
+mod canary;
 mod deprecated;
 pub mod disk;
 pub mod handover;

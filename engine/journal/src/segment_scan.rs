@@ -9,7 +9,6 @@ use thalweg_engine_format::batch::BatchHeader;
 use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::state::seed::{LogSeed, SegmentSeed};
 use thalweg_engine_format::state::{Anchor, note_stored};
-use thalweg_engine_io::canary::Canary;
 use thalweg_engine_io::error::{IoContext, IoFailure};
 use thalweg_engine_io::io::{AlignedBuf, OpenMode, PAGE_BYTES};
 use thalweg_engine_io::reactor::{File, Io};
@@ -18,6 +17,7 @@ use thalweg_engine_io::torn;
 use thalweg_protocol::batch::{BatchView, HEADER_BYTES, MAGIC, MAGIC_AT, PEEK_BYTES};
 
 use crate::bounds::JOURNAL_SCAN_BYTES;
+use crate::canary::Canary;
 
 /// Iterates over one segment's batches and checks their CRCs.
 pub struct SegmentScan {

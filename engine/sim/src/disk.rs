@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use nix::errno::Errno;
-use thalweg_engine_io::canary::Canary;
 use thalweg_engine_io::io::{DirEntry, FileUsers, PAGE_BYTES, PathStatus, Symlink};
 
 use super::directory::{DirId, InodeId, Namespace, Node};
 use super::file::SimFile;
 use super::image::SparseImage;
 use super::prng::Prng;
+use crate::canary::Canary;
 
 /// The contents of every file on stable storage, by path: what a disk holds after a power loss. A file
 /// appears under each of its hard links. Symbolic links do not appear.

@@ -14,6 +14,7 @@
 
 #![forbid(unsafe_code)]
 
+mod canary;
 mod clock;
 mod deprecated;
 mod directory;

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 pub mod bounds;
+mod canary;
 pub mod clean;
 mod deprecated;
 pub mod partition_mark;

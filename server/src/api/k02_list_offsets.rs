@@ -21,7 +21,6 @@ use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine_core::canary::Canary;
 use thalweg_engine_core::id::{PartitionId, ShardId};
 use thalweg_engine_core::io::Monotonic;
 use thalweg_engine_core::log::{Isolation, Log, TimestampedOffset};
@@ -36,6 +35,7 @@ use super::k01_fetch::isolation;
 use super::{Api, DataServices, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Access, Operation};
 use crate::bounds::LOOKUPS_MAX;
+use crate::canary::Canary;
 use crate::errors;
 
 pub(crate) static API: Api = Api {

@@ -15,7 +15,6 @@ use kafka_protocol::messages::DeleteRecordsRequest;
 use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
-use thalweg_engine_core::canary::Canary;
 use thalweg_engine_core::error::ReadError;
 use thalweg_engine_core::id::{PartitionId, ShardId};
 use thalweg_engine_core::reactor::sync::oneshot;
@@ -25,6 +24,7 @@ use thalweg_runtime::{Turns, detached_call_on, scatter};
 
 use super::{Api, DataServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
+use crate::canary::Canary;
 use crate::errors;
 
 pub(crate) static API: Api = Api {

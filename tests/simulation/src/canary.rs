@@ -7,8 +7,6 @@ use std::fmt;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-pub use thalweg_engine::canary::Canary as Rule;
-
 use crate::campaign::run_child;
 use crate::plan::ControlPlane;
 use crate::scenario::{self, Scenario};
@@ -18,6 +16,21 @@ const PASSING_SEEDS: u64 = 2;
 
 /// The most seeds to try for a failure, because some bugs show only if a race goes one way.
 const FAILING_SEEDS_MAX: u64 = 20;
+
+thalweg_engine_core::canaries! {
+    /// The safety rules that scenarios disable. Each is described in the `canary.rs` of the crate that has it.
+    pub enum Rule {
+        AcknowledgedBeforeStored, DamagedReplicaLeads, DeleteRecordsOnLeaderOnly, DeletionErasesEpoch,
+        ElectedReplicaCountsAsNew, EmptyEpochKept, EmptyReplicaLeads, EpochChangeFailsWrites,
+        FirstBatchReplicatedEarly, FullDiskLeads, HighWatermarkIgnoresMinIsr, HighWatermarkPassesLeader,
+        InFlightRecordsSkipped, InitializationKeepsEpoch, IsrShrinksBeforeCommit, LateMarkerAccepted,
+        LateRequestApplied, LatestOffsetGoesBack, MarkersBeforeReplication, MissingSegmentsCountAsDeleted,
+        NewReplicaCountsAsLost, PartitionAssignedBeforeRevoked, ProducerStateNotRebuilt,
+        ReassignmentCompletedWithoutLog, RestartedLeaderKeepsEpoch, RetentionWithDefaults, RetryConfirmedFromMemory,
+        SettingsOverwritten, SoleIsrMemberReplicatesEarly, StaleDeletionMarkKept, StaleProgressJoinsIsr,
+        StrayRenameNotRetried, SuccessorKeepsDeletedRecords, UnclearProposalForgotten, UnknownTopicIsDeleted,
+    }
+}
 
 /// A fault that the checks must find.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -6,13 +6,13 @@
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
-use thalweg_engine_core::canary::Canary;
 use thalweg_protocol::control::{
     UpdateMetadataBroker, UpdateMetadataPartition, UpdateMetadataRequest, UpdateMetadataTopic,
 };
 use uuid::Uuid;
 
 use crate::bounds::DELETED_TOPICS_KEPT;
+use crate::canary::Canary;
 
 /// The value of a leader id or leader epoch which means that the topic is being deleted.
 pub(super) const DELETED: i32 = -2;

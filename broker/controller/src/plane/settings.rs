@@ -9,7 +9,6 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use thalweg_engine_core::canary::Canary;
 use thalweg_engine_core::format::metadata_record::{ConfigRecord, MetadataRecord};
 use thalweg_engine_core::log::LogOptions;
 use thalweg_lifecycle::reconfigure_logs;
@@ -25,6 +24,7 @@ use uuid::Uuid;
 use super::member::ClusterMember;
 use super::quotas;
 use crate::bounds::REFRESH_MAX;
+use crate::canary::Canary;
 use crate::cluster::{Cluster, GROUPS, Settings, SettingsError};
 use crate::error::ClusterError;
 use crate::sanitizer::{plain, sanitized};

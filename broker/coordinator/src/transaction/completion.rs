@@ -4,7 +4,6 @@
 
 use std::rc::Rc;
 
-use thalweg_engine_core::canary::Canary;
 use thalweg_engine_core::log::TransactionMarker;
 use thalweg_engine_core::reactor::sync::OwnedPermit;
 
@@ -12,6 +11,7 @@ use super::coordinator::{Slot, TransactionCoordinator, TransactionPartition};
 use super::delivery::deliver;
 use super::state::{Phase, Transaction, TransactionError};
 use crate::bounds::{MARKER_BACKOFF_MAX, RETRY_BACKOFF_MIN};
+use crate::canary::Canary;
 
 /// The permits of `Transactions::completions`: more than there can be transactions.
 pub(super) const PERMITS: usize = usize::MAX / 2;

@@ -8,7 +8,6 @@ use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine_core::canary::Canary;
 use thalweg_engine_core::error::{AppendError, Rejection};
 use thalweg_engine_core::log::TransactionMarker;
 use thalweg_messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
@@ -18,6 +17,7 @@ use thalweg_runtime::join_all;
 
 use super::coordinator::TransactionCoordinator;
 use super::marker::{MarkerError, MarkerRequest, write_markers};
+use crate::canary::Canary;
 
 /// Topic and partition index.
 type PartitionName = (StrBytes, i32);

@@ -6,7 +6,6 @@ use std::future::Future;
 use std::rc::Rc;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine_core::canary::Canary;
 use thalweg_engine_core::reactor::sync::OwnedPermit;
 use thalweg_metadata::{OFFSETS_TOPIC, feature};
 use thalweg_protocol::coordinator::STRING_BYTES_MAX;
@@ -14,6 +13,7 @@ use thalweg_protocol::coordinator::STRING_BYTES_MAX;
 use super::completion;
 use super::coordinator::{Slot, TransactionCoordinator, TransactionPartition};
 use super::state::{End, Initialization, Missing, Transaction, TransactionError};
+use crate::canary::Canary;
 use crate::placement::partition_of;
 use crate::producer::Producer;
 

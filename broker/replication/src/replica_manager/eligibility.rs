@@ -10,7 +10,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine_core::canary::Canary;
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
 use thalweg_engine_core::io::Monotonic;
 use thalweg_engine_core::volume::Volume;
@@ -19,6 +18,7 @@ use thalweg_metadata::Partition;
 use super::lost_log::{self, RecoveryAction};
 use super::{ReplicaManager, RoleAssignment, metadata_role};
 use crate::bounds::{KAFKA_SESSION_TIMEOUT, LOG_CREATION_BACKOFF};
+use crate::canary::Canary;
 use crate::early::EarlyReplication;
 use crate::electability::Electability;
 use crate::leadership::Assignment;

@@ -6,13 +6,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine_core::canary::Canary;
 use thalweg_engine_core::io::Monotonic;
 use thalweg_metadata::{IsrOutcome, IsrProposal};
 use thalweg_runtime::Turns;
 
 use super::{ReplicaManager, eligibility};
 use crate::bounds::{ISR_CHECKS_PER_LAG, PROPOSAL_BACKOFF, STALE_PROPOSAL_BACKOFF};
+use crate::canary::Canary;
 use crate::leadership::Leadership;
 use crate::proposal::Step;
 use crate::replica::{Replica, Role};

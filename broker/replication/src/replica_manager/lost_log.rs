@@ -32,7 +32,6 @@ use std::rc::Rc;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{BrokerId, ListOffsetsRequest, ListOffsetsResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine_core::canary::Canary;
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
 use thalweg_engine_core::io::Monotonic;
 use thalweg_metadata::IsrProposal;
@@ -41,6 +40,7 @@ use thalweg_runtime::join_all;
 
 use super::{DEBUGGING_REPLICA, ReplicaManager, eligibility, metadata_role};
 use crate::bounds::{DISK_CHECK_INTERVAL, LOG_RECOVERY_TIMEOUT, LOST_LOG_ELECTION_ROUNDS};
+use crate::canary::Canary;
 use crate::electability::Electability;
 use crate::fetcher::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, LIST_OFFSETS};
 use crate::leadership::Assignment;

@@ -10,7 +10,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine_core::canary::Canary;
 use thalweg_engine_core::id::{ByPartition, PartitionId, TopicPartition};
 use thalweg_metadata::{MetadataImage, directory};
 use thalweg_net::Endpoint;
@@ -20,6 +19,7 @@ use uuid::Uuid;
 use super::lost_log::RecoveryAction;
 use super::{ReplicaManager, RoleAssignment, eligibility, isr};
 use crate::bounds::ROLE_CHANGES_MAX;
+use crate::canary::Canary;
 use crate::electability::Electability;
 use crate::leadership::{Assignment, Registration};
 use crate::replica::{NO_LEADER, Replica};

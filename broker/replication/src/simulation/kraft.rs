@@ -8,12 +8,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use thalweg_engine_core::canary::Canary;
 use thalweg_metadata::{IsrOutcome, IsrProposal};
 use thalweg_runtime::testing::{Seeds, assert_coverage};
 
 use super::quorum::{Image, Quorum};
 use super::{BROKERS, Broker, Message, Role, World, offset};
+use crate::canary::Canary;
 use crate::proposal::Step;
 
 struct Cluster {

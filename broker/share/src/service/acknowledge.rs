@@ -4,12 +4,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine_core::canary::Canary;
 use thalweg_engine_core::id::PartitionId;
 use thalweg_runtime::{by_shard, detached_call_on, join_independent, on_all_shards};
 
 use super::SharePartitions;
 use super::store::Stored;
+use crate::canary::Canary;
 use crate::failure::Failure;
 use crate::session::{Disconnection, Ended, Session};
 use crate::window::{AcknowledgeType, Acknowledgement};

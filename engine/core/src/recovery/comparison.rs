@@ -9,7 +9,6 @@ use std::path::PathBuf;
 
 use thalweg_engine_format::state::seed::SegmentSeed;
 use thalweg_engine_format::state::{LogIdentity, LogPosition};
-use thalweg_engine_io::canary::Canary;
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::io::PAGE_BYTES;
 use thalweg_engine_io::reactor::Io;
@@ -18,6 +17,7 @@ use thalweg_engine_journal::segment_scan::SegmentScan;
 use super::checkpoints::Stored;
 use super::scan::is_trimmed;
 use super::survey::Batches;
+use crate::canary::Canary;
 
 /// The number of bytes before the synced position that are checked for zeros, to detect a preallocated
 /// segment that was copied too early.

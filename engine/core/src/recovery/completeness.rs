@@ -7,7 +7,6 @@ use std::path::Path;
 
 use thalweg_engine_format::format::clean_shutdown;
 use thalweg_engine_format::format::offset_checkpoint::RECOVERY_POINT_FILE_NAME;
-use thalweg_engine_io::canary::Canary;
 use thalweg_engine_io::error::{IoFailure, StartError};
 use thalweg_engine_io::io::DirEntry;
 use thalweg_engine_io::reactor::Io;
@@ -17,6 +16,7 @@ use thalweg_engine_journal::journal::{JournalFileId, Lane};
 
 use super::checkpoints::{Checkpoints, running_shards};
 use super::directory::has;
+use crate::canary::Canary;
 
 /// What the file names in a log directory show about its last use.
 pub(super) struct LastUse {

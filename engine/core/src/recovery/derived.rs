@@ -14,7 +14,6 @@ use thalweg_engine_format::format::transaction_index::AbortedTransaction;
 use thalweg_engine_format::format::{epoch_checkpoint, snapshot, transaction_index};
 use thalweg_engine_format::state::seed::LogSeed;
 use thalweg_engine_format::state::{EpochHistory, OpenTransaction, ProducerState, Producers};
-use thalweg_engine_io::canary::Canary;
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::io::DirEntry;
 use thalweg_engine_io::reactor::Io;
@@ -25,6 +24,7 @@ use super::directory::{live, segments_on_disk};
 use super::logs::Logs;
 use super::writeback::Writeback;
 use crate::bounds::{RECOVERY_RESCANS_MAX, RECOVERY_VERIFIED_BYTES_MAX};
+use crate::canary::Canary;
 
 /// The state of a partition's derived files at startup.
 #[derive(Default)]

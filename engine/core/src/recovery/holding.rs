@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use thalweg_engine_format::checkpoint::PartitionCheckpoint;
-use thalweg_engine_io::canary::Canary;
 use thalweg_engine_io::error::{IoFailure, ReadError};
 use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_io::io::DirEntry;
@@ -29,6 +28,7 @@ use super::logs::Logs;
 use super::past_run::PastRun;
 use super::survey::{Batches, ScannedJournal, Survey};
 use crate::bounds::HELD_WRITERS_MAX;
+use crate::canary::Canary;
 
 /// A held file in one of the log directories.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -12,7 +12,6 @@ use std::sync::Arc;
 
 use thalweg_engine_format::format::names::{PartitionDirectory, SegmentFileKind};
 use thalweg_engine_format::format::partition_metadata;
-use thalweg_engine_io::canary::Canary;
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::io::{DirEntry, Symlink, UNSHARED_EXTENSION};
 use thalweg_engine_io::reactor::Io;
@@ -21,6 +20,7 @@ use thalweg_engine_journal::handover::METADATA_LOG_NAME;
 use thalweg_engine_log::volume::VolumeSeed;
 
 use super::directory::list;
+use crate::canary::Canary;
 
 /// Checks all links in `dirs` and their partitions, and logs the offline partitions. Also returns the log
 /// directories that cannot be used, and why.

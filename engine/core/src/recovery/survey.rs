@@ -9,7 +9,6 @@ use std::rc::Rc;
 
 use thalweg_engine_format::batch::BatchHeader;
 use thalweg_engine_format::unit::Sequence;
-use thalweg_engine_io::canary::Canary;
 use thalweg_engine_io::error::{IoFailure, ReadError};
 use thalweg_engine_io::id::{PartitionId, ShardId};
 use thalweg_engine_io::io::OpenMode;
@@ -21,6 +20,7 @@ use thalweg_engine_journal::journal::{JournalFileId, Lane};
 
 use super::directory::Directory;
 use super::inventory::Partition;
+use crate::canary::Canary;
 
 /// The batches of one partition in a journal or a held file.
 #[derive(Clone, Debug, Default)]

@@ -16,7 +16,6 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine_io::canary::Canary;
 use thalweg_engine_io::io::{FileUsers, Monotonic, OpenMode};
 use thalweg_engine_io::reactor::sync::Semaphore;
 use thalweg_engine_io::reactor::{Boxed, File, Io};
@@ -25,6 +24,7 @@ use crate::bounds::{
     DISCARD_IDLE_AFTER, DISCARD_PAUSE_MAX, DISCARD_PAUSE_SHARE, DISCARD_PER_APPENDED, DISCARD_STEP_BYTES,
     DISCARD_STEP_BYTES_MAX, DISCARD_URGENT_SHARE, OWN_CLOSE_CHECKS, OWN_CLOSE_PAUSE,
 };
+use crate::canary::Canary;
 use crate::disk::DiskSpace;
 
 /// Deletes large files one at a time, in throttled steps. Clones share the queue.

@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 use thalweg_engine_format::checkpoint;
 use thalweg_engine_format::checkpoint::{Checkpoint, Encoder, PartitionCheckpoint};
 use thalweg_engine_format::state::LogIdentity;
-use thalweg_engine_io::canary::Canary;
 use thalweg_engine_io::error::{Corruption, IoContext, IoFailure, ReadError};
 use thalweg_engine_io::io::{AlignedBuf, OpenMode, PAGE_BYTES};
 use thalweg_engine_io::reactor::Io;
@@ -22,6 +21,7 @@ use super::commit::Entry;
 use super::scan::read_padded;
 use super::spill::{SpillFileId, SpillReader, SpillWriter};
 use crate::bounds::{CHECKPOINT_BYTES_MAX, HELD_COMMIT_BYTES};
+use crate::canary::Canary;
 pub use crate::journal::sidecar::HeldId;
 
 const LENGTH_BYTES: usize = 4;

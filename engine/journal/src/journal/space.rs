@@ -17,7 +17,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use thalweg_engine_format::unit::{Position, Sequence};
-use thalweg_engine_io::canary::Canary;
 use thalweg_engine_io::error::{IoContext, IoFailure};
 use thalweg_engine_io::io::{AlignedBuf, FileUsers, OpenMode, PAGE_BYTES};
 use thalweg_engine_io::reactor::sync::Notify;
@@ -36,6 +35,7 @@ use crate::bounds::{
     JOURNAL_SMALL_FILE_BYTES, PREWRITE_AHEAD_BYTES, PREWRITE_PAUSE_MAX, PREWRITE_PAUSE_SHARE,
     PREWRITE_UNTIL_SHARE, SWEEP_FREE_SPACE_DIVISOR, SWEEP_PREWRITTEN_AT_SHARE,
 };
+use crate::canary::Canary;
 use crate::disk::SpaceClaim;
 
 /// The file and position for one commit.

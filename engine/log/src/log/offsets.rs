@@ -11,7 +11,8 @@
 
 use thalweg_engine_format::state::LogPosition;
 use thalweg_engine_format::unit::Offset;
-use thalweg_engine_io::canary::Canary;
+
+use crate::canary::Canary;
 
 /// A log's offsets; the module documentation gives their order.
 #[derive(Clone, Copy, Debug)]

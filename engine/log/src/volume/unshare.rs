@@ -5,7 +5,6 @@
 
 use std::path::Path;
 
-use thalweg_engine_io::canary::Canary;
 use thalweg_engine_io::error::{IoContext, IoFailure};
 use thalweg_engine_io::io::{AlignedBuf, FileUsers, OpenMode, PAGE_BYTES, UNSHARED_EXTENSION};
 use thalweg_engine_io::reactor::{Boxed, File};
@@ -14,6 +13,7 @@ use thalweg_engine_journal::disk::settled_users;
 
 use super::Volume;
 use crate::bounds::RELOCATION_WINDOW_BYTES;
+use crate::canary::Canary;
 
 impl Volume {
     /// Opens a segment in order to write from byte `kept` on.

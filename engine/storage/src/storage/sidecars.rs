@@ -6,7 +6,6 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use thalweg_engine_format::format::topic_id;
-use thalweg_engine_io::canary::Canary;
 use thalweg_engine_io::error::{Corruption, IoContext, IoFailure, StorageError};
 use thalweg_engine_io::id::{PartitionId, TopicPartition};
 use thalweg_engine_io::small_file::{sync, unlink, write_synced};
@@ -15,6 +14,7 @@ use thalweg_engine_journal::journal::sidecar::{HeldId, Rewound, Trimmed};
 use thalweg_engine_log::volume::Volume;
 
 use super::Storage;
+use crate::canary::Canary;
 
 /// The files that recovery has left for one shard's partitions, each with its log directory.
 #[derive(Default)]

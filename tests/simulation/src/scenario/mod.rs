@@ -27,9 +27,9 @@ use std::sync::LazyLock;
 
 use kafka_protocol::error::ResponseError;
 use thalweg_coordinator::partition_of;
-use thalweg_engine::canary::Canary;
 
 use crate::canary;
+use crate::canary::Rule as Canary;
 use crate::check;
 use crate::client::{Acks, Client, Producer};
 use crate::cluster::Cluster;

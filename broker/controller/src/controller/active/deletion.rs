@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 
-use thalweg_engine_core::canary::Canary;
 use thalweg_node_store::{Op, StoreError};
 
 use super::super::fence::WriteError;
 use super::{ActiveController, Failure};
 use crate::bounds::MISSED_DELETION_RETENTION;
+use crate::canary::Canary;
 use crate::error::ClusterError;
 use crate::ledger::Ledger;
 use crate::missed_deletion::{self, MissedDeletionNode};

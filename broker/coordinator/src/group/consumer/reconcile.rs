@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine_core::canary::Canary;
 use uuid::Uuid;
 
 use super::Context;
@@ -16,6 +15,7 @@ use super::owned::{Owned, epoch_in};
 use super::record::Record;
 use super::session::millis;
 use super::state::ConsumerGroup;
+use crate::canary::Canary;
 use crate::group::machine::Output;
 use crate::group::topics::Topics;
 

@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine_core::canary::Canary;
 use thalweg_net::LogLimiter;
 use uuid::Uuid;
 
@@ -20,6 +19,7 @@ use super::route::{Locked, with_lock};
 use super::state::{Context, ShareGroup};
 use super::state_partitions::{StatePartitions, entry_bytes};
 use crate::bounds::LOGGED_BYTES_MAX;
+use crate::canary::Canary;
 use crate::group::coordinator::GroupCoordinator;
 use crate::group::error::{GroupError, Refusal};
 use crate::group::machine::Output;

@@ -14,12 +14,12 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine_core::canary::Canary;
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
 use thalweg_engine_core::log::Log;
 use thalweg_metadata::REMOTE_LOG_METADATA_TOPIC;
 
 use crate::bounds::DISK_CHECK_INTERVAL;
+use crate::canary::Canary;
 use crate::replica_manager::ReplicaManager;
 
 /// The first flexible version.

@@ -3,10 +3,10 @@
 use thalweg_engine_format::format::epoch_checkpoint;
 use thalweg_engine_format::state::LogPosition;
 use thalweg_engine_format::state::seed::SegmentSeed;
-use thalweg_engine_io::canary::Canary;
 use thalweg_engine_io::error::IoFailure;
 
 use super::Opening;
+use crate::canary::Canary;
 use crate::recovery::checkpoints::Stored;
 use crate::recovery::comparison::{Fit, Trust};
 use crate::recovery::inventory::Partition;

@@ -16,11 +16,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use thalweg_engine_format::span::{Limit, Span, Spans, runs};
 use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
-use thalweg_engine_io::canary::Canary;
 use thalweg_engine_io::io::Monotonic;
 use thalweg_engine_io::reactor::File;
 
 use crate::bounds::{KERNEL_READAHEAD_BYTES_MAX, SPAN_EXPIRY_INTERVAL, SPAN_LIFETIME};
+use crate::canary::Canary;
 
 /// The log's cache key, and a segment's base offset.
 pub(super) type SegmentKey = (u64, i64);

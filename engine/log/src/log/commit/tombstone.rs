@@ -5,12 +5,12 @@
 use std::path::PathBuf;
 
 use thalweg_engine_format::unit::Sequence;
-use thalweg_engine_io::canary::Canary;
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::io::OpenMode;
 use thalweg_engine_io::small_file::sync;
 use thalweg_engine_journal::journal::sidecar::Tombstone;
 
+use crate::canary::Canary;
 use crate::log::Log;
 use crate::volume::Volume;
 

@@ -9,11 +9,11 @@ use std::rc::Rc;
 
 use thalweg_engine_format::format::names::SegmentFileKind;
 use thalweg_engine_format::format::time_index::TimestampOffset;
-use thalweg_engine_io::canary::Canary;
 use thalweg_engine_io::error::ReadError;
 use thalweg_engine_io::reactor::Boxed;
 
 use super::deletion::{Deletion, DeletionReason, Fate, drop_segments};
+use crate::canary::Canary;
 use crate::log::flush::segment_file::SegmentFile;
 use crate::log::index::search::max_timestamp;
 use crate::log::tier::prepare_local_start;

@@ -9,13 +9,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::state::LogPosition;
-use thalweg_engine_io::canary::Canary;
 use thalweg_engine_io::error::{AppendError, IoContext, IoFailure};
 use thalweg_engine_io::small_file::{sync, write_file};
 use thalweg_engine_journal::bounds::JOURNAL_RETRY_MS;
 use thalweg_engine_journal::journal::Lane;
 use thalweg_engine_journal::journal::sidecar::Truncated;
 
+use crate::canary::Canary;
 use crate::log::files::deletion::unlink_all;
 use crate::log::files::replace::rename_to_deleted;
 use crate::log::segment::linked::if_linked;

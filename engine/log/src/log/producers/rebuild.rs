@@ -14,11 +14,11 @@ use thalweg_engine_format::batch::StoredBatch;
 use thalweg_engine_format::state::produced::note_stored;
 use thalweg_engine_format::state::{Produced, ProducerState, Producers, Transactions};
 use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
-use thalweg_engine_io::canary::Canary;
 use thalweg_engine_io::error::ReadError;
 use thalweg_protocol::batch::BatchView;
 
 use super::LogProducers;
+use crate::canary::Canary;
 use crate::log::tier::exact_snapshot::ExactSnapshots;
 use crate::log::{Isolation, Log, ReadRequest};
 

@@ -13,12 +13,12 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use thalweg_engine_format::batch::StoredBatch;
 use thalweg_engine_format::span::Span;
-use thalweg_engine_io::canary::Canary;
 use thalweg_engine_io::io::SharedFile;
 use thalweg_engine_io::reactor::{Io, Socket};
 use thalweg_protocol::checksum::crc32c;
 
 use crate::bounds::{EVICTED_PIECE_BYTES, SEND_FILE_STEP_BYTES, SPAN_LIFETIME};
+use crate::canary::Canary;
 use crate::log::cold::trusted::Trust;
 
 /// A range of a segment file to send with sendfile. [`Log::fetch`](crate::log::Log::fetch) returns it.

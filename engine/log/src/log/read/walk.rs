@@ -8,13 +8,13 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
-use thalweg_engine_io::canary::Canary;
 use thalweg_engine_io::error::{Corruption, ReadError};
 use thalweg_engine_journal::segment_scan::SegmentScan;
 
 use super::slice::OFFSETS_GO_BACK;
 use super::window::{BatchLocation, SegmentWindow};
 use crate::bounds::LARGE_BATCH_BYTES;
+use crate::canary::Canary;
 use crate::log::Log;
 use crate::log::cold::ColdSegment;
 

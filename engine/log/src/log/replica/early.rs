@@ -8,8 +8,8 @@
 //! Retention keeps the last batch until the log has a role again, so that the epoch also survives further restarts.
 
 use thalweg_engine_format::unit::Offset;
-use thalweg_engine_io::canary::Canary;
 
+use crate::canary::Canary;
 use crate::log::{Log, LogState};
 
 impl Log {

@@ -10,10 +10,10 @@ use std::ops::Range;
 use thalweg_engine_format::batch::BatchHeader;
 use thalweg_engine_format::state::EpochEnd;
 use thalweg_engine_format::unit::Offset;
-use thalweg_engine_io::canary::Canary;
 use thalweg_protocol::batch::MAGIC;
 
 use super::{Isolation, Log};
+use crate::canary::Canary;
 
 pub use role::LogRole;
 pub(crate) use role::Replica;

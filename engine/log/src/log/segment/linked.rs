@@ -11,10 +11,10 @@ use std::path::Path;
 
 use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::state::LogPosition;
-use thalweg_engine_io::canary::Canary;
 use thalweg_engine_io::reactor::Io;
 
 use super::Segments;
+use crate::canary::Canary;
 
 /// Returns `end` if its segment file is a symbolic link or has several hard links.
 pub(crate) fn if_linked(io: &Io, directory: &Path, end: LogPosition) -> Option<LogPosition> {

@@ -1,0 +1,14 @@
+//! The safety rules of this crate that a test can disable, to prove that it would find their absence.
+
+thalweg_engine_io::canaries! {
+    pub(crate) enum Canary {
+        /// Paced deletion truncates a file that has another link or reader.
+        SharedFileTruncated,
+        /// A journal file is reused although it has another link or reader.
+        SharedJournalReused,
+        /// A read treats zeros as the end of a closed segment, and does not skip damage.
+        ZeroedBlockEndsSegment,
+        /// A held file is replaced by a later one of the same name.
+        HeldFileReplaced,
+    }
+}
