@@ -23,6 +23,12 @@ pub struct PartitionId {
 pub type ByPartition<T> = HashMap<PartitionId, T, foldhash::fast::FixedState>;
 
 impl PartitionId {
+    /// Whether it is the metadata log.
+    #[inline]
+    pub fn is_metadata(self) -> bool {
+        self.topic == METADATA_TOPIC_ID
+    }
+
     /// The shard that owns this partition when there are `shards` of them.
     ///
     /// The topic id selects the first shard, and the partitions are assigned round-robin from there. So the

@@ -127,7 +127,7 @@ impl Shard {
     /// A truncation retries for as long as the disk is full. A fence ends it, and leaves the rest to recovery.
     async fn finish_operations(&self) {
         while self.io.timeout(EMBEDDED_CLOSE_TIMEOUT, self.running.wait()).await.is_err() {
-            for log in self.storage.logs().iter().filter(|log| log.is_truncating()) {
+            for log in self.storage.logs().iter().filter(|log| log.state().is_truncating()) {
                 log.volume().fence(IoFailure::new("truncate", log.directory(), ErrorKind::TimedOut.into()));
             }
         }

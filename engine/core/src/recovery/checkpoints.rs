@@ -173,7 +173,7 @@ impl Checkpoints {
         let mut removed_below = HashMap::new();
         for tombstone in tombstones.iter().filter(|tombstone| tombstone.generation == generation) {
             let below = removed_below.entry(tombstone.partition).or_insert(Sequence::NONE);
-            *below = Sequence(tombstone.below[Lane::Durable.index()]).max(*below);
+            *below = Sequence::new(tombstone.below[Lane::Durable.index()]).max(*below);
         }
         for (sequence, amendment) in amendments {
             let id = amendment.partition.id;

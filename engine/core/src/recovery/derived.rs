@@ -119,17 +119,19 @@ impl Findings {
             Source::Batches | Source::Checkpoint { has_all_aborted: true } => return Need::No,
             Source::Checkpoint { has_all_aborted: false } => return Need::Yes,
             Source::OlderCheckpoint { indexed_end } => indexed_end,
-            Source::Files { .. } if log.closed_bytes() == 0 => return Need::No,
+            Source::Files { .. } if log.state().closed_bytes() == 0 => return Need::No,
             // The last segment has aborted transactions, but no transaction index exists.
-            Source::Files { is_clean: true } if !self.has_transaction_index && !log.aborted().is_empty() => {
+            Source::Files { is_clean: true }
+                if !self.has_transaction_index && !log.state().aborted().is_empty() =>
+            {
                 return Need::Yes;
             }
-            Source::Files { .. } => log.active_base(),
+            Source::Files { .. } => log.state().active_base(),
         };
         if self.first_unindexed.is_some_and(|base| base < indexed_end) {
             // As in Kafka, a missing offset index means that all indexes of the segment are rebuilt.
             Need::Yes
-        } else if self.has_transaction_index || log.has_transactions() {
+        } else if self.has_transaction_index || log.state().has_transactions() {
             Need::IfSmall
         } else {
             Need::No
@@ -140,12 +142,11 @@ impl Findings {
     /// base of its last segment.
     async fn need_for_producers(&self, log: &Log) -> Result<Need, IoFailure> {
         let Source::Files { is_clean } = self.source else { return Ok(Need::No) };
-        if log.closed_bytes() == 0
-            || read_snapshot(log.io(), &log.directory(), log.active_base()).await?.is_some()
-        {
+        let (closed_bytes, active_base) = log.with_state(|state| (state.closed_bytes(), state.active_base()));
+        if closed_bytes == 0 || read_snapshot(log.io(), &log.directory(), active_base).await?.is_some() {
             return Ok(Need::No);
         }
-        if !is_clean || self.has_transaction_index || log.has_transactions() {
+        if !is_clean || self.has_transaction_index || log.state().has_transactions() {
             return Ok(Need::Yes);
         }
         Ok(match read_snapshot(log.io(), &log.directory(), log.end()).await? {
@@ -179,7 +180,7 @@ impl Findings {
                 log.size_bytes()
             );
         }
-        let bases = log.segment_bases();
+        let bases = log.state().segment_bases();
         let mut rescan = Rescan { from: bases[0], producers: None, open: Vec::new() };
         if producers > Need::No {
             rescan.producers = Some(Producers::default());
@@ -203,7 +204,7 @@ pub(super) async fn rebuild(logs: &mut Logs, writeback: &mut Writeback) -> Resul
     for open in logs.iter().filter(|open| open.is_served()) {
         let (log, findings) = (Rc::clone(open.log()), &open.notes().findings);
         if findings.is_adopted()
-            && log.closed_bytes() > 0
+            && log.state().closed_bytes() > 0
             && read_epochs(log.io(), &log.directory()).await?.starts().is_empty()
         {
             rebuild_epochs(&log).await?;

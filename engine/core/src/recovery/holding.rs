@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use thalweg_engine_format::checkpoint::PartitionCheckpoint;
+use thalweg_engine_format::unit::{Offset, Sequence};
 use thalweg_engine_io::error::{IoFailure, ReadError};
 use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_io::io::DirEntry;
@@ -49,9 +50,9 @@ impl Held {
     pub async fn read(&self, io: &Io) -> Result<(Stored, Batches), ReadError> {
         let mut file = HeldFile::open(io, &self.path(), self.id).await?;
         let mut batches = Batches::default();
-        batches.add_file(&mut file.batches, 0).await?;
+        batches.add_file(&mut file.batches, Offset::default()).await?;
         if let Some(first) = batches.first.as_mut().filter(|_| !file.is_attested) {
-            first.unattested = Some((Lane::Cached, 0));
+            first.unattested = Some((Lane::Cached, Sequence::NONE));
         }
         Ok((Stored { checkpoint: file.partition, identity: file.identity }, batches))
     }
@@ -290,7 +291,7 @@ async fn copy_spill_files(
 ) -> Result<(), IoFailure> {
     for spill in dir.past.spills() {
         let Some(writer) = writers.get_mut(&spill.partition) else { continue };
-        let floor = survey.floors.get(&spill.partition).map_or(0, |floor| floor.offset);
+        let floor = survey.floors.get(&spill.partition).map(|floor| floor.offset).unwrap_or_default();
         let mut reader =
             SpillReader::open(&dir.io, &dir.path.join(spill.file_name()), dir.past.journal, spill).await?;
         loop {
@@ -300,7 +301,9 @@ async fn copy_spill_files(
                 Err(ReadError::Io(failure)) => return Err(failure),
                 Err(damage) => break tracing::error!(event = "journal_corrupt", "{damage}"),
             };
-            for (batch, gap) in part.stored_batches().filter(|(batch, _)| batch.header.last_offset >= floor) {
+            for (batch, gap) in
+                part.stored_batches().filter(|(batch, _)| Offset::new(batch.header.last_offset) >= floor)
+            {
                 let bytes = Bytes::copy_from_slice(batch.bytes);
                 let entry = Entry { partition: spill.partition, bytes, gap };
                 writer.add(entry, batch.header.base_offset, batch.header.crc).await?;
@@ -325,7 +328,7 @@ async fn copy_journal(
         for (entry, range) in opened.unwrap_or_default() {
             let floor = survey.floors.get(&entry.partition).copied().unwrap_or_default();
             if let Some(writer) = writers.get_mut(&entry.partition)
-                && floor.admits(&entry, *lane, found.header.id.sequence)
+                && floor.admits(&entry, *lane, Sequence::new(found.header.id.sequence))
                 && check_payload(&entry, &bytes[range.clone()]).is_ok()
             {
                 // Copy the bytes, so that the whole commit does not stay in memory.

@@ -210,7 +210,7 @@ impl OpenLog {
     /// What the new base checkpoint records of the log's files.
     pub fn identity(&self, synced: LogPosition) -> LogIdentity {
         // A log that could not be written still has its leftover segments, so it gets the default identity.
-        let own = if self.may_change() { self.log.identity(synced) } else { LogIdentity::default() };
+        let own = if self.may_change() { self.log.state().identity(synced) } else { LogIdentity::default() };
         LogIdentity { anchor: own.anchor.or(self.notes.last_batch.anchor_for(synced)), ..own }
     }
 

@@ -217,19 +217,19 @@ impl PastRun {
 
     /// The bounds below which journal entries are obsolete, for both present and missing partitions.
     pub fn floors(&self, partitions: &[Partition]) -> HashMap<PartitionId, Floor> {
-        let floor =
-            |stored: &Stored| Floor { offset: stored.synced.offset, sequences: stored.truncated_below() };
         let mut floors: HashMap<_, _> =
-            self.checkpoints.partitions.iter().map(|(id, it)| (*id, floor(it))).collect();
+            self.checkpoints.partitions.iter().map(|(id, it)| (*id, Floor::of(it))).collect();
         for tombstone in self.tombstones.iter().filter(|tombstone| tombstone.generation == self.generation) {
             let floor = floors.entry(tombstone.partition).or_default();
-            floor.sequences = [0, 1].map(|lane| floor.sequences[lane].max(tombstone.below[lane]));
+            floor.sequences =
+                [0, 1].map(|lane| floor.sequences[lane].max(Sequence::new(tombstone.below[lane])));
         }
         for partition in partitions {
             let is_trusted =
                 self.trust(partition) != Trust::Outdated && !self.has_only_old_arrival(partition);
             let stored = self.stored(partition).filter(|_| is_trusted);
-            floors.insert(partition.id, stored.as_deref().map(floor).unwrap_or_default());
+            floors
+                .insert(partition.id, stored.as_deref().map(|stored| Floor::of(stored)).unwrap_or_default());
         }
         floors
     }

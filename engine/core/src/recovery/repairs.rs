@@ -92,7 +92,11 @@ impl Repairs {
     /// Once the log is synced, truncates the data that follows its end, and deletes the indexes that may be incomplete. They are
     /// rebuilt on demand.
     pub async fn apply(&self, dir: &Directory, log: &Log) -> Result<(), IoFailure> {
-        assert!(!log.is_dirty(), "{} is truncated before its replayed records are synced", log.name());
+        assert!(
+            !log.state().is_dirty(),
+            "{} is truncated before its replayed records are synced",
+            log.name()
+        );
         for segment in &self.truncations {
             let path = FileKind::Log.path(&log.directory(), segment.base_offset);
             let file = log.volume().truncate_unshared(&path, segment.bytes).await?;

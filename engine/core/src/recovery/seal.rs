@@ -87,7 +87,7 @@ impl Settled {
     fn assert_settled(&self) {
         assert!(self.next_generation >= self.dir.past.generation, "the next generation was not chosen");
         for log in self.logs.iter().filter(|open| open.may_change()).map(OpenLog::log) {
-            assert!(!log.is_dirty(), "replayed records of {} are not synced", log.name());
+            assert!(!log.state().is_dirty(), "replayed records of {} are not synced", log.name());
         }
     }
 

@@ -54,7 +54,7 @@ pub(super) async fn settle(
 /// Returns the logs whose segments could not be written.
 async fn sync_all(logs: &Logs, writeback: &mut Writeback) -> Result<Vec<(Rc<Log>, IoFailure)>, IoFailure> {
     let unwritten = Rc::new(RefCell::new(Vec::new()));
-    for open in logs.iter().filter(|open| open.is_served() && open.log().is_dirty()) {
+    for open in logs.iter().filter(|open| open.is_served() && open.log().state().is_dirty()) {
         let (log, unwritten) = (Rc::clone(open.log()), Rc::clone(&unwritten));
         let work = async move {
             if let Err(failure) = log.write_tail().await {
@@ -62,7 +62,7 @@ async fn sync_all(logs: &Logs, writeback: &mut Writeback) -> Result<Vec<(Rc<Log>
                 return Ok(());
             }
             let reached = log.sync().await?;
-            log.note_synced(reached);
+            log.state_mut().note_synced(reached);
             Ok(())
         };
         writeback.start(work).await?;
@@ -83,7 +83,7 @@ async fn spill(
     failure: IoFailure,
     next_generation: u64,
 ) -> Result<Unflushed, IoFailure> {
-    if failure.is_no_space() && !log.is_on_other_disk() || past.is_distrusted() {
+    if failure.is_no_space() && !log.files().is_on_other_disk() || past.is_distrusted() {
         return Err(failure);
     }
     let unflushed = match log.spill_in_recovery(failure.clone(), next_generation).await {
@@ -111,7 +111,7 @@ async fn spill(
 /// instead.
 async fn remove_leftovers(dir: &Directory, log: &Log, found: &[SegmentSeed]) -> Result<(), IoFailure> {
     assert!(
-        !log.is_dirty(),
+        !log.state().is_dirty(),
         "a leftover segment of {} may have the only durable copy of a record",
         log.name()
     );

@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
 
 use thalweg_engine_format::batch::BatchHeader;
-use thalweg_engine_format::unit::Sequence;
+use thalweg_engine_format::checkpoint::PartitionCheckpoint;
+use thalweg_engine_format::unit::{Offset, Sequence};
 use thalweg_engine_io::error::{IoFailure, ReadError};
 use thalweg_engine_io::id::{PartitionId, ShardId};
 use thalweg_engine_io::io::OpenMode;
@@ -41,7 +42,7 @@ pub(super) struct FirstBatch {
     pub follows: i64,
     /// The lane and sequence of the batch's commit, if that is not proven durable. A crash may then explain
     /// missing earlier batches.
-    pub unattested: Option<(Lane, u64)>,
+    pub unattested: Option<(Lane, Sequence)>,
 }
 
 impl Batches {
@@ -69,11 +70,11 @@ impl Batches {
 
     /// Adds the batches of a spill file or held file from offset `floor` on. After an error, those before the
     /// corruption are kept.
-    pub async fn add_file(&mut self, reader: &mut SpillReader, floor: i64) -> Result<(), ReadError> {
+    pub async fn add_file(&mut self, reader: &mut SpillReader, floor: Offset) -> Result<(), ReadError> {
         let read = async {
             while let Some(part) = reader.next().await? {
                 for (batch, gap) in
-                    part.stored_batches().filter(|(batch, _)| batch.header.last_offset >= floor)
+                    part.stored_batches().filter(|(batch, _)| Offset::new(batch.header.last_offset) >= floor)
                 {
                     let BatchHeader { base_offset, last_offset, crc, .. } = batch.header;
                     let follows = base_offset - i64::from(gap);
@@ -126,14 +127,19 @@ impl Batches {
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Floor {
     /// The checkpoint covers the records below this offset.
-    pub offset: i64,
+    pub offset: Offset,
     /// Per lane, a commit sequence: earlier commits hold truncated records, or those of a removed log.
-    pub sequences: [u64; 2],
+    pub sequences: [Sequence; 2],
 }
 
 impl Floor {
-    pub fn admits(&self, entry: &EntryHeader, lane: Lane, sequence: u64) -> bool {
-        entry.last_offset() >= self.offset && sequence >= self.sequences[lane.index()]
+    /// The floor of a log with this checkpoint entry.
+    pub fn of(stored: &PartitionCheckpoint) -> Floor {
+        Floor { offset: stored.synced.end(), sequences: stored.truncated_below().map(Sequence::new) }
+    }
+
+    pub fn admits(&self, entry: &EntryHeader, lane: Lane, sequence: Sequence) -> bool {
+        Offset::new(entry.last_offset()) >= self.offset && sequence >= self.sequences[lane.index()]
     }
 }
 
@@ -192,8 +198,8 @@ impl Survey {
             let (floors, found, seen) = (Rc::clone(&survey.floors), Rc::clone(&batches), Rc::clone(&newest));
             let observer = Rc::new(move |header: &CommitHeader, entries: &[EntryHeader]| {
                 seen.set(seen.get().max(header.id.generation));
-                let sequence = header.id.sequence;
-                let is_needed = header.id.generation == generation && sequence >= needed;
+                let sequence = Sequence::new(header.id.sequence);
+                let is_needed = header.id.generation == generation && sequence >= Sequence::new(needed);
                 let is_admitted = |entry: &&EntryHeader| {
                     is_needed
                         && !entry.is_amendment()
@@ -229,7 +235,9 @@ impl Survey {
             batches.sorted.sort_unstable();
             let attested = attested.get(&id.owning_shard(dir.past.shards)).copied().unwrap_or(0);
             if let Some(first) = &mut batches.first {
-                first.unattested.take_if(|(lane, sequence)| *lane == Lane::Durable && *sequence <= attested);
+                first.unattested.take_if(|(lane, sequence)| {
+                    *lane == Lane::Durable && *sequence <= Sequence::new(attested)
+                });
             }
         }
         Ok(survey)
@@ -245,7 +253,7 @@ impl Survey {
         for ScannedJournal { shard, lane, scan } in &self.journals {
             // Otherwise an amendment may be of a log that was deleted long ago.
             if dir.past.is_start_known(*shard) {
-                amendments.extend(scan.amendments(Sequence(dir.past.needed(*shard, *lane))).await?);
+                amendments.extend(scan.amendments(Sequence::new(dir.past.needed(*shard, *lane))).await?);
             }
         }
         if amendments.is_empty() {
@@ -290,7 +298,7 @@ impl Survey {
     /// Adds the spill files' batches to the survey. Corruption is reported later, by the replay.
     async fn add_spill_files(&mut self, dir: &Directory) -> Result<(), IoFailure> {
         for spill in dir.past.spills() {
-            let floor = self.floors.get(&spill.partition).map_or(0, |floor| floor.offset);
+            let floor = self.floors.get(&spill.partition).map(|floor| floor.offset).unwrap_or_default();
             let mut reader =
                 SpillReader::open(&dir.io, &dir.path.join(spill.file_name()), dir.past.journal, spill)
                     .await?;

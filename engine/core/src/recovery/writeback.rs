@@ -16,9 +16,9 @@ use thalweg_engine_log::log::{Log, TailCache};
 /// Ignores a flush error, unless the journal's disk is full, which ends the recovery. The log stays in memory
 /// and is not retried until the replay is complete, because a failing disk may be slow to return errors.
 fn ignore_unless_disk_full(log: &Log, written: Result<(), IoFailure>) -> Result<(), IoFailure> {
-    written.or_else(
-        |failure| if failure.is_no_space() && !log.is_on_other_disk() { Err(failure) } else { Ok(()) },
-    )
+    written.or_else(|failure| {
+        if failure.is_no_space() && !log.files().is_on_other_disk() { Err(failure) } else { Ok(()) }
+    })
 }
 
 /// The running flush tasks of single logs, oldest first.
@@ -86,7 +86,7 @@ impl Writeback {
         if !self.tails.is_over() {
             return Ok(());
         }
-        for log in logs.filter(|log| log.has_tail() && !log.is_failing()) {
+        for log in logs.filter(|log| log.state().has_tail() && !log.is_failing()) {
             let log = Rc::clone(log);
             self.start(async move { ignore_unless_disk_full(&log, log.write_tail().await) }).await?;
         }

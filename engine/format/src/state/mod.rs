@@ -31,8 +31,14 @@ pub struct LogPosition {
 
 impl LogPosition {
     #[inline]
-    pub fn new(segment: i64, Position(position): Position, Offset(offset): Offset) -> LogPosition {
-        LogPosition { segment, position, offset }
+    pub fn new(segment: i64, position: Position, offset: Offset) -> LogPosition {
+        LogPosition { segment, position: position.get(), offset: offset.get() }
+    }
+
+    /// The offset after the records that precede it.
+    #[inline]
+    pub fn end(self) -> Offset {
+        Offset::new(self.offset)
     }
 
     pub fn start_of(segment: i64) -> LogPosition {

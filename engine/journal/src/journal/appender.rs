@@ -119,7 +119,7 @@ impl Journal {
                 settings,
                 space,
                 queue: RefCell::new(VecDeque::new()),
-                next_sequence: Cell::new(Sequence(1)),
+                next_sequence: Cell::new(Sequence::new(1)),
                 committed_sequence: Cell::new(Sequence::NONE),
                 in_flight: Cell::new(0),
                 failure: RefCell::new(None),
@@ -160,7 +160,7 @@ impl Journal {
         observer: Rc<dyn CommitObserver>,
         admitted: OwnedPermit,
     ) -> Submitted {
-        self.add(entry, observer, Offset(end), Some(admitted))
+        self.add(entry, observer, Offset::new(end), Some(admitted))
     }
 
     /// Queues an entry that its log applies only once it is durable. An amendment makes its commit atomic, so that it counts only
@@ -189,7 +189,7 @@ impl Journal {
     ) -> Submitted {
         let mut group = self.open_group(1, entry.bytes.len());
         group.add(entry, observer, end, admitted);
-        let submitted = Submitted { sequence: group.sequence.0, ticket: group.ticket.clone() };
+        let submitted = Submitted { sequence: group.sequence.get(), ticket: group.ticket.clone() };
         drop(group);
         if self.may_start() {
             self.work.notify_all();
@@ -268,12 +268,12 @@ impl Journal {
     }
 
     pub fn committed_sequence(&self) -> u64 {
-        self.committed_sequence.get().0
+        self.committed_sequence.get().get()
     }
 
     /// Sequence that the next new commit will have.
     pub fn next_sequence(&self) -> u64 {
-        self.next_sequence.get().0
+        self.next_sequence.get().get()
     }
 
     pub fn generation(&self) -> u64 {
@@ -297,7 +297,7 @@ impl Journal {
 
     /// The sequence of the last commit in the oldest full file; None if no full file has needed commits.
     pub fn oldest_full(&self) -> Option<u64> {
-        self.space.oldest_full().map(|last| last.0)
+        self.space.oldest_full().map(|last| last.get())
     }
 
     /// Deletes an unused journal file to free disk space. Returns whether there was one.
@@ -343,7 +343,7 @@ impl Journal {
     /// `committed_bytes`. All those commits must have ended.
     pub fn release(&self, needed: u64, committed_bytes: u64) {
         assert!(needed <= self.committed_sequence() + 1, "a commit is released before it has ended");
-        self.space.release(Sequence(needed), committed_bytes);
+        self.space.release(Sequence::new(needed), committed_bytes);
     }
 
     /// Waits until all submitted commits are durable or have failed, records that with an empty commit, and

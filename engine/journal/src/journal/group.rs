@@ -164,7 +164,11 @@ impl Group {
                 runs.for_each(|of_log| of_log[0].0.prefetch_commit(depth));
             }
             for ((observer, end), entry) in observers.iter().cloned().zip(entries) {
-                if outcome.is_ok() { observer.committed(end.0, entry.bytes.len()) } else { observer.failed() }
+                if outcome.is_ok() {
+                    observer.committed(end.get(), entry.bytes.len())
+                } else {
+                    observer.failed()
+                }
             }
         }
         self.ticket.finish(outcome);

@@ -216,7 +216,7 @@ impl Scan {
     pub async fn amendments(&self, needed: Sequence) -> Result<Vec<(Sequence, Amendment)>, IoFailure> {
         let mut amendments = Vec::new();
         for found in self.commits.iter().filter(|found| found.has_amendments) {
-            let sequence = Sequence(found.header.id.sequence);
+            let sequence = Sequence::new(found.header.id.sequence);
             if sequence < needed {
                 continue;
             }

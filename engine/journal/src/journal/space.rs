@@ -61,7 +61,7 @@ impl JournalFile {
     }
 
     fn has_room(&self, at: Position, bytes: usize) -> bool {
-        at + bytes <= Position(self.bytes)
+        at + bytes <= Position::new(self.bytes)
     }
 }
 
@@ -247,15 +247,15 @@ impl Space {
             Some(place) => place,
             None => {
                 let fits =
-                    |file: &JournalFile| file.is_free() && file.has_room(Position(FIRST_COMMIT), bytes);
-                (self.first_private(&mut files, fits)?, Position(FIRST_COMMIT))
+                    |file: &JournalFile| file.is_free() && file.has_room(Position::new(FIRST_COMMIT), bytes);
+                (self.first_private(&mut files, fits)?, Position::new(FIRST_COMMIT))
             }
         };
         self.active.set(Some((index, position + bytes)));
         self.demand.commit(bytes as u64);
         let file = &mut files[index];
         assert!(position.is_page_aligned() && bytes.is_multiple_of(PAGE_BYTES), "a commit shares a page");
-        assert!(position > Position(FIRST_COMMIT) || file.is_free(), "a needed journal file is reused");
+        assert!(position > Position::new(FIRST_COMMIT) || file.is_free(), "a needed journal file is reused");
         file.last_sequence = sequence;
         Some(Slot { file: file.file.clone(), path: Rc::clone(&file.path), position })
     }
@@ -398,7 +398,7 @@ impl Space {
     }
 
     fn could_fit(&self, bytes: usize) -> bool {
-        self.files.borrow().iter().any(|file| file.has_room(Position(FIRST_COMMIT), bytes))
+        self.files.borrow().iter().any(|file| file.has_room(Position::new(FIRST_COMMIT), bytes))
     }
 
     /// Waits until a file is freed, but only briefly, because there is no notification when disk space becomes free.
@@ -410,7 +410,7 @@ impl Space {
     /// The used fraction of the active file, from 0 to 1.
     fn used_share(&self) -> f64 {
         let Some((index, position)) = self.active.get() else { return 0.0 };
-        position.0 as f64 / self.files.borrow()[index].bytes as f64
+        position.get() as f64 / self.files.borrow()[index].bytes as f64
     }
 
     /// Creates a file of the usual size. If the disk has no space for that and no existing file is large
@@ -521,7 +521,7 @@ impl Space {
         let files = self.files.borrow();
         let used = files.iter().enumerate().filter(|(_, file)| !file.is_free());
         used.map(|(index, file)| match active {
-            Some((at, position)) if at == index => position.0,
+            Some((at, position)) if at == index => position.get(),
             _ => file.bytes,
         })
         .sum()

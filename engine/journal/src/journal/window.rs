@@ -107,7 +107,7 @@ mod tests {
         let path: Rc<Path> = PathBuf::from("journal").into();
         let mut window = Window::default();
         for (sequence, ended) in (1..).zip(&ended) {
-            window.push(Group::new(Sequence(sequence)), Sequence::NONE, Rc::clone(&path), write(ended));
+            window.push(Group::new(Sequence::new(sequence)), Sequence::NONE, Rc::clone(&path), write(ended));
         }
         let mut cx = Context::from_waker(Waker::noop());
         ended[1].set(true);
@@ -117,7 +117,7 @@ mod tests {
             let Poll::Ready(oldest) = window.poll_oldest(&mut cx) else {
                 panic!("commit {sequence} has ended")
             };
-            assert_eq!(oldest.group.sequence, Sequence(sequence));
+            assert_eq!(oldest.group.sequence, Sequence::new(sequence));
         }
         assert!(window.is_empty());
     }

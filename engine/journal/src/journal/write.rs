@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use thalweg_engine_format::unit::Position;
+
 use thalweg_engine_io::bounds::GATHERED_PARTS_MAX;
 use thalweg_engine_io::error::{IoFailure, is_no_space};
 use thalweg_engine_io::io::{AlignedBuf, PAGE_BYTES};
@@ -66,13 +66,13 @@ impl Encoded {
     }
 
     async fn write_once(&self, journal: &Journal, slot: &Slot) -> io::Result<()> {
-        let Slot { file, position: Position(position), .. } = slot;
+        let (file, position) = (&slot.file, slot.position.get());
         match self {
             Encoded::Copied(bytes) if journal.lane() == Lane::Durable => {
-                journal.settings.disk_space().timed_write(file.write_at(bytes.clone(), *position, true)).await
+                journal.settings.disk_space().timed_write(file.write_at(bytes.clone(), position, true)).await
             }
-            Encoded::Copied(bytes) => file.write_gathered(std::slice::from_ref(bytes), *position).await,
-            Encoded::Gathered(parts) => file.write_gathered(parts, *position).await,
+            Encoded::Copied(bytes) => file.write_gathered(std::slice::from_ref(bytes), position).await,
+            Encoded::Gathered(parts) => file.write_gathered(parts, position).await,
         }
     }
 

@@ -21,15 +21,15 @@ impl Journal {
             if let (Some(from), Some(to), true) = (&last.0, &now.0, is_light) {
                 // Nothing depends on these writes: the lane promises only that commits are in the page cache.
                 let is_same_file = from.path == to.path && from.position <= to.position;
-                let start = if is_same_file { from.position.0 } else { 0 };
+                let start = if is_same_file { from.position.get() } else { 0 };
                 if !is_same_file
                     && let Ok(bytes) = from.file.len()
-                    && bytes > from.position.0
+                    && bytes > from.position.get()
                 {
-                    let _ = from.file.write_back(from.position.0, bytes - from.position.0).await;
+                    let _ = from.file.write_back(from.position.get(), bytes - from.position.get()).await;
                 }
-                if to.position.0 > start {
-                    let _ = to.file.write_back(start, to.position.0 - start).await;
+                if to.position.get() > start {
+                    let _ = to.file.write_back(start, to.position.get() - start).await;
                 }
             }
             last = now;

@@ -155,7 +155,7 @@ impl CommitWriter {
 
     fn start(&mut self, group: Group, slot: Slot) {
         let journal = &self.journal;
-        let id = CommitId { generation: journal.settings.generation, sequence: group.sequence.0 };
+        let id = CommitId { generation: journal.settings.generation, sequence: group.sequence.get() };
         let attests = journal.committed_sequence.get();
         let previous = self.window.groups().last().map_or(attests, |last| last.sequence);
         assert_eq!(group.sequence, previous.next(), "commits are written out of order");
@@ -163,7 +163,7 @@ impl CommitWriter {
             !group.is_atomic || self.window.is_empty(),
             "atomic commit {id} could outlive an earlier one"
         );
-        let follows = CommitLink { id, previous_crc: self.previous_crc, attests: attests.0 };
+        let follows = CommitLink { id, previous_crc: self.previous_crc, attests: attests.get() };
         let (encoded, crc) = Encoded::new(journal, follows, &group, padded_bytes(&group));
         self.previous_crc = crc;
         let path = Rc::clone(&slot.path);

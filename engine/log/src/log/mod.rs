@@ -45,6 +45,7 @@ pub use append::traffic::Traffic;
 pub use cold::{ColdCache, ColdTotals};
 #[doc(hidden)]
 pub use deprecated::*;
+pub use files::Files;
 pub use files::backup::{CommittedCut, LogCut};
 pub use files::compact::SegmentInfo;
 pub use files::deletion::unlink_all;

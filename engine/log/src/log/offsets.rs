@@ -45,7 +45,7 @@ impl LogOffsets {
     /// The offsets of a log whose segments are synced up to `at`. `external` is the last known high watermark,
     /// if the log is replicated.
     pub fn recovered(log_start: Offset, at: LogPosition, external: Option<Offset>) -> LogOffsets {
-        let end = Offset(at.offset);
+        let end = at.end();
         LogOffsets {
             log_start,
             local_start: log_start,
@@ -54,7 +54,7 @@ impl LogOffsets {
             committed: end,
             fetchable: end,
             // The last known high watermark may be far beyond the synced records. The journal's replay returns to it.
-            replicated: external.unwrap_or(Offset(-1)),
+            replicated: external.unwrap_or(Offset::new(-1)),
             high_watermark: external.map_or(end, |external| external.clamp(log_start, end.max(log_start))),
             is_external: external.is_some(),
             written: at,
@@ -73,7 +73,7 @@ impl LogOffsets {
 
     /// The log start offset, if it is below the local start.
     pub fn remote_start(&self) -> Option<i64> {
-        (self.log_start < self.local_start).then_some(self.log_start.0)
+        (self.log_start < self.local_start).then_some(self.log_start.get())
     }
 
     /// Lowers the log start offset of a recovered log to the start of its remote part.
@@ -103,7 +103,7 @@ impl LogOffsets {
 
     /// The high watermark, if replication controls it.
     pub fn external_high_watermark(&self) -> Option<i64> {
-        self.is_external.then_some(self.high_watermark.0)
+        self.is_external.then_some(self.high_watermark.get())
     }
 
     pub fn written(&self) -> LogPosition {
@@ -115,11 +115,11 @@ impl LogOffsets {
     }
 
     pub fn written_end(&self) -> Offset {
-        Offset(self.written.offset)
+        self.written.end()
     }
 
     pub fn synced_end(&self) -> Offset {
-        Offset(self.synced.offset)
+        self.synced.end()
     }
 
     /// The offset below which all records are committed and written.
@@ -188,7 +188,7 @@ impl LogOffsets {
 
     pub fn write(&mut self, position: LogPosition) {
         if position.offset > self.written.offset {
-            assert!(Offset(position.offset) <= self.end, "a write beyond the log end");
+            assert!(position.end() <= self.end, "a write beyond the log end");
             self.written = position;
         }
     }
@@ -222,6 +222,7 @@ impl LogOffsets {
 
     /// Advances the log start offset to `offset`.
     pub fn start_at(&mut self, offset: Offset) {
+        assert!(offset <= self.end.max(self.local_start), "a log starts beyond its end");
         self.log_start = self.log_start.max(offset);
         self.start_locally_at(offset);
     }
@@ -244,16 +245,17 @@ impl LogOffsets {
 
     /// Resets the offsets for a log that starts at `log_start`, ends at `at` and has nothing on disk.
     pub fn restart(&mut self, log_start: Offset, at: LogPosition) {
-        let (end, durable_start) = (Offset(at.offset), self.durable_start.min(log_start));
+        let (end, durable_start) = (at.end(), self.durable_start.min(log_start));
         let empty = LogOffsets::recovered(end, at, self.is_external.then_some(end));
         *self = LogOffsets { log_start, durable_start, ..empty };
     }
 
     /// Resets the offsets after a truncation to `at`, which is a position in a segment.
     pub fn truncate_to(&mut self, at: LogPosition) {
-        let end = Offset(at.offset);
+        let end = at.end();
+        assert!(end <= self.end, "a truncation extends the log");
         self.end = end;
-        (self.committed, self.fetchable, self.replicated) = (end, end, Offset(-1));
+        (self.committed, self.fetchable, self.replicated) = (end, end, Offset::new(-1));
         self.log_start = self.log_start.min(end);
         self.local_start = self.local_start.min(end);
         self.durable_start = self.durable_start.min(end);
@@ -270,8 +272,8 @@ mod tests {
     #[test]
     #[should_panic(expected = "unwritten records count as synced")]
     fn a_sync_cannot_pass_the_written_position() {
-        let mut offsets = LogOffsets::recovered(Offset(0), LogPosition::default(), None);
-        offsets.append(Offset(1));
+        let mut offsets = LogOffsets::recovered(Offset::new(0), LogPosition::default(), None);
+        offsets.append(Offset::new(1));
         offsets.sync(LogPosition { segment: 0, position: 70, offset: 1 });
     }
 }

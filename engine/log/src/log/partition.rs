@@ -1,6 +1,6 @@
 //! A log as the sum of its owners. Those here have locks and flags that tasks use across yields; the others are in its state.
 
-use std::cell::RefCell;
+use std::cell::{Ref, RefCell, RefMut};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -93,7 +93,7 @@ impl Log {
 
     /// The log start offset that survives a crash. It follows [`log_start`](Self::log_start) with the next checkpoint.
     pub fn durable_log_start(&self) -> i64 {
-        self.state.borrow().offsets.durable_start().0
+        self.state.borrow().offsets.durable_start().get()
     }
 
     /// The offset after the last one that consumers may see.
@@ -163,6 +163,21 @@ impl Log {
         self.appender.take_traffic()
     }
 
+    /// The log's state, for a question. Do not keep it across a yield or a change of the log.
+    pub fn state(&self) -> Ref<'_, LogState> {
+        self.state.borrow()
+    }
+
+    /// The log's state, for a report from the storage layer, such as a completed sync. Do not keep it either.
+    pub fn state_mut(&self) -> RefMut<'_, LogState> {
+        self.state.borrow_mut()
+    }
+
+    /// Where the log's files are, and who may change them.
+    pub fn files(&self) -> &Files {
+        &self.files
+    }
+
     /// Runs `view` on the log's state, for example to build a checkpoint.
     pub fn with_state<R>(&self, view: impl FnOnce(&LogState) -> R) -> R {
         view(&self.state.borrow())
@@ -170,6 +185,6 @@ impl Log {
 
     /// The offset after the last record that is as durable on this broker as the topic requires.
     pub fn committed(&self) -> i64 {
-        self.state.borrow().offsets.committed().0
+        self.state.borrow().offsets.committed().get()
     }
 }

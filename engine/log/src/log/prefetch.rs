@@ -28,18 +28,13 @@ impl Log {
         if depth == Depth::Struct {
             return prefetch_counted(self);
         }
-        if let Some(watches) = &*self.progress.watches.borrow() {
-            match (depth, upcoming) {
-                (_, Upcoming::Append(_)) if !self.replica.replicates_early() => (),
-                (Depth::Parts, _) => prefetch(&**watches),
-                (Depth::Lists, _) => watches.prefetch_lists(),
-                _ => watches.prefetch_armed(),
-            }
+        if !matches!(upcoming, Upcoming::Append(_)) || self.replica.replicates_early() {
+            self.progress.prefetch_watches(depth);
         }
         match upcoming {
             Upcoming::Append(batches) => prefetch_append(self, depth, batches),
             Upcoming::Commit if depth == Depth::Parts => {
-                self.progress.changed.prefetch();
+                self.progress.prefetch_tasks();
                 self.state.borrow().tail.chunks().iter().rev().take(2).for_each(prefetch);
             }
             // The commit releases its reference to the chunk's memory.

@@ -57,15 +57,15 @@ impl LogState {
         }
         segments.linked_end = if_linked(io, &seed.directory, end);
         let mut offsets =
-            LogOffsets::recovered(Offset(seed.log_start), end, seed.high_watermark().map(Offset));
+            LogOffsets::recovered(Offset::new(seed.log_start), end, seed.high_watermark().map(Offset::new));
         let (history, mut transactions, mut epochs) = (History::new(&seed), seed.transactions, seed.epochs);
         if let Some(log_start) = epochs.take_remote_start().filter(|start| *start < seed.log_start) {
-            offsets.recover_remote_part(Offset(log_start));
+            offsets.recover_remote_part(Offset::new(log_start));
             epochs.truncate_from_start(log_start);
             // A transaction index that outlived its segment may be of another history than the remote part.
             transactions.trim(seed.log_start);
         }
-        transactions.advance_high_watermark(offsets.high_watermark().0);
+        transactions.advance_high_watermark(offsets.high_watermark().get());
         transactions.forget_synced(seed.end_offset);
         let mut producers = LogProducers::default();
         producers.replace(ProducerState { producers: seed.producers, transactions });
@@ -88,7 +88,7 @@ impl LogState {
     /// The offset after the last record that is visible at this isolation level.
     pub(super) fn visible_end(&self, isolation: Isolation) -> i64 {
         let unstable = match isolation {
-            Isolation::Replica => return self.offsets.fetchable().0,
+            Isolation::Replica => return self.offsets.fetchable().get(),
             Isolation::Uncommitted => None,
             Isolation::Committed => self.producers.transactions.first_unstable(),
         };
@@ -110,15 +110,15 @@ impl LogState {
     }
 
     pub fn local_start(&self) -> i64 {
-        self.offsets.local_start().0
+        self.offsets.local_start().get()
     }
 
     pub(super) fn log_start(&self) -> i64 {
-        self.offsets.log_start().0
+        self.offsets.log_start().get()
     }
 
     pub(super) fn high_watermark(&self) -> i64 {
-        self.offsets.high_watermark().0
+        self.offsets.high_watermark().get()
     }
 
     pub(super) fn out_of_range(&self) -> ReadError {
@@ -130,7 +130,7 @@ impl LogState {
     }
 
     pub(super) fn end_position(&self) -> LogPosition {
-        LogPosition::new(self.active().base_offset, Position(self.active().bytes), self.offsets.end())
+        LogPosition::new(self.active().base_offset, Position::new(self.active().bytes), self.offsets.end())
     }
 
     /// The first dirty offset: the log is compacted below it.
@@ -140,7 +140,7 @@ impl LogState {
 
     /// The offset that the next batch gets.
     pub fn end(&self) -> i64 {
-        self.offsets.end().0
+        self.offsets.end().get()
     }
 
     /// The position up to which the segments are synced, so that the data survives without the journal.

@@ -49,7 +49,7 @@ impl Log {
     pub(super) fn check_readable(&self) -> Result<(), ReadError> {
         match &self.state.borrow().status {
             Status::Open | Status::Closing => {
-                self.unflushed_cause().map_or(Ok(()), |cause| Err(cause.into()))
+                self.state().unflushed_cause().map_or(Ok(()), |cause| Err(cause.into()))
             }
             Status::Removed => Err(ReadError::Removed),
             Status::Corrupt(corruption) => Err(corruption.clone().into()),

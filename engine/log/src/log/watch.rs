@@ -16,8 +16,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Poll, Waker};
 
-use thalweg_engine_io::io::prefetch::{prefetch_counted, prefetch_range};
-use thalweg_engine_io::reactor::sync::Notify;
+use thalweg_engine_io::io::prefetch::{Depth, prefetch, prefetch_counted, prefetch_range};
+use thalweg_engine_io::reactor::sync::{Notified, Notify};
 
 use super::status::Status;
 use super::{Isolation, Log, LogRole, LogState};
@@ -108,24 +108,100 @@ impl LogWatch {
 
 const ISOLATIONS: [Isolation; 3] = [Isolation::Uncommitted, Isolation::Committed, Isolation::Replica];
 
-/// The tasks and the readers that wait for a log to change.
+/// The owner of the tasks and the readers that wait for a log to change. Whoever changes what they can see tells it, in the same step.
 #[derive(Default)]
 pub(super) struct Progress {
     /// Notified after a commit and when the status changes.
-    pub(super) changed: Notify,
+    changed: Notify,
     /// None until the first reader watches the log.
-    pub(super) watches: RefCell<Option<Box<Watches>>>,
+    watches: RefCell<Option<Box<Watches>>>,
+}
+
+impl Progress {
+    /// Resolves at the next commit or change of status. Call it before you look at the state.
+    pub fn next_change(&self) -> Notified {
+        self.changed.notified()
+    }
+
+    pub fn wake_tasks(&self) {
+        self.changed.notify_all();
+    }
+
+    /// Tells the watches what has changed since the last call.
+    pub fn inform_watches(&self, state: &LogState, role: LogRole) {
+        self.report_changes(state, role, false);
+    }
+
+    /// Wakes all tasks and watches, because readers may no longer be served here.
+    pub fn announce_role(&self, state: &LogState, role: LogRole) {
+        self.wake_tasks();
+        self.report_changes(state, role, true);
+    }
+
+    fn arm(&self, watch: &LogWatch, isolation: Isolation, state: &LogState, role: LogRole) {
+        self.watches.borrow_mut().get_or_insert_default();
+        // The new watch starts from the current state, so the others must have heard of it.
+        self.inform_watches(state, role);
+        if !watch.0.is_armed.swap(true, Ordering::AcqRel)
+            && let Some(watches) = &mut *self.watches.borrow_mut()
+        {
+            let armed = &mut watches.armed[isolation as usize];
+            if armed.len() == armed.capacity() {
+                // An idle log would otherwise collect the dropped watches of all its past readers.
+                armed.retain(|watch| watch.strong_count() > 0);
+                armed.reserve(armed.len());
+            }
+            armed.push(Arc::downgrade(&watch.0));
+        }
+    }
+
+    fn report_changes(&self, state: &LogState, role: LogRole, is_new_role: bool) {
+        let Some(watches) = &mut *self.watches.borrow_mut() else { return };
+        let now = Seen {
+            visible_ends: ISOLATIONS.map(|isolation| state.visible_end(isolation)),
+            high_watermark: state.high_watermark(),
+            log_start: state.log_start(),
+            role,
+        };
+        let seen = &watches.seen;
+        let wakes_all = is_new_role || now.role != seen.role || !matches!(state.status, Status::Open);
+        let has_moved = (now.high_watermark, now.log_start) != (seen.high_watermark, seen.log_start);
+        for (level, armed) in watches.armed.iter_mut().enumerate() {
+            if wakes_all || now.visible_ends[level] != seen.visible_ends[level] {
+                for watch in armed.drain(..).filter_map(|watch| watch.upgrade()) {
+                    watch.is_armed.store(false, Ordering::Release);
+                    watch.set.report(watch.key, true);
+                }
+            } else if has_moved {
+                armed.iter().filter_map(Weak::upgrade).for_each(|watch| watch.set.report(watch.key, false));
+            }
+        }
+        watches.seen = now;
+    }
+
+    pub fn prefetch_tasks(&self) {
+        self.changed.prefetch();
+    }
+
+    pub fn prefetch_watches(&self, depth: Depth) {
+        let Some(watches) = &*self.watches.borrow() else { return };
+        match depth {
+            Depth::Parts => prefetch(&**watches),
+            Depth::Lists => watches.prefetch_lists(),
+            _ => watches.prefetch_armed(),
+        }
+    }
 }
 
 /// The armed watches of a log, and its state when they were last informed. The arrays follow [`ISOLATIONS`].
 #[derive(Default)]
-pub(super) struct Watches {
+struct Watches {
     armed: [Vec<Weak<Watch>>; 3],
     seen: Seen,
 }
 
 impl Watches {
-    pub(super) fn prefetch_lists(&self) {
+    fn prefetch_lists(&self) {
         self.armed
             .iter()
             .filter(|armed| armed.capacity() > 0)
@@ -133,7 +209,7 @@ impl Watches {
     }
 
     /// Only the first few: a fetch must not cost more because many others wait for the log.
-    pub(super) fn prefetch_armed(&self) {
+    fn prefetch_armed(&self) {
         self.armed
             .iter()
             .flatten()
@@ -153,64 +229,16 @@ struct Seen {
 impl Log {
     /// Arms `watch`, unless it is armed already. Returns false if the log is closed, removed or corrupt: it will report nothing.
     pub fn watch(&self, watch: &LogWatch, isolation: Isolation) -> bool {
-        if !self.is_open() {
-            return false;
+        if self.is_open() {
+            self.progress.arm(watch, isolation, &self.state(), self.role());
         }
-        self.progress.watches.borrow_mut().get_or_insert_default();
-        // The new watch starts from the current state, so the others must have heard of it.
-        self.inform_watches(&self.state.borrow());
-        if !watch.0.is_armed.swap(true, Ordering::AcqRel)
-            && let Some(watches) = &mut *self.progress.watches.borrow_mut()
-        {
-            let armed = &mut watches.armed[isolation as usize];
-            if armed.len() == armed.capacity() {
-                // An idle log would otherwise collect the dropped watches of all its past readers.
-                armed.retain(|watch| watch.strong_count() > 0);
-                armed.reserve(armed.len());
-            }
-            armed.push(Arc::downgrade(&watch.0));
-        }
-        true
+        self.is_open()
     }
 
     /// Wakes the tasks that wait for this log, and informs its watches.
     pub(super) fn announce_progress(&self, state: &LogState) {
-        self.progress.changed.notify_all();
-        self.inform_watches(state);
-    }
-
-    /// As [`announce_progress`](Self::announce_progress), and wakes all watches, because readers may no longer be served here.
-    pub(super) fn announce_role(&self, state: &LogState) {
-        self.progress.changed.notify_all();
-        self.report_changes(state, true);
-    }
-
-    pub(super) fn inform_watches(&self, state: &LogState) {
-        self.report_changes(state, false);
-    }
-
-    fn report_changes(&self, state: &LogState, is_new_role: bool) {
-        let Some(watches) = &mut *self.progress.watches.borrow_mut() else { return };
-        let now = Seen {
-            visible_ends: ISOLATIONS.map(|isolation| state.visible_end(isolation)),
-            high_watermark: state.high_watermark(),
-            log_start: state.log_start(),
-            role: self.role(),
-        };
-        let seen = &watches.seen;
-        let wakes_all = is_new_role || now.role != seen.role || !matches!(state.status, Status::Open);
-        let has_moved = (now.high_watermark, now.log_start) != (seen.high_watermark, seen.log_start);
-        for (level, armed) in watches.armed.iter_mut().enumerate() {
-            if wakes_all || now.visible_ends[level] != seen.visible_ends[level] {
-                for watch in armed.drain(..).filter_map(|watch| watch.upgrade()) {
-                    watch.is_armed.store(false, Ordering::Release);
-                    watch.set.report(watch.key, true);
-                }
-            } else if has_moved {
-                armed.iter().filter_map(Weak::upgrade).for_each(|watch| watch.set.report(watch.key, false));
-            }
-        }
-        watches.seen = now;
+        self.progress.wake_tasks();
+        self.progress.inform_watches(state, self.role());
     }
 
     /// Resolves when the record at `offset` is visible at this isolation level, or the log is closed, removed
@@ -221,7 +249,7 @@ impl Log {
 
     pub(super) async fn wait_until(&self, is_reached: impl Fn(&LogState) -> bool) {
         loop {
-            let progress = self.progress.changed.notified();
+            let progress = self.progress.next_change();
             if self.with_state(&is_reached) || !self.is_open() {
                 return;
             }

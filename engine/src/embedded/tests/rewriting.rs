@@ -141,7 +141,7 @@ fn a_crash_at_any_step_of_a_purge_keeps_the_remaining_records() {
         machine.runner.run_for(Duration::from_millis(4900)).unwrap();
         world.crash_at(CrashPoint::OpIssued(world.ops_issued() + operations));
         let is_done =
-            machine.runner.run_until(LIMIT, || log.size_bytes() < 10_000 && !log.is_dirty()).is_ok();
+            machine.runner.run_until(LIMIT, || log.size_bytes() < 10_000 && !log.state().is_dirty()).is_ok();
         let machine = Machine::start(&world.power_loss(), Options::default());
         assert_eq!(
             contents(&machine, &machine.log("a")),

@@ -62,7 +62,7 @@ pub(crate) async fn clean(
     let secret = (io.random(), io.random());
     let mut map = OffsetMap::new(keys, map_bytes_max, options.load_factor, secret);
     let throttle = Throttle::new(&io, vec![log.volume()], options.io_bytes_per_second, over);
-    let transactions = CleanedTransactions::new(&log.aborted());
+    let transactions = CleanedTransactions::new(&log.state().aborted());
     let mut pass = Pass {
         log,
         truncations: range.truncations,
@@ -80,7 +80,7 @@ pub(crate) async fn clean(
     for group in range.groups(log, end) {
         pass.clean_group(&group, &rules).await?;
     }
-    if log.truncations() != range.truncations {
+    if log.state().truncations() != range.truncations {
         return Err(CleanError::Interrupted);
     }
     log.note_cleaned(end);
@@ -107,7 +107,7 @@ impl Pass<'_> {
     fn check(&self) -> Result<(), CleanError> {
         let goes_on = !self.over.is_set()
             && !self.log.is_removed()
-            && self.log.truncations() == self.truncations
+            && self.log.state().truncations() == self.truncations
             && self.log.options().compact
             && self.log.relocation().is_none();
         if goes_on { Ok(()) } else { Err(CleanError::Interrupted) }
@@ -194,7 +194,7 @@ impl Pass<'_> {
     /// pass has replaced.
     async fn wait_for_disk_space(&self, bytes: u64) -> Result<bool, CleanError> {
         let io = self.log.io();
-        let has_room = || self.log.disk_space().fits_above_reserve(bytes);
+        let has_room = || self.log.files().disk_space().fits_above_reserve(bytes);
         let until = io.now().after(CLEAN_DISK_SPACE_TIMEOUT);
         while !has_room() {
             if io.now() >= until || self.cleaned.bytes_before == 0 {
@@ -215,7 +215,7 @@ impl Pass<'_> {
         let cleaned = writer.finish().await?;
         let after = cleaned.bytes;
         let bases: Vec<i64> = group.iter().map(|segment| segment.base_offset).collect();
-        let _unpinned = self.log.exclude_pins().await;
+        let _unpinned = self.log.files().exclude_pins().await;
         self.check()?;
         if let (Some(first), Some(last)) = (group.first(), group.last()) {
             let offsets = first.base_offset..last.next_offset;
@@ -238,7 +238,7 @@ impl Pass<'_> {
         rules: &Rules<'_>,
         writer: &mut CleanedWriter,
     ) -> Result<bool, CleanError> {
-        let last_of_producer = self.log.last_offsets_of_producers();
+        let last_of_producer = self.log.state().last_offsets_of_producers();
         let mut changed = false;
         for segment in group {
             let mut reader = SegmentReader::open(self.log, *segment).await?;

@@ -29,15 +29,15 @@ impl Range {
         let options = log.options();
         if !options.compact
             || !log.has_topic_options()
-            || log.is_tiered()
+            || log.state().is_tiered()
             || log.corruption().is_some()
-            || log.unflushed_cause().is_some()
+            || log.state().unflushed_cause().is_some()
         {
             return Ok(None);
         }
         let now_ms = log.io().wall_clock_ms();
         let (mut segments, cleaned) = log.cleanable_segments();
-        let (log_start, truncations) = (log.log_start(), log.truncations());
+        let (log_start, truncations) = (log.log_start(), log.state().truncations());
         let first_dirty = if cleaned < log_start { log_start } else { cleaned };
         let end = first_uncleanable(log, &segments, first_dirty, now_ms).await?;
         // Stop at the last stable offset, because the outcome of open transactions is unknown.

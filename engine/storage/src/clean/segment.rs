@@ -68,7 +68,7 @@ impl SegmentReader {
         }
         // One flipped bit in these fields could make a key's newest record look like an old one.
         let offsets = self.end..self.segment.next_offset;
-        self.log.check_offsets_and_epoch(&header, offsets).map_err(|what| self.damage(what))?;
+        self.log.state().check_offsets_and_epoch(&header, offsets).map_err(|what| self.damage(what))?;
         self.end = header.last_offset + 1;
         let batch = self.at_position(total).await?;
         self.check_crc(&header, &batch, throttle).await?;
@@ -159,7 +159,7 @@ impl CleanedWriter {
         let Some(file) = log.create_cleaned(base_offset).await? else { return Ok(None) };
         Ok(Some(CleanedWriter {
             file,
-            room: log.disk_space(),
+            room: log.files().disk_space(),
             path: FileKind::Log.path(&log.directory(), base_offset),
             base_offset,
             bytes: 0,

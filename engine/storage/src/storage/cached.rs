@@ -48,7 +48,7 @@ impl Storage {
         let Some(last) = journal.oldest_full().filter(|_| journal.needs_flush()) else { return false };
         let began = journal.committed_bytes();
         let holds_file =
-            |log: &Log| log.first_needed_sequence(Lane::Cached).is_some_and(|first| first <= last);
+            |log: &Log| log.state().first_needed_sequence(Lane::Cached).is_some_and(|first| first <= last);
         let holding = self.logs_on(volume, holds_file);
         let bytes = holding.iter().map(|log| log.with_state(|state| state.unwritten_bytes())).sum();
         journal.note_forced_flush(holding.len(), bytes);
@@ -89,7 +89,7 @@ impl Storage {
     fn first_needed(&self, volume: &Rc<Volume>, journal: &Journal) -> u64 {
         let logs = self.logs.borrow();
         let logs = logs.values().filter(|log| self.is_on(log, volume));
-        let needed = logs.filter_map(|log| log.first_needed_sequence(Lane::Cached));
+        let needed = logs.filter_map(|log| log.state().first_needed_sequence(Lane::Cached));
         needed.fold(journal.committed_sequence() + 1, u64::min)
     }
 
@@ -104,8 +104,9 @@ impl Storage {
             if let Some(journal) = volume.cached_journal() {
                 journal.shrink().await;
             }
-            let is_due =
-                |log: &Log| log.is_dirty() && !log.waits_for_checkpoint() && self.is_on(log, &volume);
+            let is_due = |log: &Log| {
+                log.state().is_dirty() && !log.state().waits_for_checkpoint() && self.is_on(log, &volume)
+            };
             let due = self.find_logs(is_due).await;
             if due.is_empty() || volume.failure().is_some() {
                 continue;
@@ -172,7 +173,7 @@ async fn sync_cached(log: Rc<Log>) -> Result<(), IoFailure> {
     }
     let _ = log.write_out(Goal::Committed).await?;
     let reached = log.sync_in_background().await?;
-    log.note_synced(reached);
+    log.state_mut().note_synced(reached);
     Ok(())
 }
 

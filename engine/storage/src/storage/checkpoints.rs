@@ -116,7 +116,7 @@ impl Storage {
         Box::pin(async move {
             let clean = scope == Scope::Clean;
             let _alone = volume.checkpoints.lock.acquire(CONCURRENT_REMOVALS_MAX).await;
-            let is_due = |log: &Log| log.is_dirty() && (clean || log.waits_for_checkpoint());
+            let is_due = |log: &Log| log.state().is_dirty() && (clean || log.state().waits_for_checkpoint());
             let mut dirty = self.find_logs(|log| is_due(log) && self.is_on(log, volume)).await;
             if scope == Scope::UnlessMany
                 && (self.leaves_to_sweep(volume, &dirty) || self.defers_syncs(volume))
@@ -132,7 +132,7 @@ impl Storage {
             volume.checkpoints.stale.set(true);
             let began = volume.journals().map(|journal| journal.committed_bytes()).collect::<Vec<_>>();
             let (reached, failed) = self.settle(dirty).await;
-            self.in_turns(reached, |(log, position)| log.note_synced(position)).await;
+            self.in_turns(reached, |(log, position)| log.state_mut().note_synced(position)).await;
             if let Some((_, failure)) = failed.first()
                 && clean
             {
@@ -160,7 +160,8 @@ impl Storage {
             }
             written.inspect_err(|_| volume.checkpoints.stale.set(true))?;
             volume.checkpoints.closed.set(clean);
-            self.in_turns(&synced, |(log, checkpointed)| log.note_checkpointed(*checkpointed)).await;
+            self.in_turns(&synced, |(log, checkpointed)| log.state_mut().note_checkpointed(*checkpointed))
+                .await;
             self.removals.borrow_mut().checkpointed(volume, needed);
             volume.checkpoints.end(number);
             for (place, journal) in volume.journals().enumerate() {
@@ -169,7 +170,7 @@ impl Storage {
                 journal.release(needed[journal.lane().index()], began);
             }
             for (done, (log, checkpointed)) in (1..).zip(synced) {
-                log.resume_after_spill(checkpointed.synced.offset).await;
+                log.resume_after_spill(checkpointed.synced.end()).await;
                 if done % (8 * SNAPSHOT_LOGS_PER_TURN) == 0 {
                     self.io.yield_in_background().await;
                 }
@@ -192,7 +193,7 @@ impl Storage {
             return;
         }
         for (log, failure) in
-            failed.iter().filter(|(log, failure)| !failure.is_no_space() || log.is_on_other_disk())
+            failed.iter().filter(|(log, failure)| !failure.is_no_space() || log.files().is_on_other_disk())
         {
             log.spill(failure).await;
         }
@@ -269,17 +270,17 @@ impl Storage {
             while let Some(log) = logs.next_if(|_| work < SNAPSHOT_LOGS_PER_TURN) {
                 work += 1 + log.with_state(|state| state.producers().count()) / SNAPSHOT_PRODUCERS_PER_LOG;
                 for lane in [Lane::Durable, Lane::Cached] {
-                    let first = log.first_needed_sequence(lane).unwrap_or(u64::MAX);
+                    let first = log.state().first_needed_sequence(lane).unwrap_or(u64::MAX);
                     needed[lane.index()] = needed[lane.index()].min(first);
                 }
                 // A corrupt or offline log is skipped, because its entry in the base checkpoint is still current.
-                if log.corruption().is_none() && log.unflushed_cause().is_none() {
+                if log.corruption().is_none() && log.state().unflushed_cause().is_none() {
                     let partition = log.checkpoint_entry();
                     if !partition.may_exceed_journal() {
-                        log.clear_may_exceed_journal();
+                        log.state_mut().clear_may_exceed_journal();
                     }
                     assert!(partition.synced.offset <= log.end(), "{} is synced beyond its end", log.name());
-                    encoder.push_with(&partition, &log.identity(partition.synced));
+                    encoder.push_with(&partition, &log.state().identity(partition.synced));
                     let log_start = partition.remote_start().unwrap_or(partition.log_start);
                     let may_exceed_journal = partition.may_exceed_journal();
                     synced.push((

@@ -96,8 +96,11 @@ impl Storage {
         let map_bytes_max = run.options.dedupe_buffer_bytes / u64::from(self.shards.max(1));
         let outcome = clean::clean(log, range, &run.options, map_bytes_max, &run.over).await;
         // A segment that is truncated while it is read looks corrupt.
-        let outcome =
-            if log.truncations() == range.truncations { outcome } else { Err(CleanError::Interrupted) };
+        let outcome = if log.state().truncations() == range.truncations {
+            outcome
+        } else {
+            Err(CleanError::Interrupted)
+        };
         match &outcome {
             Ok(cleaned) => tracing::info!(
                 event = "compaction_completed",

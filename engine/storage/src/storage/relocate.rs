@@ -36,14 +36,14 @@ impl Storage {
     ) -> Boxed<'a, Result<(), StorageError>> {
         Box::pin(async move {
             let log = self.log(id).ok_or(StorageError::NoDirectory)?;
-            log.wait_for_replacement().await;
+            log.files().wait_for_swap().await;
             if self.closing.get() {
                 return Err(StorageError::Closing);
             }
-            if let Some(corruption) = log.corruption().or_else(|| log.half_replaced()) {
+            if let Some(corruption) = log.corruption().or_else(|| log.files().failed_swap()) {
                 return Err(corruption.into());
             }
-            if let Some(failure) = log.volume().failure().or_else(|| log.unflushed_cause()) {
+            if let Some(failure) = log.volume().failure().or_else(|| log.state().unflushed_cause()) {
                 return Err(failure.into());
             }
             if log.relocation().is_some_and(|running| running.dir() == dir) {
@@ -65,7 +65,7 @@ impl Storage {
             }
             let directory = log.directory_in(target, DirectoryStage::Future(log.new_id()));
             let relocation = Relocation::new(Rc::clone(target), directory.clone(), log.local_start());
-            log.set_relocation(Some(Rc::clone(&relocation)));
+            log.files().set_relocation(Some(Rc::clone(&relocation)));
             if let Err(failure) = self.make_copy_directory(&directory, id, target).await {
                 end(&log, &relocation);
                 return Err(failure.into());
@@ -143,7 +143,7 @@ impl Storage {
             Ok(()) => {
                 // Delete the topic id file if only the copy needed it, as recovery would.
                 if log.id().topic == topic_id::from_name(&name.topic)
-                    && !log.written_segments().is_empty()
+                    && !log.state().written_segments().is_empty()
                     && let Err(failure) = unmark(&self.io, &log.directory()).await
                 {
                     tracing::warn!(
@@ -249,6 +249,6 @@ impl Storage {
 /// Clears the log's move, unless another one has replaced it.
 fn end(log: &Log, relocation: &Rc<Relocation>) {
     if log.relocation().is_some_and(|current| Rc::ptr_eq(&current, relocation)) {
-        log.set_relocation(None);
+        log.files().set_relocation(None);
     }
 }

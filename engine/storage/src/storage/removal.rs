@@ -56,7 +56,7 @@ impl Removals {
     /// Ends the declaration once the new log is open, because checkpoints then record its real state.
     pub fn created(&mut self, log: &Log) {
         if let Some((_, empty)) = self.declared.remove(&log.id()) {
-            log.ignore_commits_below(empty.truncated_below());
+            log.state_mut().ignore_commits_below(empty.truncated_below());
         }
     }
 }
@@ -123,7 +123,7 @@ impl Storage {
         Box::pin(async move {
             let Some(log) = self.log(id) else { return Ok(None) };
             let (volume, directory) = (log.volume(), log.directory());
-            if let Some(failure) = volume.failure().or_else(|| log.unflushed_cause()) {
+            if let Some(failure) = volume.failure().or_else(|| log.state().unflushed_cause()) {
                 return Err(failure.into());
             }
             if log.corruption().is_none() {

@@ -44,7 +44,7 @@ impl Storage {
                 due.iter().for_each(|log| log.end_deferral());
                 due
             };
-            logs.retain(|log| log.has_unwritten_chunk() && !log.is_failing());
+            logs.retain(|log| log.state().has_unwritten_chunk() && !log.is_failing());
             self.write_committed(logs).await;
         }
     }
@@ -105,7 +105,7 @@ impl Storage {
 
     /// Syncs each dirty log once. Returns whether another round should follow.
     async fn sweep(&self, volume: &Rc<Volume>) -> bool {
-        let dirty = self.find_logs(|log| log.waits_for_checkpoint() && self.is_on(log, volume)).await;
+        let dirty = self.find_logs(|log| log.state().waits_for_checkpoint() && self.is_on(log, volume)).await;
         if dirty.len() <= self.tails.many_logs() {
             return false;
         }
@@ -145,8 +145,9 @@ impl Storage {
     /// Flushes and syncs a few logs. Returns whether that succeeded for all.
     async fn sync_group(&self, volume: &Rc<Volume>, group: &[Rc<Log>]) -> bool {
         let _alone = volume.checkpoints.lock.acquire(CONCURRENT_REMOVALS_MAX).await;
-        let is_due =
-            |log: &&Rc<Log>| log.waits_for_checkpoint() && !log.is_removed() && self.is_on(log, volume);
+        let is_due = |log: &&Rc<Log>| {
+            log.state().waits_for_checkpoint() && !log.is_removed() && self.is_on(log, volume)
+        };
         let due: Vec<Rc<Log>> = group.iter().filter(is_due).cloned().collect();
         // If all are written before the first sync, they share one commit of the file system's journal.
         self.write_committed(due.clone()).await;
@@ -156,7 +157,7 @@ impl Storage {
             if log.options().compact && log.with_state(|state| state.synced().segment) < position.segment {
                 volume.checkpoints.stale.set(true);
             }
-            log.note_synced(position);
+            log.state_mut().note_synced(position);
             volume.checkpoints.has_synced_logs.set(true);
         }
         failed.is_empty() && volume.failure().is_none()

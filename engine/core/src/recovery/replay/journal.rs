@@ -5,6 +5,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use thalweg_engine_format::batch::StoredBatch;
+use thalweg_engine_format::unit::Sequence;
 use thalweg_engine_io::error::{IoFailure, StartError};
 use thalweg_engine_io::id::{PartitionId, ShardId};
 use thalweg_engine_io::small_file::write_file;
@@ -157,7 +158,7 @@ impl JournalReplay<'_, '_> {
                 }
                 continue;
             }
-            if self.is_obsolete(entry, lane, found.header.id.sequence) {
+            if self.is_obsolete(entry, lane, Sequence::new(found.header.id.sequence)) {
                 continue;
             }
             match fault {
@@ -184,7 +185,7 @@ impl JournalReplay<'_, '_> {
     }
 
     /// Whether the checkpoint shows that this batch is already in the segments, or is no longer part of its log.
-    fn is_obsolete(&self, entry: &EntryHeader, lane: Lane, sequence: u64) -> bool {
+    fn is_obsolete(&self, entry: &EntryHeader, lane: Lane, sequence: Sequence) -> bool {
         let floor =
             self.floors.get(&entry.partition).filter(|_| self.replay.logs.log(entry.partition).is_some());
         floor.is_some_and(|floor| !floor.admits(entry, lane, sequence))
@@ -192,7 +193,9 @@ impl JournalReplay<'_, '_> {
 
     fn is_before_truncation(&self, entry: &EntryHeader, found: &FoundCommit) -> bool {
         let floor = self.floors.get(&entry.partition);
-        floor.is_some_and(|floor| found.header.id.sequence < floor.sequences[Lane::Durable.index()])
+        floor.is_some_and(|floor| {
+            Sequence::new(found.header.id.sequence) < floor.sequences[Lane::Durable.index()]
+        })
     }
 
     /// Whether the log already has this batch, so that its copy in the journal does not matter.

@@ -86,7 +86,7 @@ async fn seed_of_segments(
     trailing: TrailingBytes,
 ) -> Result<Option<LogSeed>, IoFailure> {
     let (on_disk, end) = (&notes.found, log.end());
-    if end > 0 && (!past.is_distrusted() || log.is_dirty()) {
+    if end > 0 && (!past.is_distrusted() || log.state().is_dirty()) {
         return Ok(None);
     }
     let is_first = |segment: &SegmentSeed| {

@@ -183,10 +183,10 @@ async fn replay_journals<'a>(
                     panic!("a payload that was just checked")
                 };
                 is_truncated |= !draft
-                    .amend(&amendment.partition, known.contains(&(Sequence(sequence), entry.partition)));
-                amendments.push((Sequence(sequence), amendment));
+                    .amend(&amendment.partition, known.contains(&(Sequence::new(sequence), entry.partition)));
+                amendments.push((Sequence::new(sequence), amendment));
             }
-            Some(draft) => draft.replay(sequence, entry, payload),
+            Some(draft) => draft.replay(Sequence::new(sequence), entry, payload),
             None => drop(others.insert(entry.partition, sequence)),
         };
         let end = match progress.bookmarks.remove(&shard) {

@@ -8,6 +8,7 @@ use thalweg_engine_format::checkpoint::PartitionCheckpoint;
 use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::format::partition_metadata;
 use thalweg_engine_format::state::LogPosition;
+use thalweg_engine_format::unit::{Offset, Sequence};
 use thalweg_engine_io::error::Corruption;
 use thalweg_engine_io::id::{PartitionId, TopicPartition};
 use thalweg_engine_io::reactor::Io;
@@ -28,7 +29,7 @@ pub(super) struct Draft {
     /// Where the batches in the segments ended, if the log bypasses the journal.
     followed_to: Option<LogPosition>,
     /// An amendment shows that the log has the records below this offset, so batches for them belong to an unfinished truncation.
-    amended_end: i64,
+    amended_end: Offset,
     pub damage: Option<Corruption>,
 }
 
@@ -67,7 +68,7 @@ impl Draft {
             log,
             stored: Stored::empty(id, name.topic.clone()),
             followed_to: None,
-            amended_end: 0,
+            amended_end: Offset::default(),
             damage: None,
         }))
     }
@@ -125,14 +126,14 @@ impl Draft {
             self.log.version.note_amended();
         }
         self.log.offsets.start = self.log.offsets.start.max(amended.log_start);
-        self.amended_end = self.amended_end.max(amended.synced.offset);
+        self.amended_end = self.amended_end.max(amended.synced.end());
         !self.log.version.is_ambiguous()
     }
 
-    pub fn replay(&mut self, sequence: u64, entry: &EntryHeader, payload: &[u8]) {
+    pub fn replay(&mut self, sequence: Sequence, entry: &EntryHeader, payload: &[u8]) {
         let floor = Floor {
-            offset: self.log.segments_end.max(self.amended_end),
-            sequences: self.stored.truncated_below(),
+            offset: Offset::new(self.log.segments_end).max(self.amended_end),
+            ..Floor::of(&self.stored)
         };
         if self.damage.is_some() || !floor.admits(entry, Lane::Durable, sequence) {
             return;

@@ -131,7 +131,7 @@ async fn amend_from_journals(
     };
     for shard in (0..base.shards).map(ShardId) {
         let scan = JournalReader { io, dir, base: &base, shard }.scan().await?;
-        let amendments = scan.amendments(Sequence(first_needed(checkpoints, shard))).await?;
+        let amendments = scan.amendments(Sequence::new(first_needed(checkpoints, shard))).await?;
         checkpoints.amend(&amendments, &tombstones(entries));
     }
     Ok(())

@@ -112,7 +112,7 @@ impl PinnedLogs {
     pub async fn release(&self, id: PartitionId) {
         let Some(log) = self.log(id) else { return };
         if self.open_ahead(&log).await {
-            log.log.keep_bytes_below(log.snapshot.segments_end);
+            log.log.files().note_sent_below(log.snapshot.segments_end);
             log.pin.take();
             return;
         }

@@ -20,7 +20,7 @@ use thalweg_engine_journal::journal::{CommitTicket, Lane};
 use thalweg_protocol::batch::{BatchView, stamp};
 
 use super::produce::Placed;
-use super::{AppendLock, Appender};
+use super::{Admission, AppendLock, Appender};
 use crate::log::history::removals::{Removal, Removals};
 use crate::log::{Log, Origin, RewindError};
 use crate::volume::Volume;
@@ -103,11 +103,11 @@ impl AtomicWrite {
             part.prepare().await?;
         }
         let mut removals = Removals::plan(&removals, &locks[0]).await?;
-        if let Some(first) = parts.first().filter(|first| first.log.tails.is_full_for(&volume.tails)) {
-            first.log.wait_for_memory(claim).await?;
-        }
         let bytes: usize = parts.iter().map(|part| part.batch.len()).sum();
-        let admitted = volume.admit(claim, bytes).await?;
+        let admitted = match parts.first() {
+            Some(first) => Admission::to(&first.log).with_at_least(claim).admit(bytes).await?,
+            None => volume.admit(claim, 0).await?,
+        };
         prepare_tails(&parts, &removals).await?;
         volume.check_committing()?;
         let offsets = plan_offsets(&parts, &mut removals, (claim, bytes))?;
@@ -136,7 +136,7 @@ impl AtomicWrite {
 impl AtomicPart {
     /// Validates the batch, and makes sure that it goes to the journal.
     async fn prepare(&mut self) -> Result<(), AppendError> {
-        self.log.check_size(&self.batch)?;
+        self.log.state().check_size(&self.batch)?;
         if !self.log.accepts_at_once(&self.batch, &AppendOptions::DEFAULT) {
             let validated = self.log.validate_and_convert(self.batch.clone(), &AppendOptions::DEFAULT);
             self.batch = validated.await.map_err(|failure| failure.error)?;
@@ -147,7 +147,7 @@ impl AtomicPart {
 
 /// Returns at a moment when no log has to read its segment for an append. An idle tail may be evicted while another is read.
 async fn prepare_tails(parts: &[AtomicPart], removals: &Removals<'_>) -> Result<(), AppendError> {
-    let is_due = |log: &&Rc<Log>| !log.is_tail_ready() && !removals.truncates(log);
+    let is_due = |log: &&Rc<Log>| !log.state().is_tail_ready() && !removals.truncates(log);
     let due = || parts.iter().map(|part| &part.log).filter(is_due);
     while due().next().is_some() {
         for log in due() {
@@ -167,7 +167,7 @@ fn plan_offsets(
     let (mut ends, mut offsets) = (BTreeMap::new(), Vec::with_capacity(parts.len()));
     for (part, AtomicPart { log, batch, expected }) in parts.iter().enumerate() {
         log.check_appendable()?;
-        log.check_room(claim, bytes)?;
+        Admission::to(log).with_at_least(claim).check(bytes)?;
         let truncation = removals.truncation_of(log);
         let end = ends
             .entry(log.id)

@@ -79,7 +79,7 @@ impl Log {
                 }
             }
             let stored = Bytes::from(intake.rewrite().await?);
-            self.check_size(&stored)?;
+            self.state().check_size(&stored)?;
             Ok(stored)
         })
     }

@@ -14,6 +14,7 @@ use thalweg_engine_io::error::{AppendError, IoFailure};
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_journal::journal::Lane;
 
+use crate::log::append::Admission;
 use crate::log::{AppendLock, Log, LogState};
 
 impl Log {
@@ -55,7 +56,7 @@ impl Log {
             }
             let change = async {
                 // A truncation holds the lock until its checkpoint is written, which a full disk delays indefinitely.
-                let lock = self.lock_unless_full(self.claim()).await?;
+                let lock = Admission::to(self).lock().await?;
                 self.change_lane(&lock).await
             };
             match change.await {

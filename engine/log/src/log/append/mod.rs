@@ -2,6 +2,7 @@
 //!
 //! Invariant: a batch gets its offsets, its place in the tail and its commit without a yield.
 
+mod admission;
 mod appender;
 pub(super) mod atomic;
 mod intake;
@@ -11,5 +12,6 @@ pub(super) mod produce;
 pub(super) mod replay;
 pub(super) mod traffic;
 
+pub(crate) use admission::Admission;
 pub use appender::AppendLock;
 pub(crate) use appender::Appender;

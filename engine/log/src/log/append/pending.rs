@@ -47,12 +47,12 @@ impl Log {
     /// Waits until the appends that have begun are committed. A full disk does not end the wait, because they have their space.
     pub async fn wait_for_appends(&self) -> Result<(), AppendError> {
         drop(self.pause_appends().await);
-        let (end, truncations) = (self.end(), self.truncations());
+        let (end, truncations) = (self.end(), self.state().truncations());
         loop {
-            let progress = self.progress.changed.notified();
+            let progress = self.progress.next_change();
             self.check_appendable()?;
             // A truncation waits for the commits before it.
-            if self.committed() >= end || self.truncations() != truncations {
+            if self.committed() >= end || self.state().truncations() != truncations {
                 return Ok(());
             }
             self.volume().check_committing()?;

@@ -1,7 +1,6 @@
 //! The append path: backpressure, offset assignment, the copy into the tail, and the journal commit.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use thalweg_engine_format::options::{AppendOptions, TimestampType};
@@ -10,7 +9,7 @@ use thalweg_engine_format::state::producer::Verdict;
 use thalweg_engine_format::state::{Produced, ProducedBatch, TransactionMarker};
 use thalweg_engine_format::unit::{Offset, Sequence};
 use thalweg_engine_io::error::{AppendError, IoFailure, ProduceError, Rejection};
-use thalweg_engine_io::id::METADATA_TOPIC_ID;
+
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::reactor::sync::OwnedPermit;
 use thalweg_engine_journal::bounds::BATCH_BYTES_MAX;
@@ -20,11 +19,12 @@ use thalweg_engine_journal::journal::commit::Entry;
 use thalweg_protocol::batch::{BatchView, MAGIC_AT, NO_TIMESTAMP, stamp, stamp_log_append_time};
 
 use super::pending::Wait;
-use crate::bounds::MEMORY_EVERY_MS;
+
+use crate::log::append::Admission;
 use crate::log::commit::gap_between;
 use crate::log::flush::segment_file::SegmentFile;
 use crate::log::tail::Mark;
-use crate::log::{AppendLock, Log, LogState, PendingAppend, VerificationGuard};
+use crate::log::{Log, LogState, PendingAppend, VerificationGuard};
 
 /// The result of an acknowledged append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,11 +151,12 @@ impl Log {
         raising: Option<&TransactionMarker>,
     ) -> Result<PendingAppend, ProduceError> {
         self.check_appendable()?;
-        self.check_size(&batch)?;
+        self.state().check_size(&batch)?;
         let is_marker = matches!(origin, Origin::Transaction);
-        let claim = if is_marker { self.claim().max(Claim::Reserve) } else { self.claim() };
-        self.check_room(claim, batch.len())?;
-        let mut lock = self.lock_unless_full(claim).await?;
+        let admission =
+            Admission::to(self).with_at_least(if is_marker { Claim::Reserve } else { Claim::Spare });
+        admission.check(batch.len())?;
+        let mut lock = admission.lock().await?;
         if self.appender.must_switch_lane(&lock) {
             self.change_lane(&lock).await?;
         }
@@ -163,23 +164,16 @@ impl Log {
             batch = self.validate_and_convert(batch, append_options).await?;
         }
         if append_options.must_fit_segment {
-            self.check_fits_segment(batch.len())?;
+            self.state().check_fits_segment(batch.len())?;
         }
         if self.should_leave_journal() {
             lock = self.leave_journal(lock).await;
         }
-        if self.tails.is_full() {
-            self.wait_for_memory(claim).await?;
-        }
-        let admitted = self.volume().admit(claim, batch.len()).await?;
-        if !self.is_tail_ready() {
+        let admitted = admission.admit(batch.len()).await?;
+        if !self.state().is_tail_ready() {
             self.prepare_tail().await?;
         }
-        if claim == Claim::Reserve || !self.disk_space().has_credit(batch.len() as u64) {
-            // Other appends may have used up the free space during the waits. From here on, this batch counts
-            // against it.
-            self.check_room(claim, batch.len())?;
-        }
+        admission.confirm(batch.len())?;
         if let Some(marker) = raising {
             self.state.borrow().producers.check_raises_epoch(marker).map_err(AppendError::Rejected)?;
         }
@@ -188,7 +182,7 @@ impl Log {
         match placed {
             Placed::New { ticket, appended } => {
                 self.appender.count_appended(&appended, batch.len());
-                let wait = if self.is_metadata() { Wait::FinalOutcome } else { Wait::Commit };
+                let wait = if self.id.is_metadata() { Wait::FinalOutcome } else { Wait::Commit };
                 Ok(PendingAppend { appended, wait: ticket.map_or(Wait::Nothing, wait) })
             }
             Placed::Duplicate { appended } => {
@@ -198,79 +192,15 @@ impl Log {
         }
     }
 
-    pub(crate) fn is_metadata(&self) -> bool {
-        self.id.topic == METADATA_TOPIC_ID
-    }
-
-    pub(crate) fn claim(&self) -> Claim {
-        if self.is_metadata() {
-            Claim::All
-        } else if self.state.borrow().options.uses_reserve {
-            Claim::Reserve
-        } else {
-            Claim::Spare
-        }
-    }
-
-    pub(crate) fn check_room(&self, claim: Claim, bytes: usize) -> Result<(), AppendError> {
-        match claim {
-            Claim::All => self.volume().check_acknowledging(),
-            claim if self.is_on_other_disk() => {
-                self.volume().check_writable(claim, 0)?;
-                self.disk_space().check_claim(claim, bytes as u64)
-            }
-            claim => self.volume().check_writable(claim, bytes),
-        }
-    }
-
-    /// Takes the append lock, but fails if the disk becomes full while it waits.
-    pub(crate) async fn lock_unless_full(&self, claim: Claim) -> Result<AppendLock, AppendError> {
-        match self.appender.try_lock() {
-            Some(lock) => Ok(lock),
-            None => Box::pin(self.volume().wait_unless_full(claim, self.appender.lock())).await,
-        }
-    }
-
-    /// Applies backpressure while the tail cache is full of unflushed records. Metadata and appends that may
-    /// use the reserve, such as transaction markers, are exempt.
-    pub(crate) fn wait_for_memory(&self, claim: Claim) -> Boxed<'_, Result<(), AppendError>> {
-        Box::pin(async move {
-            let volume = self.volume();
-            while claim == Claim::Spare && self.tails.is_full_for(&volume.tails) {
-                let freed = self.tails.freed();
-                if !self.tails.reclaim(&volume.tails) {
-                    break;
-                }
-                self.tails.write_oldest(&volume.tails);
-                // Poll with a timeout, because the log whose flush would free memory may fail meanwhile.
-                let _ = self.io.timeout(Duration::from_millis(MEMORY_EVERY_MS), freed).await;
-                self.check_appendable()?;
-                self.check_room(claim, 0)?;
-            }
-            Ok(())
-        })
-    }
-
-    pub(super) fn check_size(&self, batch: &Bytes) -> Result<(), Rejection> {
-        let max = usize::try_from(self.state.borrow().options.message_bytes_max).unwrap_or(usize::MAX);
-        let max = max.min(BATCH_BYTES_MAX);
-        if batch.len() > max { Err(Rejection::TooLarge { bytes: batch.len(), max }) } else { Ok(()) }
-    }
-
-    fn check_fits_segment(&self, bytes: usize) -> Result<(), Rejection> {
-        let max = self.state.borrow().options.segment_bytes as usize;
-        if bytes > max { Err(Rejection::TooLarge { bytes, max }) } else { Ok(()) }
-    }
-
     /// Waits until `last_offset` is committed, for example before a duplicate of an uncommitted batch is acknowledged.
     pub(crate) async fn wait_committed(&self, last_offset: i64) -> Result<(), AppendError> {
         loop {
-            let progress = self.progress.changed.notified();
-            if self.state.borrow().offsets.committed() > Offset(last_offset) {
+            let progress = self.progress.next_change();
+            if self.state.borrow().offsets.committed() > Offset::new(last_offset) {
                 return Ok(());
             }
             self.check_appendable()?;
-            self.check_room(self.claim(), 0)?;
+            Admission::to(self).check(0)?;
             progress.await;
         }
     }
@@ -348,11 +278,11 @@ impl Log {
         let sealed = self.make_room(state, batch.len(), last_offset, timestamp_ms);
         // The batch covers any offset gap before it, so a fetch from within the gap returns this batch.
         let follows = state.end();
-        let mark = Mark { base_offset: Offset(follows), start: 0, sequence: Sequence::NONE };
+        let mark = Mark { base_offset: Offset::new(follows), start: 0, sequence: Sequence::NONE };
         let now = self.io.cached_now();
-        let stored = state.tail.append(batch, mark, Offset(last_offset + 1), patch, now);
+        let stored = state.tail.append(batch, mark, Offset::after(last_offset), patch, now);
         state.segments.active_mut().record_append(batch.len(), last_offset, timestamp_ms, now);
-        state.offsets.append(Offset(last_offset + 1));
+        state.offsets.append(Offset::after(last_offset));
         state.epochs.note_batch(batch[MAGIC_AT].cast_signed(), epoch, base_offset);
         if let Some(produced) = produced {
             state.producers.note(produced, place, now_ms);
@@ -394,13 +324,24 @@ impl Log {
             Ok(())
         })
     }
-
-    pub(crate) fn is_tail_ready(&self) -> bool {
-        self.with_state(|state| state.segment_of_unknown_age().is_none() && !state.needs_carry())
-    }
 }
 
 impl LogState {
+    pub(super) fn check_size(&self, batch: &Bytes) -> Result<(), Rejection> {
+        let max = usize::try_from(self.options.message_bytes_max).unwrap_or(usize::MAX);
+        let max = max.min(BATCH_BYTES_MAX);
+        if batch.len() > max { Err(Rejection::TooLarge { bytes: batch.len(), max }) } else { Ok(()) }
+    }
+
+    fn check_fits_segment(&self, bytes: usize) -> Result<(), Rejection> {
+        let max = self.options.segment_bytes as usize;
+        if bytes > max { Err(Rejection::TooLarge { bytes, max }) } else { Ok(()) }
+    }
+
+    pub(crate) fn is_tail_ready(&self) -> bool {
+        self.segment_of_unknown_age().is_none() && !self.needs_carry()
+    }
+
     fn segment_of_unknown_age(&self) -> Option<i64> {
         let active = self.active();
         (active.bytes > 0 && active.first_timestamp_ms.is_none()).then_some(active.base_offset)

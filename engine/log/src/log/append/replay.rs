@@ -38,10 +38,10 @@ impl Log {
         if base_offset != end + i64::from(gap) {
             return Ok(Replayed::Gap { end });
         }
-        if !self.is_tail_ready() {
+        if !self.state().is_tail_ready() {
             self.prepare_tail().await?;
         }
-        let sealed = self.append_committed(&mut self.state.borrow_mut(), batch, Sequence(1));
+        let sealed = self.append_committed(&mut self.state.borrow_mut(), batch, Sequence::new(1));
         Ok(Replayed::Appended { sealed: sealed.is_some() })
     }
 
@@ -53,14 +53,18 @@ impl Log {
         sequence: Sequence,
     ) -> Option<Offset> {
         let BatchHeader { last_offset, total_bytes, max_timestamp, .. } = batch.header;
+        assert!(
+            state.offsets.committed() == state.offsets.end(),
+            "a committed batch follows one that is in flight"
+        );
         let sealed = self.make_room(state, total_bytes, last_offset, max_timestamp);
         let mark = Mark { base_offset: state.offsets.end(), start: 0, sequence };
         let now = self.io.now();
-        state.tail.append(batch.bytes, mark, Offset(last_offset + 1), |_| (), now);
+        state.tail.append(batch.bytes, mark, Offset::after(last_offset), |_| (), now);
         state.segments.active_mut().record_append(total_bytes, last_offset, max_timestamp, now);
-        state.offsets.append(Offset(last_offset + 1));
-        state.offsets.commit(Offset(last_offset + 1));
-        self.disk_space().appended(total_bytes as u64);
+        state.offsets.append(Offset::after(last_offset));
+        state.offsets.commit(Offset::after(last_offset));
+        self.files.disk_space().appended(total_bytes as u64);
         state.remember(batch, self.io.wall_clock_ms());
         sealed
     }

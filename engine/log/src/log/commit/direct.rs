@@ -17,7 +17,7 @@ use bytes::Bytes;
 use thalweg_engine_format::batch::{BatchHeader, StoredBatch};
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::AppendError;
-use thalweg_engine_io::id::METADATA_TOPIC_ID;
+
 use thalweg_engine_io::io::Monotonic;
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::reactor::sync::{Notify, OwnedPermit};
@@ -101,7 +101,7 @@ impl Log {
     /// Records that `bytes` became durable. The peak of bytes in flight decides between the journal and direct appends.
     pub(super) fn note_durable(&self, state: &mut LogState, bytes: usize) {
         let most = state.journal.direct.load.remove(bytes);
-        if !state.waits_for_disk() || self.id.topic == METADATA_TOPIC_ID {
+        if !state.waits_for_disk() || self.id.is_metadata() {
             return;
         }
         let volume = self.volume();
@@ -174,7 +174,7 @@ impl Log {
     /// Waits until no direct write is queued or in flight.
     pub async fn wait_direct(&self) {
         loop {
-            let progress = self.progress.changed.notified();
+            let progress = self.progress.next_change();
             if self.state.borrow().journal.direct.is_idle() || self.volume().failure().is_some() {
                 return;
             }
@@ -192,7 +192,7 @@ async fn begin_direct(log: &Rc<Log>) {
         log.state.borrow_mut().journal.direct.stop();
         return;
     };
-    log.note_synced(reached);
+    log.state_mut().note_synced(reached);
     let mut state = log.state.borrow_mut();
     if reached.offset != state.end() || !state.journal.may_exceed_journal || !state.journal.direct.is_wanted()
     {
@@ -220,12 +220,16 @@ async fn write_direct(log: Rc<Log>) {
             fall_back(&log, waiting);
             break;
         }
+        assert!(
+            log.is_removed() || log.state().offsets.written_end() >= waiting.end,
+            "unwritten records are acknowledged"
+        );
         log.state.borrow_mut().journal.direct.note_written(&waiting, began, log.io.now());
-        Rc::clone(&log).committed(waiting.end.0, waiting.bytes);
+        Rc::clone(&log).committed(waiting.end.get(), waiting.bytes);
         drop(waiting.batches);
         waiting.ticket.finish(Ok(()));
     }
-    log.progress.changed.notify_all();
+    log.progress.wake_tasks();
     // The flush trims and indexes any segment that was rolled meanwhile.
     log.enqueue();
 }
@@ -260,7 +264,7 @@ fn fall_back(log: &Rc<Log>, failed: Waiting) {
         permits.extend(group.batches.into_iter().map(|(_, admitted)| admitted));
     }
     let batches = slices.iter().flat_map(|slice| batches_of(&slice.bytes));
-    let mut follows = from.0;
+    let mut follows = from.get();
     for ((bytes, offsets), admitted) in batches.zip(permits) {
         let entry = Entry { partition: log.id, bytes, gap: gap_between(follows, offsets.start) };
         follows = offsets.end;

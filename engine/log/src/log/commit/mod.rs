@@ -135,6 +135,7 @@ impl JournalPosition {
 
     /// Gives up the log's entries in the commits `below` these sequences.
     pub fn truncate(&mut self, below: [Sequence; 2]) {
+        assert!(self.has_pending_change(), "a log is truncated outside a change");
         self.truncated_below = below;
         self.evicted.clear();
         (self.direct, self.may_exceed_journal) = (Direct::default(), false);
@@ -170,19 +171,19 @@ impl Log {
         entry: Entry,
         admitted: OwnedPermit,
     ) -> Option<CommitTicket> {
-        self.disk_space().appended(entry.bytes.len() as u64);
+        self.files.disk_space().appended(entry.bytes.len() as u64);
         self.volume().checkpoints.pace.note_append(entry.bytes.len());
         state.journal.direct.load.add(entry.bytes.len());
         let admitted = match self.submit_direct(state, entry.bytes.len(), admitted) {
             Ok(ticket) => {
                 // This batch bypasses the journal, so only later commits can be needed for recovery.
-                state.tail.set_last_sequence(Sequence(journal.committed_sequence()).next());
+                state.tail.set_last_sequence(Sequence::new(journal.committed_sequence()).next());
                 return Some(ticket);
             }
             Err(admitted) => admitted,
         };
         let submitted = journal.submit(entry, state.end(), Rc::clone(self) as Rc<_>, admitted);
-        state.tail.set_last_sequence(Sequence(submitted.sequence));
+        state.tail.set_last_sequence(Sequence::new(submitted.sequence));
         if state.options.effective_durability() == Durability::Memory {
             state.offsets.expose_all();
             state.settle_transactions();
@@ -191,10 +192,12 @@ impl Log {
         }
         Some(submitted.ticket)
     }
+}
 
+impl LogState {
     /// Sequence of the first commit that is still needed to recover this log; None when none is.
     pub fn first_needed_sequence(&self, lane: Lane) -> Option<u64> {
-        let LogState { journal, offsets, tail, .. } = &*self.state.borrow();
+        let LogState { journal, offsets, tail, .. } = self;
         let kept = journal.recoverable(offsets);
         let of_batches = || {
             let evicted = journal.evicted.iter().find(|evicted| evicted.end_offset > kept);
@@ -210,28 +213,28 @@ impl Log {
             .into_iter()
             .chain(of_change)
             .min()
-            .map(|first| first.0)
+            .map(|first| first.get())
     }
 
     /// Records that a checkpoint with this entry is durable.
-    pub fn note_checkpointed(&self, Checkpointed { log_start, synced, may_exceed_journal }: Checkpointed) {
-        let mut state = self.state.borrow_mut();
-        state.offsets.checkpoint(Offset(log_start), synced);
-        state.journal.may_exceed_journal = may_exceed_journal && state.is_contiguous_from(synced);
+    pub fn note_checkpointed(
+        &mut self,
+        Checkpointed { log_start, synced, may_exceed_journal }: Checkpointed,
+    ) {
+        self.offsets.checkpoint(Offset::new(log_start), synced);
+        self.journal.may_exceed_journal = may_exceed_journal && self.is_contiguous_from(synced);
     }
 
     /// Clears `may_exceed_journal` while a checkpoint without that flag is written, because it supersedes the earlier one.
-    pub fn clear_may_exceed_journal(&self) {
-        self.state.borrow_mut().journal.may_exceed_journal = false;
+    pub fn clear_may_exceed_journal(&mut self) {
+        self.journal.may_exceed_journal = false;
     }
 
     /// Marks the journal commits below these sequences, per lane, as belonging to an earlier log with this id.
-    pub fn ignore_commits_below(&self, sequences: [u64; 2]) {
-        self.state.borrow_mut().journal.truncated_below = sequences.map(Sequence);
+    pub fn ignore_commits_below(&mut self, sequences: [u64; 2]) {
+        self.journal.truncated_below = sequences.map(Sequence::new);
     }
-}
 
-impl LogState {
     /// Whether unflushed records are in a spill file, in which case appends are refused until a checkpoint ends that.
     pub fn is_spilled(&self) -> bool {
         self.journal.spill.is_some()
@@ -264,7 +267,7 @@ impl CommitObserver for Log {
         let backlog = {
             let mut state = self.state.borrow_mut();
             self.note_durable(&mut state, bytes);
-            state.offsets.commit(Offset(end_offset));
+            state.offsets.commit(Offset::new(end_offset));
             state.settle_transactions();
             !self.flusher.is_deferred() && state.tail.has_backlog()
         };
@@ -279,11 +282,11 @@ impl CommitObserver for Log {
     }
 
     fn delayed(self: Rc<Self>) {
-        self.progress.changed.notify_all();
+        self.progress.wake_tasks();
     }
 
     fn failed(self: Rc<Self>) {
-        self.progress.changed.notify_all();
+        self.progress.wake_tasks();
     }
 }
 
@@ -291,7 +294,7 @@ impl CommitObserver for Log {
 pub(super) fn sequences_after_commits(volume: &Volume) -> [Sequence; 2] {
     let mut after = [Sequence::NONE; 2];
     for journal in volume.journals() {
-        after[journal.lane().index()] = Sequence(journal.committed_sequence()).next();
+        after[journal.lane().index()] = Sequence::new(journal.committed_sequence()).next();
     }
     after
 }

@@ -35,14 +35,14 @@ pub(super) struct Spill {
     /// The error with which appends are rejected.
     cause: IoFailure,
     /// Appends resume once a durable checkpoint covers everything below this offset.
-    until: i64,
+    until: Offset,
     /// The offset below which all records are in `files` or in synced segments.
-    kept: i64,
+    kept: Offset,
     files: Vec<PathBuf>,
 }
 
 /// An offset that no checkpoint reaches, so the log stays offline until a restart.
-const NEVER: i64 = i64::MAX;
+const NEVER: Offset = Offset::MAX;
 
 impl From<Unflushed> for Spill {
     fn from(Unflushed { cause, file }: Unflushed) -> Spill {
@@ -77,19 +77,13 @@ impl Log {
         cause: IoFailure,
         generation: u64,
     ) -> Result<Unflushed, ReadError> {
-        let missing = self.with_state(|state| state.synced().offset..state.offsets.committed().0);
+        let missing = self.with_state(|state| state.offsets.synced_end()..state.offsets.committed());
         let file = create_spill_file(self, missing, generation).await?;
         Ok(Unflushed { cause, file })
     }
 
-    /// The error that keeps the log offline, if recovery could not flush it.
-    pub fn unflushed_cause(&self) -> Option<IoFailure> {
-        let state = self.state.borrow();
-        state.journal.spill.as_ref().filter(|spill| spill.until == NEVER).map(|spill| spill.cause.clone())
-    }
-
     /// Resumes appends and deletes the spill files, if a durable checkpoint up to `offset` covers the whole log.
-    pub async fn resume_after_spill(&self, offset: i64) {
+    pub async fn resume_after_spill(&self, offset: Offset) {
         let is_whole = |spill: &mut Spill| spill.until <= offset;
         let spill = self.state.borrow_mut().journal.spill.take_if(is_whole);
         if let Some(spill) = spill {
@@ -100,12 +94,12 @@ impl Log {
 }
 
 /// Starts to reject appends. Returns the offsets that only the journal has, if any.
-fn refuse_appends(log: &Log, cause: &IoFailure) -> Option<Range<i64>> {
+fn refuse_appends(log: &Log, cause: &IoFailure) -> Option<Range<Offset>> {
     let mut state = log.state.borrow_mut();
     if !matches!(state.status, Status::Open | Status::Closing) {
         return None;
     }
-    let missing = state.journal.kept(&state.offsets).0..state.offsets.committed().0;
+    let missing = state.journal.kept(&state.offsets)..state.offsets.committed();
     if state.journal.spill.is_none() {
         tracing::error!(
             event = "log_spilled",
@@ -121,17 +115,18 @@ fn refuse_appends(log: &Log, cause: &IoFailure) -> Option<Range<i64>> {
     });
     spill.until = missing.end;
     drop(state);
-    log.progress.changed.notify_all();
+    log.progress.wake_tasks();
     (!missing.is_empty()).then_some(missing)
 }
 
 async fn create_spill_file(
     log: &Rc<Log>,
-    missing: Range<i64>,
+    missing: Range<Offset>,
     generation: u64,
 ) -> Result<PathBuf, ReadError> {
     let volume = log.volume();
-    let id = SpillFileId { generation, partition: log.id, start: missing.start, end: missing.end };
+    let id =
+        SpillFileId { generation, partition: log.id, start: missing.start.get(), end: missing.end.get() };
     let path = volume.dir().join(id.file_name());
     if !volume.disk_space().fits_above_reserve(log.state.borrow().unsynced_bytes()) {
         return Err(IoFailure::new("allocate space for", path, std::io::ErrorKind::StorageFull.into()).into());
@@ -184,7 +179,7 @@ async fn write_spill_file(log: &Rc<Log>, path: &Path, id: SpillFileId) -> Result
 /// Reads whole batches from `offset` on, even below the log start offset: they are part of the log until
 /// a checkpoint records their deletion.
 async fn unsynced_from(log: &Rc<Log>, offset: i64, end: i64) -> Result<Bytes, ReadError> {
-    let tail = log.state.borrow().tail.read(Offset(offset), Offset(end), COMMIT_BYTES_MAX, true);
+    let tail = log.state.borrow().tail.read(Offset::new(offset), Offset::new(end), COMMIT_BYTES_MAX, true);
     if let Some(slices) = tail {
         return Ok(joined(slices.into_iter().map(|slice| slice.bytes).collect()));
     }
@@ -196,6 +191,11 @@ async fn unsynced_from(log: &Rc<Log>, offset: i64, end: i64) -> Result<Bytes, Re
 }
 
 impl LogState {
+    /// The error that keeps the log offline, if recovery could not flush it.
+    pub fn unflushed_cause(&self) -> Option<IoFailure> {
+        self.journal.spill.as_ref().filter(|spill| spill.until == NEVER).map(|spill| spill.cause.clone())
+    }
+
     /// The size of the data after the synced position, rounded up to whole pages.
     fn unsynced_bytes(&self) -> u64 {
         let behind = self.segments.iter().filter(|segment| segment.base_offset >= self.synced().segment);
@@ -212,7 +212,7 @@ impl JournalPosition {
 
     /// The offset below which all records survive without the journal.
     pub(crate) fn kept(&self, offsets: &LogOffsets) -> Offset {
-        self.spill.as_ref().map_or(offsets.synced_end(), |spill| Offset(spill.kept).max(offsets.synced_end()))
+        self.spill.as_ref().map_or(offsets.synced_end(), |spill| spill.kept.max(offsets.synced_end()))
     }
 
     pub fn check_not_spilled(&self) -> Result<(), IoFailure> {

@@ -22,7 +22,7 @@ use crate::volume::Volume;
 /// A backup takes all. Compaction takes one, so that it excludes a backup but not retention.
 const PIN_PERMITS: usize = 2;
 
-pub(crate) struct Files {
+pub struct Files {
     location: RefCell<LogLocation>,
     /// The move to another log directory, if one is in progress.
     relocation: RefCell<Option<Rc<Relocation>>>,
@@ -66,7 +66,7 @@ impl LogLocation {
 }
 
 impl Files {
-    pub fn new(directory: PathBuf, volume: Rc<Volume>, content: u64) -> Files {
+    pub(crate) fn new(directory: PathBuf, volume: Rc<Volume>, content: u64) -> Files {
         let (location, content) = (RefCell::new(LogLocation::new(directory, volume)), Cell::new(content));
         let (pin, deleting) = (Semaphore::new(PIN_PERMITS), Semaphore::new(1));
         let (relocation, swap, swap_ended, sent_below) = Default::default();
@@ -74,11 +74,11 @@ impl Files {
     }
 
     /// `topic-N` in one of the log directories.
-    pub fn directory(&self) -> PathBuf {
+    pub(crate) fn directory(&self) -> PathBuf {
         self.location.borrow().directory.clone()
     }
 
-    pub fn volume(&self) -> Rc<Volume> {
+    pub(crate) fn volume(&self) -> Rc<Volume> {
         Rc::clone(&self.location.borrow().volume)
     }
 
@@ -93,17 +93,17 @@ impl Files {
         !Rc::ptr_eq(&location.disk_space, location.volume.disk_space())
     }
 
-    pub fn path_of(&self, kind: FileKind, base_offset: i64) -> PathBuf {
+    pub(crate) fn path_of(&self, kind: FileKind, base_offset: i64) -> PathBuf {
         kind.path(&self.location.borrow().directory, base_offset)
     }
 
     /// Records that the files are in another log directory now.
-    pub fn move_to(&self, directory: PathBuf, volume: Rc<Volume>) {
+    pub(crate) fn move_to(&self, directory: PathBuf, volume: Rc<Volume>) {
         assert!(self.is_swapping(), "a log moves while its files are being read");
         self.location.replace(LogLocation::new(directory, volume));
     }
 
-    pub fn relocation(&self) -> Option<Rc<Relocation>> {
+    pub(crate) fn relocation(&self) -> Option<Rc<Relocation>> {
         self.relocation.borrow().clone()
     }
 
@@ -111,17 +111,17 @@ impl Files {
         self.relocation.replace(relocation);
     }
 
-    pub fn content(&self) -> u64 {
+    pub(crate) fn content(&self) -> u64 {
         self.content.get()
     }
 
     /// Invalidates all cached and trusted data when the files change. Reads in progress start again.
-    pub fn invalidate(&self, cache: &ColdCache) {
+    pub(crate) fn invalidate(&self, cache: &ColdCache) {
         cache.forget(self.content.replace(cache.new_key()), None);
     }
 
     /// Keeps every segment file from being deleted or replaced.
-    pub async fn pin(&self) -> OwnedPermit {
+    pub(crate) async fn pin(&self) -> OwnedPermit {
         self.pin.acquire(PIN_PERMITS).await
     }
 
@@ -131,11 +131,11 @@ impl Files {
     }
 
     /// Whether segments may leave the log now.
-    pub fn may_delete(&self) -> bool {
+    pub(crate) fn may_delete(&self) -> bool {
         !self.is_swapping() && self.pin.available() > 0
     }
 
-    pub async fn lock_deletions(&self) -> OwnedPermit {
+    pub(crate) async fn lock_deletions(&self) -> OwnedPermit {
         self.deleting.acquire(1).await
     }
 
@@ -145,29 +145,30 @@ impl Files {
     }
 
     /// Whether a truncation to `end` would change such bytes, so that it has to copy the segment.
-    pub fn has_sent_from(&self, end: i64) -> bool {
+    pub(crate) fn has_sent_from(&self, end: i64) -> bool {
         end < self.sent_below.get()
     }
 
-    pub fn note_truncated(&self, end: i64) {
+    pub(crate) fn note_truncated(&self, end: i64) {
         self.sent_below.set(self.sent_below.get().min(end));
     }
 
     /// Whether a swap is running, or has failed.
-    pub fn is_swapping(&self) -> bool {
+    pub(crate) fn is_swapping(&self) -> bool {
         !matches!(*self.swap.borrow(), Swap::Idle)
     }
 
-    pub fn begin_swap(&self) {
+    pub(crate) fn begin_swap(&self) {
+        assert!(!matches!(*self.swap.borrow(), Swap::Running), "two swaps of one log overlap");
         self.set_swap(Swap::Running);
     }
 
-    pub fn end_swap(&self) {
+    pub(crate) fn end_swap(&self) {
         self.set_swap(Swap::Idle);
     }
 
     /// Keeps the files from being read or deleted until a restart.
-    pub fn fail_swap(&self, corruption: Corruption) {
+    pub(crate) fn fail_swap(&self, corruption: Corruption) {
         self.set_swap(Swap::Failed(corruption));
     }
 

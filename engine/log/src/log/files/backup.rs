@@ -59,11 +59,6 @@ impl Log {
         self.files.pin().await
     }
 
-    /// Held by compaction from its first change of the log's state until the new segment is in place.
-    pub async fn exclude_pins(&self) -> OwnedPermit {
-        self.files.exclude_pins().await
-    }
-
     /// Makes appends wait until the permit is dropped.
     pub async fn pause_appends(&self) -> OwnedPermit {
         self.lock_appends().await.into_permit()
@@ -79,10 +74,10 @@ impl Log {
     /// # Errors
     /// If the log is corrupt, or has records that could not be written to its segments.
     pub fn cut_for_backup(&self) -> Result<Option<LogCut>, AppendError> {
-        if let Some(corruption) = self.corruption().or_else(|| self.half_replaced()) {
+        if let Some(corruption) = self.corruption().or_else(|| self.files.failed_swap()) {
             return Err(corruption.into());
         }
-        if let Some(cause) = self.unflushed_cause() {
+        if let Some(cause) = self.state().unflushed_cause() {
             return Err(cause.into());
         }
         let state = self.state.borrow();
@@ -105,19 +100,19 @@ impl Log {
     }
 
     /// Describes the committed records. It stays valid for as long as the segments are [pinned](Self::pin_segments), or their files
-    /// are open and [kept](Self::keep_bytes_below).
+    /// are open and [kept](super::Files::note_sent_below).
     ///
     /// # Errors
     /// As [`cut_for_backup`](Self::cut_for_backup).
     pub fn committed_cut(&self) -> Result<CommittedCut, ReadError> {
         self.check_readable()?;
-        self.half_replaced().map_or(Ok(()), Err)?;
+        self.files.failed_swap().map_or(Ok(()), Err)?;
         let state = self.state.borrow();
         let (flushed, committed) = (state.offsets.flushed_end(), state.offsets.committed());
         let segments = state.local_segments();
         let next_bases = segments.iter().skip(1).map(|next| next.base_offset).chain([i64::MAX]);
         let written = segments.iter().zip(next_bases).map(|(segment, next)| {
-            (segment.base_offset..next.min(flushed.0), (next <= flushed.0).then_some(segment.bytes))
+            (segment.base_offset..next.min(flushed.get()), (next <= flushed.get()).then_some(segment.bytes))
         });
         let unwritten = if flushed < committed {
             state.tail.read(flushed, committed, usize::MAX, true)
@@ -126,19 +121,14 @@ impl Log {
         };
         let Some(unwritten) = unwritten else { panic!("{} has evicted unwritten records", self.name) };
         Ok(CommittedCut {
-            offsets: state.local_start()..committed.0,
+            offsets: state.local_start()..committed.get(),
             cleaned: state.cleaned(),
             segments: written
                 .filter(|(offsets, _)| offsets.end > offsets.start.max(state.local_start()))
                 .collect(),
-            unwritten_from: flushed.0,
+            unwritten_from: flushed.get(),
             unwritten: unwritten.into_iter().map(|slice| slice.bytes).collect(),
         })
-    }
-
-    /// Makes a truncation below offset `end` replace its segment with a copy, so that an open file keeps its bytes.
-    pub fn keep_bytes_below(&self, end: i64) {
-        self.files.note_sent_below(end);
     }
 
     /// Returns when everything below offset `end` is committed and in segment files, synced or not.
@@ -146,12 +136,12 @@ impl Log {
     /// # Errors
     /// If a commit or write fails, or the log has been truncated below `end`.
     pub async fn flush_to(self: &Rc<Self>, end: i64) -> Result<(), AppendError> {
-        while self.with_state(|state| state.offsets.flushed_end() < Offset(end)) {
+        while self.with_state(|state| state.offsets.flushed_end() < Offset::new(end)) {
             if self.end() < end {
                 return Err(IoFailure::new("flush", self.directory(), ErrorKind::UnexpectedEof.into()).into());
             }
-            let progress = self.progress.changed.notified();
-            if self.state.borrow().offsets.committed() >= Offset(end) {
+            let progress = self.progress.next_change();
+            if self.state.borrow().offsets.committed() >= Offset::new(end) {
                 return Ok(self.write_out(Goal::Committed).await.map(drop)?);
             }
             self.check_appendable()?;

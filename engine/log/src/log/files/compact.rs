@@ -7,6 +7,7 @@ use std::rc::Rc;
 use thalweg_engine_format::format::transaction_index::AbortedTransaction;
 use thalweg_engine_io::error::{IoFailure, ReadError};
 
+use crate::log::LogState;
 use crate::log::{Log, Phase, TransactionIndexes};
 
 /// A closed segment.
@@ -66,23 +67,6 @@ impl Log {
         Ok(first)
     }
 
-    /// The last offset of each known producer. Compaction keeps that batch, even if it removes all its
-    /// records. For a producer that has written nothing since its epoch was bumped, this is the marker that
-    /// bumped it.
-    pub fn last_offsets_of_producers(&self) -> HashMap<i64, i64> {
-        let state = self.state.borrow();
-        let last = state.producers.table.entries().into_iter().filter_map(|entry| {
-            let last = entry.batches.back().map(|batch| batch.last_offset);
-            Some((entry.producer_id, last.or(entry.marker.map(|marker| marker.offset))?))
-        });
-        last.collect()
-    }
-
-    /// The aborted transactions that have records in the log.
-    pub fn aborted(&self) -> Vec<AbortedTransaction> {
-        self.state.borrow().producers.transactions.markers_in(i64::MIN..i64::MAX)
-    }
-
     /// Before a group of segments is replaced, writes the aborted transactions of the whole group to the
     /// first segment's transaction index. `gone` lists those of which compaction leaves neither records nor
     /// marker.
@@ -95,5 +79,23 @@ impl Log {
         }
         self.state.borrow_mut().producers.transactions.forget_aborted(gone);
         TransactionIndexes::of(self).write(group).await
+    }
+}
+
+impl LogState {
+    /// The last offset of each known producer. Compaction keeps that batch, even if it removes all its
+    /// records. For a producer that has written nothing since its epoch was bumped, this is the marker that
+    /// bumped it.
+    pub fn last_offsets_of_producers(&self) -> HashMap<i64, i64> {
+        let last = self.producers.table.entries().into_iter().filter_map(|entry| {
+            let last = entry.batches.back().map(|batch| batch.last_offset);
+            Some((entry.producer_id, last.or(entry.marker.map(|marker| marker.offset))?))
+        });
+        last.collect()
+    }
+
+    /// The aborted transactions that have records in the log.
+    pub fn aborted(&self) -> Vec<AbortedTransaction> {
+        self.producers.transactions.markers_in(i64::MIN..i64::MAX)
     }
 }

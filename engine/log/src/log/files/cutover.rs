@@ -23,6 +23,7 @@ use thalweg_engine_journal::disk::purge_slowly;
 
 use super::relocation::{Copy, Relocation, RelocationError};
 use crate::bounds::RELOCATION_SWITCH_TIMEOUT_MS;
+use crate::log::LogState;
 use crate::log::flush::unsynced::Unsynced;
 use crate::log::tier::exact_snapshot::LIST_NAME;
 use crate::log::{Goal, Log, Phase, Segment};
@@ -41,25 +42,6 @@ impl Log {
     /// The move to another log directory, if one is in progress.
     pub fn relocation(&self) -> Option<Rc<Relocation>> {
         self.files.relocation()
-    }
-
-    pub fn set_relocation(&self, relocation: Option<Rc<Relocation>>) {
-        self.files.set_relocation(relocation);
-    }
-
-    pub fn has_segment(&self, base_offset: i64) -> bool {
-        self.state.borrow().segments.find(base_offset).is_some()
-    }
-
-    /// The segments that have a file.
-    pub fn written_segments(&self) -> Vec<WrittenSegment> {
-        let state = self.state.borrow();
-        let written = |segment: &Segment| WrittenSegment {
-            base_offset: segment.base_offset,
-            bytes: state.written_bytes(segment.base_offset, segment.bytes),
-            is_closed: segment.phase == Phase::Closed,
-        };
-        state.segments.iter().filter(|segment| segment.created).map(written).collect()
     }
 
     /// Durably replaces the log's directory with the copy. Returns false if the log did not quiesce in time;
@@ -129,7 +111,7 @@ impl Cutover<'_> {
         copy.stop_throttling();
         copy.catch_up(log).await?;
         copy.copy_open_indexes(log).await?;
-        if log.is_tiered() {
+        if log.state().is_tiered() {
             // These may have changed since their segments were copied, or belong to none.
             let snapshot =
                 SegmentFile::live(log.local_start(), SegmentFileKind::ProducerSnapshot).file_name();
@@ -240,5 +222,21 @@ impl Cutover<'_> {
         source.checkpoints.stale.set(true);
         // Until the target has a new checkpoint, only a file in the partition's own directory records the log's state.
         target.request_checkpoint();
+    }
+}
+
+impl LogState {
+    pub fn has_segment(&self, base_offset: i64) -> bool {
+        self.segments.find(base_offset).is_some()
+    }
+
+    /// The segments that have a file.
+    pub fn written_segments(&self) -> Vec<WrittenSegment> {
+        let written = |segment: &Segment| WrittenSegment {
+            base_offset: segment.base_offset,
+            bytes: self.written_bytes(segment.base_offset, segment.bytes),
+            is_closed: segment.phase == Phase::Closed,
+        };
+        self.segments.iter().filter(|segment| segment.created).map(written).collect()
     }
 }

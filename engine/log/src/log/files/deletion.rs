@@ -87,12 +87,12 @@ impl Log {
 pub(crate) async fn advance_start(log: &Rc<Log>, before: i64) -> Result<i64, ReadError> {
     let target = if before == -1 { log.high_watermark() } else { before };
     // Wait for a cutover to another log directory, which has already recorded the log start offset.
-    log.wait_for_replacement().await;
-    while log.with_state(|state| state.must_keep_below(Offset(target))) {
+    log.files.wait_for_swap().await;
+    while log.with_state(|state| state.must_keep_below(Offset::new(target))) {
         if !log.wait_for_early_batches().await {
             return Err(log.volume().failure().map_or(ReadError::Removed, Into::into));
         }
-        log.wait_for_replacement().await;
+        log.files.wait_for_swap().await;
     }
     log.check_readable()?;
     let gone = {
@@ -100,12 +100,12 @@ pub(crate) async fn advance_start(log: &Rc<Log>, before: i64) -> Result<i64, Rea
         if target > state.high_watermark() || target < 0 {
             return Err(state.out_of_range());
         }
-        state.offsets.start_at(Offset(target));
+        state.offsets.start_at(Offset::new(target));
         let log_start = state.log_start();
 
         state.epochs.truncate_from_start(log_start);
         state.producers.transactions.trim(state.local_start());
-        log.inform_watches(state);
+        log.progress.inform_watches(state, log.role());
         state.below(state.local_start())
     };
     drop_segments(log, gone, Fate::Deleted);
@@ -128,7 +128,7 @@ pub(super) fn drop_segments(log: &Rc<Log>, gone: Vec<Deletion>, fate: Fate) -> u
     let next = {
         let mut state = log.state.borrow_mut();
         let next = state.segments.base_after(last).unwrap_or(state.end());
-        if state.must_keep_below(Offset(next)) {
+        if state.must_keep_below(Offset::new(next)) {
             return 0;
         }
         assert!(next <= state.high_watermark().max(state.local_start()), "deletion of unreplicated records");
@@ -136,9 +136,9 @@ pub(super) fn drop_segments(log: &Rc<Log>, gone: Vec<Deletion>, fate: Fate) -> u
         log.indexer.forget(|base| base <= last);
         // Segments that were already below the local start say nothing about the remote part.
         if fate == Fate::Deleted && next > state.local_start() {
-            state.offsets.start_at(Offset(next));
+            state.offsets.start_at(Offset::new(next));
         }
-        state.offsets.start_locally_at(Offset(next));
+        state.offsets.start_locally_at(Offset::new(next));
         let (log_start, local_start) = (state.log_start(), state.local_start());
         state.epochs.truncate_from_start(log_start);
         state.producers.transactions.trim(local_start);
@@ -148,7 +148,7 @@ pub(super) fn drop_segments(log: &Rc<Log>, gone: Vec<Deletion>, fate: Fate) -> u
         while state.tail.chunks().front().is_some_and(|chunk| chunk.segment <= last) {
             log.drop_front(&mut state);
         }
-        log.inform_watches(&state);
+        log.progress.inform_watches(&state, log.role());
         next
     };
     log.cold.forget(log.files.content(), Some(next));

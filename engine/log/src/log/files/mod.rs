@@ -15,13 +15,10 @@ pub(super) mod throttle;
 use std::path::PathBuf;
 use std::rc::Rc;
 
-use thalweg_engine_io::error::Corruption;
-use thalweg_engine_journal::disk::DiskSpace;
-
 use super::Log;
 use crate::volume::Volume;
 
-pub(crate) use access::Files;
+pub use access::Files;
 
 impl Log {
     /// `topic-N` in one of the log directories.
@@ -31,25 +28,5 @@ impl Log {
 
     pub fn volume(&self) -> Rc<Volume> {
         self.files.volume()
-    }
-
-    /// The free space of the file system that holds the segments.
-    pub fn disk_space(&self) -> Rc<DiskSpace> {
-        self.files.disk_space()
-    }
-
-    /// Whether the segments are on another file system than the journal.
-    pub fn is_on_other_disk(&self) -> bool {
-        self.files.is_on_other_disk()
-    }
-
-    /// Waits until a replacement of segment files has finished or failed.
-    pub async fn wait_for_replacement(&self) {
-        self.files.wait_for_swap().await;
-    }
-
-    /// The error of a segment replacement that failed halfway. The files are then not read until a restart.
-    pub fn half_replaced(&self) -> Option<Corruption> {
-        self.files.failed_swap()
     }
 }

@@ -134,7 +134,7 @@ impl Relocation {
         if self.stopped.is_set() || log.is_removed() {
             return Err(RelocationError::Stopped);
         }
-        if let Some(corruption) = log.half_replaced() {
+        if let Some(corruption) = log.files.failed_swap() {
             return Err(corruption.into());
         }
         match self.target.failure().or_else(|| log.volume().failure()) {
@@ -189,7 +189,8 @@ impl Copy {
     /// The first failed step. The copy is unusable then.
     pub fn catch_up<'a>(&'a mut self, log: &'a Log) -> Boxed<'a, Result<(), RelocationError>> {
         Box::pin(async move {
-            for segment in log.written_segments() {
+            let segments = log.state().written_segments();
+            for segment in segments {
                 let is_complete = self.parts.get(&segment.base_offset).is_some_and(|part| part.is_complete);
                 if !is_complete {
                     self.copy_segment(log, &segment).await?;
@@ -199,7 +200,7 @@ impl Copy {
                 }
             }
             self.sync().await?;
-            let kept = log.written_segments();
+            let kept = log.state().written_segments();
             let is_kept = |base: &i64| kept.iter().any(|segment| segment.base_offset == *base);
             let gone: Vec<i64> = self.parts.keys().copied().filter(|base| !is_kept(base)).collect();
             for base in gone {
@@ -234,7 +235,7 @@ impl Copy {
         }
         let from = FileKind::Log.path(&log.directory(), base);
         let source = match self.io.open(&from, OpenMode::Direct).await {
-            Err(_) if !log.has_segment(base) => return Ok(()),
+            Err(_) if !log.state().has_segment(base) => return Ok(()),
             opened => opened.context("open", &from)?,
         };
         let to = FileKind::Log.path(&self.relocation.directory, base);
@@ -308,7 +309,8 @@ impl Copy {
 
     /// Copies the index files of the segments that are not closed. The caller keeps those files from changing.
     pub async fn copy_open_indexes(&mut self, log: &Log) -> Result<(), IoFailure> {
-        for segment in log.written_segments().iter().filter(|segment| !segment.is_closed) {
+        let segments = log.state().written_segments();
+        for segment in segments.iter().filter(|segment| !segment.is_closed) {
             self.copy_files(log, segment.base_offset, &[FileKind::Index, FileKind::TimeIndex]).await?;
         }
         self.sync().await

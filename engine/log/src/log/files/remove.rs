@@ -50,14 +50,14 @@ impl Log {
             let mut state = self.state.borrow_mut();
             let unwritten = state.tail.unwritten_bytes();
             while self.drop_front(&mut state) {}
-            state.journal.forget_evicted(Offset(i64::MAX));
+            state.journal.forget_evicted(Offset::MAX);
             state.producers.release_charge();
             unwritten
         };
         let (volume, directory) = (self.volume(), self.directory());
-        self.disk_space().discarded(unwritten);
+        self.files.disk_space().discarded(unwritten);
         // Deleting the files frees space. The next write shows whether the disk is still full.
-        self.disk_space().set_full(false);
+        self.files.disk_space().set_full(false);
         volume.forget_files(&directory);
         // Request a checkpoint: if this log could not be flushed, it may have been all that kept the journal full.
         volume.checkpoints.stale.set(true);

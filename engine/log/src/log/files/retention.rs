@@ -31,7 +31,7 @@ impl Log {
     /// `producer.id.expiration.ms`. Returns the number of deleted segments.
     pub fn apply_retention(self: &Rc<Self>) -> Boxed<'_, usize> {
         Box::pin(async move {
-            if self.unflushed_cause().is_some()
+            if self.state().unflushed_cause().is_some()
                 || !(self.has_topic_options() || Canary::RetentionWithDefaults.is_active())
             {
                 return 0;
@@ -96,7 +96,7 @@ impl RetentionCheck<'_> {
     /// Removes uploaded segments from the disk, once the log no longer depends on them.
     async fn drop_uploaded(&self, mut gone: Vec<Deletion>) -> usize {
         let log = self.log;
-        let Some(next) = gone.last().map(|(last, _)| log.cold_end(*last)) else { return 0 };
+        let Some(next) = gone.last().map(|(last, _)| log.state().cold_end(*last)) else { return 0 };
         let content = log.files.content();
         match prepare_local_start(log, next).await {
             Ok(()) => (),
@@ -110,7 +110,7 @@ impl RetentionCheck<'_> {
                 return 0;
             }
         }
-        gone.retain(|(base, _)| log.has_segment(*base));
+        gone.retain(|(base, _)| log.state().has_segment(*base));
         let is_uploaded = log.with_state(|state| state.is_uploaded_below(next));
         if is_uploaded && content == log.files.content() { drop_segments(log, gone, Fate::Remote) } else { 0 }
     }

@@ -32,6 +32,6 @@ pub(super) fn note_caching(log: &Log, chunk: &Chunk, from: usize, to: usize, is_
         let spans = batches.map(|(position, header)| Span::of_batch(position, &header, now));
         log.cold.trusted.add(key, spans, now);
     } else {
-        log.cold.trusted.forget_from(key, (chunk.file_start + from).0);
+        log.cold.trusted.forget_from(key, (chunk.file_start + from).get());
     }
 }

@@ -43,7 +43,7 @@ impl<'l> SegmentFile<'l> {
             .borrow()
             .segments
             .find(base_offset)
-            .is_none_or(|segment| segment.created && Position(segment.allocated) >= end)
+            .is_none_or(|segment| segment.created && Position::new(segment.allocated) >= end)
     }
 
     /// Returns the segment's file, allocated up to `end`, and its path.
@@ -110,13 +110,14 @@ impl<'l> SegmentFile<'l> {
     }
 
     /// Allocates the segment file up to byte `end`, and usually further.
-    async fn allocate(&self, file: &File, path: &Path, Position(end): Position) -> Result<(), IoFailure> {
+    async fn allocate(&self, file: &File, path: &Path, end: Position) -> Result<(), IoFailure> {
+        let end = end.get();
         let Self { log, base_offset } = *self;
         let allocated = log.state.borrow().segments.find(base_offset).map(|segment| segment.allocated);
         let Some(allocated) = allocated.filter(|allocated| *allocated < end) else { return Ok(()) };
         let (wanted, needed) = (self.allocation_target(allocated, end), end.next_multiple_of(PAGE));
         // The appends have already reserved the space that they need, so only the excess is reserved here.
-        let ahead = (wanted > needed).then(|| log.disk_space().claim_spare(wanted - needed)).flatten();
+        let ahead = (wanted > needed).then(|| log.files.disk_space().claim_spare(wanted - needed)).flatten();
         let mut target = if ahead.is_some() { wanted } else { needed };
         let from = allocated / PAGE * PAGE;
         let mut outcome = file.allocate(from, target - from, true).await.context("allocate", path);
@@ -135,7 +136,7 @@ impl<'l> SegmentFile<'l> {
     /// The next size of a file that has `allocated` bytes and needs `end`.
     fn allocation_target(&self, allocated: u64, end: u64) -> u64 {
         let Self { log, base_offset } = *self;
-        let spare = log.disk_space().spare_bytes();
+        let spare = log.files.disk_space().spare_bytes();
         let state = log.state.borrow();
         let full = u64::from(state.options.segment_bytes);
         // A free-space sample taken during the allocation counts it twice, which must not cause appends to be rejected.

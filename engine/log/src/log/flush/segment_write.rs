@@ -120,7 +120,7 @@ impl Write {
     /// Writes in pieces. On either route, each piece reaches the device before the next starts, so no dirty
     /// pages pile up.
     pub async fn perform(&self, file: &File, route: Route, piece_bytes: usize) -> std::io::Result<()> {
-        let (mut rest, mut position) = (self.pages(), self.position.0);
+        let (mut rest, mut position) = (self.pages(), self.position.get());
         loop {
             let piece = rest.split_to(piece_bytes.min(rest.len()));
             let last_page = if rest.is_empty() { self.last_page.clone() } else { Bytes::new() };

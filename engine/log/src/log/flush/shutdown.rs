@@ -20,7 +20,7 @@ impl Log {
     /// The first failed step.
     pub fn finish(self: &Rc<Self>) -> Boxed<'_, Result<(), IoFailure>> {
         Box::pin(async move {
-            self.unflushed_cause().map_or(Ok(()), Err)?;
+            self.state().unflushed_cause().map_or(Ok(()), Err)?;
             self.wait_direct().await;
             drop(self.files.lock_deletions().await);
             let _ = self.flush(Goal::Committed).await?;
@@ -43,7 +43,7 @@ impl Log {
                     .await?;
             }
             let reached = self.sync().await?;
-            self.note_synced(reached);
+            self.state_mut().note_synced(reached);
             Ok(())
         })
     }

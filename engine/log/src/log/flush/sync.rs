@@ -83,29 +83,6 @@ impl Log {
         // After a truncation the position may be of records that are gone.
         Ok(if content == self.files.content() { reached } else { self.state.borrow().synced() })
     }
-
-    /// Records that the segments are synced up to `position`.
-    pub fn note_synced(&self, position: LogPosition) {
-        let mut state = self.state.borrow_mut();
-        if state.offsets.sync(position) {
-            state.producers.transactions.forget_synced(position.offset);
-            state.journal.forget_evicted(Offset(position.offset));
-        }
-    }
-
-    /// Whether any committed data is not in a synced segment yet.
-    pub fn is_dirty(&self) -> bool {
-        let state = self.state.borrow();
-        state.offsets.synced_end() < state.offsets.committed()
-    }
-
-    /// Whether a checkpoint must sync this log, to free durable journal space or to let it switch lanes.
-    /// Other logs are synced in the background.
-    pub fn waits_for_checkpoint(&self) -> bool {
-        let is_durable =
-            |state: &LogState| state.journal.lane() == Lane::Durable || state.options.lane() == Lane::Durable;
-        self.is_dirty() && is_durable(&self.state.borrow())
-    }
 }
 
 /// Syncs what the log's [`Unsynced`](super::unsynced::Unsynced) lists, and strikes it off. A failed sync fences the volume.
@@ -162,7 +139,7 @@ impl<'l> Syncer<'l> {
 
     fn is_gone(&self, mark: SyncMark) -> bool {
         let log = self.log;
-        log.is_removed() || !log.has_segment(mark.segment)
+        log.is_removed() || !log.state().has_segment(mark.segment)
     }
 
     async fn segment(&self, mark: SyncMark) -> Result<(), IoFailure> {
@@ -233,5 +210,26 @@ impl<'l> Syncer<'l> {
         }
         log.state.borrow_mut().unsynced.trimmed_segment = None;
         Ok(())
+    }
+}
+
+impl LogState {
+    /// Whether any committed data is not in a synced segment yet.
+    pub fn is_dirty(&self) -> bool {
+        self.offsets.synced_end() < self.offsets.committed()
+    }
+
+    /// Whether a checkpoint must sync this log, to free durable journal space or to let it switch lanes.
+    /// Other logs are synced in the background.
+    pub fn waits_for_checkpoint(&self) -> bool {
+        self.is_dirty() && (self.journal.lane() == Lane::Durable || self.options.lane() == Lane::Durable)
+    }
+
+    /// Records that the segments are synced up to `position`.
+    pub fn note_synced(&mut self, position: LogPosition) {
+        if self.offsets.sync(position) {
+            self.producers.transactions.forget_synced(position.offset);
+            self.journal.forget_evicted(Offset::new(position.offset));
+        }
     }
 }

@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::state::LogPosition;
-use thalweg_engine_format::unit::{Offset, Position};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{IoContext, IoFailure};
 use thalweg_engine_io::reactor::sync::OwnedPermit;
 use thalweg_engine_io::reactor::{Boxed, File};
@@ -47,13 +47,6 @@ pub enum Written {
 }
 
 impl Log {
-    /// Whether a sealed chunk has to be flushed before it can be evicted, even if only the page that it shares with the next.
-    pub fn has_unwritten_chunk(&self) -> bool {
-        let state = self.state.borrow();
-        let last = state.tail.chunks().iter().rev().find(|chunk| chunk.sealed);
-        last.is_some_and(|chunk| chunk.end_offset > state.offsets.written_end())
-    }
-
     /// Writes the tail as far as `goal` says, and closes segments that were rolled.
     ///
     /// # Errors
@@ -109,7 +102,7 @@ impl Log {
             // Retry any trimming that failed during the last flush.
             trim_rolled_segments(self, &lock).await.inspect_err(|_| self.flusher.note_failure())?;
             let until = match goal {
-                Goal::Sealed => Offset(i64::MAX),
+                Goal::Sealed => Offset::MAX,
                 // Fix the target now, or continuous appends could keep the loop running forever.
                 goal => self.state.borrow().writable_end(goal),
             };
@@ -155,7 +148,7 @@ impl Log {
         let written = state.offsets.written();
         drop(state);
         if is_synced {
-            self.note_synced(written);
+            self.state_mut().note_synced(written);
         }
         Ok(())
     }
@@ -179,7 +172,7 @@ impl Flush<'_> {
         let outcome = self.write(write).await;
         log.flusher.note_write(&outcome);
         // Any other error clears the disk-full state too: this log may be the only one that could detect free space.
-        log.disk_space().set_full(outcome.as_ref().is_err_and(IoFailure::is_no_space));
+        log.files.disk_space().set_full(outcome.as_ref().is_err_and(IoFailure::is_no_space));
         let route = outcome?;
         write.parts().for_each(|part| self.note_part_written(part, route));
         Ok(())
@@ -252,7 +245,7 @@ impl Flush<'_> {
     async fn write_behind(&self, write: &Write, path: &Path, room: OwnedPermit) -> Result<(), IoFailure> {
         let log = self.log;
         let open = log.volume().write_behind.open(&log.io, path).await?;
-        let Position(position) = write.position;
+        let position = write.position.get();
         open.file
             .write_both(write.pages(), write.last_page.clone(), position, false)
             .await
@@ -264,7 +257,7 @@ impl Flush<'_> {
     fn note_part_written(&self, part: &Part, route: Route) {
         let log = self.log;
         let state = &mut *log.state.borrow_mut();
-        log.disk_space().flushed(part.fresh_bytes);
+        log.files.disk_space().flushed(part.fresh_bytes);
         let is_it = |chunk: &&mut Chunk| chunk.first_offset() == part.first_offset;
         let Some(chunk) = state.tail.chunks_mut().iter_mut().find(is_it) else { return };
         note_caching(log, chunk, part.from, part.to, route == Route::PageCache);
@@ -276,6 +269,12 @@ impl Flush<'_> {
 }
 
 impl LogState {
+    /// Whether a sealed chunk has to be flushed before it can be evicted, even if only the page that it shares with the next.
+    pub fn has_unwritten_chunk(&self) -> bool {
+        let last = self.tail.chunks().iter().rev().find(|chunk| chunk.sealed);
+        last.is_some_and(|chunk| chunk.end_offset > self.offsets.written_end())
+    }
+
     /// Plans the next write of data below offset `until`.
     fn next_write(&self, goal: Goal, until: Offset, may_merge: bool) -> Option<Write> {
         if self.history.is_truncating() {

@@ -25,12 +25,12 @@ impl Log {
         if !may_amend(self) {
             return volume.try_state_stored().await;
         }
-        let (amendment, truncations) = (current(self), self.truncations());
+        let (amendment, truncations) = (current(self), self.state().truncations());
         let ticket = volume.journal(Lane::Durable).submit_ahead(entry_of(&amendment)).ticket;
         self.state.borrow_mut().journal.note_amendment(ticket.clone());
         ticket.done().await?;
-        if truncations == self.truncations() {
-            self.state.borrow_mut().offsets.store_start(Offset(amendment.partition.log_start));
+        if truncations == self.state().truncations() {
+            self.state.borrow_mut().offsets.store_start(Offset::new(amendment.partition.log_start));
         }
         Ok(())
     }
@@ -49,8 +49,8 @@ pub(super) fn may_amend(log: &Log) -> bool {
         // Two truncations through checkpoints may have the same sequence, which would not tell their states apart.
         && log.with_state(|state| !state.history.is_truncating() && state.journal.takes_amendments())
         // Startup checks read the metadata log, and look for remote parts, without the journal.
-        && !log.is_metadata()
-        && !log.is_tiered()
+        && !log.id.is_metadata()
+        && !log.state().is_tiered()
         && !volume.disk_space().is_full()
         && volume.check_committing().is_ok()
         && volume.journals().next().is_some_and(|durable| has_room(durable))
@@ -59,7 +59,7 @@ pub(super) fn may_amend(log: &Log) -> bool {
 /// The log's entry as a checkpoint would have it now.
 pub(crate) fn current(log: &Log) -> Amendment {
     let partition = log.checkpoint_entry();
-    Amendment { identity: log.identity(partition.synced), partition }
+    Amendment { identity: log.state().identity(partition.synced), partition }
 }
 
 pub(crate) fn entry_of(amendment: &Amendment) -> Entry {
@@ -98,6 +98,6 @@ impl Drop for PendingChange {
             return self.log.close_to_appends();
         }
         self.log.state.borrow_mut().journal.end_change();
-        self.log.progress.changed.notify_all();
+        self.log.progress.wake_tasks();
     }
 }

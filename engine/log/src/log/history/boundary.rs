@@ -18,7 +18,11 @@ pub(super) async fn position_of(log: &Rc<Log>, offset: i64) -> Result<LogPositio
             // Usually a batch ends right before this one, which saves a scan of the segment.
             let end = found.base_offset.min(offset);
             if has_batch_at(log, end - 1).await? {
-                return Ok(LogPosition::new(segment.base_offset, Position(found.position), Offset(end)));
+                return Ok(LogPosition::new(
+                    segment.base_offset,
+                    Position::new(found.position),
+                    Offset::new(end),
+                ));
             }
         }
         let at = end_below(log, offset, offset).await?;

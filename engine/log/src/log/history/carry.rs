@@ -9,7 +9,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use thalweg_engine_format::batch::StoredBatch;
 use thalweg_engine_format::state::LogPosition;
-use thalweg_engine_format::unit::Sequence;
+use thalweg_engine_format::unit::{Offset, Sequence};
 use thalweg_engine_io::error::{IoFailure, Rejection};
 use thalweg_engine_journal::journal::Journal;
 use thalweg_engine_journal::journal::commit::Entry;
@@ -20,7 +20,7 @@ use crate::log::{Log, LogState};
 pub(super) struct Carried {
     /// Where the log ends without them.
     at: LogPosition,
-    end: i64,
+    end: Offset,
     /// Each batch, and the sequence of its commit once it is submitted.
     batches: Vec<(Entry, Sequence)>,
     /// The segment's last partial page before them.
@@ -29,7 +29,7 @@ pub(super) struct Carried {
 
 impl Carried {
     pub fn none(at: LogPosition) -> Carried {
-        Carried { at, end: at.offset, batches: Vec::new(), last_page: Vec::new() }
+        Carried { at, end: at.end(), batches: Vec::new(), last_page: Vec::new() }
     }
 
     /// Reads what the tail needs of the segment. Call it before the first [`push`](Self::push), on a log that is flushed.
@@ -41,20 +41,20 @@ impl Carried {
     /// Adds valid `batches` that have their offsets.
     pub fn push(&mut self, log: &Log, batches: &Bytes) -> Result<(), Rejection> {
         for StoredBatch { header, bytes, .. } in StoredBatch::all(batches) {
-            assert!(header.base_offset >= self.end, "a carried batch overlaps the log");
+            assert!(Offset::new(header.base_offset) >= self.end, "a carried batch overlaps the log");
             // No segment is rolled during a truncation.
             if header.last_offset - self.at.segment > i64::from(i32::MAX) {
                 return Err(Rejection::OffsetsExhausted);
             }
-            let (bytes, gap) = (batches.slice_ref(bytes), gap_between(self.end, header.base_offset));
+            let (bytes, gap) = (batches.slice_ref(bytes), gap_between(self.end.get(), header.base_offset));
             self.batches.push((Entry { partition: log.id, bytes, gap }, Sequence::NONE));
-            self.end = header.last_offset + 1;
+            self.end = Offset::after(header.last_offset);
         }
         Ok(())
     }
 
     /// The log end offset after them.
-    pub fn end(&self) -> i64 {
+    pub fn end(&self) -> Offset {
         self.end
     }
 
@@ -68,7 +68,7 @@ impl Carried {
 
     pub fn submit(&mut self, journal: &Journal) {
         for (entry, sequence) in &mut self.batches {
-            *sequence = Sequence(journal.submit_ahead(entry.clone()).sequence);
+            *sequence = Sequence::new(journal.submit_ahead(entry.clone()).sequence);
         }
     }
 

@@ -26,6 +26,7 @@ use thalweg_engine_format::unit::Offset;
 
 use super::Log;
 use super::tail::Chunk;
+use crate::log::LogState;
 
 #[derive(Default)]
 pub(crate) struct History {
@@ -54,12 +55,12 @@ impl History {
     }
 
     /// Records the last batch of a flushed chunk. `synced` is the offset up to which the log is synced.
-    pub fn note_flush(&mut self, chunk: &Chunk, Offset(synced): Offset) {
+    pub fn note_flush(&mut self, chunk: &Chunk, synced: Offset) {
         let Some((position, header)) = chunk.last_written_batch() else { return };
         if self.flushed.back().is_none_or(|(_, last)| last.base_offset < header.base_offset) {
             self.flushed.push_back((chunk.segment, Anchor::of(&header, position)));
         }
-        while self.flushed.get(1).is_some_and(|(_, next)| next.base_offset < synced) {
+        while self.flushed.get(1).is_some_and(|(_, next)| next.base_offset < synced.get()) {
             self.flushed.pop_front();
         }
     }
@@ -102,20 +103,21 @@ impl Log {
             open: state.producers.transactions.open_at(synced.offset),
             aborted: state.producers.transactions.unindexed(synced.offset),
             told: state.offsets.external_high_watermark(),
-            cut_below: state.journal.truncated_below.map(|sequence| sequence.0),
+            cut_below: state.journal.truncated_below.map(|sequence| sequence.get()),
         })
     }
+}
 
+impl LogState {
     /// The identity for a checkpoint with this synced position.
     pub fn identity(&self, synced: LogPosition) -> LogIdentity {
-        let state = self.state.borrow();
-        let last = state.history.flushed.iter().rev().find(|(_, anchor)| anchor.base_offset < synced.offset);
+        let last = self.history.flushed.iter().rev().find(|(_, anchor)| anchor.base_offset < synced.offset);
         let anchor = last.filter(|(segment, _)| *segment == synced.segment).map(|(_, anchor)| *anchor);
-        let first_kept = state.segments.first().map(|segment| segment.base_offset);
-        let first_file = first_kept.into_iter().chain(state.history.deleting.first().copied()).min();
-        let first_file = first_file.filter(|_| !state.history.is_truncating).unwrap_or(i64::MIN);
+        let first_kept = self.segments.first().map(|segment| segment.base_offset);
+        let first_file = first_kept.into_iter().chain(self.history.deleting.first().copied()).min();
+        let first_file = first_file.filter(|_| !self.history.is_truncating).unwrap_or(i64::MIN);
         let aborted_checksum =
-            Some(state.producers.transactions.aborted_checksum(state.local_start()..synced.offset));
-        LogIdentity { anchor, first_file, is_truncating: state.history.is_truncating, aborted_checksum }
+            Some(self.producers.transactions.aborted_checksum(self.local_start()..synced.offset));
+        LogIdentity { anchor, first_file, is_truncating: self.history.is_truncating, aborted_checksum }
     }
 }

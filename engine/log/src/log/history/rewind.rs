@@ -99,7 +99,7 @@ async fn remove_all_records(log: &Rc<Log>, lock: &AppendLock, next_offset: i64) 
     Truncation::of_all(log, lock, next_offset).run().await?;
     if log.flusher.forget_failure() {
         // The next write shows whether the disk is still full.
-        log.disk_space().set_full(false);
+        log.files.disk_space().set_full(false);
     }
     Ok(())
 }

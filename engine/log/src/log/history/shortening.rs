@@ -67,7 +67,7 @@ impl Shortening<'_> {
         if needs_checkpoint {
             volume.checkpoints.stale.set(true);
         }
-        if log.has_tail() {
+        if log.state().has_tail() {
             log.enqueue();
         }
         Ok(())
@@ -93,7 +93,7 @@ impl Shortening<'_> {
         if !volume.has_outside_readers.get() {
             return Ok(());
         }
-        let below = log.with_state(|state| state.journal.truncated_below[Lane::Durable.index()]).0;
+        let below = log.with_state(|state| state.journal.truncated_below[Lane::Durable.index()]).get();
         let path = directory.join(Truncated { generation: volume.generation(), below }.file_name());
         let files = log.io.list_dir(&directory).await.context("list", &directory)?;
         // The new file comes first, because a listing can miss a file that is being renamed.
@@ -105,7 +105,7 @@ impl Shortening<'_> {
 
     async fn truncate_files(&self) -> Result<(), IoFailure> {
         let Self { log, at, .. } = *self;
-        assert!(log.is_truncating(), "files are shortened outside a truncation");
+        assert!(log.state().is_truncating(), "files are shortened outside a truncation");
         let directory = log.directory();
         let is_created = log.state.borrow().active().created;
         if is_created {
@@ -131,7 +131,7 @@ impl Shortening<'_> {
             }
         }
         TransactionIndexes::of(log).trim(at.offset).await?;
-        if log.is_tiered() {
+        if log.state().is_tiered() {
             ExactSnapshots::of(log).unlist_above(at.offset).await?;
         }
         sync(&log.io, &directory).await?;

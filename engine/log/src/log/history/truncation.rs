@@ -49,7 +49,7 @@ impl Log {
         Box::pin(async move {
             let lock = self.quiesce().await?;
             if end >= self.end() {
-                self.forget_empty_epoch();
+                self.state_mut().forget_empty_epoch();
                 return Ok(self.end());
             }
             if end < self.log_start() {
@@ -92,15 +92,6 @@ impl Log {
         })
     }
 
-    pub fn is_truncating(&self) -> bool {
-        self.with_state(|state| state.history.is_truncating || state.journal.has_pending_change())
-    }
-
-    /// Changes with each truncation, after which an offset may have another record.
-    pub fn truncations(&self) -> u32 {
-        self.state.borrow().history.truncations
-    }
-
     /// Takes the append lock, and flushes and syncs all appended data.
     pub(super) async fn quiesce(self: &Rc<Self>) -> Result<AppendLock, AppendError> {
         let lock = self.appender.lock().await;
@@ -112,14 +103,14 @@ impl Log {
             // Cancel the move, because its copy has the records that are about to be truncated.
             relocation.stop();
         }
-        self.wait_for_replacement().await;
+        self.files.wait_for_swap().await;
         loop {
             self.check_appendable()?;
             self.wait_committed(self.end() - 1).await?;
             self.wait_direct().await;
             let _permit = self.volume().file_users.truncation().await;
             let reached = self.flush_and_sync().await?;
-            self.note_synced(reached);
+            self.state_mut().note_synced(reached);
             if reached.offset == self.end() {
                 return Ok(());
             }
@@ -170,7 +161,7 @@ impl<'l> Truncation<'l> {
         } else {
             self.at.offset
         };
-        start..self.carried.end()
+        start..self.carried.end().get()
     }
 
     /// Performs all steps.
@@ -251,7 +242,7 @@ impl<'l> Truncation<'l> {
             open: producers.transactions.open_at(at.offset),
             aborted: producers.transactions.unindexed(at.offset),
             told: before.high_watermark().map(|told| told.clamp(log_start, at.offset)),
-            cut_below: below.map(|sequence| sequence.0),
+            cut_below: below.map(|sequence| sequence.get()),
             ..before
         };
         let aborted_checksum = Some(producers.transactions.aborted_checksum(log_start..at.offset));
@@ -276,7 +267,7 @@ impl<'l> Truncation<'l> {
         log.files.invalidate(&log.cold);
         let mut guard = log.state.borrow_mut();
         let state = &mut *guard;
-        log.disk_space().discarded(state.tail.unwritten_bytes());
+        log.files.disk_space().discarded(state.tail.unwritten_bytes());
         while log.drop_front(state) {}
         state.journal.truncate(amended_below.unwrap_or_else(|| sequences_after_commits(&volume)));
         let is_full = matches!(remainder, Remainder::Nothing(_));
@@ -285,7 +276,7 @@ impl<'l> Truncation<'l> {
             Remainder::Nothing(predecessor) => state.truncate_fully(at, predecessor),
         };
         if amended_below.is_some() && is_full {
-            state.offsets.store_start(Offset(at.offset));
+            state.offsets.store_start(Offset::new(at.offset));
         }
         carried.append_to(log, state);
         drop(guard);
@@ -296,6 +287,15 @@ impl<'l> Truncation<'l> {
 }
 
 impl LogState {
+    pub fn is_truncating(&self) -> bool {
+        self.history.is_truncating || self.journal.has_pending_change()
+    }
+
+    /// Changes with each truncation, after which an offset may have another record.
+    pub fn truncations(&self) -> u32 {
+        self.history.truncations
+    }
+
     /// Truncates the state to `at`. Returns the base offsets of the segment files after it.
     fn truncate_to(&mut self, at: LogPosition, rebuilt: RebuiltProducers, now: Monotonic) -> Vec<i64> {
         let gone = self.segments.split_after(at.segment);
@@ -319,7 +319,7 @@ impl LogState {
     fn truncate_fully(&mut self, at: LogPosition, predecessor: Predecessor) -> Vec<i64> {
         let gone = self.segments.restart(Segment::new(at.segment, &self.options, 0));
         let Predecessor { remote_start, epochs, state } = predecessor;
-        self.offsets.restart(Offset(remote_start.unwrap_or(at.offset)), at);
+        self.offsets.restart(Offset::new(remote_start.unwrap_or(at.offset)), at);
         self.epochs = epochs;
         self.producers.replace(state);
         self.finish_truncation(at, gone)

@@ -66,7 +66,7 @@ impl SegmentIndex<'_> {
             return Ok(None);
         }
         let (times, max_timestamp) = (reader.index, reader.time_entry(reader.len().wrapping_sub(1)).await?);
-        let expected = segment.base_offset..log.cold_end(segment.base_offset);
+        let expected = segment.base_offset..log.state().cold_end(segment.base_offset);
         let unindexed = covered.saturating_sub(last.map_or(0, |last| u64::from(last.position)));
         let is_possible = last.is_some() == (offsets.bytes > 0)
             && last.is_none_or(|last| u64::from(last.position) < covered && expected.contains(&last.offset))

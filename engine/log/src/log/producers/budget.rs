@@ -12,7 +12,8 @@ use thalweg_engine_io::io::Monotonic;
 
 use super::LogProducers;
 use crate::bounds::{PRODUCER_STATE_BYTES, REFUSED_PRODUCER_WINDOW};
-use crate::log::Log;
+
+use crate::log::LogState;
 
 /// The memory that producer state takes, and its limit.
 #[derive(Debug)]
@@ -65,15 +66,6 @@ impl Drop for ProducerCharge {
     }
 }
 
-impl Log {
-    pub fn charge_producers_to(&self, budget: &Arc<ProducerBudget>) {
-        let mut state = self.state.borrow_mut();
-        state.producers.charge =
-            Some(ProducerCharge { budget: Arc::clone(budget), entries: 0, refused_at: None });
-        state.producers.recharge();
-    }
-}
-
 impl LogProducers {
     /// Checks that the producer is known, or that there is memory for it.
     pub(crate) fn admit(&mut self, claim: &ProducerSequence, now: Monotonic) -> io::Result<()> {
@@ -105,6 +97,14 @@ impl LogProducers {
 
     pub fn release_charge(&mut self) {
         self.charge = None;
+    }
+}
+
+impl LogState {
+    pub fn charge_producers_to(&mut self, budget: &Arc<ProducerBudget>) {
+        self.producers.charge =
+            Some(ProducerCharge { budget: Arc::clone(budget), entries: 0, refused_at: None });
+        self.producers.recharge();
     }
 }
 

@@ -11,6 +11,7 @@ use thalweg_engine_journal::segment_scan::SegmentScan;
 
 use super::transaction_index::TransactionIndexes;
 use crate::log::Log;
+use crate::log::LogState;
 use crate::log::read::seek::Seek;
 use crate::log::read::window::BatchLocation;
 use crate::log::tier::exact_snapshot::ExactSnapshots;
@@ -22,24 +23,6 @@ pub struct Rescan {
     /// The producer state at `from`. None if the log's producers and open transactions are correct and are kept.
     pub producers: Option<Producers>,
     pub open: Vec<OpenTransaction>,
-}
-
-impl Log {
-    pub fn active_base(&self) -> i64 {
-        self.state.borrow().active().base_offset
-    }
-
-    /// Bytes of all segments but the active one.
-    pub fn closed_bytes(&self) -> u64 {
-        self.size_bytes() - self.state.borrow().active().bytes
-    }
-
-    /// Whether there is any sign that a transactional producer has written to the log.
-    pub fn has_transactions(&self) -> bool {
-        let state = self.state.borrow();
-        !state.producers.transactions.is_empty()
-            || state.producers.table.entries().iter().any(|entry| entry.marker.is_some())
-    }
 }
 
 impl Rescan {
@@ -56,7 +39,7 @@ impl Rescan {
         let (producers, transactions) =
             (producers.unwrap_or_default(), Transactions::recovered(open, [], []));
         let mut found = LogSeed { producers, transactions, ..LogSeed::default() };
-        let known = log.aborted();
+        let known = log.state().aborted();
         if log.is_remote(from - 1) {
             // No batch on disk shows where a transaction began in the remote part.
             let stored =
@@ -68,7 +51,7 @@ impl Rescan {
             }
         }
         let mut kept_end = from;
-        let bases = log.segment_bases();
+        let bases = log.state().segment_bases();
         for (&base, next) in bases.iter().zip(bases.iter().skip(1).copied().chain([log.end()])) {
             if base >= from && !scan_segment(log, base, next, &known, &mut found).await? {
                 // A corrupt segment may hide aborts that the indexes list, so keep all known entries.
@@ -170,7 +153,7 @@ pub async fn rebuild_epochs(log: &Rc<Log>) -> Result<(), IoFailure> {
 
 /// The first batch that ends at or above `offset` and is not damaged.
 async fn readable_from(log: &Rc<Log>, offset: i64) -> Result<Option<BatchLocation>, IoFailure> {
-    let bases = log.segment_bases();
+    let bases = log.state().segment_bases();
     for &base in &bases[bases.partition_point(|base| *base <= offset).saturating_sub(1)..] {
         let Some(segment) = log.cold_segment(base) else { continue };
         match Seek::of(log, &segment).batch_with(offset.max(base)).await {
@@ -180,4 +163,21 @@ async fn readable_from(log: &Rc<Log>, offset: i64) -> Result<Option<BatchLocatio
         }
     }
     Ok(None)
+}
+
+impl LogState {
+    pub fn active_base(&self) -> i64 {
+        self.active().base_offset
+    }
+
+    /// Bytes of all segments but the active one.
+    pub fn closed_bytes(&self) -> u64 {
+        self.segments.bytes() - self.active().bytes
+    }
+
+    /// Whether there is any sign that a transactional producer has written to the log.
+    pub fn has_transactions(&self) -> bool {
+        !self.producers.transactions.is_empty()
+            || self.producers.table.entries().iter().any(|entry| entry.marker.is_some())
+    }
 }

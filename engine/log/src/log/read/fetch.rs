@@ -42,7 +42,7 @@ impl Log {
         {
             return Ok((slice, Some(range)));
         }
-        let (content, is_cold) = (self.files.content(), !self.is_in_tail(request.offset));
+        let (content, is_cold) = (self.files.content(), !self.state().is_in_tail(request.offset));
         let mut slice = self.read_isolated(request, isolation).await?;
         if !is_cold || slice.total_bytes < SEND_FILE_BYTES_MIN {
             return Ok((slice, None));
@@ -124,7 +124,7 @@ impl FileFetch<'_> {
             let Candidate { segment, prefix_end, span, .. } = &candidate;
             let Ok(file) = segment.volume.files.open_buffered(&segment.path).await else { return Ok(None) };
             let read = Read::below(log, request, isolation, *prefix_end);
-            if !log.is_in_tail(request.offset) {
+            if !log.state().is_in_tail(request.offset) {
                 let cost_bytes = span.bytes as usize / CACHED_READ_COST_SHARE;
                 log.cold.throttle(cost_bytes, read.max_delay()).await;
             }
@@ -160,7 +160,7 @@ impl FileFetch<'_> {
             return None;
         }
         let file = segment.volume.files.share(&segment.path, file)?;
-        log.keep_bytes_below(span.next_offset);
+        log.files.note_sent_below(span.next_offset);
         log.cold.count_sent_from_file(span.bytes as usize);
         Some(FileRange { file, path: segment.path, span, trust })
     }

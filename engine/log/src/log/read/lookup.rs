@@ -15,6 +15,7 @@ use thalweg_protocol::batch::{BatchView, Codec, Records, TimestampType};
 
 use super::slice::joined;
 use crate::bounds::LOOKUP_RECORDS_PER_TURN;
+use crate::log::LogState;
 use crate::log::index::search::{later, max_timestamp, time_hints};
 use crate::log::{Isolation, Log, ReadRequest};
 
@@ -66,10 +67,6 @@ impl Log {
     pub fn max_timestamp(self: &Rc<Self>) -> Boxed<'_, Result<Option<TimestampedOffset>, ReadError>> {
         Box::pin(async move { self.look_up_timestamp(None, Isolation::Uncommitted).await })
     }
-
-    pub fn segment_bases(&self) -> Vec<i64> {
-        self.state.borrow().segments.iter().map(|segment| segment.base_offset).collect()
-    }
 }
 
 /// A search among the records that one reader may see.
@@ -81,7 +78,8 @@ struct TimestampLookup<'l> {
 impl TimestampLookup<'_> {
     async fn first_from(&self, timestamp_ms: i64) -> Result<Option<TimestampedOffset>, ReadError> {
         let log = self.log;
-        for base_offset in log.segment_bases() {
+        let bases = log.state().segment_bases();
+        for base_offset in bases {
             let Some(max) = max_timestamp(log, base_offset).await? else { continue };
             if max.timestamp >= timestamp_ms {
                 let hints = time_hints(log, base_offset, timestamp_ms).await?;
@@ -98,7 +96,8 @@ impl TimestampLookup<'_> {
     async fn greatest(&self) -> Result<Option<TimestampedOffset>, ReadError> {
         let log = self.log;
         let mut greatest = None;
-        for base_offset in log.segment_bases() {
+        let bases = log.state().segment_bases();
+        for base_offset in bases {
             greatest = later(greatest, max_timestamp(log, base_offset).await?);
         }
         let Some(greatest) = greatest else { return Ok(None) };
@@ -186,4 +185,10 @@ fn unreadable(log: &Log, offset: i64, what: &str) -> ReadError {
     let corruption = Corruption { path: log.directory(), position: 0, offset, what: what.to_string() };
     tracing::error!(event = "segment_corrupt", "{}: {corruption}", log.name);
     ReadError::Corrupt(corruption)
+}
+
+impl LogState {
+    pub fn segment_bases(&self) -> Vec<i64> {
+        self.segments.iter().map(|segment| segment.base_offset).collect()
+    }
 }

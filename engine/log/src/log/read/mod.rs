@@ -22,6 +22,7 @@ use self::ends::ReadEnds;
 use self::walk::Resumption;
 use super::Log;
 use crate::bounds::{READER_FORGOTTEN_AFTER, READER_LAGGING_FOR, READER_SILENT_AFTER};
+use crate::log::LogState;
 
 /// The recent activity of a log's consumers and followers.
 #[derive(Default)]
@@ -50,12 +51,14 @@ impl Log {
     pub fn note_fetch(&self, offset: i64) {
         let now = self.io.cached_now();
         self.reader.last_fetch.set(Some((now, offset)));
-        if offset < self.end() && !self.is_in_tail(offset) {
+        if offset < self.end() && !self.state().is_in_tail(offset) {
             self.reader.last_behind.set(Some(now));
         }
     }
+}
 
+impl LogState {
     fn is_in_tail(&self, offset: i64) -> bool {
-        self.state.borrow().tail.reaches(Offset(offset))
+        self.tail.reaches(Offset::new(offset))
     }
 }

@@ -103,7 +103,7 @@ impl Log {
         if offset >= end {
             return Some(0);
         }
-        state.tail.bytes_from(Offset(offset), Offset(end))
+        state.tail.bytes_from(Offset::new(offset), Offset::new(end))
     }
 
     /// Runs a read of segment files, and retries it if they changed meanwhile.
@@ -124,11 +124,11 @@ impl Log {
         &self,
         read: impl AsyncFnOnce() -> Result<T, ReadError>,
     ) -> Result<Option<T>, ReadError> {
-        if let Some(corruption) = self.half_replaced() {
+        if let Some(corruption) = self.files.failed_swap() {
             return Err(corruption.into());
         }
         if self.files.is_swapping() {
-            self.wait_for_replacement().await;
+            self.files.wait_for_swap().await;
             return Ok(None);
         }
         self.check_readable()?;
@@ -169,19 +169,6 @@ impl Log {
         position: u64,
     ) -> Result<Option<BatchLocation>, ReadError> {
         SegmentWindow::new(self, segment, position).header(position).await
-    }
-
-    /// The offset after the last batch that a segment's file can hold. No CRC covers a base offset, so this
-    /// bound detects a corrupt one.
-    pub(crate) fn cold_end(&self, base_offset: i64) -> i64 {
-        let state = self.state.borrow();
-        let next = state.segments.base_after(base_offset).unwrap_or(state.end());
-        let written = state.offsets.written();
-        if written.segment == base_offset { next.min(written.offset) } else { next }
-    }
-
-    pub(crate) fn is_closed(&self, base_offset: i64) -> bool {
-        self.state.borrow().segments.find(base_offset).is_some_and(|segment| segment.phase != Phase::Active)
     }
 
     pub(crate) fn damage(&self, segment: &ColdSegment, position: u64, offset: i64, what: &str) -> ReadError {
@@ -240,15 +227,15 @@ impl<'l> Read<'l> {
             return Ok(Some(slice));
         }
         let tail = state.tail.read(
-            Offset(request.offset),
-            Offset(visible_end),
+            Offset::new(request.offset),
+            Offset::new(visible_end),
             request.max_bytes,
             request.at_least_one,
         );
         let Some(slices) = tail else { return Ok(None) };
         for part in slices {
             slice.total_bytes += part.bytes.len();
-            slice.next_offset = part.next_offset.0;
+            slice.next_offset = part.next_offset.get();
             slice.bytes.push(part.bytes);
         }
         if !request.once {
@@ -379,6 +366,18 @@ pub(crate) fn joined(parts: Vec<Bytes>) -> Bytes {
 }
 
 impl LogState {
+    /// The offset after the last batch that a segment's file can hold. No CRC covers a base offset, so this
+    /// bound detects a corrupt one.
+    pub(crate) fn cold_end(&self, base_offset: i64) -> i64 {
+        let next = self.segments.base_after(base_offset).unwrap_or(self.end());
+        let written = self.offsets.written();
+        if written.segment == base_offset { next.min(written.offset) } else { next }
+    }
+
+    pub(crate) fn is_closed(&self, base_offset: i64) -> bool {
+        self.segments.find(base_offset).is_some_and(|segment| segment.phase != Phase::Active)
+    }
+
     fn empty_slice(&self, offset: i64, isolation: Isolation) -> LogSlice {
         LogSlice {
             log_start: self.log_start(),

@@ -70,7 +70,7 @@ impl<'a> Walk<'a> {
                 return Ok(Some(Step::Batch(found)));
             }
             // Preallocated space: no offset is missing.
-            Ok(None) if self.end >= self.log.cold_end(self.segment.base_offset) => return Ok(None),
+            Ok(None) if self.end >= self.log.state().cold_end(self.segment.base_offset) => return Ok(None),
             Ok(None) => ZEROS.to_owned(),
             Err(ReadError::Corrupt(Corruption { what, .. })) => what,
             Err(error) => return Err(error),
@@ -111,7 +111,7 @@ impl<'a> Walk<'a> {
         if let Some(known) = log.reader.last_damage.get().filter(|known| known.key == key) {
             return Ok(known);
         }
-        let next = log.cold_end(segment.base_offset);
+        let next = log.state().cold_end(segment.base_offset);
         let _permit = log.cold.read_permit(&segment.volume).await;
         let mut scan = SegmentScan::open_at(&log.io, &segment.path, segment.valid).await?;
         scan.position = position;

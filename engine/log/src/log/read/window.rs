@@ -94,7 +94,7 @@ impl<'a> SegmentWindow<'a> {
         let header = match BatchHeader::decode(header) {
             Ok(header) => header,
             // Zeros are either preallocated space or corruption. Only a `Walk` can distinguish them.
-            Err(_) if header.iter().all(|byte| *byte == 0) && log.is_closed(segment.base_offset) => {
+            Err(_) if header.iter().all(|byte| *byte == 0) && log.state().is_closed(segment.base_offset) => {
                 let failure = log.failed_sync(segment.base_offset, position);
                 return failure.map_or(Ok(None), |failure| Err(failure.into()));
             }
@@ -107,8 +107,8 @@ impl<'a> SegmentWindow<'a> {
                 "batch of {total} bytes exceeds the {left} bytes left in the segment"
             )));
         }
-        let offsets = segment.base_offset..log.cold_end(segment.base_offset);
-        log.check_offsets_and_epoch(&header, offsets).map_err(fault)?;
+        let offsets = segment.base_offset..log.state().cold_end(segment.base_offset);
+        log.state().check_offsets_and_epoch(&header, offsets).map_err(fault)?;
         Ok(Some(BatchLocation { position, total, base_offset, last_offset, max_timestamp, header }))
     }
 

@@ -23,7 +23,7 @@ impl Log {
     /// advances to it as they are committed here. A lower offset replaces a higher one, since a replica may
     /// have joined the ISR.
     pub fn set_replicated(&self, offset: i64) {
-        self.state.borrow_mut().offsets.set_replicated(Offset(offset));
+        self.state.borrow_mut().offsets.set_replicated(Offset::new(offset));
         self.advance_high_watermark(offset);
     }
 
@@ -58,8 +58,9 @@ impl Log {
 impl LogState {
     fn has_committed_in(&self, epoch: i32) -> bool {
         let last = self.epochs.starts().last();
-        last.is_some_and(|last| last.epoch == epoch && Offset(last.start_offset) < self.offsets.committed())
-            || Canary::FirstBatchReplicatedEarly.is_active()
+        last.is_some_and(|last| {
+            last.epoch == epoch && Offset::new(last.start_offset) < self.offsets.committed()
+        }) || Canary::FirstBatchReplicatedEarly.is_active()
     }
 
     /// Whether raising the log start offset to `offset` would break the module's invariant.

@@ -15,6 +15,7 @@ use thalweg_engine_io::error::{AppendError, Rejection};
 use thalweg_engine_journal::journal::Lane;
 
 use super::wide_gap::{cross_gap, is_behind_wide_gap};
+use crate::log::append::Admission;
 use crate::log::append::produce::NewBatch;
 use crate::log::history::truncation::append_error;
 use crate::log::{Isolation, Log, LogState, ReadRequest};
@@ -22,7 +23,7 @@ use crate::log::{Isolation, Log, LogState, ReadRequest};
 impl Log {
     /// Whether the log's disk has room for an append.
     pub fn has_disk_space(&self) -> bool {
-        !matches!(self.check_room(self.claim(), 0), Err(AppendError::NoSpace { .. }))
+        !matches!(Admission::to(self).check(0), Err(AppendError::NoSpace { .. }))
     }
 
     /// Compares this replica from offset `from` with the leader's `batches`, byte for byte, and truncates it
@@ -64,8 +65,8 @@ impl Log {
     /// batches before it stay. If the offsets are out of order, no batch is appended.
     pub async fn append_as_follower(self: &Rc<Self>, batches: Bytes) -> Result<i64, AppendError> {
         self.check_appendable()?;
-        let claim = self.claim();
-        self.check_room(claim, batches.len())?;
+        let admission = Admission::to(self);
+        admission.check(batches.len())?;
         check_order(&batches)?;
         // DeleteRecords may leave the leader's log start offset inside a batch. An empty replica then starts
         // at that batch's base offset.
@@ -76,7 +77,7 @@ impl Log {
         {
             self.truncate_to(first.header.base_offset).await?;
         }
-        let mut lock = self.lock_unless_full(claim).await?;
+        let mut lock = admission.lock().await?;
         if self.appender.must_switch_lane(&lock) {
             self.change_lane(&lock).await?;
         }
@@ -103,17 +104,12 @@ impl Log {
             if self.should_leave_journal() {
                 lock = self.leave_journal(lock).await;
             }
-            if self.tails.is_full() {
-                self.wait_for_memory(claim).await?;
-            }
-            let admitted = self.volume().admit(claim, batch.len()).await?;
-            if !self.is_tail_ready() {
+            let admitted = admission.admit(batch.len()).await?;
+            if !self.state().is_tail_ready() {
                 self.prepare_tail().await?;
             }
             self.check_appendable()?;
-            if !self.disk_space().has_credit(batch.len() as u64) {
-                self.check_room(claim, batch.len())?;
-            }
+            admission.confirm(batch.len())?;
             has_gaps |= base_offset > self.end();
             let place = BatchOffsets { base_offset, last_offset, timestamp_ms: copied.header.max_timestamp };
             let produced = copied.view().and_then(|view| Produced::of(&view));
@@ -129,7 +125,8 @@ impl Log {
             // When recovery scans the segments, it would mistake an offset gap for lost data, so checkpoint
             // past the gap.
             let lock = self.appender.lock().await;
-            self.note_synced(self.flush_and_sync().await?);
+            let reached = self.flush_and_sync().await?;
+            self.state_mut().note_synced(reached);
             drop(lock);
             Box::pin(self.volume().try_state_stored()).await?;
         }

@@ -14,6 +14,7 @@ use thalweg_protocol::batch::MAGIC;
 
 use super::{Isolation, Log};
 use crate::canary::Canary;
+use crate::log::LogState;
 
 pub use role::LogRole;
 pub(crate) use role::Replica;
@@ -30,9 +31,9 @@ impl Log {
             let end = state.end();
             state.epochs.assign(epoch, end);
         } else {
-            self.forget_empty_epoch();
+            self.state_mut().forget_empty_epoch();
         }
-        self.announce_role(&self.state.borrow());
+        self.progress.announce_role(&self.state(), self.role());
     }
 
     /// The role that the last [`begin_epoch`](Self::begin_epoch) has set.
@@ -43,15 +44,6 @@ impl Log {
     /// As [`wait_past`](Self::wait_past), and also resolves when the log no longer has this `role`.
     pub async fn wait_past_in(&self, role: LogRole, offset: i64, isolation: Isolation) {
         self.wait_until(|state| state.visible_end(isolation) > offset || self.role() != role).await;
-    }
-
-    /// Drops an epoch in which this broker led and wrote nothing. No other log has it, so every leader would answer a fetch in
-    /// it with a divergence that no truncation removes.
-    pub(super) fn forget_empty_epoch(&self) {
-        if !Canary::EmptyEpochKept.is_active() {
-            let state = &mut *self.state.borrow_mut();
-            state.epochs.truncate_from_end(state.end());
-        }
     }
 
     /// Sets whether replication controls the high watermark, through
@@ -68,7 +60,7 @@ impl Log {
     /// Advances the high watermark to `offset`, as far as this replica has the records.
     pub fn advance_high_watermark(&self, offset: i64) {
         let mut state = self.state.borrow_mut();
-        if state.offsets.advance_high_watermark(Offset(offset)) {
+        if state.offsets.advance_high_watermark(Offset::new(offset)) {
             state.settle_transactions();
             self.announce_progress(&state);
         }
@@ -109,7 +101,9 @@ impl Log {
     pub fn epoch_of(&self, offset: i64) -> i32 {
         self.state.borrow().epochs.at(offset)
     }
+}
 
+impl LogState {
     /// Checks a stored batch's offsets and leader epoch, which no CRC covers. Any epoch passes where the epoch
     /// cache is not exact.
     pub fn check_offsets_and_epoch(&self, header: &BatchHeader, range: Range<i64>) -> Result<(), String> {
@@ -117,8 +111,16 @@ impl Log {
         if !range.contains(&first) || !range.contains(&last) {
             return Err(format!("batch offsets {first} to {last} are outside the expected range {range:?}"));
         }
-        let expected = self.state.borrow().epochs.exactly_at(first);
+        let expected = self.epochs.exactly_at(first);
         let other = expected.filter(|epoch| header.format == MAGIC && *epoch != leader_epoch);
         other.map_or(Ok(()), |epoch| Err(format!("batch has leader epoch {leader_epoch}, expected {epoch}")))
+    }
+
+    /// Drops an epoch in which this broker led and wrote nothing. No other log has it, so every leader would answer a fetch in
+    /// it with a divergence that no truncation removes.
+    pub(super) fn forget_empty_epoch(&mut self) {
+        if !Canary::EmptyEpochKept.is_active() {
+            self.epochs.truncate_from_end(self.end());
+        }
     }
 }

@@ -28,10 +28,11 @@ pub(super) fn cross_gap<'a>(
     base_offset: i64,
 ) -> Boxed<'a, Result<(), AppendError>> {
     Box::pin(async move {
-        log.wait_for_replacement().await;
+        log.files.wait_for_swap().await;
         log.wait_committed(log.end() - 1).await?;
         log.wait_direct().await;
-        log.note_synced(log.flush_and_sync().await?);
+        let reached = log.flush_and_sync().await?;
+        log.state_mut().note_synced(reached);
         roll_to(log, base_offset).await?;
         // The roll cannot be undone, so retry. Without the checkpoint, recovery would find offsets missing
         // before the next commit.
@@ -58,13 +59,14 @@ async fn roll_to(log: &Log, base_offset: i64) -> Result<(), AppendError> {
     while log.drop_front(state) {}
     state.tail.forget_carry();
     state.segments.roll(Segment::new(base_offset, &state.options, log.io.random()));
-    state.offsets.append(Offset(base_offset));
-    state.offsets.commit(Offset(base_offset));
+    state.offsets.append(Offset::new(base_offset));
+    state.offsets.commit(Offset::new(base_offset));
     state.offsets.write(LogPosition::start_of(base_offset));
     Ok(())
 }
 
 async fn checkpoint_end(log: &Rc<Log>) -> Result<(), IoFailure> {
-    log.note_synced(log.flush_and_sync().await?);
+    let reached = log.flush_and_sync().await?;
+    log.state_mut().note_synced(reached);
     log.volume().try_state_stored().await
 }

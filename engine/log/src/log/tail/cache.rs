@@ -214,7 +214,7 @@ impl TailCache {
         let keeps_chunks = |log: Rc<Log>| {
             drop_idle_chunks(&log);
             self.note_last_chunk(&log);
-            log.has_tail()
+            log.state().has_tail()
         };
         let mut tracked = self.tracked.borrow_mut();
         let from = self.trim_from.get().map_or(Bound::Unbounded, Bound::Included);

@@ -8,10 +8,10 @@ use thalweg_engine_format::state::LogPosition;
 use thalweg_engine_format::unit::{Offset, Position};
 use thalweg_engine_io::error::{AppendError, IoContext, IoFailure};
 use thalweg_engine_io::io::{AlignedBuf, PAGE_BYTES};
-use thalweg_engine_journal::disk::Claim;
 
 use super::{Chunk, ChunkRequest};
 use crate::bounds::{CHUNK_BYTES_MIN, CHUNK_IDLE_MS};
+use crate::log::append::Admission;
 use crate::log::{Log, LogState};
 
 impl Log {
@@ -68,10 +68,6 @@ impl Log {
         true
     }
 
-    pub fn has_tail(&self) -> bool {
-        !self.state.borrow().tail.chunks().is_empty()
-    }
-
     /// Reads the active segment's last partial page, with which the next chunk must start.
     pub(crate) async fn load_carry(self: &Rc<Self>) -> Result<(), AppendError> {
         let _lock = self.flusher.lock().await;
@@ -85,12 +81,12 @@ impl Log {
     /// Reads the part of a segment's page that precedes `at`.
     pub(crate) async fn read_last_page(&self, at: LogPosition) -> Result<Vec<u8>, IoFailure> {
         let path = self.files.path_of(FileKind::Log, at.segment);
-        let (page, wanted) = Position(at.position).split_page();
+        let (page, wanted) = Position::new(at.position).split_page();
         if wanted == 0 {
             return Ok(Vec::new());
         }
         let file = self.volume().files.open(&path).await?;
-        let (read, buf) = file.read_at(AlignedBuf::zeroed(PAGE_BYTES), PAGE_BYTES, page.0).await;
+        let (read, buf) = file.read_at(AlignedBuf::zeroed(PAGE_BYTES), PAGE_BYTES, page.get()).await;
         let read = read.context("read", &path)?;
         if read < wanted {
             let error = std::io::Error::from(ErrorKind::UnexpectedEof);
@@ -132,7 +128,10 @@ pub(super) fn has_large_last_chunk(log: &Log) -> bool {
         let chunks = state.tail.chunks();
         chunks.len() == 1 && chunks[0].capacity() > CHUNK_BYTES_MIN
     };
-    log.with_state(is_large) && log.claim() == Claim::Spare && !log.is_failing() && !log.is_removed()
+    log.with_state(is_large)
+        && Admission::to(log).has_backpressure()
+        && !log.is_failing()
+        && !log.is_removed()
 }
 
 /// Evicts the whole tail if it is committed and written, and returns whether it did. The last partial page stays in
@@ -145,4 +144,10 @@ pub(super) fn evict_tail(log: &Log) -> bool {
     state.tail.keep_last_page(state.offsets.written());
     while log.drop_front(state) {}
     true
+}
+
+impl LogState {
+    pub fn has_tail(&self) -> bool {
+        !self.tail.chunks().is_empty()
+    }
 }

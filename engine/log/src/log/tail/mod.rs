@@ -126,7 +126,7 @@ impl Chunk {
         let after = self.marks.partition_point(|mark| mark.start as usize <= byte);
         match after.checked_sub(1).and_then(|at| self.marks.get(at)) {
             Some(mark) => (mark.start as usize, mark.base_offset),
-            None => (self.carry.min(byte), Offset(i64::MIN)),
+            None => (self.carry.min(byte), Offset::new(i64::MIN)),
         }
     }
 
@@ -139,7 +139,7 @@ impl Chunk {
     /// The file position and header of the batch at `mark`.
     fn batch_at(&self, mark: &Mark) -> Option<(u64, BatchHeader)> {
         let header = BatchHeader::decode(&self.region.filled_bytes()[mark.start as usize..]).ok()?;
-        Some((self.file_start.0 + u64::from(mark.start), header))
+        Some((self.file_start.get() + u64::from(mark.start), header))
     }
 
     /// The segment positions and headers of the batches that start within this range of the chunk.
@@ -245,7 +245,7 @@ impl Tail {
     pub fn needs_carry(&self, at: LogPosition) -> bool {
         self.open_chunk(at.segment).is_none()
             && !self.has_carry(at)
-            && !Position(at.position).is_page_aligned()
+            && !Position::new(at.position).is_page_aligned()
     }
 
     fn has_carry(&self, at: LogPosition) -> bool {
@@ -273,7 +273,7 @@ impl Tail {
     pub fn open(&mut self, at: LogPosition, wanted: ChunkRequest, now: Monotonic) {
         let (segment, has_carry) = (at.segment, self.has_carry(at));
         let carry = self.carry.take().filter(|_| has_carry);
-        let (file_start, carried) = Position(at.position).split_page();
+        let (file_start, carried) = Position::new(at.position).split_page();
         let bytes_wanted = (carried + wanted.bytes).max(self.size_next(now, wanted));
         let region = SharedRegion::with_capacity(bytes_wanted);
         let mut counted_from = carried;
@@ -301,7 +301,7 @@ impl Tail {
             region,
             marks: Vec::new(),
             base_offset: None,
-            end_offset: Offset(at.offset),
+            end_offset: Offset::new(at.offset),
             sealed: false,
             continued: false,
             // This chunk must write a carry from the previous chunk. A carry from disk is already written.
@@ -515,8 +515,12 @@ mod tests {
             if !tail.has_room(0, *size) {
                 tail.open(LogPosition { segment: 0, position, offset }, request(*size), NOW);
             }
-            let mark = Mark { base_offset: Offset(offset), start: 0, sequence: Sequence(offset as u64 + 1) };
-            tail.append(&vec![offset as u8; *size], mark, Offset(offset + 1), |_| (), NOW);
+            let mark = Mark {
+                base_offset: Offset::new(offset),
+                start: 0,
+                sequence: Sequence::new(offset as u64 + 1),
+            };
+            tail.append(&vec![offset as u8; *size], mark, Offset::new(offset + 1), |_| (), NOW);
             position += *size as u64;
         }
         tail
@@ -529,13 +533,13 @@ mod tests {
     #[test]
     fn reads_return_whole_batches_within_bounds() {
         let tail = filled(&[100, 200, 300]);
-        assert_eq!(lengths(tail.read(Offset(0), Offset(3), 1000, false)), [600]);
-        assert_eq!(lengths(tail.read(Offset(0), Offset(3), 300, false)), [300]);
-        assert_eq!(lengths(tail.read(Offset(1), Offset(3), 299, false)), [200]);
-        assert_eq!(lengths(tail.read(Offset(2), Offset(3), 10, false)), [] as [usize; 0]);
-        assert_eq!(lengths(tail.read(Offset(2), Offset(3), 10, true)), [300]);
-        assert_eq!(lengths(tail.read(Offset(0), Offset(1), 1000, true)), [100]);
-        assert_eq!(lengths(tail.read(Offset(3), Offset(3), 1000, true)), [] as [usize; 0]);
+        assert_eq!(lengths(tail.read(Offset::new(0), Offset::new(3), 1000, false)), [600]);
+        assert_eq!(lengths(tail.read(Offset::new(0), Offset::new(3), 300, false)), [300]);
+        assert_eq!(lengths(tail.read(Offset::new(1), Offset::new(3), 299, false)), [200]);
+        assert_eq!(lengths(tail.read(Offset::new(2), Offset::new(3), 10, false)), [] as [usize; 0]);
+        assert_eq!(lengths(tail.read(Offset::new(2), Offset::new(3), 10, true)), [300]);
+        assert_eq!(lengths(tail.read(Offset::new(0), Offset::new(1), 1000, true)), [100]);
+        assert_eq!(lengths(tail.read(Offset::new(3), Offset::new(3), 1000, true)), [] as [usize; 0]);
     }
 
     #[test]
@@ -545,11 +549,11 @@ mod tests {
         assert!(tail.chunks().len() > 1);
         for pair in tail.chunks().iter().collect::<Vec<_>>().windows(2) {
             let [before, after] = pair else { unreachable!() };
-            assert!(before.continued && after.file_start.0 % PAGE_BYTES as u64 == 0);
-            let overlap = usize::try_from(after.file_start.0 - before.file_start.0).unwrap();
+            assert!(before.continued && after.file_start.get() % PAGE_BYTES as u64 == 0);
+            let overlap = usize::try_from(after.file_start.get() - before.file_start.get()).unwrap();
             assert_eq!(before.view(overlap, before.filled()), after.view(0, after.carry));
         }
-        let total: usize = lengths(tail.read(Offset(0), Offset(12), usize::MAX, true)).iter().sum();
+        let total: usize = lengths(tail.read(Offset::new(0), Offset::new(12), usize::MAX, true)).iter().sum();
         assert_eq!(total, 12 * size);
     }
 
@@ -561,8 +565,8 @@ mod tests {
             tail.open(LogPosition::start_of(segment), request(100), NOW);
             tail.append(
                 &[0; 100],
-                Mark { base_offset: Offset(segment), start: 0, sequence: Sequence(1) },
-                Offset(segment + 1),
+                Mark { base_offset: Offset::new(segment), start: 0, sequence: Sequence::new(1) },
+                Offset::new(segment + 1),
                 |_| (),
                 NOW,
             );
@@ -574,7 +578,7 @@ mod tests {
     #[test]
     fn an_offset_maps_to_the_commit_that_holds_its_batch() {
         let tail = filled(&[10, 10, 10]);
-        assert_eq!(tail.sequence_from(Offset(1)), Some(Sequence(2)));
-        assert_eq!(tail.sequence_from(Offset(3)), None);
+        assert_eq!(tail.sequence_from(Offset::new(1)), Some(Sequence::new(2)));
+        assert_eq!(tail.sequence_from(Offset::new(3)), None);
     }
 }

@@ -223,7 +223,7 @@ impl LogState {
     /// Takes the snapshot at the log end offset, where the active segment is about to end.
     pub(crate) fn take_snapshot_for_roll(&mut self) {
         if let Some(tier) = &mut self.tier {
-            let end = self.offsets.end().0;
+            let end = self.offsets.end().get();
             tier.rolled.push((end, self.producers.snapshot(end)));
         }
     }

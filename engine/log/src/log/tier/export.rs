@@ -113,7 +113,7 @@ impl SegmentCursor {
     pub async fn open(log: &Rc<Log>, base_offset: i64) -> Result<SegmentCursor, ReadError> {
         log.check_unchanged(log.files.content(), base_offset)?;
         let segment = log.cold_segment(base_offset).ok_or(ReadError::Removed)?;
-        let next_offset = log.cold_end(base_offset);
+        let next_offset = log.state().cold_end(base_offset);
         let last = Seek::of(log, &segment).batch_with(next_offset - 1).await;
         log.check_unchanged(segment.content, base_offset)?;
         let bytes = last?.map_or(segment.valid, |last| last.end());
@@ -188,7 +188,7 @@ impl Log {
     /// Otherwise as [`read`](Self::read).
     pub fn export_segment(self: &Rc<Self>, base_offset: i64) -> Boxed<'_, Result<SegmentExport, ReadError>> {
         Box::pin(async move {
-            self.wait_for_replacement().await;
+            self.files.wait_for_swap().await;
             let content = self.files.content();
             let export = SegmentExport::start(self, base_offset).await;
             self.check_unchanged(content, base_offset)?;
@@ -223,11 +223,11 @@ async fn checkpoint_closed_segments(log: &Rc<Log>) -> Result<(), IoFailure> {
     if end <= offsets.checkpointed().offset || log.is_closing() || volume.failure().is_some() {
         return Ok(());
     }
-    if end > offsets.synced().offset && !log.waits_for_checkpoint() {
+    if end > offsets.synced().offset && !log.state().waits_for_checkpoint() {
         // A checkpoint does not sync a log without `durability=disk`.
         let synced = log.shielded("flush for an upload", async |log| {
             let _ = log.write_out(Goal::Committed).await?;
-            log.sync_in_background().await.map(|reached| log.note_synced(reached))
+            log.sync_in_background().await.map(|reached| log.state_mut().note_synced(reached))
         });
         synced.await?;
     }

@@ -56,7 +56,7 @@ impl Log {
     /// Whether `offset` is only in remote storage. A read of it fails with [`ReadError::OutOfRange`].
     pub fn is_remote(&self, offset: i64) -> bool {
         let offsets = &self.state.borrow().offsets;
-        (offsets.log_start()..offsets.local_start()).contains(&Offset(offset))
+        (offsets.log_start()..offsets.local_start()).contains(&Offset::new(offset))
     }
 
     /// Delays a read of `bytes` from the remote part while the shard has producers, like a cold read from the disk.
@@ -99,15 +99,10 @@ impl Log {
         self.state.borrow().epochs.clone()
     }
 
-    /// Whether the log has a remote part or is to get one.
-    pub fn is_tiered(&self) -> bool {
-        self.with_state(|state| state.tiering().is_some() || state.offsets.remote_start().is_some())
-    }
-
     /// Fails if the log's files have changed since it had this cache key, or it has lost the segment at `base_offset`.
     pub(super) fn check_unchanged(&self, content: u64, base_offset: i64) -> Result<(), ReadError> {
         self.check_readable()?;
-        if content == self.files.content() && self.has_segment(base_offset) {
+        if content == self.files.content() && self.state().has_segment(base_offset) {
             return Ok(());
         }
         Err(self.with_state(LogState::out_of_range))
@@ -147,6 +142,11 @@ pub(super) async fn describe_local_start(log: &Log, _: &FlushLock, start: i64) -
 }
 
 impl LogState {
+    /// Whether the log has a remote part or is to get one.
+    pub fn is_tiered(&self) -> bool {
+        self.tiering().is_some() || self.offsets.remote_start().is_some()
+    }
+
     pub(super) fn tiering(&self) -> Option<Tiering> {
         self.tier.as_ref()?.tiering
     }
