@@ -1,8 +1,10 @@
-//! The owner of a log's append lock, and of what decides whether an append may begin.
+//! The owner of a log's append lock, of what appends must know about the topic's options, and of the traffic counters.
 //!
 //! It guards the log end offset: outside recovery, only the holder of the [`AppendLock`] moves it. A producer's append, a follower's
-//! append, a truncation, a lane switch and a move take that lock, before all other locks of the log. It is granted in the order of
-//! the first polls, which is therefore the order of the offsets.
+//! append, a truncation, a switch between the journal's lanes (synced or cached) and a move to another log directory take that lock, before
+//! all other locks of the log. It is granted in the order of the first polls, which is therefore the order of the offsets.
+//!
+//! Only the methods that take the lock as an argument need it.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -22,10 +24,11 @@ pub(crate) struct Appender {
     traffic: Cell<Traffic>,
 }
 
-/// The proof that nobody else appends to the log, or truncates it.
+/// The proof that nobody else appends to the log that it was taken from, or truncates it.
 pub struct AppendLock(OwnedPermit);
 
 impl AppendLock {
+    /// For the released `Log::pause_appends`.
     pub(crate) fn into_permit(self) -> OwnedPermit {
         self.0
     }
@@ -45,7 +48,8 @@ impl Appender {
         self.lock.try_acquire(1).map(AppendLock)
     }
 
-    /// Joins the queues of all locks in one poll. So all logs agree on the order of two calls, which rules out a deadlock.
+    /// Joins the queues of all locks in one poll. So all logs agree on the order of two calls, which rules out a deadlock. The
+    /// appenders must be distinct, and the locks come in any order.
     pub async fn lock_all(appenders: impl ExactSizeIterator<Item = &Appender>) -> Vec<AppendLock> {
         let (mut held, mut queued) = (Vec::with_capacity(appenders.len()), Vec::new());
         for appender in appenders {
@@ -65,6 +69,7 @@ impl Appender {
         self.lock.available() == 0
     }
 
+    /// Loads the lock into the CPU cache.
     pub fn prefetch(&self) {
         self.lock.prefetch();
     }
@@ -74,6 +79,7 @@ impl Appender {
         self.awaits_options.set(true);
     }
 
+    /// True unless [`await_options`](Self::await_options) has been called: a new log is created with its topic's.
     pub fn has_topic_options(&self) -> bool {
         !self.awaits_options.get()
     }
@@ -89,10 +95,12 @@ impl Appender {
         self.must_switch_lane.get()
     }
 
+    /// Call it without a yield after comparing lane and options, because the options may change at any other time.
     pub fn note_lane_switched(&self, _: &AppendLock) {
         self.must_switch_lane.set(false);
     }
 
+    /// Counts a producer's batch. A follower's appends do not come here.
     pub fn count_appended(&self, appended: &Appended, bytes: usize) {
         let mut traffic = self.traffic.get();
         traffic.appended_records += (appended.last_offset - appended.base_offset + 1).unsigned_abs();

@@ -1,10 +1,17 @@
-//! The owner of where a log's files are, and of who may read, delete or replace them.
+//! The owner of where a log's files are, and of who may read, delete or replace them. A *swap* replaces segment files, for compaction
+//! or for a move to another log directory.
 //!
-//! Readers ask for the [`content`](Files::content) key before and after they read. Retention and truncation take the deletion lock, a
-//! backup and compaction a pin, and compaction and a move mark their swap.
+//! | who | does |
+//! |---|---|
+//! | a reader | waits for a swap to end, and starts again if the [`content`](Files::content) key has changed during its read |
+//! | retention | asks [`may_delete`](Files::may_delete), and renames files under the deletion lock |
+//! | a truncation, a shutdown | take the deletion lock |
+//! | a backup, the library's truncation | [`pin`](Files::pin) the files |
+//! | compaction, one at a time | [excludes pins](Files::exclude_pins), and then swaps |
+//! | a swap | holds the flush lock and the index lock, and [invalidates](Files::invalidate) after it begins and before it ends |
 //!
-//! Invariants: no segment is read or deleted during a swap, and the cache key changes whenever a file's name may get other bytes.
-//! Lock order: the append lock, a pin, the deletion lock, the flush lock. A swap holds the flush lock and the index lock.
+//! Invariants: no segment is read or deleted during a swap, and the content key changes whenever a file's name may get other bytes.
+//! The order of all of a log's locks: append, pin, deletion, sync, flush, index.
 
 use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
@@ -99,7 +106,7 @@ impl Files {
 
     /// Records that the files are in another log directory now.
     pub(crate) fn move_to(&self, directory: PathBuf, volume: Rc<Volume>) {
-        assert!(self.is_swapping(), "a log moves while its files are being read");
+        assert!(self.is_swapping(), "a log moves outside a swap");
         self.location.replace(LogLocation::new(directory, volume));
     }
 
@@ -111,11 +118,12 @@ impl Files {
         self.relocation.replace(relocation);
     }
 
+    /// The key of the files' present content, in the shard's cache of segment data.
     pub(crate) fn content(&self) -> u64 {
         self.content.get()
     }
 
-    /// Invalidates all cached and trusted data when the files change. Reads in progress start again.
+    /// Drops all that the shard has cached or validated of the files, because they change. Reads in progress start again.
     pub(crate) fn invalidate(&self, cache: &ColdCache) {
         cache.forget(self.content.replace(cache.new_key()), None);
     }
@@ -139,16 +147,17 @@ impl Files {
         self.deleting.acquire(1).await
     }
 
-    /// Records that the bytes of the batches below offset `end` are in others' hands.
+    /// Records that a socket (through sendfile) or a backup may hold the file's pages with the batches below offset `end`.
     pub fn note_sent_below(&self, end: i64) {
         self.sent_below.set(self.sent_below.get().max(end));
     }
 
-    /// Whether a truncation to `end` would change such bytes, so that it has to copy the segment.
+    /// Whether a truncation to `end` would change pages that others hold, so that it has to copy the segment.
     pub(crate) fn has_sent_from(&self, end: i64) -> bool {
         end < self.sent_below.get()
     }
 
+    /// Records that others hold no pages from `end` on, because a truncation has replaced the file or never shared them.
     pub(crate) fn note_truncated(&self, end: i64) {
         self.sent_below.set(self.sent_below.get().min(end));
     }
@@ -158,6 +167,7 @@ impl Files {
         !matches!(*self.swap.borrow(), Swap::Idle)
     }
 
+    /// After a failed swap, this and [`end_swap`](Self::end_swap) have no effect.
     pub(crate) fn begin_swap(&self) {
         assert!(!matches!(*self.swap.borrow(), Swap::Running), "two swaps of one log overlap");
         self.set_swap(Swap::Running);

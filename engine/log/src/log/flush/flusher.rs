@@ -1,10 +1,11 @@
 //! The owner of a log's flush lock, and of the state of its background writes.
 //!
-//! It guards the segment files: only the holder of the [`FlushLock`] writes batches to them, so the written position is always
-//! a prefix of the log. Flushes and direct appends take that lock to write. Truncation, retention, compaction, a move and the removal
-//! take it to keep writes out while they rename or shorten files.
+//! It guards the segment files: only the holder of the [`FlushLock`] writes batches to them, so what is written is always a prefix of
+//! the log. A flush of the tail's chunks (its blocks of batches in memory) takes that lock, and so does an append that bypasses the journal.
+//! Truncation, retention, compaction, a move to another log directory and the log's removal take it to keep writes out while they rename or
+//! shorten files. The flags need no lock.
 //!
-//! Lock order: the append lock, the sync lock, the flush lock, the index lock.
+//! The order of all of a log's locks: append, pin, deletion, sync, flush, index.
 
 use std::cell::Cell;
 
@@ -14,11 +15,11 @@ pub(crate) struct Flusher {
     lock: Semaphore,
     sync_lock: Semaphore,
     /// Whether the log waits in its volume's backlog.
-    is_queued: Cell<bool>,
+    is_in_backlog: Cell<bool>,
     /// Whether the log waits in its volume's queue of deferred flushes.
     is_deferred: Cell<bool>,
     is_failing: Cell<bool>,
-    /// Whether a background task is closing segments.
+    /// Whether a background task is writing the indexes and snapshots of rolled segments, which closes them.
     is_closing_segments: Cell<bool>,
 }
 
@@ -30,6 +31,7 @@ pub(crate) struct FlushLock {
 /// One of the volume's queues of logs that have chunks to write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Queue {
+    /// Full chunks that are written as soon as a writer is free.
     Backlog,
     /// Small chunks wait here, so that one write takes several.
     Deferred,
@@ -37,11 +39,11 @@ pub(super) enum Queue {
 
 impl Flusher {
     pub fn new() -> Flusher {
-        let (is_queued, is_deferred, is_failing, is_closing_segments) = Default::default();
+        let (is_in_backlog, is_deferred, is_failing, is_closing_segments) = Default::default();
         Flusher {
             lock: Semaphore::new(1),
             sync_lock: Semaphore::new(1),
-            is_queued,
+            is_in_backlog,
             is_deferred,
             is_failing,
             is_closing_segments,
@@ -52,12 +54,12 @@ impl Flusher {
         FlushLock { _permit: self.lock.acquire(1).await }
     }
 
-    /// Serializes syncs, which release the flush lock between their steps.
+    /// Serializes syncs of the log. Each takes several fsyncs, and releases the flush lock between them.
     pub(super) async fn lock_syncs(&self) -> OwnedPermit {
         self.sync_lock.acquire(1).await
     }
 
-    /// Whether another task waits for the lock.
+    /// Whether another task waits for the lock, so that a long flush should give way.
     pub(super) fn is_contended(&self, _: &FlushLock) -> bool {
         self.lock.has_waiters()
     }
@@ -77,12 +79,13 @@ impl Flusher {
 
     fn membership(&self, queue: Queue) -> &Cell<bool> {
         match queue {
-            Queue::Backlog => &self.is_queued,
+            Queue::Backlog => &self.is_in_backlog,
             Queue::Deferred => &self.is_deferred,
         }
     }
 
-    /// Whether a write, a trim or the closing of a segment has failed, and no write has succeeded since.
+    /// Whether a write, a trim or the closing of a segment has failed, and neither a successful write nor
+    /// [`forget_failure`](Self::forget_failure) has followed.
     pub fn is_failing(&self) -> bool {
         self.is_failing.get()
     }
@@ -107,7 +110,7 @@ impl Flusher {
     }
 
     pub(super) fn end_closing(&self) {
-        assert!(self.is_closing_segments.replace(false), "two tasks close the segments of one log");
+        assert!(self.is_closing_segments.replace(false), "no task was closing segments");
     }
 }
 
