@@ -49,9 +49,9 @@ fn removals_are_durable_without_a_checkpoint() {
     let checkpoint = || machine.runner.world().read_file("/data/thalweg-checkpoint.0");
     let before = checkpoint();
     machine.wait(logs[0].delete_before(1)).unwrap();
+    machine.runner.run_for(Duration::from_secs(60)).unwrap();
     machine.wait(logs[1].truncate(0)).unwrap();
     machine.wait(logs[2].restart_at(70)).unwrap();
-    machine.runner.run_for(Duration::from_secs(60)).unwrap();
     machine.wait(logs[3].truncate(1)).unwrap();
     assert_eq!(checkpoint(), before);
     let machine = Machine::start(&machine.runner.world().power_loss(), Options::default());

@@ -64,9 +64,10 @@ impl Shortening<'_> {
         log.files.invalidate(&log.cold);
         log.files.note_truncated(at.offset);
         log.state.borrow_mut().history.is_truncating = false;
-        if needs_checkpoint {
-            volume.checkpoints.stale.set(true);
-        }
+        // Until the next checkpoint, recovery expects truncated data in the files. After an amendment, a large one may take its time.
+        let due =
+            if needs_checkpoint { &volume.checkpoints.stale } else { &volume.checkpoints.has_synced_logs };
+        due.set(true);
         if log.state().has_tail() {
             log.enqueue();
         }
