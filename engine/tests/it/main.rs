@@ -45,6 +45,7 @@ mod producers;
 mod races;
 mod reads;
 mod refused_starts;
+mod released;
 mod relocation;
 mod removal;
 mod replica;
