@@ -56,7 +56,10 @@ impl Catalog {
                  empty the log with restart_at"
             )));
         }
-        self.topics.contains_key(topic).then(|| self.resolve(topic, partition)).transpose()
+        if !self.topics.contains_key(topic) {
+            return self.check_is_not_held(topic).map(|()| None);
+        }
+        self.resolve(topic, partition).map(Some)
     }
 
     /// Notes the files in which recovery keeps the records of logs whose directories are missing.
@@ -135,18 +138,23 @@ impl Catalog {
         Ok((name, id))
     }
 
+    /// For a name without a log. If a held file belongs to it, a new log would hide its records and reuse their offsets, and a deletion
+    /// would leave them.
+    fn check_is_not_held(&self, topic: &str) -> Result<(), Error> {
+        let Some(path) = &self.orphan else { return Ok(()) };
+        let what = format!(
+            "this file has acknowledged records of a log whose directory is missing, which may be {topic}. Close the engine, and put \
+             the directory back. If it is lost, run `thalweg recover` on the engine's directory to keep these records, or move this \
+             file elsewhere to give them up"
+        );
+        Err(Error::Corrupt(Corruption::of_file(path.clone(), what)))
+    }
+
     fn topic_id(&mut self, topic: &str) -> Result<Uuid, Error> {
         if let Some(id) = self.topics.get(topic) {
             return Ok(*id);
         }
-        if let Some(path) = &self.orphan {
-            // If the file belongs to this name, a new log would hide its records and reuse their offsets.
-            let what = format!(
-                "this file has acknowledged records of a log whose directory is missing, which may be {topic}. Close the \
-                 engine, and put the directory back. If it is lost, run `thalweg recover` on the engine's directory"
-            );
-            return Err(Error::Corrupt(Corruption::of_file(path.clone(), what)));
-        }
+        self.check_is_not_held(topic)?;
         // An id that is derived from the name could be that of a deleted topic, whose logs a broker removes at startup.
         loop {
             if let Some(id) = topic_id::from_random(Uuid::new_v4().into_bytes()) {

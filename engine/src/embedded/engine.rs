@@ -143,7 +143,8 @@ impl Engine {
     ///
     /// # Errors
     /// [`Error::Unusable`] if a broker has used the directory, because its metadata lists the logs. [`Error::Fenced`] if the
-    /// deletion fails: the next `open` finds the whole log or none.
+    /// deletion fails: the next `open` finds the whole log or none. [`Error::Corrupt`] if a crash has left records of a missing log that
+    /// may be this one.
     pub fn delete_log(&self, name: &str, partition: u32) -> Pending<()> {
         let missing = TopicPartition { topic: name.to_owned(), partition: partition.cast_signed() };
         if lock(&self.shared().catalog).missing().contains_key(&missing) {

@@ -61,7 +61,7 @@ pub enum Error {
     )]
     OpenTransaction(u64),
     /// The disk is full. Operations succeed again once there is space.
-    #[error("no space left in {}. Delete records or other files", .0.display())]
+    #[error("no space left in {}. Delete other files, or enough records to free a whole segment", .0.display())]
     NoSpace(PathBuf),
     /// A system call has failed. A retry may succeed.
     #[error(transparent)]

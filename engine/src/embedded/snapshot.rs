@@ -197,16 +197,18 @@ impl Snapshot {
             compacted_below: log.cleaned,
             bytes_left: usize::MAX,
         };
-        while reader.records.is_empty() && reader.next < log.offsets.end {
+        // It runs ahead of the reader across a gap, which only the next batch can explain.
+        let mut from = reader.next;
+        while reader.records.is_empty() && from < log.offsets.end {
             let (batches, next) =
-                self.view.read(io, log, reader.next, max_bytes).await.map_err(Error::of_snapshot)?;
+                self.view.read(io, log, from, max_bytes).await.map_err(Error::of_snapshot)?;
             reader
                 .decode(batches, &[])
                 .await
                 .map_err(|what| undecodable(log.path.clone(), reader.next, &what))?;
-            reader.next = next;
+            from = next;
         }
-        Ok(Records { records: reader.records, next_offset: reader.next.cast_unsigned() })
+        Ok(Records { records: reader.records, next_offset: from.cast_unsigned() })
     }
 
     fn log(&self, name: &str, partition: u32) -> Result<&LogSnapshot, Error> {

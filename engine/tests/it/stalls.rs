@@ -165,10 +165,14 @@ fn retention_does_not_make_appends_wait_for_a_checkpoint() {
     assert!(server.log(id).unwrap().log_start() > 20);
     fill(&server, id, 61..=last);
     assert!(world.now().since(begun) < STALL, "appends waited for the checkpoint");
+    let retained = ids(&server, id);
     drop(server);
     let world = world.process_kill();
     world.clear_faults();
-    assert_eq!(ids(&Server::start(&world, &options()), id), Vec::from_iter(1..=last));
+    // The latest deletion may not be durable.
+    let found = ids(&Server::start(&world, &options()), id);
+    assert!(found.ends_with(&retained));
+    assert_eq!(found, Vec::from_iter(found[0]..=last));
 }
 
 /// With 1 MiB segments, closing and syncing those of one checkpoint takes seconds.

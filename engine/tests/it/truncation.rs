@@ -314,6 +314,8 @@ fn removing_a_log_whose_truncation_waits_for_space_does_not_fence_its_directory(
 fn new_options_do_not_wait_for_a_truncation_that_a_full_disk_blocks() {
     let follower = Replica::new(keeping());
     follower.world.set_disk_bytes(1 << 20);
+    // As after a failed flush. The truncation then needs a checkpoint.
+    follower.log.volume().disk_space().set_full(true);
     let (log, is_truncated) = (Rc::clone(&follower.log), Rc::new(Cell::new(false)));
     let outcome = Rc::clone(&is_truncated);
     let truncation = async move { outcome.set(log.truncate_fully_and_start_at(9).await.is_ok()) };

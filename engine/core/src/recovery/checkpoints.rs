@@ -17,8 +17,8 @@ use thalweg_engine_io::reactor::Io;
 use thalweg_engine_io::small_file::read_file_within;
 use thalweg_engine_journal::bounds::CHECKPOINT_BYTES_MAX;
 use thalweg_engine_journal::journal::held::HeldId;
-use thalweg_engine_journal::journal::sidecar::Tombstone;
-use thalweg_engine_journal::journal::{JournalFileId, Lane};
+
+use thalweg_engine_journal::journal::JournalFileId;
 use uuid::Uuid;
 
 /// A partition's entry in a checkpoint.
@@ -166,20 +166,12 @@ impl Checkpoints {
         }
     }
 
-    /// Applies the amendments of a journal of the checkpoints' generation, in their order. Those of a log that has been removed since
-    /// are skipped.
-    pub fn amend(&mut self, amendments: &[(Sequence, Amendment)], tombstones: &[Tombstone]) {
+    /// Applies the amendments of a journal of the checkpoints' generation, in their order. A tombstone does not void
+    /// them: a crash may have left the log in place, and one that was created again has a later history.
+    pub fn amend(&mut self, amendments: &[(Sequence, Amendment)]) {
         let Some(generation) = self.base.as_ref().map(|base| base.generation) else { return };
-        let mut removed_below = HashMap::new();
-        for tombstone in tombstones.iter().filter(|tombstone| tombstone.generation == generation) {
-            let below = removed_below.entry(tombstone.partition).or_insert(Sequence::NONE);
-            *below = Sequence::new(tombstone.below[Lane::Durable.index()]).max(*below);
-        }
-        for (sequence, amendment) in amendments {
+        for (_, amendment) in amendments {
             let id = amendment.partition.id;
-            if removed_below.get(&id).is_some_and(|below| sequence < below) {
-                continue;
-            }
             let new = || Stored { checkpoint: amendment.partition.clone(), identity: amendment.identity };
             let stored = self.partitions.entry(id).or_insert_with(new);
             amendment.clone().apply_to(&mut stored.checkpoint, &mut stored.identity);

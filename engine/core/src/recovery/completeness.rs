@@ -11,6 +11,7 @@ use thalweg_engine_io::error::{IoFailure, StartError};
 use thalweg_engine_io::io::DirEntry;
 use thalweg_engine_io::reactor::Io;
 use thalweg_engine_journal::handover::GUARD_NAMES;
+use thalweg_engine_journal::journal::file::FIRST_COMMIT;
 use thalweg_engine_journal::journal::sidecar::{ACCEPT_LOSS_NAME, Expected};
 use thalweg_engine_journal::journal::{JournalFileId, Lane};
 
@@ -21,6 +22,8 @@ use crate::canary::Canary;
 /// What the file names in a log directory show about its last use.
 pub(super) struct LastUse {
     pub journal_files: Vec<JournalFileId>,
+    /// Those of the durable lane that have nothing after their header page, as after an interrupted copy.
+    emptied: Vec<JournalFileId>,
     expected: Vec<Expected>,
     pub has_clean_mark: bool,
     /// Whether the guard exists, which means that Kafka has not started since Thalweg did.
@@ -38,6 +41,13 @@ impl LastUse {
     pub fn of(entries: &[DirEntry], is_guarded: bool) -> LastUse {
         LastUse {
             journal_files: entries.iter().filter_map(|entry| JournalFileId::parse(&entry.name)).collect(),
+            emptied: entries
+                .iter()
+                .filter(|entry| entry.len <= FIRST_COMMIT)
+                .filter_map(|entry| {
+                    JournalFileId::parse(&entry.name).filter(|file| file.lane == Lane::Durable)
+                })
+                .collect(),
             expected: entries.iter().filter_map(|entry| Expected::parse(&entry.name)).collect(),
             has_clean_mark: has(entries, clean_shutdown::FILE_NAME),
             is_guarded,
@@ -85,7 +95,7 @@ impl LastUse {
             && (checkpoints.clean || self.has_kafka_run(checkpoints) || is_unguarded_without_base)
     }
 
-    /// The journal files that may hold acknowledged records and do not exist.
+    /// The journal files that may hold acknowledged records and do not exist, or are empty.
     pub fn missing_journals(&self, checkpoints: &Checkpoints) -> BTreeSet<String> {
         let is_complete = checkpoints.clean && (checkpoints.base.is_some() || self.has_clean_mark);
         // Kafka has already continued without the journals' records.
@@ -95,8 +105,9 @@ impl LastUse {
         }
         let generation = checkpoints.base.as_ref().map_or(0, |base| base.generation);
         let expected = self.expected.iter().filter(|expected| expected.generation >= generation);
-        let missing =
-            expected.map(|expected| expected.file).filter(|file| !self.journal_files.contains(file));
+        let missing = expected
+            .map(|expected| expected.file)
+            .filter(|file| !self.journal_files.contains(file) || self.emptied.contains(file));
         let missing: BTreeSet<String> = missing.map(JournalFileId::file_name).collect();
         if !missing.is_empty() {
             return missing;

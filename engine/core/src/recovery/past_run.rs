@@ -106,7 +106,7 @@ impl PastRun {
 
     /// See [`Checkpoints::amend`].
     pub fn amend(&mut self, amendments: &[(Sequence, Amendment)]) {
-        self.checkpoints.amend(amendments, &self.tombstones);
+        self.checkpoints.amend(amendments);
         self.synced_by_name = self.checkpoints.synced_by_name();
     }
 

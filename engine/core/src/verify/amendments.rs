@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::path::Path;
 
-use thalweg_engine_format::checkpoint::{Amendment, Checkpoint};
+use thalweg_engine_format::checkpoint::{Amendment, Checkpoint, PartitionCheckpoint};
 use thalweg_engine_format::state::LogIdentity;
 use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_io::io::PAGE_BYTES;
@@ -26,7 +26,7 @@ struct Found {
 }
 
 impl Checkpoints {
-    /// `removed` has the logs that the broker has removed, each with the first commit sequences after that.
+    /// `removed` has the logs that the broker has removed. They must not take the place of a later log with their name.
     pub fn amend(&mut self, dir: &Path, files: &[JournalFileId], removed: &HashMap<PartitionId, [u64; 2]>) {
         let Some(base) = self.base.clone().filter(|_| self.is_crash() && !self.is_damaged) else { return };
         let mut shards: BTreeMap<_, Found> = BTreeMap::new();
@@ -38,9 +38,10 @@ impl Checkpoints {
         }
         for Found { amendments, attested } in shards.into_values() {
             for ((sequence, _), (amendment, is_broken)) in amendments {
-                let below =
-                    removed.get(&amendment.partition.id).map_or(0, |below| below[Lane::Durable.index()]);
-                if sequence >= below && (!is_broken || sequence <= attested) {
+                let PartitionCheckpoint { id, name, .. } = &amendment.partition;
+                let is_succeeded = removed.contains_key(id)
+                    && self.partitions.get(name).is_some_and(|stored| stored.id != *id);
+                if !is_succeeded && (!is_broken || sequence <= attested) {
                     self.apply(amendment);
                 }
             }

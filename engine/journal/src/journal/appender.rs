@@ -9,11 +9,12 @@ use thalweg_engine_format::checkpoint::Amendment;
 use thalweg_engine_format::unit::{Offset, Sequence};
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::id::ShardId;
+use thalweg_engine_io::io::PAGE_BYTES;
 use thalweg_engine_io::reactor::sync::{Notify, OwnedPermit};
 use thalweg_engine_io::reactor::{Boxed, Io};
 use uuid::Uuid;
 
-use super::commit::Entry;
+use super::commit::{Entry, used_bytes};
 use super::file::{JournalFileId, Lane};
 use super::group::{CommitObserver, CommitTicket, Group, Unobserved};
 use super::space::Space;
@@ -140,6 +141,15 @@ impl Journal {
 
     pub fn has_files(&self) -> bool {
         self.space.has_files()
+    }
+
+    /// Whether `entries` with `bytes` in total can be written after the queued commits without a new file or a checkpoint.
+    pub fn has_room_for(&self, entries: usize, bytes: usize) -> bool {
+        let queue = self.queue.borrow();
+        let commits =
+            queue.iter().map(|group| (group.entries.len(), group.payload_bytes)).chain([(entries, bytes)]);
+        let padded = commits.map(|(entries, bytes)| used_bytes(entries, bytes).next_multiple_of(PAGE_BYTES));
+        !self.space.is_awaited() && self.space.has_room_for(padded.sum())
     }
 
     pub fn dir(&self) -> &Path {

@@ -176,6 +176,11 @@ impl Space {
         self.grow_first(bytes).await
     }
 
+    /// Whether a commit is waiting for space.
+    pub fn is_awaited(&self) -> bool {
+        self.awaited.get()
+    }
+
     pub fn has_files(&self) -> bool {
         !self.files.borrow().is_empty()
     }
@@ -227,6 +232,13 @@ impl Space {
             self.settings.checkpoint_wanted.notify_one();
         }
         Some(slot)
+    }
+
+    /// Whether `bytes` fit the existing files now.
+    pub fn has_room_for(&self, bytes: usize) -> bool {
+        let files = self.files.borrow();
+        self.active.get().is_some_and(|(index, at)| files[index].has_room(at, bytes))
+            || files.iter().any(|file| file.is_free() && file.has_room(Position::new(FIRST_COMMIT), bytes))
     }
 
     /// Where the last commit ends.

@@ -84,8 +84,24 @@ fn the_records_of_a_missing_middle_segment_are_an_error() {
     let open = || Engine::open(&dir, Options::default().segment_bytes(4096)).unwrap().log("a", 0).unwrap();
     assert!((0..3).all(|_| open().append([crate::Record::new([7; 3000])]).wait().is_ok()));
     std::fs::remove_file(dir.path().join(format!("a-0/{:020}.log", 1))).unwrap();
+    assert!(matches!(Snapshot::open(&dir).unwrap().read("a", 0, 1, 1), Err(Error::Corrupt(_))));
+    std::fs::write(dir.path().join(format!("a-0/{:020}.log", 1)), "").unwrap();
+    assert!(matches!(Snapshot::open(&dir).unwrap().read("a", 0, 1, 1), Err(Error::Corrupt(_))));
     let log = open();
     let read = |offset| log.read(offset, 1 << 20).wait().map(|records| records.next_offset());
     assert_eq!((read(0).unwrap(), read(2).unwrap()), (1, 3));
     assert!(matches!(read(1), Err(Error::Corrupt(damage)) if damage.what.contains("read on from offset 2")));
+}
+
+/// The engine opened without the records that only the journal had.
+#[test]
+fn an_emptied_journal_file_counts_as_missing() {
+    let machine = super::Machine::new(1);
+    machine.wait(machine.log("a").append([crate::Record::new("vote")])).unwrap();
+    let world = machine.runner.world().power_loss();
+    world.put_file("/data/thalweg-journal.0.d.0", &[]).unwrap();
+    let refused = super::observer::read_directory(&world, "/data");
+    assert!(
+        matches!(refused, Err(Error::Corrupt(damage)) if damage.what.contains("the journal file is missing"))
+    );
 }

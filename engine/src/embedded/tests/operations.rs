@@ -242,7 +242,8 @@ fn a_close_ends_a_truncation_that_cannot_write_its_checkpoint() {
     machine.engine.shared().queues[0].close(Error::Closed);
     assert!(matches!(machine.wait(truncation), Err(Error::Fenced(_))));
     machine.runner.world().clear_faults();
-    assert_eq!(ends_after(&machine.runner.world().power_loss()), [1, 0]);
+    // Its amendment is durable, so recovery completes it.
+    assert_eq!(ends_after(&machine.runner.world().power_loss()), [0, 0]);
 }
 
 /// The newest segment of a log was never freed, so empty queues could keep a disk full.

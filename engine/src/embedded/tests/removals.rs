@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
+use thalweg_engine_sim::{CrashPoint, Fault, OpKind, SimOptions, SimWorld};
 
 use super::snapshot::findings;
 use super::{LIMIT, Machine, is_ready};
@@ -127,4 +127,56 @@ fn the_files_that_an_amendment_has_shortened_are_neither_missing_nor_damaged() {
     assert_eq!(Snapshot::open(&dir).unwrap().offsets("a", 0).unwrap(), 4..7);
     let log = Engine::open(&dir, Options::default()).unwrap().log("a", 0).unwrap();
     assert_eq!(log.offsets().wait().unwrap(), 4..7);
+}
+
+/// Recovery skipped the amendments of a log with a tombstone, which is written before the directory is renamed.
+#[test]
+fn a_crash_at_any_step_of_a_deletion_leaves_no_log_or_the_truncated_one() {
+    for operations in 1.. {
+        let machine = Machine::new(operations);
+        let (log, world) = (machine.log("a"), machine.runner.world());
+        machine.wait(log.append(["a", "old"].map(Record::new))).unwrap();
+        machine.wait(log.truncate(1)).unwrap();
+        machine.wait(log.append([Record::new("new")])).unwrap();
+        world.crash_at(CrashPoint::OpIssued(world.ops_issued() + operations));
+        let is_done =
+            machine.runner.run(0, LIMIT, machine.engine.delete_log("a", 0)).is_ok_and(|done| done.is_ok());
+        let machine = Machine::start(&world.process_kill(), Options::default());
+        let found = machine.read(&machine.log("a"), 0);
+        assert!(
+            found.is_empty() || !is_done && found == [(0, "a".into()), (1, "new".into())],
+            "{operations}: {found:?}"
+        );
+        if is_done {
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_deletion_follows_the_appends_that_were_called_before_it() {
+    let machine = Machine::new(1);
+    let log = machine.log("a");
+    drop(log.append(["a", "b"].map(Record::new)));
+    machine.wait(log.delete_before(1)).unwrap();
+    assert_eq!(machine.wait(log.offsets()).unwrap(), 1..2);
+}
+
+/// It waited for journal space without a timeout.
+#[test]
+fn a_batch_is_refused_if_a_full_disk_leaves_no_room_for_its_commit() {
+    let machine = Machine::new(1);
+    let log = machine.log("a");
+    let world = machine.runner.world();
+    world.inject(Fault::stall(Duration::from_secs(500)).on(OpKind::Write).path("thalweg-checkpoint"));
+    world.inject(Fault::error(nix::errno::Errno::ENOSPC).on(OpKind::Allocate).path("journal"));
+    let volume = machine.storage.log(log.id).unwrap().volume();
+
+    let mut batch = machine.engine.batch();
+    batch.delete_before(&log, 1);
+    while volume.journals().all(|journal| journal.has_room_for(1, 1)) {
+        machine.wait(log.append([Record::new("a")])).unwrap();
+    }
+    volume.disk_space().set_full(true);
+    assert!(matches!(machine.wait(batch.commit()), Err(Error::NoSpace(_))));
 }

@@ -109,7 +109,12 @@ async fn attempt(io: &Io, dir: &Path, progress: &mut Progress) -> Result<Directo
     if progress.run != run_of(&checkpoints) || checkpoints.clean {
         *progress = Progress { run: run_of(&checkpoints), ..Progress::default() };
     }
-    checkpoints.amend(&progress.amendments, &tombstones(&entries));
+    // Once its commit is released, an amendment's log may have been deleted and created again without a trace.
+    let shards = progress.shards();
+    progress.amendments.retain(|(sequence, it)| {
+        sequence.get() >= first_needed(&checkpoints, it.partition.id.owning_shard(shards))
+    });
+    checkpoints.amend(&progress.amendments);
     check_journals_suffice(io, dir, &checkpoints, &mut drafts).await?;
     if checkpoints.base.is_none() && !drafts.is_empty() {
         for name in read_offsets_of_backup(io, dir, &entries, &mut drafts).await? {

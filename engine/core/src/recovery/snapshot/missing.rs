@@ -70,7 +70,7 @@ pub async fn update(io: &Io, dir: &Path) -> Result<MissingLogs> {
     let mut missing = lacking(io, dir, &entries, &checkpoints, &listed).await?;
     if missing != listed && !checkpoints.clean {
         // A truncation or a deletion that only the journal has may explain what the files lack.
-        amend_from_journals(io, dir, &entries, &mut checkpoints).await?;
+        amend_from_journals(io, dir, &mut checkpoints).await?;
         missing = lacking(io, dir, &entries, &checkpoints, &listed).await?;
     }
     if missing != listed {
@@ -120,19 +120,14 @@ async fn lacking(
     Ok(missing)
 }
 
-async fn amend_from_journals(
-    io: &Io,
-    dir: &Path,
-    entries: &[DirEntry],
-    checkpoints: &mut Checkpoints,
-) -> Result<()> {
+async fn amend_from_journals(io: &Io, dir: &Path, checkpoints: &mut Checkpoints) -> Result<()> {
     let Some(base) = checkpoints.base.clone().filter(|_| !checkpoints.is_any_distrusted()) else {
         return Ok(());
     };
     for shard in (0..base.shards).map(ShardId) {
         let scan = JournalReader { io, dir, base: &base, shard }.scan().await?;
         let amendments = scan.amendments(Sequence::new(first_needed(checkpoints, shard))).await?;
-        checkpoints.amend(&amendments, &tombstones(entries));
+        checkpoints.amend(&amendments);
     }
     Ok(())
 }

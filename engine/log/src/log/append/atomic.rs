@@ -102,14 +102,19 @@ impl AtomicWrite {
         for part in parts.iter_mut().filter(|part| !part.batch.is_empty()) {
             part.prepare().await?;
         }
-        let mut removals = Removals::plan(&removals, &locks[0]).await?;
+        let mut removals = Removals::plan(&removals, &locks[0]).await.map_err(|error| match error {
+            // Nothing is submitted yet, so this is a refusal.
+            AtomicError::Append(AppendError::Io(failure)) if failure.is_no_space() => {
+                volume.disk_space().check().err().unwrap_or(AppendError::Io(failure)).into()
+            }
+            error => error,
+        })?;
         let bytes: usize = parts.iter().map(|part| part.batch.len()).sum();
         let admitted = match parts.first() {
             Some(first) => Admission::to(&first.log).with_at_least(claim).admit(bytes).await?,
             None => volume.admit(claim, 0).await?,
         };
         prepare_tails(&parts, &removals).await?;
-        volume.check_committing()?;
         let offsets = plan_offsets(&parts, &mut removals, (claim, bytes))?;
 
         parts.retain(|part| !part.batch.is_empty() && !removals.truncates(&part.log));
@@ -125,7 +130,7 @@ impl AtomicWrite {
             }
         } else {
             let bytes = parts.iter().map(|part| part.batch.len()).sum();
-            let commit = removals.submit(&volume.journal(Lane::Durable), (parts.len(), bytes))?;
+            let commit = removals.submit(&volume, (parts.len(), bytes))?;
             submit(parts, admitted);
             removals.apply_after(commit).await?;
         }

@@ -74,6 +74,10 @@ impl Log {
         before: i64,
         turn: Option<AppendLock>,
     ) -> Result<i64, ReadError> {
+        if turn.is_some() && before <= self.end() {
+            // If the earlier appends fail, `before` is out of range.
+            let _ = self.wait_committed(before - 1).await;
+        }
         let start = advance_start(self, before).await?;
         drop(turn);
         if self.durable_log_start() < start {

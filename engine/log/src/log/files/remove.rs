@@ -61,8 +61,10 @@ impl Log {
         volume.forget_files(&directory);
         // Request a checkpoint: if this log could not be flushed, it may have been all that kept the journal full.
         volume.checkpoints.stale.set(true);
-        // A large one waits for its interval, because many partitions may be removed in a row.
-        if !volume.checkpoints.pace.is_large() {
+        // Otherwise it waits for its interval, because many partitions may be removed in a row.
+        if (self.flusher.is_failing() || volume.is_journal_nearly_full())
+            && !volume.checkpoints.pace.is_large()
+        {
             volume.checkpoints.wanted.notify_one();
         }
         self.cold.forget(self.files.content(), None);

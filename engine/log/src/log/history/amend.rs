@@ -8,11 +8,12 @@ use std::rc::Rc;
 
 use thalweg_engine_format::checkpoint::Amendment;
 use thalweg_engine_format::unit::{Offset, Sequence};
-use thalweg_engine_io::error::IoFailure;
+use thalweg_engine_io::error::{AppendError, IoFailure};
 use thalweg_engine_journal::journal::commit::Entry;
 use thalweg_engine_journal::journal::{Journal, Lane};
 
 use crate::log::Log;
+use crate::volume::Volume;
 
 impl Log {
     /// Waits until the log's start offset and synced position are durable.
@@ -52,8 +53,18 @@ pub(super) fn may_amend(log: &Log) -> bool {
         && !log.id.is_metadata()
         && !log.state().is_tiered()
         && !volume.disk_space().is_full()
-        && volume.check_committing().is_ok()
+        && check_room(&volume, (1, 0)).is_ok()
         && volume.journals().next().is_some_and(|durable| has_room(durable))
+}
+
+/// Checks that a commit of this many entries and bytes will not wait for disk space. Its change could not be withdrawn then.
+pub(super) fn check_room(volume: &Volume, (entries, bytes): (usize, usize)) -> Result<(), AppendError> {
+    volume.check_committing()?;
+    if volume.journals().next().is_some_and(|durable| durable.has_room_for(entries, bytes)) {
+        return Ok(());
+    }
+    // A checkpoint may free a journal file for the next attempt.
+    volume.disk_space().check().inspect_err(|_| volume.request_checkpoint())
 }
 
 /// The log's entry as a checkpoint would have it now.

@@ -9,13 +9,14 @@ use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_io::reactor::sync::OwnedPermit;
 use thalweg_engine_journal::bounds::BATCH_BYTES_MAX;
 use thalweg_engine_journal::journal::commit::Entry;
-use thalweg_engine_journal::journal::{CommitTicket, Journal};
+use thalweg_engine_journal::journal::{CommitTicket, Lane};
 
-use super::amend::{PendingChange, current, entry_of};
+use super::amend::{PendingChange, check_room, current, entry_of};
 use super::rewind::plan_rewind;
 use super::truncation::{Truncation, append_error};
 use crate::log::files::deletion::advance_start;
 use crate::log::{AppendLock, AtomicError, Log};
+use crate::volume::Volume;
 
 /// The records that an atomic write removes from one log.
 pub struct Removal {
@@ -80,13 +81,19 @@ impl<'l> Removals<'l> {
 
     /// Submits them to an atomic commit, which keeps room for `others`: the number and bytes of entries that the caller submits next.
     /// After an error, nothing is submitted.
-    pub fn submit(&mut self, journal: &Journal, others: (usize, usize)) -> Result<CommitTicket, AppendError> {
+    pub fn submit(
+        &mut self,
+        volume: &Rc<Volume>,
+        others: (usize, usize),
+    ) -> Result<CommitTicket, AppendError> {
         self.0.values().try_for_each(|planned| planned.log.check_appendable())?;
         let sizes = self.0.values().map(Planned::journal_size);
         let (entries, bytes) = sizes.fold(others, |all, more| (all.0 + more.0, all.1 + more.1));
         if bytes > BATCH_BYTES_MAX {
             return Err(Rejection::TooLarge { bytes, max: BATCH_BYTES_MAX }.into());
         }
+        check_room(volume, (entries, bytes))?;
+        let journal = &volume.journal(Lane::Durable);
         let floors = self.0.values().filter_map(|planned| Some(planned.truncation.as_ref()?.0.floor()));
         let first = journal.open_commit_after(floors.max().unwrap_or_default(), entries, bytes);
         journal.reserve_atomic(entries, bytes);

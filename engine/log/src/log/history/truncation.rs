@@ -18,10 +18,11 @@ use thalweg_engine_format::unit::{Offset, Sequence};
 use thalweg_engine_io::error::{AppendError, IoFailure, ReadError, Rejection};
 use thalweg_engine_io::io::Monotonic;
 use thalweg_engine_io::reactor::Boxed;
+use thalweg_engine_journal::bounds::{COMMIT_BYTES_MAX, COMMIT_ENTRIES_MAX};
 use thalweg_engine_journal::disk::Claim;
 use thalweg_engine_journal::journal::{CommitTicket, Journal, Lane};
 
-use super::amend::{PendingChange, entry_of, may_amend};
+use super::amend::{PendingChange, check_room, entry_of, may_amend};
 use super::boundary::position_of;
 use super::carry::Carried;
 use super::restart::{Predecessor, truncate_into_remote};
@@ -177,8 +178,11 @@ impl<'l> Truncation<'l> {
         let has_remote_part = matches!(&self.remainder, Remainder::Nothing(it) if it.remote_start.is_some());
         if is_carrying || may_amend(log) && !has_remote_part {
             log.check_appendable()?;
-            volume.check_committing()?;
             let (journal, (entries, bytes)) = (volume.journal(Lane::Durable), self.journal_size());
+            if is_carrying {
+                // Several commits need room only one at a time.
+                check_room(&volume, (entries.min(COMMIT_ENTRIES_MAX), bytes.min(COMMIT_BYTES_MAX)))?;
+            }
             let first = journal.open_commit_after(self.floor(), entries, bytes);
             change.note_submitted(first);
             // Without a timeout: the truncation takes effect whenever this commit succeeds.
