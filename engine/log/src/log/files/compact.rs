@@ -7,8 +7,7 @@ use std::rc::Rc;
 use thalweg_engine_format::format::transaction_index::AbortedTransaction;
 use thalweg_engine_io::error::{IoFailure, ReadError};
 
-use crate::log::LogState;
-use crate::log::{Log, Phase, TransactionIndexes};
+use crate::log::{Log, LogState, Phase, TransactionIndexes};
 
 /// A closed segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

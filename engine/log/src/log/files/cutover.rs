@@ -23,10 +23,9 @@ use thalweg_engine_journal::disk::purge_slowly;
 
 use super::relocation::{Copy, Relocation, RelocationError};
 use crate::bounds::RELOCATION_SWITCH_TIMEOUT_MS;
-use crate::log::LogState;
 use crate::log::flush::unsynced::Unsynced;
 use crate::log::tier::exact_snapshot::LIST_NAME;
-use crate::log::{Goal, Log, Phase, Segment};
+use crate::log::{Goal, Log, LogState, Phase, Segment};
 use crate::volume::Volume;
 
 /// The part of a segment that is written to its file.

@@ -106,7 +106,6 @@ pub(crate) async fn advance_start(log: &Rc<Log>, before: i64) -> Result<i64, Rea
         }
         state.offsets.start_at(Offset::new(target));
         let log_start = state.log_start();
-
         state.epochs.truncate_from_start(log_start);
         state.producers.transactions.trim(state.local_start());
         log.progress.inform_watches(state, log.role());

@@ -24,9 +24,8 @@ use thalweg_engine_format::state::seed::LogSeed;
 use thalweg_engine_format::state::{Anchor, LogIdentity, LogPosition};
 use thalweg_engine_format::unit::Offset;
 
-use super::Log;
 use super::tail::Chunk;
-use crate::log::LogState;
+use super::{Log, LogState};
 
 #[derive(Default)]
 pub(crate) struct History {

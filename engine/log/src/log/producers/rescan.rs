@@ -10,11 +10,10 @@ use thalweg_engine_io::error::{IoFailure, ReadError};
 use thalweg_engine_journal::segment_scan::SegmentScan;
 
 use super::transaction_index::TransactionIndexes;
-use crate::log::Log;
-use crate::log::LogState;
 use crate::log::read::seek::Seek;
 use crate::log::read::window::BatchLocation;
 use crate::log::tier::exact_snapshot::ExactSnapshots;
+use crate::log::{Log, LogState};
 
 /// Where a scan starts, and with which state.
 pub struct Rescan {

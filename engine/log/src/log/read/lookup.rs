@@ -15,9 +15,8 @@ use thalweg_protocol::batch::{BatchView, Codec, Records, TimestampType};
 
 use super::slice::joined;
 use crate::bounds::LOOKUP_RECORDS_PER_TURN;
-use crate::log::LogState;
 use crate::log::index::search::{later, max_timestamp, time_hints};
-use crate::log::{Isolation, Log, ReadRequest};
+use crate::log::{Isolation, Log, LogState, ReadRequest};
 
 /// The result of a timestamp lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

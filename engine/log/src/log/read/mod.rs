@@ -20,9 +20,8 @@ use thalweg_engine_io::io::Monotonic;
 
 use self::ends::ReadEnds;
 use self::walk::Resumption;
-use super::Log;
+use super::{Log, LogState};
 use crate::bounds::{READER_FORGOTTEN_AFTER, READER_LAGGING_FOR, READER_SILENT_AFTER};
-use crate::log::LogState;
 
 /// The recent activity of a log's consumers and followers.
 #[derive(Default)]

@@ -12,9 +12,8 @@ use thalweg_engine_format::state::EpochEnd;
 use thalweg_engine_format::unit::Offset;
 use thalweg_protocol::batch::MAGIC;
 
-use super::{Isolation, Log};
+use super::{Isolation, Log, LogState};
 use crate::canary::Canary;
-use crate::log::LogState;
 
 pub use role::LogRole;
 pub(crate) use role::Replica;
