@@ -12,7 +12,7 @@ use thalweg_engine_core::error::{IoContext, IoFailure};
 use thalweg_engine_core::handover::Handover;
 use thalweg_engine_core::id::TopicPartition;
 use thalweg_engine_core::journal::FirstFile;
-use thalweg_engine_core::recovery::snapshot::missing;
+use thalweg_engine_core::recovery::snapshot::missing::{self, Listed, Missing};
 use thalweg_engine_core::runtime;
 use thalweg_engine_core::runtime::{Hosting, RunMode, ShardContext, panic_message, spawn_embedded};
 
@@ -73,11 +73,25 @@ impl Engine {
             return Err(inner.close().err().unwrap_or_else(Error::abandoned));
         }
         let (held, mut catalog) = (Vec::from_iter(directory::held_files(&dir)?), lock(&inner.shared.catalog));
-        let missing = std::mem::take(&mut *lock(&inner.shared.missing_at_open));
+        let Listed { missing, returned } = std::mem::take(&mut *lock(&inner.shared.missing_at_open));
         let has_skipped = catalog.set_missing(&dir, missing, &held);
         catalog.set_held(held.into_iter());
+        let start_of = |(name, log): (_, &Missing)| {
+            Some((
+                catalog.id_of(name).filter(|id| Some(id.topic) == log.topic)?,
+                log.log_start.cast_unsigned(),
+            ))
+        };
+        let starts = Vec::from_iter(returned.iter().filter_map(start_of));
         drop(catalog);
-        if has_skipped {
+        for (id, start) in starts {
+            inner
+                .shared
+                .queue_of(id)
+                .run_removal(async move |shard| shard.restore_start(id, start).await)
+                .wait()?;
+        }
+        if has_skipped || !returned.is_empty() {
             inner.shared.queues[0].run(async |shard| shard.store_missing(None).await).wait()?;
         }
         Ok(Engine(Arc::new(inner)))
@@ -97,8 +111,8 @@ impl Engine {
     /// ```
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] for another name or partition. [`Error::Corrupt`] if recovery has found the log damaged, if its
-    /// directory is missing, or if that lacks its first or last records. The error says how to go on, with or without the files.
+    /// [`Error::InvalidArgument`] for another name or partition. [`Error::Corrupt`] if recovery has found the log damaged, if it
+    /// has had records and its directory is missing, or if that lacks its first or last records. The error says how to go on, with or without the files.
     pub fn log(&self, name: &str, partition: u32) -> Result<LogHandle, Error> {
         self.log_async(name, partition).wait()
     }

@@ -17,7 +17,7 @@ use thalweg_engine_core::id::{PartitionId, TopicPartition};
 use thalweg_engine_core::log::{Isolation, Log, free_deleted_records, has_deleted_records};
 use thalweg_engine_core::reactor::Io;
 use thalweg_engine_core::reactor::sync::{Latch, Semaphore, WaitGroup};
-use thalweg_engine_core::recovery::snapshot::missing::{self, MissingLogs};
+use thalweg_engine_core::recovery::snapshot::missing::{self, Listed};
 use thalweg_engine_core::recovery::snapshot::{BackupTarget, CopiedLog, PinnedLogs, SnapshotError};
 use thalweg_engine_core::runtime::ShardContext;
 use thalweg_engine_core::storage::Storage;
@@ -39,7 +39,7 @@ pub(super) struct Shared {
     pub queues: Vec<Queue>,
     pub catalog: Mutex<Catalog>,
     /// The logs without a directory, from before recovery until the catalog has the others.
-    pub missing_at_open: Mutex<MissingLogs>,
+    pub missing_at_open: Mutex<Listed>,
     /// Held during a backup. A second one would wait for the pins of the first, and hold up truncations meanwhile.
     pub backup: Mutex<()>,
     /// The first error of a shard's shutdown.
@@ -225,6 +225,16 @@ impl Shard {
             self.shared.queue_of(id).run_removal(async move |shard| shard.delete(&name, id).await).await?;
         }
         self.store_missing(Some(name)).await
+    }
+
+    /// Gives a log whose directory is back the start offset that it has had. A damaged log stays as it is.
+    pub async fn restore_start(&self, id: PartitionId, start: u64) -> Result<(), Error> {
+        let Ok(log) = self.log(id) else { return Ok(()) };
+        if signed(start) > log.end() {
+            self.restart_at(id, start).await
+        } else {
+            self.delete_before(id, start).await
+        }
     }
 
     /// Durably stores the catalog's missing logs, after it has deleted one of them.

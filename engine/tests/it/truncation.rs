@@ -328,6 +328,7 @@ fn new_options_do_not_wait_for_a_truncation_that_a_full_disk_blocks() {
     follower.world.set_disk_bytes(1 << 40);
     follower.wait(5);
     assert!(is_truncated.get());
+    follower.log.volume().disk_space().set_full(false);
     follower.copy(&[Batch::Plain]);
     assert_eq!(follower.log.end(), 10);
 }

@@ -105,3 +105,22 @@ fn an_emptied_journal_file_counts_as_missing() {
         matches!(refused, Err(Error::Corrupt(damage)) if damage.what.contains("the journal file is missing"))
     );
 }
+
+/// No file in a log's directory has its start offset, so deleted records came back with it.
+#[test]
+fn a_log_that_was_away_for_one_start_keeps_its_start_offset() {
+    for (start, expected) in [(2, 2..3), (3, 3..3), (50, 50..50)] {
+        let root = tempfile::tempdir().unwrap();
+        let (dir, away) = (closed_directory(root.path()), root.path().join("away"));
+        let log = || Engine::open(&dir, Options::default().shards(2)).unwrap().log("a", 0);
+        let removal = if start > 3 { crate::LogHandle::restart_at } else { crate::LogHandle::delete_before };
+        removal(&log().unwrap(), start).wait().unwrap();
+        std::fs::rename(dir.join("a-0"), &away).unwrap();
+        // A crash would not have left the empty segment that a close creates.
+        let _absent = std::fs::remove_file(away.join(format!("{:020}.log", 50)));
+        assert!(matches!(log(), Err(Error::Corrupt(_))));
+        std::fs::rename(&away, dir.join("a-0")).unwrap();
+        assert!((0..2).all(|_| log().unwrap().offsets().wait().unwrap() == expected), "{start}");
+        assert!(!dir.join("thalweg.missing").exists());
+    }
+}

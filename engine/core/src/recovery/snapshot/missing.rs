@@ -34,13 +34,13 @@ pub type MissingLogs = BTreeMap<TopicPartition, Missing>;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Missing {
     pub topic: Option<Uuid>,
+    pub log_start: i64,
     extent: Option<Extent>,
 }
 
-/// Where the records of a log that is not empty begin and end.
+/// Where the records of a log that is not empty end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Extent {
-    log_start: i64,
     last_segment: i64,
     last_bytes: u64,
 }
@@ -48,35 +48,40 @@ struct Extent {
 impl Extent {
     fn of(stored: &Stored) -> Option<Extent> {
         let (log_start, synced) = (stored.log_start, stored.synced);
-        (log_start < synced.offset).then_some(Extent {
-            log_start,
-            last_segment: synced.segment,
-            last_bytes: synced.position,
-        })
+        (log_start < synced.offset)
+            .then_some(Extent { last_segment: synced.segment, last_bytes: synced.position })
     }
 
     /// A segment is deleted or shortened only after a checkpoint has recorded that, so no crash explains a lack.
-    fn is_within(self, on_disk: &[SegmentSeed]) -> bool {
+    fn is_within(self, log_start: i64, on_disk: &[SegmentSeed]) -> bool {
         let is_last = |it: &SegmentSeed| it.base_offset == self.last_segment && it.bytes >= self.last_bytes;
-        on_disk.first().is_some_and(|first| first.base_offset <= self.log_start)
+        on_disk.first().is_some_and(|first| first.base_offset <= log_start)
             && (self.last_bytes == 0 || on_disk.iter().any(is_last))
     }
 }
 
+/// The list after an [`update`].
+#[derive(Default)]
+pub struct Listed {
+    pub missing: MissingLogs,
+    /// The logs whose files are back. No file has their start offsets, so they stay listed until the caller has restored those.
+    pub returned: MissingLogs,
+}
+
 /// Durably brings the list up to date, and returns it. Call it before recovery.
-pub async fn update(io: &Io, dir: &Path) -> Result<MissingLogs> {
+pub async fn update(io: &Io, dir: &Path) -> Result<Listed> {
     let entries = io.list_dir(dir).await.context("list", dir)?;
     let (listed, mut checkpoints) = (read(io, dir).await?, Checkpoints::read(io, dir, &entries).await?);
-    let mut missing = lacking(io, dir, &entries, &checkpoints, &listed).await?;
-    if missing != listed && !checkpoints.clean {
-        // A truncation or a deletion that only the journal has may explain what the files lack.
+    if !checkpoints.clean {
         amend_from_journals(io, dir, &mut checkpoints).await?;
-        missing = lacking(io, dir, &entries, &checkpoints, &listed).await?;
     }
-    if missing != listed {
-        store(io, dir, &missing).await?;
+    let (missing, mut returned) = (lacking(io, dir, &entries, &checkpoints, &listed).await?, listed.clone());
+    returned.retain(|name, _| !missing.contains_key(name) && !has(&entries, meta_properties::FILE_NAME));
+    let all = missing.iter().chain(&returned).map(|(name, log)| (name.clone(), *log)).collect();
+    if all != listed {
+        store(io, dir, &all).await?;
     }
-    Ok(missing)
+    Ok(Listed { missing, returned })
 }
 
 /// Those of the checkpoints' and the `listed` logs whose files are not all there.
@@ -109,7 +114,8 @@ async fn lacking(
             // Recovery reports a directory that cannot be listed.
             Some(extent) => {
                 let files = io.list_dir(&dir.join(name.to_string())).await.ok();
-                files.is_none_or(|files| extent.is_within(&segments_on_disk(&files)))
+                files
+                    .is_none_or(|files| extent.is_within(missing[&name].log_start, &segments_on_disk(&files)))
             }
             None => true,
         };
@@ -157,7 +163,11 @@ async fn with_records(
     };
     let stored =
         checkpoints.partitions.values().filter(|stored| stored.synced.offset > 0 && is_current(&stored.id));
-    let missing = |stored: &Stored| Missing { topic: Some(stored.id.topic), extent: Extent::of(stored) };
+    let missing = |stored: &Stored| Missing {
+        topic: Some(stored.id.topic),
+        log_start: stored.log_start,
+        extent: Extent::of(stored),
+    };
     Ok(stored.map(|stored| (stored.name.clone(), missing(stored))).collect())
 }
 
@@ -189,13 +199,13 @@ pub fn damage(dir: &Path, name: &TopicPartition) -> Corruption {
 }
 
 fn encode(missing: &MissingLogs) -> String {
-    let line = |(name, Missing { topic, extent }): (&TopicPartition, &Missing)| {
-        let extent = extent.map(|it| format!(" {} {} {}", it.log_start, it.last_segment, it.last_bytes));
-        format!(
-            "{name} {}{}\n",
-            topic.map_or(UNKNOWN_ID.to_owned(), topic_id::format),
-            extent.unwrap_or_default()
-        )
+    let line = |(name, Missing { topic, log_start, extent }): (&TopicPartition, &Missing)| {
+        let offsets = match extent {
+            Some(extent) => format!(" {log_start} {} {}", extent.last_segment, extent.last_bytes),
+            None if *log_start > 0 => format!(" {log_start}"),
+            None => String::new(),
+        };
+        format!("{name} {}{}\n", topic.map_or(UNKNOWN_ID.to_owned(), topic_id::format), offsets)
     };
     missing.iter().map(line).collect()
 }
@@ -206,16 +216,19 @@ fn decode(bytes: &[u8]) -> Option<MissingLogs> {
         let [name, id, extent @ ..] = &words[..] else { return None };
         let name = PartitionDirectory::parse(name).filter(|name| name.stage == DirectoryStage::Live)?;
         let topic = if *id == UNKNOWN_ID { None } else { Some(topic_id::parse(id).ok()?) };
+        let log_start =
+            extent.first().map_or(Some(0), |start| start.parse().ok().filter(|start| *start >= 0))?;
         let extent = match extent {
-            [] => None,
-            [start, segment, bytes] => Some(Extent {
-                log_start: start.parse().ok()?,
-                last_segment: segment.parse().ok()?,
-                last_bytes: bytes.parse().ok()?,
-            }),
+            [] | [_] => None,
+            [_, segment, bytes] => {
+                Some(Extent { last_segment: segment.parse().ok()?, last_bytes: bytes.parse().ok()? })
+            }
             _ => return None,
         };
-        Some((TopicPartition { topic: name.topic, partition: name.partition }, Missing { topic, extent }))
+        Some((
+            TopicPartition { topic: name.topic, partition: name.partition },
+            Missing { topic, log_start, extent },
+        ))
     };
     // An editor may leave an empty line, or another line ending.
     str::from_utf8(bytes).ok()?.lines().filter(|line| !line.trim().is_empty()).map(entry).collect()
@@ -228,8 +241,8 @@ mod tests {
     #[test]
     fn a_list_reads_back_and_no_changed_byte_drops_a_log() {
         let name = |topic: &str, partition| TopicPartition { topic: topic.to_owned(), partition };
-        let extent = Some(Extent { log_start: 3, last_segment: 10, last_bytes: 700 });
-        let known = Missing { topic: Some(Uuid::from_u128(77)), extent };
+        let extent = Some(Extent { last_segment: 10, last_bytes: 700 });
+        let known = Missing { topic: Some(Uuid::from_u128(77)), log_start: 3, extent };
         let missing = MissingLogs::from([(name("a-b", 0), known), (name("votes", 12), Missing::default())]);
         let bytes = encode(&missing).into_bytes();
         assert_eq!(decode(&bytes), Some(missing));
