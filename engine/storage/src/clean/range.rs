@@ -19,7 +19,7 @@ pub struct Range {
     pub dirty_ratio: f64,
     /// Whether `min.cleanable.dirty.ratio` or `max.compaction.lag.ms` is exceeded.
     pub is_due: bool,
-    /// The range is valid while [`Log::truncations`] has this value.
+    /// The range is valid while the log has had this many truncations.
     pub truncations: u32,
 }
 

@@ -83,7 +83,9 @@ fn a_truncation_that_waits_for_disk_space_does_not_block_a_role_change() {
         broker.leader.log(0).epochs = vec![1, 1, 1];
         broker.assign(follower(5)).await;
         broker.pause(2).await;
-        let fault = broker.world.inject(Fault::error(Errno::ENOSPC).on(OpKind::Write).path("checkpoint"));
+        // The truncation's commit waits, as it would for journal space.
+        let stall = Fault::stall(std::time::Duration::from_secs(16)).on(OpKind::Write).path("journal").nth(1);
+        let fault = broker.world.inject(stall);
         broker.leader.log(0).epochs = vec![1, 5];
         broker.pause(2).await;
         let change = broker.start_waiting(async |broker| broker.try_assign(follower(6)).await).await;
