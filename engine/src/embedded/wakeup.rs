@@ -1,7 +1,9 @@
-//! Wakes the threads that block for results. The appends of a group share one, so that a commit wakes all their threads with one
-//! system call, and the first of them cannot preempt the shard before the last has its result.
+//! Wakes the threads that block for results. The appends of a group share one, so that the first of their threads cannot preempt the
+//! shard before the last has its result. The shard wakes only one thread, and that wakes the others while the shard starts the next commit.
+//!
+//! Invariant: while `must_relay` is set, a thread is on its way out of [`Wakeup::wait`], where it wakes the others.
 
-use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::Wake;
 use std::time::Duration;
 
@@ -19,6 +21,8 @@ struct State {
     generation: u64,
     is_due: bool,
     is_deferred: bool,
+    sleepers: usize,
+    must_relay: bool,
 }
 
 /// Holds back notifications until it is dropped.
@@ -30,12 +34,23 @@ impl Wakeup {
         lock(&self.state).generation
     }
 
-    /// Blocks until a notification after `generation`, which may be for another thread's result.
+    /// Blocks until a notification after `generation`, which may be for another thread's result. It may also return without one.
     pub fn wait(&self, generation: u64, timeout: Option<Duration>) {
-        let (state, is_unchanged) = (lock(&self.state), |state: &mut State| state.generation == generation);
-        match timeout {
-            None => drop(self.notified.wait_while(state, is_unchanged)),
-            Some(timeout) => drop(self.notified.wait_timeout_while(state, timeout, is_unchanged)),
+        let mut state = lock(&self.state);
+        if state.generation != generation {
+            return;
+        }
+        state.sleepers += 1;
+        state = match timeout {
+            None => self.notified.wait(state).unwrap_or_else(PoisonError::into_inner),
+            Some(timeout) => {
+                self.notified.wait_timeout(state, timeout).unwrap_or_else(PoisonError::into_inner).0
+            }
+        };
+        state.sleepers -= 1;
+        if std::mem::take(&mut state.must_relay) && state.sleepers > 0 {
+            drop(state);
+            self.notified.notify_all();
         }
     }
 
@@ -47,8 +62,10 @@ impl Wakeup {
     fn notify_if_due(&self, mut state: MutexGuard<'_, State>) {
         if !state.is_deferred && std::mem::take(&mut state.is_due) {
             state.generation += 1;
+            // Even with one sleeper: another may begin to wait before the notification, and get it.
+            state.must_relay = state.sleepers > 0;
             drop(state);
-            self.notified.notify_all();
+            self.notified.notify_one();
         }
     }
 }
@@ -66,5 +83,37 @@ impl Drop for Deferral<'_> {
         let mut state = lock(&self.0.state);
         state.is_deferred = false;
         self.0.notify_if_due(state);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use super::*;
+
+    #[test]
+    fn one_notification_wakes_every_sleeping_thread() {
+        let wakeup = Arc::<Wakeup>::default();
+        let (generation, deadline) = (wakeup.generation(), Instant::now() + Duration::from_secs(60));
+        let has_sleepers = |count| loop {
+            if lock(&wakeup.state).sleepers == count {
+                break true;
+            } else if Instant::now() > deadline {
+                break false;
+            }
+            std::thread::yield_now();
+        };
+        for _ in 0..8 {
+            let wakeup = Arc::clone(&wakeup);
+            std::thread::spawn(move || {
+                while wakeup.generation() == generation {
+                    wakeup.wait(generation, None);
+                }
+            });
+        }
+        assert!(has_sleepers(8));
+        wakeup.wake_by_ref();
+        assert!(has_sleepers(0));
     }
 }
