@@ -2,15 +2,13 @@
 
 use std::borrow::Borrow;
 
-use bytes::Bytes;
 use thalweg_engine_core::bounds::COMMIT_ENTRIES_MAX;
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::log::NewEnd;
 
+use super::parts::Parts;
 use super::read::signed;
-use super::record::encode;
-use super::staging::Staging;
-use super::write::{Bounds, Part, Removals, check_start_offset};
+use super::write::{Bounds, Removals, check_start_offset};
 use super::{Engine, Error, LogHandle, Pending, Record};
 use crate::embedded::bounds::EMBEDDED_APPEND_OVERHEAD_BYTES;
 
@@ -27,27 +25,17 @@ const ENTRIES_PER_REMOVAL: usize = 2;
 #[must_use = "nothing is written until you call `commit`"]
 pub struct Batch {
     engine: Engine,
-    parts: Vec<Part>,
+    parts: Parts,
     removals: Removals,
     /// The first log that was named.
     first: Option<PartitionId>,
-    staging: Staging,
-    bytes: usize,
     /// Why the first invalid operation was refused.
     error: Option<Error>,
 }
 
 impl Batch {
     pub(super) fn new(engine: Engine) -> Batch {
-        Batch {
-            engine,
-            parts: Vec::new(),
-            removals: Removals::new(),
-            first: None,
-            staging: Staging::default(),
-            bytes: 0,
-            error: None,
-        }
+        Batch { engine, parts: Parts::default(), removals: Removals::new(), first: None, error: None }
     }
 
     /// Adds an append. If it is invalid, the commit fails. One without records writes nothing, and returns the end offset of its log.
@@ -202,21 +190,13 @@ impl Batch {
     ) -> Result<(), Error> {
         self.admit(log, 1).map_err(Error::InvalidArgument)?;
         let max = self.engine.shared().options.batch_bytes_max;
-        let mut records = records.into_iter().peekable();
-        let batch = match records.peek() {
-            Some(_) => encode(records, max, |batch| self.staging.stage(batch))?,
-            None => Bytes::new(),
-        };
-        self.bytes += batch.len();
-        if self.bytes > max {
-            return Err(Error::TooLarge { bytes: self.bytes, max });
-        }
-        self.parts.push(Part { id: log.id, batch, expected });
-        Ok(())
+        self.parts.add(log.id, expected, records, max)?;
+        let bytes = self.parts.bytes();
+        if bytes > max { Err(Error::TooLarge { bytes, max }) } else { Ok(()) }
     }
 
     fn end_at(&mut self, log: &LogHandle, end: NewEnd) -> Result<(), Error> {
-        if self.removals.contains_key(&log.id) || self.parts.iter().any(|part| part.id == log.id) {
+        if self.removals.contains_key(&log.id) || self.parts.has_log(log.id) {
             return Err(Error::InvalidArgument(format!(
                 "a truncation or restart of {} must come before the batch's other operations on that log",
                 log.name
@@ -241,7 +221,8 @@ impl Batch {
         };
         if !std::ptr::eq(self.engine.shared(), log.engine.shared()) {
             Err(format!("{} belongs to another engine than the batch", log.name))
-        } else if self.parts.len() + ENTRIES_PER_REMOVAL * self.removals.len() + entries > COMMIT_ENTRIES_MAX
+        } else if self.parts.appends() + ENTRIES_PER_REMOVAL * self.removals.len() + entries
+            > COMMIT_ENTRIES_MAX
         {
             Err(format!("a batch has at most {COMMIT_ENTRIES_MAX} appends. Put more records into each"))
         } else if shards > 1 && self.first.is_some_and(is_apart) {
@@ -264,13 +245,14 @@ impl Batch {
 
     /// Queues the batch. `result` gets the first offset of each append.
     pub(super) fn submit<T: Send + 'static>(self, result: fn(Vec<u64>) -> T) -> Pending<T> {
-        let Batch { engine, parts, removals, first, bytes, error, .. } = self;
+        let Batch { engine, parts, removals, first, error } = self;
         let queue = match (error, first) {
             (Some(error), _) => return Pending::ready(Err(error)),
             (None, None) => return Pending::ready(Ok(result(Vec::new()))),
             (None, Some(first)) => engine.shared().queue_of(first),
         };
-        let buffered = bytes + parts.len() * EMBEDDED_APPEND_OVERHEAD_BYTES;
+        let buffered = parts.bytes() + parts.appends() * EMBEDDED_APPEND_OVERHEAD_BYTES;
+        let (parts, places) = parts.finish();
         queue.reserve(buffered);
         let has_removals = !removals.is_empty();
         if has_removals {
@@ -282,7 +264,7 @@ impl Batch {
                 shard.queue().offsets.note_removal_visible();
             }
             shard.queue().release(buffered);
-            offsets.map(result)
+            places.of_appends(offsets).map(result)
         })
     }
 }
@@ -290,7 +272,7 @@ impl Batch {
 impl std::fmt::Debug for Batch {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Batch")
-            .field("appends", &self.parts.len())
+            .field("appends", &self.parts.appends())
             .field("removals", &self.removals.len())
             .finish_non_exhaustive()
     }

@@ -22,9 +22,13 @@ pub const EMBEDDED_APPEND_OVERHEAD_BYTES: usize = 1 << 10;
 pub const EMBEDDED_GROUP_APPENDS_MAX: usize = 64;
 
 /// Batches of up to this size reach an embedded engine's shard in shared blocks of [`EMBEDDED_STAGING_BYTES`].
-pub const EMBEDDED_STAGED_BATCH_BYTES_MAX: usize = 4 << 10;
+pub const EMBEDDED_STAGED_BATCH_BYTES_MAX: usize = 16 << 10;
 /// The size of such a block.
 pub const EMBEDDED_STAGING_BYTES: usize = 64 << 10;
+
+/// The size up to which the appends of a `Batch` share a Kafka batch. A read of one of them decodes all.
+pub(crate) const EMBEDDED_SHARED_BATCH_BYTES_MAX: usize = 16_000;
+const _: () = assert!(EMBEDDED_SHARED_BATCH_BYTES_MAX < EMBEDDED_STAGED_BATCH_BYTES_MAX);
 
 /// How long an embedded engine that closes waits for a truncation.
 pub const EMBEDDED_CLOSE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -170,7 +170,8 @@ impl LogHandle {
     }
 
     /// Reads the records from `offset` on, about `max_bytes` of them. The result is empty only at the end of the log, because the
-    /// rest of the append that contains `offset` is returned whatever its size. It does not wait for new records.
+    /// rest of the append that contains `offset` is returned whatever its size. Neighbouring small appends of a
+    /// [`Batch`](super::Batch) count as one, up to 16 kB. It does not wait for new records.
     ///
     /// Of a log that a broker wrote, it returns what a Kafka consumer with `read_committed` gets: records are decompressed, and
     /// aborted transactions and transaction markers are skipped. Those and compaction leave gaps in the offsets, so continue

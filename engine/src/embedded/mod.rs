@@ -20,6 +20,7 @@ mod error;
 mod handle;
 mod offsets;
 mod options;
+mod parts;
 mod pending;
 mod queue;
 mod read;

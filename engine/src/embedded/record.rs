@@ -109,7 +109,7 @@ impl Record {
     }
 
     /// A lower bound of the encoded size.
-    fn payload_bytes(&self) -> usize {
+    pub(super) fn payload_bytes(&self) -> usize {
         let bytes = |field: &Option<Bytes>| field.as_ref().map_or(0, Bytes::len);
         let headers = self.headers.iter().map(|header| header.name.len() + bytes(&header.value) + 2);
         bytes(&self.key) + bytes(&self.value) + headers.sum::<usize>()
@@ -164,54 +164,79 @@ thread_local! {
     static SPARE_BUILDER: Cell<Option<BatchBuilder>> = const { Cell::new(None) };
 }
 
-/// Encodes the records of one append as a batch of at most `bytes_max`, and passes it to `consume`. A small batch is borrowed,
-/// which saves its allocations. A large one is owned, which saves a copy.
+/// Encodes the records of one append as a batch of at most `bytes_max`, and passes it to `consume`.
 pub(super) fn encode<T>(
     records: impl IntoIterator<Item = impl Borrow<Record>>,
     bytes_max: usize,
     consume: impl FnOnce(Cow<'_, [u8]>) -> T,
 ) -> Result<T, Error> {
-    // The destructor of another thread-local value may append after this one is gone.
-    let mut batch = SPARE_BUILDER.try_with(Cell::take).ok().flatten().unwrap_or_default();
-    push_records(&mut batch, records, bytes_max)?;
-    if batch.total_bytes() > EMBEDDED_STAGED_BATCH_BYTES_MAX {
-        return Ok(consume(Cow::Owned(batch.build())));
-    }
-    let consumed = consume(Cow::Borrowed(batch.build_in_place()));
-    batch.clear();
-    let _kept = SPARE_BUILDER.try_with(|spare| spare.set(Some(batch)));
-    Ok(consumed)
-}
-
-fn push_records(
-    batch: &mut BatchBuilder,
-    records: impl IntoIterator<Item = impl Borrow<Record>>,
-    bytes_max: usize,
-) -> Result<(), Error> {
-    let check_size =
-        |bytes| if bytes > bytes_max { Err(Error::TooLarge { bytes, max: bytes_max }) } else { Ok(()) };
-    let mut now_ms = None;
-    for record in records {
-        let record: &Record = record.borrow();
-        let timestamp_ms = record.timestamp_ms.unwrap_or_else(|| *now_ms.get_or_insert_with(wall_clock_ms));
-        if timestamp_ms < 0 {
-            return Err(Error::InvalidArgument(format!(
-                "a timestamp must be at least 0, but is {timestamp_ms}"
-            )));
-        }
-        // Check before copying too, because the builder panics at 2 GiB.
-        check_size(batch.total_bytes() + record.payload_bytes())?;
-        let headers = record.headers.iter();
-        let headers: Vec<_> = headers
-            .map(|header| batch::Header { key: header.name.as_bytes(), value: header.value.as_deref() })
-            .collect();
-        batch.push(timestamp_ms, record.key.as_deref(), record.value.as_deref(), &headers);
-        check_size(batch.total_bytes())?;
-    }
-    if batch.count() == 0 {
+    let mut encoder = Encoder::new();
+    encoder.push(records, bytes_max)?;
+    if encoder.records() == 0 {
         return Err(Error::InvalidArgument("an append needs at least one record".to_owned()));
     }
-    Ok(())
+    Ok(encoder.finish(consume))
+}
+
+/// A Kafka batch that is being built.
+pub(super) struct Encoder(BatchBuilder);
+
+impl Encoder {
+    pub fn new() -> Encoder {
+        // The destructor of another thread-local value may append after this one is gone.
+        Encoder(SPARE_BUILDER.try_with(Cell::take).ok().flatten().unwrap_or_default())
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.0.total_bytes()
+    }
+
+    pub fn records(&self) -> u64 {
+        self.0.count().cast_unsigned().into()
+    }
+
+    /// Adds records, unless the batch would exceed `bytes_max`.
+    pub fn push(
+        &mut self,
+        records: impl IntoIterator<Item = impl Borrow<Record>>,
+        bytes_max: usize,
+    ) -> Result<(), Error> {
+        let check_size =
+            |bytes| if bytes > bytes_max { Err(Error::TooLarge { bytes, max: bytes_max }) } else { Ok(()) };
+        let mut now_ms = None;
+        for record in records {
+            let record: &Record = record.borrow();
+            let timestamp_ms =
+                record.timestamp_ms.unwrap_or_else(|| *now_ms.get_or_insert_with(wall_clock_ms));
+            if timestamp_ms < 0 {
+                return Err(Error::InvalidArgument(format!(
+                    "a timestamp must be at least 0, but is {timestamp_ms}"
+                )));
+            }
+            // Check before copying too, because the builder panics at 2 GiB.
+            check_size(self.bytes() + record.payload_bytes())?;
+            let headers = record.headers.iter();
+            let headers: Vec<_> = headers
+                .map(|header| batch::Header { key: header.name.as_bytes(), value: header.value.as_deref() })
+                .collect();
+            self.0.push(timestamp_ms, record.key.as_deref(), record.value.as_deref(), &headers);
+            check_size(self.bytes())?;
+        }
+        Ok(())
+    }
+
+    /// Passes the batch, which has a record, to `consume`. A small batch is borrowed, which saves its allocations. A large one is
+    /// owned, which saves a copy.
+    pub fn finish<T>(self, consume: impl FnOnce(Cow<'_, [u8]>) -> T) -> T {
+        let Encoder(mut batch) = self;
+        if batch.total_bytes() > EMBEDDED_STAGED_BATCH_BYTES_MAX {
+            return consume(Cow::Owned(batch.build()));
+        }
+        let consumed = consume(Cow::Borrowed(batch.build_in_place()));
+        batch.clear();
+        let _kept = SPARE_BUILDER.try_with(|spare| spare.set(Some(batch)));
+        consumed
+    }
 }
 
 fn wall_clock_ms() -> i64 {

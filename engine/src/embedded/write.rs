@@ -16,6 +16,7 @@ use thalweg_engine_core::log::{
 };
 
 use super::Error;
+use super::parts::Part;
 use super::pending::Reply;
 use super::read::{check_no_open_transaction, error_at, signed};
 use super::shard::Shard;
@@ -56,13 +57,6 @@ impl AppendGroup {
     pub fn is_full(&self) -> bool {
         self.appends.len() == EMBEDDED_GROUP_APPENDS_MAX || self.bytes >= COMMIT_BYTES_MAX
     }
-}
-
-/// One append of a [`Batch`](super::Batch).
-pub(super) struct Part {
-    pub id: PartitionId,
-    pub batch: Bytes,
-    pub expected: Option<u64>,
 }
 
 /// The truncations and deletions of a [`Batch`](super::Batch), by log.

@@ -132,6 +132,26 @@ fn an_append_without_records_does_not_fail_its_batch() {
 }
 
 #[test]
+fn neighbouring_appends_share_a_kafka_batch_and_keep_their_offsets_and_conflicts() {
+    let machine = Machine::new(1);
+    let [log, other] = ["a", "b"].map(|name| machine.log(name));
+    let commit = |expected| {
+        let mut batch = machine.engine.batch();
+        for value in ["a", "b", "c"] {
+            batch.append(&log, [Record::new(value)]);
+        }
+        batch.append(&log, [Record::new([0; 20_000])]).append(&other, [Record::new("x")]);
+        batch.append_at(&log, expected, [Record::new("e")]).append(&log, [Record::new("f")]);
+        machine.wait(batch.commit())
+    };
+    assert!(matches!(commit(3), Err(Error::Conflict { append: 5, end: 4 })));
+    assert_eq!(commit(4).unwrap(), [0, 1, 2, 3, 0, 4, 5]);
+    assert_eq!([0, 3, 4].map(|offset| machine.wait(log.read(offset, 1)).unwrap().next_offset()), [3, 4, 6]);
+    machine.wait(log.truncate(2)).unwrap();
+    assert_eq!(ends_after(&machine.runner.world().power_loss()), [2, 1]);
+}
+
+#[test]
 fn an_unsynced_append_returns_before_its_write_and_sync_reports_that_write() {
     let machine = Machine::new(1);
     let log = machine.log("events");
