@@ -12,7 +12,8 @@ use thalweg_engine_core::bounds::COMMIT_BYTES_MAX;
 use thalweg_engine_core::error::{AppendError, ReadError};
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::log::{
-    AppendOptions, AtomicError, AtomicPart, AtomicWrite, Log, NewEnd, Origin, Removal, RewindError,
+    AppendOptions, AtomicError, AtomicPart, AtomicWrite, Log, NewEnd, Origin, Removal, RewindError, reset_to,
+    rewind_to,
 };
 
 use super::Error;
@@ -142,7 +143,7 @@ impl Shard {
         let lock = log.lock_appends().await;
         check_checkpoint_fits(&log).await?;
         let _removal = self.backups.begin_removal([id]).await;
-        let truncated = log.rewind_to(&lock, signed(offset)).await;
+        let truncated = rewind_to(&log, &lock, signed(offset)).await;
         truncated.map_err(|error| match error {
             RewindError::Append(error) => self.error_of_removal(error),
             error => self.error_of_change(AtomicError::of_rewind(signed(offset), error)),
@@ -156,7 +157,7 @@ impl Shard {
         let lock = log.lock_appends().await;
         check_checkpoint_fits(&log).await?;
         let _removal = self.backups.begin_removal([id]).await;
-        log.reset_to(&lock, signed(offset)).await.map_err(|error| self.error_of_removal(error))
+        reset_to(&log, &lock, signed(offset)).await.map_err(|error| self.error_of_removal(error))
     }
 
     /// Advances the log start offset, and makes that durable.

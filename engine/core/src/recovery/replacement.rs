@@ -43,7 +43,7 @@ pub(super) async fn settle_replacements(
     list(io, path)
 }
 
-/// Completes a swap in the same order as `Log::replace_segments`, so that a crash here is recoverable in
+/// Completes a swap in the same order as `log::replace_segments`, so that a crash here is recoverable in
 /// the same way.
 async fn finish_replacement(
     io: &Io,

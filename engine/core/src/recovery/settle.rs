@@ -10,7 +10,7 @@ use thalweg_engine_format::state::seed::{SegmentSeed, Unflushed};
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::small_file::{sync, unlink};
 use thalweg_engine_journal::segment_scan::SegmentScan;
-use thalweg_engine_log::log::{Log, TransactionIndexes};
+use thalweg_engine_log::log::{Log, TransactionIndexes, spill_in_recovery, write_tail};
 
 use super::derived;
 use super::directory::Directory;
@@ -57,7 +57,7 @@ async fn sync_all(logs: &Logs, writeback: &mut Writeback) -> Result<Vec<(Rc<Log>
     for open in logs.iter().filter(|open| open.is_served() && open.log().state().is_dirty()) {
         let (log, unwritten) = (Rc::clone(open.log()), Rc::clone(&unwritten));
         let work = async move {
-            if let Err(failure) = log.write_tail().await {
+            if let Err(failure) = write_tail(&log).await {
                 unwritten.borrow_mut().push((log, failure));
                 return Ok(());
             }
@@ -86,7 +86,7 @@ async fn spill(
     if failure.is_no_space() && !log.files().is_on_other_disk() || past.is_distrusted() {
         return Err(failure);
     }
-    let unflushed = match log.spill_in_recovery(failure.clone(), next_generation).await {
+    let unflushed = match spill_in_recovery(log, failure.clone(), next_generation).await {
         Ok(unflushed) => unflushed,
         Err(error) => {
             tracing::error!(

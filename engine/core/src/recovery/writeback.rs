@@ -11,7 +11,7 @@ use std::rc::Rc;
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::reactor::{Io, Task};
 use thalweg_engine_log::bounds::RECOVERY_LOGS_MAX;
-use thalweg_engine_log::log::{Log, TailCache};
+use thalweg_engine_log::log::{Log, TailCache, write_full_chunks, write_tail};
 
 /// Ignores a flush error, unless the journal's disk is full, which ends the recovery. The log stays in memory
 /// and is not retried until the replay is complete, because a failing disk may be slow to return errors.
@@ -44,7 +44,7 @@ impl Writeback {
         if log.is_failing() {
             return Ok(());
         }
-        let work = async move { ignore_unless_disk_full(&log, log.write_full_chunks().await) };
+        let work = async move { ignore_unless_disk_full(&log, write_full_chunks(&log).await) };
         self.running.push_back(self.io.spawn("recovery of a log", work));
         Ok(())
     }
@@ -88,7 +88,7 @@ impl Writeback {
         }
         for log in logs.filter(|log| log.state().has_tail() && !log.is_failing()) {
             let log = Rc::clone(log);
-            self.start(async move { ignore_unless_disk_full(&log, log.write_tail().await) }).await?;
+            self.start(async move { ignore_unless_disk_full(&log, write_tail(&log).await) }).await?;
         }
         self.finish().await
     }

@@ -12,6 +12,9 @@
 //! | `files`, `history`, `tier` | retention, swaps and moves; truncations; the remote part |
 //! | `replica` | the role and the leader epoch |
 //!
+//! `Log`'s methods are in `partition` and at the top of each area, where they take the locks and order the steps. A procedure that only
+//! recovery, the storage layer or the library runs, such as [`remove_log`], is a function in the file that argues its crash safety.
+//!
 //! It deliberately does not depend on topic configuration keys, requests or other partitions.
 
 mod append;
@@ -40,23 +43,30 @@ pub use append::AppendLock;
 pub use append::atomic::{AtomicError, AtomicPart, AtomicWrite};
 pub use append::pending::PendingAppend;
 pub use append::produce::{Appended, Origin};
-pub use append::replay::Replayed;
+pub use append::replay::{Replayed, replay_batch, write_full_chunks, write_tail};
 pub use append::traffic::Traffic;
 pub use cold::{ColdCache, ColdTotals};
+pub use commit::spill::{resume_after_spill, spill_in_recovery, spill_unflushed};
+pub use commit::tombstone::leave_tombstone;
 #[doc(hidden)]
 pub use deprecated::*;
-pub use files::Files;
 pub use files::backup::{CommittedCut, LogCut};
 pub use files::compact::SegmentInfo;
+pub use files::cutover::cut_over;
 pub use files::deletion::unlink_all;
-pub use files::relocation;
-pub use files::replace::{CleanedSegment, Replacement};
+pub use files::remove::{close_permanently, remove_log};
+pub use files::replace::{CleanedSegment, Replacement, create_cleaned, discard_cleaned, replace_segments};
+pub use files::retention::{apply_retention, newest_timestamp};
 pub use files::throttle::Throttle;
+pub use files::{Files, relocation};
+pub use flush::shutdown::flush_for_shutdown;
 pub use flush::sync::Checkpointed;
 pub use flush::writer::{Goal, Written};
+pub use history::amend::store_state;
 pub use history::purge::{free_deleted_records, has_deleted_records};
 pub use history::removals::{NewEnd, Removal};
-pub use history::rewind::RewindError;
+pub use history::rewind::{RewindError, reset_to, rewind_to};
+pub use index::writer::spill_indexes;
 pub use partition::Log;
 pub use prefetch::Upcoming;
 pub use producers::budget::ProducerBudget;

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use thalweg_engine_format::options::LogOptions;
 use thalweg_engine_format::state::seed::{LogSeed, SegmentSeed};
+use thalweg_engine_io::error::Corruption;
 use thalweg_engine_io::id::{PartitionId, TopicPartition};
+use thalweg_engine_io::io::prefetch::{Depth, prefetch, prefetch_counted};
 use thalweg_engine_io::reactor::Io;
 
 use super::append::Appender;
@@ -15,10 +17,13 @@ use super::flush::Flusher;
 use super::index::Indexer;
 use super::read::Reader;
 use super::replica::Replica;
+use super::status::Status;
 use super::tail::Tail;
 use super::watch::Progress;
 use super::{ColdCache, Isolation, LogState, Segment, TailCache};
 use crate::log::Traffic;
+use crate::log::prefetch::{Upcoming, prefetch_append, prefetch_read};
+use crate::log::watch::LogWatch;
 use crate::volume::Volume;
 
 /// One partition's log; see the module documentation.
@@ -186,5 +191,82 @@ impl Log {
     /// The offset after the last record that is as durable on this broker as the topic requires.
     pub fn committed(&self) -> i64 {
         self.state.borrow().offsets.committed().get()
+    }
+
+    /// Why the partition is not served, if it is corrupt.
+    pub fn corruption(&self) -> Option<Corruption> {
+        self.state.borrow().status.corruption()
+    }
+
+    /// Whether the log is neither closing, removed nor corrupt.
+    pub fn is_open(&self) -> bool {
+        matches!(self.state.borrow().status, Status::Open)
+    }
+
+    /// Whether the log was removed. Its path may then belong to another log, so no file may be accessed by path.
+    pub fn is_removed(&self) -> bool {
+        matches!(self.state.borrow().status, Status::Removed)
+    }
+
+    /// Rejects all further appends. Reads still work.
+    pub fn close_to_appends(&self) {
+        let mut state = self.state.borrow_mut();
+        state.status.begin_closing();
+        self.announce_progress(&state);
+    }
+
+    /// The memory of the index entries that are not written to a file, as last counted.
+    pub fn index_entry_bytes(&self) -> usize {
+        self.indexer.entry_bytes()
+    }
+
+    /// Arms `watch`, unless it is armed already. Returns false if the log is closed, removed or corrupt: it will report nothing.
+    pub fn watch(&self, watch: &LogWatch, isolation: Isolation) -> bool {
+        if self.is_open() {
+            self.progress.arm(watch, isolation, &self.state(), self.role());
+        }
+        self.is_open()
+    }
+
+    /// Wakes the tasks that wait for this log, and informs its watches.
+    pub(super) fn announce_progress(&self, state: &LogState) {
+        self.progress.wake_tasks();
+        self.progress.inform_watches(state, self.role());
+    }
+
+    /// Resolves when the record at `offset` is visible at this isolation level, or the log is closed, removed
+    /// or corrupt.
+    pub async fn wait_past(&self, offset: i64, isolation: Isolation) {
+        self.wait_until(|state| state.visible_end(isolation) > offset).await;
+    }
+
+    pub(super) async fn wait_until(&self, is_reached: impl Fn(&LogState) -> bool) {
+        loop {
+            let progress = self.progress.next_change();
+            if self.with_state(&is_reached) || !self.is_open() {
+                return;
+            }
+            progress.await;
+        }
+    }
+
+    pub fn prefetch(&self, depth: Depth, upcoming: Upcoming<'_>) {
+        if depth == Depth::Struct {
+            return prefetch_counted(self);
+        }
+        if !matches!(upcoming, Upcoming::Append(_)) || self.replica.replicates_early() {
+            self.progress.prefetch_watches(depth);
+        }
+        match upcoming {
+            Upcoming::Append(batches) => prefetch_append(self, depth, batches),
+            Upcoming::Commit if depth == Depth::Parts => {
+                self.progress.prefetch_tasks();
+                self.state.borrow().tail.chunks().iter().rev().take(2).for_each(prefetch);
+            }
+            // The commit releases its reference to the chunk's memory.
+            Upcoming::Commit if depth == Depth::Lists => prefetch_read(self, depth),
+            Upcoming::Fetch(offset) if offset < self.end() => prefetch_read(self, depth),
+            Upcoming::Commit | Upcoming::Fetch(_) => (),
+        }
     }
 }

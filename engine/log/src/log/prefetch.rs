@@ -6,7 +6,7 @@
 //!
 //! Invariant: nothing here changes state, so an omission or a wrong guess costs only time.
 
-use thalweg_engine_io::io::prefetch::{Depth, prefetch, prefetch_counted, prefetch_end};
+use thalweg_engine_io::io::prefetch::{Depth, prefetch, prefetch_end};
 use thalweg_protocol::batch::BatchView;
 
 use super::{Index, Log};
@@ -23,29 +23,7 @@ pub enum Upcoming<'a> {
     Fetch(i64),
 }
 
-impl Log {
-    pub fn prefetch(&self, depth: Depth, upcoming: Upcoming<'_>) {
-        if depth == Depth::Struct {
-            return prefetch_counted(self);
-        }
-        if !matches!(upcoming, Upcoming::Append(_)) || self.replica.replicates_early() {
-            self.progress.prefetch_watches(depth);
-        }
-        match upcoming {
-            Upcoming::Append(batches) => prefetch_append(self, depth, batches),
-            Upcoming::Commit if depth == Depth::Parts => {
-                self.progress.prefetch_tasks();
-                self.state.borrow().tail.chunks().iter().rev().take(2).for_each(prefetch);
-            }
-            // The commit releases its reference to the chunk's memory.
-            Upcoming::Commit if depth == Depth::Lists => prefetch_read(self, depth),
-            Upcoming::Fetch(offset) if offset < self.end() => prefetch_read(self, depth),
-            Upcoming::Commit | Upcoming::Fetch(_) => (),
-        }
-    }
-}
-
-fn prefetch_append(log: &Log, depth: Depth, batches: &[u8]) {
+pub(super) fn prefetch_append(log: &Log, depth: Depth, batches: &[u8]) {
     let state = log.state.borrow();
     let (Some(chunk), active) = (state.tail.chunks().back(), state.active()) else { return };
     match depth {
@@ -73,7 +51,7 @@ fn prefetch_append(log: &Log, depth: Depth, batches: &[u8]) {
     }
 }
 
-fn prefetch_read(log: &Log, depth: Depth) {
+pub(super) fn prefetch_read(log: &Log, depth: Depth) {
     let state = log.state.borrow();
     let Some(chunk) = state.tail.chunks().back() else { return };
     match depth {

@@ -19,14 +19,12 @@ impl<T> Drop for DetachOnDrop<T> {
     }
 }
 
-impl Log {
-    /// Runs `work` to its end, even if this future is dropped. `work` must own the locks that it needs.
-    pub(super) async fn shielded<T: 'static>(
-        self: &Rc<Self>,
-        name: &'static str,
-        work: impl AsyncFnOnce(Rc<Log>) -> T + 'static,
-    ) -> T {
-        let mut guard = DetachOnDrop(None);
-        guard.0.insert(self.io.spawn(name, work(Rc::clone(self)))).await
-    }
+/// Runs `work` to its end, even if this future is dropped. `work` must own the locks that it needs.
+pub(super) async fn shielded<T: 'static>(
+    log: &Rc<Log>,
+    name: &'static str,
+    work: impl AsyncFnOnce(Rc<Log>) -> T + 'static,
+) -> T {
+    let mut guard = DetachOnDrop(None);
+    guard.0.insert(log.io.spawn(name, work(Rc::clone(log)))).await
 }

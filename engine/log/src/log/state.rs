@@ -7,6 +7,7 @@ use thalweg_engine_format::state::seed::LogSeed;
 use thalweg_engine_format::state::{EpochHistory, LogPosition, ProducerState, Producers};
 use thalweg_engine_format::unit::{Offset, Position};
 use thalweg_engine_io::error::ReadError;
+use thalweg_engine_io::io::Monotonic;
 
 use super::commit::JournalPosition;
 use super::flush::unsynced::Unsynced;
@@ -151,6 +152,20 @@ impl LogState {
     /// The number of bytes that are not written to a segment file yet.
     pub fn unwritten_bytes(&self) -> u64 {
         self.tail.unwritten_bytes()
+    }
+
+    /// Whether a batch of `bytes` has to start a new segment.
+    pub(super) fn must_roll(
+        &self,
+        bytes: usize,
+        last_offset: i64,
+        timestamp_ms: i64,
+        now: Monotonic,
+    ) -> bool {
+        let is_due = self.active().must_roll(&self.options, bytes, last_offset, timestamp_ms, now)
+            || self.segments.must_leave_linked_segment();
+        // A truncation shortens the file of the active segment.
+        is_due && !self.history.is_truncating()
     }
 
     /// Closes the active segment and starts the next at the end of the log. `random` picks its jitter.

@@ -1,8 +1,10 @@
-//! Whether a log accepts appends and reads. A log that has left [`Status::Open`] never returns to it.
+//! Whether a log accepts appends and reads.
+//!
+//! Invariant: a log that has left [`Status::Open`] never returns to it, and a shutdown hides neither a removal nor corruption.
 
 use thalweg_engine_io::error::{AppendError, Corruption, ReadError};
 
-use super::Log;
+use super::LogState;
 
 #[derive(Clone, Debug)]
 pub(super) enum Status {
@@ -12,56 +14,66 @@ pub(super) enum Status {
     Corrupt(Corruption),
 }
 
-impl Log {
-    /// Why the partition is not served, if it is corrupt.
+impl Status {
     pub fn corruption(&self) -> Option<Corruption> {
-        match &self.state.borrow().status {
-            Status::Corrupt(corruption) => Some(corruption.clone()),
-            _ => None,
+        let Status::Corrupt(corruption) = self else { return None };
+        Some(corruption.clone())
+    }
+
+    pub fn begin_closing(&mut self) {
+        if matches!(self, Status::Open) {
+            *self = Status::Closing;
         }
     }
 
-    /// Whether the log is neither closing, removed nor corrupt.
-    pub fn is_open(&self) -> bool {
-        matches!(self.state.borrow().status, Status::Open)
-    }
-
-    /// Whether the log was removed. Its path may then belong to another log, so no file may be accessed by path.
-    pub fn is_removed(&self) -> bool {
-        matches!(self.state.borrow().status, Status::Removed)
-    }
-
-    /// Whether a shutdown has begun.
-    pub(super) fn is_closing(&self) -> bool {
-        matches!(self.state.borrow().status, Status::Closing)
-    }
-
-    pub(super) fn check_appendable(&self) -> Result<(), AppendError> {
-        let state = self.state.borrow();
-        match &state.status {
-            Status::Open => Ok(state.journal.check_not_spilled()?),
+    fn check_appendable(&self) -> Result<(), AppendError> {
+        match self {
+            Status::Open => Ok(()),
             Status::Closing => Err(AppendError::Closing),
             Status::Removed => Err(AppendError::Removed),
             Status::Corrupt(corruption) => Err(corruption.clone().into()),
         }
     }
 
-    pub(super) fn check_readable(&self) -> Result<(), ReadError> {
-        match &self.state.borrow().status {
-            Status::Open | Status::Closing => {
-                self.state().unflushed_cause().map_or(Ok(()), |cause| Err(cause.into()))
-            }
+    fn check_readable(&self) -> Result<(), ReadError> {
+        match self {
+            Status::Open | Status::Closing => Ok(()),
             Status::Removed => Err(ReadError::Removed),
             Status::Corrupt(corruption) => Err(corruption.clone().into()),
         }
     }
+}
 
-    /// Rejects all further appends. Reads still work.
-    pub fn close_to_appends(&self) {
-        let mut state = self.state.borrow_mut();
-        if matches!(state.status, Status::Open) {
-            state.status = Status::Closing;
-        }
-        self.announce_progress(&state);
+impl LogState {
+    /// Whether a shutdown has begun.
+    pub(super) fn is_closing(&self) -> bool {
+        matches!(self.status, Status::Closing)
+    }
+
+    pub(super) fn check_appendable(&self) -> Result<(), AppendError> {
+        self.status.check_appendable()?;
+        Ok(self.journal.check_not_spilled()?)
+    }
+
+    pub(super) fn check_readable(&self) -> Result<(), ReadError> {
+        self.status.check_readable()?;
+        self.unflushed_cause().map_or(Ok(()), |cause| Err(cause.into()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shutdown_stops_appends_but_not_reads_and_does_not_revive_a_removed_log() {
+        let (mut open, mut removed) = (Status::Open, Status::Removed);
+        open.begin_closing();
+        removed.begin_closing();
+        assert!(matches!(
+            (open.check_appendable(), open.check_readable()),
+            (Err(AppendError::Closing), Ok(()))
+        ));
+        assert!(matches!(removed.check_readable(), Err(ReadError::Removed)));
     }
 }

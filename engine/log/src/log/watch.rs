@@ -20,7 +20,7 @@ use thalweg_engine_io::io::prefetch::{Depth, prefetch, prefetch_counted, prefetc
 use thalweg_engine_io::reactor::sync::{Notified, Notify};
 
 use super::status::Status;
-use super::{Isolation, Log, LogRole, LogState};
+use super::{Isolation, LogRole, LogState};
 use crate::bounds::PREFETCHED_WATCHES_MAX;
 
 /// The changes that the watches of one reader have reported. Clones share the state.
@@ -138,7 +138,7 @@ impl Progress {
         self.report_changes(state, role, true);
     }
 
-    fn arm(&self, watch: &LogWatch, isolation: Isolation, state: &LogState, role: LogRole) {
+    pub fn arm(&self, watch: &LogWatch, isolation: Isolation, state: &LogState, role: LogRole) {
         self.watches.borrow_mut().get_or_insert_default();
         // The new watch starts from the current state, so the others must have heard of it.
         self.inform_watches(state, role);
@@ -224,38 +224,6 @@ struct Seen {
     high_watermark: i64,
     log_start: i64,
     role: LogRole,
-}
-
-impl Log {
-    /// Arms `watch`, unless it is armed already. Returns false if the log is closed, removed or corrupt: it will report nothing.
-    pub fn watch(&self, watch: &LogWatch, isolation: Isolation) -> bool {
-        if self.is_open() {
-            self.progress.arm(watch, isolation, &self.state(), self.role());
-        }
-        self.is_open()
-    }
-
-    /// Wakes the tasks that wait for this log, and informs its watches.
-    pub(super) fn announce_progress(&self, state: &LogState) {
-        self.progress.wake_tasks();
-        self.progress.inform_watches(state, self.role());
-    }
-
-    /// Resolves when the record at `offset` is visible at this isolation level, or the log is closed, removed
-    /// or corrupt.
-    pub async fn wait_past(&self, offset: i64, isolation: Isolation) {
-        self.wait_until(|state| state.visible_end(isolation) > offset).await;
-    }
-
-    pub(super) async fn wait_until(&self, is_reached: impl Fn(&LogState) -> bool) {
-        loop {
-            let progress = self.progress.next_change();
-            if self.with_state(&is_reached) || !self.is_open() {
-                return;
-            }
-            progress.await;
-        }
-    }
 }
 
 const _: () =

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! Range::of (cleanable range, if due) -> OffsetMap of its keys (offset_map, pass)
-//!   -> segment by segment: SegmentReader -> RecordFilter (filter) -> CleanedWriter -> Log::replace_segments
+//!   -> segment by segment: SegmentReader -> RecordFilter (filter) -> CleanedWriter -> log::replace_segments
 //! ```
 //!
 //! It follows Kafka's rules and file names; docs/decisions.md says why. A shard compacts one log at a time,

@@ -8,7 +8,7 @@ use thalweg_engine_format::record::{compress, compress_batch, is_legacy_format};
 use thalweg_engine_io::error::{Corruption, IoFailure, ReadError};
 use thalweg_engine_io::reactor::sync::Latch;
 use thalweg_engine_journal::bounds::BATCH_BYTES_MAX;
-use thalweg_engine_log::log::{Log, Replacement, SegmentInfo, Throttle};
+use thalweg_engine_log::log::{Log, Replacement, SegmentInfo, Throttle, discard_cleaned, replace_segments};
 use thalweg_protocol::batch::{BatchView, Codec, Records};
 use thalweg_protocol::message_set::Messages;
 
@@ -179,13 +179,13 @@ impl Pass<'_> {
         let outcome = match self.rewrite(group, rules, &mut writer).await {
             Ok(changed) if changed || group.len() > 1 => self.put_in_place(group, writer, before).await,
             Ok(_) => {
-                self.log.discard_cleaned(first.base_offset).await;
+                discard_cleaned(self.log, first.base_offset).await;
                 return Ok(());
             }
             Err(error) => Err(error),
         };
         if outcome.is_err() {
-            self.log.discard_cleaned(first.base_offset).await;
+            discard_cleaned(self.log, first.base_offset).await;
         }
         outcome
     }
@@ -221,7 +221,7 @@ impl Pass<'_> {
             let offsets = first.base_offset..last.next_offset;
             self.log.merge_transaction_indexes(offsets, &self.transactions.gone).await?;
         }
-        match self.log.replace_segments(&bases, cleaned).await? {
+        match replace_segments(self.log, &bases, cleaned).await? {
             Replacement::Done => {
                 self.cleaned.bytes_before += before;
                 self.cleaned.bytes_after += after;

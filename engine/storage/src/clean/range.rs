@@ -4,7 +4,7 @@
 use std::rc::Rc;
 
 use thalweg_engine_io::error::ReadError;
-use thalweg_engine_log::log::{Log, SegmentInfo};
+use thalweg_engine_log::log::{Log, SegmentInfo, newest_timestamp};
 
 /// The dirty part of a log that may be compacted now.
 #[derive(Clone, Debug)]
@@ -98,7 +98,7 @@ async fn first_uncleanable(
         for segment in
             segments.iter().filter(|segment| segment.next_offset > first_dirty && segment.bytes > 0)
         {
-            let newest = log.newest_timestamp(segment.base_offset).await?;
+            let newest = newest_timestamp(log, segment.base_offset).await?;
             if newest.is_some_and(|newest| newest > now_ms.saturating_sub(lag_ms)) {
                 return Ok(segment.base_offset);
             }

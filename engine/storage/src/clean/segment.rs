@@ -14,7 +14,7 @@ use thalweg_engine_io::io::{AlignedBuf, PAGE_BYTES};
 use thalweg_engine_io::reactor::File;
 use thalweg_engine_journal::disk::DiskSpace;
 use thalweg_engine_log::bounds::LARGE_BATCH_BYTES;
-use thalweg_engine_log::log::{CleanedSegment, Log, SegmentInfo, Throttle, check_memory};
+use thalweg_engine_log::log::{CleanedSegment, Log, SegmentInfo, Throttle, check_memory, create_cleaned};
 use thalweg_protocol::batch::{BatchView, Codec, HEADER_BYTES};
 
 use super::pass::CleanError;
@@ -156,7 +156,7 @@ pub(super) struct CleanedWriter {
 impl CleanedWriter {
     /// Creates the `.cleaned` file. None if the log was removed.
     pub async fn create(log: &Rc<Log>, base_offset: i64) -> Result<Option<CleanedWriter>, CleanError> {
-        let Some(file) = log.create_cleaned(base_offset).await? else { return Ok(None) };
+        let Some(file) = create_cleaned(log, base_offset).await? else { return Ok(None) };
         Ok(Some(CleanedWriter {
             file,
             room: log.files().disk_space(),

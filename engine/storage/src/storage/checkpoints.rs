@@ -18,7 +18,7 @@ use thalweg_engine_journal::bounds::CHECKPOINT_EVERY_MS;
 use thalweg_engine_journal::journal::Lane;
 use thalweg_engine_journal::remote_part;
 use thalweg_engine_log::bounds::CONCURRENT_REMOVALS_MAX;
-use thalweg_engine_log::log::{Checkpointed, Log, unlink_all};
+use thalweg_engine_log::log::{Checkpointed, Log, resume_after_spill, spill_unflushed, unlink_all};
 use thalweg_engine_log::volume::Volume;
 
 use super::Storage;
@@ -170,7 +170,7 @@ impl Storage {
                 journal.release(needed[journal.lane().index()], began);
             }
             for (done, (log, checkpointed)) in (1..).zip(synced) {
-                log.resume_after_spill(checkpointed.synced.end()).await;
+                resume_after_spill(&log, checkpointed.synced.end()).await;
                 if done % (8 * SNAPSHOT_LOGS_PER_TURN) == 0 {
                     self.io.yield_in_background().await;
                 }
@@ -195,7 +195,7 @@ impl Storage {
         for (log, failure) in
             failed.iter().filter(|(log, failure)| !failure.is_no_space() || log.files().is_on_other_disk())
         {
-            log.spill(failure).await;
+            spill_unflushed(log, failure).await;
         }
     }
 

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use thalweg_engine_log::bounds::CLOSING_RETRY_MS;
+use thalweg_engine_log::log::spill_indexes;
 use thalweg_engine_log::volume::Volume;
 
 use super::Storage;
@@ -31,7 +32,7 @@ impl Storage {
             if self.cold.indexes.is_half_free() || self.closing.get() || volume.failure().is_some() {
                 break;
             }
-            let spill = |log: Rc<thalweg_engine_log::log::Log>| async move { log.spill_indexes().await };
+            let spill = |log: Rc<thalweg_engine_log::log::Log>| async move { spill_indexes(&log).await };
             for (log, outcome) in self.each(some.to_vec(), CHECKPOINT_SYNCS_MAX, spill).await {
                 let Err(failure) = outcome else { continue };
                 // The volume reports a full disk once for all its logs.

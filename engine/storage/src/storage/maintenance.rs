@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use thalweg_engine_io::io::trim_recycled;
 use thalweg_engine_journal::disk::purge_slowly;
-use thalweg_engine_log::log::Written;
+use thalweg_engine_log::log::{Written, apply_retention};
 use thalweg_engine_log::volume::Volume;
 
 use super::Storage;
@@ -87,7 +87,7 @@ impl Storage {
         while !self.closing.get() {
             self.io.sleep(self.retention_check_interval).await;
             for log in self.logs_of(&volume) {
-                log.apply_retention().await;
+                apply_retention(&log).await;
                 self.io.yield_in_background().await;
             }
         }

@@ -13,7 +13,7 @@ use thalweg_engine_io::small_file::{ensure_dir, sync};
 use thalweg_engine_journal::disk::purge;
 use thalweg_engine_log::bounds::RELOCATION_SWITCH_TIMEOUT_MS;
 use thalweg_engine_log::log::relocation::{Copy, Relocation, RelocationError};
-use thalweg_engine_log::log::{Goal, Log};
+use thalweg_engine_log::log::{Goal, Log, cut_over};
 use thalweg_engine_log::volume::Volume;
 
 use super::Storage;
@@ -63,7 +63,8 @@ impl Storage {
             if Rc::ptr_eq(target, &log.volume()) {
                 return Ok(());
             }
-            let directory = log.directory_in(target, DirectoryStage::Future(log.new_id()));
+            let directory =
+                target.directory_of(log.name(), DirectoryStage::Future(target.new_directory_id()));
             let relocation = Relocation::new(Rc::clone(target), directory.clone(), log.local_start());
             log.files().set_relocation(Some(Rc::clone(&relocation)));
             if let Err(failure) = self.make_copy_directory(&directory, id, target).await {
@@ -219,7 +220,7 @@ impl Storage {
             }
             if lag <= RELOCATION_LAG_BYTES {
                 relocation.target.open_lane(log.options().lane()).await;
-                if log.hand_over(&mut copy, relocation, &head).await? {
+                if cut_over(log, &mut copy, relocation, &head).await? {
                     return Ok(());
                 }
                 self.io.sleep(SWITCH_TIMEOUT).await;

@@ -16,7 +16,9 @@ use thalweg_engine_io::id::{PartitionId, TopicPartition};
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::small_file::sync;
 use thalweg_engine_journal::disk::purge;
-use thalweg_engine_log::log::{Log, Traffic};
+use thalweg_engine_log::log::{
+    Log, Traffic, close_permanently, flush_for_shutdown, leave_tombstone, remove_log,
+};
 use thalweg_engine_log::volume::Volume;
 
 use super::Storage;
@@ -84,7 +86,7 @@ impl Storage {
             let log = open.or_else(|| self.removals.borrow().failed.get(&id).cloned());
             let removed = match (log, begun) {
                 (Some(log), _) => {
-                    let removed = log.remove().await;
+                    let removed = remove_log(&log).await;
                     let failed = &mut self.removals.borrow_mut().failed;
                     drop(if removed.is_ok() { failed.remove(&id) } else { failed.insert(id, log) });
                     removed
@@ -127,14 +129,14 @@ impl Storage {
                 return Err(failure.into());
             }
             if log.corruption().is_none() {
-                log.finish().await?;
+                flush_for_shutdown(&log).await?;
             }
             let _departure = volume.checkpoints.lock.acquire(1).await;
-            log.leave_tombstone().await?;
-            let stray = log.directory_in(&volume, DirectoryStage::Stray(log.new_id()));
+            leave_tombstone(&log).await?;
+            let stray = volume.directory_of(log.name(), DirectoryStage::Stray(volume.new_directory_id()));
             self.io.rename(&directory, &stray).await.context("rename", &directory)?;
             self.take_log(id);
-            log.close_permanently().await;
+            close_permanently(&log).await;
             sync(&self.io, volume.dir()).await.inspect_err(|failure| volume.fence(failure.clone()))?;
             Ok(Some(stray))
         })

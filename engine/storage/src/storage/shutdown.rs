@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use thalweg_engine_io::error::{IoFailure, StorageError};
 use thalweg_engine_io::reactor::Boxed;
+use thalweg_engine_log::log::flush_for_shutdown;
 use thalweg_engine_log::volume::Volume;
 
 use super::{CleanPartition, CleanStop, Storage};
@@ -45,7 +46,8 @@ impl Storage {
             return Err(failure);
         }
         let sound = self.logs_on(volume, |log| log.corruption().is_none());
-        let finished = self.each(sound, SHUTDOWN_LOGS_MAX, |log| async move { log.finish().await }).await;
+        let finished =
+            self.each(sound, SHUTDOWN_LOGS_MAX, |log| async move { flush_for_shutdown(&log).await }).await;
         finished.into_iter().try_for_each(|(_, outcome)| outcome)?;
         self.checkpoint(volume, true).await?;
         for journal in volume.journals() {

@@ -15,7 +15,7 @@ use thalweg_engine_format::batch::StoredBatch;
 use thalweg_engine_io::error::{AppendError, IoFailure, StartError};
 use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_journal::journal::JournalFileId;
-use thalweg_engine_log::log::{Log, Replayed};
+use thalweg_engine_log::log::{Log, Replayed, replay_batch};
 
 use super::RecoveryReport;
 use super::directory::Directory;
@@ -58,7 +58,7 @@ impl<'a> Replay<'a> {
         batch: &StoredBatch<'_>,
         gap: u32,
     ) -> Result<Replayed, StartError> {
-        let replayed = log.replay(batch, gap).await.map_err(start_error)?;
+        let replayed = replay_batch(log, batch, gap).await.map_err(start_error)?;
         if let Replayed::Appended { sealed } = replayed {
             self.report.replayed_batches += 1;
             self.report.replayed_bytes += batch.bytes.len() as u64;

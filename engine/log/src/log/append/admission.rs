@@ -88,7 +88,7 @@ impl<'l> Admission<'l> {
                 log.tails.write_oldest(&volume.tails);
                 // Poll with a timeout, because the log whose flush would free memory may fail meanwhile.
                 let _ = log.io.timeout(Duration::from_millis(MEMORY_EVERY_MS), freed).await;
-                log.check_appendable()?;
+                log.state().check_appendable()?;
                 self.check(0)?;
             }
             Ok(())

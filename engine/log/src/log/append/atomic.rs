@@ -21,6 +21,7 @@ use thalweg_protocol::batch::{BatchView, stamp};
 
 use super::produce::Placed;
 use super::{Admission, AppendLock, Appender};
+use crate::log::append::intake::{accepts_at_once, validate_and_convert};
 use crate::log::history::removals::{Removal, Removals};
 use crate::log::{Log, Origin, RewindError};
 use crate::volume::Volume;
@@ -142,8 +143,8 @@ impl AtomicPart {
     /// Validates the batch, and makes sure that it goes to the journal.
     async fn prepare(&mut self) -> Result<(), AppendError> {
         self.log.state().check_size(&self.batch)?;
-        if !self.log.accepts_at_once(&self.batch, &AppendOptions::DEFAULT) {
-            let validated = self.log.validate_and_convert(self.batch.clone(), &AppendOptions::DEFAULT);
+        if !accepts_at_once(&self.log, &self.batch, &AppendOptions::DEFAULT) {
+            let validated = validate_and_convert(&self.log, self.batch.clone(), &AppendOptions::DEFAULT);
             self.batch = validated.await.map_err(|failure| failure.error)?;
         }
         self.log.return_to_journal().await
@@ -171,7 +172,7 @@ fn plan_offsets(
 ) -> Result<Vec<i64>, AtomicError> {
     let (mut ends, mut offsets) = (BTreeMap::new(), Vec::with_capacity(parts.len()));
     for (part, AtomicPart { log, batch, expected }) in parts.iter().enumerate() {
-        log.check_appendable()?;
+        log.state().check_appendable()?;
         Admission::to(log).with_at_least(claim).check(bytes)?;
         let truncation = removals.truncation_of(log);
         let end = ends

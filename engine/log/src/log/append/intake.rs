@@ -42,47 +42,43 @@ enum ScanError {
     Refused(ProduceError),
 }
 
-impl Log {
-    /// Whether the batch can be stored as it is. This is the path of a valid uncompressed batch: it neither waits nor allocates.
-    /// After `false`, [`validate_and_convert`](Self::validate_and_convert) decides.
-    pub(super) fn accepts_at_once(&self, batch: &[u8], append_options: &AppendOptions) -> bool {
-        let state = self.state.borrow();
-        let intake = Intake::new(self, &state.options, append_options, batch);
-        !intake.must_decode() || intake.is_valid_and_plain()
-    }
+/// Whether the batch can be stored as it is. This is the path of a valid uncompressed batch: it neither waits nor allocates.
+/// After `false`, [`validate_and_convert`] decides.
+pub(super) fn accepts_at_once(log: &Log, batch: &[u8], append_options: &AppendOptions) -> bool {
+    let state = log.state.borrow();
+    let intake = Intake::new(log, &state.options, append_options, batch);
+    !intake.must_decode() || intake.is_valid_and_plain()
+}
 
-    /// Validates the records and returns the batch to store. It yields regularly.
-    ///
-    /// # Errors
-    /// If a record is malformed or violates the topic's settings.
-    pub(super) fn validate_and_convert<'a>(
-        &'a self,
-        batch: Bytes,
-        append_options: &'a AppendOptions,
-    ) -> Boxed<'a, Result<Bytes, ProduceError>> {
-        Box::pin(async move {
-            let options = self.options();
-            let intake = Intake::new(self, &options, append_options, &batch);
-            let Intake { view, codec, .. } = intake;
-            if intake.recompression().is_none() {
-                let (findings, is_irregular) = intake.scan_in_turn().await?;
-                if let Some(misnumbered) = findings.misnumbered.filter(|_| codec != Codec::None) {
-                    return Err(unreadable(misnumbered));
-                }
-                if findings.misnumbered.is_none() && !is_irregular {
-                    return Ok(match intake.corrected_max_timestamp(&findings) {
-                        Some(max_timestamp) => {
-                            new_header(&view, codec, max_timestamp).seal(view.body()).into()
-                        }
-                        None => batch.clone(),
-                    });
-                }
+/// Validates the records and returns the batch to store. It yields regularly.
+///
+/// # Errors
+/// If a record is malformed or violates the topic's settings.
+pub(super) fn validate_and_convert<'a>(
+    log: &'a Log,
+    batch: Bytes,
+    append_options: &'a AppendOptions,
+) -> Boxed<'a, Result<Bytes, ProduceError>> {
+    Box::pin(async move {
+        let options = log.options();
+        let intake = Intake::new(log, &options, append_options, &batch);
+        let Intake { view, codec, .. } = intake;
+        if intake.recompression().is_none() {
+            let (findings, is_irregular) = intake.scan_in_turn().await?;
+            if let Some(misnumbered) = findings.misnumbered.filter(|_| codec != Codec::None) {
+                return Err(unreadable(misnumbered));
             }
-            let stored = Bytes::from(intake.rewrite().await?);
-            self.state().check_size(&stored)?;
-            Ok(stored)
-        })
-    }
+            if findings.misnumbered.is_none() && !is_irregular {
+                return Ok(match intake.corrected_max_timestamp(&findings) {
+                    Some(max_timestamp) => new_header(&view, codec, max_timestamp).seal(view.body()).into(),
+                    None => batch.clone(),
+                });
+            }
+        }
+        let stored = Bytes::from(intake.rewrite().await?);
+        log.state().check_size(&stored)?;
+        Ok(stored)
+    })
 }
 
 impl<'a> Intake<'a> {

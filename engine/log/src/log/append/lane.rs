@@ -79,7 +79,7 @@ impl Log {
     ) -> Boxed<'a, Result<(), AppendError>> {
         Box::pin(async move {
             loop {
-                self.check_appendable()?;
+                self.state().check_appendable()?;
                 let end = {
                     let state = self.state.borrow();
                     if state.is_drained() || state.journal.lane() == state.options.lane() {

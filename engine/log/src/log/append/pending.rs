@@ -6,7 +6,7 @@
 use thalweg_engine_io::error::AppendError;
 use thalweg_engine_journal::journal::CommitTicket;
 
-use crate::log::{Appended, Log};
+use crate::log::Appended;
 
 /// A batch that has its offsets and must not be acknowledged yet. Dropping it does not undo the append.
 #[must_use]
@@ -40,23 +40,5 @@ impl PendingAppend {
             Wait::FinalOutcome(ticket) => ticket.outcome().await?,
         }
         Ok(self.appended)
-    }
-}
-
-impl Log {
-    /// Waits until the appends that have begun are committed. A full disk does not end the wait, because they have their space.
-    pub async fn wait_for_appends(&self) -> Result<(), AppendError> {
-        drop(self.pause_appends().await);
-        let (end, truncations) = (self.end(), self.state().truncations());
-        loop {
-            let progress = self.progress.next_change();
-            self.check_appendable()?;
-            // A truncation waits for the commits before it.
-            if self.committed() >= end || self.state().truncations() != truncations {
-                return Ok(());
-            }
-            self.volume().check_committing()?;
-            progress.await;
-        }
     }
 }

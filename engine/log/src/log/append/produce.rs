@@ -9,7 +9,6 @@ use thalweg_engine_format::state::producer::Verdict;
 use thalweg_engine_format::state::{Produced, ProducedBatch, TransactionMarker};
 use thalweg_engine_format::unit::{Offset, Sequence};
 use thalweg_engine_io::error::{AppendError, IoFailure, ProduceError, Rejection};
-
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::reactor::sync::OwnedPermit;
 use thalweg_engine_journal::bounds::BATCH_BYTES_MAX;
@@ -19,11 +18,12 @@ use thalweg_engine_journal::journal::commit::Entry;
 use thalweg_protocol::batch::{BatchView, MAGIC_AT, NO_TIMESTAMP, stamp, stamp_log_append_time};
 
 use super::pending::Wait;
-
 use crate::log::append::Admission;
+use crate::log::append::intake::{accepts_at_once, validate_and_convert};
 use crate::log::commit::gap_between;
 use crate::log::flush::segment_file::SegmentFile;
 use crate::log::tail::Mark;
+use crate::log::tail::eviction::{load_carry, make_room};
 use crate::log::{Log, LogState, PendingAppend, VerificationGuard};
 
 /// The result of an acknowledged append.
@@ -150,7 +150,7 @@ impl Log {
         append_options: &AppendOptions,
         raising: Option<&TransactionMarker>,
     ) -> Result<PendingAppend, ProduceError> {
-        self.check_appendable()?;
+        self.state().check_appendable()?;
         self.state().check_size(&batch)?;
         let is_marker = matches!(origin, Origin::Transaction);
         let admission =
@@ -160,13 +160,13 @@ impl Log {
         if self.appender.must_switch_lane(&lock) {
             self.change_lane(&lock).await?;
         }
-        if !is_marker && !self.accepts_at_once(&batch, append_options) {
-            batch = self.validate_and_convert(batch, append_options).await?;
+        if !is_marker && !accepts_at_once(self, &batch, append_options) {
+            batch = validate_and_convert(self, batch, append_options).await?;
         }
         if append_options.must_fit_segment {
             self.state().check_fits_segment(batch.len())?;
         }
-        if self.should_leave_journal() {
+        if self.state_mut().should_leave_journal() {
             lock = self.leave_journal(lock).await;
         }
         let admitted = admission.admit(batch.len()).await?;
@@ -199,7 +199,7 @@ impl Log {
             if self.state.borrow().offsets.committed() > Offset::new(last_offset) {
                 return Ok(());
             }
-            self.check_appendable()?;
+            self.state().check_appendable()?;
             Admission::to(self).check(0)?;
             progress.await;
         }
@@ -211,7 +211,7 @@ impl Log {
         batch: &Bytes,
         admitted: OwnedPermit,
     ) -> Result<Placed, AppendError> {
-        self.check_appendable()?;
+        self.state().check_appendable()?;
         if !self.replica.leads() {
             // Leadership moved while the batch waited. It would be stamped with another leader's epoch.
             return Err(AppendError::Following);
@@ -274,8 +274,8 @@ impl Log {
         let mut guard = self.state.borrow_mut();
         let state = &mut *guard;
         let BatchOffsets { base_offset, last_offset, timestamp_ms } = place;
-        let journal = self.choose_journal(state);
-        let sealed = self.make_room(state, batch.len(), last_offset, timestamp_ms);
+        let journal = state.choose_journal(&self.volume());
+        let sealed = make_room(self, state, batch.len(), last_offset, timestamp_ms);
         // The batch covers any offset gap before it, so a fetch from within the gap returns this batch.
         let follows = state.end();
         let mark = Mark { base_offset: Offset::new(follows), start: 0, sequence: Sequence::NONE };
@@ -294,7 +294,9 @@ impl Log {
         }
         let entry = Entry { partition: self.id, bytes: stored, gap: gap_between(follows, base_offset) };
         let ticket = self.submit(state, &journal, entry, admitted);
-        self.replicate_early(state);
+        if state.replicate_early(&self.replica) {
+            self.announce_progress(state);
+        }
         drop(guard);
         if let Some(first_offset) = sealed {
             let volume = self.volume();
@@ -319,10 +321,26 @@ impl Log {
                 }
             }
             while self.with_state(LogState::needs_carry) {
-                self.load_carry().await?;
+                load_carry(self).await?;
             }
             Ok(())
         })
+    }
+
+    /// Waits until the appends that have begun are committed. A full disk does not end the wait, because they have their space.
+    pub async fn wait_for_appends(&self) -> Result<(), AppendError> {
+        drop(self.pause_appends().await);
+        let (end, truncations) = (self.end(), self.state().truncations());
+        loop {
+            let progress = self.progress.next_change();
+            self.state().check_appendable()?;
+            // A truncation waits for the commits before it.
+            if self.committed() >= end || self.state().truncations() != truncations {
+                return Ok(());
+            }
+            self.volume().check_committing()?;
+            progress.await;
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use thalweg_engine_format::unit::{Offset, Sequence};
 use thalweg_engine_io::error::{AppendError, IoFailure};
 
 use crate::log::tail::Mark;
+use crate::log::tail::eviction::{drop_front, drop_oldest_chunk, make_room};
 use crate::log::{Goal, Log, LogState, Written};
 
 /// The outcome of replaying a batch.
@@ -23,76 +24,74 @@ pub enum Replayed {
     Gap { end: i64 },
 }
 
-impl Log {
-    /// Appends a stored batch unchanged, after `gap` unused offsets. It is idempotent: a batch that the log
-    /// already has is skipped.
-    ///
-    /// # Errors
-    /// If the segment's last partial page cannot be read.
-    pub async fn replay(self: &Rc<Self>, batch: &StoredBatch<'_>, gap: u32) -> Result<Replayed, AppendError> {
-        let end = self.end();
-        let BatchHeader { base_offset, last_offset, .. } = batch.header;
-        if last_offset < end {
-            return Ok(Replayed::Known);
-        }
-        if base_offset != end + i64::from(gap) {
-            return Ok(Replayed::Gap { end });
-        }
-        if !self.state().is_tail_ready() {
-            self.prepare_tail().await?;
-        }
-        let sealed = self.append_committed(&mut self.state.borrow_mut(), batch, Sequence::new(1));
-        Ok(Replayed::Appended { sealed: sealed.is_some() })
+/// Appends a stored batch unchanged, after `gap` unused offsets. It is idempotent: a batch that the log
+/// already has is skipped.
+///
+/// # Errors
+/// If the segment's last partial page cannot be read.
+pub async fn replay_batch(log: &Rc<Log>, batch: &StoredBatch<'_>, gap: u32) -> Result<Replayed, AppendError> {
+    let end = log.end();
+    let BatchHeader { base_offset, last_offset, .. } = batch.header;
+    if last_offset < end {
+        return Ok(Replayed::Known);
     }
+    if base_offset != end + i64::from(gap) {
+        return Ok(Replayed::Gap { end });
+    }
+    if !log.state().is_tail_ready() {
+        log.prepare_tail().await?;
+    }
+    let sealed = append_committed(log, &mut log.state.borrow_mut(), batch, Sequence::new(1));
+    Ok(Replayed::Appended { sealed: sealed.is_some() })
+}
 
-    /// Appends a batch that the commit `sequence` has made durable. Returns the first offset of the chunk that was sealed, if any.
-    pub(crate) fn append_committed(
-        &self,
-        state: &mut LogState,
-        batch: &StoredBatch<'_>,
-        sequence: Sequence,
-    ) -> Option<Offset> {
-        let BatchHeader { last_offset, total_bytes, max_timestamp, .. } = batch.header;
-        assert!(
-            state.offsets.committed() == state.offsets.end(),
-            "a committed batch follows one that is in flight"
-        );
-        let sealed = self.make_room(state, total_bytes, last_offset, max_timestamp);
-        let mark = Mark { base_offset: state.offsets.end(), start: 0, sequence };
-        let now = self.io.now();
-        state.tail.append(batch.bytes, mark, Offset::after(last_offset), |_| (), now);
-        state.segments.active_mut().record_append(total_bytes, last_offset, max_timestamp, now);
-        state.offsets.append(Offset::after(last_offset));
-        state.offsets.commit(Offset::after(last_offset));
-        self.files.disk_space().appended(total_bytes as u64);
-        state.remember(batch, self.io.wall_clock_ms());
-        sealed
-    }
+/// Appends a batch that the commit `sequence` has made durable. Returns the first offset of the chunk that was sealed, if any.
+pub(crate) fn append_committed(
+    log: &Log,
+    state: &mut LogState,
+    batch: &StoredBatch<'_>,
+    sequence: Sequence,
+) -> Option<Offset> {
+    let BatchHeader { last_offset, total_bytes, max_timestamp, .. } = batch.header;
+    assert!(
+        state.offsets.committed() == state.offsets.end(),
+        "a committed batch follows one that is in flight"
+    );
+    let sealed = make_room(log, state, total_bytes, last_offset, max_timestamp);
+    let mark = Mark { base_offset: state.offsets.end(), start: 0, sequence };
+    let now = log.io.now();
+    state.tail.append(batch.bytes, mark, Offset::after(last_offset), |_| (), now);
+    state.segments.active_mut().record_append(total_bytes, last_offset, max_timestamp, now);
+    state.offsets.append(Offset::after(last_offset));
+    state.offsets.commit(Offset::after(last_offset));
+    log.files.disk_space().appended(total_bytes as u64);
+    state.remember(batch, log.io.wall_clock_ms());
+    sealed
+}
 
-    /// Flushes the sealed chunks and evicts them.
-    ///
-    /// # Errors
-    /// The first failed step.
-    pub async fn write_full_chunks(self: &Rc<Self>) -> Result<(), IoFailure> {
-        while self.flush(Goal::Sealed).await? == Written::Yielded {}
-        while self.drop_oldest_chunk() {}
-        Ok(())
-    }
+/// Flushes the sealed chunks and evicts them.
+///
+/// # Errors
+/// The first failed step.
+pub async fn write_full_chunks(log: &Rc<Log>) -> Result<(), IoFailure> {
+    while log.flush(Goal::Sealed).await? == Written::Yielded {}
+    while drop_oldest_chunk(log) {}
+    Ok(())
+}
 
-    /// Flushes the whole tail and evicts it, except for the last partial page, which the next chunk needs.
-    ///
-    /// # Errors
-    /// The first failed step.
-    pub async fn write_tail(self: &Rc<Self>) -> Result<(), IoFailure> {
-        let _ = self.flush(Goal::Committed).await?;
-        let state = &mut *self.state.borrow_mut();
-        if state.offsets.written().offset < state.end() {
-            return Ok(());
-        }
-        state.tail.keep_last_page(state.end_position());
-        while self.drop_front(state) {}
-        Ok(())
+/// Flushes the whole tail and evicts it, except for the last partial page, which the next chunk needs.
+///
+/// # Errors
+/// The first failed step.
+pub async fn write_tail(log: &Rc<Log>) -> Result<(), IoFailure> {
+    let _ = log.flush(Goal::Committed).await?;
+    let state = &mut *log.state.borrow_mut();
+    if state.offsets.written().offset < state.end() {
+        return Ok(());
     }
+    state.tail.keep_last_page(state.end_position());
+    while drop_front(log, state) {}
+    Ok(())
 }
 
 impl LogState {

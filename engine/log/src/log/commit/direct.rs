@@ -16,10 +16,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use thalweg_engine_format::batch::{BatchHeader, StoredBatch};
 use thalweg_engine_format::unit::Offset;
-use thalweg_engine_io::error::AppendError;
-
 use thalweg_engine_io::io::Monotonic;
-use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::reactor::sync::{Notify, OwnedPermit};
 use thalweg_engine_journal::disk::linger::{Ended, Linger};
 use thalweg_engine_journal::journal::commit::Entry;
@@ -27,7 +24,8 @@ use thalweg_engine_journal::journal::{CommitObserver, CommitTicket, Lane};
 
 use super::gap_between;
 use super::load::Load;
-use crate::log::{AppendLock, Goal, Log, LogState};
+use crate::log::flush::writer::write_durably;
+use crate::log::{Goal, Log, LogState};
 
 /// The state that decides whether a log's batches go to the journal or directly to its segment.
 #[derive(Default)]
@@ -64,8 +62,29 @@ impl Direct {
         self.load.is_large()
     }
 
-    fn is_idle(&self) -> bool {
+    /// Whether no direct write is queued or in flight.
+    pub fn is_idle(&self) -> bool {
         self.on.as_ref().is_none_or(|on| on.waiting.is_none() && !on.is_running)
+    }
+
+    /// Adds a batch that ends at `end` to the next write. Returns its ticket, and whether the caller has to start [`write_direct`].
+    /// A log that uses the journal gets the permit back.
+    pub fn queue(
+        &mut self,
+        end: Offset,
+        bytes: usize,
+        now: Monotonic,
+        admitted: OwnedPermit,
+    ) -> Result<(CommitTicket, bool), OwnedPermit> {
+        let Some(on) = &mut self.on else { return Err(admitted) };
+        let waiting = on.waiting.get_or_insert_with(Waiting::default);
+        waiting.end = end;
+        waiting.bytes += bytes;
+        waiting.batches.push((now, admitted));
+        if on.linger.is_complete(waiting.batches.len()) {
+            waiting.complete.notify_all();
+        }
+        Ok((waiting.ticket.clone(), !std::mem::replace(&mut on.is_running, true)))
     }
 
     /// Takes the batches for the next write. If there are none, the writer task must end, and the next append
@@ -89,6 +108,13 @@ impl Direct {
         });
     }
 
+    /// As [`stop`](Self::stop), but a log that uses the journal keeps its load.
+    pub fn stop_if_on(&mut self) {
+        if self.on.is_some() {
+            self.stop();
+        }
+    }
+
     /// Returns to the journal. Recovery still has to scan the segments for the data that was written directly.
     pub fn stop(&mut self) {
         debug_assert!(self.is_idle(), "a log that goes back to its journal has nothing on its way");
@@ -97,93 +123,22 @@ impl Direct {
     }
 }
 
-impl Log {
-    /// Records that `bytes` became durable. The peak of bytes in flight decides between the journal and direct appends.
-    pub(super) fn note_durable(&self, state: &mut LogState, bytes: usize) {
-        let most = state.journal.direct.load.remove(bytes);
-        if !state.waits_for_disk() || self.id.is_metadata() {
-            return;
-        }
-        let volume = self.volume();
-        volume.sharing.note_durable(bytes as u64, self.io.cached_now());
-        let Some(most) = most else { return };
-        volume.sharing.note_load(most, &mut state.journal.direct.load.counted);
-        if state.journal.direct.load.note(most, volume.direct_bytes_min()) {
-            volume.request_checkpoint();
-        }
+/// Records that `bytes` became durable. The peak of bytes in flight decides between the journal and direct appends.
+pub(super) fn note_durable(log: &Log, state: &mut LogState, bytes: usize) {
+    let most = state.journal.direct.load.remove(bytes);
+    if !state.waits_for_disk() || log.id.is_metadata() {
+        return;
     }
-
-    /// Whether to switch to direct appends before the next batch. Also switches back to the journal if the
-    /// load has dropped.
-    pub(crate) fn should_leave_journal(&self) -> bool {
-        let mut state = self.state.borrow_mut();
-        if !state.waits_for_disk() {
-            return false;
-        }
-        if !state.journal.direct.is_wanted() && state.journal.direct.is_idle() {
-            state.journal.direct.on = None;
-        }
-        state.journal.direct.is_wanted()
-            && state.journal.direct.on.is_none()
-            && state.journal.may_exceed_journal
-    }
-
-    /// Switches to direct appends, and gives the append lock back.
-    pub(crate) fn leave_journal(self: &Rc<Self>, append_lock: AppendLock) -> Boxed<'_, AppendLock> {
-        Box::pin(self.shielded("switch to direct appends", async move |log| {
-            begin_direct(&log).await;
-            append_lock
-        }))
-    }
-
-    /// Makes the next batch go to the journal. The caller holds the append lock.
-    pub(crate) async fn return_to_journal(&self) -> Result<(), AppendError> {
-        self.wait_direct().await;
-        self.volume().check_acknowledging()?;
-        let direct = &mut self.state.borrow_mut().journal.direct;
-        if direct.on.is_some() {
-            direct.stop();
-        }
-        Ok(())
-    }
-
-    /// Queues the batch that was just appended for the next direct write. Returns the permit as the error if
-    /// the log uses the journal.
-    pub(super) fn submit_direct(
-        self: &Rc<Self>,
-        state: &mut LogState,
-        bytes: usize,
-        admitted: OwnedPermit,
-    ) -> Result<CommitTicket, OwnedPermit> {
-        let end = state.offsets.end();
-        let Some(on) = &mut state.journal.direct.on else { return Err(admitted) };
-        let waiting = on.waiting.get_or_insert_with(Waiting::default);
-        waiting.end = end;
-        waiting.bytes += bytes;
-        waiting.batches.push((self.io.cached_now(), admitted));
-        if on.linger.is_complete(waiting.batches.len()) {
-            waiting.complete.notify_all();
-        }
-        let ticket = waiting.ticket.clone();
-        if !std::mem::replace(&mut on.is_running, true) {
-            self.io.spawn("direct append", write_direct(Rc::clone(self))).detach();
-        }
-        Ok(ticket)
-    }
-
-    /// Waits until no direct write is queued or in flight.
-    pub async fn wait_direct(&self) {
-        loop {
-            let progress = self.progress.next_change();
-            if self.state.borrow().journal.direct.is_idle() || self.volume().failure().is_some() {
-                return;
-            }
-            progress.await;
-        }
+    let volume = log.volume();
+    volume.sharing.note_durable(bytes as u64, log.io.cached_now());
+    let Some(most) = most else { return };
+    volume.sharing.note_load(most, &mut state.journal.direct.load.counted);
+    if state.journal.direct.load.note(most, volume.direct_bytes_min()) {
+        volume.request_checkpoint();
     }
 }
 
-async fn begin_direct(log: &Rc<Log>) {
+pub(super) async fn begin_direct(log: &Rc<Log>) {
     // First flush and sync all of the log's data that is in the journal.
     if log.wait_committed(log.end() - 1).await.is_err() {
         return;
@@ -207,12 +162,12 @@ async fn begin_direct(log: &Rc<Log>) {
     );
 }
 
-async fn write_direct(log: Rc<Log>) {
+pub(super) async fn write_direct(log: Rc<Log>) {
     loop {
         wait_for_more_batches(&log).await;
         let Some(waiting) = log.state.borrow_mut().journal.direct.take_waiting() else { break };
         let (room, began) = (Rc::clone(log.volume().disk_space()), log.io.now());
-        if let Err(failure) = room.timed_write(log.write_durably(waiting.end)).await {
+        if let Err(failure) = room.timed_write(write_durably(&log, waiting.end)).await {
             tracing::warn!(
                 "Direct write to a segment of {} failed: {failure}. Falling back to the journal",
                 log.name
@@ -293,6 +248,18 @@ impl LogState {
         self.journal.lane == Lane::Durable && self.options.lane() == Lane::Durable
     }
 
+    /// Whether to switch to direct appends before the next batch. Also switches back to the journal if the load has dropped.
+    pub(crate) fn should_leave_journal(&mut self) -> bool {
+        if !self.waits_for_disk() {
+            return false;
+        }
+        let direct = &mut self.journal.direct;
+        if !direct.is_wanted() && direct.is_idle() {
+            direct.on = None;
+        }
+        direct.is_wanted() && direct.on.is_none() && self.journal.may_exceed_journal
+    }
+
     /// Whether the segments may be ahead of the journal, so that recovery has to scan them.
     pub(crate) fn needs_segment_scan(&self) -> bool {
         let direct = &self.journal.direct;
@@ -313,5 +280,28 @@ impl LogState {
             "a write before its commit"
         );
         if goal == Goal::Appended { self.offsets.end() } else { self.offsets.committed() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use thalweg_engine_io::reactor::sync::Semaphore;
+
+    use super::*;
+
+    #[test]
+    fn one_writer_takes_all_batches_that_have_arrived_and_ends_without_any() {
+        let (mut direct, now, room) = (Direct::default(), Monotonic(0), Semaphore::new(4));
+        let starts_writer = |direct: &mut Direct, end| {
+            direct.queue(Offset::new(end), 10, now, room.try_acquire(1).unwrap()).ok().map(|queued| queued.1)
+        };
+        assert_eq!(starts_writer(&mut direct, 1), None);
+        direct.on =
+            Some(Box::new(DirectWriter { waiting: None, is_running: false, linger: Linger::new(now) }));
+        assert_eq!([1, 2].map(|end| starts_writer(&mut direct, end)), [Some(true), Some(false)]);
+        assert_eq!(direct.take_waiting().map(|it| (it.end.get(), it.bytes)), Some((2, 20)));
+        assert!(!direct.is_idle());
+        assert!(direct.take_waiting().is_none() && direct.is_idle());
+        assert_eq!(starts_writer(&mut direct, 3), Some(true));
     }
 }

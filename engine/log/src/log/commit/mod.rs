@@ -5,8 +5,8 @@
 
 mod direct;
 mod load;
-mod spill;
-mod tombstone;
+pub(super) mod spill;
+pub(super) mod tombstone;
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -15,16 +15,20 @@ use thalweg_engine_format::options::Durability;
 use thalweg_engine_format::state::LogPosition;
 use thalweg_engine_format::state::seed::Unflushed;
 use thalweg_engine_format::unit::{Offset, Sequence};
+use thalweg_engine_io::error::AppendError;
 use thalweg_engine_io::io::prefetch::Depth;
+use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::reactor::sync::OwnedPermit;
 use thalweg_engine_journal::journal::commit::Entry;
 use thalweg_engine_journal::journal::{CommitObserver, CommitTicket, Journal, Lane};
 
-use self::direct::Direct;
+use self::direct::{Direct, begin_direct, note_durable, write_direct};
 use self::spill::Spill;
 use super::offsets::LogOffsets;
 use super::tail::Chunk;
 use super::{Checkpointed, Log, LogState, Upcoming};
+use crate::log::AppendLock;
+use crate::log::shield::shielded;
 use crate::volume::Volume;
 
 /// What a log needs of its volume's journals.
@@ -151,18 +155,6 @@ impl JournalPosition {
 }
 
 impl Log {
-    /// Returns the journal for the next append, and switches lanes if that is due and safe.
-    pub(super) fn choose_journal(&self, state: &mut LogState) -> Rc<Journal> {
-        let wanted = state.options.lane();
-        if state.journal.lane != wanted && state.is_drained() {
-            state.journal.lane = wanted;
-            state.journal.direct.stop();
-        }
-        let journal = self.volume().journal(state.journal.lane);
-        state.journal.lane = journal.lane();
-        journal
-    }
-
     /// Hands the stored batch to the journal. None when the topic is acknowledged from memory.
     pub(super) fn submit(
         self: &Rc<Self>,
@@ -174,8 +166,12 @@ impl Log {
         self.files.disk_space().appended(entry.bytes.len() as u64);
         self.volume().checkpoints.pace.note_append(entry.bytes.len());
         state.journal.direct.load.add(entry.bytes.len());
-        let admitted = match self.submit_direct(state, entry.bytes.len(), admitted) {
-            Ok(ticket) => {
+        let (end, now) = (state.offsets.end(), self.io.cached_now());
+        let admitted = match state.journal.direct.queue(end, entry.bytes.len(), now, admitted) {
+            Ok((ticket, must_start)) => {
+                if must_start {
+                    self.io.spawn("direct append", write_direct(Rc::clone(self))).detach();
+                }
                 // This batch bypasses the journal, so only later commits can be needed for recovery.
                 state.tail.set_last_sequence(Sequence::new(journal.committed_sequence()).next());
                 return Some(ticket);
@@ -192,9 +188,48 @@ impl Log {
         }
         Some(submitted.ticket)
     }
+
+    /// Switches to direct appends, and gives the append lock back.
+    pub(crate) fn leave_journal(self: &Rc<Self>, append_lock: AppendLock) -> Boxed<'_, AppendLock> {
+        Box::pin(shielded(self, "switch to direct appends", async move |log| {
+            begin_direct(&log).await;
+            append_lock
+        }))
+    }
+
+    /// Makes the next batch go to the journal. The caller holds the append lock.
+    pub(crate) async fn return_to_journal(&self) -> Result<(), AppendError> {
+        self.wait_direct().await;
+        self.volume().check_acknowledging()?;
+        self.state.borrow_mut().journal.direct.stop_if_on();
+        Ok(())
+    }
+
+    /// Waits until no direct write is queued or in flight.
+    pub async fn wait_direct(&self) {
+        loop {
+            let progress = self.progress.next_change();
+            if self.state.borrow().journal.direct.is_idle() || self.volume().failure().is_some() {
+                return;
+            }
+            progress.await;
+        }
+    }
 }
 
 impl LogState {
+    /// Returns the journal for the next append, and switches lanes if that is due and safe.
+    pub(super) fn choose_journal(&mut self, volume: &Rc<Volume>) -> Rc<Journal> {
+        let wanted = self.options.lane();
+        if self.journal.lane != wanted && self.is_drained() {
+            self.journal.lane = wanted;
+            self.journal.direct.stop();
+        }
+        let journal = volume.journal(self.journal.lane);
+        self.journal.lane = journal.lane();
+        journal
+    }
+
     /// Sequence of the first commit that is still needed to recover this log; None when none is.
     pub fn first_needed_sequence(&self, lane: Lane) -> Option<u64> {
         let LogState { journal, offsets, tail, .. } = self;
@@ -266,7 +301,7 @@ impl CommitObserver for Log {
     fn committed(self: Rc<Self>, end_offset: i64, bytes: usize) {
         let backlog = {
             let mut state = self.state.borrow_mut();
-            self.note_durable(&mut state, bytes);
+            note_durable(&self, &mut state, bytes);
             state.offsets.commit(Offset::new(end_offset));
             state.settle_transactions();
             !self.flusher.is_deferred() && state.tail.has_backlog()

@@ -50,46 +50,44 @@ impl From<Unflushed> for Spill {
     }
 }
 
-impl Log {
-    /// Rejects appends with `cause`, and moves the unflushed committed records from the journal to a spill
-    /// file. If that fails, they stay in the journal.
-    pub async fn spill(self: &Rc<Self>, cause: &IoFailure) {
-        // The lock keeps the log from being flushed or removed meanwhile.
-        let _lock = self.flusher.lock().await;
-        let Some(missing) = refuse_appends(self, cause) else { return };
-        let generation = self.volume().generation();
-        if let Err(error) = create_spill_file(self, missing, generation).await {
-            tracing::error!(
-                event = "spill_failed",
-                "Failed to write a spill file for {}: {error}. Its unflushed records stay in the journal",
-                self.name
-            );
-        }
+/// Rejects appends with `cause`, and moves the unflushed committed records from the journal to a spill
+/// file. If that fails, they stay in the journal.
+pub async fn spill_unflushed(log: &Rc<Log>, cause: &IoFailure) {
+    // The lock keeps the log from being flushed or removed meanwhile.
+    let _lock = log.flusher.lock().await;
+    let Some(missing) = refuse_appends(log, cause) else { return };
+    let generation = log.volume().generation();
+    if let Err(error) = create_spill_file(log, missing, generation).await {
+        tracing::error!(
+            event = "spill_failed",
+            "Failed to write a spill file for {}: {error}. Its unflushed records stay in the journal",
+            log.name
+        );
     }
+}
 
-    /// Spills the replayed records when recovery cannot flush the log because of `cause`. The file is for the
-    /// next recovery, which will read `generation`.
-    ///
-    /// # Errors
-    /// If the spill file cannot be written either.
-    pub async fn spill_in_recovery(
-        self: &Rc<Self>,
-        cause: IoFailure,
-        generation: u64,
-    ) -> Result<Unflushed, ReadError> {
-        let missing = self.with_state(|state| state.offsets.synced_end()..state.offsets.committed());
-        let file = create_spill_file(self, missing, generation).await?;
-        Ok(Unflushed { cause, file })
-    }
+/// Spills the replayed records when recovery cannot flush the log because of `cause`. The file is for the
+/// next recovery, which will read `generation`.
+///
+/// # Errors
+/// If the spill file cannot be written either.
+pub async fn spill_in_recovery(
+    log: &Rc<Log>,
+    cause: IoFailure,
+    generation: u64,
+) -> Result<Unflushed, ReadError> {
+    let missing = log.with_state(|state| state.offsets.synced_end()..state.offsets.committed());
+    let file = create_spill_file(log, missing, generation).await?;
+    Ok(Unflushed { cause, file })
+}
 
-    /// Resumes appends and deletes the spill files, if a durable checkpoint up to `offset` covers the whole log.
-    pub async fn resume_after_spill(&self, offset: Offset) {
-        let is_whole = |spill: &mut Spill| spill.until <= offset;
-        let spill = self.state.borrow_mut().journal.spill.take_if(is_whole);
-        if let Some(spill) = spill {
-            tracing::info!("Flushed {} to its segments. Accepting appends again", self.name);
-            unlink_all(&self.volume().discarder, spill.files).await;
-        }
+/// Resumes appends and deletes the spill files, if a durable checkpoint up to `offset` covers the whole log.
+pub async fn resume_after_spill(log: &Log, offset: Offset) {
+    let is_whole = |spill: &mut Spill| spill.until <= offset;
+    let spill = log.state.borrow_mut().journal.spill.take_if(is_whole);
+    if let Some(spill) = spill {
+        tracing::info!("Flushed {} to its segments. Accepting appends again", log.name);
+        unlink_all(&log.volume().discarder, spill.files).await;
     }
 }
 

@@ -14,28 +14,26 @@ use crate::canary::Canary;
 use crate::log::Log;
 use crate::volume::Volume;
 
-impl Log {
-    /// Creates the log's tombstone file. Call it after the last append and before the directory is renamed.
-    /// If the file cannot be created, as on a full disk, the only cost is a needless held file.
-    ///
-    /// # Errors
-    /// If the log directory cannot be synced.
-    pub async fn leave_tombstone(&self) -> Result<(), IoFailure> {
-        self.state.borrow_mut().journal.has_tombstone = true;
-        let has_had_no_record =
-            self.with_state(|it| it.end() == 0 && it.journal.truncated_below == [Sequence::NONE; 2]);
-        if has_had_no_record || Canary::RemovalNotRecorded.is_active() {
-            return Ok(());
-        }
-        let volume = self.volume();
-        let tombstone =
-            Tombstone { generation: volume.generation(), partition: self.id, below: volume.next_sequences() };
-        if self.io.open(volume.dir().join(tombstone.file_name()), OpenMode::BufferedCreate).await.is_ok() {
-            volume.tombstones.borrow_mut().push(tombstone);
-            sync(&self.io, volume.dir()).await?;
-        }
-        Ok(())
+/// Creates the log's tombstone file. Call it after the last append and before the directory is renamed.
+/// If the file cannot be created, as on a full disk, the only cost is a needless held file.
+///
+/// # Errors
+/// If the log directory cannot be synced.
+pub async fn leave_tombstone(log: &Log) -> Result<(), IoFailure> {
+    log.state.borrow_mut().journal.has_tombstone = true;
+    let has_had_no_record =
+        log.with_state(|it| it.end() == 0 && it.journal.truncated_below == [Sequence::NONE; 2]);
+    if has_had_no_record || Canary::RemovalNotRecorded.is_active() {
+        return Ok(());
     }
+    let volume = log.volume();
+    let tombstone =
+        Tombstone { generation: volume.generation(), partition: log.id, below: volume.next_sequences() };
+    if log.io.open(volume.dir().join(tombstone.file_name()), OpenMode::BufferedCreate).await.is_ok() {
+        volume.tombstones.borrow_mut().push(tombstone);
+        sync(&log.io, volume.dir()).await?;
+    }
+    Ok(())
 }
 
 impl Volume {

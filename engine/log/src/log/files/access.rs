@@ -18,8 +18,9 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use thalweg_engine_format::format::names::FileKind;
-use thalweg_engine_io::error::Corruption;
+use thalweg_engine_io::error::{Corruption, IoFailure};
 use thalweg_engine_io::reactor::sync::{Notify, OwnedPermit, Semaphore};
+use thalweg_engine_io::small_file::sync;
 use thalweg_engine_journal::disk::DiskSpace;
 
 use super::relocation::Relocation;
@@ -102,6 +103,11 @@ impl Files {
 
     pub(crate) fn path_of(&self, kind: FileKind, base_offset: i64) -> PathBuf {
         kind.path(&self.location.borrow().directory, base_offset)
+    }
+
+    /// Makes the names in the log's directory durable.
+    pub(crate) async fn sync_directory(&self) -> Result<(), IoFailure> {
+        sync(self.volume().io(), &self.directory()).await
     }
 
     /// Records that the files are in another log directory now.

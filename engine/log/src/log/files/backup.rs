@@ -105,7 +105,7 @@ impl Log {
     /// # Errors
     /// As [`cut_for_backup`](Self::cut_for_backup).
     pub fn committed_cut(&self) -> Result<CommittedCut, ReadError> {
-        self.check_readable()?;
+        self.state().check_readable()?;
         self.files.failed_swap().map_or(Ok(()), Err)?;
         let state = self.state.borrow();
         let (flushed, committed) = (state.offsets.flushed_end(), state.offsets.committed());
@@ -144,7 +144,7 @@ impl Log {
             if self.state.borrow().offsets.committed() >= Offset::new(end) {
                 return Ok(self.write_out(Goal::Committed).await.map(drop)?);
             }
-            self.check_appendable()?;
+            self.state().check_appendable()?;
             self.volume().check_acknowledging()?;
             progress.await;
         }

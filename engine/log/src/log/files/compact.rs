@@ -7,6 +7,7 @@ use std::rc::Rc;
 use thalweg_engine_format::format::transaction_index::AbortedTransaction;
 use thalweg_engine_io::error::{IoFailure, ReadError};
 
+use crate::log::read::slice::header_at;
 use crate::log::{Log, LogState, Phase, TransactionIndexes};
 
 /// A closed segment.
@@ -56,7 +57,7 @@ impl Log {
             return Ok(known);
         }
         let first = async || match self.cold_segment(base_offset) {
-            Some(segment) => self.header_at(&segment, 0).await,
+            Some(segment) => header_at(self, &segment, 0).await,
             None => Ok(None),
         };
         let first = self.consistent(first).await?.map(|found| found.max_timestamp);

@@ -16,6 +16,7 @@ use thalweg_engine_format::format::names::{
     DirectoryStage, PartitionDirectory, SegmentFile, SegmentFileKind,
 };
 use thalweg_engine_io::error::{AppendError, IoContext, IoFailure};
+use thalweg_engine_io::id::TopicPartition;
 use thalweg_engine_io::io::PAGE_BYTES;
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::small_file::{rename, sync};
@@ -23,6 +24,7 @@ use thalweg_engine_journal::disk::purge_slowly;
 
 use super::relocation::{Copy, Relocation, RelocationError};
 use crate::bounds::RELOCATION_SWITCH_TIMEOUT_MS;
+use crate::log::commit::tombstone::leave_tombstone;
 use crate::log::flush::unsynced::Unsynced;
 use crate::log::tier::exact_snapshot::LIST_NAME;
 use crate::log::{Goal, Log, LogState, Phase, Segment};
@@ -37,64 +39,46 @@ pub struct WrittenSegment {
     pub is_closed: bool,
 }
 
-impl Log {
-    /// The move to another log directory, if one is in progress.
-    pub fn relocation(&self) -> Option<Rc<Relocation>> {
-        self.files.relocation()
-    }
-
-    /// Durably replaces the log's directory with the copy. Returns false if the log did not quiesce in time;
-    /// appends then continue, and the caller may retry.
-    ///
-    /// # Errors
-    /// The failed step. The log continues in its old directory, except after [`RelocationError::Undecided`]:
-    /// then it rejects appends until a restart.
-    pub fn hand_over<'a>(
-        self: &'a Rc<Self>,
-        copy: &'a mut Copy,
-        relocation: &'a Relocation,
-        head: &'a Checkpoint,
-    ) -> Boxed<'a, Result<bool, RelocationError>> {
-        Box::pin(async move {
-            let source = self.volume();
-            // Block checkpoints of the source, which would otherwise record the log's state in the target.
-            let _unchecked = source.checkpoints.lock.acquire(1).await;
-            let timeout = Duration::from_millis(RELOCATION_SWITCH_TIMEOUT_MS);
-            let Ok(_permit) = self.io.timeout(timeout, self.appender.lock()).await else {
-                return Ok(false);
-            };
-            match self.io.timeout(timeout, self.wait_committed(self.end() - 1)).await {
-                Ok(Ok(())) => (),
-                Ok(Err(AppendError::Io(failure))) => return Err(failure.into()),
-                Ok(Err(_)) | Err(_) => return Ok(false),
-            }
-            let _ = self.flush(Goal::Committed).await?;
-            let _files = self.flusher.lock().await;
-            let _indexes = self.indexer.lock().await;
-            if !self.state.borrow().offsets.is_flushed() || !self.is_open() || self.files.is_swapping() {
-                return Ok(false);
-            }
-            relocation.check(self)?;
-            // From here on, no segment is read or deleted, and the move cannot be cancelled.
-            self.files.begin_swap();
-            // Make reads in progress retry, because their files may disappear.
-            self.files.invalidate(&self.cold);
-            let outcome = Cutover { log: self, relocation, source: &source }.run(copy, head).await;
-            self.files.end_swap();
-            outcome.map(|()| true)
-        })
-    }
-
-    /// The path of this partition's directory in `volume`, with the suffix for `stage`.
-    pub fn directory_in(&self, volume: &Volume, stage: DirectoryStage) -> PathBuf {
-        let live = PartitionDirectory::live(&self.name.topic, self.name.partition);
-        volume.dir().join(PartitionDirectory { stage, ..live }.directory_name())
-    }
-
-    /// An id that makes a directory's name unique.
-    pub fn new_id(&self) -> uuid::Uuid {
-        uuid::Uuid::from_u64_pair(self.io.random(), self.io.random())
-    }
+/// Durably replaces the log's directory with the copy. Returns false if the log did not quiesce in time;
+/// appends then continue, and the caller may retry.
+///
+/// # Errors
+/// The failed step. The log continues in its old directory, except after [`RelocationError::Undecided`]:
+/// then it rejects appends until a restart.
+pub fn cut_over<'a>(
+    log: &'a Rc<Log>,
+    copy: &'a mut Copy,
+    relocation: &'a Relocation,
+    head: &'a Checkpoint,
+) -> Boxed<'a, Result<bool, RelocationError>> {
+    Box::pin(async move {
+        let source = log.volume();
+        // Block checkpoints of the source, which would otherwise record the log's state in the target.
+        let _unchecked = source.checkpoints.lock.acquire(1).await;
+        let timeout = Duration::from_millis(RELOCATION_SWITCH_TIMEOUT_MS);
+        let Ok(_permit) = log.io.timeout(timeout, log.appender.lock()).await else {
+            return Ok(false);
+        };
+        match log.io.timeout(timeout, log.wait_committed(log.end() - 1)).await {
+            Ok(Ok(())) => (),
+            Ok(Err(AppendError::Io(failure))) => return Err(failure.into()),
+            Ok(Err(_)) | Err(_) => return Ok(false),
+        }
+        let _ = log.flush(Goal::Committed).await?;
+        let _files = log.flusher.lock().await;
+        let _indexes = log.indexer.lock().await;
+        if !log.state.borrow().offsets.is_flushed() || !log.is_open() || log.files.is_swapping() {
+            return Ok(false);
+        }
+        relocation.check(log)?;
+        // From here on, no segment is read or deleted, and the move cannot be cancelled.
+        log.files.begin_swap();
+        // Make reads in progress retry, because their files may disappear.
+        log.files.invalidate(&log.cold);
+        let outcome = Cutover { log, relocation, source: &source }.run(copy, head).await;
+        log.files.end_swap();
+        outcome.map(|()| true)
+    })
 }
 
 /// The steps during which the log is quiescent, and holds all its locks.
@@ -128,7 +112,7 @@ impl Cutover<'_> {
     fn checkpoint_after_move(&self) -> PartitionCheckpoint {
         let log = self.log;
         let written = log.state.borrow().offsets.written();
-        let now = log.checkpoint_entry_up_to(written);
+        let now = log.state().checkpoint_entry(log.id, &log.name, written);
         // `truncated_below` refers to the source's journals, so it is reset.
         PartitionCheckpoint { moves: now.moves + 1, cut_below: [0, 0], ..now }
     }
@@ -148,9 +132,9 @@ impl Cutover<'_> {
     /// The commit point: durably renames the original directory for deletion. Returns its new path.
     async fn retire_original(&self) -> Result<PathBuf, RelocationError> {
         let Self { log, source, .. } = *self;
-        log.leave_tombstone().await.inspect_err(|failure| source.fence(failure.clone()))?;
+        leave_tombstone(log).await.inspect_err(|failure| source.fence(failure.clone()))?;
         let here = log.directory();
-        let away = log.directory_in(source, DirectoryStage::Delete(log.new_id()));
+        let away = source.directory_of(log.name(), DirectoryStage::Delete(source.new_directory_id()));
         if let Err(failure) = rename(&log.io, &here, &away).await {
             if failure.is_no_space() {
                 return Err(failure.into());
@@ -237,5 +221,18 @@ impl LogState {
             is_closed: segment.phase == Phase::Closed,
         };
         self.segments.iter().filter(|segment| segment.created).map(written).collect()
+    }
+}
+
+impl Volume {
+    /// The path of a partition's directory here, at this stage of its life.
+    pub fn directory_of(&self, name: &TopicPartition, stage: DirectoryStage) -> PathBuf {
+        let live = PartitionDirectory::live(&name.topic, name.partition);
+        self.dir().join(PartitionDirectory { stage, ..live }.directory_name())
+    }
+
+    /// A random id for the name of such a directory.
+    pub fn new_directory_id(&self) -> uuid::Uuid {
+        uuid::Uuid::from_u64_pair(self.io().random(), self.io().random())
     }
 }

@@ -10,13 +10,14 @@ use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::state::LogPosition;
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::ReadError;
-use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_journal::disk::Discarder;
 
 use super::replace::rename_to_deleted;
 use crate::bounds::DELETED_SEGMENTS_PER_LOCK;
 use crate::log::flush::sync::Syncer;
-use crate::log::{AppendLock, Log, LogState, Phase};
+use crate::log::history::amend::store_state;
+use crate::log::tail::eviction::drop_front;
+use crate::log::{Log, LogState, Phase};
 
 /// Why a segment is deleted, in Kafka's words.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,44 +50,6 @@ pub(super) enum Fate {
 /// The base offset of a segment to delete, and why.
 pub(super) type Deletion = (i64, DeletionReason);
 
-impl Log {
-    /// Advances the log start offset to `before`, where -1 means the high watermark. Earlier records become
-    /// unreadable at once, and segments entirely below it are deleted. The next checkpoint makes the change
-    /// durable. `before` may be in the remote part, which ends once it reaches the local start.
-    ///
-    /// # Errors
-    /// [`ReadError::OutOfRange`] when `before` is above the high watermark.
-    pub fn delete_records(self: &Rc<Self>, before: i64) -> Boxed<'_, Result<i64, ReadError>> {
-        Box::pin(async move {
-            let start = advance_start(self, before).await?;
-            self.volume().checkpoints.stale.set(true);
-            Ok(start)
-        })
-    }
-
-    /// As [`delete_records`](Self::delete_records), and waits until that is durable. It releases `turn`, which orders the call among
-    /// the log's other changes, as soon as the records are unreadable.
-    ///
-    /// # Errors
-    /// As `delete_records`, and [`ReadError::Io`] if the new log start offset may not be durable.
-    pub async fn delete_records_durably(
-        self: &Rc<Self>,
-        before: i64,
-        turn: Option<AppendLock>,
-    ) -> Result<i64, ReadError> {
-        if turn.is_some() && before <= self.end() {
-            // If the earlier appends fail, `before` is out of range.
-            let _ = self.wait_committed(before - 1).await;
-        }
-        let start = advance_start(self, before).await?;
-        drop(turn);
-        if self.durable_log_start() < start {
-            self.store_state().await.inspect_err(|_| self.volume().checkpoints.stale.set(true))?;
-        }
-        Ok(start)
-    }
-}
-
 /// Advances the log start offset in memory, and returns it.
 pub(crate) async fn advance_start(log: &Rc<Log>, before: i64) -> Result<i64, ReadError> {
     let target = if before == -1 { log.high_watermark() } else { before };
@@ -98,7 +61,7 @@ pub(crate) async fn advance_start(log: &Rc<Log>, before: i64) -> Result<i64, Rea
         }
         log.files.wait_for_swap().await;
     }
-    log.check_readable()?;
+    log.state().check_readable()?;
     let gone = {
         let state = &mut *log.state.borrow_mut();
         if target > state.high_watermark() || target < 0 {
@@ -149,7 +112,7 @@ pub(super) fn drop_segments(log: &Rc<Log>, gone: Vec<Deletion>, fate: Fate) -> u
         state.note_deleted_segments();
         log.volume().checkpoints.stale.set(true);
         while state.tail.chunks().front().is_some_and(|chunk| chunk.segment <= last) {
-            log.drop_front(&mut state);
+            drop_front(log, &mut state);
         }
         log.progress.inform_watches(&state, log.role());
         next
@@ -185,7 +148,7 @@ fn report_deletions(log: &Log, gone: &[Deletion], next: i64, fate: Fate) {
 async fn delete_files(log: &Rc<Log>, gone: Vec<i64>, delay: Duration) {
     // Wait until the log start offset is durable. Otherwise a crash after some of the deletions would
     // leave a hole in the log.
-    while log.store_state().await.is_err() {
+    while store_state(log).await.is_err() {
         if log.volume().failure().is_some() || log.is_removed() {
             // The next recovery deals with the segments below the log start offset.
             return;
@@ -193,7 +156,7 @@ async fn delete_files(log: &Rc<Log>, gone: Vec<i64>, delay: Duration) {
     }
     let (mut renamed, mut are_all_gone) = (Vec::new(), true);
     let deleting = log.files.lock_deletions().await;
-    if log.is_closing() {
+    if log.state().is_closing() {
         // The final checkpoint lists these files as pending, so the next start would delete restored ones too.
         return;
     }

@@ -3,7 +3,7 @@
 //!
 //! The copy is in `TOPIC-N.ID-future`. Its segments equal the log's byte for byte, so all known file
 //! positions stay valid. Copied data is read back and every batch is verified, because the original is about
-//! to be deleted. `Storage::relocate` runs the move, and [`Log::hand_over`](crate::log::Log) completes it.
+//! to be deleted. `Storage::relocate` runs the move, and [`cut_over`](crate::log::cut_over) completes it.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

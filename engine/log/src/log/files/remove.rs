@@ -15,71 +15,69 @@ use thalweg_engine_journal::disk::purge_slowly;
 
 use super::deletion::unlink_all;
 use crate::log::Log;
+use crate::log::commit::tombstone::leave_tombstone;
 use crate::log::status::Status;
+use crate::log::tail::eviction::drop_front;
 use crate::volume::Volume;
 
-impl Log {
-    /// Removes the partition durably. Its readers and writers get `Removed`.
-    ///
-    /// # Errors
-    /// If the directory cannot be renamed. The log is closed in any case.
-    pub async fn remove(self: &Rc<Self>) -> Result<(), IoFailure> {
-        self.close_permanently().await;
-        self.leave_tombstone().await?;
-        let volume = self.volume();
-        let away = rename_away(self, &volume).await?;
-        let io = self.io.clone();
-        sync(&io, volume.dir()).await?;
-        let background = volume.discarder.clone();
-        let spill_files = self.state.borrow_mut().journal.take_spill_files();
-        let removal = async move {
-            unlink_all(&background, spill_files).await;
-            purge_slowly(&background, &away).await;
-        };
-        io.spawn("partition removal", removal).detach();
-        Ok(())
-    }
+/// Removes the partition durably. Its readers and writers get `Removed`.
+///
+/// # Errors
+/// If the directory cannot be renamed. The log is closed in any case.
+pub async fn remove_log(log: &Rc<Log>) -> Result<(), IoFailure> {
+    close_permanently(log).await;
+    leave_tombstone(log).await?;
+    let volume = log.volume();
+    let away = rename_away(log, &volume).await?;
+    let io = log.io.clone();
+    sync(&io, volume.dir()).await?;
+    let background = volume.discarder.clone();
+    let spill_files = log.state.borrow_mut().journal.take_spill_files();
+    let removal = async move {
+        unlink_all(&background, spill_files).await;
+        purge_slowly(&background, &away).await;
+    };
+    io.spawn("partition removal", removal).detach();
+    Ok(())
+}
 
-    /// Marks the log as removed, waits until nothing writes to its files, and frees its memory.
-    pub async fn close_permanently(&self) {
-        self.state.borrow_mut().status = Status::Removed;
-        self.announce_progress(&self.state.borrow());
-        let _lock = self.flusher.lock().await;
-        let _index = self.indexer.lock().await;
-        let unwritten = {
-            let mut state = self.state.borrow_mut();
-            let unwritten = state.tail.unwritten_bytes();
-            while self.drop_front(&mut state) {}
-            state.journal.forget_evicted(Offset::MAX);
-            state.producers.release_charge();
-            unwritten
-        };
-        let (volume, directory) = (self.volume(), self.directory());
-        self.files.disk_space().discarded(unwritten);
-        // Deleting the files frees space. The next write shows whether the disk is still full.
-        self.files.disk_space().set_full(false);
-        volume.forget_files(&directory);
-        // Request a checkpoint: if this log could not be flushed, it may have been all that kept the journal full.
-        volume.checkpoints.stale.set(true);
-        // Otherwise it waits for its interval, because many partitions may be removed in a row.
-        if (self.flusher.is_failing() || volume.is_journal_nearly_full())
-            && !volume.checkpoints.pace.is_large()
-        {
-            volume.checkpoints.wanted.notify_one();
-        }
-        self.cold.forget(self.files.content(), None);
+/// Marks the log as removed, waits until nothing writes to its files, and frees its memory.
+pub async fn close_permanently(log: &Log) {
+    log.state.borrow_mut().status = Status::Removed;
+    log.announce_progress(&log.state.borrow());
+    let _lock = log.flusher.lock().await;
+    let _index = log.indexer.lock().await;
+    let unwritten = {
+        let mut state = log.state.borrow_mut();
+        let unwritten = state.tail.unwritten_bytes();
+        while drop_front(log, &mut state) {}
+        state.journal.forget_evicted(Offset::MAX);
+        state.producers.release_charge();
+        unwritten
+    };
+    let (volume, directory) = (log.volume(), log.directory());
+    log.files.disk_space().discarded(unwritten);
+    // Deleting the files frees space. The next write shows whether the disk is still full.
+    log.files.disk_space().set_full(false);
+    volume.forget_files(&directory);
+    // Request a checkpoint: if this log could not be flushed, it may have been all that kept the journal full.
+    volume.checkpoints.stale.set(true);
+    // Otherwise it waits for its interval, because many partitions may be removed in a row.
+    if (log.flusher.is_failing() || volume.is_journal_nearly_full()) && !volume.checkpoints.pace.is_large() {
+        volume.checkpoints.wanted.notify_one();
     }
+    log.cold.forget(log.files.content(), None);
 }
 
 /// Renames the directory to a `-delete` name, and returns the new path.
 async fn rename_away(log: &Log, volume: &Volume) -> Result<PathBuf, IoFailure> {
     let directory = log.directory();
-    let mut away = log.directory_in(volume, DirectoryStage::Delete(log.id.topic));
+    let mut away = volume.directory_of(log.name(), DirectoryStage::Delete(log.id.topic));
     let mut renamed = rename(&log.io, &directory, &away).await;
     let is_taken = |kind| matches!(kind, ErrorKind::DirectoryNotEmpty | ErrorKind::AlreadyExists);
     if renamed.as_ref().is_err_and(|failure| is_taken(failure.source.kind())) {
         // An earlier replica of this partition is still being deleted.
-        away = log.directory_in(volume, DirectoryStage::Delete(log.new_id()));
+        away = volume.directory_of(log.name(), DirectoryStage::Delete(volume.new_directory_id()));
         renamed = rename(&log.io, &directory, &away).await;
     }
     match renamed {

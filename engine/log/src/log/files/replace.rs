@@ -23,7 +23,7 @@ use thalweg_engine_format::format::time_index::TimestampOffset;
 use thalweg_engine_io::error::{Corruption, IoContext, IoFailure};
 use thalweg_engine_io::io::OpenMode;
 use thalweg_engine_io::reactor::{File, Io};
-use thalweg_engine_io::small_file::{rename, sync, write_synced};
+use thalweg_engine_io::small_file::{rename, write_synced};
 
 use super::deletion::unlink_all;
 use crate::log::status::Status;
@@ -48,80 +48,74 @@ pub enum Replacement {
 /// The index files of a segment, which are renamed before its log file.
 const INDEXES: [FileKind; 2] = [FileKind::Index, FileKind::TimeIndex];
 
-impl Log {
-    /// Creates the file that a compacted segment is written to. None if the log was removed.
-    ///
-    /// # Errors
-    /// If the file cannot be created.
-    pub async fn create_cleaned(&self, base_offset: i64) -> Result<Option<File>, IoFailure> {
-        // The lock excludes a removal, after which the directory's name may belong to another partition.
-        let _lock = self.flusher.lock().await;
-        if self.is_removed() {
-            return Ok(None);
-        }
-        let path = staged(&self.files.path_of(FileKind::Log, base_offset), FileStage::Cleaned);
-        self.io.open(&path, OpenMode::DirectCreate).await.map(Some).context("create", &path)
+/// Creates the file that a compacted segment is written to. None if the log was removed.
+///
+/// # Errors
+/// If the file cannot be created.
+pub async fn create_cleaned(log: &Log, base_offset: i64) -> Result<Option<File>, IoFailure> {
+    // The lock excludes a removal, after which the directory's name may belong to another partition.
+    let _lock = log.flusher.lock().await;
+    if log.is_removed() {
+        return Ok(None);
     }
+    let path = staged(&log.files.path_of(FileKind::Log, base_offset), FileStage::Cleaned);
+    log.io.open(&path, OpenMode::DirectCreate).await.map(Some).context("create", &path)
+}
 
-    /// Deletes the `.cleaned` files of an aborted compaction.
-    pub async fn discard_cleaned(&self, base_offset: i64) {
-        let _lock = self.flusher.lock().await;
-        if self.is_removed() {
-            return;
-        }
-        let kinds = [FileKind::Index, FileKind::TimeIndex, FileKind::Log];
-        let paths = kinds.map(|kind| staged(&self.files.path_of(kind, base_offset), FileStage::Cleaned));
-        let records = self.io.open(&paths[2], OpenMode::Direct).await.ok();
-        unlink_all(&self.volume().discarder, paths).await;
-        free_in_background(self, records);
+/// Deletes the `.cleaned` files of an aborted compaction.
+pub async fn discard_cleaned(log: &Log, base_offset: i64) {
+    let _lock = log.flusher.lock().await;
+    if log.is_removed() {
+        return;
     }
+    let kinds = [FileKind::Index, FileKind::TimeIndex, FileKind::Log];
+    let paths = kinds.map(|kind| staged(&log.files.path_of(kind, base_offset), FileStage::Cleaned));
+    let records = log.io.open(&paths[2], OpenMode::Direct).await.ok();
+    unlink_all(&log.volume().discarder, paths).await;
+    free_in_background(log, records);
+}
 
-    /// Durably replaces the consecutive closed segments with the base offsets `group` by `cleaned`.
-    ///
-    /// # Errors
-    /// The failed step. Before the first rename, nothing has changed. After it, the log's files are not read
-    /// until a restart completes or rolls back the swap.
-    pub async fn replace_segments(
-        self: &Rc<Self>,
-        group: &[i64],
-        cleaned: CleanedSegment,
-    ) -> Result<Replacement, IoFailure> {
-        let swap = SegmentSwap { log: self, group, cleaned: &cleaned };
-        let one = self.flusher.lock().await;
-        let _index = self.indexer.lock().await;
-        // Check before any file is written by path, because another partition may have the directory's name by now.
-        if !swap.is_current() {
-            return Ok(Replacement::Stale);
-        }
-        swap.write_indexes().await?;
-        if !swap.is_current() {
-            return Ok(Replacement::Stale);
-        }
-        // From here on, no segment is read or deleted.
-        self.files.begin_swap();
-        self.files.invalidate(&self.cold);
-        let outcome = swap.swap_files().await;
-        match &outcome {
-            Ok(_) => swap.swap_state(),
-            Err(failure) => swap.note_half_replaced(failure),
-        }
-        let deleted = outcome?;
-        drop(one);
-        let log = Rc::clone(self);
-        let delay = Duration::from_millis(self.options().file_delete_delay_ms);
-        let removal = async move {
-            log.io.sleep(delay).await;
-            if !log.is_removed() {
-                unlink_all(&log.volume().discarder, deleted).await;
-            }
-        };
-        self.io.spawn("segment deletion", removal).detach();
-        Ok(Replacement::Done)
+/// Durably replaces the consecutive closed segments with the base offsets `group` by `cleaned`.
+///
+/// # Errors
+/// The failed step. Before the first rename, nothing has changed. After it, the log's files are not read
+/// until a restart completes or rolls back the swap.
+pub async fn replace_segments(
+    log: &Rc<Log>,
+    group: &[i64],
+    cleaned: CleanedSegment,
+) -> Result<Replacement, IoFailure> {
+    let swap = SegmentSwap { log, group, cleaned: &cleaned };
+    let one = log.flusher.lock().await;
+    let _index = log.indexer.lock().await;
+    // Check before any file is written by path, because another partition may have the directory's name by now.
+    if !swap.is_current() {
+        return Ok(Replacement::Stale);
     }
-
-    pub(crate) async fn sync_directory(&self) -> Result<(), IoFailure> {
-        sync(&self.io, &self.directory()).await
+    swap.write_indexes().await?;
+    if !swap.is_current() {
+        return Ok(Replacement::Stale);
     }
+    // From here on, no segment is read or deleted.
+    log.files.begin_swap();
+    log.files.invalidate(&log.cold);
+    let outcome = swap.swap_files().await;
+    match &outcome {
+        Ok(_) => swap.swap_state(),
+        Err(failure) => swap.note_half_replaced(failure),
+    }
+    let deleted = outcome?;
+    drop(one);
+    let (io, log) = (&log.io, Rc::clone(log));
+    let delay = Duration::from_millis(log.options().file_delete_delay_ms);
+    let removal = async move {
+        log.io.sleep(delay).await;
+        if !log.is_removed() {
+            unlink_all(&log.volume().discarder, deleted).await;
+        }
+    };
+    io.spawn("segment deletion", removal).detach();
+    Ok(Replacement::Done)
 }
 
 /// The replacement of the segments with the base offsets `group` by `cleaned`.
@@ -160,7 +154,7 @@ impl SegmentSwap<'_> {
             let live = log.files.path_of(kind, base_offset);
             rename(&log.io, &staged(&live, FileStage::Cleaned), &staged(&live, FileStage::Swap)).await?;
         }
-        log.sync_directory().await
+        log.files.sync_directory().await
     }
 
     /// Performs the renames. Returns the `.deleted` files of the segments after the first.
@@ -178,13 +172,13 @@ impl SegmentSwap<'_> {
             let live = log.files.path_of(kind, base_offset);
             rename(&log.io, &staged(&live, FileStage::Swap), &live).await?;
         }
-        log.sync_directory().await?;
+        log.files.sync_directory().await?;
         let live = log.files.path_of(FileKind::Log, base_offset);
         // Keep the old file open, so that the rename does not free all its blocks at once, which would stall
         // the journal.
         let old = log.io.open(&live, OpenMode::Direct).await.ok();
         rename(&log.io, &staged(&live, FileStage::Swap), &live).await?;
-        log.sync_directory().await?;
+        log.files.sync_directory().await?;
         free_in_background(log, old);
         Ok(deleted)
     }

@@ -26,28 +26,26 @@ struct Limits {
     bytes: Option<u64>,
 }
 
-impl Log {
-    /// Applies `retention.ms` and `retention.bytes`, and expires producers that were idle for
-    /// `producer.id.expiration.ms`. Returns the number of deleted segments.
-    pub fn apply_retention(self: &Rc<Self>) -> Boxed<'_, usize> {
-        Box::pin(async move {
-            if self.state().unflushed_cause().is_some()
-                || !(self.has_topic_options() || Canary::RetentionWithDefaults.is_active())
-            {
-                return 0;
-            }
-            let written = WriteTimes::of(self);
-            RetentionCheck { log: self, written: &written }.run().await
-        })
-    }
+/// Applies `retention.ms` and `retention.bytes`, and expires producers that were idle for
+/// `producer.id.expiration.ms`. Returns the number of deleted segments.
+pub fn apply_retention(log: &Rc<Log>) -> Boxed<'_, usize> {
+    Box::pin(async move {
+        if log.state().unflushed_cause().is_some()
+            || !(log.has_topic_options() || Canary::RetentionWithDefaults.is_active())
+        {
+            return 0;
+        }
+        let written = WriteTimes::of(log);
+        RetentionCheck { log, written: &written }.run().await
+    })
+}
 
-    /// The greatest timestamp of a segment, or the time of its last write if its records have none.
-    pub fn newest_timestamp(self: &Rc<Self>, base: i64) -> Boxed<'_, Result<Option<i64>, ReadError>> {
-        Box::pin(async move {
-            let max = self.consistent(async || max_timestamp(self, base).await).await?;
-            Ok(WriteTimes::of(self).newest_ms(base, max).await)
-        })
-    }
+/// The greatest timestamp of a segment, or the time of its last write if its records have none.
+pub fn newest_timestamp(log: &Rc<Log>, base: i64) -> Boxed<'_, Result<Option<i64>, ReadError>> {
+    Box::pin(async move {
+        let max = log.consistent(async || max_timestamp(log, base).await).await?;
+        Ok(WriteTimes::of(log).newest_ms(base, max).await)
+    })
 }
 
 /// One pass of retention over a log.

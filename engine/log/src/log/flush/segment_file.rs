@@ -109,6 +109,24 @@ impl<'l> SegmentFile<'l> {
         BatchHeader::decode(page.get(..read.ok()?)?).ok().map(|header| header.max_timestamp)
     }
 
+    /// Reads the part of a page that precedes `at`.
+    pub async fn page_before(&self, at: Position) -> Result<Vec<u8>, IoFailure> {
+        let Self { log, base_offset } = *self;
+        let path = log.files.path_of(FileKind::Log, base_offset);
+        let (page, wanted) = at.split_page();
+        if wanted == 0 {
+            return Ok(Vec::new());
+        }
+        let file = log.volume().files.open(&path).await?;
+        let (read, buf) = file.read_at(AlignedBuf::zeroed(PAGE_BYTES), PAGE_BYTES, page.get()).await;
+        let read = read.context("read", &path)?;
+        if read < wanted {
+            let error = std::io::Error::from(std::io::ErrorKind::UnexpectedEof);
+            return Err(IoFailure::new("read", &path, error));
+        }
+        Ok(buf[..wanted].to_vec())
+    }
+
     /// Allocates the segment file up to byte `end`, and usually further.
     async fn allocate(&self, file: &File, path: &Path, end: Position) -> Result<(), IoFailure> {
         let end = end.get();

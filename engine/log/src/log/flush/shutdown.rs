@@ -12,41 +12,38 @@ use crate::log::index::writer::{IndexWrite, WriteReason};
 use crate::log::producers::snapshot::{write_if_changed, write_snapshot};
 use crate::log::{Goal, Log, TransactionIndexes};
 
-impl Log {
-    /// Flushes and syncs everything, trims the active segment, and writes the index, snapshot and leader
-    /// epoch files that Kafka expects.
-    ///
-    /// # Errors
-    /// The first failed step.
-    pub fn finish(self: &Rc<Self>) -> Boxed<'_, Result<(), IoFailure>> {
-        Box::pin(async move {
-            self.state().unflushed_cause().map_or(Ok(()), Err)?;
-            self.wait_direct().await;
-            drop(self.files.lock_deletions().await);
-            let _ = self.flush(Goal::Committed).await?;
-            let (segment, bytes, is_created, is_only) = self.with_state(|state| {
-                let active = state.active();
-                (active.base_offset, active.bytes, active.created, state.segments.len() == 1)
-            });
-            // Once retention has deleted every record, only the name of an empty segment keeps the log end offset.
-            if is_created || is_only && segment > 0 {
-                trim_active(self, segment, bytes).await?;
+/// Flushes and syncs everything, trims the active segment, and writes the index, snapshot and leader
+/// epoch files that Kafka expects.
+///
+/// # Errors
+/// The first failed step.
+pub fn flush_for_shutdown(log: &Rc<Log>) -> Boxed<'_, Result<(), IoFailure>> {
+    Box::pin(async move {
+        log.state().unflushed_cause().map_or(Ok(()), Err)?;
+        log.wait_direct().await;
+        drop(log.files.lock_deletions().await);
+        let _ = log.flush(Goal::Committed).await?;
+        let (segment, bytes, is_created, is_only) = log.with_state(|state| {
+            let active = state.active();
+            (active.base_offset, active.bytes, active.created, state.segments.len() == 1)
+        });
+        // Once retention has deleted every record, only the name of an empty segment keeps the log end offset.
+        if is_created || is_only && segment > 0 {
+            trim_active(log, segment, bytes).await?;
+        }
+        if is_created || log.end() > 0 {
+            TransactionIndexes::of(log).write_all().await?;
+            // The snapshot at the local start is durable, and a new one would not be.
+            if !log.is_remote(log.end() - 1) {
+                write_snapshot(log, log.end()).await?;
             }
-            if is_created || self.end() > 0 {
-                TransactionIndexes::of(self).write_all().await?;
-                // The snapshot at the local start is durable, and a new one would not be.
-                if !self.is_remote(self.end() - 1) {
-                    write_snapshot(self, self.end()).await?;
-                }
-                let epochs = self.with_state(|state| state.epochs.encode());
-                write_if_changed(&self.io, &self.directory().join(epoch_checkpoint::FILE_NAME), epochs)
-                    .await?;
-            }
-            let reached = self.sync().await?;
-            self.state_mut().note_synced(reached);
-            Ok(())
-        })
-    }
+            let epochs = log.with_state(|state| state.epochs.encode());
+            write_if_changed(&log.io, &log.directory().join(epoch_checkpoint::FILE_NAME), epochs).await?;
+        }
+        let reached = log.sync().await?;
+        log.state_mut().note_synced(reached);
+        Ok(())
+    })
 }
 
 async fn trim_active(log: &Rc<Log>, segment: i64, bytes: u64) -> Result<(), IoFailure> {

@@ -2,7 +2,6 @@
 
 use std::io::ErrorKind;
 use std::path::Path;
-use std::rc::Rc;
 
 use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::state::LogPosition;
@@ -12,9 +11,8 @@ use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_journal::journal::Lane;
 
 use super::FlushLock;
-use super::closing::{close_segments, concurrently, permits_for_group, trim_rolled_segments};
 use super::unsynced::SyncMark;
-use crate::log::{Goal, Log, LogState};
+use crate::log::{Log, LogState};
 
 /// The fields of a log's checkpoint entry that the log itself needs.
 #[derive(Clone, Copy)]
@@ -24,65 +22,6 @@ pub struct Checkpointed {
     pub synced: LogPosition,
     /// Whether recovery scans the segments beyond `synced`.
     pub may_exceed_journal: bool,
-}
-
-impl Log {
-    /// Flushes and syncs all committed data. Returns the synced position.
-    ///
-    /// # Errors
-    /// The first failed step. If the flush fails, nothing is synced: a rolled segment may not be trimmed yet,
-    /// and recovery takes its length from the file size.
-    pub fn flush_and_sync(self: &Rc<Self>) -> Boxed<'_, Result<LogPosition, IoFailure>> {
-        Box::pin(async move {
-            let _ = self.flush(Goal::Committed).await?;
-            self.sync().await
-        })
-    }
-
-    /// Syncs the written data, and returns the synced position. Writes wait only for the sync of the last
-    /// segment, because closing and syncing many small earlier ones can take seconds. The caller excludes
-    /// truncations and moves, for example with the append lock.
-    ///
-    /// # Errors
-    /// A failed sync fences the volume, because the data that it covered may be lost.
-    pub fn sync(self: &Rc<Self>) -> Boxed<'_, Result<LogPosition, IoFailure>> {
-        Box::pin(async move {
-            let _sync = self.flusher.lock_syncs().await;
-            let (written, mut rolled) = {
-                let lock = self.flusher.lock().await;
-                // Another segment may have been rolled and flushed since the last trim.
-                trim_rolled_segments(self, &lock).await?;
-                let state = self.state.borrow();
-                (state.offsets.written(), state.unsynced.marks())
-            };
-            close_segments(self).await?;
-            let last = rolled.split_off(rolled.partition_point(|mark| mark.segment < written.segment));
-            while !rolled.is_empty() {
-                let permits = permits_for_group(self, rolled.len());
-                let group: Vec<SyncMark> = rolled.drain(..=permits.len()).collect();
-                concurrently(self, group, async |log, mark| Syncer::of(&log).unless_gone(mark).await).await?;
-            }
-            // The lock excludes direct appends during this sync.
-            let _lock = self.flusher.lock().await;
-            for mark in last {
-                Syncer::of(self).unless_gone(mark).await?;
-            }
-            Syncer::of(self).new_names().await?;
-            Ok(written)
-        })
-    }
-
-    /// As [`sync`](Self::sync), but without blocking writes, because the kernel may have many dirty pages to
-    /// write back. It stops at the first segment that has too many of them or is not closed yet.
-    ///
-    /// # Errors
-    /// After a failed sync the volume is fenced.
-    pub async fn sync_in_background(self: &Rc<Self>) -> Result<LogPosition, IoFailure> {
-        let content = self.files.content();
-        let reached = Syncer::of(self).written().await?;
-        // After a truncation the position may be of records that are gone.
-        Ok(if content == self.files.content() { reached } else { self.state.borrow().synced() })
-    }
 }
 
 /// Syncs what the log's [`Unsynced`](super::unsynced::Unsynced) lists, and strikes it off. A failed sync fences the volume.
@@ -95,7 +34,7 @@ impl<'l> Syncer<'l> {
         Syncer { log }
     }
 
-    async fn written(&self) -> Result<LogPosition, IoFailure> {
+    pub(super) async fn written(&self) -> Result<LogPosition, IoFailure> {
         let log = self.log;
         let (end, segments) = {
             let _lock = log.flusher.lock().await;
@@ -130,7 +69,7 @@ impl<'l> Syncer<'l> {
     }
 
     /// Syncs a segment, unless retention has deleted it since its mark was taken.
-    async fn unless_gone(&self, mark: SyncMark) -> Result<(), IoFailure> {
+    pub(super) async fn unless_gone(&self, mark: SyncMark) -> Result<(), IoFailure> {
         if self.is_gone(mark) {
             return Ok(());
         }

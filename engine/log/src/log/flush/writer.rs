@@ -17,7 +17,7 @@ use thalweg_engine_journal::journal::Lane;
 
 use super::FlushLock;
 use super::caching::{note_caching, should_cache_write};
-use super::closing::{close_in_background, close_segments, trim_rolled_segments};
+use super::closing::trim_rolled_segments;
 use super::flusher::Queue;
 use super::segment_file::SegmentFile;
 use super::segment_write::{Part, Route, Write};
@@ -46,112 +46,69 @@ pub enum Written {
     Yielded,
 }
 
-impl Log {
-    /// Writes the tail as far as `goal` says, and closes segments that were rolled.
-    ///
-    /// # Errors
-    /// The first failed step. A full disk is also noted on the volume; the data stays in
-    /// memory and in the journal.
-    pub async fn flush(self: &Rc<Self>, goal: Goal) -> Result<Written, IoFailure> {
-        let written = self.write_chunks(goal).await?;
-        close_segments(self).await?;
-        Ok(written)
-    }
-
-    /// As [`flush`](Self::flush), but closes rolled segments in the background.
-    ///
-    /// # Errors
-    /// The first failed write.
-    pub async fn write_out(self: &Rc<Self>, goal: Goal) -> Result<Written, IoFailure> {
-        let written = self.write_chunks(goal).await?;
-        self.tails.reclaim(&self.volume().tails);
-        close_in_background(self);
-        Ok(written)
-    }
-
-    /// Flushes the sealed chunks. Under memory pressure it also flushes the open chunk, because the last
-    /// sealed chunk cannot be evicted until the page that the two share is written.
-    ///
-    /// # Errors
-    /// The first failed write.
-    pub async fn write_backlog(self: &Rc<Self>) -> Result<Written, IoFailure> {
-        let written = self.write_out(Goal::Sealed).await?;
-        if written == Written::Yielded || !self.tails.is_full() {
-            return Ok(written);
+/// Writes chunks up to `goal`. A flush of sealed chunks yields to any task that waits for the flush lock:
+/// it is throttled and may never catch up, whereas a checkpoint must finish.
+pub(super) fn write_chunks(log: &Log, goal: Goal) -> Boxed<'_, Result<Written, IoFailure>> {
+    Box::pin(async move {
+        let lock = log.flusher.lock().await;
+        if goal == Goal::Sealed {
+            log.flusher.leave(Queue::Backlog);
         }
-        let before = self.tails.memory_bytes();
-        let written = self.write_out(Goal::Committed).await;
-        if self.tails.memory_bytes() < before {
-            self.tails.write_oldest(&self.volume().tails);
+        if log.is_removed() {
+            return Ok(Written::Complete);
         }
-        written
-    }
-
-    /// Writes chunks up to `goal`. A flush of sealed chunks yields to any task that waits for the flush lock:
-    /// it is throttled and may never catch up, whereas a checkpoint must finish.
-    fn write_chunks(&self, goal: Goal) -> Boxed<'_, Result<Written, IoFailure>> {
-        Box::pin(async move {
-            let lock = self.flusher.lock().await;
-            if goal == Goal::Sealed {
-                self.flusher.leave(Queue::Backlog);
-            }
-            if self.is_removed() {
-                return Ok(Written::Complete);
-            }
-            self.indexer.count_open_entries(&self.state.borrow().segments);
-            // Retry any trimming that failed during the last flush.
-            trim_rolled_segments(self, &lock).await.inspect_err(|_| self.flusher.note_failure())?;
-            let until = match goal {
-                Goal::Sealed => Offset::MAX,
-                // Fix the target now, or continuous appends could keep the loop running forever.
-                goal => self.state.borrow().writable_end(goal),
-            };
-            let flush = Flush { log: self, _lock: &lock, goal };
-            loop {
-                let next = flush.next_write(until);
-                let Some(write) = next else { return Ok(Written::Complete) };
-                flush.perform(&write).await?;
-                trim_rolled_segments(self, &lock).await.inspect_err(|_| self.flusher.note_failure())?;
-                if goal == Goal::Sealed && self.flusher.is_contended(&lock) {
-                    return Ok(Written::Yielded);
-                }
-            }
-        })
-    }
-
-    /// Durably writes everything below offset `end` to the segments.
-    ///
-    /// # Errors
-    /// The first failed step.
-    pub(crate) async fn write_durably(self: &Rc<Self>, end: Offset) -> Result<(), IoFailure> {
-        let lock = self.flusher.lock().await;
-        let volume = self.volume();
-        let mut shared_sync =
-            if volume.sharing.is_on() { Some(volume.shared_sync.join().await) } else { None };
-        let flush = Flush { log: self, _lock: &lock, goal: Goal::Appended };
-        while !self.is_removed()
-            && let Some(mut write) = flush.next_write(end)
-        {
-            write.is_durable = shared_sync.is_none();
+        log.indexer.count_open_entries(&log.state.borrow().segments);
+        // Retry any trimming that failed during the last flush.
+        trim_rolled_segments(log, &lock).await.inspect_err(|_| log.flusher.note_failure())?;
+        let until = match goal {
+            Goal::Sealed => Offset::MAX,
+            // Fix the target now, or continuous appends could keep the loop running forever.
+            goal => log.state.borrow().writable_end(goal),
+        };
+        let flush = Flush { log, _lock: &lock, goal };
+        loop {
+            let next = flush.next_write(until);
+            let Some(write) = next else { return Ok(Written::Complete) };
             flush.perform(&write).await?;
-        }
-        if let Some(shared_sync) = &mut shared_sync {
-            shared_sync.wait_written().await;
-            if !self.is_removed() {
-                Syncer::of(self).segments(&lock).await?;
+            trim_rolled_segments(log, &lock).await.inspect_err(|_| log.flusher.note_failure())?;
+            if goal == Goal::Sealed && log.flusher.is_contended(&lock) {
+                return Ok(Written::Yielded);
             }
         }
-        Syncer::of(self).new_names().await?;
-        let state = self.state.borrow();
-        // A rolled segment may not be trimmed yet, and recovery takes its length from the file size.
-        let is_synced = state.unsynced.is_empty() && !state.has_closing();
-        let written = state.offsets.written();
-        drop(state);
-        if is_synced {
-            self.state_mut().note_synced(written);
-        }
-        Ok(())
+    })
+}
+
+/// Durably writes everything below offset `end` to the segments.
+///
+/// # Errors
+/// The first failed step.
+pub(crate) async fn write_durably(log: &Rc<Log>, end: Offset) -> Result<(), IoFailure> {
+    let lock = log.flusher.lock().await;
+    let volume = log.volume();
+    let mut shared_sync = if volume.sharing.is_on() { Some(volume.shared_sync.join().await) } else { None };
+    let flush = Flush { log, _lock: &lock, goal: Goal::Appended };
+    while !log.is_removed()
+        && let Some(mut write) = flush.next_write(end)
+    {
+        write.is_durable = shared_sync.is_none();
+        flush.perform(&write).await?;
     }
+    if let Some(shared_sync) = &mut shared_sync {
+        shared_sync.wait_written().await;
+        if !log.is_removed() {
+            Syncer::of(log).segments(&lock).await?;
+        }
+    }
+    Syncer::of(log).new_names().await?;
+    let state = log.state.borrow();
+    // A rolled segment may not be trimmed yet, and recovery takes its length from the file size.
+    let is_synced = state.unsynced.is_empty() && !state.has_closing();
+    let written = state.offsets.written();
+    drop(state);
+    if is_synced {
+        log.state_mut().note_synced(written);
+    }
+    Ok(())
 }
 
 /// The writes towards one goal, under the flush lock.

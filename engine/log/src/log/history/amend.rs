@@ -15,31 +15,24 @@ use thalweg_engine_journal::journal::{Journal, Lane};
 use crate::log::Log;
 use crate::volume::Volume;
 
-impl Log {
-    /// Waits until the log's start offset and synced position are durable.
-    ///
-    /// # Errors
-    /// If the commit fails or times out, or the checkpoint that takes its place fails.
-    pub async fn store_state(self: &Rc<Self>) -> Result<(), IoFailure> {
-        self.wait_for_pending_change().await;
-        let volume = self.volume();
-        if !may_amend(self) {
-            return volume.try_state_stored().await;
-        }
-        let (amendment, truncations) = (current(self), self.state().truncations());
-        let ticket = volume.journal(Lane::Durable).submit_ahead(entry_of(&amendment)).ticket;
-        self.state.borrow_mut().journal.note_amendment(ticket.clone());
-        ticket.done().await?;
-        if truncations == self.state().truncations() {
-            self.state.borrow_mut().offsets.store_start(Offset::new(amendment.partition.log_start));
-        }
-        Ok(())
+/// Waits until the log's start offset and synced position are durable.
+///
+/// # Errors
+/// If the commit fails or times out, or the checkpoint that takes its place fails.
+pub async fn store_state(log: &Rc<Log>) -> Result<(), IoFailure> {
+    log.wait_for_pending_change().await;
+    let volume = log.volume();
+    if !may_amend(log) {
+        return volume.try_state_stored().await;
     }
-
-    /// Waits until the log has applied a truncation or deletion that may be durable already.
-    pub async fn wait_for_pending_change(&self) {
-        self.wait_until(|state| !state.journal.has_pending_change()).await;
+    let (amendment, truncations) = (current(log), log.state().truncations());
+    let ticket = volume.journal(Lane::Durable).submit_ahead(entry_of(&amendment)).ticket;
+    log.state.borrow_mut().journal.note_amendment(ticket.clone());
+    ticket.done().await?;
+    if truncations == log.state().truncations() {
+        log.state.borrow_mut().offsets.store_start(Offset::new(amendment.partition.log_start));
     }
+    Ok(())
 }
 
 /// Whether an amendment is preferred to a checkpoint now.

@@ -8,6 +8,7 @@ use thalweg_engine_io::error::ReadError;
 
 use crate::log::Log;
 use crate::log::read::seek::Seek;
+use crate::log::read::slice::header_at;
 
 /// The end of the last batch that is entirely below `offset`. That is below `offset` if a gap follows the
 /// batch: a log must not end in a gap, because a fetch from there would find no batch.
@@ -44,7 +45,7 @@ async fn has_batch_at(log: &Rc<Log>, offset: i64) -> Result<bool, ReadError> {
 async fn end_below(log: &Rc<Log>, offset: i64, inside: i64) -> Result<LogPosition, ReadError> {
     let Some(segment) = log.cold_segment(inside) else { return Err(ReadError::Removed) };
     let mut at = LogPosition::start_of(segment.base_offset);
-    while let Some(found) = log.header_at(&segment, at.position).await?
+    while let Some(found) = header_at(log, &segment, at.position).await?
         && found.last_offset < offset
     {
         at.position += found.total as u64;

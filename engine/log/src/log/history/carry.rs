@@ -9,12 +9,14 @@ use std::rc::Rc;
 use bytes::Bytes;
 use thalweg_engine_format::batch::StoredBatch;
 use thalweg_engine_format::state::LogPosition;
-use thalweg_engine_format::unit::{Offset, Sequence};
+use thalweg_engine_format::unit::{Offset, Position, Sequence};
 use thalweg_engine_io::error::{IoFailure, Rejection};
 use thalweg_engine_journal::journal::Journal;
 use thalweg_engine_journal::journal::commit::Entry;
 
+use crate::log::append::replay::append_committed;
 use crate::log::commit::gap_between;
+use crate::log::flush::segment_file::SegmentFile;
 use crate::log::{Log, LogState};
 
 pub(super) struct Carried {
@@ -34,7 +36,8 @@ impl Carried {
 
     /// Reads what the tail needs of the segment. Call it before the first [`push`](Self::push), on a log that is flushed.
     pub async fn prepare(&mut self, log: &Log) -> Result<(), IoFailure> {
-        self.last_page = log.read_last_page(self.at).await?;
+        self.last_page =
+            SegmentFile::of(log, self.at.segment).page_before(Position::new(self.at.position)).await?;
         Ok(())
     }
 
@@ -81,7 +84,7 @@ impl Carried {
         for (entry, sequence) in &self.batches {
             assert_ne!(*sequence, Sequence::NONE, "a carried batch is in no commit");
             for batch in StoredBatch::all(&entry.bytes) {
-                if let Some(sealed) = log.append_committed(state, &batch, *sequence) {
+                if let Some(sealed) = append_committed(log, state, &batch, *sequence) {
                     log.tails.sealed(&log.volume().tails, log, sealed);
                 }
             }

@@ -18,14 +18,22 @@ mod shortening;
 pub(super) mod truncation;
 
 use std::collections::{BTreeSet, VecDeque};
+use std::rc::Rc;
 
 use thalweg_engine_format::checkpoint::PartitionCheckpoint;
 use thalweg_engine_format::state::seed::LogSeed;
 use thalweg_engine_format::state::{Anchor, LogIdentity, LogPosition};
 use thalweg_engine_format::unit::Offset;
+use thalweg_engine_io::error::{AppendError, Rejection};
+use thalweg_engine_io::id::{PartitionId, TopicPartition};
+use thalweg_engine_io::reactor::Boxed;
 
+use self::boundary::position_of;
+use self::restart::{restart_at, truncate_into_remote, validated};
+use self::truncation::{Remainder, Truncation, append_error, quiesce};
 use super::tail::Chunk;
 use super::{Log, LogState};
+use crate::log::producers::rebuild::rebuild_producers;
 
 #[derive(Default)]
 pub(crate) struct History {
@@ -83,31 +91,118 @@ impl History {
 impl Log {
     /// The checkpoint entry for the log's current state.
     pub fn checkpoint_entry(&self) -> PartitionCheckpoint {
-        self.checkpoint_entry_up_to(self.with_state(|state| state.synced()))
+        self.with_state(|state| state.checkpoint_entry(self.id, &self.name, state.synced()))
     }
 
-    /// The checkpoint entry for a log whose records before `synced` are in synced segments.
-    pub(crate) fn checkpoint_entry_up_to(&self, synced: LogPosition) -> PartitionCheckpoint {
-        self.with_state(|state| PartitionCheckpoint {
-            id: self.id(),
-            name: self.name().clone(),
-            // Below `Disk` durability, a crash may keep a new log start offset but lose the records before it.
-            log_start: state.local_start().min(state.end()),
-            synced,
-            cleaned: state.cleaned(),
-            moves: state.history.moves,
-            leads: state.needs_segment_scan(),
-            epochs: state.stored_epochs(),
-            producers: state.producers().entries().into_iter().cloned().collect(),
-            open: state.producers.transactions.open_at(synced.offset),
-            aborted: state.producers.transactions.unindexed(synced.offset),
-            told: state.offsets.external_high_watermark(),
-            cut_below: state.journal.truncated_below.map(|sequence| sequence.get()),
+    /// Waits until the log has applied a truncation or deletion that may be durable already.
+    pub async fn wait_for_pending_change(&self) {
+        self.wait_until(|state| !state.journal.has_pending_change()).await;
+    }
+
+    /// Durably truncates the log to offset `end`, and returns the new log end offset. A batch that spans
+    /// `end` is removed whole.
+    /// If `end` is below the log start offset, the log is truncated fully and starts at `end`, because the
+    /// leader may have other records there. If it is in the remote part, the log keeps that part up to `end`.
+    ///
+    /// # Errors
+    /// If the log is offline or its directory fails. It then rejects appends until a restart.
+    pub fn truncate_to(self: &Rc<Self>, end: i64) -> Boxed<'_, Result<i64, AppendError>> {
+        Box::pin(async move {
+            let lock = quiesce(self).await?;
+            if end >= self.end() {
+                self.state_mut().forget_empty_epoch();
+                return Ok(self.end());
+            }
+            if end < self.log_start() {
+                drop(lock);
+                self.truncate_fully_and_start_at(end).await?;
+                return Ok(end);
+            }
+            if end < self.local_start() {
+                truncate_into_remote(self, &lock, end).await?;
+                return Ok(end);
+            }
+            let at = position_of(self, end).await.map_err(append_error)?;
+            let rebuilt = rebuild_producers(self, at.offset).await.map_err(append_error)?;
+            tracing::info!(
+                "Truncating {} from offset {} to {} to match the leader's log",
+                self.name,
+                self.end(),
+                at.offset
+            );
+            Truncation::to(self, &lock, at, Remainder::Prefix(rebuilt)).run().await?;
+            drop(lock);
+            Ok(at.offset)
+        })
+    }
+
+    /// Truncates the log fully and starts it at `offset`, because the leader has none of its records.
+    ///
+    /// # Errors
+    /// As [`truncate_to`](Self::truncate_to).
+    pub fn truncate_fully_and_start_at(self: &Rc<Self>, offset: i64) -> Boxed<'_, Result<(), AppendError>> {
+        Box::pin(async move {
+            let lock = quiesce(self).await?;
+            tracing::info!(
+                "Truncating {} fully and starting at offset {offset}: the leader has none of its records",
+                self.name
+            );
+            Truncation::of_all(self, &lock, offset).run().await?;
+            drop(lock);
+            Ok(())
+        })
+    }
+
+    /// Durably replaces the log with one whose records from `log_start` up to `next_offset` are in remote storage,
+    /// and that has none on disk. `leader_epochs` and `producer_snapshot` are the files that were uploaded with the
+    /// segment that ends at `next_offset`; the snapshot may be empty. A crash leaves the old log or the new one.
+    ///
+    /// # Errors
+    /// [`Rejection::Unreadable`] if the offsets or the files are invalid; the log is then unchanged. Otherwise as
+    /// [`truncate_to`](Self::truncate_to).
+    pub fn restart_after_remote<'a>(
+        self: &'a Rc<Self>,
+        log_start: i64,
+        next_offset: i64,
+        leader_epochs: &'a [u8],
+        producer_snapshot: &'a [u8],
+    ) -> Boxed<'a, Result<(), AppendError>> {
+        Box::pin(async move {
+            let now_ms = self.io.wall_clock_ms();
+            let predecessor = validated(log_start, next_offset, leader_epochs, producer_snapshot, now_ms)
+                .map_err(|what| Rejection::Unreadable { what })?;
+            let lock = quiesce(self).await?;
+            restart_at(self, &lock, next_offset, predecessor).await
         })
     }
 }
 
 impl LogState {
+    /// The checkpoint entry for a log whose records before `synced` are in synced segments.
+    pub(crate) fn checkpoint_entry(
+        &self,
+        id: PartitionId,
+        name: &TopicPartition,
+        synced: LogPosition,
+    ) -> PartitionCheckpoint {
+        PartitionCheckpoint {
+            id,
+            name: name.clone(),
+            // Below `Disk` durability, a crash may keep a new log start offset but lose the records before it.
+            log_start: self.local_start().min(self.end()),
+            synced,
+            cleaned: self.cleaned(),
+            moves: self.history.moves,
+            leads: self.needs_segment_scan(),
+            epochs: self.stored_epochs(),
+            producers: self.producers().entries().into_iter().cloned().collect(),
+            open: self.producers.transactions.open_at(synced.offset),
+            aborted: self.producers.transactions.unindexed(synced.offset),
+            told: self.offsets.external_high_watermark(),
+            cut_below: self.journal.truncated_below.map(|sequence| sequence.get()),
+        }
+    }
+
     /// The identity for a checkpoint with this synced position.
     pub fn identity(&self, synced: LogPosition) -> LogIdentity {
         let last = self.history.flushed.iter().rev().find(|(_, anchor)| anchor.base_offset < synced.offset);

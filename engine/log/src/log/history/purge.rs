@@ -9,7 +9,6 @@ use std::rc::Rc;
 use bytes::Bytes;
 use thalweg_engine_format::batch::StoredBatch;
 use thalweg_engine_format::record::part::part_of_batch;
-
 use thalweg_engine_io::error::{AppendError, Rejection};
 
 use super::truncation::{Truncation, append_error};
@@ -17,6 +16,8 @@ use crate::bounds::{
     CARRIED_BYTES_MAX, DRAINED_SEGMENT_BYTES_MIN, PURGED_BYTES_MIN, PURGED_PER_CARRIED_BYTE,
 };
 use crate::log::files::deletion::drop_deleted_segments;
+use crate::log::history::rewind::reset_to;
+use crate::log::history::truncation::flush_all_appends;
 use crate::log::index::search::SegmentIndex;
 use crate::log::read::slice::joined;
 use crate::log::{AppendLock, Isolation, Log, ReadRequest};
@@ -76,7 +77,7 @@ pub async fn free_deleted_records(log: &Rc<Log>, lock: &AppendLock) -> Result<()
         return free_drained(log, lock).await;
     }
     let _pin = log.pin_segments().await;
-    log.flush_all_appends(lock).await?;
+    flush_all_appends(log, lock).await?;
     let mut truncation = Truncation::of_all(log, lock, log.log_start());
     truncation.carry(&remaining_batches(log).await?)?;
     truncation.run().await
@@ -88,7 +89,7 @@ async fn free_drained(log: &Rc<Log>, lock: &AppendLock) -> Result<(), AppendErro
     }
     match log.flush_and_sync().await.inspect_err(|_| log.enqueue()) {
         // A truncation needs no flush, but holds up appends for a checkpoint.
-        Err(failure) if failure.is_no_space() => return log.reset_to(lock, log.end()).await,
+        Err(failure) if failure.is_no_space() => return reset_to(log, lock, log.end()).await,
         flushed => flushed?,
     };
     drop_deleted_segments(log);

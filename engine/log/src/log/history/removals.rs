@@ -15,6 +15,7 @@ use super::amend::{PendingChange, check_room, current, entry_of};
 use super::rewind::plan_rewind;
 use super::truncation::{Truncation, append_error};
 use crate::log::files::deletion::advance_start;
+use crate::log::history::truncation::flush_all_appends;
 use crate::log::{AppendLock, AtomicError, Log};
 use crate::volume::Volume;
 
@@ -86,7 +87,7 @@ impl<'l> Removals<'l> {
         volume: &Rc<Volume>,
         others: (usize, usize),
     ) -> Result<CommitTicket, AppendError> {
-        self.0.values().try_for_each(|planned| planned.log.check_appendable())?;
+        self.0.values().try_for_each(|planned| planned.log.state().check_appendable())?;
         let sizes = self.0.values().map(Planned::journal_size);
         let (entries, bytes) = sizes.fold(others, |all, more| (all.0 + more.0, all.1 + more.1));
         if bytes > BATCH_BYTES_MAX {
@@ -145,7 +146,7 @@ impl<'l> Planned<'l> {
                     plan_rewind(log, lock, end).await.map_err(|error| AtomicError::of_rewind(end, error))?
                 }
                 NewEnd::RestartedAt(offset) => {
-                    log.flush_all_appends(lock).await?;
+                    flush_all_appends(log, lock).await?;
                     Some(Truncation::of_all(log, lock, offset))
                 }
             };

@@ -7,8 +7,7 @@
 use std::rc::Rc;
 
 use thalweg_engine_format::state::{EpochHistory, LogPosition, ProducerState};
-use thalweg_engine_io::error::{AppendError, Rejection};
-use thalweg_engine_io::reactor::Boxed;
+use thalweg_engine_io::error::AppendError;
 
 use super::truncation::{Remainder, Truncation};
 use crate::bounds::RECEIVED_STATE_BYTES_MAX;
@@ -25,31 +24,6 @@ pub(super) struct Predecessor {
     pub state: ProducerState,
 }
 
-impl Log {
-    /// Durably replaces the log with one whose records from `log_start` up to `next_offset` are in remote storage,
-    /// and that has none on disk. `leader_epochs` and `producer_snapshot` are the files that were uploaded with the
-    /// segment that ends at `next_offset`; the snapshot may be empty. A crash leaves the old log or the new one.
-    ///
-    /// # Errors
-    /// [`Rejection::Unreadable`] if the offsets or the files are invalid; the log is then unchanged. Otherwise as
-    /// [`truncate_to`](Self::truncate_to).
-    pub fn restart_after_remote<'a>(
-        self: &'a Rc<Self>,
-        log_start: i64,
-        next_offset: i64,
-        leader_epochs: &'a [u8],
-        producer_snapshot: &'a [u8],
-    ) -> Boxed<'a, Result<(), AppendError>> {
-        Box::pin(async move {
-            let now_ms = self.io.wall_clock_ms();
-            let predecessor = validated(log_start, next_offset, leader_epochs, producer_snapshot, now_ms)
-                .map_err(|what| Rejection::Unreadable { what })?;
-            let lock = self.quiesce().await?;
-            restart_at(self, &lock, next_offset, predecessor).await
-        })
-    }
-}
-
 /// Truncates the log to `end`, which is in its remote part. The snapshot at the local start is all that is
 /// left of the producer state. The caller has quiesced the log.
 pub(super) async fn truncate_into_remote(
@@ -63,7 +37,7 @@ pub(super) async fn truncate_into_remote(
     restart_at(log, lock, end, Predecessor { remote_start: Some(log.log_start()), epochs, state }).await
 }
 
-async fn restart_at(
+pub(super) async fn restart_at(
     log: &Rc<Log>,
     lock: &AppendLock,
     offset: i64,
@@ -77,17 +51,17 @@ async fn restart_at(
     );
     {
         let index = log.indexer.lock().await;
-        log.check_appendable()?;
+        log.state().check_appendable()?;
         ExactSnapshots::of(log).store(&index, offset, predecessor.state.encode(offset)).await?;
     }
     let at = LogPosition::start_of(offset);
     Truncation::to(log, lock, at, Remainder::Nothing(predecessor)).run().await?;
     let files = log.flusher.lock().await;
-    log.check_appendable()?;
+    log.state().check_appendable()?;
     Ok(describe_local_start(log, &files, offset).await?)
 }
 
-fn validated(
+pub(super) fn validated(
     log_start: i64,
     next_offset: i64,
     leader_epochs: &[u8],

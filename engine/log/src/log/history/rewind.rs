@@ -8,13 +8,12 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use thalweg_engine_format::record::part::part_of_batch;
-
 use thalweg_engine_io::error::{AppendError, Rejection};
 use thalweg_engine_journal::bounds::BATCH_BYTES_MAX;
 
 use super::boundary::position_of;
-
 use super::truncation::{Remainder, Truncation, append_error};
+use crate::log::history::truncation::flush_all_appends;
 use crate::log::producers::rebuild::rebuild_producers;
 use crate::log::read::slice::joined;
 use crate::log::{AppendLock, Isolation, Log, ReadRequest};
@@ -33,24 +32,22 @@ impl From<AppendError> for RewindError {
     }
 }
 
-impl Log {
-    /// Durably removes the records from offset `end` on. If no batch ends there, one is rewritten so that it does.
-    pub async fn rewind_to(self: &Rc<Self>, lock: &AppendLock, end: i64) -> Result<(), RewindError> {
-        let _pin = self.pin_segments().await;
-        if end == self.log_start() && end < self.end() {
-            return Ok(remove_all_records(self, lock, end).await?);
-        }
-        match plan_rewind(self, lock, end).await? {
-            Some(truncation) => Ok(truncation.run().await?),
-            None => Ok(self.wait_committed(end - 1).await?),
-        }
+/// Durably removes the records from offset `end` on. If no batch ends there, one is rewritten so that it does.
+pub async fn rewind_to(log: &Rc<Log>, lock: &AppendLock, end: i64) -> Result<(), RewindError> {
+    let _pin = log.pin_segments().await;
+    if end == log.log_start() && end < log.end() {
+        return Ok(remove_all_records(log, lock, end).await?);
     }
+    match plan_rewind(log, lock, end).await? {
+        Some(truncation) => Ok(truncation.run().await?),
+        None => Ok(log.wait_committed(end - 1).await?),
+    }
+}
 
-    /// Durably removes all records. The next one gets `offset`.
-    pub async fn reset_to(self: &Rc<Self>, lock: &AppendLock, offset: i64) -> Result<(), AppendError> {
-        let _pin = self.pin_segments().await;
-        remove_all_records(self, lock, offset).await
-    }
+/// Durably removes all records. The next one gets `offset`.
+pub async fn reset_to(log: &Rc<Log>, lock: &AppendLock, offset: i64) -> Result<(), AppendError> {
+    let _pin = log.pin_segments().await;
+    remove_all_records(log, lock, offset).await
 }
 
 /// Prepares the truncation after which the log ends at `end`. None if it does so already. The caller holds the pin.
@@ -59,7 +56,7 @@ pub(crate) async fn plan_rewind<'l>(
     lock: &'l AppendLock,
     end: i64,
 ) -> Result<Option<Truncation<'l>>, RewindError> {
-    log.check_appendable()?;
+    log.state().check_appendable()?;
     let start = log.log_start();
     if !(start..=log.end()).contains(&end) {
         return Err(RewindError::OutOfRange(start..log.end()));
@@ -67,7 +64,7 @@ pub(crate) async fn plan_rewind<'l>(
     if end == log.end() {
         return Ok(None);
     }
-    log.flush_all_appends(lock).await?;
+    flush_all_appends(log, lock).await?;
     // The log start offset may be inside a batch.
     let at = if end == start { None } else { Some(position_of(log, end).await.map_err(append_error)?) };
     let mut truncation = match at.filter(|at| at.offset >= start) {
@@ -92,7 +89,7 @@ pub(crate) async fn plan_rewind<'l>(
 /// It works on a full disk too, where the records cannot be flushed first. The caller holds the pin.
 async fn remove_all_records(log: &Rc<Log>, lock: &AppendLock, next_offset: i64) -> Result<(), AppendError> {
     let is_committed = || log.with_state(|state| state.offsets.committed() == state.offsets.end());
-    match log.flush_all_appends(lock).await {
+    match flush_all_appends(log, lock).await {
         Err(AppendError::Io(failure)) if failure.is_no_space() && is_committed() => log.wait_direct().await,
         flushed => flushed?,
     }

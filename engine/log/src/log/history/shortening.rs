@@ -46,9 +46,9 @@ impl Shortening<'_> {
         let _permit = volume.file_users.truncation().await;
         let _deleting = log.files.lock_deletions().await;
         let _lock = log.flusher.lock().await;
-        log.check_appendable()?;
+        log.state().check_appendable()?;
         while let Err(failure) = self.truncate_files().await {
-            let appendable = log.check_appendable();
+            let appendable = log.state().check_appendable();
             if failure.is_shortage() && matches!(appendable, Err(AppendError::Removed)) {
                 return appendable;
             }
@@ -77,7 +77,7 @@ impl Shortening<'_> {
     async fn wait_for_checkpoint(&self) -> Result<(), AppendError> {
         let (log, volume) = (self.log, self.log.volume());
         while let Err(failure) = volume.try_state_stored().await {
-            log.check_appendable()?;
+            log.state().check_appendable()?;
             volume.check_acknowledging()?;
             tracing::warn!(
                 "Failed to write the checkpoint that must precede the truncation of {}: {failure}. Retrying",

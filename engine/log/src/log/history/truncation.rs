@@ -17,18 +17,18 @@ use thalweg_engine_format::state::{LogIdentity, LogPosition};
 use thalweg_engine_format::unit::{Offset, Sequence};
 use thalweg_engine_io::error::{AppendError, IoFailure, ReadError, Rejection};
 use thalweg_engine_io::io::Monotonic;
-use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_journal::bounds::{COMMIT_BYTES_MAX, COMMIT_ENTRIES_MAX};
 use thalweg_engine_journal::disk::Claim;
 use thalweg_engine_journal::journal::{CommitTicket, Journal, Lane};
 
 use super::amend::{PendingChange, check_room, entry_of, may_amend};
-use super::boundary::position_of;
 use super::carry::Carried;
-use super::restart::{Predecessor, truncate_into_remote};
+use super::restart::Predecessor;
 use super::shortening::Shortening;
 use crate::log::commit::sequences_after_commits;
-use crate::log::producers::rebuild::{RebuiltProducers, rebuild_producers};
+use crate::log::history::amend::store_state;
+use crate::log::producers::rebuild::RebuiltProducers;
+use crate::log::tail::eviction::drop_front;
 use crate::log::{AppendLock, Log, LogState, Segment};
 
 /// What a truncation leaves on disk.
@@ -38,83 +38,27 @@ pub(super) enum Remainder {
     Nothing(Predecessor),
 }
 
-impl Log {
-    /// Durably truncates the log to offset `end`, and returns the new log end offset. A batch that spans
-    /// `end` is removed whole.
-    /// If `end` is below the log start offset, the log is truncated fully and starts at `end`, because the
-    /// leader may have other records there. If it is in the remote part, the log keeps that part up to `end`.
-    ///
-    /// # Errors
-    /// If the log is offline or its directory fails. It then rejects appends until a restart.
-    pub fn truncate_to(self: &Rc<Self>, end: i64) -> Boxed<'_, Result<i64, AppendError>> {
-        Box::pin(async move {
-            let lock = self.quiesce().await?;
-            if end >= self.end() {
-                self.state_mut().forget_empty_epoch();
-                return Ok(self.end());
-            }
-            if end < self.log_start() {
-                drop(lock);
-                self.truncate_fully_and_start_at(end).await?;
-                return Ok(end);
-            }
-            if end < self.local_start() {
-                truncate_into_remote(self, &lock, end).await?;
-                return Ok(end);
-            }
-            let at = position_of(self, end).await.map_err(append_error)?;
-            let rebuilt = rebuild_producers(self, at.offset).await.map_err(append_error)?;
-            tracing::info!(
-                "Truncating {} from offset {} to {} to match the leader's log",
-                self.name,
-                self.end(),
-                at.offset
-            );
-            Truncation::to(self, &lock, at, Remainder::Prefix(rebuilt)).run().await?;
-            drop(lock);
-            Ok(at.offset)
-        })
-    }
+/// Takes the append lock, and flushes and syncs all appended data.
+pub(super) async fn quiesce(log: &Rc<Log>) -> Result<AppendLock, AppendError> {
+    let lock = log.appender.lock().await;
+    flush_all_appends(log, &lock).await.map(|()| lock)
+}
 
-    /// Truncates the log fully and starts it at `offset`, because the leader has none of its records.
-    ///
-    /// # Errors
-    /// As [`truncate_to`](Self::truncate_to).
-    pub fn truncate_fully_and_start_at(self: &Rc<Self>, offset: i64) -> Boxed<'_, Result<(), AppendError>> {
-        Box::pin(async move {
-            let lock = self.quiesce().await?;
-            tracing::info!(
-                "Truncating {} fully and starting at offset {offset}: the leader has none of its records",
-                self.name
-            );
-            Truncation::of_all(self, &lock, offset).run().await?;
-            drop(lock);
-            Ok(())
-        })
+pub(super) async fn flush_all_appends(log: &Rc<Log>, _: &AppendLock) -> Result<(), AppendError> {
+    if let Some(relocation) = log.relocation() {
+        // Cancel the move, because its copy has the records that are about to be truncated.
+        relocation.stop();
     }
-
-    /// Takes the append lock, and flushes and syncs all appended data.
-    pub(super) async fn quiesce(self: &Rc<Self>) -> Result<AppendLock, AppendError> {
-        let lock = self.appender.lock().await;
-        self.flush_all_appends(&lock).await.map(|()| lock)
-    }
-
-    pub(super) async fn flush_all_appends(self: &Rc<Self>, _: &AppendLock) -> Result<(), AppendError> {
-        if let Some(relocation) = self.relocation() {
-            // Cancel the move, because its copy has the records that are about to be truncated.
-            relocation.stop();
-        }
-        self.files.wait_for_swap().await;
-        loop {
-            self.check_appendable()?;
-            self.wait_committed(self.end() - 1).await?;
-            self.wait_direct().await;
-            let _permit = self.volume().file_users.truncation().await;
-            let reached = self.flush_and_sync().await?;
-            self.state_mut().note_synced(reached);
-            if reached.offset == self.end() {
-                return Ok(());
-            }
+    log.files.wait_for_swap().await;
+    loop {
+        log.state().check_appendable()?;
+        log.wait_committed(log.end() - 1).await?;
+        log.wait_direct().await;
+        let _permit = log.volume().file_users.truncation().await;
+        let reached = log.flush_and_sync().await?;
+        log.state_mut().note_synced(reached);
+        if reached.offset == log.end() {
+            return Ok(());
         }
     }
 }
@@ -170,14 +114,14 @@ impl<'l> Truncation<'l> {
         let (log, volume, is_carrying) = (self.log, self.log.volume(), self.carried.count() > 0);
         if is_carrying {
             // The batches may take several commits. Until the last one, recovery must skip them as records that the segments have.
-            log.store_state().await?;
+            store_state(log).await?;
         }
         let _admitted =
             if is_carrying { Some(volume.admit(Claim::All, self.carried.bytes()).await?) } else { None };
         let mut change = PendingChange::begin(log);
         let has_remote_part = matches!(&self.remainder, Remainder::Nothing(it) if it.remote_start.is_some());
         if is_carrying || may_amend(log) && !has_remote_part {
-            log.check_appendable()?;
+            log.state().check_appendable()?;
             let (journal, (entries, bytes)) = (volume.journal(Lane::Durable), self.journal_size());
             if is_carrying {
                 // Several commits need room only one at a time.
@@ -265,14 +209,14 @@ impl<'l> Truncation<'l> {
         // The lock keeps the segment that becomes active again from being closed meanwhile.
         let _index = log.indexer.lock().await;
         if amended_below.is_none() || !log.is_open() {
-            log.check_appendable()?;
+            log.state().check_appendable()?;
         }
         // Make reads in progress retry.
         log.files.invalidate(&log.cold);
         let mut guard = log.state.borrow_mut();
         let state = &mut *guard;
         log.files.disk_space().discarded(state.tail.unwritten_bytes());
-        while log.drop_front(state) {}
+        while drop_front(log, state) {}
         state.journal.truncate(amended_below.unwrap_or_else(|| sequences_after_commits(&volume)));
         let is_full = matches!(remainder, Remainder::Nothing(_));
         let gone = match remainder {

@@ -25,6 +25,7 @@ use crate::log::cold::ColdSegment;
 use crate::log::read::seek::Seek;
 use crate::log::read::walk::{Step, Walk};
 use crate::log::read::window::BatchLocation;
+use crate::log::shield::shielded;
 use crate::log::{Index, Log, LogState, Phase};
 
 /// Why an index is being rebuilt.
@@ -195,7 +196,7 @@ impl<'l> SegmentIndex<'l> {
                 let Some(fresh) = segment_at(log, segment.base_offset) else { break };
                 let Some(front) = SegmentIndex::of(log, &fresh).build(bytes, purpose).await? else { break };
                 let segment = segment.clone();
-                let installed = log.shielded("index rebuild", async move |log| {
+                let installed = shielded(log, "index rebuild", async move |log| {
                     let lock = log.indexer.lock().await;
                     if SegmentIndex::of(&log, &segment).unindexed_bytes() == bytes {
                         install(&log, &lock, segment.base_offset, front).await;
@@ -222,7 +223,7 @@ impl<'l> SegmentIndex<'l> {
         let mut bytes = IndexBytes::default();
         let (mut walk, mut chunk) = (Walk::new(log, segment, 0), 0);
         while walk.position < to {
-            if purpose == Purpose::Background && log.is_closing() {
+            if purpose == Purpose::Background && log.state().is_closing() {
                 return Ok(None);
             }
             let Some(step) = walk.next().await? else { break };
@@ -312,7 +313,7 @@ pub(crate) fn max_timestamp(
 /// without an index. During recovery, which has no journals, the rebuild is left to the first reader.
 pub(crate) fn rebuild_in_background(log: &Rc<Log>, base_offset: i64) {
     let is_stored = log.indexer.known(base_offset).is_some();
-    if is_stored || log.is_closing() || log.volume().journals().next().is_none() {
+    if is_stored || log.state().is_closing() || log.volume().journals().next().is_none() {
         return;
     }
     let (io, log) = (&log.io, Rc::clone(log));

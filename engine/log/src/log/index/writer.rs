@@ -43,31 +43,24 @@ impl WriteReason {
     }
 }
 
-impl Log {
-    /// The memory of the index entries that are not written to a file, as last counted.
-    pub fn index_entry_bytes(&self) -> usize {
-        self.indexer.entry_bytes()
+/// Writes the in-memory index entries to files, unless the log is already writing or rebuilding an index.
+///
+/// # Errors
+/// The first failed write. Its entries stay in memory.
+pub async fn spill_indexes(log: &Rc<Log>) -> Result<(), IoFailure> {
+    let Some(_permits) = log.indexer.try_lock_all() else {
+        return Ok(());
+    };
+    let held: Vec<(i64, Phase)> = log.with_state(|state| {
+        let held = state.segments.iter().filter(|segment| segment.created && segment.memory_bytes() > 0);
+        held.map(|segment| (segment.base_offset, segment.phase)).collect()
+    });
+    for (base_offset, phase) in held {
+        let reason = if phase == Phase::Closed { WriteReason::Closed } else { WriteReason::Spill };
+        IndexWrite::of(log, base_offset, reason).run().await?;
     }
-
-    /// Writes the in-memory index entries to files, unless the log is already writing or rebuilding an index.
-    ///
-    /// # Errors
-    /// The first failed write. Its entries stay in memory.
-    pub async fn spill_indexes(self: &Rc<Self>) -> Result<(), IoFailure> {
-        let Some(_permits) = self.indexer.try_lock_all() else {
-            return Ok(());
-        };
-        let held: Vec<(i64, Phase)> = self.with_state(|state| {
-            let held = state.segments.iter().filter(|segment| segment.created && segment.memory_bytes() > 0);
-            held.map(|segment| (segment.base_offset, segment.phase)).collect()
-        });
-        for (base_offset, phase) in held {
-            let reason = if phase == Phase::Closed { WriteReason::Closed } else { WriteReason::Spill };
-            IndexWrite::of(self, base_offset, reason).run().await?;
-        }
-        self.indexer.count_all_entries(&self.state.borrow().segments);
-        Ok(())
-    }
+    log.indexer.count_all_entries(&log.state.borrow().segments);
+    Ok(())
 }
 
 /// One write of a segment's entries from memory to its files.
@@ -218,7 +211,7 @@ impl<'l> IndexWrite<'l> {
         let Self { log, reason, .. } = *self;
         match reason {
             WriteReason::Spill | WriteReason::Closing => Ok(()),
-            WriteReason::Closed => log.sync_directory().await,
+            WriteReason::Closed => log.files.sync_directory().await,
             WriteReason::Shutdown => {
                 log.state.borrow_mut().unsynced.note_name();
                 Ok(())

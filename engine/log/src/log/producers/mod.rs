@@ -14,11 +14,14 @@ use std::ops::Range;
 
 use thalweg_engine_format::format::transaction_index::AbortedTransaction;
 use thalweg_engine_format::state::produced::BatchOffsets;
+use thalweg_engine_format::state::producer::ProducerSequence;
 use thalweg_engine_format::state::{
     Produced, ProducerEntry, ProducerState, Producers, Transactions, producer_snapshot,
 };
+use thalweg_engine_io::error::Rejection;
 
 use self::budget::ProducerCharge;
+use self::verification::VerificationGuard;
 use super::Log;
 
 #[derive(Default)]
@@ -79,5 +82,27 @@ impl Log {
     /// The producers whose state is kept, in order of their ids.
     pub fn active_producers(&self) -> Vec<ProducerEntry> {
         self.state.borrow().producers.table.entries().into_iter().cloned().collect()
+    }
+
+    /// Returns the verification guard with which the batch may start a transaction once the coordinator has agreed, or None if
+    /// the transaction is open in the batch's epoch. `bumps_epoch` selects transaction version 2.
+    ///
+    /// The log remembers the batch's sequence even if the verification fails, so that the producer's next batch cannot overtake it.
+    ///
+    /// # Errors
+    /// If the log has seen a newer epoch of the producer.
+    pub fn begin_verification(
+        &self,
+        claim: &ProducerSequence,
+        bumps_epoch: bool,
+    ) -> Result<Option<VerificationGuard>, Rejection> {
+        self.state.borrow_mut().producers.begin_verification(claim, bumps_epoch, self.io.wall_clock_ms())
+    }
+
+    /// Issues a verification guard. Call it before verifying with the coordinator that the partition is in
+    /// the producer's transaction. None if that transaction is already open in this log, so that no
+    /// verification is needed.
+    pub fn verification_guard(&self, producer_id: i64) -> Option<VerificationGuard> {
+        self.state.borrow().producers.verification_guard(producer_id)
     }
 }

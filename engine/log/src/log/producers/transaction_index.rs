@@ -86,6 +86,6 @@ impl<'l> TransactionIndexes<'l> {
         for stale in found.into_iter().filter(|base| written.binary_search(base).is_err()) {
             unlink(&log.io, &log.files.path_of(FileKind::TransactionIndex, stale)).await?;
         }
-        log.sync_directory().await
+        log.files.sync_directory().await
     }
 }

@@ -6,49 +6,38 @@ use thalweg_engine_format::state::{Produced, TransactionMarker};
 use thalweg_engine_io::error::Rejection;
 
 use super::LogProducers;
-use crate::log::{Log, Origin};
+use crate::log::Origin;
 
-impl Log {
-    /// Returns the verification guard with which the batch may start a transaction once the coordinator has agreed, or None if
-    /// the transaction is open in the batch's epoch. `bumps_epoch` selects transaction version 2.
-    ///
-    /// The log remembers the batch's sequence even if the verification fails, so that the producer's next batch cannot overtake it.
-    ///
-    /// # Errors
-    /// If the log has seen a newer epoch of the producer.
-    pub fn begin_verification(
-        &self,
+impl LogProducers {
+    /// None if the transaction is open in the batch's epoch. Otherwise it remembers the batch's sequence.
+    pub(super) fn begin_verification(
+        &mut self,
         claim: &ProducerSequence,
         bumps_epoch: bool,
+        now_ms: i64,
     ) -> Result<Option<VerificationGuard>, Rejection> {
         let ProducerSequence { producer_id, epoch, .. } = *claim;
-        let mut state = self.state.borrow_mut();
-        state.producers.table.check_epochs(producer_id, epoch, None)?;
-        let is_open = state.producers.transactions.of_producer(producer_id).is_some();
-        let known_epoch = state.producers.table.epoch(producer_id);
+        self.table.check_epochs(producer_id, epoch, None)?;
+        let is_open = self.transactions.of_producer(producer_id).is_some();
+        let known_epoch = self.table.epoch(producer_id);
         if is_open && known_epoch == Some(epoch) {
             return Ok(None);
         }
         // A producer that was evicted during its transaction continues at any sequence.
         if !is_open || known_epoch.is_some() {
-            state.producers.table.note_verification(claim, bumps_epoch, self.io.wall_clock_ms());
+            self.table.note_verification(claim, bumps_epoch, now_ms);
         }
-        let last_marker = (!bumps_epoch).then(|| state.producers.table.last_marker(producer_id));
+        let last_marker = (!bumps_epoch).then(|| self.table.last_marker(producer_id));
         Ok(Some(VerificationGuard { last_marker }))
     }
 
-    /// Issues a verification guard. Call it before verifying with the coordinator that the partition is in
-    /// the producer's transaction. None if that transaction is already open in this log, so that no
-    /// verification is needed.
-    pub fn verification_guard(&self, producer_id: i64) -> Option<VerificationGuard> {
-        let state = self.state.borrow();
-        let is_open = state.producers.transactions.of_producer(producer_id).is_some();
-        let last_marker = state.producers.table.last_marker(producer_id);
+    /// None if the producer's transaction is open.
+    pub(super) fn verification_guard(&self, producer_id: i64) -> Option<VerificationGuard> {
+        let is_open = self.transactions.of_producer(producer_id).is_some();
+        let last_marker = self.table.last_marker(producer_id);
         (!is_open).then_some(VerificationGuard { last_marker: Some(last_marker) })
     }
-}
 
-impl LogProducers {
     /// Checks that a marker bumps the producer epoch. A duplicate is harmless while no transaction is open,
     /// and the maximum epoch cannot be bumped.
     pub(crate) fn check_raises_epoch(&self, marker: &TransactionMarker) -> Result<(), Rejection> {

@@ -25,41 +25,35 @@ struct Candidate {
     trust: Trust,
 }
 
-impl Log {
-    /// As [`read_isolated`](Self::read_isolated), for a reader whose connection has no TLS. The batches of the range, if there is one,
-    /// follow the slice's bytes. The slice's `total_bytes` and `next_offset` include them.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
-    pub async fn fetch(
-        self: &Rc<Self>,
-        request: ReadRequest,
-        isolation: Isolation,
-    ) -> Result<(LogSlice, Option<FileRange>), ReadError> {
-        let from_file = FileFetch { log: self, request: &request, isolation };
-        if let Some(candidate) = from_file.candidate()
-            && let Some((slice, range)) = from_file.fetch_range(candidate).await?
-        {
-            return Ok((slice, Some(range)));
-        }
-        let (content, is_cold) = (self.files.content(), !self.state().is_in_tail(request.offset));
-        let mut slice = self.read_isolated(request, isolation).await?;
-        if !is_cold || slice.total_bytes < SEND_FILE_BYTES_MIN {
-            return Ok((slice, None));
-        }
-        let range = from_file.move_to_file_range(&mut slice, content).await;
-        Ok((slice, range))
-    }
-}
-
 /// The part of a fetch that looks for a file range.
-struct FileFetch<'l> {
+pub(super) struct FileFetch<'l> {
     log: &'l Rc<Log>,
     request: &'l ReadRequest,
     isolation: Isolation,
 }
 
-impl FileFetch<'_> {
+impl<'l> FileFetch<'l> {
+    pub fn of(log: &'l Rc<Log>, request: &'l ReadRequest, isolation: Isolation) -> FileFetch<'l> {
+        FileFetch { log, request, isolation }
+    }
+
+    /// Returns the batches that are in memory, and the range of those that follow.
+    pub async fn run(&self) -> Result<(LogSlice, Option<FileRange>), ReadError> {
+        let FileFetch { log, request, isolation } = *self;
+        if let Some(candidate) = self.candidate()
+            && let Some((slice, range)) = self.fetch_range(candidate).await?
+        {
+            return Ok((slice, Some(range)));
+        }
+        let (content, is_cold) = (log.files.content(), !log.state().is_in_tail(request.offset));
+        let mut slice = log.read_isolated(*request, isolation).await?;
+        if !is_cold || slice.total_bytes < SEND_FILE_BYTES_MIN {
+            return Ok((slice, None));
+        }
+        let range = self.move_to_file_range(&mut slice, content).await;
+        Ok((slice, range))
+    }
+
     /// Replaces the batches that a read has just validated with a file range, which saves copying them into the socket.
     fn move_to_file_range<'a>(
         &'a self,

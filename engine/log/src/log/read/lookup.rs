@@ -26,55 +26,25 @@ pub struct TimestampedOffset {
     pub leader_epoch: i32,
 }
 
-impl Log {
-    /// The first record with a timestamp at or after `timestamp_ms`, in offset
-    /// order, below the high watermark.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
-    pub async fn offset_for_timestamp(
-        self: &Rc<Self>,
-        timestamp_ms: i64,
-    ) -> Result<Option<TimestampedOffset>, ReadError> {
-        self.look_up_timestamp(Some(timestamp_ms), Isolation::Uncommitted).await
-    }
-
-    /// As [`offset_for_timestamp`](Self::offset_for_timestamp), or as [`max_timestamp`](Self::max_timestamp)
-    /// if `timestamp_ms` is None, at the given isolation level.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
-    pub fn look_up_timestamp(
-        self: &Rc<Self>,
-        timestamp_ms: Option<i64>,
-        isolation: Isolation,
-    ) -> Boxed<'_, Result<Option<TimestampedOffset>, ReadError>> {
-        Box::pin(async move {
-            let lookup = TimestampLookup { log: self, isolation };
-            self.consistent(async || match timestamp_ms {
-                Some(timestamp_ms) => lookup.first_from(timestamp_ms).await,
-                None => lookup.greatest().await,
-            })
-            .await
-        })
-    }
-
-    /// The first record with the greatest timestamp (KIP-734).
-    ///
-    /// # Errors
-    /// See [`ReadError`].
-    pub fn max_timestamp(self: &Rc<Self>) -> Boxed<'_, Result<Option<TimestampedOffset>, ReadError>> {
-        Box::pin(async move { self.look_up_timestamp(None, Isolation::Uncommitted).await })
-    }
-}
-
 /// A search among the records that one reader may see.
-struct TimestampLookup<'l> {
+pub(super) struct TimestampLookup<'l> {
     log: &'l Rc<Log>,
     isolation: Isolation,
 }
 
-impl TimestampLookup<'_> {
+impl<'l> TimestampLookup<'l> {
+    pub fn of(log: &'l Rc<Log>, isolation: Isolation) -> TimestampLookup<'l> {
+        TimestampLookup { log, isolation }
+    }
+
+    /// The first record at or after the timestamp, or without one, the record with the greatest.
+    pub async fn find(&self, timestamp_ms: Option<i64>) -> Result<Option<TimestampedOffset>, ReadError> {
+        match timestamp_ms {
+            Some(timestamp_ms) => self.first_from(timestamp_ms).await,
+            None => self.greatest().await,
+        }
+    }
+
     async fn first_from(&self, timestamp_ms: i64) -> Result<Option<TimestampedOffset>, ReadError> {
         let log = self.log;
         let bases = log.state().segment_bases();

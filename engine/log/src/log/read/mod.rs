@@ -14,14 +14,25 @@ pub(super) mod walk;
 pub(super) mod window;
 
 use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
 
+use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::unit::Offset;
+use thalweg_engine_io::error::ReadError;
 use thalweg_engine_io::io::Monotonic;
+use thalweg_engine_io::reactor::Boxed;
 
 use self::ends::ReadEnds;
+use self::fetch::FileFetch;
+use self::file_range::FileRange;
+use self::lookup::{TimestampLookup, TimestampedOffset};
+use self::slice::{Isolation, LogSlice, Read, ReadRequest, attempt};
 use self::walk::Resumption;
 use super::{Log, LogState};
 use crate::bounds::{READER_FORGOTTEN_AFTER, READER_LAGGING_FOR, READER_SILENT_AFTER};
+use crate::log::Segment;
+use crate::log::cold::ColdSegment;
 
 /// The recent activity of a log's consumers and followers.
 #[derive(Default)]
@@ -53,6 +64,109 @@ impl Log {
         if offset < self.end() && !self.state().is_in_tail(offset) {
             self.reader.last_behind.set(Some(now));
         }
+    }
+
+    /// Reads batches from the request's offset up to the high watermark.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn read(self: &Rc<Self>, request: ReadRequest) -> Result<LogSlice, ReadError> {
+        self.read_isolated(request, Isolation::Uncommitted).await
+    }
+
+    /// As [`read`](Self::read), at the given isolation level.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn read_isolated(
+        self: &Rc<Self>,
+        request: ReadRequest,
+        isolation: Isolation,
+    ) -> Result<LogSlice, ReadError> {
+        let slice = Read::below(self, &request, isolation, i64::MAX).run().await?;
+        self.appender.count_read(isolation, slice.total_bytes);
+        Ok(slice)
+    }
+
+    /// The size of the visible batches from `offset` on. None if `offset` is below the tail, where that would take I/O.
+    pub fn readable_bytes(&self, offset: i64, isolation: Isolation) -> Option<usize> {
+        let state = self.state.borrow();
+        let end = state.visible_end(isolation);
+        if offset >= end {
+            return Some(0);
+        }
+        state.tail.bytes_from(Offset::new(offset), Offset::new(end))
+    }
+
+    /// Runs a read of segment files, and retries it if they changed meanwhile.
+    pub(crate) async fn consistent<T>(
+        &self,
+        read: impl AsyncFn() -> Result<T, ReadError>,
+    ) -> Result<T, ReadError> {
+        loop {
+            if let Some(outcome) = attempt(self, &read).await? {
+                return Ok(outcome);
+            }
+        }
+    }
+
+    /// The on-disk part of the segment that would hold `offset`.
+    pub(crate) fn cold_segment(&self, offset: i64) -> Option<ColdSegment> {
+        let state = self.state.borrow();
+        let Segment { base_offset, bytes, .. } = *state.segments.starting_at(offset).first()?;
+        let (path, valid) =
+            (self.files.path_of(FileKind::Log, base_offset), state.written_bytes(base_offset, bytes));
+        let (volume, content) = (self.volume(), self.files.content());
+        Some(ColdSegment { base_offset, volume, path, valid, content, max_delay: Duration::ZERO })
+    }
+
+    /// As [`read_isolated`](Self::read_isolated), for a reader whose connection has no TLS. The batches of the range, if there is one,
+    /// follow the slice's bytes. The slice's `total_bytes` and `next_offset` include them.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn fetch(
+        self: &Rc<Self>,
+        request: ReadRequest,
+        isolation: Isolation,
+    ) -> Result<(LogSlice, Option<FileRange>), ReadError> {
+        FileFetch::of(self, &request, isolation).run().await
+    }
+
+    /// The first record with a timestamp at or after `timestamp_ms`, in offset
+    /// order, below the high watermark.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn offset_for_timestamp(
+        self: &Rc<Self>,
+        timestamp_ms: i64,
+    ) -> Result<Option<TimestampedOffset>, ReadError> {
+        self.look_up_timestamp(Some(timestamp_ms), Isolation::Uncommitted).await
+    }
+
+    /// As [`offset_for_timestamp`](Self::offset_for_timestamp), or as [`max_timestamp`](Self::max_timestamp)
+    /// if `timestamp_ms` is None, at the given isolation level.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub fn look_up_timestamp(
+        self: &Rc<Self>,
+        timestamp_ms: Option<i64>,
+        isolation: Isolation,
+    ) -> Boxed<'_, Result<Option<TimestampedOffset>, ReadError>> {
+        Box::pin(async move {
+            let lookup = TimestampLookup::of(self, isolation);
+            self.consistent(async || lookup.find(timestamp_ms).await).await
+        })
+    }
+
+    /// The first record with the greatest timestamp (KIP-734).
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub fn max_timestamp(self: &Rc<Self>) -> Boxed<'_, Result<Option<TimestampedOffset>, ReadError>> {
+        Box::pin(async move { self.look_up_timestamp(None, Isolation::Uncommitted).await })
     }
 }
 

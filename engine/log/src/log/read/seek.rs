@@ -16,6 +16,7 @@ use crate::bounds::LARGE_BATCH_BYTES;
 use crate::log::Log;
 use crate::log::cold::ColdSegment;
 use crate::log::index::search::SegmentIndex;
+use crate::log::read::slice::{damage, header_at};
 
 /// The result of a search for an offset.
 struct Search {
@@ -54,7 +55,7 @@ impl<'l> Seek<'l> {
     pub async fn batch_with(&self, offset: i64) -> Result<Option<BatchLocation>, ReadError> {
         let Self { log, segment } = *self;
         if let Some(position) = log.reader.ends.position(segment, offset) {
-            match log.header_at(segment, position).await {
+            match header_at(log, segment, position).await {
                 Ok(Some(found)) if found.base_offset == offset => return Ok(Some(found)),
                 // The data was corrupted since the previous read. The full search determines the extent.
                 Ok(_) | Err(ReadError::Corrupt(_)) => (),
@@ -78,7 +79,7 @@ impl<'l> Seek<'l> {
             let earlier = if earlier < search_start { earlier } else { 0 };
             let owner = self.search_from_hint(earlier, skipped.base_offset).await?.found;
             if owner.is_none_or(|owner| owner.position != skipped.position) {
-                return Err(log.damage(segment, skipped.position, skipped.base_offset, OFFSETS_GO_BACK));
+                return Err(damage(log, segment, skipped.position, skipped.base_offset, OFFSETS_GO_BACK));
             }
         }
         let _room = match skipped.total {
@@ -131,8 +132,7 @@ impl<'l> Seek<'l> {
             let position = SegmentIndex::of(log, segment).position_hint(offset - back).await?;
             back = back.saturating_mul(2);
             if position != std::mem::replace(&mut tried, position)
-                && log
-                    .header_at(segment, position)
+                && header_at(log, segment, position)
                     .await
                     .is_ok_and(|at| at.is_some_and(|at| at.base_offset < offset))
             {
@@ -147,9 +147,9 @@ impl<'l> Seek<'l> {
         let mut skipped: Option<BatchLocation> = None;
         loop {
             let position = skipped.map_or(start, |skipped| skipped.end());
-            match log.header_at(segment, position).await? {
+            match header_at(log, segment, position).await? {
                 Some(found) if skipped.is_some_and(|skipped| found.base_offset <= skipped.last_offset) => {
-                    return Err(log.damage(segment, position, found.base_offset, OFFSETS_GO_BACK));
+                    return Err(damage(log, segment, position, found.base_offset, OFFSETS_GO_BACK));
                 }
                 Some(found) if found.last_offset < offset => skipped = Some(found),
                 found => return Ok(Search { start, skipped, found }),

@@ -9,7 +9,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::state::LogPosition;
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
@@ -22,7 +21,7 @@ use super::window::{BatchLocation, SegmentWindow};
 use crate::bounds::LARGE_BATCH_BYTES;
 use crate::log::cold::ColdSegment;
 use crate::log::cold::throttle::max_delay;
-use crate::log::{Log, LogState, Phase, Segment};
+use crate::log::{Log, LogState, Phase};
 
 /// The isolation level, which determines the records that a reader sees.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -73,112 +72,56 @@ pub struct LogSlice {
 
 pub(super) const OFFSETS_GO_BACK: &str = "the batch's offsets are lower than those of the previous batch";
 
-impl Log {
-    /// Reads batches from the request's offset up to the high watermark.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
-    pub async fn read(self: &Rc<Self>, request: ReadRequest) -> Result<LogSlice, ReadError> {
-        self.read_isolated(request, Isolation::Uncommitted).await
+/// Runs `read` once. None if the files were replaced or truncated meanwhile, or if it failed while
+/// segments were deleted.
+pub(super) async fn attempt<T>(
+    log: &Log,
+    read: impl AsyncFnOnce() -> Result<T, ReadError>,
+) -> Result<Option<T>, ReadError> {
+    if let Some(corruption) = log.files.failed_swap() {
+        return Err(corruption.into());
     }
+    if log.files.is_swapping() {
+        log.files.wait_for_swap().await;
+        return Ok(None);
+    }
+    log.state().check_readable()?;
+    let (content, local_start) = (log.files.content(), log.local_start());
+    let outcome = read().await;
+    if content != log.files.content()
+        || outcome.is_err() && (local_start != log.local_start() || log.is_removed())
+    {
+        return Ok(None);
+    }
+    outcome.map(Some).map_err(|error| attributed(log, error))
+}
 
-    /// As [`read`](Self::read), at the given isolation level.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
-    pub async fn read_isolated(
-        self: &Rc<Self>,
-        request: ReadRequest,
-        isolation: Isolation,
-    ) -> Result<LogSlice, ReadError> {
-        let slice = Read::below(self, &request, isolation, i64::MAX).run().await?;
-        self.appender.count_read(isolation, slice.total_bytes);
-        Ok(slice)
-    }
+/// The I/O failure that may explain missing data at this position: one in the log directory, if the
+/// position was not synced yet.
+pub(super) fn failed_sync(log: &Log, base_offset: i64, at: u64) -> Option<IoFailure> {
+    let failure = log.volume().failure()?;
+    let LogPosition { segment, position, .. } = log.state.borrow().synced();
+    // The last partial page is rewritten with later data, so it does not count as synced.
+    let synced_pages = position / PAGE_BYTES as u64 * PAGE_BYTES as u64;
+    (base_offset > segment || base_offset == segment && at >= synced_pages).then_some(failure)
+}
 
-    /// The size of the visible batches from `offset` on. None if `offset` is below the tail, where that would take I/O.
-    pub fn readable_bytes(&self, offset: i64, isolation: Isolation) -> Option<usize> {
-        let state = self.state.borrow();
-        let end = state.visible_end(isolation);
-        if offset >= end {
-            return Some(0);
-        }
-        state.tail.bytes_from(Offset::new(offset), Offset::new(end))
-    }
+/// See [`SegmentWindow::header`].
+pub(crate) async fn header_at(
+    log: &Rc<Log>,
+    segment: &ColdSegment,
+    position: u64,
+) -> Result<Option<BatchLocation>, ReadError> {
+    SegmentWindow::new(log, segment, position).header(position).await
+}
 
-    /// Runs a read of segment files, and retries it if they changed meanwhile.
-    pub(crate) async fn consistent<T>(
-        &self,
-        read: impl AsyncFn() -> Result<T, ReadError>,
-    ) -> Result<T, ReadError> {
-        loop {
-            if let Some(outcome) = self.attempt(&read).await? {
-                return Ok(outcome);
-            }
-        }
+pub(crate) fn damage(log: &Log, segment: &ColdSegment, position: u64, offset: i64, what: &str) -> ReadError {
+    let corruption = Corruption { path: segment.path.clone(), position, offset, what: what.to_string() };
+    // If the file was replaced meanwhile, this is no corruption, and the read is retried.
+    if segment.content == log.files.content() {
+        tracing::error!(event = "segment_corrupt", "{}: {corruption}", log.name);
     }
-
-    /// Runs `read` once. None if the files were replaced or truncated meanwhile, or if it failed while
-    /// segments were deleted.
-    async fn attempt<T>(
-        &self,
-        read: impl AsyncFnOnce() -> Result<T, ReadError>,
-    ) -> Result<Option<T>, ReadError> {
-        if let Some(corruption) = self.files.failed_swap() {
-            return Err(corruption.into());
-        }
-        if self.files.is_swapping() {
-            self.files.wait_for_swap().await;
-            return Ok(None);
-        }
-        self.check_readable()?;
-        let (content, local_start) = (self.files.content(), self.local_start());
-        let outcome = read().await;
-        if content != self.files.content()
-            || outcome.is_err() && (local_start != self.local_start() || self.is_removed())
-        {
-            return Ok(None);
-        }
-        outcome.map(Some).map_err(|error| attributed(self, error))
-    }
-
-    /// The I/O failure that may explain missing data at this position: one in the log directory, if the
-    /// position was not synced yet.
-    pub(super) fn failed_sync(&self, base_offset: i64, at: u64) -> Option<IoFailure> {
-        let failure = self.volume().failure()?;
-        let LogPosition { segment, position, .. } = self.state.borrow().synced();
-        // The last partial page is rewritten with later data, so it does not count as synced.
-        let synced_pages = position / PAGE_BYTES as u64 * PAGE_BYTES as u64;
-        (base_offset > segment || base_offset == segment && at >= synced_pages).then_some(failure)
-    }
-
-    /// The on-disk part of the segment that would hold `offset`.
-    pub(crate) fn cold_segment(&self, offset: i64) -> Option<ColdSegment> {
-        let state = self.state.borrow();
-        let Segment { base_offset, bytes, .. } = *state.segments.starting_at(offset).first()?;
-        let (path, valid) =
-            (self.files.path_of(FileKind::Log, base_offset), state.written_bytes(base_offset, bytes));
-        let (volume, content) = (self.volume(), self.files.content());
-        Some(ColdSegment { base_offset, volume, path, valid, content, max_delay: Duration::ZERO })
-    }
-
-    /// See [`SegmentWindow::header`].
-    pub(crate) async fn header_at(
-        self: &Rc<Self>,
-        segment: &ColdSegment,
-        position: u64,
-    ) -> Result<Option<BatchLocation>, ReadError> {
-        SegmentWindow::new(self, segment, position).header(position).await
-    }
-
-    pub(crate) fn damage(&self, segment: &ColdSegment, position: u64, offset: i64, what: &str) -> ReadError {
-        let corruption = Corruption { path: segment.path.clone(), position, offset, what: what.to_string() };
-        // If the file was replaced meanwhile, this is no corruption, and the read is retried.
-        if segment.content == self.files.content() {
-            tracing::error!(event = "segment_corrupt", "{}: {corruption}", self.name);
-        }
-        ReadError::Corrupt(corruption)
-    }
+    ReadError::Corrupt(corruption)
 }
 
 /// One read, of the batches below offset `end`.
@@ -198,12 +141,12 @@ impl<'l> Read<'l> {
     pub async fn run(&self) -> Result<LogSlice, ReadError> {
         let Self { log, request, isolation, .. } = *self;
         let slice = loop {
-            log.check_readable()?;
+            log.state().check_readable()?;
             if let Some(slice) = self.in_tail()? {
                 break slice;
             }
             // Boxed, because a fetch moves this future for each partition, and most read the tail.
-            let cold = Box::pin(log.attempt(async || self.in_segments().await));
+            let cold = Box::pin(attempt(log, async || self.in_segments().await));
             if let Some(slice) = cold.await? {
                 break slice;
             }
@@ -258,7 +201,7 @@ impl<'l> Read<'l> {
                 // This segment has nothing at or above the offset, so continue with the next segment or the tail.
                 let next = log.state.borrow().segments.base_after(segment.base_offset);
                 let missing =
-                    || log.damage(&segment, segment.valid, offset, "expected a record batch, found none");
+                    || damage(log, &segment, segment.valid, offset, "expected a record batch, found none");
                 offset = offset.max(next.ok_or_else(missing)?);
                 let again = ReadRequest { offset, ..*request };
                 if let Some(slice) = (Read { request: &again, ..*self }).in_tail()? {
@@ -353,7 +296,7 @@ impl<'l> Read<'l> {
 fn attributed(log: &Log, error: ReadError) -> ReadError {
     let ReadError::Corrupt(corruption) = &error else { return error };
     let base = corruption.path.file_stem().and_then(|stem| stem.to_str()?.parse::<i64>().ok());
-    let failure = base.and_then(|base| log.failed_sync(base, corruption.position));
+    let failure = base.and_then(|base| failed_sync(log, base, corruption.position));
     failure.map_or(error, Into::into)
 }
 

@@ -17,6 +17,7 @@ use crate::bounds::LARGE_BATCH_BYTES;
 use crate::canary::Canary;
 use crate::log::Log;
 use crate::log::cold::ColdSegment;
+use crate::log::read::slice::damage;
 
 const ZEROS: &str = "expected a record batch, found zeros";
 
@@ -80,7 +81,7 @@ impl<'a> Walk<'a> {
         }
         let Resumption { position, offset, .. } = self.resumption().await?;
         let what = format!("{what}. The next readable offset is {offset}");
-        let error = self.log.damage(self.segment, self.position, self.end, &what);
+        let error = damage(self.log, self.segment, self.position, self.end, &what);
         let lost = self.end..offset;
         (self.position, self.end) = (position, offset);
         Ok(Some(Step::Damage { lost, error }))
@@ -91,7 +92,7 @@ impl<'a> Walk<'a> {
         let mut window = SegmentWindow::new(self.log, self.segment, self.position);
         let Some(found) = window.header(self.position).await? else { return Ok(None) };
         if found.base_offset < self.end {
-            return Err(self.log.damage(self.segment, self.position, found.base_offset, OFFSETS_GO_BACK));
+            return Err(damage(self.log, self.segment, self.position, found.base_offset, OFFSETS_GO_BACK));
         }
         if found.total > LARGE_BATCH_BYTES {
             // A large batch is validated when it is read, within the memory budget for large batches.

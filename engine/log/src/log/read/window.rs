@@ -18,6 +18,7 @@ use super::slice::OFFSETS_GO_BACK;
 use crate::bounds::SPAN_EXPIRY_INTERVAL;
 use crate::log::cold::ColdSegment;
 use crate::log::cold::chunk::ColdChunk;
+use crate::log::read::slice::{damage, failed_sync};
 use crate::log::{Log, ReadRequest};
 
 const CHUNK_BYTES: u64 = COLD_CHUNK_BYTES as u64;
@@ -90,12 +91,12 @@ impl<'a> SegmentWindow<'a> {
 
     fn decode(&self, position: u64, header: &[u8]) -> Result<Option<BatchLocation>, ReadError> {
         let SegmentWindow { log, segment, .. } = *self;
-        let fault = |what: String| log.damage(segment, position, -1, &what);
+        let fault = |what: String| damage(log, segment, position, -1, &what);
         let header = match BatchHeader::decode(header) {
             Ok(header) => header,
             // Zeros are either preallocated space or corruption. Only a `Walk` can distinguish them.
             Err(_) if header.iter().all(|byte| *byte == 0) && log.state().is_closed(segment.base_offset) => {
-                let failure = log.failed_sync(segment.base_offset, position);
+                let failure = failed_sync(log, segment.base_offset, position);
                 return failure.map_or(Ok(None), |failure| Err(failure.into()));
             }
             Err(what) => return Err(fault(what)),
@@ -128,7 +129,7 @@ impl<'a> SegmentWindow<'a> {
         }
         let following = self.header(found.end()).await.unwrap_or(None);
         if let Some(next) = following.filter(|next| next.base_offset <= found.last_offset) {
-            return Err(self.log.damage(self.segment, next.position, next.base_offset, OFFSETS_GO_BACK));
+            return Err(damage(self.log, self.segment, next.position, next.base_offset, OFFSETS_GO_BACK));
         }
         if self.is_fetch
             && !is_trusted
@@ -146,7 +147,7 @@ impl<'a> SegmentWindow<'a> {
             return Ok(());
         }
         let what = "batch header differs between two reads";
-        Err(self.log.damage(self.segment, found.position, found.base_offset, what))
+        Err(damage(self.log, self.segment, found.position, found.base_offset, what))
     }
 
     /// Computes the CRC, unless another reader has done so on the same memory.
@@ -161,7 +162,7 @@ impl<'a> SegmentWindow<'a> {
         let (crc, expected) = (checksum.value(), found.header.crc);
         if crc != expected {
             let what = format!("batch CRC {crc:#010x}, expected {expected:#010x}");
-            return Err(self.log.damage(self.segment, found.position, found.base_offset, &what));
+            return Err(damage(self.log, self.segment, found.position, found.base_offset, &what));
         }
         pieces().for_each(|(chunk, _)| chunk.mark_validated(found.position, found.total));
         Ok(())

@@ -64,7 +64,7 @@ impl Log {
     /// As [`append`](Self::append). A batch that is corrupt or overlaps the log end stops the append, and the
     /// batches before it stay. If the offsets are out of order, no batch is appended.
     pub async fn append_as_follower(self: &Rc<Self>, batches: Bytes) -> Result<i64, AppendError> {
-        self.check_appendable()?;
+        self.state().check_appendable()?;
         let admission = Admission::to(self);
         admission.check(batches.len())?;
         check_order(&batches)?;
@@ -101,14 +101,14 @@ impl Log {
             if is_behind_wide_gap(self.end(), last_offset) {
                 cross_gap(self, &lock, base_offset).await?;
             }
-            if self.should_leave_journal() {
+            if self.state_mut().should_leave_journal() {
                 lock = self.leave_journal(lock).await;
             }
             let admitted = admission.admit(batch.len()).await?;
             if !self.state().is_tail_ready() {
                 self.prepare_tail().await?;
             }
-            self.check_appendable()?;
+            self.state().check_appendable()?;
             admission.confirm(batch.len())?;
             has_gaps |= base_offset > self.end();
             let place = BatchOffsets { base_offset, last_offset, timestamp_ms: copied.header.max_timestamp };

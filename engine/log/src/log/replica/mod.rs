@@ -100,6 +100,33 @@ impl Log {
     pub fn epoch_of(&self, offset: i64) -> i32 {
         self.state.borrow().epochs.at(offset)
     }
+
+    /// On the leader: sets whether followers may fetch new batches before they are committed here. Batches
+    /// that are already fetchable stay so. [`begin_epoch`](Self::begin_epoch) turns it off.
+    pub fn allow_early_replication(&self, is_allowed: bool) {
+        self.replica.allow_early_replication(is_allowed);
+    }
+
+    /// On the leader: records that every in-sync follower has the records below `offset`. The high watermark
+    /// advances to it as they are committed here. A lower offset replaces a higher one, since a replica may
+    /// have joined the ISR.
+    pub fn set_replicated(&self, offset: i64) {
+        self.state.borrow_mut().offsets.set_replicated(Offset::new(offset));
+        self.advance_high_watermark(offset);
+    }
+
+    /// Waits until everything that followers can fetch now is committed. False if the log closes or its directory fails first.
+    pub async fn wait_for_early_batches(&self) -> bool {
+        let fetchable = self.state.borrow().offsets.fetchable();
+        let is_committed = |state: &LogState| state.offsets.committed() >= fetchable.min(state.offsets.end());
+        self.wait_until(|state| is_committed(state) || self.volume().failure().is_some()).await;
+        self.with_state(is_committed)
+    }
+
+    /// Makes retention keep the last batch until the first [`begin_epoch`](Self::begin_epoch).
+    pub fn await_role(&self) {
+        self.replica.await_role();
+    }
 }
 
 impl LogState {

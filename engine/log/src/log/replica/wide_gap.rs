@@ -14,6 +14,7 @@ use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_journal::bounds::JOURNAL_RETRY_MS;
 
 use crate::log::flush::segment_file::SegmentFile;
+use crate::log::tail::eviction::drop_front;
 use crate::log::{AppendLock, Log, Segment};
 
 /// Whether `last_offset` would overflow the relative offsets of a segment that begins at the log end offset `end`.
@@ -37,7 +38,7 @@ pub(super) fn cross_gap<'a>(
         // The roll cannot be undone, so retry. Without the checkpoint, recovery would find offsets missing
         // before the next commit.
         while let Err(failure) = checkpoint_end(log).await {
-            log.check_appendable()?;
+            log.state().check_appendable()?;
             log.volume().check_acknowledging()?;
             tracing::warn!("Failed to roll {} at offset {base_offset}: {failure}. Retrying", log.name);
             log.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
@@ -49,14 +50,14 @@ pub(super) fn cross_gap<'a>(
 /// Rolls a new segment at `base_offset`. The whole log must be in synced segments.
 async fn roll_to(log: &Log, base_offset: i64) -> Result<(), AppendError> {
     let _lock = log.flusher.lock().await;
-    log.check_appendable()?;
+    log.state().check_appendable()?;
     // An empty segment gets a file too: it may be the one that holds the log start offset.
     if let Some(empty) = log.with_state(|state| (!state.active().created).then(|| state.active().base_offset))
     {
         SegmentFile::of(log, empty).open_or_create().await?;
     }
     let state = &mut *log.state.borrow_mut();
-    while log.drop_front(state) {}
+    while drop_front(log, state) {}
     state.tail.forget_carry();
     state.segments.roll(Segment::new(base_offset, &state.options, log.io.random()));
     state.offsets.append(Offset::new(base_offset));

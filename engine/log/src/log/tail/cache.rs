@@ -24,6 +24,7 @@ use crate::bounds::{
     SEGMENT_BACKLOG_BYTES, SEGMENT_WRITERS, SLOW_CHUNKS_SHARE,
 };
 use crate::log::Log;
+use crate::log::tail::eviction::drop_oldest_chunk;
 use crate::volume::{QueuedLog, TailShare};
 
 impl TailShare {
@@ -264,7 +265,7 @@ impl TailCache {
                 if self.bytes.get() <= self.bytes_max {
                     return false;
                 }
-                if !log.drop_oldest_chunk() {
+                if !drop_oldest_chunk(&log) {
                     if !log.is_failing() {
                         return true;
                     }

@@ -1,99 +1,74 @@
 //! Opens and evicts a log's chunks, and accounts for them in the shard's cache.
 
-use std::io::ErrorKind;
 use std::rc::Rc;
 
-use thalweg_engine_format::format::names::FileKind;
-use thalweg_engine_format::state::LogPosition;
 use thalweg_engine_format::unit::{Offset, Position};
-use thalweg_engine_io::error::{AppendError, IoContext, IoFailure};
-use thalweg_engine_io::io::{AlignedBuf, PAGE_BYTES};
+use thalweg_engine_io::error::AppendError;
 
 use super::{Chunk, ChunkRequest};
 use crate::bounds::{CHUNK_BYTES_MIN, CHUNK_IDLE_MS};
 use crate::log::append::Admission;
+use crate::log::flush::segment_file::SegmentFile;
 use crate::log::{Log, LogState};
 
-impl Log {
-    /// Makes room for the batch in the open chunk, and rolls the segment if that is due. Returns the first
-    /// offset of the chunk that was sealed, if any.
-    pub(crate) fn make_room(
-        &self,
-        state: &mut LogState,
-        bytes: usize,
-        last_offset: i64,
-        timestamp_ms: i64,
-    ) -> Option<Offset> {
-        let now = self.io.cached_now();
-        let is_due = state.active().must_roll(&state.options, bytes, last_offset, timestamp_ms, now)
-            || state.segments.must_leave_linked_segment();
-        // A truncation shortens the file of the active segment.
-        if is_due && !state.history.is_truncating() {
-            state.roll(self.io.random());
-        }
-        if state.tail.has_room(state.active().base_offset, bytes) {
-            if let grown @ 1.. = state.tail.reserve_mark() {
-                self.tails.grown(&self.volume().tails, grown);
-            }
-            return None;
-        }
-        let sealed = state.tail.chunks().back().map(Chunk::first_offset);
-        let bytes = ChunkRequest {
-            bytes,
-            chunk_bytes_min: self.tails.chunk_bytes_min(),
-            chunk_bytes_max: self.tails.chunk_bytes_max(),
-        };
-        state.tail.open(state.end_position(), bytes, now);
-        let opened = state.tail.chunks().back().map_or(0, Chunk::capacity) + state.tail.reserve_mark();
-        let is_first = state.tail.chunks().len() == 1;
-        self.tails.opened(&self.volume().tails, opened, is_first);
-        if is_first {
-            self.tails.track(self.id());
-        }
-        sealed
+/// Makes room for the batch in the open chunk, and rolls the segment if that is due. Returns the first
+/// offset of the chunk that was sealed, if any.
+pub(crate) fn make_room(
+    log: &Log,
+    state: &mut LogState,
+    bytes: usize,
+    last_offset: i64,
+    timestamp_ms: i64,
+) -> Option<Offset> {
+    let now = log.io.cached_now();
+    if state.must_roll(bytes, last_offset, timestamp_ms, now) {
+        state.roll(log.io.random());
     }
+    if state.tail.has_room(state.active().base_offset, bytes) {
+        if let grown @ 1.. = state.tail.reserve_mark() {
+            log.tails.grown(&log.volume().tails, grown);
+        }
+        return None;
+    }
+    let sealed = state.tail.chunks().back().map(Chunk::first_offset);
+    let bytes = ChunkRequest {
+        bytes,
+        chunk_bytes_min: log.tails.chunk_bytes_min(),
+        chunk_bytes_max: log.tails.chunk_bytes_max(),
+    };
+    state.tail.open(state.end_position(), bytes, now);
+    let opened = state.tail.chunks().back().map_or(0, Chunk::capacity) + state.tail.reserve_mark();
+    let is_first = state.tail.chunks().len() == 1;
+    log.tails.opened(&log.volume().tails, opened, is_first);
+    if is_first {
+        log.tails.track(log.id());
+    }
+    sealed
+}
 
-    /// Evicts the oldest chunk if it is completely written to its segment. Returns whether it was evicted.
-    pub(crate) fn drop_oldest_chunk(&self) -> bool {
-        let mut state = self.state.borrow_mut();
-        let written = state.offsets.written_end();
-        let droppable = |chunk: &Chunk| chunk.sealed && chunk.is_written() && chunk.end_offset <= written;
-        state.tail.chunks().front().is_some_and(droppable) && self.drop_front(&mut state)
-    }
+/// Evicts the oldest chunk if it is completely written to its segment. Returns whether it was evicted.
+pub(crate) fn drop_oldest_chunk(log: &Log) -> bool {
+    let mut state = log.state.borrow_mut();
+    let written = state.offsets.written_end();
+    let droppable = |chunk: &Chunk| chunk.sealed && chunk.is_written() && chunk.end_offset <= written;
+    state.tail.chunks().front().is_some_and(droppable) && drop_front(log, &mut state)
+}
 
-    pub(crate) fn drop_front(&self, state: &mut LogState) -> bool {
-        let Some(chunk) = state.tail.chunks_mut().pop_front() else { return false };
-        self.tails.dropped(&self.volume().tails, chunk.memory_bytes(), state.tail.chunks().is_empty());
-        state.journal.note_evicted(&chunk, &state.offsets);
-        true
-    }
+pub(crate) fn drop_front(log: &Log, state: &mut LogState) -> bool {
+    let Some(chunk) = state.tail.chunks_mut().pop_front() else { return false };
+    log.tails.dropped(&log.volume().tails, chunk.memory_bytes(), state.tail.chunks().is_empty());
+    state.journal.note_evicted(&chunk, &state.offsets);
+    true
+}
 
-    /// Reads the active segment's last partial page, with which the next chunk must start.
-    pub(crate) async fn load_carry(self: &Rc<Self>) -> Result<(), AppendError> {
-        let _lock = self.flusher.lock().await;
-        self.check_appendable()?;
-        let at = self.with_state(LogState::end_position);
-        let page = self.read_last_page(at).await?;
-        self.state.borrow_mut().tail.set_carry(at, page);
-        Ok(())
-    }
-
-    /// Reads the part of a segment's page that precedes `at`.
-    pub(crate) async fn read_last_page(&self, at: LogPosition) -> Result<Vec<u8>, IoFailure> {
-        let path = self.files.path_of(FileKind::Log, at.segment);
-        let (page, wanted) = Position::new(at.position).split_page();
-        if wanted == 0 {
-            return Ok(Vec::new());
-        }
-        let file = self.volume().files.open(&path).await?;
-        let (read, buf) = file.read_at(AlignedBuf::zeroed(PAGE_BYTES), PAGE_BYTES, page.get()).await;
-        let read = read.context("read", &path)?;
-        if read < wanted {
-            let error = std::io::Error::from(ErrorKind::UnexpectedEof);
-            return Err(IoFailure::new("read", &path, error));
-        }
-        Ok(buf[..wanted].to_vec())
-    }
+/// Reads the active segment's last partial page, with which the next chunk must start.
+pub(crate) async fn load_carry(log: &Rc<Log>) -> Result<(), AppendError> {
+    let _lock = log.flusher.lock().await;
+    log.state().check_appendable()?;
+    let at = log.with_state(LogState::end_position);
+    let page = SegmentFile::of(log, at.segment).page_before(Position::new(at.position)).await?;
+    log.state.borrow_mut().tail.set_carry(at, page);
+    Ok(())
 }
 
 /// Whether the oldest chunk in memory is sealed and starts at or before `first_offset`.
@@ -115,7 +90,7 @@ pub(super) fn drop_idle_chunks(log: &Log) {
         let idle = |chunk: &Chunk| now.since(chunk.touched).as_millis() >= u128::from(CHUNK_IDLE_MS);
         let droppable =
             |chunk: &Chunk| idle(chunk) && chunk.end_offset <= synced && (chunk.sealed || synced == end);
-        if !state.tail.chunks().front().is_some_and(droppable) || !log.drop_front(&mut state) {
+        if !state.tail.chunks().front().is_some_and(droppable) || !drop_front(log, &mut state) {
             return;
         }
     }
@@ -142,7 +117,7 @@ pub(super) fn evict_tail(log: &Log) -> bool {
         return false;
     }
     state.tail.keep_last_page(state.offsets.written());
-    while log.drop_front(state) {}
+    while drop_front(log, state) {}
     true
 }
 

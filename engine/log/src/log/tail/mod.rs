@@ -6,7 +6,7 @@
 //! one writer. Appended bytes never change.
 
 pub(super) mod cache;
-mod eviction;
+pub(super) mod eviction;
 
 use std::collections::VecDeque;
 use std::ops::Range;

@@ -26,6 +26,8 @@ use super::export::SegmentCursor;
 use crate::log::index::IndexLock;
 use crate::log::producers::snapshot::write_if_changed;
 use crate::log::read::slice::joined;
+use crate::log::shield::shielded;
+use crate::log::tier::check_unchanged;
 use crate::log::{Log, LogState};
 
 /// The file in a partition's directory that lists its exact snapshots.
@@ -160,7 +162,7 @@ pub(super) async fn exact_snapshot(log: &Rc<Log>, end: i64) -> Result<Vec<u8>, R
     for pair in bases[first..].windows(2) {
         bytes = next_snapshot(log, content, pair[0]..pair[1], &bytes).await?;
     }
-    log.check_unchanged(content, end)?;
+    check_unchanged(log, content, end)?;
     Ok(bytes)
 }
 
@@ -173,7 +175,7 @@ async fn next_snapshot(
 ) -> Result<Vec<u8>, ReadError> {
     let mut state = ProducerState::of(&snapshot::decode(before).unwrap_or_default(), segment.start);
     if let Err(error) = replay_segment(log, segment.start, &mut state).await {
-        log.check_unchanged(content, segment.start)?;
+        check_unchanged(log, content, segment.start)?;
         let is_shortage = match &error {
             ReadError::Io(failure) => failure.is_shortage(),
             other => matches!(other, ReadError::NoMemory { .. }),
@@ -195,9 +197,9 @@ async fn next_snapshot(
         state.producers.forget(|id| now.producers.table.epoch(id).is_none() && !is_open(id));
     });
     let bytes = state.encode(segment.end);
-    let stored = log.shielded("producer snapshot", async move |log| {
+    let stored = shielded(log, "producer snapshot", async move |log| {
         let lock = log.indexer.lock().await;
-        log.check_unchanged(content, segment.end)?;
+        check_unchanged(&log, content, segment.end)?;
         if let Err(failure) = ExactSnapshots::of(&log).store(&lock, segment.end, bytes.clone()).await {
             tracing::debug!("Failed to store a producer snapshot of {}: {failure}", log.name);
         }

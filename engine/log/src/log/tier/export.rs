@@ -10,7 +10,6 @@ use thalweg_engine_format::format::transaction_index;
 use thalweg_engine_format::state::EpochStart;
 use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
 use thalweg_engine_io::error::{IoFailure, ReadError};
-use thalweg_engine_io::reactor::Boxed;
 
 use super::exact_snapshot::exact_snapshot;
 use crate::log::cold::ColdSegment;
@@ -18,7 +17,9 @@ use crate::log::cold::throttle::max_delay;
 use crate::log::files::retention::WriteTimes;
 use crate::log::index::search::{SegmentIndex, max_timestamp};
 use crate::log::read::seek::Seek;
-use crate::log::read::slice::Read;
+use crate::log::read::slice::{Read, damage, header_at};
+use crate::log::shield::shielded;
+use crate::log::tier::check_unchanged;
 use crate::log::{Goal, Isolation, Log, LogState, Phase, ReadRequest, Segment};
 
 /// A segment on this broker's disk.
@@ -59,7 +60,7 @@ pub struct SegmentExport {
 }
 
 impl SegmentExport {
-    async fn start(log: &Rc<Log>, base_offset: i64) -> Result<SegmentExport, ReadError> {
+    pub(super) async fn start(log: &Rc<Log>, base_offset: i64) -> Result<SegmentExport, ReadError> {
         let mut segments = log.with_state(LogState::describe_segments).into_iter();
         let Some(mut segment) = segments.find(|it| it.base_offset == base_offset && it.is_uploadable) else {
             return Err(log.with_state(LogState::out_of_range));
@@ -111,23 +112,23 @@ pub(super) struct SegmentCursor {
 
 impl SegmentCursor {
     pub async fn open(log: &Rc<Log>, base_offset: i64) -> Result<SegmentCursor, ReadError> {
-        log.check_unchanged(log.files.content(), base_offset)?;
+        check_unchanged(log, log.files.content(), base_offset)?;
         let segment = log.cold_segment(base_offset).ok_or(ReadError::Removed)?;
         let next_offset = log.state().cold_end(base_offset);
         let last = Seek::of(log, &segment).batch_with(next_offset - 1).await;
-        log.check_unchanged(segment.content, base_offset)?;
+        check_unchanged(log, segment.content, base_offset)?;
         let bytes = last?.map_or(segment.valid, |last| last.end());
         Ok(SegmentCursor { log: Rc::clone(log), segment, next_offset, bytes, position: 0 })
     }
 
     pub async fn read(&mut self, bytes_max: usize) -> Result<Vec<Bytes>, ReadError> {
         let ColdSegment { content, base_offset, .. } = self.segment;
-        self.log.check_unchanged(content, base_offset)?;
+        check_unchanged(&self.log, content, base_offset)?;
         if self.position >= self.bytes {
             return Ok(Vec::new());
         }
         let read = self.next_batches(bytes_max).await;
-        self.log.check_unchanged(content, base_offset)?;
+        check_unchanged(&self.log, content, base_offset)?;
         let batches = read?;
         self.position += batches.iter().map(|part| part.len() as u64).sum::<u64>();
         if self.position >= self.bytes {
@@ -143,7 +144,7 @@ impl SegmentCursor {
         // Like a consumer's, these reads yield to producers, and still outpace the log's growth.
         let growth_rate = log.state.borrow().tail.growth_rate(log.io.cached_now());
         let segment = ColdSegment { max_delay: max_delay(growth_rate), ..self.segment.clone() };
-        if let Some(first) = log.header_at(&segment, self.position).await? {
+        if let Some(first) = header_at(log, &segment, self.position).await? {
             let request = ReadRequest::scan(first.base_offset, bytes_max);
             let slice = Read::below(log, &request, Isolation::Replica, self.next_offset)
                 .collect(&segment, first)
@@ -152,52 +153,11 @@ impl SegmentCursor {
                 return Ok(slice.bytes);
             }
         }
-        Err(log.damage(&segment, self.position, -1, "expected a record batch, found none"))
+        Err(damage(log, &segment, self.position, -1, "expected a record batch, found none"))
     }
 }
 
-impl Log {
-    /// The segments on disk, oldest first. If a closed segment lacks only a checkpoint to be uploadable, this
-    /// waits for one.
-    ///
-    /// # Errors
-    /// See [`ReadError`].
-    pub async fn local_segments(self: &Rc<Self>) -> Result<Vec<LocalSegment>, ReadError> {
-        self.check_readable()?;
-        if let Err(failure) = checkpoint_closed_segments(self).await {
-            // The volume reports this. The segments that an earlier checkpoint covers can still be uploaded.
-            tracing::debug!("Failed to checkpoint the closed segments of {}: {failure}", self.name);
-        }
-        self.consistent(async || {
-            let (mut segments, written) =
-                (self.with_state(LogState::describe_segments), WriteTimes::of(self));
-            for segment in &mut segments {
-                add_timestamp(self, segment, &written).await?;
-            }
-            let local_start = self.local_start();
-            segments.retain(|segment| segment.is_active || segment.next_offset > local_start);
-            Ok(segments)
-        })
-        .await
-    }
-
-    /// Starts to export the segment at `base_offset`.
-    ///
-    /// # Errors
-    /// [`ReadError::OutOfRange`] unless there is such an [uploadable](LocalSegment::is_uploadable) segment.
-    /// Otherwise as [`read`](Self::read).
-    pub fn export_segment(self: &Rc<Self>, base_offset: i64) -> Boxed<'_, Result<SegmentExport, ReadError>> {
-        Box::pin(async move {
-            self.files.wait_for_swap().await;
-            let content = self.files.content();
-            let export = SegmentExport::start(self, base_offset).await;
-            self.check_unchanged(content, base_offset)?;
-            export
-        })
-    }
-}
-
-async fn add_timestamp(
+pub(super) async fn add_timestamp(
     log: &Rc<Log>,
     segment: &mut LocalSegment,
     written: &WriteTimes<'_>,
@@ -212,7 +172,7 @@ async fn add_timestamp(
 }
 
 /// Makes a durable checkpoint cover the closed segments that are stable.
-async fn checkpoint_closed_segments(log: &Rc<Log>) -> Result<(), IoFailure> {
+pub(super) async fn checkpoint_closed_segments(log: &Rc<Log>) -> Result<(), IoFailure> {
     let (end, offsets) = log.with_state(|state| {
         let stable = state.visible_end(Isolation::Committed);
         let is_due = |pair: &&[Segment]| pair[0].phase == Phase::Closed && pair[1].base_offset <= stable;
@@ -220,12 +180,12 @@ async fn checkpoint_closed_segments(log: &Rc<Log>) -> Result<(), IoFailure> {
         (last.map_or(i64::MIN, |pair| pair[1].base_offset), state.offsets)
     });
     let volume = log.volume();
-    if end <= offsets.checkpointed().offset || log.is_closing() || volume.failure().is_some() {
+    if end <= offsets.checkpointed().offset || log.state().is_closing() || volume.failure().is_some() {
         return Ok(());
     }
     if end > offsets.synced().offset && !log.state().waits_for_checkpoint() {
         // A checkpoint does not sync a log without `durability=disk`.
-        let synced = log.shielded("flush for an upload", async |log| {
+        let synced = shielded(log, "flush for an upload", async |log| {
             let _ = log.write_out(Goal::Committed).await?;
             log.sync_in_background().await.map(|reached| log.state_mut().note_synced(reached))
         });
@@ -243,7 +203,7 @@ impl LogState {
     }
 
     /// Describes the local segments, without their timestamps.
-    fn describe_segments(&self) -> Vec<LocalSegment> {
+    pub(super) fn describe_segments(&self) -> Vec<LocalSegment> {
         let segments = self.local_segments();
         let ends = segments.iter().skip(1).map(|next| next.base_offset).chain([self.end()]);
         let settled = self.visible_end(Isolation::Committed).min(self.offsets.checkpointed().offset);

@@ -15,19 +15,22 @@ pub(super) mod export;
 
 use std::rc::Rc;
 
+use exact_snapshot::{ExactSnapshots, exact_snapshot};
 use thalweg_engine_format::format::epoch_checkpoint;
 use thalweg_engine_format::state::EpochHistory;
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
 use thalweg_engine_io::error::{IoFailure, ReadError};
+use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::small_file::replace_file;
 
+use self::export::{LocalSegment, SegmentExport, add_timestamp, checkpoint_closed_segments};
 use super::cold::throttle::max_delay;
 use super::flush::FlushLock;
 use super::flush::segment_file::SegmentFile;
 use super::{Log, LogState};
 use crate::bounds::COLD_WAIT_MAX;
-use exact_snapshot::{ExactSnapshots, exact_snapshot};
+use crate::log::files::retention::WriteTimes;
 
 /// The limits of a tiered log's local part. None means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -99,14 +102,53 @@ impl Log {
         self.state.borrow().epochs.clone()
     }
 
-    /// Fails if the log's files have changed since it had this cache key, or it has lost the segment at `base_offset`.
-    pub(super) fn check_unchanged(&self, content: u64, base_offset: i64) -> Result<(), ReadError> {
-        self.check_readable()?;
-        if content == self.files.content() && self.state().has_segment(base_offset) {
-            return Ok(());
+    /// The segments on disk, oldest first. If a closed segment lacks only a checkpoint to be uploadable, this
+    /// waits for one.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn local_segments(self: &Rc<Self>) -> Result<Vec<LocalSegment>, ReadError> {
+        self.state().check_readable()?;
+        if let Err(failure) = checkpoint_closed_segments(self).await {
+            // The volume reports this. The segments that an earlier checkpoint covers can still be uploaded.
+            tracing::debug!("Failed to checkpoint the closed segments of {}: {failure}", self.name);
         }
-        Err(self.with_state(LogState::out_of_range))
+        self.consistent(async || {
+            let (mut segments, written) =
+                (self.with_state(LogState::describe_segments), WriteTimes::of(self));
+            for segment in &mut segments {
+                add_timestamp(self, segment, &written).await?;
+            }
+            let local_start = self.local_start();
+            segments.retain(|segment| segment.is_active || segment.next_offset > local_start);
+            Ok(segments)
+        })
+        .await
     }
+
+    /// Starts to export the segment at `base_offset`.
+    ///
+    /// # Errors
+    /// [`ReadError::OutOfRange`] unless there is such an [uploadable](LocalSegment::is_uploadable) segment.
+    /// Otherwise as [`read`](Self::read).
+    pub fn export_segment(self: &Rc<Self>, base_offset: i64) -> Boxed<'_, Result<SegmentExport, ReadError>> {
+        Box::pin(async move {
+            self.files.wait_for_swap().await;
+            let content = self.files.content();
+            let export = SegmentExport::start(self, base_offset).await;
+            check_unchanged(self, content, base_offset)?;
+            export
+        })
+    }
+}
+
+/// Fails if the log's files have changed since it had this cache key, or it has lost the segment at `base_offset`.
+pub(super) fn check_unchanged(log: &Log, content: u64, base_offset: i64) -> Result<(), ReadError> {
+    log.state().check_readable()?;
+    if content == log.files.content() && log.state().has_segment(base_offset) {
+        return Ok(());
+    }
+    Err(log.with_state(LogState::out_of_range))
 }
 
 /// Stores what the log needs once the segments below `start` are gone from the disk. A full disk does not
@@ -119,7 +161,7 @@ pub(super) async fn prepare_local_start(log: &Rc<Log>, start: i64) -> Result<(),
     let snapshot = exact_snapshot(log, start).await?;
     let files = log.flusher.lock().await;
     let index = log.indexer.lock().await;
-    log.check_unchanged(content, start)?;
+    check_unchanged(log, content, start)?;
     let stored = async {
         ExactSnapshots::of(log).store(&index, start, snapshot).await?;
         describe_local_start(log, &files, start).await
