@@ -10,7 +10,7 @@ pub mod recovery;
 pub mod runtime;
 pub mod verify;
 
-pub use thalweg_engine_format::{batch, checkpoint, format, options, record, state};
+pub use thalweg_engine_format::{batch, checkpoint, format, options, record, state, unit};
 pub use thalweg_engine_io::{canaries, dir_lock, error, id, io, meter, reactor, small_file, torn};
 pub use thalweg_engine_journal::{disk, handover, journal, remote_part};
 pub use thalweg_engine_log::log::relocation;

@@ -8,6 +8,7 @@ use thalweg_engine_io::io::Monotonic;
 
 use crate::batch::BatchHeader;
 use crate::bounds::SPAN_BYTES_MAX;
+use crate::unit::Offset;
 
 /// A run of consecutive batches in a segment. It is at most [`SPAN_BYTES_MAX`] long, unless it is a single batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,9 +17,9 @@ pub struct Span {
     pub bytes: u32,
     /// The leader epoch of all batches in the span.
     pub leader_epoch: i32,
-    pub base_offset: i64,
+    pub base_offset: Offset,
     /// The offset after the span's last batch.
-    pub next_offset: i64,
+    pub next_offset: Offset,
     /// When the span's oldest bytes were written or read.
     pub since: Monotonic,
 }
@@ -57,7 +58,7 @@ pub struct Limit {
     pub bytes_max: usize,
     /// The size limit for a first batch that exceeds `bytes_max`.
     pub first_bytes_max: usize,
-    pub end_offset: i64,
+    pub end_offset: Offset,
     pub end_position: u64,
 }
 
@@ -103,7 +104,7 @@ impl Spans {
     /// The longest run of spans within the limit that starts at `offset`, or else after the span that
     /// contains `offset`.
     /// Also returns the offset up to which the caller has to read the batches before the run.
-    pub fn run_from(&self, offset: i64, mut limit: Limit) -> Option<(i64, Span)> {
+    pub fn run_from(&self, offset: Offset, mut limit: Limit) -> Option<(Offset, Span)> {
         let mut at = self.0.partition_point(|span| span.next_offset <= offset);
         let first = self.0.get(at)?;
         // A first span above `offset` means a gap from compaction or a batch that no span covers. The byte
@@ -153,7 +154,7 @@ mod tests {
 
     const BATCH: usize = SPAN_BYTES_MAX / 2;
     const NO_LIMIT: Limit =
-        Limit { bytes_max: usize::MAX, first_bytes_max: 0, end_offset: i64::MAX, end_position: u64::MAX };
+        Limit { bytes_max: usize::MAX, first_bytes_max: 0, end_offset: Offset::MAX, end_position: u64::MAX };
 
     /// Batch `n` has the offsets from `10 * n` to `10 * n + 8`, so a gap follows each. Two fill a span.
     fn spans(numbers: impl IntoIterator<Item = u64>) -> Spans {
@@ -161,13 +162,22 @@ mod tests {
         for n in numbers {
             let (position, base_offset, since) = (n * BATCH as u64, 10 * n as i64, Monotonic(0));
             let (bytes, next_offset, leader_epoch) = (BATCH as u32, base_offset + 9, i32::from(n >= 100));
-            spans.add(Span { position, bytes, leader_epoch, base_offset, next_offset, since });
+            spans.add(Span {
+                position,
+                bytes,
+                leader_epoch,
+                base_offset: Offset::new(base_offset),
+                next_offset: Offset::new(next_offset),
+                since,
+            });
         }
         spans
     }
 
     fn batches(spans: &Spans, offset: i64, limit: Limit) -> Option<Range<u64>> {
-        spans.run_from(offset, limit).map(|(_, run)| run.position / BATCH as u64..run.end() / BATCH as u64)
+        spans
+            .run_from(Offset::new(offset), limit)
+            .map(|(_, run)| run.position / BATCH as u64..run.end() / BATCH as u64)
     }
 
     #[test]
@@ -176,7 +186,7 @@ mod tests {
         assert_eq!(batches(&spans, 0, NO_LIMIT), Some(0..6));
         assert_eq!(batches(&spans, 70, NO_LIMIT), Some(7..100));
         assert_eq!(batches(&spans, 0, Limit { bytes_max: 5 * BATCH, ..NO_LIMIT }), Some(0..4));
-        assert_eq!(batches(&spans, 0, Limit { end_offset: 38, ..NO_LIMIT }), Some(0..2));
+        assert_eq!(batches(&spans, 0, Limit { end_offset: Offset::new(38), ..NO_LIMIT }), Some(0..2));
         assert_eq!(batches(&spans, 0, Limit { end_position: 4 * BATCH as u64 - 1, ..NO_LIMIT }), Some(0..2));
         assert_eq!(
             batches(&spans, 0, Limit { bytes_max: BATCH, first_bytes_max: usize::MAX, ..NO_LIMIT }),

@@ -1,11 +1,13 @@
-//! The three kinds of number by which logs and journals count. Released interfaces have bare integers, and convert at their edge.
+//! The three kinds of number by which logs and journals count. Released interfaces and stored formats have bare integers,
+//! and convert at their edge: a released struct has a method, such as `base` or `end`, that returns its field as an [`Offset`].
 
-use std::ops::Add;
+use std::fmt;
+use std::ops::{Add, Range, Sub};
 
 use thalweg_engine_io::io::PAGE_BYTES;
 
 /// The offset of a record in its partition.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Offset(i64);
 
 /// A byte position in a file.
@@ -17,6 +19,10 @@ pub struct Position(u64);
 pub struct Sequence(u64);
 
 impl Offset {
+    /// Kafka's -1, which stands for no offset.
+    pub const UNKNOWN: Offset = Offset(-1);
+    pub const ZERO: Offset = Offset(0);
+    pub const MIN: Offset = Offset(i64::MIN);
     pub const MAX: Offset = Offset(i64::MAX);
 
     #[inline]
@@ -33,6 +39,81 @@ impl Offset {
     #[inline]
     pub const fn get(self) -> i64 {
         self.0
+    }
+
+    #[inline]
+    pub fn next(self) -> Offset {
+        self + 1
+    }
+
+    /// The offset so many records later, if there is one.
+    #[inline]
+    pub fn checked_add(self, records: i64) -> Option<Offset> {
+        self.0.checked_add(records).map(Offset)
+    }
+
+    #[inline]
+    pub fn saturating_add(self, records: i64) -> Offset {
+        Offset(self.0.saturating_add(records))
+    }
+
+    #[inline]
+    pub fn saturating_sub(self, records: i64) -> Offset {
+        Offset(self.0.saturating_sub(records))
+    }
+
+    #[inline]
+    pub fn range(offsets: Range<i64>) -> Range<Offset> {
+        Offset(offsets.start)..Offset(offsets.end)
+    }
+
+    /// The inverse of [`Offset::range`].
+    #[inline]
+    pub fn bare(offsets: Range<Offset>) -> Range<i64> {
+        offsets.start.0..offsets.end.0
+    }
+}
+
+/// The offset so many records later.
+impl Add<i64> for Offset {
+    type Output = Offset;
+
+    #[inline]
+    fn add(self, records: i64) -> Offset {
+        Offset(self.0 + records)
+    }
+}
+
+/// The offset so many records earlier.
+impl Sub<i64> for Offset {
+    type Output = Offset;
+
+    #[inline]
+    fn sub(self, records: i64) -> Offset {
+        Offset(self.0 - records)
+    }
+}
+
+/// The number of offsets between the two.
+impl Sub for Offset {
+    type Output = i64;
+
+    #[inline]
+    fn sub(self, earlier: Offset) -> i64 {
+        self.0 - earlier.0
+    }
+}
+
+impl fmt::Display for Offset {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+/// The bare number, as in messages that print a range or a list of offsets.
+impl fmt::Debug for Offset {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
     }
 }
 

@@ -15,6 +15,7 @@ use thalweg_engine_format::checkpoint::{BASE_NAME, Checkpoint};
 use thalweg_engine_format::format::names::{PartitionDirectory, SegmentFileKind};
 use thalweg_engine_format::format::offset_checkpoint::LOG_START_FILE_NAME;
 use thalweg_engine_format::format::{clean_shutdown, offset_checkpoint};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{IoContext, IoFailure};
 use thalweg_engine_io::io::DirEntry;
 use thalweg_engine_io::reactor::Io;
@@ -94,13 +95,13 @@ fn in_kafkas_files(dir: &Path) -> Option<PathBuf> {
     let starts = offset_checkpoint::decode(&fs::read(dir.join(LOG_START_FILE_NAME)).ok()?).ok()?;
     starts.into_iter().filter(|start| may_be_tiered(&start.topic)).find_map(|start| {
         let log = dir.join(PartitionDirectory::live(&start.topic, start.partition).directory_name());
-        (start.offset < first_base_offset(&log)?).then_some(log)
+        (Offset::new(start.offset) < first_base_offset(&log)?).then_some(log)
     })
 }
 
-fn first_base_offset(log: &Path) -> Option<i64> {
+fn first_base_offset(log: &Path) -> Option<Offset> {
     let entries = fs::read_dir(log).ok()?;
-    entries.filter_map(|entry| SegmentFileKind::Log.live_offset(entry.ok()?.file_name().to_str()?)).min()
+    entries.filter_map(|entry| SegmentFileKind::Log.live_base(entry.ok()?.file_name().to_str()?)).min()
 }
 
 fn in_checkpoints(dir: &Path) -> Option<PathBuf> {

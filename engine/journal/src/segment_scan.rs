@@ -9,6 +9,7 @@ use thalweg_engine_format::batch::BatchHeader;
 use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::state::seed::{LogSeed, SegmentSeed};
 use thalweg_engine_format::state::{Anchor, note_stored};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{IoContext, IoFailure};
 use thalweg_engine_io::io::{AlignedBuf, OpenMode, PAGE_BYTES};
 use thalweg_engine_io::reactor::{File, Io};
@@ -55,8 +56,8 @@ impl SegmentScan {
     }
 
     pub async fn run(&mut self, seed: &mut LogSeed) -> Result<(), IoFailure> {
-        while let Some(header) = self.next_batch(seed.end_offset).await? {
-            seed.end_offset = header.last_offset + 1;
+        while let Some(header) = self.next_batch(seed.end()).await? {
+            seed.end_offset = header.last_offset.next().get();
             seed.epochs.note_batch(header.format, header.leader_epoch, header.base_offset);
             // Formats 0 and 1 have no producer ids.
             if let Ok(batch) = BatchView::parse(self.at_position(header.total_bytes).await?) {
@@ -70,14 +71,14 @@ impl SegmentScan {
 
     /// The batch at `position`, if it is complete, passes its CRC check and starts at or above `end_offset`.
     /// Compaction leaves gaps.
-    pub async fn next_batch(&mut self, end_offset: i64) -> Result<Option<BatchHeader>, IoFailure> {
+    pub async fn next_batch(&mut self, end_offset: Offset) -> Result<Option<BatchHeader>, IoFailure> {
         let Some(header) = self.next_header(end_offset).await? else { return Ok(None) };
         let bytes = self.at_position(header.total_bytes).await?;
         Ok(Some(header).filter(|header| header.has_valid_crc(bytes)))
     }
 
     /// As [`next_batch`](Self::next_batch), without the CRC check.
-    pub async fn next_header(&mut self, end_offset: i64) -> Result<Option<BatchHeader>, IoFailure> {
+    pub async fn next_header(&mut self, end_offset: Offset) -> Result<Option<BatchHeader>, IoFailure> {
         let left = self.bytes - self.position;
         let header_bytes = usize::try_from(left).unwrap_or(usize::MAX).min(HEADER_BYTES);
         let Ok(header) = BatchHeader::decode(self.at_position(header_bytes).await?) else { return Ok(None) };
@@ -103,7 +104,7 @@ impl SegmentScan {
             return Ok(false);
         }
         let resume = self.position;
-        let offsets = seed.end_offset..seed.end_offset.saturating_add(i32::MAX.into());
+        let offsets = seed.end()..seed.end().saturating_add(i32::MAX.into());
         let Some(next) = self.resynchronize(offsets).await? else {
             self.position = resume;
             return Ok(false);
@@ -113,15 +114,15 @@ impl SegmentScan {
             "Segment {}: bytes {resume} to {} (offsets {} to {}) are damaged. The other batches remain readable",
             self.path.display(),
             self.position - 1,
-            seed.end_offset,
+            seed.end(),
             next.base_offset - 1
         );
-        seed.end_offset = next.base_offset;
+        seed.end_offset = next.base_offset.get();
         Ok(true)
     }
 
     async fn skip_damaged_batch(&mut self, seed: &mut LogSeed, is_whole: bool) -> Result<bool, IoFailure> {
-        let Some(header) = self.next_header(seed.end_offset).await? else { return Ok(false) };
+        let Some(header) = self.next_header(seed.end()).await? else { return Ok(false) };
         let resume = self.position;
         self.position += header.total_bytes as u64;
         let end_offset = header.last_offset + 1;
@@ -138,7 +139,7 @@ impl SegmentScan {
                 header.base_offset,
                 header.last_offset
             );
-            seed.end_offset = end_offset;
+            seed.end_offset = end_offset.get();
         } else {
             self.position = resume;
         }
@@ -147,9 +148,9 @@ impl SegmentScan {
 
     /// Moves from corrupt data at `position` to the next valid batch with offsets in `offsets`, or to the end
     /// if there is none.
-    pub async fn resynchronize(&mut self, offsets: Range<i64>) -> Result<Option<BatchHeader>, IoFailure> {
+    pub async fn resynchronize(&mut self, offsets: Range<Offset>) -> Result<Option<BatchHeader>, IoFailure> {
         let is_candidate = |peek: &[u8]| {
-            let base_offset = peek.first_chunk().map_or(-1, |field| i64::from_be_bytes(*field));
+            let base_offset = Offset::new(peek.first_chunk().map_or(-1, |field| i64::from_be_bytes(*field)));
             offsets.contains(&base_offset) && peek[MAGIC_AT] <= MAGIC as u8 && peek[8..12] != [0; 4]
         };
         self.position += 1;
@@ -173,7 +174,7 @@ impl SegmentScan {
 
     /// The valid batch at `position`, if another batch, zeros or the end of the file follow it. That rules
     /// out a batch inside a record's value.
-    async fn confirmed_batch(&mut self, offsets: &Range<i64>) -> Result<Option<BatchHeader>, IoFailure> {
+    async fn confirmed_batch(&mut self, offsets: &Range<Offset>) -> Result<Option<BatchHeader>, IoFailure> {
         let header = self.next_header(offsets.start).await?;
         let Some(header) = header.filter(|header| header.last_offset < offsets.end) else { return Ok(None) };
         let start = self.position;

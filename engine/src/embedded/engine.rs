@@ -79,7 +79,7 @@ impl Engine {
         let start_of = |(name, log): (_, &Missing)| {
             Some((
                 catalog.id_of(name).filter(|id| Some(id.topic) == log.topic)?,
-                log.log_start.cast_unsigned(),
+                log.log_start.get().cast_unsigned(),
             ))
         };
         let starts = Vec::from_iter(returned.iter().filter_map(start_of));

@@ -10,6 +10,7 @@ use thalweg_engine_core::error::{Corruption, ReadError};
 use thalweg_engine_core::format::transaction_index::AbortedTransaction;
 use thalweg_engine_core::log::{Isolation, Log, ReadRequest, decompress, first_batch};
 use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::unit::Offset;
 use thalweg_protocol::batch::{self, BatchView, Codec, TimestampType};
 
 use super::{Error, Header, Records, StoredRecord};
@@ -26,34 +27,39 @@ pub(super) async fn read(log: &Rc<Log>, offset: u64, max_bytes: usize) -> Result
     };
     loop {
         let from = reader.next;
-        let request = ReadRequest { offset: from, max_bytes, at_least_one: true, once: false };
+        let request = ReadRequest { offset: from.get(), max_bytes, at_least_one: true, once: false };
         let slice = log.read_isolated(request, Isolation::Committed).await;
         let slice = slice.map_err(|error| error_at(offset, error))?;
         if slice.total_bytes == 0 {
             // Compaction may have removed the last records.
-            reader.next = from.max(slice.next_offset);
-            if from >= log.last_stable_offset() {
+            reader.next = from.max(Offset::new(slice.next_offset));
+            if from >= Offset::new(log.last_stable_offset()) {
                 check_no_open_transaction(log)?;
             }
             break;
         }
         // Copy the batches, so that a record which the caller keeps does not hold a chunk of the cache.
         let stored = Bytes::from(slice.bytes.concat());
-        let decoded = reader.decode(stored, &log.aborted_in(from..slice.next_offset)).await;
+        let decoded = reader.decode(stored, &log.aborted_in(from.get()..slice.next_offset)).await;
         match decoded {
             // Return the records before an invalid batch. The next read reports the error.
             _ if !reader.records.is_empty() => break,
             Err(what) => return Err(undecodable(log.directory(), reader.next, &what)),
-            Ok(()) => reader.next = reader.next.max(slice.next_offset),
+            Ok(()) => reader.next = reader.next.max(Offset::new(slice.next_offset)),
         }
         log.io().yield_now().await;
     }
-    Ok(Records { records: reader.records, next_offset: reader.next.cast_unsigned() })
+    Ok(Records { records: reader.records, next_offset: unsigned(reader.next) })
 }
 
 /// Converts a caller's offset. One that is too large stays beyond the end of every log.
-pub(super) fn signed(offset: u64) -> i64 {
-    i64::try_from(offset).unwrap_or(i64::MAX)
+pub(super) fn signed(offset: u64) -> Offset {
+    i64::try_from(offset).map_or(Offset::MAX, Offset::new)
+}
+
+/// An offset of a log, which is never negative, as the library's interface has it.
+pub(super) fn unsigned(offset: Offset) -> u64 {
+    offset.get().cast_unsigned()
 }
 
 /// Fails if a transaction is open. Nothing in this process can end it, so records after its start never become readable.
@@ -84,7 +90,7 @@ pub(super) fn error_at(offset: u64, error: ReadError) -> Error {
 pub(super) enum Undecodable {
     Invalid(String),
     /// The records below this offset are missing, and compaction cannot have removed them.
-    MissingUpTo(i64),
+    MissingUpTo(Offset),
 }
 
 impl From<String> for Undecodable {
@@ -93,13 +99,13 @@ impl From<String> for Undecodable {
     }
 }
 
-pub(super) fn undecodable(directory: PathBuf, offset: i64, why: &Undecodable) -> Error {
+pub(super) fn undecodable(directory: PathBuf, offset: Offset, why: &Undecodable) -> Error {
     let what = match why {
         Undecodable::Invalid(what) => format!("the batch at offset {offset} cannot be decoded: {what}"),
         Undecodable::MissingUpTo(next) => format!(
             "the records from offset {offset} to {} are missing. Close the engine and put their segment file back, or read on from \
              offset {next}",
-            next - 1
+            *next - 1
         ),
     };
     Error::Corrupt(Corruption::of_file(directory, what))
@@ -109,9 +115,9 @@ pub(super) struct Reader<'a> {
     pub io: &'a Io,
     pub records: Vec<StoredRecord>,
     /// The first offset that has not been decoded.
-    pub next: i64,
+    pub next: Offset,
     /// Compaction explains the gaps that end by this offset.
-    pub compacted_below: i64,
+    pub compacted_below: Offset,
     /// The remaining budget. It counts decompressed bytes, because a small batch can expand enormously.
     pub bytes_left: usize,
 }
@@ -135,14 +141,16 @@ impl Reader<'_> {
                     Codec::None => batch.slice_ref(view.body()),
                     codec => Bytes::from(decompress(self.io, codec, view.body()).await?),
                 };
-                if view.base_offset() > self.next.max(self.compacted_below) && is_keyless(&view, &body) {
-                    return Err(Undecodable::MissingUpTo(view.base_offset()));
+                if Offset::new(view.base_offset()) > self.next.max(self.compacted_below)
+                    && is_keyless(&view, &body)
+                {
+                    return Err(Undecodable::MissingUpTo(Offset::new(view.base_offset())));
                 }
                 let before = self.records.len();
                 self.push_records(&view, &body).inspect_err(|_| self.records.truncate(before))?;
                 self.bytes_left = self.bytes_left.saturating_sub(body.len());
             }
-            self.next = self.next.max(view.last_offset().saturating_add(1));
+            self.next = self.next.max(Offset::new(view.last_offset().saturating_add(1)));
         }
         Ok(())
     }
@@ -151,7 +159,7 @@ impl Reader<'_> {
         let shared = |field: Option<&[u8]>| field.map(|field| body.slice_ref(field));
         for record in batch::Records::new(body, view.count()) {
             let record = record.map_err(|error| error.to_string())?;
-            let offset = view.base_offset().saturating_add(record.offset_delta.into());
+            let offset = Offset::new(view.base_offset().saturating_add(record.offset_delta.into()));
             if offset < self.next {
                 continue;
             }
@@ -160,7 +168,7 @@ impl Reader<'_> {
                 value: shared(header.value),
             };
             self.records.push(StoredRecord {
-                offset: offset.cast_unsigned(),
+                offset: unsigned(offset),
                 timestamp_ms: match view.timestamp_type() {
                     TimestampType::CreateTime => view.base_timestamp().wrapping_add(record.timestamp_delta),
                     TimestampType::LogAppendTime => view.max_timestamp(),

@@ -230,7 +230,7 @@ impl Shard {
     /// Gives a log whose directory is back the start offset that it has had. A damaged log stays as it is.
     pub async fn restore_start(&self, id: PartitionId, start: u64) -> Result<(), Error> {
         let Ok(log) = self.log(id) else { return Ok(()) };
-        if signed(start) > log.end() {
+        if signed(start) > log.offsets().end() {
             self.restart_at(id, start).await
         } else {
             self.delete_before(id, start).await
@@ -326,7 +326,7 @@ impl Shard {
 
     /// Waits until the log ends after `offset`. It gives up when the engine closes or the caller drops its side of `reply`.
     pub async fn wait_for(&self, id: PartitionId, offset: u64, reply: &Reply<u64>) -> Result<u64, Error> {
-        self.while_wanted(reply, self.wait_past(id, signed(offset))).await
+        self.while_wanted(reply, self.wait_past(id, signed(offset).get())).await
     }
 
     async fn while_wanted<T>(

@@ -12,7 +12,7 @@ use thalweg_engine_core::recovery::snapshot::{DirectorySnapshot, LogSnapshot};
 use thalweg_engine_core::runtime::{panic_message, spawn_embedded, with_reactor};
 
 use super::backup::{like, target_outside};
-use super::read::{Reader, signed, undecodable};
+use super::read::{Reader, signed, undecodable, unsigned};
 use super::{Error, Records};
 
 /// A read-only view of a directory's logs, as they were when it was opened or refreshed.
@@ -115,7 +115,7 @@ impl Snapshot {
     /// [`Error::InvalidArgument`] if the snapshot has no such log, and [`Error::Corrupt`] if the log is damaged.
     pub fn offsets(&self, name: &str, partition: u32) -> Result<Range<u64>, Error> {
         let Range { start, end } = self.log(name, partition)?.offsets;
-        Ok(start.cast_unsigned()..end.cast_unsigned())
+        Ok(unsigned(start)..unsigned(end))
     }
 
     /// Reads about `max_bytes` of a log's records from `offset` on, like [`LogHandle::read`](super::LogHandle::read).
@@ -208,7 +208,7 @@ impl Snapshot {
                 .map_err(|what| undecodable(log.path.clone(), reader.next, &what))?;
             from = next;
         }
-        Ok(Records { records: reader.records, next_offset: from.cast_unsigned() })
+        Ok(Records { records: reader.records, next_offset: unsigned(from) })
     }
 
     fn log(&self, name: &str, partition: u32) -> Result<&LogSnapshot, Error> {

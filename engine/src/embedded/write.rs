@@ -19,7 +19,7 @@ use thalweg_engine_core::log::{
 use super::Error;
 use super::parts::Part;
 use super::pending::Reply;
-use super::read::{check_no_open_transaction, error_at, signed};
+use super::read::{check_no_open_transaction, error_at, signed, unsigned};
 use super::shard::Shard;
 use super::wakeup::Wakeup;
 use crate::embedded::bounds::{
@@ -97,7 +97,7 @@ impl Shard {
             let log = self.appendable_log(id)?;
             let begun = log.begin_append(Origin::Producer(None), batch, &AppendOptions::DEFAULT).await;
             let begun = begun.map_err(|failure| self.error_of(failure.error))?;
-            let offset = begun.base_offset().cast_unsigned();
+            let offset = unsigned(begun.base_offset());
             if let Some(reply) = reply.take_if(|_| when == ReplyWhen::Assigned) {
                 reply.send(Ok(offset));
             }
@@ -130,7 +130,7 @@ impl Shard {
         };
         let offsets = write.commit().await.map_err(|error| self.error_of_change(error))?;
         self.queue().offsets.renew(&logs);
-        Ok(offsets.into_iter().map(i64::cast_unsigned).collect())
+        Ok(offsets.into_iter().map(unsigned).collect())
     }
 
     pub async fn sync(&self, id: PartitionId) -> Result<(), Error> {
@@ -164,7 +164,7 @@ impl Shard {
     pub async fn delete_before(&self, id: PartitionId, offset: u64) -> Result<(), Error> {
         let log = self.log(id)?;
         self.check_not_fenced()?;
-        let deleted = log.delete_records_durably(signed(offset), Some(log.lock_appends().await)).await;
+        let deleted = log.delete_records_durably(signed(offset).get(), Some(log.lock_appends().await)).await;
         deleted.map(drop).map_err(|error| match error {
             ReadError::Io(failure) => self.error_of_removal(failure.into()),
             error => error_at(offset, error),
@@ -178,11 +178,11 @@ impl Shard {
 
     fn error_of_change(&self, error: AtomicError) -> Error {
         match error {
-            AtomicError::Conflict { part, end } => Error::Conflict { append: part, end: end.cast_unsigned() },
+            AtomicError::Conflict { part, end } => Error::Conflict { append: part, end: unsigned(end) },
             AtomicError::OutOfRange { offset, offsets } => Error::OutOfRange {
-                offset: offset.cast_unsigned(),
-                start: offsets.start.cast_unsigned(),
-                end: offsets.end.cast_unsigned(),
+                offset: unsigned(offset),
+                start: unsigned(offsets.start),
+                end: unsigned(offsets.end),
             },
             AtomicError::InTransaction(offset) => Error::InvalidArgument(format!(
                 "the log cannot end at offset {offset}, which is inside a transaction that a broker has written"

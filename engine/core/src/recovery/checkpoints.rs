@@ -9,7 +9,7 @@ use std::path::Path;
 use thalweg_engine_format::checkpoint;
 use thalweg_engine_format::checkpoint::{Amendment, Checkpoint, PartitionCheckpoint};
 use thalweg_engine_format::state::LogIdentity;
-use thalweg_engine_format::unit::Sequence;
+use thalweg_engine_format::unit::{Offset, Sequence};
 use thalweg_engine_io::error::{IoFailure, StartError};
 use thalweg_engine_io::id::{PartitionId, ShardId, TopicPartition};
 use thalweg_engine_io::io::DirEntry;
@@ -181,10 +181,10 @@ impl Checkpoints {
     }
 
     /// The synced offset of each name. The base may still have a deleted topic of the same name, which does not count.
-    pub fn synced_by_name(&self) -> HashMap<TopicPartition, i64> {
+    pub fn synced_by_name(&self) -> HashMap<TopicPartition, Offset> {
         let mut all = Vec::from_iter(self.partitions.values());
         all.sort_unstable_by_key(|stored| (!self.superseded.contains(&stored.id), stored.id));
-        all.into_iter().map(|stored| (stored.name.clone(), stored.synced.offset)).collect()
+        all.into_iter().map(|stored| (stored.name.clone(), stored.synced.end())).collect()
     }
 
     pub fn knows(&self, partition: PartitionId) -> bool {

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 
 use thalweg_engine_format::state::seed::SegmentSeed;
 use thalweg_engine_format::state::{LogIdentity, LogPosition};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::io::PAGE_BYTES;
 use thalweg_engine_io::reactor::Io;
@@ -26,7 +27,7 @@ const PROBE_BYTES: u64 = 64;
 /// The state of a log according to its checkpoint and the journal.
 pub(super) struct Claim {
     synced: LogPosition,
-    log_start: i64,
+    log_start: Offset,
     leads: bool,
     identity: LogIdentity,
     pub batches: Batches,
@@ -58,9 +59,9 @@ pub(super) enum Fit {
     /// The directory is an older copy of the log, or lacks its last segments.
     Behind,
     /// The last synced segment ends in the middle of a batch.
-    Truncated { segment: i64, bytes: u64 },
+    Truncated { segment: Offset, bytes: u64 },
     /// The directory has different batches, from this offset if that is known.
-    Diverged { offset: Option<i64> },
+    Diverged { offset: Option<Offset> },
 }
 
 impl Fit {
@@ -100,12 +101,12 @@ pub(super) struct Comparison {
     /// Whether records are missing between the checkpoint's position and the journal's batches, which a power loss may explain.
     pub has_gap: bool,
     /// The start of the segments' first gap, if some of the journal's batches fall into a gap.
-    pub skipped_from: Option<i64>,
+    pub skipped_from: Option<Offset>,
     /// Base offsets of the segments with a valid batch that is torn in the journal.
-    pub only_copies: Vec<i64>,
+    pub only_copies: Vec<Offset>,
     /// Base offsets of the segments with a valid batch that is neither before the checkpoint's position nor
     /// in the journal.
-    pub unexplained: Vec<i64>,
+    pub unexplained: Vec<Offset>,
     /// Whether the segments still have what a truncation has removed, although the journal continues the log.
     pub has_truncated_batches: bool,
 }
@@ -125,7 +126,7 @@ impl Comparison {
 
     /// Whether a replay of batches up to `end` may end the log at a gap before later segments. Either that gap follows
     /// the batches, or the segments have them all and the replay would gain nothing.
-    pub fn may_hide_segments(&self, end: i64) -> bool {
+    pub fn may_hide_segments(&self, end: Offset) -> bool {
         let has_all = self.skipped_from.is_none();
         let segment = if has_all { self.unexplained.last() } else { self.unexplained.first() };
         segment.is_some_and(|base_offset| *base_offset > end) && !Canary::HeldFileEndsLog.is_active()
@@ -142,7 +143,7 @@ pub(super) struct Segments {
 /// What the headers of a segment's batches show.
 pub(super) struct Extent {
     /// The offset after the last batch.
-    pub end: i64,
+    pub end: Offset,
     pub has_transactions: bool,
     /// Whether the file goes on after the last batch.
     is_padded: bool,
@@ -152,21 +153,29 @@ pub(super) struct Extent {
 #[derive(Default)]
 struct Walk {
     /// The offset after the last batch that was seen.
-    end: i64,
+    end: Offset,
     /// The offset after the last batch before the first gap.
-    gapless_end: i64,
+    gapless_end: Offset,
     has_first_batch: bool,
     /// How many of the journal's batches were found in the segments.
     matched: usize,
-    diverges_at: Option<i64>,
-    only_copies: Vec<i64>,
-    unexplained: Vec<i64>,
+    diverges_at: Option<Offset>,
+    only_copies: Vec<Offset>,
+    unexplained: Vec<Offset>,
 }
 
 impl Claim {
     pub fn new(stored: &Stored, batches: Batches, trust: Trust) -> Claim {
         let (synced, log_start, leads) = (stored.synced, stored.log_start, stored.may_exceed_journal());
-        Claim { synced, log_start, leads, identity: stored.identity, batches, trust, has_later_run: false }
+        Claim {
+            synced,
+            log_start: Offset::new(log_start),
+            leads,
+            identity: stored.identity,
+            batches,
+            trust,
+            has_later_run: false,
+        }
     }
 }
 
@@ -184,8 +193,9 @@ impl Segments {
                 // Compare only the last segment, which is never compacted.
                 let last = self.on_disk.last().map_or(0, |last| last.base_offset);
                 let Walk { diverges_at: offset, unexplained, .. } =
-                    self.walk(LogPosition::start_of(last), &claim.batches).await?;
-                let goes_on = !unexplained.is_empty() || claim.has_later_run && last > claim.batches.end;
+                    self.walk(LogPosition::start_of(Offset::new(last)), &claim.batches).await?;
+                let goes_on =
+                    !unexplained.is_empty() || claim.has_later_run && Offset::new(last) > claim.batches.end;
                 let conflicts = offset.is_some() || goes_on && self.is_copied_over(claim).await?;
                 Ok(Comparison::of(
                     if conflicts { Fit::Diverged { offset } } else { Fit::Detached },
@@ -193,16 +203,16 @@ impl Segments {
                 ))
             }
             (Trust::Clean, _) if is_anchored => {
-                let last = self.on_disk.last().map(|last| (last.base_offset, last.bytes));
-                let is_ahead = last > Some((claim.synced.segment, claim.synced.position));
+                let last = self.on_disk.last().map(|last| (last.base(), last.bytes));
+                let is_ahead = last > Some((claim.synced.base(), claim.synced.position));
                 let later =
-                    self.on_disk.iter().map(|it| it.base_offset).filter(|base| *base > claim.synced.segment);
+                    self.on_disk.iter().map(|it| it.base()).filter(|base| *base > claim.synced.base());
                 let fit = if is_ahead { Fit::Ahead } else { Fit::Exact };
                 Ok(Comparison { unexplained: later.collect(), ..Comparison::of(fit, true) })
             }
             // A single empty segment at the journal's first offset is what `thalweg recover --keep journal` leaves.
             (_, Some(first))
-                if self.on_disk == [SegmentSeed { base_offset: first.follows, bytes: 0 }]
+                if self.on_disk == [SegmentSeed { base_offset: first.follows.get(), bytes: 0 }]
                     && LogPosition::start_of(first.follows) != claim.synced =>
             {
                 Ok(Comparison::of(Fit::Detached, false))
@@ -228,9 +238,9 @@ impl Segments {
     fn closed_within<'a>(
         &'a self,
         batches: &'a Batches,
-    ) -> impl Iterator<Item = (&'a SegmentSeed, Range<i64>)> {
-        let start = batches.first.map_or(i64::MAX, |first| first.base_offset);
-        let all = self.on_disk.windows(2).map(|pair| (&pair[0], pair[0].base_offset..pair[1].base_offset));
+    ) -> impl Iterator<Item = (&'a SegmentSeed, Range<Offset>)> {
+        let start = batches.first.map_or(Offset::MAX, |first| first.base_offset);
+        let all = self.on_disk.windows(2).map(|pair| (&pair[0], pair[0].base()..pair[1].base()));
         all.filter(move |(_, offsets)| start < offsets.end && offsets.start < batches.end)
     }
 
@@ -273,9 +283,9 @@ impl Segments {
     }
 
     /// The start of the segment in which `offset` would be.
-    fn segment_of(&self, offset: i64) -> LogPosition {
-        let below = self.on_disk.iter().rev().find(|segment| segment.base_offset <= offset);
-        LogPosition::start_of(below.map_or(offset, |segment| segment.base_offset))
+    fn segment_of(&self, offset: Offset) -> LogPosition {
+        let below = self.on_disk.iter().rev().find(|segment| segment.base() <= offset);
+        LogPosition::start_of(below.map_or(offset, |segment| segment.base()))
     }
 
     pub async fn open(&self, segment: &SegmentSeed, position: u64) -> Result<SegmentScan, IoFailure> {
@@ -287,7 +297,7 @@ impl Segments {
     /// Reads the headers of a segment's batches.
     pub async fn extent(&self, segment: &SegmentSeed) -> Result<Extent, IoFailure> {
         let mut scan = self.open(segment, 0).await?;
-        let mut extent = Extent { end: segment.base_offset, has_transactions: false, is_padded: false };
+        let mut extent = Extent { end: segment.base(), has_transactions: false, is_padded: false };
         while let Some(header) = scan.next_header(extent.end).await? {
             extent.end = header.last_offset + 1;
             extent.has_transactions |= header.is_transactional;
@@ -299,11 +309,11 @@ impl Segments {
     /// [`Fit::Exact`] if the directory has the log up to the synced position.
     async fn check_anchor(&self, claim: &Claim) -> Result<Fit, IoFailure> {
         let synced = claim.synced;
-        match self.on_disk.iter().find(|segment| segment.base_offset == synced.segment) {
+        match self.on_disk.iter().find(|segment| segment.base() == synced.base()) {
             Some(_) if synced.position == 0 => Ok(Fit::Exact),
             Some(segment) => self.check_synced_segment(claim, segment).await,
             None if synced.position == 0 => self.check_earlier_segments(claim).await,
-            None if self.on_disk.last().is_some_and(|last| last.base_offset > synced.segment) => {
+            None if self.on_disk.last().is_some_and(|last| last.base() > synced.base()) => {
                 Ok(Fit::Diverged { offset: None })
             }
             None => Ok(Fit::Behind),
@@ -312,14 +322,14 @@ impl Segments {
 
     /// Checks the earlier segments, if the checkpoint's segment has no file yet.
     async fn check_earlier_segments(&self, claim: &Claim) -> Result<Fit, IoFailure> {
-        let last = self.on_disk.iter().rev().find(|segment| segment.base_offset < claim.synced.segment);
+        let last = self.on_disk.iter().rev().find(|segment| segment.base() < claim.synced.base());
         let Some(last) = last else {
-            return Ok(if claim.log_start < claim.synced.offset { Fit::Behind } else { Fit::Exact });
+            return Ok(if claim.log_start < claim.synced.end() { Fit::Behind } else { Fit::Exact });
         };
-        if self.on_disk[0].base_offset < claim.identity.first_file {
+        if self.on_disk[0].base() < Offset::new(claim.identity.first_file) {
             return Ok(Fit::Behind);
         }
-        let is_longer = !claim.identity.is_truncating && self.extent(last).await?.end > claim.synced.offset;
+        let is_longer = !claim.identity.is_truncating && self.extent(last).await?.end > claim.synced.end();
         Ok(if is_longer { Fit::Diverged { offset: None } } else { Fit::Exact })
     }
 
@@ -329,11 +339,11 @@ impl Segments {
             return Ok(Fit::Exact);
         }
         let mut scan = self.open(segment, anchor.map_or(synced.position, |anchor| anchor.position)).await?;
-        let (start, header) = (scan.position, scan.next_header(0).await?);
+        let (start, header) = (scan.position, scan.next_header(Offset::ZERO).await?);
         let anchored = header.filter(|header| anchor.is_some_and(|anchor| anchor.crc == header.crc));
         let is_at_boundary = match anchor {
             Some(_) => anchored.is_some_and(|header| start + header.total_bytes as u64 == synced.position),
-            None if header.is_some() => header.is_some_and(|next| next.base_offset >= synced.offset),
+            None if header.is_some() => header.is_some_and(|next| next.base_offset >= synced.end()),
             None => is_zero(&mut scan, start, PROBE_BYTES.min(segment.bytes - start)).await?,
         };
         let probe = synced.position.min(PROBE_BYTES);
@@ -346,12 +356,12 @@ impl Segments {
         scan.position = if anchored.is_some() { start } else { 0 };
         let (mut end, mut has_anchor, mut too_early) = (0, false, 0);
         while scan.position < synced.position
-            && let Some(header) = scan.next_batch(end).await?
+            && let Some(header) = scan.next_batch(Offset::new(end)).await?
         {
             has_anchor |=
                 anchor.is_some_and(|anchor| (anchor.position, anchor.crc) == (scan.position, header.crc));
-            too_early += usize::from(header.last_offset >= synced.offset);
-            end = header.last_offset + 1;
+            too_early += usize::from(header.last_offset >= synced.end());
+            end = header.last_offset.next().get();
             scan.position += header.total_bytes as u64;
         }
         // No CRC covers a batch's offset, so corruption explains one batch that belongs after the synced position.
@@ -359,8 +369,8 @@ impl Segments {
             return Ok(Fit::Diverged { offset: None });
         }
         if scan.position >= synced.position {
-            let is_same =
-                scan.position == synced.position && (has_anchor || anchor.is_none() && end == synced.offset);
+            let is_same = scan.position == synced.position
+                && (has_anchor || anchor.is_none() && Offset::new(end) == synced.end());
             return Ok(if is_same { Fit::Exact } else { Fit::Diverged { offset: None } });
         }
         // Thalweg writes whole pages, so a copy of a segment that was being written may end with a part of a batch.
@@ -369,7 +379,7 @@ impl Segments {
         Ok(match (is_written, is_cut_short && !scan.rest_is_zero().await?) {
             // The data is corrupt but belongs to this log. Reads will report the corruption.
             (true, _) => Fit::Exact,
-            (_, true) => Fit::Truncated { segment: segment.base_offset, bytes: segment.bytes },
+            (_, true) => Fit::Truncated { segment: segment.base(), bytes: segment.bytes },
             _ => Fit::Behind,
         })
     }
@@ -384,21 +394,20 @@ impl Segments {
         let walk = self.walk(claim.synced, &claim.batches).await?;
         // A truncation that carries batches commits them before it shortens the files, and flushes them only afterwards.
         let is_continued =
-            first.is_some_and(|first| first.follows == claim.synced.offset) && claim.batches.is_durable();
+            first.is_some_and(|first| first.follows == claim.synced.end()) && claim.batches.is_durable();
         let has_others = walk.matched == 0 && (walk.diverges_at.is_some() || !walk.unexplained.is_empty());
         if claim.identity.is_truncating && is_continued && has_others && !claim.leads && !claim.has_later_run
         {
             return Ok(Comparison { has_truncated_batches: true, ..Comparison::of(Fit::Exact, true) });
         }
-        let starts_later = first.is_some_and(|first| first.follows > walk.end.max(claim.synced.offset));
-        let has_no_place =
-            first.is_some_and(|it| self.on_disk.iter().all(|s| s.base_offset > it.base_offset));
+        let starts_later = first.is_some_and(|first| first.follows > walk.end.max(claim.synced.end()));
+        let has_no_place = first.is_some_and(|it| self.on_disk.iter().all(|s| s.base() > it.base_offset));
         // Whether some of the journal's batches would fall into a gap between the segments.
         let has_skipped_below = |offset| walk.matched < claim.batches.count_below(offset);
         let skips_batches = has_skipped_below(walk.end) && claim.batches.is_durable();
         // A last segment without batches ends a gap too, if the log is continued in it.
         let last = self.on_disk.last().filter(|_| !Canary::EmptySegmentHidesGap.is_active());
-        let has_skipped = has_skipped_below(walk.end.max(last.map_or(0, |last| last.base_offset)));
+        let has_skipped = has_skipped_below(walk.end.max(last.map_or(Offset::ZERO, |last| last.base())));
         let fit = match walk.diverges_at {
             offset @ Some(_) => Fit::Diverged { offset },
             None if starts_later && claim.batches.is_attested() => Fit::Behind,
@@ -424,38 +433,35 @@ impl Segments {
     /// Compares the batches from `from` on with the journal's. It checks a CRC only if the batch would affect
     /// the result.
     async fn walk(&self, from: LogPosition, batches: &Batches) -> Result<Walk, IoFailure> {
-        let mut walk = Walk { gapless_end: from.offset, ..Walk::default() };
-        for segment in self.on_disk.iter().filter(|segment| segment.base_offset >= from.segment) {
-            let start = if segment.base_offset == from.segment {
-                from
-            } else {
-                LogPosition::start_of(segment.base_offset)
-            };
+        let mut walk = Walk { gapless_end: from.end(), ..Walk::default() };
+        for segment in self.on_disk.iter().filter(|segment| segment.base() >= from.base()) {
+            let start =
+                if segment.base() == from.base() { from } else { LogPosition::start_of(segment.base()) };
             if start.position >= segment.bytes {
                 continue;
             }
-            let (mut scan, mut end) = (self.open(segment, start.position).await?, start.offset);
+            let (mut scan, mut end) = (self.open(segment, start.position).await?, start.end());
             while let Some(header) = scan.next_header(end).await? {
                 if batches.has(header.base_offset, header.crc) {
                     walk.matched += 1;
                     walk.has_first_batch |=
                         batches.first.is_some_and(|it| it.base_offset == header.base_offset);
                     if batches.is_torn(header.base_offset)
-                        && walk.only_copies.last() != Some(&segment.base_offset)
+                        && walk.only_copies.last() != Some(&segment.base())
                         && scan.next_batch(end).await?.is_some()
                     {
-                        walk.only_copies.push(segment.base_offset);
+                        walk.only_copies.push(segment.base());
                     }
                 } else {
                     let (overlaps, is_known) =
-                        (batches.overlaps(&header), walk.unexplained.last() == Some(&segment.base_offset));
+                        (batches.overlaps(&header), walk.unexplained.last() == Some(&segment.base()));
                     if (overlaps || !is_known) && scan.next_batch(end).await?.is_none() {
                         break;
                     }
                     if overlaps {
                         return Ok(Walk { diverges_at: Some(header.base_offset), ..walk });
                     }
-                    walk.unexplained.extend((!is_known).then_some(segment.base_offset));
+                    walk.unexplained.extend((!is_known).then_some(segment.base()));
                 }
                 end = header.last_offset + 1;
                 walk.end = walk.end.max(end);

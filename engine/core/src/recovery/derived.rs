@@ -14,6 +14,7 @@ use thalweg_engine_format::format::transaction_index::AbortedTransaction;
 use thalweg_engine_format::format::{epoch_checkpoint, snapshot, transaction_index};
 use thalweg_engine_format::state::seed::LogSeed;
 use thalweg_engine_format::state::{EpochHistory, OpenTransaction, ProducerState, Producers};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::io::DirEntry;
 use thalweg_engine_io::reactor::Io;
@@ -33,9 +34,9 @@ pub(super) struct Findings {
     has_transaction_index: bool,
     has_damaged_transaction_index: bool,
     /// The base offset of the first segment that has data and no offset index.
-    first_unindexed: Option<i64>,
+    first_unindexed: Option<Offset>,
     /// The offsets of the producer snapshots, in order.
-    snapshots: Vec<i64>,
+    snapshots: Vec<Offset>,
 }
 
 /// The source of a log's recovered state.
@@ -47,7 +48,7 @@ enum Source {
     /// A checkpoint with a checksum of the aborted transactions.
     Checkpoint { has_all_aborted: bool },
     /// A checkpoint of an earlier release. The segments below `indexed_end` had their indexes.
-    OlderCheckpoint { indexed_end: i64 },
+    OlderCheckpoint { indexed_end: Offset },
     /// The derived files and the last segment.
     Files { is_clean: bool },
 }
@@ -72,11 +73,11 @@ impl Findings {
         let (mut findings, mut aborted, mut indexed) = (Findings::default(), Vec::new(), HashSet::new());
         for file in files.iter().filter_map(live) {
             match file.kind {
-                SegmentFileKind::OffsetIndex => drop(indexed.insert(file.base_offset)),
-                SegmentFileKind::ProducerSnapshot => findings.snapshots.push(file.base_offset),
+                SegmentFileKind::OffsetIndex => drop(indexed.insert(file.base())),
+                SegmentFileKind::ProducerSnapshot => findings.snapshots.push(file.base()),
                 SegmentFileKind::TransactionIndex => {
                     findings.has_transaction_index = true;
-                    let entries = read_transaction_index(io, path, file.base_offset).await?;
+                    let entries = read_transaction_index(io, path, file.base()).await?;
                     findings.has_damaged_transaction_index |= entries.is_none();
                     aborted.extend(entries.unwrap_or_default());
                 }
@@ -84,18 +85,24 @@ impl Findings {
             }
         }
         let mut segments = segments_on_disk(files).into_iter();
-        let unindexed = segments.find(|segment| segment.bytes > 0 && !indexed.contains(&segment.base_offset));
-        findings.first_unindexed = unindexed.map(|segment| segment.base_offset);
+        let unindexed = segments.find(|segment| segment.bytes > 0 && !indexed.contains(&segment.base()));
+        findings.first_unindexed = unindexed.map(|segment| segment.base());
         findings.snapshots.sort_unstable();
         Ok((findings, aborted))
     }
 
     /// Records that the seed's state comes from a checkpoint, which may have a `checksum` of the aborted
     /// transactions from `log_start` on.
-    pub fn note_checkpoint(&mut self, seed: &LogSeed, log_start: i64, checksum: Option<u64>, is_clean: bool) {
-        let found = seed.transactions.aborted_checksum(log_start..seed.end_offset);
+    pub fn note_checkpoint(
+        &mut self,
+        seed: &LogSeed,
+        log_start: Offset,
+        checksum: Option<u64>,
+        is_clean: bool,
+    ) {
+        let found = seed.transactions.aborted_checksum(log_start.get()..seed.end_offset);
         let indexed_end = if is_clean { i64::MAX } else { seed.active_base };
-        let older = Source::OlderCheckpoint { indexed_end };
+        let older = Source::OlderCheckpoint { indexed_end: Offset::new(indexed_end) };
         self.source =
             checksum.map_or(older, |stored| Source::Checkpoint { has_all_aborted: stored == found });
     }
@@ -109,7 +116,7 @@ impl Findings {
         matches!(self.source, Source::Files { .. })
     }
 
-    pub fn has_snapshot(&self, offset: i64) -> bool {
+    pub fn has_snapshot(&self, offset: Offset) -> bool {
         self.snapshots.binary_search(&offset).is_ok()
     }
 
@@ -149,7 +156,7 @@ impl Findings {
         if !is_clean || self.has_transaction_index || log.state().has_transactions() {
             return Ok(Need::Yes);
         }
-        Ok(match read_snapshot(log.io(), &log.directory(), log.end()).await? {
+        Ok(match read_snapshot(log.io(), &log.directory(), log.offsets().end()).await? {
             Some((_, open)) if open.is_empty() => Need::No,
             // Kafka before 0.11 has neither snapshots nor producer ids.
             None if self.snapshots.is_empty() && log.with_state(|state| state.producers().is_empty()) => {
@@ -225,12 +232,12 @@ pub(super) async fn rebuild(logs: &mut Logs, writeback: &mut Writeback) -> Resul
 async fn read_transaction_index(
     io: &Io,
     directory: &Path,
-    base_offset: i64,
+    base_offset: Offset,
 ) -> Result<Option<Vec<AbortedTransaction>>, IoFailure> {
-    let path = FileKind::TransactionIndex.path(directory, base_offset);
+    let path = FileKind::TransactionIndex.path_at(directory, base_offset);
     let is_possible = |one: &AbortedTransaction| {
         (0..one.last_offset).contains(&one.first_offset)
-            && one.last_offset >= base_offset
+            && Offset::new(one.last_offset) >= base_offset
             && one.last_stable_offset.saturating_sub(1) <= one.last_offset
     };
     let fault = match transaction_index::decode(&read_file(io, &path).await?.unwrap_or_default()) {
@@ -256,7 +263,7 @@ pub(super) async fn read_epochs(io: &Io, directory: &Path) -> Result<EpochHistor
 }
 
 /// Gives `seed` the producers and open transactions in `NNN.snapshot`, or none if the file is missing or corrupt.
-pub(super) async fn load_producers(io: &Io, seed: &mut LogSeed, offset: i64) -> Result<(), IoFailure> {
+pub(super) async fn load_producers(io: &Io, seed: &mut LogSeed, offset: Offset) -> Result<(), IoFailure> {
     let (producers, open) = read_snapshot(io, &seed.directory, offset).await?.unwrap_or_default();
     seed.producers = producers;
     open.into_iter().for_each(|open| seed.transactions.begin(open.producer_id, open.first_offset));
@@ -266,9 +273,9 @@ pub(super) async fn load_producers(io: &Io, seed: &mut LogSeed, offset: i64) -> 
 pub(super) async fn read_snapshot(
     io: &Io,
     directory: &Path,
-    offset: i64,
+    offset: Offset,
 ) -> Result<Option<(Producers, Vec<OpenTransaction>)>, IoFailure> {
-    let path = FileKind::Snapshot.path(directory, offset);
+    let path = FileKind::Snapshot.path_at(directory, offset);
     let Some(bytes) = read_file(io, &path).await? else { return Ok(None) };
     let decoded = snapshot::decode(&bytes).inspect_err(|fault| {
         tracing::warn!("Failed to read {}: {fault}. Ignoring this producer snapshot", path.display());

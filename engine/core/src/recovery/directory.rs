@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use thalweg_engine_format::format::names::{FileKind, FileStage, SegmentFile, SegmentFileKind};
 use thalweg_engine_format::state::seed::SegmentSeed;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{Corruption, IoContext, IoFailure, StartError};
 use thalweg_engine_io::io::DirEntry;
 use thalweg_engine_io::reactor::Io;
@@ -69,9 +70,9 @@ impl Directory {
         Ok(())
     }
 
-    pub async fn remove_indexes(&self, directory: &Path, base_offset: i64) -> Result<(), IoFailure> {
-        unlink(&self.io, &FileKind::Index.path(directory, base_offset)).await?;
-        unlink(&self.io, &FileKind::TimeIndex.path(directory, base_offset)).await
+    pub async fn remove_indexes(&self, directory: &Path, base_offset: Offset) -> Result<(), IoFailure> {
+        unlink(&self.io, &FileKind::Index.path_at(directory, base_offset)).await?;
+        unlink(&self.io, &FileKind::TimeIndex.path_at(directory, base_offset)).await
     }
 }
 
@@ -108,7 +109,7 @@ pub(super) fn segments_on_disk(files: &[DirEntry]) -> Vec<SegmentSeed> {
         Some(SegmentSeed { base_offset: SegmentFileKind::Log.live_offset(&entry.name)?, bytes: entry.len })
     };
     let mut segments: Vec<_> = files.iter().filter_map(segment).collect();
-    segments.sort_by_key(|segment| segment.base_offset);
+    segments.sort_by_key(|segment| segment.base());
     segments
 }
 

@@ -68,7 +68,7 @@ impl Held {
 
     /// Keeps this file from being replaced by one with the `sorted` batches, if it may have others. A repeated start writes
     /// the same batches again, and so replaces its own file. Returns the new path of a file that is kept.
-    async fn make_way(&self, io: &Io, sorted: &[(i64, u32)]) -> Result<Option<PathBuf>, IoFailure> {
+    async fn make_way(&self, io: &Io, sorted: &[(Offset, u32)]) -> Result<Option<PathBuf>, IoFailure> {
         let has_others = |own: Batches| own.sorted().iter().any(|batch| sorted.binary_search(batch).is_err());
         let may_have_others = self.batches(io).await?.is_none_or(has_others);
         if may_have_others { free_name(io, &self.dir, self.id).await } else { Ok(None) }
@@ -96,9 +96,9 @@ impl Held {
 pub(super) struct Applied {
     pub held: Held,
     /// The offset after its last batch.
-    pub end: i64,
+    pub end: Offset,
     /// The start of a gap in the log that has some of its batches. A replay cannot fill a gap.
-    pub skipped_from: Option<i64>,
+    pub skipped_from: Option<Offset>,
 }
 
 /// A held file that is to be written.
@@ -196,7 +196,7 @@ impl Holdings {
         dir: &Directory,
         survey: &Survey,
         logs: &Logs,
-        gaps: &BTreeMap<PartitionId, i64>,
+        gaps: &BTreeMap<PartitionId, Offset>,
     ) -> Result<(), IoFailure> {
         let hold = |id: &PartitionId| {
             let log = logs.log(*id)?;
@@ -301,9 +301,7 @@ async fn copy_spill_files(
                 Err(ReadError::Io(failure)) => return Err(failure),
                 Err(damage) => break tracing::error!(event = "journal_corrupt", "{damage}"),
             };
-            for (batch, gap) in
-                part.stored_batches().filter(|(batch, _)| Offset::new(batch.header.last_offset) >= floor)
-            {
+            for (batch, gap) in part.stored_batches().filter(|(batch, _)| batch.header.last_offset >= floor) {
                 let bytes = Bytes::copy_from_slice(batch.bytes);
                 let entry = Entry { partition: spill.partition, bytes, gap };
                 writer.add(entry, batch.header.base_offset, batch.header.crc).await?;
@@ -334,7 +332,7 @@ async fn copy_journal(
                 // Copy the bytes, so that the whole commit does not stay in memory.
                 let bytes = Bytes::copy_from_slice(&bytes[range]);
                 let copy = Entry { partition: entry.partition, bytes, gap: entry.gap };
-                writer.add(copy, entry.base_offset, entry.batch_crc).await?;
+                writer.add(copy, entry.base(), entry.batch_crc).await?;
             }
         }
     }
@@ -345,7 +343,7 @@ async fn copy_journal(
 pub(super) async fn remove_applied_files(io: &Io, logs: &Logs, applied: &[Applied]) -> Result<(), IoFailure> {
     for Applied { held, end, skipped_from } in applied {
         let Some(log) = logs.served(held.id.partition) else { continue };
-        if log.end() >= *end && skipped_from.is_none() {
+        if log.offsets().end() >= *end && skipped_from.is_none() {
             tracing::info!(
                 event = "journal_applied",
                 "Applied {} to partition {}",
@@ -357,7 +355,7 @@ pub(super) async fn remove_applied_files(io: &Io, logs: &Logs, applied: &[Applie
             continue;
         }
         let (aside, _) = held.rename(io, true).await?;
-        if let Some(gap) = skipped_from.filter(|_| log.end() >= *end) {
+        if let Some(gap) = skipped_from.filter(|_| log.offsets().end() >= *end) {
             tracing::warn!(
                 event = "journal_held",
                 "Partition {} has a gap at offset {gap}, and later records. The journal's records for its gaps are not served. \

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use thalweg_engine_format::format::names::{DirectoryStage, FileStage, PartitionDirectory, SegmentFile};
 use thalweg_engine_format::state::seed::SegmentSeed;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::StartError;
 use thalweg_engine_io::id::{PartitionId, TopicPartition};
 use thalweg_engine_io::io::DirEntry;
@@ -46,7 +47,7 @@ pub(super) struct Partition {
     /// The number of moves according to the arrival file, even if that is not trusted.
     pub arrival_moves: u32,
     /// The base offset of the last segment that was renamed for deletion.
-    pub last_deleted: Option<i64>,
+    pub last_deleted: Option<Offset>,
     /// Whether an earlier recovery has taken the partition offline as corrupt.
     pub is_refused: bool,
 }
@@ -107,7 +108,7 @@ impl Partition {
         let files = list(&dir.io, &path)?;
         let parsed_files = files.iter().filter_map(|file| SegmentFile::parse(&file.name));
         let last_deleted =
-            parsed_files.filter(|file| file.stage == FileStage::Deleted).map(|file| file.base_offset).max();
+            parsed_files.filter(|file| file.stage == FileStage::Deleted).map(|file| file.base()).max();
         let files = settle_replacements(&dir.io, &path, files).await?;
         let on_disk = segments_on_disk(&files);
         let Some(topic) = topic_ids.settle(dir, &path, &parsed, &files).await? else { return Ok(None) };

@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use thalweg_engine_format::format::offset_checkpoint;
 use thalweg_engine_format::format::offset_checkpoint::PartitionOffset;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::id::TopicPartition;
 use thalweg_engine_io::reactor::Io;
@@ -22,7 +23,7 @@ pub(super) struct OffsetFile {
 pub(super) struct KafkasOffsets {
     io: Io,
     dir: PathBuf,
-    by_file: RefCell<HashMap<&'static str, Rc<HashMap<TopicPartition, i64>>>>,
+    by_file: RefCell<HashMap<&'static str, Rc<HashMap<TopicPartition, Offset>>>>,
 }
 
 impl KafkasOffsets {
@@ -34,7 +35,7 @@ impl KafkasOffsets {
     pub async fn of(
         &self,
         OffsetFile { name, without }: OffsetFile,
-    ) -> Result<Rc<HashMap<TopicPartition, i64>>, IoFailure> {
+    ) -> Result<Rc<HashMap<TopicPartition, Offset>>, IoFailure> {
         if let Some(offsets) = self.by_file.borrow().get(name) {
             return Ok(Rc::clone(offsets));
         }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use thalweg_engine_format::options::LogOptions;
 use thalweg_engine_format::state::seed::{LogSeed, SegmentSeed, Unflushed};
 use thalweg_engine_format::state::{LogIdentity, LogPosition};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::Corruption;
 use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_journal::disk::FailedMark;
@@ -51,9 +52,9 @@ pub(super) struct Notes {
     /// The segments that the directory had at startup.
     pub found: Vec<SegmentSeed>,
     /// See [`Partition::last_deleted`](super::inventory::Partition::last_deleted).
-    pub last_deleted: Option<i64>,
+    pub last_deleted: Option<Offset>,
     /// The offset of the last abort marker in the transaction indexes.
-    pub last_indexed_abort: Option<i64>,
+    pub last_indexed_abort: Option<Offset>,
     pub last_batch: LastBatch,
     /// Whether the log has no trusted checkpoint after an unclean shutdown. The journal is replayed before its segments are considered.
     pub is_unexplained: bool,

@@ -7,6 +7,7 @@
 use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::id::{PartitionId, TopicPartition};
 use thalweg_engine_io::small_file::{sync, write_file};
@@ -43,7 +44,7 @@ impl Losses {
         let mut missing = externally_removed(&dir.past, inventory);
         missing.retain(|stored| !found.contains(&stored.id));
         for stored in &missing {
-            warn_of_missing(dir, &stored.name, stored.synced.offset);
+            warn_of_missing(dir, &stored.name, stored.synced.end());
         }
         // Mark replicas as rewound: a restored directory may be an older copy, which no later checkpoint would reveal.
         let replicas: Vec<_> = missing
@@ -60,9 +61,10 @@ impl Losses {
         &mut self,
         dir: &Directory,
         logs: &Logs,
-        written: &HashMap<PartitionId, i64>,
+        written: &HashMap<PartitionId, Offset>,
     ) -> Result<(), IoFailure> {
-        let is_older = |id: &&PartitionId| logs.served(**id).is_some_and(|log| log.end() < written[id]);
+        let is_older =
+            |id: &&PartitionId| logs.served(**id).is_some_and(|log| log.offsets().end() < written[id]);
         let mut older: Vec<_> = written.keys().filter(is_older).copied().collect();
         older.sort_unstable();
         for (log, written) in older.iter().filter_map(|id| Some((logs.log(*id)?, written[id]))) {
@@ -99,14 +101,14 @@ pub(super) fn externally_removed<'a>(past: &'a PastRun, inventory: &Inventory) -
     let is_taken = |stored: &&Stored| {
         let is_removed = past.checkpoints.superseded.contains(&stored.id)
             || !past.checkpoints.has_sidecars && inventory.renamed.departed.contains(&stored.name);
-        stored.synced.offset > 0 && !known.contains(&stored.id) && !is_removed
+        stored.synced.end() > Offset::ZERO && !known.contains(&stored.id) && !is_removed
     };
     let mut taken: Vec<_> = past.checkpoints.partitions.values().filter(is_taken).collect();
     taken.sort_by_key(|stored| stored.id);
     taken
 }
 
-pub(super) fn warn_of_missing(dir: &Directory, name: &TopicPartition, synced_offset: i64) {
+pub(super) fn warn_of_missing(dir: &Directory, name: &TopicPartition, synced_offset: Offset) {
     tracing::warn!(
         event = "partition_missing",
         "The directory of partition {name} is missing in {}. It had records up to offset {synced_offset}. Unless its topic \

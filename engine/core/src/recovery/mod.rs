@@ -216,7 +216,7 @@ pub(crate) async fn recover_as(
     }
     let found: HashSet<_> = directories.iter().flat_map(Surveyed::partitions).collect();
     let taken = directories.iter().flat_map(Surveyed::externally_removed);
-    let written_elsewhere = taken.map(|stored| (stored.id, stored.synced.offset)).collect();
+    let written_elsewhere = taken.map(|stored| (stored.id, stored.synced.end())).collect();
     let directories =
         run_on_each(directories, &mut report, async |it, _| it.hold_missing(&found).await).await;
     let held = Holdings::of_all(directories.iter().map(Surveyed::holdings));

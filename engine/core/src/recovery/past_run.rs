@@ -10,7 +10,7 @@ use std::path::Path;
 
 use thalweg_engine_format::checkpoint::{Amendment, PartitionCheckpoint};
 use thalweg_engine_format::state::seed::SegmentSeed;
-use thalweg_engine_format::unit::Sequence;
+use thalweg_engine_format::unit::{Offset, Sequence};
 use thalweg_engine_io::error::StartError;
 use thalweg_engine_io::id::{PartitionId, ShardId, TopicPartition};
 use thalweg_engine_io::io::{DirEntry, PAGE_BYTES};
@@ -41,7 +41,7 @@ pub(super) struct PastRun {
     pub has_remote_mark: bool,
     pub tombstones: Vec<Tombstone>,
     /// The synced offset of each partition that a checkpoint has.
-    pub synced_by_name: HashMap<TopicPartition, i64>,
+    pub synced_by_name: HashMap<TopicPartition, Offset>,
     rewound: HashSet<PartitionId>,
     /// Spill files of any generation.
     spill_files: Vec<DirEntry>,

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use thalweg_engine_format::batch::StoredBatch;
 use thalweg_engine_format::checkpoint::Checkpoint;
 use thalweg_engine_format::format::names::{DirectoryStage, FileKind, PartitionDirectory};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{Corruption, IoFailure, ReadError, StartError};
 use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_io::io::DirEntry;
@@ -45,7 +46,7 @@ pub struct LogPreview {
     /// Whether `batches` has everything that recovery will find.
     pub is_complete: bool,
     /// The offset after the last batch.
-    end: i64,
+    end: Offset,
 }
 
 /// How much of a log is read after an unclean shutdown.
@@ -145,15 +146,15 @@ async fn read_log(
 /// offset, which a real read may or may not hit.
 async fn read_segments(segments: &Segments, stored: &Stored) -> Result<Option<LogPreview>, ReadError> {
     let Segments { io, directory, on_disk } = segments;
-    let mut bases: Vec<i64> = on_disk.iter().map(|segment| segment.base_offset).collect();
-    bases.retain(|base| *base < stored.synced.segment);
-    bases.push(stored.synced.segment);
-    let first = bases.partition_point(|base| *base <= stored.log_start).saturating_sub(1);
-    let log_start = stored.log_start.max(bases[first]);
-    let mut preview = LogPreview { log_start, end: bases[first], ..LogPreview::default() };
-    let ends = bases[first + 1..].iter().copied().chain([stored.synced.offset]);
+    let mut bases: Vec<Offset> = on_disk.iter().map(|segment| segment.base()).collect();
+    bases.retain(|base| *base < stored.synced.base());
+    bases.push(stored.synced.base());
+    let first = bases.partition_point(|base| *base <= stored.start()).saturating_sub(1);
+    let log_start = stored.start().max(bases[first]);
+    let mut preview = LogPreview { log_start: log_start.get(), end: bases[first], ..LogPreview::default() };
+    let ends = bases[first + 1..].iter().copied().chain([stored.synced.end()]);
     for (base, end) in bases[first..].iter().copied().zip(ends) {
-        let path = FileKind::Log.path(directory, base);
+        let path = FileKind::Log.path_at(directory, base);
         let bytes = Bytes::from(read_file(io, &path).await?.unwrap_or_default());
         let mut position = 0;
         while preview.end < end {
@@ -175,7 +176,7 @@ impl LogPreview {
         if batch.header.base_offset != self.end {
             return Err(format!("the batch starts at unexpected offset {}", batch.header.base_offset));
         }
-        if batch.header.last_offset >= self.log_start {
+        if batch.header.last_offset >= Offset::new(self.log_start) {
             if !batch.has_valid_crc() {
                 return Err("the batch does not match its CRC".to_owned());
             }
@@ -211,7 +212,7 @@ impl LogPreview {
                 return Ok(false);
             }
             for (entry, range) in opened.entries.iter().filter(|(entry, _)| entry.partition == id) {
-                if entry.last_offset() < self.end {
+                if entry.last() < self.end {
                     continue;
                 }
                 // Copy the bytes, so that the whole commit does not stay in memory.

@@ -13,6 +13,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 
 use thalweg_engine_format::state::seed::{LogSeed, SegmentSeed};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{Corruption, IoFailure, ReadError};
 
 use super::checkpoints::Stored;
@@ -41,7 +42,7 @@ pub(super) struct Plan {
     /// Whether the directory also matches an entry that is later than the held file's.
     pub has_later_checkpoint: bool,
     /// The offset at which the log has to end for the journal's first batch to follow.
-    pub journal_start: Option<i64>,
+    pub journal_start: Option<Offset>,
     /// Whether the partition's entries in the journals do not apply to its directory.
     pub skips_journal: bool,
     /// The held files, from any log directory, that match the directory.
@@ -53,21 +54,22 @@ pub(super) struct Plan {
 impl Plan {
     /// The checkpoint's local start, if the segments from there on are missing. Retention stores the new local start
     /// before it deletes a file, so it explains no missing segment.
-    pub fn start_of_missing(&self, past: &PastRun, seed: &LogSeed) -> Option<i64> {
+    pub fn start_of_missing(&self, past: &PastRun, seed: &LogSeed) -> Option<Offset> {
         let stored = self.stored.as_ref().filter(|_| self.trust != Trust::Outdated && !past.has_kafka_run)?;
-        (stored.log_start.max(stored.identity.first_file) < seed.log_start).then_some(stored.log_start)
+        (Offset::new(stored.log_start.max(stored.identity.first_file)) < seed.start())
+            .then_some(stored.start())
     }
 
     /// For a log that is ahead of its journal: its first segment, if the checkpoint's own has been deleted.
     /// A segment's directory entry is durable before the next is created, so a power loss cannot explain the missing file.
-    pub fn start_after_deletions(&self, stored: &Stored, on_disk: &[SegmentSeed]) -> Option<i64> {
-        let first = on_disk.first()?.base_offset;
+    pub fn start_after_deletions(&self, stored: &Stored, on_disk: &[SegmentSeed]) -> Option<Offset> {
+        let first = on_disk.first()?.base();
         let is_unexplained =
             self.comparison.as_ref().is_some_and(|comparison| !comparison.unexplained.is_empty());
-        let is_journaled = stored.log_start < first && self.journal_start == Some(stored.synced.offset);
+        let is_journaled = stored.start() < first && self.journal_start == Some(stored.synced.end());
         let needs_segments =
-            is_unexplained || self.journal_start.is_some_and(|start| start > stored.synced.offset);
-        (stored.may_exceed_journal() && first > stored.synced.segment && needs_segments && !is_journaled)
+            is_unexplained || self.journal_start.is_some_and(|start| start > stored.synced.end());
+        (stored.may_exceed_journal() && first > stored.synced.base() && needs_segments && !is_journaled)
             .then_some(first)
     }
 
@@ -97,14 +99,14 @@ impl Plan {
         let is_exact = self.comparison.as_ref().is_some_and(|comparison| comparison.fit == Fit::Exact);
         let Some(stored) = self.stored.as_ref().filter(|_| is_exact && !self.is_held) else { return false };
         self.start_after_deletions(stored, on_disk)
-            .is_some_and(|first| stored.log_start < first && self.journaled.count_below(first) > 0)
+            .is_some_and(|first| stored.start() < first && self.journaled.count_below(first) > 0)
     }
 
     /// Whether the log has moved after the checkpoint `earlier`, and was synced up to offset `end`. A move by hand is
     /// not counted, so it shows only once the log has deleted those offsets.
-    fn has_moved_since(&self, earlier: &Stored, end: i64) -> bool {
+    fn has_moved_since(&self, earlier: &Stored, end: Offset) -> bool {
         let is_later = |own: &Stored| {
-            own.moves > earlier.moves && own.synced.offset >= end || (1..=own.log_start).contains(&end)
+            own.moves > earlier.moves && own.synced.end() >= end || (1..=own.log_start).contains(&end.get())
         };
         self.mismatch.is_none()
             && self.comparison.as_ref().is_some_and(|comparison| comparison.is_anchored)
@@ -229,16 +231,15 @@ async fn consider(
         }
     };
     // Skip the file if retention has deleted the part of the log that it continues.
-    let start = batches.first.map_or(i64::MAX, |first| first.base_offset).min(stored.synced.offset);
-    if held.id.is_aside && partition.on_disk.first().is_some_and(|first| first.base_offset > start) {
+    let start = batches.first.map_or(Offset::MAX, |first| first.base_offset).min(stored.synced.end());
+    if held.id.is_aside && partition.on_disk.first().is_some_and(|first| first.base() > start) {
         return Ok(());
     }
     // The held file may have been written with an outdated checkpoint. Prefer the latest one if it has
     // been restored.
     let latest = dir.past.checkpoints.of_held.get(&(partition.id, held.id.generation));
     // An amendment may have made the held file's entry the later one.
-    let is_later =
-        |it: &&Stored| it.synced.offset >= stored.synced.offset && it.log_start >= stored.log_start;
+    let is_later = |it: &&Stored| it.synced.end() >= stored.synced.end() && it.log_start >= stored.log_start;
     let latest =
         latest.filter(is_later).filter(|it| it.truncated_below() == [0, 0] && !stored.identity.is_truncating);
     let stored = latest.cloned().unwrap_or(stored);
@@ -262,7 +263,7 @@ async fn consider(
         );
         return Ok(());
     }
-    let may_hide = comparison.may_hide_segments(claim.batches.end.max(stored.synced.offset));
+    let may_hide = comparison.may_hide_segments(claim.batches.end.max(stored.synced.end()));
     if !comparison.fit.allows_replay() || held.id.is_aside && (comparison.has_gap || may_hide) {
         if is_conflict {
             plan.conflict.get_or_insert_with(|| conflict(partition, held, comparison.fit));
@@ -274,8 +275,7 @@ async fn consider(
     if applied_batches.is_empty() && !is_journal_replayed && !has_moved {
         // The directory's own checkpoint may describe a log that temporarily replaced this one.
         plan.skips_journal = true;
-        let is_later =
-            |own: &Stored| own.identity.anchor.is_some() && own.synced.offset > stored.synced.offset;
+        let is_later = |own: &Stored| own.identity.anchor.is_some() && own.synced.end() > stored.synced.end();
         plan.has_later_checkpoint = plan.comparison.as_ref().is_some_and(|own| own.is_anchored)
             && plan.stored.as_ref().is_some_and(is_later);
         (plan.stored, plan.trust, plan.comparison) = (Some(stored), Trust::Unclean, Some(comparison));

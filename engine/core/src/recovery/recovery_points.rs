@@ -8,6 +8,7 @@ use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
 use thalweg_engine_format::format::offset_checkpoint::RECOVERY_POINT_FILE_NAME;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::id::{PartitionId, TopicPartition};
 use thalweg_engine_log::log::Log;
 
@@ -29,7 +30,9 @@ pub(super) async fn report_losses(directories: &[Settled]) {
             // The partition may have been moved. If it is still here, one of its name elsewhere has another topic id.
             match logs[index].get(&name).or_else(|| logs.iter().find_map(|others| others.get(&name))) {
                 None if !explained.contains(&name) => warn_of_missing(dir, &name, point),
-                Some(Some(log)) if (covered_offset(&dir.past, log.id())..point).contains(&log.end()) => {
+                Some(Some(log))
+                    if (covered_offset(&dir.past, log.id())..point).contains(&log.offsets().end()) =>
+                {
                     tracing::warn!(
                         event = "offsets_reused",
                         "Partition {name}: serving {}, whose log end offset is {}. Its recovery point was {point}. {CONSEQUENCE}",
@@ -49,20 +52,21 @@ fn logs_by_name(logs: &Logs) -> HashMap<&TopicPartition, Option<&Rc<Log>>> {
 }
 
 /// The offset below which Thalweg's checkpoint reveals a loss, which [`super::loss`] reports.
-fn covered_offset(past: &PastRun, id: PartitionId) -> i64 {
-    past.checkpoints.trusted(id).map_or(0, |(_, stored)| stored.synced.offset)
+fn covered_offset(past: &PastRun, id: PartitionId) -> Offset {
+    past.checkpoints.trusted(id).map_or(Offset::ZERO, |(_, stored)| stored.synced.end())
 }
 
 /// The partitions that need no warning if they are absent: Thalweg's checkpoint reveals that, or a broker has renamed them.
 /// Kafka also writes a recovery point for a future log.
 fn explained_absences<'a>(past: &'a PastRun, renamed: &'a Renamed) -> HashSet<&'a TopicPartition> {
     let Checkpoints { partitions, superseded, .. } = &past.checkpoints;
-    let covered = partitions.values().filter(|it| it.synced.offset > 0 && !superseded.contains(&it.id));
+    let covered =
+        partitions.values().filter(|it| it.synced.end() > Offset::ZERO && !superseded.contains(&it.id));
     covered.map(|stored| &stored.name).chain(&renamed.departed).chain(&renamed.future_logs).collect()
 }
 
 /// The last run's recovery points above 0, sorted by partition.
-async fn recovery_points(dir: &Directory) -> Vec<(TopicPartition, i64)> {
+async fn recovery_points(dir: &Directory) -> Vec<(TopicPartition, Offset)> {
     if !dir.past.last_use.has_current_recovery_points(&dir.past.checkpoints) {
         return Vec::new();
     }
@@ -70,7 +74,7 @@ async fn recovery_points(dir: &Directory) -> Vec<(TopicPartition, i64)> {
     let all = dir.kafkas_offsets.of(OffsetFile { name: RECOVERY_POINT_FILE_NAME, without }).await;
     let all = all.inspect_err(|failure| tracing::warn!("{failure}. {without}")).unwrap_or_default();
     let mut points = Vec::from_iter(all.iter().map(|(name, point)| (name.clone(), *point)));
-    points.retain(|(_, point)| *point > 0);
+    points.retain(|(_, point)| *point > Offset::ZERO);
     points.sort_unstable();
     points
 }

@@ -17,6 +17,7 @@ use thalweg_engine_format::checkpoint;
 use thalweg_engine_format::checkpoint::PartitionCheckpoint;
 use thalweg_engine_format::format::names::{DirectoryStage, PartitionDirectory};
 use thalweg_engine_format::format::{meta_properties, topic_id};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_io::io::DirEntry;
@@ -131,10 +132,10 @@ impl Copy {
     }
 
     /// The sort key: the copy's number of moves, and its end offset.
-    fn age(&self) -> (u32, i64) {
+    fn age(&self) -> (u32, Offset) {
         match &self.arrival {
-            Arrival::Whole { arrived, .. } => (arrived.moves, arrived.synced.offset),
-            _ => (0, 0),
+            Arrival::Whole { arrived, .. } => (arrived.moves, arrived.synced.end()),
+            _ => (0, Offset::ZERO),
         }
     }
 }

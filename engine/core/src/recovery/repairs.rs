@@ -7,6 +7,7 @@
 
 use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::state::seed::{LogSeed, SegmentSeed};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{IoContext, IoFailure};
 use thalweg_engine_io::small_file::sync;
 use thalweg_engine_journal::segment_scan::SegmentScan;
@@ -25,7 +26,7 @@ pub(super) struct Repairs {
     /// Segments with the bytes that belong to the log.
     truncations: Vec<SegmentSeed>,
     /// Segments whose index files may be incomplete, because they date from before the segment was closed.
-    doubtful_indexes: Vec<i64>,
+    doubtful_indexes: Vec<Offset>,
 }
 
 impl Repairs {
@@ -39,27 +40,27 @@ impl Repairs {
     }
 
     /// Notes the segments from base offset `from` on that were rolled but not trimmed. They still have their preallocated space.
-    pub fn note_untrimmed(&mut self, seed: &LogSeed, found: &[SegmentSeed], from: i64) {
+    pub fn note_untrimmed(&mut self, seed: &LogSeed, found: &[SegmentSeed], from: Offset) {
         let is_longer = |segment: &SegmentSeed| {
-            found.iter().any(|found| found.base_offset == segment.base_offset && found.bytes > segment.bytes)
+            found.iter().any(|found| found.base() == segment.base() && found.bytes > segment.bytes)
         };
-        let closed = seed.segments.iter().filter(|segment| segment.base_offset != seed.active_base);
-        self.truncations.extend(closed.filter(|segment| segment.base_offset >= from && is_longer(segment)));
+        let closed = seed.segments.iter().filter(|segment| segment.base() != seed.active());
+        self.truncations.extend(closed.filter(|segment| segment.base() >= from && is_longer(segment)));
     }
 
     /// Marks the indexes that may be incomplete. An open segment may have part of its index in files. If it
     /// was closed since the checkpoint but not synced, only that part may survive, which makes its records
     /// look older than they are. `open` is the first such segment; None means that any may be.
-    pub fn note_doubtful_indexes(&mut self, seed: &LogSeed, open: Option<i64>, findings: &Findings) {
+    pub fn note_doubtful_indexes(&mut self, seed: &LogSeed, open: Option<Offset>, findings: &Findings) {
         // Skip empty segments, whose empty index shows that compaction removed everything.
-        let bases = seed.segments.iter().skip(1).map(|next| next.base_offset).chain([seed.active_base]);
+        let bases = seed.segments.iter().skip(1).map(|next| next.base()).chain([seed.active()]);
         let closed =
-            seed.segments.iter().zip(bases).filter(|(s, _)| s.base_offset != seed.active_base && s.bytes > 0);
+            seed.segments.iter().zip(bases).filter(|(s, _)| s.base() != seed.active() && s.bytes > 0);
         // The snapshot at a segment's end is written after its index, or by the clean shutdown that left the old index.
-        let is_doubtful = |&(base, next): &(i64, i64)| {
+        let is_doubtful = |&(base, next): &(Offset, Offset)| {
             open.is_none_or(|open| base == open || base > open && !findings.has_snapshot(next))
         };
-        let doubtful = closed.map(|(segment, next)| (segment.base_offset, next)).filter(is_doubtful);
+        let doubtful = closed.map(|(segment, next)| (segment.base(), next)).filter(is_doubtful);
         self.doubtful_indexes.extend(doubtful.map(|(base, _)| base));
     }
 
@@ -70,7 +71,7 @@ impl Repairs {
             return Ok(());
         }
         let seed = log.to_seed();
-        let is_last = |segment: &&SegmentSeed| segment.base_offset == seed.active_base;
+        let is_last = |segment: &&SegmentSeed| segment.base() == seed.active();
         let (Some(found), Some(&end)) = (found.iter().find(is_last), seed.segments.last().filter(is_last))
         else {
             return Ok(());
@@ -132,7 +133,7 @@ mod tests {
         repairs.note_untrimmed(
             &seed(),
             &segments(&[(0, 4096), (10, 4096), (20, 0), (30, 70), (40, 4096)]),
-            10,
+            Offset::new(10),
         );
         assert_eq!(repairs.truncations, segments(&[(10, 70)]));
     }
@@ -142,10 +143,10 @@ mod tests {
         let doubted = |open| {
             let mut repairs = Repairs::default();
             repairs.note_doubtful_indexes(&seed(), open, &Findings::default());
-            repairs.doubtful_indexes
+            repairs.doubtful_indexes.into_iter().map(Offset::get).collect::<Vec<_>>()
         };
         assert_eq!(
-            [doubted(None), doubted(Some(10)), doubted(Some(40))],
+            [doubted(None), doubted(Some(Offset::new(10))), doubted(Some(Offset::new(40)))],
             [vec![0, 10, 30], vec![10, 30], vec![]]
         );
     }

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use thalweg_engine_format::format::names::{FileKind, FileStage, SegmentFile, SegmentFileKind};
 use thalweg_engine_format::state::seed::LogSeed;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::io::DirEntry;
 use thalweg_engine_io::reactor::Io;
@@ -30,10 +31,10 @@ pub(super) async fn settle_replacements(
     }
     let of = |stage| staged.iter().filter(move |(file, _)| file.stage == stage);
     // A `.cleaned` file shows that its swap had not reached the commit point.
-    let undecided = of(FileStage::Cleaned).map(|(file, _)| file.base_offset).min().unwrap_or(i64::MAX);
+    let undecided = of(FileStage::Cleaned).map(|(file, _)| file.base()).min().unwrap_or(Offset::MAX);
     for (file, bytes) in of(FileStage::Swap).filter(|(file, _)| file.kind == SegmentFileKind::Log) {
-        if file.base_offset < undecided {
-            finish_replacement(io, path, &files, file.base_offset, *bytes).await?;
+        if file.base() < undecided {
+            finish_replacement(io, path, &files, file.base(), *bytes).await?;
         }
     }
     for (file, _) in of(FileStage::Cleaned).chain(of(FileStage::Swap)).chain(of(FileStage::Deleted)) {
@@ -49,10 +50,10 @@ async fn finish_replacement(
     io: &Io,
     path: &Path,
     files: &[DirEntry],
-    base_offset: i64,
+    base_offset: Offset,
     bytes: u64,
 ) -> Result<(), IoFailure> {
-    let swap = |kind| SegmentFile { base_offset, kind, stage: FileStage::Swap };
+    let swap = |kind| SegmentFile { base_offset: base_offset.get(), kind, stage: FileStage::Swap };
     let log = path.join(swap(SegmentFileKind::Log).file_name());
     let Some(end) = end_of_replacement(io, &log, base_offset, bytes).await? else {
         tracing::error!(
@@ -67,30 +68,30 @@ async fn finish_replacement(
         path.display()
     );
     for file in files.iter().filter_map(live) {
-        if base_offset < file.base_offset && file.base_offset < end {
+        if base_offset < file.base() && file.base() < end {
             unlink(io, &path.join(file.file_name())).await?;
         }
     }
     for kind in [SegmentFileKind::OffsetIndex, SegmentFileKind::TimeIndex] {
         let is_there = files.iter().any(|file| SegmentFile::parse(&file.name) == Some(swap(kind)));
-        let live = path.join(SegmentFile::live(base_offset, kind).file_name());
+        let live = path.join(SegmentFile::live(base_offset.get(), kind).file_name());
         if is_there {
             rename(io, &path.join(swap(kind).file_name()), &live).await?;
         }
     }
     sync(io, path).await?;
-    rename(io, &log, &FileKind::Log.path(path, base_offset)).await
+    rename(io, &log, &FileKind::Log.path_at(path, base_offset)).await
 }
 
 /// The offset after the last batch of a compacted segment. None if the segment is incomplete or corrupt.
 async fn end_of_replacement(
     io: &Io,
     log: &Path,
-    base_offset: i64,
+    base_offset: Offset,
     bytes: u64,
-) -> Result<Option<i64>, IoFailure> {
-    let mut scanned = LogSeed { end_offset: base_offset, ..LogSeed::default() };
+) -> Result<Option<Offset>, IoFailure> {
+    let mut scanned = LogSeed { end_offset: base_offset.get(), ..LogSeed::default() };
     let mut scan = SegmentScan::open_at(io, log, bytes).await?;
     scan.run(&mut scanned).await?;
-    Ok((scan.position == bytes).then_some(scanned.end_offset))
+    Ok((scan.position == bytes).then_some(scanned.end()))
 }

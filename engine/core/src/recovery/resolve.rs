@@ -16,6 +16,7 @@ use thalweg_engine_format::format::names::{
 };
 use thalweg_engine_format::format::{epoch_checkpoint, topic_id};
 use thalweg_engine_format::state::LogPosition;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{IoContext, IoFailure, ReadError, StartError};
 use thalweg_engine_io::id::{METADATA_TOPIC_ID, PartitionId, TopicPartition};
 use thalweg_engine_io::io::OpenMode;
@@ -84,7 +85,7 @@ pub struct HeldSide {
     held: Held,
     /// The end of the common records, and the offset at which the log has to end for the held batches to follow.
     synced: LogPosition,
-    follows: Option<i64>,
+    follows: Option<Offset>,
 }
 
 /// One change that was made to the files.
@@ -103,8 +104,9 @@ impl Dispute {
 
     /// Whether the held records cannot be served by themselves, because they only continue the metadata log.
     pub fn needs_directory(&self) -> bool {
-        let is_part =
-            |side: &HeldSide| side.obstacle.is_some() && side.common_end.is_none() && side.follows != Some(0);
+        let is_part = |side: &HeldSide| {
+            side.obstacle.is_some() && side.common_end.is_none() && side.follows != Some(Offset::ZERO)
+        };
         self.id.topic == METADATA_TOPIC_ID && self.held.first().is_some_and(is_part)
     }
 
@@ -116,8 +118,8 @@ impl Dispute {
 
 impl Records {
     fn add(&mut self, header: &BatchHeader) {
-        if header.last_offset >= self.offsets.end {
-            self.offsets.end = header.last_offset + 1;
+        if header.last_offset >= Offset::new(self.offsets.end) {
+            self.offsets.end = header.last_offset.next().get();
             self.last_timestamp_ms = Some(header.max_timestamp).filter(|timestamp| *timestamp >= 0);
         }
     }
@@ -162,12 +164,13 @@ pub async fn inspect(io: &Io, dirs: &[PathBuf]) -> Result<Inspection, StartError
 }
 
 async fn records_of(segments: &Segments) -> Result<Records, IoFailure> {
-    let base_offsets = || segments.on_disk.iter().map(|segment| segment.base_offset);
-    let offsets = base_offsets().next().unwrap_or(0)..base_offsets().next_back().unwrap_or(0);
-    let mut records = Records { offsets, ..Records::default() };
+    let base_offsets = || segments.on_disk.iter().map(|segment| segment.base());
+    let offsets =
+        base_offsets().next().unwrap_or(Offset::ZERO)..base_offsets().next_back().unwrap_or(Offset::ZERO);
+    let mut records = Records { offsets: Offset::bare(offsets), ..Records::default() };
     let Some((last, earlier)) = segments.on_disk.split_last() else { return Ok(records) };
     let mut scan = segments.open(last, 0).await?;
-    while let Some(header) = scan.next_batch(records.offsets.end).await? {
+    while let Some(header) = scan.next_batch(Offset::new(records.offsets.end)).await? {
         records.add(&header);
         scan.position += header.total_bytes as u64;
     }
@@ -210,8 +213,8 @@ async fn held_sides(
 impl HeldSide {
     async fn describe(&mut self, io: &Io, segments: Option<&Segments>) -> Result<Stored, ReadError> {
         let (stored, batches) = self.held.read(io).await?;
-        let start = batches.first.map_or(stored.synced.offset, |first| first.base_offset);
-        let mut records = Records { offsets: start..start, ..Records::default() };
+        let start = batches.first.map_or(stored.synced.end(), |first| first.base_offset);
+        let mut records = Records { offsets: start.get()..start.get(), ..Records::default() };
         let mut file = HeldFile::open(io, &self.path, self.held.id).await?;
         while let Some(part) = file.batches.next().await? {
             for (batch, _) in part.stored_batches() {
@@ -226,9 +229,10 @@ impl HeldSide {
                 segments.compare(&Claim::new(&stored, batches, Trust::Unclean)).await?;
             self.obstacle = (!fit.allows_replay()).then(|| fit.to_string());
             let is_continued =
-                matches!(fit, Fit::Diverged { .. }) && self.follows == Some(stored.synced.offset);
-            self.common_end =
-                Some(stored.synced.offset).filter(|end| is_anchored && is_continued && *end > 0);
+                matches!(fit, Fit::Diverged { .. }) && self.follows == Some(stored.synced.end());
+            self.common_end = Some(stored.synced.end())
+                .filter(|end| is_anchored && is_continued && *end > Offset::ZERO)
+                .map(Offset::get);
         }
         Ok(stored)
     }
@@ -365,14 +369,14 @@ impl Changes<'_> {
         log_dir: &Path,
         name: &TopicPartition,
         id: PartitionId,
-        offset: i64,
+        offset: Offset,
     ) -> Result<(), IoFailure> {
         let directory = log_dir.join(name.to_string());
         self.io.make_dir(&directory).await.context("create directory", &directory)?;
         if id.topic != topic_id::from_name(&name.topic) {
             mark_with_id(self.io, &directory, id.topic).await?;
         }
-        write_synced(self.io, &FileKind::Log.path(&directory, offset), Bytes::new()).await?;
+        write_synced(self.io, &FileKind::Log.path_at(&directory, offset), Bytes::new()).await?;
         sync(self.io, &directory).await?;
         self.done.push(Change::Created(directory));
         sync(self.io, log_dir).await
@@ -390,8 +394,8 @@ impl Changes<'_> {
             (FileKind::Log.path(directory, end.segment), directory.join("thalweg.prefix.tmp"));
         copy_prefix(self.io, &segment, &copy, end.position).await?;
         let is_later = |file: SegmentFile| match file.kind {
-            SegmentFileKind::ProducerSnapshot => file.base_offset > end.offset,
-            _ => file.base_offset >= end.segment,
+            SegmentFileKind::ProducerSnapshot => file.base() > end.end(),
+            _ => file.base() >= end.base(),
         };
         let mut names: Vec<String> = list(self.io, directory)?.into_iter().map(|entry| entry.name).collect();
         names.retain(|name| {

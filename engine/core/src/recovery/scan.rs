@@ -9,6 +9,7 @@ use std::path::Path;
 use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::state::seed::{LogSeed, SegmentSeed};
 use thalweg_engine_format::state::{Anchor, LogPosition, Producers};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{Corruption, IoContext, IoFailure};
 use thalweg_engine_io::io::{OpenMode, PAGE_BYTES};
 use thalweg_engine_io::reactor::Io;
@@ -33,17 +34,17 @@ pub(super) enum TrailingBytes {
 
 /// The latest batch that was seen in a partition's segments, with its segment.
 #[derive(Clone, Copy, Default)]
-pub(super) struct LastBatch(Option<(i64, Anchor)>);
+pub(super) struct LastBatch(Option<(Offset, Anchor)>);
 
 impl LastBatch {
-    pub fn note(&mut self, segment: i64, anchor: Option<Anchor>) {
+    pub fn note(&mut self, segment: Offset, anchor: Option<Anchor>) {
         self.0 = anchor.map(|anchor| (segment, anchor)).or(self.0);
     }
 
     /// The anchor for a checkpoint at `synced`. A batch of another segment, or one that the log has not kept, is none.
     pub fn anchor_for(self, synced: LogPosition) -> Option<Anchor> {
         let (segment, anchor) = self.0?;
-        (segment == synced.segment && anchor.position < synced.position).then_some(anchor)
+        (segment == synced.base() && anchor.position < synced.position).then_some(anchor)
     }
 }
 
@@ -56,14 +57,14 @@ pub(super) async fn scan_from(
     trailing: TrailingBytes,
     last_batch: &mut LastBatch,
 ) -> Result<(), IoFailure> {
-    seed.segments = on_disk.iter().copied().filter(|segment| segment.base_offset < from.segment).collect();
+    seed.segments = on_disk.iter().copied().filter(|segment| segment.base() < from.base()).collect();
     seed.end_offset = from.offset;
     seed.active_base = from.segment;
     seed.transactions.truncate_to(from.offset);
     let is_kafkas = matches!(trailing, TrailingBytes::Kafkas | TrailingBytes::Nothing);
     let mut is_closed = false;
-    for segment in on_disk.iter().filter(|segment| segment.base_offset >= from.segment) {
-        if segment.base_offset < seed.end_offset && segment.base_offset != from.segment {
+    for segment in on_disk.iter().filter(|segment| segment.base() >= from.base()) {
+        if segment.base() < seed.end() && segment.base() != from.base() {
             if is_kafkas {
                 // Skip a segment that was restored externally, after its offsets were merged into the previous one.
                 continue;
@@ -72,7 +73,7 @@ pub(super) async fn scan_from(
             // is a leftover from before. The journal replay continues where that recovery stopped.
             break;
         }
-        if segment.base_offset > seed.end_offset && segment.base_offset != from.segment {
+        if segment.base() > seed.end() && segment.base() != from.base() {
             if !is_closed || trailing == TrailingBytes::Leading {
                 break;
             }
@@ -83,13 +84,13 @@ pub(super) async fn scan_from(
             seed.producers = Producers::default();
         }
         let mut scan = SegmentScan::open(io, &seed.directory, segment).await?;
-        scan.position = if segment.base_offset == from.segment { from.position } else { 0 };
+        scan.position = if segment.base() == from.base() { from.position } else { 0 };
         scan.is_gapless = trailing == TrailingBytes::Leading;
         scan.run(seed).await?;
         while is_kafkas && scan.skip_damaged(seed, trailing == TrailingBytes::Nothing).await? {
             scan.run(seed).await?;
         }
-        last_batch.note(segment.base_offset, scan.last);
+        last_batch.note(segment.base(), scan.last);
         let is_explained = scan.position == segment.bytes || scan.rest_is_zero().await?;
         let is_last = on_disk.last() == Some(segment);
         if is_kafkas && !is_explained && !is_last {
@@ -123,12 +124,12 @@ pub(super) async fn scan_from(
 /// Syncs the scanned segments. After a process crash their data may be only in the page cache, and from
 /// now on no journal has it.
 pub(super) async fn sync_scanned(io: &Io, seed: &LogSeed) -> Result<(), IoFailure> {
-    sync_scanned_from(io, seed, i64::MIN).await
+    sync_scanned_from(io, seed, Offset::MIN).await
 }
 
 /// As `sync_scanned`, for the segments from `base_offset` on.
-pub(super) async fn sync_scanned_from(io: &Io, seed: &LogSeed, base_offset: i64) -> Result<(), IoFailure> {
-    for segment in seed.segments.iter().filter(|segment| segment.base_offset >= base_offset) {
+pub(super) async fn sync_scanned_from(io: &Io, seed: &LogSeed, base_offset: Offset) -> Result<(), IoFailure> {
+    for segment in seed.segments.iter().filter(|segment| segment.base() >= base_offset) {
         let path = FileKind::Log.path(&seed.directory, segment.base_offset);
         let file = io.open(&path, OpenMode::Direct).await.context("open", &path)?;
         file.sync().await.context("sync", &path)?;
@@ -154,10 +155,10 @@ fn unexplained(seed: &LogSeed, segment: &SegmentSeed, position: u64) -> Corrupti
          discard them, truncate the file (truncate -s {position})",
         segment.bytes - position
     );
-    corruption(&path, position, seed.end_offset, what)
+    corruption(&path, position, seed.end(), what)
 }
 
 /// Builds a [`Corruption`].
-pub(super) fn corruption(path: &Path, position: u64, offset: i64, what: String) -> Corruption {
-    Corruption { path: path.to_path_buf(), position, offset, what }
+pub(super) fn corruption(path: &Path, position: u64, offset: Offset, what: String) -> Corruption {
+    Corruption { path: path.to_path_buf(), position, offset: offset.get(), what }
 }

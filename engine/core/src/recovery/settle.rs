@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::state::seed::{SegmentSeed, Unflushed};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::small_file::{sync, unlink};
 use thalweg_engine_journal::segment_scan::SegmentScan;
@@ -41,8 +42,8 @@ pub(super) async fn settle(
         let (log, notes) = (open.log(), open.notes());
         remove_leftovers(dir, log, &notes.found).await?;
         // A crash has interrupted a truncation, or an index has survived records that were not synced.
-        if notes.last_indexed_abort.is_some_and(|last| last >= log.end()) {
-            TransactionIndexes::of(log).trim(log.end()).await?;
+        if notes.last_indexed_abort.is_some_and(|last| last >= log.offsets().end()) {
+            TransactionIndexes::of(log).trim(log.offsets().end()).await?;
         }
         notes.repairs.apply(dir, log).await?;
     }
@@ -115,15 +116,15 @@ async fn remove_leftovers(dir: &Directory, log: &Log, found: &[SegmentSeed]) -> 
         "a leftover segment of {} may have the only durable copy of a record",
         log.name()
     );
-    let kept: Vec<i64> = log.to_seed().segments.iter().map(|segment| segment.base_offset).collect();
+    let kept: Vec<Offset> = log.to_seed().segments.iter().map(|segment| segment.base()).collect();
 
     let mut removed = false;
-    for segment in found.iter().filter(|segment| !kept.contains(&segment.base_offset)) {
-        let base_offset = segment.base_offset;
+    for segment in found.iter().filter(|segment| !kept.contains(&segment.base())) {
+        let base_offset = segment.base();
         let is_kept = dir.past.is_distrusted()
-            || base_offset >= log.end()
+            || base_offset >= log.offsets().end()
                 && !SegmentScan::open(&dir.io, &log.directory(), segment).await?.rest_is_zero().await?;
-        let path = FileKind::Log.path(&log.directory(), base_offset);
+        let path = FileKind::Log.path_at(&log.directory(), base_offset);
         if is_kept {
             dir.keep_as_torn(&path).await?;
         } else {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use thalweg_engine_format::checkpoint;
 use thalweg_engine_format::format::clean_shutdown::FILE_NAME as CLEAN_MARK;
 use thalweg_engine_format::format::names::{FileKind, SegmentFileKind};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::io::DirEntry;
 use thalweg_engine_io::reactor::Io;
@@ -55,16 +56,16 @@ impl StaleFiles {
     /// Adds a partition's stray producer snapshots, like Kafka's `removeStraySnapshots`. A snapshot is needed
     /// at the base of each segment, and at the log end of the last clean shutdown. Those in the `remote` part
     /// stay too, because a missing segment that is put back is not served without its snapshot.
-    pub fn add_stray_snapshots(&mut self, partition: &Partition, remote: Option<RangeInclusive<i64>>) {
+    pub fn add_stray_snapshots(&mut self, partition: &Partition, remote: Option<RangeInclusive<Offset>>) {
         let Partition { path, files, on_disk, .. } = partition;
-        let snapshot = |file: &DirEntry| SegmentFileKind::ProducerSnapshot.live_offset(&file.name);
-        let mut offsets: Vec<i64> = files.iter().filter_map(snapshot).collect();
+        let snapshot = |file: &DirEntry| SegmentFileKind::ProducerSnapshot.live_base(&file.name);
+        let mut offsets: Vec<Offset> = files.iter().filter_map(snapshot).collect();
         offsets.sort_unstable();
         offsets.pop();
-        offsets.retain(|offset| on_disk.binary_search_by_key(offset, |segment| segment.base_offset).is_err());
+        offsets.retain(|offset| on_disk.binary_search_by_key(offset, |segment| segment.base()).is_err());
         offsets.retain(|offset| !remote.as_ref().is_some_and(|remote| remote.contains(offset)));
 
-        self.0.extend(offsets.into_iter().map(|offset| FileKind::Snapshot.path(path, offset)));
+        self.0.extend(offsets.into_iter().map(|offset| FileKind::Snapshot.path_at(path, offset)));
     }
 
     /// The new base checkpoint must be durable. The caller syncs the log directory.

@@ -27,19 +27,19 @@ use crate::canary::Canary;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Batches {
     /// Each batch's base offset and CRC; sorted once all are added.
-    sorted: Vec<(i64, u32)>,
+    sorted: Vec<(Offset, u32)>,
     /// The base offsets of the batches whose payload a crash has torn. Their entries still identify the log.
-    torn: BTreeSet<i64>,
+    torn: BTreeSet<Offset>,
     pub first: Option<FirstBatch>,
     /// The offset after the last batch.
-    pub end: i64,
+    pub end: Offset,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FirstBatch {
-    pub base_offset: i64,
+    pub base_offset: Offset,
     /// The log end offset that this batch continues: its base offset minus any gap.
-    pub follows: i64,
+    pub follows: Offset,
     /// The lane and sequence of the batch's commit, if that is not proven durable. A crash may then explain
     /// missing earlier batches.
     pub unattested: Option<(Lane, Sequence)>,
@@ -60,7 +60,7 @@ impl Batches {
         self.first.is_some_and(|first| !matches!(first.unattested, Some((Lane::Cached, _))))
     }
 
-    fn add(&mut self, first: FirstBatch, last_offset: i64, crc: u32) {
+    fn add(&mut self, first: FirstBatch, last_offset: Offset, crc: u32) {
         self.sorted.push((first.base_offset, crc));
         self.end = self.end.max(last_offset + 1);
         if self.first.is_none_or(|known| first.base_offset < known.base_offset) {
@@ -74,7 +74,7 @@ impl Batches {
         let read = async {
             while let Some(part) = reader.next().await? {
                 for (batch, gap) in
-                    part.stored_batches().filter(|(batch, _)| Offset::new(batch.header.last_offset) >= floor)
+                    part.stored_batches().filter(|(batch, _)| batch.header.last_offset >= floor)
                 {
                     let BatchHeader { base_offset, last_offset, crc, .. } = batch.header;
                     let follows = base_offset - i64::from(gap);
@@ -90,20 +90,20 @@ impl Batches {
         outcome
     }
 
-    pub fn count_below(&self, offset: i64) -> usize {
+    pub fn count_below(&self, offset: Offset) -> usize {
         self.sorted.partition_point(|(base_offset, _)| *base_offset < offset)
     }
 
-    pub fn has(&self, base_offset: i64, crc: u32) -> bool {
+    pub fn has(&self, base_offset: Offset, crc: u32) -> bool {
         self.sorted.binary_search(&(base_offset, crc)).is_ok()
     }
 
-    pub fn is_torn(&self, base_offset: i64) -> bool {
+    pub fn is_torn(&self, base_offset: Offset) -> bool {
         self.torn.contains(&base_offset)
     }
 
     /// Each batch's base offset and CRC, sorted.
-    pub fn sorted(&self) -> &[(i64, u32)] {
+    pub fn sorted(&self) -> &[(Offset, u32)] {
         &self.sorted
     }
 
@@ -114,9 +114,9 @@ impl Batches {
     }
 
     /// The first offset at which `self` and `other` have different batches.
-    pub fn diverges_from(&self, other: &Batches) -> Option<i64> {
+    pub fn diverges_from(&self, other: &Batches) -> Option<Offset> {
         let covered = other.first?.base_offset..other.end;
-        let differs = |(base_offset, crc): &&(i64, u32)| {
+        let differs = |(base_offset, crc): &&(Offset, u32)| {
             covered.contains(base_offset) && !other.has(*base_offset, *crc)
         };
         self.sorted.iter().find(differs).map(|(base_offset, _)| *base_offset)
@@ -139,7 +139,7 @@ impl Floor {
     }
 
     pub fn admits(&self, entry: &EntryHeader, lane: Lane, sequence: Sequence) -> bool {
-        Offset::new(entry.last_offset()) >= self.offset && sequence >= self.sequences[lane.index()]
+        entry.last() >= self.offset && sequence >= self.sequences[lane.index()]
     }
 }
 
@@ -207,11 +207,14 @@ impl Survey {
                 };
                 for entry in entries.iter().filter(is_admitted) {
                     let (base_offset, unattested) = (entry.base_offset, Some((lane, sequence)));
-                    let first =
-                        FirstBatch { base_offset, follows: base_offset - i64::from(entry.gap), unattested };
+                    let first = FirstBatch {
+                        base_offset: Offset::new(base_offset),
+                        follows: Offset::new(base_offset - i64::from(entry.gap)),
+                        unattested,
+                    };
                     found.borrow_mut().entry(entry.partition).or_default().add(
                         first,
-                        entry.last_offset(),
+                        entry.last(),
                         entry.batch_crc,
                     );
                 }
@@ -285,9 +288,9 @@ impl Survey {
                     if (is_void || check_payload(&entry, &bytes[range]).is_err())
                         && !Canary::TornBatchCountsAsCopy.is_active()
                         && let Some(batches) = self.batches.get_mut(&entry.partition)
-                        && batches.has(entry.base_offset, entry.batch_crc)
+                        && batches.has(entry.base(), entry.batch_crc)
                     {
-                        batches.torn.insert(entry.base_offset);
+                        batches.torn.insert(entry.base());
                     }
                 }
             }

@@ -4,6 +4,7 @@
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
 
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::StartError;
 use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_io::io::DirEntry;
@@ -40,7 +41,7 @@ pub(super) struct Surroundings<'a> {
     pub is_tiered: bool,
     pub held: HeldFiles,
     /// The synced offsets of the partitions whose directories were removed externally.
-    pub written_elsewhere: HashMap<PartitionId, i64>,
+    pub written_elsewhere: HashMap<PartitionId, Offset>,
 }
 
 impl Surveyed {

@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 
 use thalweg_engine_format::format::names::{DirectoryStage, PartitionDirectory};
 use thalweg_engine_format::format::topic_id;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::StartError;
 use thalweg_engine_io::id::{METADATA_TOPIC_ID, PartitionId};
 use thalweg_engine_io::io::DirEntry;
@@ -204,7 +205,7 @@ async fn checkpointed_ids(
 /// Whether the directory has the checkpoint's anchor batch, or is empty and the checkpoint agrees.
 async fn is_log_of(io: &Io, directory: &Path, stored: &Stored) -> bool {
     let on_disk = segments_on_disk(&list(io, directory).unwrap_or_default());
-    let Some(segment) = on_disk.iter().find(|it| it.base_offset == stored.synced.segment) else {
+    let Some(segment) = on_disk.iter().find(|it| it.base() == stored.synced.base()) else {
         return false;
     };
     let Some(anchor) = stored.identity.anchor else {
@@ -212,7 +213,7 @@ async fn is_log_of(io: &Io, directory: &Path, stored: &Stored) -> bool {
     };
     let Ok(mut scan) = SegmentScan::open(io, directory, segment).await else { return false };
     scan.position = anchor.position;
-    matches!(scan.next_header(anchor.base_offset).await, Ok(Some(header)) if header.crc == anchor.crc)
+    matches!(scan.next_header(Offset::new(anchor.base_offset)).await, Ok(Some(header)) if header.crc == anchor.crc)
 }
 
 /// The common id of a topic's partitions, only some of which may store one. None if they belong to different topics.

@@ -10,6 +10,7 @@ use thalweg_engine_format::checkpoint::BASE_NAME;
 use thalweg_engine_format::format::meta_properties::MetaVersion;
 use thalweg_engine_format::format::names::{DirectoryStage, PartitionDirectory, SegmentFile};
 use thalweg_engine_format::format::{clean_shutdown, meta_properties};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::id::{PartitionId, TopicPartition};
 use thalweg_engine_journal::handover::{GUARD_NAMES, KRAFT_MARK_NAME};
 use thalweg_engine_journal::journal::JournalFileId;
@@ -119,17 +120,17 @@ impl LogDir {
         {
             let path = self.path.join(name.to_string());
             let stored =
-                self.checkpoints.partitions.get(name).map(|stored| (stored.log_start, stored.synced.offset));
+                self.checkpoints.partitions.get(name).map(|stored| (stored.log_start, stored.synced.end()));
             let (start, end) = stored.unwrap_or((
-                self.offsets.log_start(name).unwrap_or(0),
-                self.offsets.recovery_point(name).unwrap_or(0),
+                self.offsets.log_start(name).unwrap_or(Offset::ZERO).get(),
+                self.offsets.recovery_point(name).unwrap_or(Offset::ZERO),
             ));
             if self.checkpoints.is_crash() {
                 let what = "the last checkpoint has this partition. Unless it was deleted or moved since, its directory is missing";
                 report.repairable(&path, what);
             } else {
                 let what = "the partition's directory is missing. If it was moved, verify all log directories together";
-                report.records(Severity::Damaged, &path, (start, Some(end)), what);
+                report.records(Severity::Damaged, &path, (Offset::new(start), Some(end)), what);
             }
         }
     }

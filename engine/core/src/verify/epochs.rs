@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use thalweg_engine_format::state::EpochHistory;
+use thalweg_engine_format::unit::Offset;
 
 use super::report::{Report, Severity};
 use super::segment::Batch;
@@ -19,7 +20,7 @@ pub(super) struct Epochs {
 
 struct Mismatch {
     segment: PathBuf,
-    offsets: Range<i64>,
+    offsets: Range<Offset>,
     found: i32,
     expected: i32,
 }
@@ -35,7 +36,7 @@ impl Epochs {
     pub fn push(&mut self, batch: &Batch, segment: &Path) {
         let (offset, found) = (batch.header.base_offset, batch.header.leader_epoch);
         let previous = std::mem::replace(&mut self.previous, found);
-        let Some(expected) = self.history.exactly_at(offset) else { return };
+        let Some(expected) = self.history.exactly_at(offset.get()) else { return };
         if batch.header.format < thalweg_protocol::batch::MAGIC {
             return;
         }

@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use super::report::{Report, Severity};
+use thalweg_engine_format::unit::Offset;
 
 /// Whether a log is known to be compacted.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -19,7 +20,7 @@ pub(super) enum Compaction {
 pub(super) struct Gap {
     /// The segment that has the next batch.
     pub segment: PathBuf,
-    pub offsets: Range<i64>,
+    pub offsets: Range<Offset>,
     /// Whether the gap ends at a segment's base offset, as it does if the previous segment is missing.
     pub is_between_segments: bool,
     /// Whether compaction is ruled out as the cause.
@@ -76,8 +77,8 @@ impl Gaps {
 
 /// Whether a gap is too wide for a lost segment. A follower starts a new segment after a compaction gap that
 /// none can span.
-pub(super) fn is_wide(gap: &Range<i64>) -> bool {
-    gap.end.saturating_sub(gap.start) > 1 << 30
+pub(super) fn is_wide(gap: &Range<Offset>) -> bool {
+    gap.end.saturating_sub(1 << 30) > gap.start
 }
 
 fn report_missing(gap: &Gap, report: &mut Report<'_>) {

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use thalweg_engine_format::format::names::SegmentFileKind;
 use thalweg_engine_format::format::names::SegmentFileKind::OffsetIndex;
 use thalweg_engine_format::format::{index, time_index};
+use thalweg_engine_format::unit::Offset;
 use thalweg_protocol::batch::MAGIC;
 
 use super::segment::Batch;
@@ -81,12 +82,12 @@ enum Kind {
 /// The check of one index file. Only its first fault is reported.
 pub(super) struct Index {
     pub path: PathBuf,
-    base_offset: i64,
+    base_offset: Offset,
     state: Result<Kind, Fault>,
 }
 
 impl Index {
-    pub fn open(path: &Path, base_offset: i64, file: SegmentFileKind) -> Index {
+    pub fn open(path: &Path, base_offset: Offset, file: SegmentFileKind) -> Index {
         let kind = |source| match file {
             OffsetIndex => Kind::Offset { entries: Entries { source, position: 0 }, is_placed: false },
             _ => Kind::Time { entries: Entries { source, position: 0 }, indexed: -1, largest: -1 },
@@ -131,7 +132,7 @@ impl Index {
 fn check_offsets(
     entries: &mut Entries<8>,
     is_placed: &mut bool,
-    base_offset: i64,
+    base_offset: Offset,
     batch: &Batch,
 ) -> Result<(), Fault> {
     let Some([a, b, c, d, position @ ..]) = entries.peek()? else { return Ok(()) };
@@ -160,7 +161,7 @@ fn check_times(
     entries: &mut Entries<12>,
     indexed: &mut i64,
     largest: i64,
-    base_offset: i64,
+    base_offset: Offset,
     batch: &Batch,
 ) -> Result<(), Fault> {
     while let Some([timestamp @ .., a, b, c, d]) = entries.peek()? {

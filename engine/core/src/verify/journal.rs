@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use thalweg_engine_format::checkpoint::{BASE_NAME, PartitionCheckpoint};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::id::{PartitionId, ShardId, TopicPartition};
 use thalweg_engine_io::io::PAGE_BYTES;
 use thalweg_engine_journal::journal::commit::{CommitHeader, EntryHeader};
@@ -28,7 +29,7 @@ use super::spill::{Chain, open_held};
 #[derive(Clone, Default)]
 pub(super) struct Journaled {
     /// The offset ranges, each with whether its first batch is proven to have been durable.
-    ranges: Vec<(Range<i64>, bool)>,
+    ranges: Vec<(Range<Offset>, bool)>,
 }
 
 impl Journaled {
@@ -36,20 +37,20 @@ impl Journaled {
         let offsets =
             entry.base_offset.saturating_sub(entry.gap.into())..entry.last_offset().saturating_add(1);
         match self.ranges.last_mut() {
-            Some((last, _)) if last.end == offsets.start => last.end = offsets.end,
-            _ => self.ranges.push((offsets, is_attested)),
+            Some((last, _)) if last.end == Offset::new(offsets.start) => last.end = Offset::new(offsets.end),
+            _ => self.ranges.push((Offset::range(offsets), is_attested)),
         }
     }
 
     /// The log end offset after a replay onto a log that ends at `end`.
-    pub fn replayed_end(&self, end: i64) -> i64 {
+    pub fn replayed_end(&self, end: Offset) -> Offset {
         self.ranges
             .iter()
             .fold(end, |end, (range, _)| if range.start <= end { end.max(range.end) } else { end })
     }
 
     /// The offset of the first durable batch that leaves a gap after a log that ends at `end`.
-    pub fn attested_after(&self, end: i64) -> Option<i64> {
+    pub fn attested_after(&self, end: Offset) -> Option<Offset> {
         self.ranges
             .iter()
             .find(|(range, is_attested)| *is_attested && range.start > end)
@@ -86,8 +87,14 @@ impl<'a> Journals<'a> {
             for spill in dir.entries(SpillFileId::parse).filter(|it| it.generation == base.generation) {
                 let path = dir.path.join(spill.file_name());
                 let chain = Source::open(&path).map(|source| Chain::new(source, base.journal, 0));
-                let read = chain
-                    .and_then(|chain| journals.chain(chain, &path, (spill.start, Some(spill.end)), report));
+                let read = chain.and_then(|chain| {
+                    journals.chain(
+                        chain,
+                        &path,
+                        (Offset::new(spill.start), Some(Offset::new(spill.end))),
+                        report,
+                    )
+                });
                 report.read(&path, read);
             }
         }
@@ -237,8 +244,8 @@ impl<'a> Journals<'a> {
                 commit.position + range.start as u64,
                 fault.why
             );
-            let offsets = (entry.base_offset, Some(entry.last_offset().saturating_add(1)));
-            if stored.is_some_and(|stored| entry.last_offset() < stored.synced.offset) {
+            let offsets = (entry.base(), Some(entry.last().saturating_add(1)));
+            if stored.is_some_and(|stored| entry.last() < stored.synced.end()) {
                 report.repairable(path, format!("{what}. The segments have it already"));
             } else if is_attested || fault.is_bit_flip {
                 report.records(Severity::Damaged, path, offsets, what);
@@ -257,7 +264,7 @@ impl<'a> Journals<'a> {
         &mut self,
         mut chain: Chain,
         path: &Path,
-        offsets: (i64, Option<i64>),
+        offsets: (Offset, Option<Offset>),
         report: &mut Report<'_>,
     ) -> io::Result<()> {
         let (mut end, expected_end) = offsets;
@@ -265,7 +272,10 @@ impl<'a> Journals<'a> {
             match chain.next()? {
                 Ok(Some(commit)) => {
                     self.payloads(&mut chain.source, path, &commit, None, true, report)?;
-                    end = commit.entries.last().map_or(end, |(last, _)| last.last_offset().saturating_add(1));
+                    end = commit
+                        .entries
+                        .last()
+                        .map_or(end, |(last, _)| Offset::new(last.last_offset().saturating_add(1)));
                 }
                 Ok(None) if expected_end.is_none_or(|expected| end >= expected) => return Ok(()),
                 Ok(None) => break "the file ends early".to_owned(),
@@ -288,7 +298,7 @@ impl<'a> Journals<'a> {
         let Some((head, chain)) = open_held(&path, report)? else { return Ok(()) };
         let Some(stored) = head.partitions.first() else { return Ok(()) };
         // Track its batches separately, because they do not continue the partition's current log.
-        Journals::empty(self.dir).chain(chain, &path, (stored.synced.offset, None), report)?;
+        Journals::empty(self.dir).chain(chain, &path, (stored.synced.end(), None), report)?;
         let name =
             if stored.name.topic.is_empty() { id.partition.to_string() } else { stored.name.to_string() };
         if id.is_aside {
@@ -302,7 +312,7 @@ impl<'a> Journals<'a> {
             let what = format!(
                 "{name} is offline, because its directory is missing. Put it back, or run `thalweg recover`"
             );
-            report.records(Severity::Damaged, &path, (stored.log_start, Some(stored.synced.offset)), what);
+            report.records(Severity::Damaged, &path, (stored.start(), Some(stored.synced.end())), what);
         }
         Ok(())
     }

@@ -8,6 +8,7 @@ use thalweg_engine_format::format::offset_checkpoint;
 use thalweg_engine_format::format::offset_checkpoint::{
     CLEANER_FILE_NAME, LOG_START_FILE_NAME, PartitionOffset, RECOVERY_POINT_FILE_NAME,
 };
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::id::TopicPartition;
 
 use super::report::Report;
@@ -17,7 +18,7 @@ const DELETE: &str = "No record is damaged. Delete the file";
 
 pub(super) struct Offsets {
     dir: PathBuf,
-    files: BTreeMap<&'static str, BTreeMap<TopicPartition, i64>>,
+    files: BTreeMap<&'static str, BTreeMap<TopicPartition, Offset>>,
     /// Whether a clean shutdown wrote the files. Otherwise they may be out of date.
     are_final: bool,
 }
@@ -38,15 +39,15 @@ impl Offsets {
         Offsets { dir: dir.to_owned(), files, are_final }
     }
 
-    fn get(&self, file: &str, name: &TopicPartition) -> Option<i64> {
+    fn get(&self, file: &str, name: &TopicPartition) -> Option<Offset> {
         self.files.get(file)?.get(name).copied()
     }
 
-    pub fn recovery_point(&self, name: &TopicPartition) -> Option<i64> {
+    pub fn recovery_point(&self, name: &TopicPartition) -> Option<Offset> {
         self.get(RECOVERY_POINT_FILE_NAME, name)
     }
 
-    pub fn log_start(&self, name: &TopicPartition) -> Option<i64> {
+    pub fn log_start(&self, name: &TopicPartition) -> Option<Offset> {
         self.get(LOG_START_FILE_NAME, name)
     }
 
@@ -68,7 +69,7 @@ impl Offsets {
     pub fn check(
         &self,
         name: &TopicPartition,
-        end: i64,
+        end: Offset,
         stored: Option<&PartitionCheckpoint>,
         report: &mut Report<'_>,
     ) {
@@ -76,7 +77,7 @@ impl Offsets {
             let Some(offset) = self.get(file, name) else { continue };
             let exact = stored.and_then(|stored| match *file {
                 RECOVERY_POINT_FILE_NAME => Some(end),
-                LOG_START_FILE_NAME => Some(stored.remote_start().unwrap_or(stored.log_start)),
+                LOG_START_FILE_NAME => Some(Offset::new(stored.remote_start().unwrap_or(stored.log_start))),
                 _ => None,
             });
             let what = match exact {

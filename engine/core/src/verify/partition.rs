@@ -8,6 +8,7 @@ use thalweg_engine_format::format::names::{FileKind, FileStage, SegmentFile, Seg
 use thalweg_engine_format::format::offset_checkpoint::RECOVERY_POINT_FILE_NAME;
 use thalweg_engine_format::format::{Malformed, epoch_checkpoint, partition_metadata, snapshot, topic_id};
 use thalweg_engine_format::state::{EpochHistory, EpochStart};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::id::{PartitionId, TopicPartition};
 use thalweg_engine_log::log::relocation::ARRIVAL_NAME;
 use uuid::Uuid;
@@ -113,7 +114,7 @@ impl<'a> Partition<'a> {
         let segments = self.segments(expected.log_start, report);
         let first = segments.first().map(|(base_offset, _)| *base_offset);
         let first =
-            first.or(self.stored.as_ref().map(|stored| stored.synced.segment)).unwrap_or(expected.log_start);
+            first.or(self.stored.as_ref().map(|stored| stored.synced.base())).unwrap_or(expected.log_start);
         self.check_start(first, report);
         expected.log_start = expected.log_start.max(first);
         let epochs = self.epochs(report);
@@ -132,7 +133,7 @@ impl<'a> Partition<'a> {
         };
         for (at, (base_offset, path)) in segments.iter().enumerate() {
             let next_offset = segments.get(at + 1).map(|(next, _)| *next);
-            let is_synced = next_offset.unwrap_or(i64::MAX - 1) < expected.unsynced_from;
+            let is_synced = next_offset.unwrap_or(Offset::MAX - 1) < expected.unsynced_from;
             let indexes = self.indexes(*base_offset, path, is_synced, walk.report);
             walk.segment(Segment { path: path.clone(), base_offset: *base_offset, next_offset, indexes });
             if walk.is_torn {
@@ -143,22 +144,22 @@ impl<'a> Partition<'a> {
         let end = self.finish(walk, last);
         self.check_snapshots(report);
         if report.summary.damaged == damaged_before && !self.dir.checkpoints.is_crash() {
-            let stored = self.stored.as_ref().filter(|stored| stored.synced.offset == end);
+            let stored = self.stored.as_ref().filter(|stored| stored.synced.end() == end);
             self.dir.offsets.check(&self.name, end, stored, report);
         }
     }
 
     /// Finishes the checks of the log's batches, and returns the log end offset.
-    fn finish(&self, walk: Walk<'_, '_>, last_segment: &Path) -> i64 {
+    fn finish(&self, walk: Walk<'_, '_>, last_segment: &Path) -> Offset {
         let Walk { expected, report, mut transactions, epochs, gaps, mut end, is_lost, .. } = walk;
         epochs.finish(report);
         gaps.finish(report);
         // The active segment has no file before its first write, and compaction can leave a gap before it.
         let is_after_gap = |stored: &&PartitionCheckpoint| {
-            self.compaction() == Compaction::Yes || is_wide(&(end..stored.synced.segment))
+            self.compaction() == Compaction::Yes || is_wide(&(end..stored.synced.base()))
         };
         let active = self.stored.as_ref().filter(|stored| stored.synced.position == 0).filter(is_after_gap);
-        end = end.max(active.map_or(0, |stored| stored.synced.segment)).max(expected.log_start);
+        end = end.max(active.map_or(Offset::ZERO, |stored| stored.synced.base())).max(expected.log_start);
         match expected.end {
             Some((known, source)) if known > end && !is_lost => {
                 let what = format!(
@@ -166,11 +167,11 @@ impl<'a> Partition<'a> {
                 );
                 report.records(Severity::Damaged, last_segment, (end, Some(known)), what);
             }
-            _ if expected.unsynced_from == i64::MAX && !is_lost => transactions.finish(end, report),
+            _ if expected.unsynced_from == Offset::MAX && !is_lost => transactions.finish(end, report),
             _ => (),
         }
         let replayed_end =
-            expected.journaled.replayed_end(end.max(expected.end.map_or(0, |(known, _)| known)));
+            expected.journaled.replayed_end(end.max(expected.end.map_or(Offset::ZERO, |(known, _)| known)));
         if let Some(next) = expected.journaled.attested_after(replayed_end).filter(|_| !is_lost) {
             let what = "the records are in neither the segments nor the journal, which continues after them";
             report.records(Severity::Damaged, &self.path, (replayed_end, Some(next)), what);
@@ -180,20 +181,20 @@ impl<'a> Partition<'a> {
 
     fn expected(&self) -> Expected {
         let offsets = &self.dir.offsets;
-        let is_orphan = |base: &i64| !self.has(*base, SegmentFileKind::Log) && self.is_clean();
+        let is_orphan = |base: &Offset| !self.has(*base, SegmentFileKind::Log) && self.is_clean();
         let orphans = self.live(SegmentFileKind::OffsetIndex).filter(is_orphan).collect();
         let (log_start, end) = match &self.stored {
-            Some(stored) => (stored.log_start, Some((stored.synced.offset, BASE_NAME))),
-            None if self.dir.checkpoints.is_crash() => (0, None),
+            Some(stored) => (stored.start(), Some((stored.synced.end(), BASE_NAME))),
+            None if self.dir.checkpoints.is_crash() => (Offset::ZERO, None),
             None => {
                 let end = offsets.recovery_point(&self.name).map(|end| (end, RECOVERY_POINT_FILE_NAME));
-                let is_in_log = |start: &i64| end.is_none_or(|(end, _)| *start <= end);
-                (offsets.log_start(&self.name).filter(is_in_log).unwrap_or(0), end)
+                let is_in_log = |start: &Offset| end.is_none_or(|(end, _)| *start <= end);
+                (offsets.log_start(&self.name).filter(is_in_log).unwrap_or(Offset::ZERO), end)
             }
         };
         // Without a checkpoint, closed segments count as synced, as in recovery.
-        let unknown = if self.dir.checkpoints.is_crash() { 0 } else { self.last_base_offset() };
-        let unsynced_from = if self.is_clean() { i64::MAX } else { end.map_or(unknown, |(end, _)| end) };
+        let unknown = if self.dir.checkpoints.is_crash() { Offset::ZERO } else { self.last_base_offset() };
+        let unsynced_from = if self.is_clean() { Offset::MAX } else { end.map_or(unknown, |(end, _)| end) };
         // A partition that has just been moved here may have an outdated entry from before it was moved away.
         let stored = self.stored.as_ref().filter(|_| !self.names.contains(ARRIVAL_NAME));
         let anchor = stored.and_then(|stored| *self.dir.checkpoints.anchors.get(&stored.id)?);
@@ -204,18 +205,21 @@ impl<'a> Partition<'a> {
         self.dir.checkpoints.is_clean()
     }
 
-    fn has(&self, base_offset: i64, kind: SegmentFileKind) -> bool {
-        self.files.contains(&SegmentFile::live(base_offset, kind))
+    fn has(&self, base_offset: Offset, kind: SegmentFileKind) -> bool {
+        self.files.contains(&SegmentFile::live(base_offset.get(), kind))
     }
 
     /// The base offsets of the live files of one kind, in order.
-    fn live(&self, kind: SegmentFileKind) -> impl Iterator<Item = i64> {
+    fn live(&self, kind: SegmentFileKind) -> impl Iterator<Item = Offset> {
         let live = self.files.iter().filter(move |file| file.kind == kind && file.stage == FileStage::Live);
-        live.map(|file| file.base_offset)
+        live.map(|file| file.base())
     }
 
-    fn last_base_offset(&self) -> i64 {
-        self.files.iter().rfind(|file| file.kind == SegmentFileKind::Log).map_or(0, |file| file.base_offset)
+    fn last_base_offset(&self) -> Offset {
+        self.files
+            .iter()
+            .rfind(|file| file.kind == SegmentFileKind::Log)
+            .map_or(Offset::ZERO, |file| file.base())
     }
 
     fn compaction(&self) -> Compaction {
@@ -233,23 +237,23 @@ impl<'a> Partition<'a> {
 
     /// The segments that recovery would serve, after completing an interrupted compaction and dropping those
     /// below the log start offset.
-    fn segments(&self, log_start: i64, report: &mut Report<'_>) -> Vec<(i64, PathBuf)> {
+    fn segments(&self, log_start: Offset, report: &mut Report<'_>) -> Vec<(Offset, PathBuf)> {
         let logs = |stage| {
             self.files.iter().filter(move |file| file.kind == SegmentFileKind::Log && file.stage == stage)
         };
         let mut segments: Vec<_> =
-            logs(FileStage::Live).map(|file| (file.base_offset, self.path.join(file.file_name()))).collect();
+            logs(FileStage::Live).map(|file| (file.base(), self.path.join(file.file_name()))).collect();
         let undecided = self
             .files
             .iter()
             .find(|file| file.stage == FileStage::Cleaned)
-            .map_or(i64::MAX, |file| file.base_offset);
-        for swap in logs(FileStage::Swap).filter(|file| file.base_offset < undecided) {
+            .map_or(Offset::MAX, SegmentFile::base);
+        for swap in logs(FileStage::Swap).filter(|file| file.base() < undecided) {
             let path = self.path.join(swap.file_name());
             report.repairable(&path, "a compaction was interrupted, and a start completes it");
-            let end = end_of(&path, swap.base_offset).max(swap.base_offset.saturating_add(1));
-            segments.retain(|(base_offset, _)| !(swap.base_offset..end).contains(base_offset));
-            segments.push((swap.base_offset, path));
+            let end = end_of(&path, swap.base()).max(swap.base().saturating_add(1));
+            segments.retain(|(base_offset, _)| !(swap.base()..end).contains(base_offset));
+            segments.push((swap.base(), path));
         }
         segments.sort();
         let first = segments.partition_point(|(base_offset, _)| *base_offset <= log_start).saturating_sub(1);
@@ -258,29 +262,28 @@ impl<'a> Partition<'a> {
 
     /// Reports missing segments at the start of the log. After a crash it reports nothing, because retention
     /// may have deleted more than the checkpoint records.
-    fn check_start(&self, first: i64, report: &mut Report<'_>) {
-        if let Some(stored) =
-            self.stored.as_ref().filter(|stored| stored.log_start < first && self.is_clean())
+    fn check_start(&self, first: Offset, report: &mut Report<'_>) {
+        if let Some(stored) = self.stored.as_ref().filter(|stored| stored.start() < first && self.is_clean())
         {
             let what = format!(
                 "the records are missing: the first segment begins after the log start offset in {BASE_NAME}"
             );
-            report.records(Severity::Damaged, &self.path, (stored.log_start, Some(first)), what);
+            report.records(Severity::Damaged, &self.path, (stored.start(), Some(first)), what);
         }
     }
 
     fn indexes(
         &self,
-        base_offset: i64,
+        base_offset: Offset,
         segment: &Path,
         is_synced: bool,
         report: &mut Report<'_>,
     ) -> Vec<Index> {
         // During a swap, an index may belong to the old segment or to the new one.
-        if self.files.iter().any(|file| file.base_offset == base_offset && file.stage == FileStage::Swap) {
+        if self.files.iter().any(|file| file.base() == base_offset && file.stage == FileStage::Swap) {
             return Vec::new();
         }
-        let path = |kind| self.path.join(SegmentFile::live(base_offset, kind).file_name());
+        let path = |kind| self.path.join(SegmentFile::live(base_offset.get(), kind).file_name());
         let kinds = [SegmentFileKind::OffsetIndex, SegmentFileKind::TimeIndex];
         let (present, missing): (Vec<_>, Vec<_>) =
             kinds.into_iter().partition(|kind| self.has(base_offset, *kind));
@@ -324,7 +327,7 @@ impl<'a> Partition<'a> {
         };
         // A clean shutdown writes both the checkpoint and the epoch file, if the active segment has a file.
         let is_current = self.is_clean()
-            && self.has(stored.synced.segment, SegmentFileKind::Log)
+            && self.has(stored.synced.base(), SegmentFileKind::Log)
             && stored.synced.position > 0;
         if is_current && !listed.is_empty() && listed != stored.epochs.starts() {
             report.damaged(&path, format!("the leader epochs differ from those in {BASE_NAME}. {REBUILD}"));
@@ -335,7 +338,7 @@ impl<'a> Partition<'a> {
     /// Verifies the producer snapshots, and the snapshots of Kafka's metadata log.
     fn check_snapshots(&self, report: &mut Report<'_>) {
         for offset in self.live(SegmentFileKind::ProducerSnapshot) {
-            let path = FileKind::Snapshot.path(&self.path, offset);
+            let path = FileKind::Snapshot.path_at(&self.path, offset);
             let Some(bytes) = report.read_file(&path) else { continue };
             if let Err(fault) = snapshot::decode(&bytes) {
                 report_derived(&path, &bytes, &fault, report);
@@ -360,26 +363,27 @@ fn report_derived(path: &Path, bytes: &[u8], fault: &Malformed, report: &mut Rep
 
 /// Checks the CRCs in a file of batches that is not a segment.
 pub(super) fn check_batches(path: &Path, report: &mut Report<'_>) {
-    let read = SegmentReader::open(path, 0..i64::from(i32::MAX)).and_then(|mut reader| {
-        while let Some(piece) = reader.next()? {
-            match piece {
-                Piece::Batch(batch) => report.count_batch(batch.header.total_bytes),
-                Piece::Invalid(invalid) => {
-                    report.damaged(path, format!("byte {}: {}", invalid.bytes.start, invalid.why))
-                }
-                Piece::Zeros(from) => {
-                    report.damaged(path, format!("the file has only zeros from byte {from} on"))
+    let read =
+        SegmentReader::open(path, Offset::ZERO..Offset::new(i64::from(i32::MAX))).and_then(|mut reader| {
+            while let Some(piece) = reader.next()? {
+                match piece {
+                    Piece::Batch(batch) => report.count_batch(batch.header.total_bytes),
+                    Piece::Invalid(invalid) => {
+                        report.damaged(path, format!("byte {}: {}", invalid.bytes.start, invalid.why))
+                    }
+                    Piece::Zeros(from) => {
+                        report.damaged(path, format!("the file has only zeros from byte {from} on"))
+                    }
                 }
             }
-        }
-        Ok(())
-    });
+            Ok(())
+        });
     report.read(path, read);
 }
 
 /// The offset after the last valid batch. Errors are reported when the segment is verified.
-fn end_of(path: &Path, base_offset: i64) -> i64 {
-    let Ok(mut reader) = SegmentReader::open(path, base_offset..i64::MAX) else { return base_offset };
+fn end_of(path: &Path, base_offset: Offset) -> Offset {
+    let Ok(mut reader) = SegmentReader::open(path, base_offset..Offset::MAX) else { return base_offset };
     let ends = std::iter::from_fn(|| reader.next().ok()?).filter_map(|piece| match piece {
         Piece::Batch(batch) => Some(batch.end()),
         _ => None,

@@ -4,6 +4,7 @@ use std::fmt;
 use std::io;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use thalweg_engine_format::unit::Offset;
 
 /// What a finding means for the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,11 +85,11 @@ impl<'a> Report<'a> {
         &mut self,
         severity: Severity,
         path: &Path,
-        (start, end): (i64, Option<i64>),
+        (start, end): (Offset, Option<Offset>),
         what: impl fmt::Display,
     ) {
-        let offsets =
-            Some(start..=end.map_or(i64::MAX, |end| end.saturating_sub(1))).filter(|range| !range.is_empty());
+        let last = end.map_or(Offset::MAX, |end| end.saturating_sub(1));
+        let offsets = Some(start.get()..=last.get()).filter(|range| !range.is_empty());
         self.add(Finding { severity, path: path.to_owned(), offsets, what: what.to_string() });
     }
 

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use thalweg_engine_format::batch::BatchHeader;
 use thalweg_engine_format::state::{Produced, TransactionMarker};
+use thalweg_engine_format::unit::Offset;
 use thalweg_protocol::batch::{BATCH_LENGTH_AT, BatchView, HEADER_BYTES, MAGIC, MAGIC_AT};
 
 use super::source::Source;
@@ -26,7 +27,7 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    pub fn end(&self) -> i64 {
+    pub fn end(&self) -> Offset {
         self.header.last_offset.saturating_add(1)
     }
 }
@@ -37,7 +38,7 @@ pub(super) struct Invalid {
     pub bytes: Range<u64>,
     pub why: String,
     /// The base offset of the next valid batch.
-    pub next_offset: Option<i64>,
+    pub next_offset: Option<Offset>,
 }
 
 pub(super) enum Piece {
@@ -51,11 +52,11 @@ pub(super) struct SegmentReader {
     pub source: Source,
     position: u64,
     /// The offsets that a batch of this segment can have.
-    offsets: Range<i64>,
+    offsets: Range<Offset>,
 }
 
 impl SegmentReader {
-    pub fn open(path: &Path, offsets: Range<i64>) -> io::Result<SegmentReader> {
+    pub fn open(path: &Path, offsets: Range<Offset>) -> io::Result<SegmentReader> {
         Ok(SegmentReader { source: Source::open(path)?, position: 0, offsets })
     }
 
@@ -134,7 +135,7 @@ impl SegmentReader {
     }
 
     /// The position and base offset of the first valid batch after the invalid one at `start`.
-    fn find_next(&mut self, start: u64) -> io::Result<Option<(u64, i64)>> {
+    fn find_next(&mut self, start: u64) -> io::Result<Option<(u64, Offset)>> {
         // The length field is probably intact. Trying it first also skips batches that are embedded in a
         // record's value.
         if let Ok(header) = BatchHeader::decode(self.source.bytes(start, HEADER_BYTES)?) {
@@ -164,7 +165,7 @@ impl SegmentReader {
         Ok(None)
     }
 
-    fn candidate_at(&mut self, position: u64) -> io::Result<Option<i64>> {
+    fn candidate_at(&mut self, position: u64) -> io::Result<Option<Offset>> {
         let offsets = self.offsets.clone();
         if !is_plausible(self.source.bytes(position, MAGIC_AT + 1)?, &offsets) {
             return Ok(None);
@@ -173,7 +174,7 @@ impl SegmentReader {
     }
 
     /// Makes the search after invalid bytes skip batches below `offset`.
-    pub fn advance_to(&mut self, offset: i64) {
+    pub fn advance_to(&mut self, offset: Offset) {
         self.offsets.start = offset;
     }
 }
@@ -181,9 +182,11 @@ impl SegmentReader {
 const FRONT_BYTES: usize = 128;
 const SEARCH_BYTES: usize = 4096;
 
-fn is_plausible(front: &[u8], offsets: &Range<i64>) -> bool {
+fn is_plausible(front: &[u8], offsets: &Range<Offset>) -> bool {
     front.get(MAGIC_AT).is_some_and(|magic| *magic <= MAGIC as u8)
-        && front.first_chunk().is_some_and(|offset| offsets.contains(&i64::from_be_bytes(*offset)))
+        && front
+            .first_chunk()
+            .is_some_and(|offset| offsets.contains(&Offset::new(i64::from_be_bytes(*offset))))
         && front[BATCH_LENGTH_AT..][..4] != [0; 4]
 }
 

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::format::transaction_index;
 use thalweg_engine_format::format::transaction_index::AbortedTransaction;
+use thalweg_engine_format::unit::Offset;
 
 use super::report::{REBUILD, Report, Severity};
 use super::segment::Batch;
@@ -16,42 +17,42 @@ use super::segment::Batch;
 #[derive(Default)]
 pub(super) struct Transactions {
     directory: PathBuf,
-    log_start: i64,
+    log_start: Offset,
     /// The entries that no batch has matched yet, by marker offset, each with the base offset of its file.
-    entries: BTreeMap<i64, (AbortedTransaction, i64)>,
+    entries: BTreeMap<Offset, (AbortedTransaction, Offset)>,
     /// The offsets of the abort markers whose entries are in a checkpoint instead of an index.
-    checkpointed: BTreeSet<i64>,
-    files: BTreeSet<i64>,
+    checkpointed: BTreeSet<Offset>,
+    files: BTreeSet<Offset>,
     /// The files with a reported fault. Only the first fault of each is reported.
-    reported: BTreeSet<i64>,
+    reported: BTreeSet<Offset>,
     /// The first offset of each producer's open transaction.
-    open: HashMap<i64, i64>,
+    open: HashMap<i64, Offset>,
     /// The offset from which every record has been seen.
-    complete_from: i64,
-    end: i64,
+    complete_from: Offset,
+    end: Offset,
 }
 
 impl Transactions {
-    pub fn new(directory: &Path, log_start: i64, checkpointed: &[AbortedTransaction]) -> Transactions {
+    pub fn new(directory: &Path, log_start: Offset, checkpointed: &[AbortedTransaction]) -> Transactions {
         Transactions {
             directory: directory.to_owned(),
             log_start,
-            checkpointed: checkpointed.iter().map(|aborted| aborted.last_offset).collect(),
-            complete_from: i64::MAX,
-            end: -1,
+            checkpointed: checkpointed.iter().map(|aborted| Offset::new(aborted.last_offset)).collect(),
+            complete_from: Offset::MAX,
+            end: Offset::UNKNOWN,
             ..Transactions::default()
         }
     }
 
     /// Reads a transaction index. A malformed one is reported with `severity`.
-    pub fn load(&mut self, base_offset: i64, severity: Severity, report: &mut Report<'_>) {
+    pub fn load(&mut self, base_offset: Offset, severity: Severity, report: &mut Report<'_>) {
         let path = self.path(base_offset);
         self.files.insert(base_offset);
         let decoded = report.read_file(&path).map(|bytes| transaction_index::decode(&bytes));
         match decoded {
-            Some(Ok(entries)) => self
-                .entries
-                .extend(entries.into_iter().map(|entry| (entry.last_offset, (entry, base_offset)))),
+            Some(Ok(entries)) => self.entries.extend(
+                entries.into_iter().map(|entry| (Offset::new(entry.last_offset), (entry, base_offset))),
+            ),
             Some(Err(fault)) => self.fault(base_offset, severity, &fault.to_string(), report),
             None => drop(self.reported.insert(base_offset)),
         }
@@ -64,7 +65,7 @@ impl Transactions {
 
     /// Checks the next batch of the segment with base offset `segment`. A batch that is not synced need not
     /// be in an index.
-    pub fn push(&mut self, batch: &Batch, segment: i64, is_synced: bool, report: &mut Report<'_>) {
+    pub fn push(&mut self, batch: &Batch, segment: Offset, is_synced: bool, report: &mut Report<'_>) {
         let offset = batch.header.base_offset;
         if batch.is_compacted {
             self.complete_from = batch.end();
@@ -79,7 +80,7 @@ impl Transactions {
         let mut is_indexed = self.checkpointed.contains(&offset);
         while let Some(found) = self.entries.first_entry().filter(|found| *found.key() < batch.end()) {
             let (entry, file) = found.remove();
-            if entry.last_offset < offset.max(self.log_start) {
+            if Offset::new(entry.last_offset) < offset.max(self.log_start) {
                 continue;
             }
             is_indexed = true;
@@ -104,7 +105,7 @@ impl Transactions {
 
     /// Why `entry` does not match `batch`, if so. `first` is the first offset seen of the transaction that
     /// `batch` ends.
-    fn mismatch(&self, entry: &AbortedTransaction, batch: &Batch, first: Option<i64>) -> Option<String> {
+    fn mismatch(&self, entry: &AbortedTransaction, batch: &Batch, first: Option<Offset>) -> Option<String> {
         // Compaction can empty a marker.
         if batch.is_control && batch.is_compacted {
             return None;
@@ -112,9 +113,10 @@ impl Transactions {
         if batch.marker.is_none_or(|marker| marker.commits || marker.producer_id != entry.producer_id) {
             return Some(format!("names producer {}, which has no abort marker there", entry.producer_id));
         }
-        let is_late = first.is_some_and(|first| (self.log_start..entry.first_offset).contains(&first));
-        let is_early =
-            first != Some(entry.first_offset) && entry.first_offset >= self.complete_from.max(self.log_start);
+        let is_late =
+            first.is_some_and(|first| (self.log_start..Offset::new(entry.first_offset)).contains(&first));
+        let is_early = first != Some(Offset::new(entry.first_offset))
+            && Offset::new(entry.first_offset) >= self.complete_from.max(self.log_start);
         if is_late || is_early || entry.first_offset < 0 {
             return Some(format!(
                 "has first offset {}, where the transaction does not begin",
@@ -126,7 +128,7 @@ impl Transactions {
         let unstable = self
             .open
             .values()
-            .filter(|first| (self.log_start..entry.last_stable_offset).contains(first))
+            .filter(|first| (self.log_start..Offset::new(entry.last_stable_offset)).contains(first))
             .min()?;
         Some(format!(
             "has last stable offset {}, but a transaction is open from offset {unstable}",
@@ -135,20 +137,20 @@ impl Transactions {
     }
 
     /// Reports entries beyond the log end. Call it after the last batch of a fully synced log.
-    pub fn finish(&mut self, end: i64, report: &mut Report<'_>) {
+    pub fn finish(&mut self, end: Offset, report: &mut Report<'_>) {
         for (offset, (_, file)) in self.entries.split_off(&end) {
             let what = format!("it has offset {offset}, beyond the end of the log");
             self.fault(file, Severity::Damaged, &what, report);
         }
     }
 
-    fn fault(&mut self, file: i64, severity: Severity, what: &str, report: &mut Report<'_>) {
+    fn fault(&mut self, file: Offset, severity: Severity, what: &str, report: &mut Report<'_>) {
         if self.reported.insert(file) {
             report.file(severity, &self.path(file), format!("{what}. {REBUILD}"));
         }
     }
 
-    fn path(&self, base_offset: i64) -> PathBuf {
-        FileKind::TransactionIndex.path(&self.directory, base_offset)
+    fn path(&self, base_offset: Offset) -> PathBuf {
+        FileKind::TransactionIndex.path_at(&self.directory, base_offset)
     }
 }

@@ -6,6 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use thalweg_engine_format::state::Anchor;
+use thalweg_engine_format::unit::Offset;
 use thalweg_protocol::batch::MAGIC;
 
 use super::epochs::Epochs;
@@ -19,24 +20,24 @@ use super::transactions::Transactions;
 /// A `.log` file of the partition.
 pub(super) struct Segment {
     pub path: PathBuf,
-    pub base_offset: i64,
+    pub base_offset: Offset,
     /// The base offset of the next segment.
-    pub next_offset: Option<i64>,
+    pub next_offset: Option<Offset>,
     pub indexes: Vec<Index>,
 }
 
 /// What is known of a log before it is read.
 #[derive(Default)]
 pub(super) struct Expected {
-    pub log_start: i64,
+    pub log_start: Offset,
     /// The first offset that a crash can have damaged. `i64::MAX` after a clean shutdown.
-    pub unsynced_from: i64,
+    pub unsynced_from: Offset,
     /// The minimum log end offset, and the name of the file that records it.
-    pub end: Option<(i64, &'static str)>,
+    pub end: Option<(Offset, &'static str)>,
     /// A batch that the log had at its last checkpoint.
     pub anchor: Option<Anchor>,
     /// The base offsets of index files whose segment is missing.
-    pub orphans: Vec<i64>,
+    pub orphans: Vec<Offset>,
     pub journaled: Journaled,
 }
 
@@ -47,7 +48,7 @@ pub(super) struct Walk<'a, 'r> {
     pub epochs: Epochs,
     pub gaps: Gaps,
     /// The offset after the last batch.
-    pub end: i64,
+    pub end: Offset,
     /// Whether corruption has made the offset of the next batch unknown.
     pub is_lost: bool,
     /// Whether recovery would truncate the log at `end`, so that the rest is not read.
@@ -65,7 +66,7 @@ impl Walk<'_, '_> {
         if self.report.read(&segment.path, read).is_none() {
             self.lose(&mut segment);
         }
-        let is_synced = segment.next_offset.unwrap_or(i64::MAX - 1) < self.expected.unsynced_from;
+        let is_synced = segment.next_offset.unwrap_or(Offset::MAX - 1) < self.expected.unsynced_from;
         for index in segment.indexes {
             let path = index.path.clone();
             match index.finish(segment.next_offset.is_some()) {
@@ -114,7 +115,7 @@ impl Walk<'_, '_> {
     }
 
     /// Checks one batch. `following` is the base offset of the next batch in the file.
-    fn batch(&mut self, mut batch: Batch, following: Option<i64>, segment: &mut Segment) {
+    fn batch(&mut self, mut batch: Batch, following: Option<Offset>, segment: &mut Segment) {
         let (base_offset, span) = (batch.header.base_offset, batch.end() - batch.header.base_offset);
         let limit = following.or(segment.next_offset).or(self.expected.end.map(|(end, _)| end));
         // The batch does not fit at its base offset, but would fit directly after the previous batch.
@@ -137,7 +138,10 @@ impl Walk<'_, '_> {
             self.end = end.min(limit.unwrap_or(end)).max(self.end);
             return;
         }
-        if self.expected.anchor.is_some_and(|it| it.base_offset == base_offset && it.crc != batch.header.crc)
+        if self
+            .expected
+            .anchor
+            .is_some_and(|it| Offset::new(it.base_offset) == base_offset && it.crc != batch.header.crc)
         {
             let what = "the last checkpoint has another batch here, so the directory holds a different log than it did";
             self.report.records(Severity::Damaged, &segment.path, (base_offset, Some(batch.end())), what);
@@ -164,7 +168,7 @@ impl Walk<'_, '_> {
     }
 
     /// Advances to `offset`, and reports any gap or overlap before it.
-    fn skip_to(&mut self, offset: i64, segment: &Path, is_between_segments: bool) {
+    fn skip_to(&mut self, offset: Offset, segment: &Path, is_between_segments: bool) {
         let offsets = self.end.max(self.expected.log_start)..offset;
         if self.end >= self.expected.unsynced_from {
             // An interrupted recovery or a power loss can leave such segments. A gap counts only after a

@@ -12,13 +12,15 @@ use thalweg_protocol::batch::{
 use thalweg_protocol::checksum::crc32c_append;
 use thalweg_protocol::message_set;
 
+use crate::unit::Offset;
+
 /// Fields of a stored batch's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
     /// The record format: 0, 1 or 2.
     pub format: i8,
-    pub base_offset: i64,
-    pub last_offset: i64,
+    pub base_offset: Offset,
+    pub last_offset: Offset,
     pub total_bytes: usize,
     /// The leader epoch; -1 in formats 0 and 1.
     pub leader_epoch: i32,
@@ -59,8 +61,8 @@ impl BatchHeader {
         };
         Ok(BatchHeader {
             format,
-            base_offset,
-            last_offset,
+            base_offset: Offset::new(base_offset),
+            last_offset: Offset::new(last_offset),
             total_bytes: LOG_OVERHEAD_BYTES + length.unsigned_abs() as usize,
             leader_epoch: i32_at(header, LEADER_EPOCH_AT),
             max_timestamp: i64_at(header, MAX_TIMESTAMP_AT),
@@ -85,8 +87,8 @@ impl BatchHeader {
         }
         Ok(BatchHeader {
             format,
-            base_offset: offset,
-            last_offset: offset,
+            base_offset: Offset::new(offset),
+            last_offset: Offset::new(offset),
             total_bytes: LOG_OVERHEAD_BYTES + size.unsigned_abs() as usize,
             leader_epoch: NO_LEADER_EPOCH,
             max_timestamp: if format == 0 { NO_TIMESTAMP } else { i64_at(bytes, message_set::TIMESTAMP_AT) },
@@ -165,7 +167,10 @@ mod tests {
             BatchBuilder::new().base_offset(7).record(55, None, Some(b"v")).record(66, None, None).build();
         let view = BatchView::parse(&batch).unwrap();
         let header = BatchHeader::decode(&batch).unwrap();
-        assert_eq!((header.base_offset, header.last_offset, header.total_bytes), (7, 8, batch.len()));
+        assert_eq!(
+            (header.base_offset.get(), header.last_offset.get(), header.total_bytes),
+            (7, 8, batch.len())
+        );
         assert_eq!(
             (header.crc, header.max_timestamp, header.leader_epoch),
             (view.crc(), 66, view.leader_epoch())
@@ -188,7 +193,7 @@ mod tests {
             };
             push_message(&mut stored, &message);
             let header = BatchHeader::decode(&stored).unwrap();
-            assert_eq!((header.format, header.base_offset, header.last_offset), (format, 9, 9));
+            assert_eq!((header.format, header.base_offset.get(), header.last_offset.get()), (format, 9, 9));
             assert_eq!((header.max_timestamp, header.total_bytes), (timestamp, stored.len()));
             assert!(header.has_valid_crc(&stored));
             assert!(

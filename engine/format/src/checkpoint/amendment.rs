@@ -11,6 +11,7 @@ use uuid::Uuid;
 use super::{Checkpoint, CheckpointFault, Encoder, PartitionCheckpoint, decode_with_identities};
 use crate::options::Lane;
 use crate::state::LogIdentity;
+use crate::unit::Offset;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Amendment {
@@ -48,7 +49,7 @@ impl Amendment {
     }
 
     /// Raises the log start offset to `start`.
-    pub fn start_at(&mut self, start: i64) {
+    pub fn start_at(&mut self, start: Offset) {
         raise_start(&mut self.partition, &mut self.identity, start);
     }
 
@@ -58,12 +59,12 @@ impl Amendment {
         match self.partition.history().cmp(&stored.history()) {
             Ordering::Less => return,
             Ordering::Equal if self.partition.synced <= stored.synced => {
-                return raise_start(stored, identity, self.partition.first_offset());
+                return raise_start(stored, identity, Offset::new(self.partition.first_offset()));
             }
             Ordering::Equal => {
                 // The log may bypass the journal on the strength of that checkpoint.
                 self.partition.leads |= stored.leads;
-                self.start_at(stored.first_offset());
+                self.start_at(Offset::new(stored.first_offset()));
             }
             Ordering::Greater => (),
         }
@@ -83,12 +84,13 @@ impl PartitionCheckpoint {
     }
 }
 
-fn raise_start(partition: &mut PartitionCheckpoint, identity: &mut LogIdentity, start: i64) {
-    if start > partition.first_offset() {
-        partition.log_start = partition.log_start.max(start);
-        partition.epochs.truncate_from_start(start);
-        let remote_start = Some(start).filter(|start| *start < partition.log_start);
-        partition.epochs = std::mem::take(&mut partition.epochs).with_remote_start(remote_start);
+fn raise_start(partition: &mut PartitionCheckpoint, identity: &mut LogIdentity, start: Offset) {
+    if start > Offset::new(partition.first_offset()) {
+        partition.log_start = partition.log_start.max(start.get());
+        partition.epochs.truncate_from_start(start.get());
+        let remote_start = Some(start).filter(|start| *start < partition.start());
+        partition.epochs =
+            std::mem::take(&mut partition.epochs).with_remote_start(remote_start.map(Offset::get));
         // It covers the transactions from the old start on.
         identity.aborted_checksum = None;
     }

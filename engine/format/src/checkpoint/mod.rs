@@ -11,6 +11,8 @@ mod amendment;
 mod decoder;
 mod encoder;
 
+use crate::unit::Offset;
+
 pub use amendment::Amendment;
 pub use decoder::{CheckpointFault, decode, decode_with_identities, has_remote_parts};
 pub use encoder::{Encoder, encode};
@@ -98,13 +100,18 @@ pub struct PartitionCheckpoint {
 }
 
 impl PartitionCheckpoint {
+    #[inline]
+    pub fn start(&self) -> Offset {
+        Offset::new(self.log_start)
+    }
+
     /// The entry of a log that has never had a record.
     pub fn empty(id: PartitionId, name: TopicPartition) -> PartitionCheckpoint {
         PartitionCheckpoint {
             id,
             name,
             log_start: 0,
-            synced: LogPosition::start_of(0),
+            synced: LogPosition::start_of(Offset::ZERO),
             cleaned: 0,
             moves: 0,
             leads: false,

@@ -7,6 +7,7 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::unit::Offset;
 use uuid::Uuid;
 
 /// The maximum length of a topic name.
@@ -92,6 +93,11 @@ impl SegmentFileKind {
         let file = SegmentFile::parse(name)?;
         (file.kind == self && file.stage == FileStage::Live).then_some(file.base_offset)
     }
+
+    /// [`live_offset`](Self::live_offset) as an [`Offset`].
+    pub fn live_base(self, name: &str) -> Option<Offset> {
+        self.live_offset(name).map(Offset::new)
+    }
 }
 
 impl FileStage {
@@ -108,6 +114,11 @@ impl FileStage {
 }
 
 impl SegmentFile {
+    #[inline]
+    pub fn base(&self) -> Offset {
+        Offset::new(self.base_offset)
+    }
+
     pub fn live(base_offset: i64, kind: SegmentFileKind) -> Self {
         Self { base_offset, kind, stage: FileStage::Live }
     }
@@ -211,6 +222,11 @@ impl FileKind {
 
     /// The file's path, with Kafka's name for it, such as `00000000000000000000.log`.
     pub fn path(self, directory: &Path, base_offset: i64) -> PathBuf {
+        self.path_at(directory, Offset::new(base_offset))
+    }
+
+    /// [`path`](Self::path) for an [`Offset`].
+    pub fn path_at(self, directory: &Path, base_offset: Offset) -> PathBuf {
         let kind = match self {
             FileKind::Log => SegmentFileKind::Log,
             FileKind::Index => SegmentFileKind::OffsetIndex,
@@ -218,7 +234,7 @@ impl FileKind {
             FileKind::Snapshot => SegmentFileKind::ProducerSnapshot,
             FileKind::TransactionIndex => SegmentFileKind::TransactionIndex,
         };
-        directory.join(SegmentFile::live(base_offset, kind).file_name())
+        directory.join(SegmentFile::live(base_offset.get(), kind).file_name())
     }
 }
 

@@ -7,6 +7,7 @@ use thalweg_engine_io::id::TopicPartition;
 
 use super::names::check_topic_name;
 use super::{Malformed, checkpoint};
+use crate::unit::Offset;
 
 const FORMAT: &str = "offset checkpoint";
 
@@ -28,12 +29,12 @@ pub struct PartitionOffset {
 }
 
 impl PartitionOffset {
-    pub fn new(name: &TopicPartition, offset: i64) -> PartitionOffset {
-        PartitionOffset { topic: name.topic.clone(), partition: name.partition, offset }
+    pub fn new(name: &TopicPartition, offset: Offset) -> PartitionOffset {
+        PartitionOffset { topic: name.topic.clone(), partition: name.partition, offset: offset.get() }
     }
 
-    pub fn into_pair(self) -> (TopicPartition, i64) {
-        (TopicPartition { topic: self.topic, partition: self.partition }, self.offset)
+    pub fn into_pair(self) -> (TopicPartition, Offset) {
+        (TopicPartition { topic: self.topic, partition: self.partition }, Offset::new(self.offset))
     }
 }
 

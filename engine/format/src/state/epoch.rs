@@ -9,6 +9,7 @@
 use thalweg_protocol::batch::MAGIC;
 
 use crate::format::{Malformed, epoch_checkpoint};
+use crate::unit::Offset;
 
 /// Offsets from `start_offset` on were written in `epoch`, until the next entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,8 +108,8 @@ impl EpochHistory {
     /// As [`assign`](Self::assign), for a batch of this record `format`. A message of the formats 0 and 1 clears the history, as in
     /// Kafka: any leader may have written it, so the epoch before it no longer shows where two logs agree.
     #[inline]
-    pub fn note_batch(&mut self, format: i8, epoch: i32, offset: i64) {
-        if format < MAGIC { self.starts.clear() } else { self.assign(epoch, offset) }
+    pub fn note_batch(&mut self, format: i8, epoch: i32, offset: Offset) {
+        if format < MAGIC { self.starts.clear() } else { self.assign(epoch, offset.get()) }
     }
 
     /// The leader epoch in which `offset` was written; -1 if unknown.

@@ -15,7 +15,7 @@ pub struct Anchor {
 
 impl Anchor {
     pub fn of(header: &BatchHeader, position: u64) -> Anchor {
-        Anchor { position, base_offset: header.base_offset, crc: header.crc }
+        Anchor { position, base_offset: header.base_offset.get(), crc: header.crc }
     }
 }
 

@@ -31,8 +31,14 @@ pub struct LogPosition {
 
 impl LogPosition {
     #[inline]
-    pub fn new(segment: i64, position: Position, offset: Offset) -> LogPosition {
-        LogPosition { segment, position: position.get(), offset: offset.get() }
+    pub fn new(segment: Offset, position: Position, offset: Offset) -> LogPosition {
+        LogPosition { segment: segment.get(), position: position.get(), offset: offset.get() }
+    }
+
+    /// The base offset of the segment.
+    #[inline]
+    pub fn base(self) -> Offset {
+        Offset::new(self.segment)
     }
 
     /// The offset after the records that precede it.
@@ -41,7 +47,7 @@ impl LogPosition {
         Offset::new(self.offset)
     }
 
-    pub fn start_of(segment: i64) -> LogPosition {
-        LogPosition { segment, position: 0, offset: segment }
+    pub fn start_of(segment: Offset) -> LogPosition {
+        LogPosition::new(segment, Position::new(0), segment)
     }
 }

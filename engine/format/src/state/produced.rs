@@ -4,6 +4,7 @@ use thalweg_protocol::batch::{BatchBuilder, BatchView};
 
 use super::producer::{ProducerMarker, ProducerSequence, Producers, sequence_after};
 use super::transactions::Transactions;
+use crate::unit::Offset;
 
 /// A commit or abort marker, which the coordinator writes to end a producer's transaction in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,8 +56,8 @@ pub enum Produced {
 /// A batch's offsets and maximum timestamp.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchOffsets {
-    pub base_offset: i64,
-    pub last_offset: i64,
+    pub base_offset: Offset,
+    pub last_offset: Offset,
     pub timestamp_ms: i64,
 }
 
@@ -88,16 +89,20 @@ impl Produced {
     ) {
         match self {
             Produced::Records { claim, is_transactional } => {
-                producers.record(claim, claim.batch(base_offset, last_offset, timestamp_ms), now_ms);
+                producers.record(
+                    claim,
+                    claim.batch(base_offset.get(), last_offset.get(), timestamp_ms),
+                    now_ms,
+                );
                 if *is_transactional {
-                    transactions.begin(claim.producer_id, base_offset);
+                    transactions.begin(claim.producer_id, base_offset.get());
                 }
             }
             Produced::Marker(marker) => {
                 let noted =
-                    ProducerMarker { offset: base_offset, coordinator_epoch: marker.coordinator_epoch };
+                    ProducerMarker { offset: base_offset.get(), coordinator_epoch: marker.coordinator_epoch };
                 producers.record_marker(marker.producer_id, marker.epoch, noted, now_ms);
-                transactions.end(marker.producer_id, base_offset, marker.commits);
+                transactions.end(marker.producer_id, base_offset.get(), marker.commits);
             }
         }
     }
@@ -112,7 +117,11 @@ pub fn note_stored(
 ) {
     let Some(produced) = Produced::of(view) else { return };
     let (base_offset, last_offset) = (view.base_offset(), view.last_offset());
-    let place = BatchOffsets { base_offset, last_offset, timestamp_ms: view.max_timestamp() };
+    let place = BatchOffsets {
+        base_offset: Offset::new(base_offset),
+        last_offset: Offset::new(last_offset),
+        timestamp_ms: view.max_timestamp(),
+    };
     produced.note(producers, transactions, place, now_ms);
 }
 

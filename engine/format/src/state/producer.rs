@@ -16,6 +16,7 @@ use thalweg_engine_io::error::Rejection;
 use thalweg_engine_io::io::prefetch::prefetch;
 
 use crate::bounds::{PRODUCER_BATCHES_MAX, PRODUCERS_PER_PARTITION_MAX};
+use crate::unit::Offset;
 
 /// The metadata of a batch that a producer has appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -273,11 +274,11 @@ impl Producers {
     }
 
     /// Whether the state has a batch of the producer below `end`.
-    pub fn has_batch_below(&self, producer_id: i64, end: i64) -> bool {
+    pub fn has_batch_below(&self, producer_id: i64, end: Offset) -> bool {
         self.entries
             .get(&producer_id)
             .and_then(|entry| entry.batches.front())
-            .is_some_and(|batch| batch.last_offset < end)
+            .is_some_and(|batch| Offset::new(batch.last_offset) < end)
     }
 
     pub fn forget(&mut self, is_forgotten: impl Fn(i64) -> bool) {

@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 
 use super::{OpenTransaction, ProducedBatch, ProducerEntry, ProducerMarker, Producers, Transactions};
 use crate::format::snapshot::{self, ABSENT};
+use crate::unit::Offset;
 
 /// The producers of a log at one offset, and the transactions that are open there.
 #[derive(Clone, Default)]
@@ -14,7 +15,7 @@ pub struct ProducerState {
 
 impl ProducerState {
     /// The state in the snapshot at offset `end`.
-    pub fn of(entries: &[snapshot::ProducerEntry], end: i64) -> ProducerState {
+    pub fn of(entries: &[snapshot::ProducerEntry], end: Offset) -> ProducerState {
         let open = entries.iter().filter(|entry| entry.current_txn_first_offset >= 0);
         let open = open.map(|entry| OpenTransaction {
             producer_id: entry.producer_id,
@@ -28,12 +29,12 @@ impl ProducerState {
 
     /// As much of the state at offset `end` as a later snapshot shows. A producer that has written since is
     /// unknown, so that it may continue with any sequence, unless it has a transaction open.
-    pub fn before(mut entries: Vec<snapshot::ProducerEntry>, end: i64) -> ProducerState {
+    pub fn before(mut entries: Vec<snapshot::ProducerEntry>, end: Offset) -> ProducerState {
         entries.retain_mut(|entry| {
-            if entry.current_txn_first_offset >= end {
+            if Offset::new(entry.current_txn_first_offset) >= end {
                 entry.current_txn_first_offset = ABSENT;
             }
-            if entry.last_offset < end {
+            if Offset::new(entry.last_offset) < end {
                 return true;
             }
             entry.last_offset = ABSENT;
@@ -47,18 +48,18 @@ impl ProducerState {
     ///
     /// # Errors
     /// What is wrong with the snapshot.
-    pub fn received(bytes: &[u8], end: i64, now_ms: i64) -> Result<ProducerState, String> {
+    pub fn received(bytes: &[u8], end: Offset, now_ms: i64) -> Result<ProducerState, String> {
         if bytes.is_empty() {
             return Ok(ProducerState::default());
         }
         let entries = snapshot::decode(bytes).map_err(|fault| fault.to_string())?;
         let mut seen = HashSet::new();
         for entry in &entries {
-            let has_batch = (0..end).contains(&entry.last_offset)
+            let has_batch = (0..end.get()).contains(&entry.last_offset)
                 && (0..=entry.last_offset).contains(&i64::from(entry.offset_delta));
             let is_possible = entry.producer_id >= 0
                 && (has_batch || entry.last_offset == ABSENT)
-                && (ABSENT..end).contains(&entry.current_txn_first_offset);
+                && (ABSENT..end.get()).contains(&entry.current_txn_first_offset);
             if !is_possible || !seen.insert(entry.producer_id) {
                 let id = entry.producer_id;
                 return Err(format!("the snapshot's entry of producer {id} is impossible at offset {end}"));
@@ -69,14 +70,14 @@ impl ProducerState {
         Ok(ProducerState { producers, ..ProducerState::of(&entries, end) })
     }
 
-    pub fn encode(&self, end: i64) -> Vec<u8> {
+    pub fn encode(&self, end: Offset) -> Vec<u8> {
         encode(&self.producers, &self.transactions, end)
     }
 }
 
 /// Encodes the snapshot at offset `end`. It is exact only if `producers` has nothing from there on.
-pub fn encode(producers: &Producers, transactions: &Transactions, end: i64) -> Vec<u8> {
-    let open = transactions.open_at(end).into_iter();
+pub fn encode(producers: &Producers, transactions: &Transactions, end: Offset) -> Vec<u8> {
+    let open = transactions.open_at(end.get()).into_iter();
     let open: HashMap<i64, i64> = open.map(|open| (open.producer_id, open.first_offset)).collect();
     let entries = producers.entries().into_iter();
     let entries = entries.map(|entry| snapshot_entry(entry, open.get(&entry.producer_id).copied()));
@@ -99,9 +100,9 @@ fn snapshot_entry(entry: &ProducerEntry, open: Option<i64>) -> snapshot::Produce
 
 /// Converts an entry of the snapshot at offset `end`.
 /// A snapshot lacks the offset of the last marker, so `end - 1` is assumed.
-fn producer(stored: &snapshot::ProducerEntry, end: i64) -> ProducerEntry {
+fn producer(stored: &snapshot::ProducerEntry, end: Offset) -> ProducerEntry {
     let marker = (stored.coordinator_epoch >= 0 || stored.last_offset < 0)
-        .then_some(ProducerMarker { offset: end - 1, coordinator_epoch: stored.coordinator_epoch });
+        .then_some(ProducerMarker { offset: (end - 1).get(), coordinator_epoch: stored.coordinator_epoch });
     let batch = (stored.last_offset >= 0).then(|| ProducedBatch {
         base_sequence: stored.last_sequence.wrapping_sub(stored.offset_delta) & i32::MAX,
         last_sequence: stored.last_sequence,
@@ -143,7 +144,9 @@ mod tests {
                 current_txn_first_offset: number(),
             };
             let entries: Vec<_> = (0..count).map(|_| entry()).collect();
-            let Ok(state) = ProducerState::received(&snapshot::encode(&entries), END, 5) else { continue };
+            let Ok(state) = ProducerState::received(&snapshot::encode(&entries), Offset::new(END), 5) else {
+                continue;
+            };
             accepted += 1;
             let producers = state.producers.entries();
             assert_eq!(producers.len(), entries.len());

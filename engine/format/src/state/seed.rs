@@ -6,6 +6,7 @@ use thalweg_engine_io::error::{Corruption, IoFailure};
 use thalweg_engine_io::id::{PartitionId, TopicPartition};
 
 use super::{EpochHistory, Producers, Transactions};
+use crate::unit::Offset;
 
 /// A segment found on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,6 +14,13 @@ pub struct SegmentSeed {
     pub base_offset: i64,
     /// The total size of the segment's complete, valid batches.
     pub bytes: u64,
+}
+
+impl SegmentSeed {
+    #[inline]
+    pub fn base(&self) -> Offset {
+        Offset::new(self.base_offset)
+    }
 }
 
 /// The recovered state of a log. It is plain data, so that it can be sent to the owning shard.
@@ -47,6 +55,22 @@ pub struct LogSeed {
 }
 
 impl LogSeed {
+    #[inline]
+    pub fn start(&self) -> Offset {
+        Offset::new(self.log_start)
+    }
+
+    /// The base offset of the active segment.
+    #[inline]
+    pub fn active(&self) -> Offset {
+        Offset::new(self.active_base)
+    }
+
+    #[inline]
+    pub fn end(&self) -> Offset {
+        Offset::new(self.end_offset)
+    }
+
     /// Returns [`told`](Self::told), a field that keeps its released name.
     pub fn high_watermark(&self) -> Option<i64> {
         self.told

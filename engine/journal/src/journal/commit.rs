@@ -12,6 +12,7 @@ use std::fmt;
 use bytes::{Buf, Bytes};
 use thalweg_engine_format::batch::{BatchHeader, StoredBatch};
 use thalweg_engine_format::checkpoint::Amendment;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_io::io::{AlignedBuf, PAGE_BYTES};
 use thalweg_protocol::batch;
@@ -124,6 +125,14 @@ pub struct EntryHeader {
 }
 
 impl EntryHeader {
+    pub fn base(&self) -> Offset {
+        Offset::new(self.base_offset)
+    }
+
+    pub fn last(&self) -> Offset {
+        Offset::new(self.last_offset())
+    }
+
     /// Whether the payload is an [`Amendment`]. Its offsets lie below those of every log.
     pub fn is_amendment(&self) -> bool {
         self.base_offset == Amendment::BASE_OFFSET
@@ -293,9 +302,12 @@ pub fn rebuild_header(
 fn encode_entry(slot: &mut [u8], entry: &Entry) {
     let (base_offset, last_offset_delta, leader_epoch, crc) = match BatchHeader::decode(&entry.bytes) {
         _ if Amendment::is_in(&entry.bytes) => (Amendment::BASE_OFFSET, 0, 0, crc32c(&entry.bytes)),
-        Ok(batch) => {
-            (batch.base_offset, (batch.last_offset - batch.base_offset) as i32, batch.leader_epoch, batch.crc)
-        }
+        Ok(batch) => (
+            batch.base_offset.get(),
+            (batch.last_offset - batch.base_offset) as i32,
+            batch.leader_epoch,
+            batch.crc,
+        ),
         Err(_) => panic!("a journal entry that is not a batch"),
     };
     slot[0..16].copy_from_slice(entry.partition.topic.as_bytes());
@@ -408,7 +420,7 @@ pub fn check_payload(entry: &EntryHeader, payload: &[u8]) -> Result<(), String> 
     }
     let BatchHeader { base_offset, last_offset, leader_epoch, crc, .. } = batch.header;
     let stored = (base_offset, last_offset, leader_epoch, crc);
-    let expected = (entry.base_offset, entry.last_offset(), entry.leader_epoch, entry.batch_crc);
+    let expected = (entry.base(), entry.last(), entry.leader_epoch, entry.batch_crc);
     if stored != expected {
         return Err(format!("batch header {stored:?} does not match the commit's entry {expected:?}"));
     }

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use thalweg_engine_format::checkpoint;
 use thalweg_engine_format::checkpoint::{Checkpoint, Encoder, PartitionCheckpoint};
 use thalweg_engine_format::state::LogIdentity;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{Corruption, IoContext, IoFailure, ReadError};
 use thalweg_engine_io::io::{AlignedBuf, OpenMode, PAGE_BYTES};
 use thalweg_engine_io::reactor::Io;
@@ -54,7 +55,7 @@ pub struct HeldWriter {
     waiting: Vec<Entry>,
     waiting_bytes: usize,
     /// The base offset and CRC of each batch that was added.
-    pub batches: Vec<(i64, u32)>,
+    pub batches: Vec<(Offset, u32)>,
 }
 
 impl HeldWriter {
@@ -81,7 +82,7 @@ impl HeldWriter {
         Ok(HeldWriter { writer, temporary, path, waiting: Vec::new(), waiting_bytes: 0, batches: Vec::new() })
     }
 
-    pub async fn add(&mut self, batch: Entry, base_offset: i64, crc: u32) -> Result<(), IoFailure> {
+    pub async fn add(&mut self, batch: Entry, base_offset: Offset, crc: u32) -> Result<(), IoFailure> {
         self.batches.push((base_offset, crc));
         self.waiting_bytes += batch.bytes.len();
         self.waiting.push(batch);

@@ -5,6 +5,7 @@
 
 use std::str::Split;
 
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::id::{PartitionId, ShardId};
 
 use crate::journal::{JournalFileId, Lane};
@@ -110,7 +111,7 @@ impl Rewound {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Trimmed {
     pub partition: PartitionId,
-    pub log_start: i64,
+    pub log_start: Offset,
 }
 
 impl Trimmed {
@@ -122,7 +123,7 @@ impl Trimmed {
 
     pub fn parse(name: &str) -> Option<Trimmed> {
         let parts = &mut name.strip_prefix(Self::PREFIX)?.split('.');
-        let trimmed = Trimmed { partition: partition(parts)?, log_start: number(parts)? };
+        let trimmed = Trimmed { partition: partition(parts)?, log_start: Offset::new(number(parts)?) };
         (trimmed.file_name() == name).then_some(trimmed)
     }
 }
@@ -191,7 +192,7 @@ mod tests {
             prop_assert_eq!(Tombstone::parse(&tombstone.file_name()), Some(tombstone));
             prop_assert_eq!(Rewound::parse(&Rewound(partition).file_name()), Some(Rewound(partition)));
             prop_assert_eq!(HeldId::parse(&held.file_name()), Some(held));
-            let trimmed = Trimmed { partition, log_start: i64::from(index) };
+            let trimmed = Trimmed { partition, log_start: Offset::new(i64::from(index)) };
             prop_assert_eq!(Trimmed::parse(&trimmed.file_name()), Some(trimmed));
             prop_assert_eq!(Trimmed::parse(&(trimmed.file_name() + &suffix)), None);
             prop_assert_eq!(Expected::parse(&(expected.file_name() + &suffix)), None);

@@ -16,7 +16,7 @@ use crate::canary::Canary;
 
 /// A log's offsets; the module documentation gives their order.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct LogOffsets {
+pub struct LogOffsets {
     log_start: Offset,
     /// The lowest offset on disk. The records between the two starts are only in remote storage.
     local_start: Offset,
@@ -54,7 +54,7 @@ impl LogOffsets {
             committed: end,
             fetchable: end,
             // The last known high watermark may be far beyond the synced records. The journal's replay returns to it.
-            replicated: external.unwrap_or(Offset::new(-1)),
+            replicated: external.unwrap_or(Offset::UNKNOWN),
             high_watermark: external.map_or(end, |external| external.clamp(log_start, end.max(log_start))),
             is_external: external.is_some(),
             written: at,
@@ -72,8 +72,8 @@ impl LogOffsets {
     }
 
     /// The log start offset, if it is below the local start.
-    pub fn remote_start(&self) -> Option<i64> {
-        (self.log_start < self.local_start).then_some(self.log_start.get())
+    pub fn remote_start(&self) -> Option<Offset> {
+        (self.log_start < self.local_start).then_some(self.log_start)
     }
 
     /// Lowers the log start offset of a recovered log to the start of its remote part.
@@ -102,8 +102,8 @@ impl LogOffsets {
     }
 
     /// The high watermark, if replication controls it.
-    pub fn external_high_watermark(&self) -> Option<i64> {
-        self.is_external.then_some(self.high_watermark.get())
+    pub fn external_high_watermark(&self) -> Option<Offset> {
+        self.is_external.then_some(self.high_watermark)
     }
 
     pub fn written(&self) -> LogPosition {
@@ -187,7 +187,7 @@ impl LogOffsets {
     }
 
     pub fn write(&mut self, position: LogPosition) {
-        if position.offset > self.written.offset {
+        if position.end() > self.written.end() {
             assert!(position.end() <= self.end, "a write beyond the log end");
             self.written = position;
         }
@@ -195,9 +195,9 @@ impl LogOffsets {
 
     /// Advances the synced position, and returns whether it moved.
     pub fn sync(&mut self, position: LogPosition) -> bool {
-        let is_more = position.offset > self.synced.offset;
+        let is_more = position.end() > self.synced.end();
         if is_more {
-            assert!(position.offset <= self.written.offset, "unwritten records count as synced");
+            assert!(position.end() <= self.written.end(), "unwritten records count as synced");
             self.synced = position;
         }
         is_more
@@ -234,11 +234,11 @@ impl LogOffsets {
 
     /// Moves the written and synced positions out of the deleted segments below `floor`.
     pub fn drop_below(&mut self, floor: LogPosition) {
-        let raised = |at: LogPosition| LogPosition { offset: at.offset.max(floor.offset), ..floor };
-        if self.written.segment < floor.segment {
+        let raised = |at: LogPosition| LogPosition { offset: at.end().max(floor.end()).get(), ..floor };
+        if self.written.base() < floor.base() {
             self.written = raised(self.written);
         }
-        if self.synced.segment < floor.segment {
+        if self.synced.base() < floor.base() {
             self.synced = raised(self.synced);
         }
     }
@@ -255,7 +255,7 @@ impl LogOffsets {
         let end = at.end();
         assert!(end <= self.end, "a truncation extends the log");
         self.end = end;
-        (self.committed, self.fetchable, self.replicated) = (end, end, Offset::new(-1));
+        (self.committed, self.fetchable, self.replicated) = (end, end, Offset::UNKNOWN);
         self.log_start = self.log_start.min(end);
         self.local_start = self.local_start.min(end);
         self.durable_start = self.durable_start.min(end);

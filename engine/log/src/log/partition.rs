@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use thalweg_engine_format::options::LogOptions;
 use thalweg_engine_format::state::seed::{LogSeed, SegmentSeed};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::Corruption;
 use thalweg_engine_io::id::{PartitionId, TopicPartition};
 use thalweg_engine_io::io::prefetch::{Depth, prefetch, prefetch_counted};
@@ -15,6 +16,7 @@ use super::append::Appender;
 use super::files::Files;
 use super::flush::Flusher;
 use super::index::Indexer;
+use super::offsets::LogOffsets;
 use super::read::Reader;
 use super::replica::Replica;
 use super::status::Status;
@@ -91,9 +93,14 @@ impl Log {
         Arc::clone(&self.state.borrow().options)
     }
 
+    /// All offsets of the log at this moment.
+    pub fn offsets(&self) -> LogOffsets {
+        self.state.borrow().offsets
+    }
+
     /// The lowest offset of the log, on disk or [in remote storage](Self::is_remote).
     pub fn log_start(&self) -> i64 {
-        self.state.borrow().log_start()
+        self.state.borrow().log_start().get()
     }
 
     /// The log start offset that survives a crash. It follows [`log_start`](Self::log_start) with the next checkpoint.
@@ -103,12 +110,12 @@ impl Log {
 
     /// The offset after the last one that consumers may see.
     pub fn high_watermark(&self) -> i64 {
-        self.state.borrow().high_watermark()
+        self.state.borrow().high_watermark().get()
     }
 
     /// The offset after the last batch, committed or not.
     pub fn end(&self) -> i64 {
-        self.state.borrow().end()
+        self.state.borrow().end().get()
     }
 
     /// The total size of the log's segments.
@@ -129,12 +136,12 @@ impl Log {
 
     /// The last stable offset (LSO): the first offset of the earliest open transaction, or else the high watermark.
     pub fn last_stable_offset(&self) -> i64 {
-        self.state.borrow().visible_end(Isolation::Committed)
+        self.state.borrow().visible_end(Isolation::Committed).get()
     }
 
     /// The offset after the last record that is visible at this isolation level.
     pub fn visible_end(&self, isolation: Isolation) -> i64 {
-        self.state.borrow().visible_end(isolation)
+        self.state.borrow().visible_end(isolation).get()
     }
 
     /// The state from which another `Log` can continue. Valid only when everything is written and synced.
@@ -147,19 +154,19 @@ impl Log {
             directory: self.directory(),
             // With a durability below `Disk`, a new log start offset may survive a crash that loses the
             // records below it.
-            log_start: state.local_start().min(state.end()),
+            log_start: state.local_start().min(state.end()).get(),
             segments: created.map(|s| SegmentSeed { base_offset: s.base_offset, bytes: s.bytes }).collect(),
             active_base: state.active().base_offset,
-            end_offset: state.end(),
+            end_offset: state.end().get(),
             epochs: state.stored_epochs(),
             producers: state.producers.table.clone(),
             indexed: self.indexer.is_active_indexed(),
-            cleaned: state.history.cleaned,
+            cleaned: state.history.cleaned.get(),
             moves: state.history.moves,
             transactions: state.producers.transactions.clone(),
             corruption: None,
             left_out: None,
-            told: state.offsets.external_high_watermark(),
+            told: state.offsets.external_high_watermark().map(Offset::get),
         }
     }
 
@@ -237,7 +244,7 @@ impl Log {
     /// Resolves when the record at `offset` is visible at this isolation level, or the log is closed, removed
     /// or corrupt.
     pub async fn wait_past(&self, offset: i64, isolation: Isolation) {
-        self.wait_until(|state| state.visible_end(isolation) > offset).await;
+        self.wait_until(|state| state.visible_end(isolation) > Offset::new(offset)).await;
     }
 
     pub(super) async fn wait_until(&self, is_reached: impl Fn(&LogState) -> bool) {

@@ -51,14 +51,13 @@ impl LogState {
             LogPosition { segment: active.base_offset, position: active.bytes, offset: seed.end_offset };
         let mut unsynced = Unsynced::default();
         if end.position > 0 {
-            unsynced.note_trimmed(end.segment);
+            unsynced.note_trimmed(end.base());
         } else if active.created {
             // The process that created the file may have been killed before it synced the directory.
             unsynced.note_name();
         }
         segments.linked_end = if_linked(io, &seed.directory, end);
-        let mut offsets =
-            LogOffsets::recovered(Offset::new(seed.log_start), end, seed.high_watermark().map(Offset::new));
+        let mut offsets = LogOffsets::recovered(seed.start(), end, seed.high_watermark().map(Offset::new));
         let (history, mut transactions, mut epochs) = (History::new(&seed), seed.transactions, seed.epochs);
         if let Some(log_start) = epochs.take_remote_start().filter(|start| *start < seed.log_start) {
             offsets.recover_remote_part(Offset::new(log_start));
@@ -87,19 +86,19 @@ impl LogState {
     }
 
     /// The offset after the last record that is visible at this isolation level.
-    pub(super) fn visible_end(&self, isolation: Isolation) -> i64 {
+    pub(super) fn visible_end(&self, isolation: Isolation) -> Offset {
         let unstable = match isolation {
-            Isolation::Replica => return self.offsets.fetchable().get(),
+            Isolation::Replica => return self.offsets.fetchable(),
             Isolation::Uncommitted => None,
             Isolation::Committed => self.producers.transactions.first_unstable(),
         };
         let (log_start, high_watermark) = (self.log_start(), self.high_watermark());
-        unstable.map_or(high_watermark, |first| first.max(log_start).min(high_watermark))
+        unstable.map_or(high_watermark, |first| Offset::new(first).max(log_start).min(high_watermark))
     }
 
     /// Updates the transaction state after the high watermark may have advanced.
     pub(super) fn settle_transactions(&mut self) {
-        self.producers.transactions.advance_high_watermark(self.high_watermark());
+        self.producers.transactions.advance_high_watermark(self.high_watermark().get());
     }
 
     pub fn producers(&self) -> &Producers {
@@ -110,20 +109,23 @@ impl LogState {
         &self.epochs
     }
 
-    pub fn local_start(&self) -> i64 {
-        self.offsets.local_start().get()
+    pub fn local_start(&self) -> Offset {
+        self.offsets.local_start()
     }
 
-    pub(super) fn log_start(&self) -> i64 {
-        self.offsets.log_start().get()
+    pub(super) fn log_start(&self) -> Offset {
+        self.offsets.log_start()
     }
 
-    pub(super) fn high_watermark(&self) -> i64 {
-        self.offsets.high_watermark().get()
+    pub(super) fn high_watermark(&self) -> Offset {
+        self.offsets.high_watermark()
     }
 
     pub(super) fn out_of_range(&self) -> ReadError {
-        ReadError::OutOfRange { log_start: self.log_start(), high_watermark: self.high_watermark() }
+        ReadError::OutOfRange {
+            log_start: self.log_start().get(),
+            high_watermark: self.high_watermark().get(),
+        }
     }
 
     pub(super) fn active(&self) -> &Segment {
@@ -131,17 +133,17 @@ impl LogState {
     }
 
     pub(super) fn end_position(&self) -> LogPosition {
-        LogPosition::new(self.active().base_offset, Position::new(self.active().bytes), self.offsets.end())
+        LogPosition::new(self.active().base(), Position::new(self.active().bytes), self.offsets.end())
     }
 
     /// The first dirty offset: the log is compacted below it.
-    pub fn cleaned(&self) -> i64 {
+    pub fn cleaned(&self) -> Offset {
         self.history.cleaned
     }
 
     /// The offset that the next batch gets.
-    pub fn end(&self) -> i64 {
-        self.offsets.end().get()
+    pub fn end(&self) -> Offset {
+        self.offsets.end()
     }
 
     /// The position up to which the segments are synced, so that the data survives without the journal.
@@ -158,11 +160,11 @@ impl LogState {
     pub(super) fn must_roll(
         &self,
         bytes: usize,
-        last_offset: i64,
+        last_offset: Offset,
         timestamp_ms: i64,
         now: Monotonic,
     ) -> bool {
-        let is_due = self.active().must_roll(&self.options, bytes, last_offset, timestamp_ms, now)
+        let is_due = self.active().must_roll(&self.options, bytes, last_offset.get(), timestamp_ms, now)
             || self.segments.must_leave_linked_segment();
         // A truncation shortens the file of the active segment.
         is_due && !self.history.is_truncating()
@@ -172,6 +174,6 @@ impl LogState {
     pub(super) fn roll(&mut self, random: u64) {
         self.tail.seal();
         self.take_snapshot_for_roll();
-        self.segments.roll(Segment::new(self.end(), &self.options, random));
+        self.segments.roll(Segment::new(self.end().get(), &self.options, random));
     }
 }

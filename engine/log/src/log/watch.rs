@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Poll, Waker};
 
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::io::prefetch::{Depth, prefetch, prefetch_counted, prefetch_range};
 use thalweg_engine_io::reactor::sync::{Notified, Notify};
 
@@ -220,9 +221,9 @@ impl Watches {
 
 #[derive(Default)]
 struct Seen {
-    visible_ends: [i64; 3],
-    high_watermark: i64,
-    log_start: i64,
+    visible_ends: [Offset; 3],
+    high_watermark: Offset,
+    log_start: Offset,
     role: LogRole,
 }
 

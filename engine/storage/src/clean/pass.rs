@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use thalweg_engine_format::record::{compress, compress_batch, is_legacy_format};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{Corruption, IoFailure, ReadError};
 use thalweg_engine_io::reactor::sync::Latch;
 use thalweg_engine_journal::bounds::BATCH_BYTES_MAX;
@@ -31,7 +32,7 @@ pub(crate) enum CleanError {
     #[error("{0}. The log is not compacted until the segment is repaired and the broker is restarted")]
     Uncleanable(Corruption),
     #[error("the compacted segment at offset {base_offset} would exceed the maximum segment size")]
-    TooLarge { base_offset: i64 },
+    TooLarge { base_offset: Offset },
     #[error("rewriting the segments needs up to {bytes} bytes of additional disk space. Free some space")]
     NoRoom { bytes: u64 },
     /// The log was removed or truncated, its cleanup policy changed, segments were deleted, or the broker is shutting down.
@@ -73,7 +74,7 @@ pub(crate) async fn clean(
     };
     pass.build_offset_map(range, &mut map).await?;
     // Cap the end at the range, because the offset deltas in records come from the client and may be too large.
-    let end = (map.latest() + 1).min(range.end);
+    let end = Offset::after(map.latest()).min(range.end);
     let now_ms = io.wall_clock_ms();
     let retention_ms = i64::try_from(log.options().delete_retention_ms).unwrap_or(i64::MAX);
     let rules = Rules { map: &map, now_ms, horizon_ms: now_ms.saturating_add(retention_ms) };
@@ -120,7 +121,7 @@ impl Pass<'_> {
             while let Some(stored) = reader.next(&mut self.throttle).await? {
                 let batch = reader.current(&stored).await?;
                 let Ok(view) = BatchView::parse(&batch) else { panic!("a batch that was just checked") };
-                if view.last_offset() < range.first_dirty {
+                if Offset::new(view.last_offset()) < range.first_dirty {
                     continue;
                 }
                 let body = reader.unpacked(&view).await?;
@@ -129,7 +130,7 @@ impl Pass<'_> {
                 }
                 map.note(view.last_offset());
             }
-            map.note(segment.next_offset - 1);
+            map.note((segment.next_offset - 1).get());
         }
         Ok(())
     }
@@ -140,7 +141,7 @@ impl Pass<'_> {
         reader: &SegmentReader,
         view: &BatchView<'_>,
         body: &[u8],
-        first_dirty: i64,
+        first_dirty: Offset,
         map: &mut OffsetMap,
     ) -> Result<bool, CleanError> {
         if view.is_control() || self.transactions.is_aborted(view) {
@@ -150,10 +151,10 @@ impl Pass<'_> {
         let mut turned = 0;
         while let Some(record) = records.next() {
             let record = record.map_err(|error| reader.damage(error.to_string()))?;
-            let offset = view.base_offset() + i64::from(record.offset_delta);
+            let offset = Offset::new(view.base_offset() + i64::from(record.offset_delta));
             if offset >= first_dirty
                 && let Some(key) = record.key
-                && !map.put(key, offset)
+                && !map.put(key, offset.get())
             {
                 return Ok(false);
             }
@@ -214,7 +215,7 @@ impl Pass<'_> {
     ) -> Result<(), CleanError> {
         let cleaned = writer.finish().await?;
         let after = cleaned.bytes;
-        let bases: Vec<i64> = group.iter().map(|segment| segment.base_offset).collect();
+        let bases: Vec<Offset> = group.iter().map(|segment| segment.base_offset).collect();
         let _unpinned = self.log.files().exclude_pins().await;
         self.check()?;
         if let (Some(first), Some(last)) = (group.first(), group.last()) {
@@ -245,7 +246,8 @@ impl Pass<'_> {
             while let Some(batch) = reader.next(&mut self.throttle).await? {
                 let current = reader.current(&batch).await?;
                 let Ok(view) = BatchView::parse(&current) else { panic!("a batch that was just checked") };
-                let keeps_sequence = last_of_producer.get(&view.producer_id()) == Some(&view.last_offset());
+                let keeps_sequence =
+                    last_of_producer.get(&view.producer_id()) == Some(&Offset::new(view.last_offset()));
                 // A fetch from a gap at the end of the log would find no batch. A truncation leaves an empty one there.
                 let keeps_end =
                     view.count() == 0 && view.producer_id() < 0 && view.last_offset() + 1 == self.log.end();

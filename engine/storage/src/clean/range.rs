@@ -3,6 +3,7 @@
 
 use std::rc::Rc;
 
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::ReadError;
 use thalweg_engine_log::log::{Log, SegmentInfo, newest_timestamp};
 
@@ -12,9 +13,9 @@ pub struct Range {
     /// All segments up to `end` in order, including the clean ones at the front.
     pub segments: Vec<SegmentInfo>,
     /// The first dirty offset, which no pass has covered yet.
-    pub first_dirty: i64,
+    pub first_dirty: Offset,
     /// The first uncleanable offset.
-    pub end: i64,
+    pub end: Offset,
     /// The fraction of the bytes up to `end` that are dirty, 0 to 1.
     pub dirty_ratio: f64,
     /// Whether `min.cleanable.dirty.ratio` or `max.compaction.lag.ms` is exceeded.
@@ -38,10 +39,10 @@ impl Range {
         let now_ms = log.io().wall_clock_ms();
         let (mut segments, cleaned) = log.cleanable_segments();
         let (log_start, truncations) = (log.log_start(), log.state().truncations());
-        let first_dirty = if cleaned < log_start { log_start } else { cleaned };
+        let first_dirty = cleaned.max(Offset::new(log_start));
         let end = first_uncleanable(log, &segments, first_dirty, now_ms).await?;
         // Stop at the last stable offset, because the outcome of open transactions is unknown.
-        let stable = log.last_stable_offset();
+        let stable = Offset::new(log.last_stable_offset());
         segments.retain(|segment| segment.base_offset < end && segment.next_offset <= stable);
         let Some(last) = segments.last() else { return Ok(None) };
         let end = last.next_offset;
@@ -62,7 +63,7 @@ impl Range {
 
     /// Groups the segments below `end` into runs that become one segment each, within `segment.bytes`, the
     /// index size limit and a segment's offset range.
-    pub fn groups(&self, log: &Log, end: i64) -> Vec<Vec<SegmentInfo>> {
+    pub fn groups(&self, log: &Log, end: Offset) -> Vec<Vec<SegmentInfo>> {
         let options = log.options();
         let entry_bytes = u64::from(options.index_interval_bytes.max(1)) / 12;
         let bytes_max = u64::from(options.segment_bytes)
@@ -90,9 +91,9 @@ impl Range {
 async fn first_uncleanable(
     log: &Rc<Log>,
     segments: &[SegmentInfo],
-    first_dirty: i64,
+    first_dirty: Offset,
     now_ms: i64,
-) -> Result<i64, ReadError> {
+) -> Result<Offset, ReadError> {
     let lag_ms = i64::try_from(log.options().min_compaction_lag_ms).unwrap_or(i64::MAX);
     if lag_ms > 0 {
         for segment in
@@ -104,14 +105,14 @@ async fn first_uncleanable(
             }
         }
     }
-    Ok(i64::MAX)
+    Ok(Offset::MAX)
 }
 
 /// Whether a dirty record is older than `max.compaction.lag.ms`.
 async fn is_overdue(
     log: &Rc<Log>,
     segments: &[SegmentInfo],
-    first_dirty: i64,
+    first_dirty: Offset,
     now_ms: i64,
 ) -> Result<bool, ReadError> {
     let lag_ms = i64::try_from(log.options().max_compaction_lag_ms).unwrap_or(i64::MAX);

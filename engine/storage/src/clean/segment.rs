@@ -9,6 +9,7 @@ use thalweg_engine_format::batch::BatchHeader;
 use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::format::segment_index::{BatchSpan, IndexBytes, SegmentIndexer};
 use thalweg_engine_format::record::{decompress, first_batch};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{Corruption, IoContext, IoFailure};
 use thalweg_engine_io::io::{AlignedBuf, PAGE_BYTES};
 use thalweg_engine_io::reactor::File;
@@ -28,14 +29,14 @@ pub(super) struct SegmentReader {
     segment: SegmentInfo,
     position: u64,
     /// End offset of the batches so far.
-    end: i64,
+    end: Offset,
     window: Bytes,
     window_start: u64,
 }
 
 impl SegmentReader {
     pub async fn open(log: &Rc<Log>, segment: SegmentInfo) -> Result<SegmentReader, CleanError> {
-        let path = FileKind::Log.path(&log.directory(), segment.base_offset);
+        let path = FileKind::Log.path_at(&log.directory(), segment.base_offset);
         let file = log.volume().files.open(&path).await?;
         Ok(SegmentReader {
             log: Rc::clone(log),
@@ -144,7 +145,7 @@ pub(super) struct CleanedWriter {
     file: File,
     room: Rc<DiskSpace>,
     path: PathBuf,
-    base_offset: i64,
+    base_offset: Offset,
     /// The number of bytes accepted so far, and the number written to the file.
     bytes: u64,
     written: u64,
@@ -155,18 +156,18 @@ pub(super) struct CleanedWriter {
 
 impl CleanedWriter {
     /// Creates the `.cleaned` file. None if the log was removed.
-    pub async fn create(log: &Rc<Log>, base_offset: i64) -> Result<Option<CleanedWriter>, CleanError> {
+    pub async fn create(log: &Rc<Log>, base_offset: Offset) -> Result<Option<CleanedWriter>, CleanError> {
         let Some(file) = create_cleaned(log, base_offset).await? else { return Ok(None) };
         Ok(Some(CleanedWriter {
             file,
             room: log.files().disk_space(),
-            path: FileKind::Log.path(&log.directory(), base_offset),
+            path: FileKind::Log.path_at(&log.directory(), base_offset),
             base_offset,
             bytes: 0,
             written: 0,
             pending: Vec::new(),
             index: IndexBytes::default(),
-            indexer: SegmentIndexer::new(base_offset, log.options().index_limits()),
+            indexer: SegmentIndexer::new(base_offset.get(), log.options().index_limits()),
         }))
     }
 
@@ -178,7 +179,7 @@ impl CleanedWriter {
             return Err(CleanError::TooLarge { base_offset: self.base_offset });
         };
         let (last_offset, max_timestamp) = (header.last_offset, header.max_timestamp);
-        let span = BatchSpan { last_offset, max_timestamp, position };
+        let span = BatchSpan { last_offset: last_offset.get(), max_timestamp, position };
         // If the index is full, later batches are found by scanning from the last entry.
         let _ = self.indexer.append(span, &mut self.index);
         self.pending.extend_from_slice(batch);

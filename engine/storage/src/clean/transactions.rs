@@ -7,30 +7,34 @@
 use std::collections::{HashMap, HashSet};
 
 use thalweg_engine_format::format::transaction_index::AbortedTransaction;
+use thalweg_engine_format::unit::Offset;
 use thalweg_protocol::batch::BatchView;
 
 /// The transaction state of one pass. Batches must be passed in offset order.
 pub(super) struct CleanedTransactions {
     /// The first and last offsets of each producer's aborted transactions, in order. They never overlap.
-    aborted: HashMap<i64, Vec<(i64, i64)>>,
+    aborted: HashMap<i64, Vec<(Offset, Offset)>>,
     /// The producers that have had transactional batches since their last marker.
     seen: HashSet<i64>,
     /// The marker offsets of the aborted transactions that this pass removes completely, in order.
-    pub gone: Vec<i64>,
+    pub gone: Vec<Offset>,
 }
 
 impl CleanedTransactions {
     pub fn new(all: &[AbortedTransaction]) -> CleanedTransactions {
-        let mut aborted: HashMap<i64, Vec<(i64, i64)>> = HashMap::new();
+        let mut aborted: HashMap<i64, Vec<(Offset, Offset)>> = HashMap::new();
         for one in all {
-            aborted.entry(one.producer_id).or_default().push((one.first_offset, one.last_offset));
+            aborted
+                .entry(one.producer_id)
+                .or_default()
+                .push((Offset::new(one.first_offset), Offset::new(one.last_offset)));
         }
         CleanedTransactions { aborted, seen: HashSet::new(), gone: Vec::new() }
     }
 
     /// Whether the batch belongs to an aborted transaction.
     pub fn is_aborted(&self, view: &BatchView<'_>) -> bool {
-        let offset = view.base_offset();
+        let offset = Offset::new(view.base_offset());
         let Some(ranges) = self.aborted.get(&view.producer_id()).filter(|_| view.is_transactional()) else {
             return false;
         };
@@ -53,7 +57,7 @@ impl CleanedTransactions {
     /// Records that a marker is removed.
     pub fn drop_marker(&mut self, marker: &BatchView<'_>) {
         if self.is_aborted(marker) {
-            self.gone.push(marker.base_offset());
+            self.gone.push(Offset::new(marker.base_offset()));
         }
     }
 }

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use thalweg_engine_format::checkpoint;
 use thalweg_engine_format::checkpoint::Checkpoint;
 use thalweg_engine_format::state::LogPosition;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::small_file::replace_file;
@@ -279,9 +280,13 @@ impl Storage {
                     if !partition.may_exceed_journal() {
                         log.state_mut().clear_may_exceed_journal();
                     }
-                    assert!(partition.synced.offset <= log.end(), "{} is synced beyond its end", log.name());
+                    assert!(
+                        partition.synced.end() <= log.offsets().end(),
+                        "{} is synced beyond its end",
+                        log.name()
+                    );
                     encoder.push_with(&partition, &log.state().identity(partition.synced));
-                    let log_start = partition.remote_start().unwrap_or(partition.log_start);
+                    let log_start = Offset::new(partition.remote_start().unwrap_or(partition.log_start));
                     let may_exceed_journal = partition.may_exceed_journal();
                     synced.push((
                         Rc::clone(log),

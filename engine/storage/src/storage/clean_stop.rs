@@ -10,6 +10,7 @@ use thalweg_engine_format::format::offset_checkpoint::{
     RECOVERY_POINT_FILE_NAME, encode,
 };
 use thalweg_engine_format::format::{clean_shutdown, topic_id};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{IoFailure, StartError};
 use thalweg_engine_io::id::TopicPartition;
 use thalweg_engine_io::reactor::Io;
@@ -35,13 +36,14 @@ pub struct CleanPartition {
 impl CleanPartition {
     pub fn of(log: &Log) -> CleanPartition {
         let cleaned = log.with_state(|state| state.cleaned());
-        let is_compacted = if log.has_topic_options() { log.options().compact } else { cleaned > 0 };
+        let is_compacted =
+            if log.has_topic_options() { log.options().compact } else { cleaned > Offset::ZERO };
         CleanPartition {
             dir: log.volume().dir().to_path_buf(),
             name: log.name().clone(),
             log_start: log.log_start(),
             end: log.end(),
-            cleaned: is_compacted.then_some(cleaned),
+            cleaned: is_compacted.then_some(cleaned.get()),
         }
     }
 }
@@ -58,7 +60,7 @@ pub struct CleanStop {
 #[derive(Clone, Debug)]
 struct Stopped {
     partition: CleanPartition,
-    high_watermark: i64,
+    high_watermark: Offset,
     topic_id: Uuid,
     /// Whether the log has a remote part, or is offline and may have one.
     may_be_remote: bool,
@@ -68,7 +70,7 @@ impl CleanStop {
     pub fn of(logs: &[Rc<Log>], volumes: &[Rc<Volume>], broker_epoch: Option<i64>) -> CleanStop {
         let stopped = |log: &Rc<Log>| Stopped {
             partition: CleanPartition::of(log),
-            high_watermark: log.high_watermark(),
+            high_watermark: log.offsets().high_watermark(),
             topic_id: log.id().topic,
             may_be_remote: log.is_remote(log.log_start()) || log.corruption().is_some(),
         };
@@ -140,10 +142,10 @@ async fn store_topic_ids(io: &Io, dir: &Path, all: &[&Stopped]) -> Result<(), Io
 async fn write_files(io: &Io, dir: &Path, all: &[&Stopped], marker: Bytes) -> Result<(), IoFailure> {
     let cleaned = |partition: &CleanPartition| Some(partition.cleaned?.max(partition.log_start));
     let files = [
-        (RECOVERY_POINT_FILE_NAME, offsets(all, |stopped| Some(stopped.partition.end))),
+        (RECOVERY_POINT_FILE_NAME, offsets(all, |stopped| Some(Offset::new(stopped.partition.end)))),
         (HIGH_WATERMARK_FILE_NAME, offsets(all, |stopped| Some(stopped.high_watermark))),
-        (LOG_START_FILE_NAME, offsets(all, |stopped| Some(stopped.partition.log_start))),
-        (CLEANER_FILE_NAME, offsets(all, |stopped| cleaned(&stopped.partition))),
+        (LOG_START_FILE_NAME, offsets(all, |stopped| Some(Offset::new(stopped.partition.log_start)))),
+        (CLEANER_FILE_NAME, offsets(all, |stopped| cleaned(&stopped.partition).map(Offset::new))),
         (clean_shutdown::FILE_NAME, marker),
     ];
     for (name, content) in files {
@@ -153,7 +155,7 @@ async fn write_files(io: &Io, dir: &Path, all: &[&Stopped], marker: Bytes) -> Re
 }
 
 /// An offset checkpoint of the partitions that have such an offset.
-fn offsets(all: &[&Stopped], offset: impl Fn(&Stopped) -> Option<i64>) -> Bytes {
+fn offsets(all: &[&Stopped], offset: impl Fn(&Stopped) -> Option<Offset>) -> Bytes {
     let entry = |stopped: &&Stopped| Some(PartitionOffset::new(&stopped.partition.name, offset(stopped)?));
     encode(&all.iter().filter_map(entry).collect::<Vec<_>>()).into()
 }

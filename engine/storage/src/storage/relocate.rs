@@ -65,7 +65,8 @@ impl Storage {
             }
             let directory =
                 target.directory_of(log.name(), DirectoryStage::Future(target.new_directory_id()));
-            let relocation = Relocation::new(Rc::clone(target), directory.clone(), log.local_start());
+            let relocation =
+                Relocation::new(Rc::clone(target), directory.clone(), log.offsets().local_start());
             log.files().set_relocation(Some(Rc::clone(&relocation)));
             if let Err(failure) = self.make_copy_directory(&directory, id, target).await {
                 end(&log, &relocation);

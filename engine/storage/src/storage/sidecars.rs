@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use thalweg_engine_format::format::topic_id;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{Corruption, IoContext, IoFailure, StorageError};
 use thalweg_engine_io::id::{PartitionId, TopicPartition};
 use thalweg_engine_io::small_file::{sync, unlink, write_synced};
@@ -52,7 +53,12 @@ impl Storage {
     /// may have the last copy of those records.
     pub fn is_trimmed(&self, id: PartitionId, log_start: i64) -> bool {
         let sidecars = self.sidecars.borrow();
-        sidecars.trimmed.get(&id).into_iter().flatten().any(|(_, trimmed)| log_start <= trimmed.log_start)
+        sidecars
+            .trimmed
+            .get(&id)
+            .into_iter()
+            .flatten()
+            .any(|(_, trimmed)| Offset::new(log_start) <= trimmed.log_start)
     }
 
     /// Copies the marks of a trimmed log to the log directory `dir`. The caller syncs that.

@@ -154,7 +154,7 @@ impl Storage {
         let (reached, failed) = self.settle(due).await;
         for (log, position) in reached {
             // Compaction takes only segments that a checkpoint covers, so that checkpoint must not be postponed.
-            if log.options().compact && log.with_state(|state| state.synced().segment) < position.segment {
+            if log.options().compact && log.with_state(|state| state.synced().base()) < position.base() {
                 volume.checkpoints.stale.set(true);
             }
             log.state_mut().note_synced(position);

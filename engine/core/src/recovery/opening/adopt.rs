@@ -7,6 +7,7 @@ use thalweg_engine_format::format::offset_checkpoint::{
 };
 use thalweg_engine_format::state::LogPosition;
 use thalweg_engine_format::state::seed::SegmentSeed;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::IoFailure;
 
 use super::Opening;
@@ -18,14 +19,15 @@ impl Opening<'_> {
     /// Recovers a partition from its own files only, as Kafka would.
     pub(super) async fn adopt_partition(&mut self) -> Result<(), IoFailure> {
         // The clean shutdown file does not cover a partition that was absent or empty at that shutdown.
-        let was_present = self.dir.past.checkpoints.base.is_none() || self.recovery_point().await? > Some(0);
+        let was_present =
+            self.dir.past.checkpoints.base.is_none() || self.recovery_point().await? > Some(Offset::ZERO);
         let is_kafkas = self.has_kafka_written().await?;
         if !is_kafkas {
             // Kafka's offset checkpoints, like the clean shutdown file, describe the log that had this name at the last
             // shutdown. They would hide this one's records.
             self.ignores_kafkas_offsets = true;
         }
-        let last = self.partition.on_disk.last().map(|last| last.base_offset);
+        let last = self.partition.on_disk.last().map(|last| last.base());
         let is_journaled =
             self.plan.mismatch.is_none() && self.plan.journal_start.is_some_and(|start| Some(start) <= last);
         let trailing = if was_present && is_kafkas && self.dir.past.is_closed(self.partition) {
@@ -47,8 +49,10 @@ impl Opening<'_> {
         let marked = trailing == TrailingBytes::Nothing;
         self.notes.findings.note_adopted(marked);
         let stored_start = self.kafkas_log_start().await?;
-        self.seed.log_start =
-            stored_start.unwrap_or(0).max(on_disk.first().map_or(0, |first| first.base_offset));
+        self.seed.log_start = stored_start
+            .unwrap_or(Offset::ZERO)
+            .max(on_disk.first().map_or(Offset::ZERO, |first| first.base()))
+            .get();
         let Some(last) = on_disk.last() else {
             (self.seed.active_base, self.seed.end_offset) = (self.seed.log_start, self.seed.log_start);
             return Ok(());
@@ -57,10 +61,10 @@ impl Opening<'_> {
         let cleaned = self
             .stored_offset(CLEANER_FILE_NAME, "Compaction restarts from the beginning of each log")
             .await?;
-        self.seed.cleaned = cleaned.unwrap_or(0).min(last.base_offset);
+        self.seed.cleaned = cleaned.unwrap_or(Offset::ZERO).min(last.base()).get();
         self.take_kafkas_high_watermark().await?;
-        load_producers(&self.dir.io, &mut self.seed, last.base_offset).await?;
-        let start = LogPosition::start_of(last.base_offset);
+        load_producers(&self.dir.io, &mut self.seed, last.base()).await?;
+        let start = LogPosition::start_of(last.base());
         let stored_epochs = self.seed.epochs.clone();
         // The scan adds the last segment's epochs again.
         self.seed.epochs.truncate_from_end(start.offset);
@@ -69,9 +73,8 @@ impl Opening<'_> {
             sync_scanned(&self.dir.io, &self.seed).await?;
         } else {
             self.seed.indexed = true;
-            let (end, _) = read_snapshot(&self.dir.io, &self.seed.directory, self.seed.end_offset)
-                .await?
-                .unwrap_or_default();
+            let (end, _) =
+                read_snapshot(&self.dir.io, &self.seed.directory, self.seed.end()).await?.unwrap_or_default();
             if !end.is_empty() {
                 self.seed.producers = end;
             }
@@ -87,7 +90,7 @@ impl Opening<'_> {
     }
 
     /// The log start offset that Kafka stored.
-    pub(super) async fn kafkas_log_start(&self) -> Result<Option<i64>, IoFailure> {
+    pub(super) async fn kafkas_log_start(&self) -> Result<Option<Offset>, IoFailure> {
         self.stored_offset(LOG_START_FILE_NAME, "Each log starts at its first segment").await
     }
 
@@ -95,8 +98,11 @@ impl Opening<'_> {
     /// the log clamps it to the log's start and end.
     pub(super) async fn take_kafkas_high_watermark(&mut self) -> Result<(), IoFailure> {
         let without = "High watermarks start at the log start offset";
-        self.seed.told =
-            self.stored_offset(HIGH_WATERMARK_FILE_NAME, without).await?.or(self.seed.high_watermark());
+        self.seed.told = self
+            .stored_offset(HIGH_WATERMARK_FILE_NAME, without)
+            .await?
+            .or(self.seed.high_watermark().map(Offset::new))
+            .map(Offset::get);
         Ok(())
     }
 
@@ -105,15 +111,14 @@ impl Opening<'_> {
     /// recovery point has to confirm this.
     pub(super) async fn has_kafka_rolled(&self, stored: &PartitionCheckpoint) -> Result<bool, IoFailure> {
         let on_disk = &self.partition.on_disk;
-        let is_within_log = |segment: &SegmentSeed| {
-            (stored.synced.segment + 1..stored.synced.offset).contains(&segment.base_offset)
-        };
-        if on_disk.last().is_none_or(|last| last.base_offset <= stored.synced.segment)
+        let is_within_log =
+            |segment: &SegmentSeed| (stored.synced.base() + 1..stored.synced.end()).contains(&segment.base());
+        if on_disk.last().is_none_or(|last| last.base() <= stored.synced.base())
             || on_disk.iter().any(is_within_log)
         {
             return Ok(false);
         }
-        Ok(self.recovery_point().await?.is_some_and(|flushed| flushed >= stored.synced.offset))
+        Ok(self.recovery_point().await?.is_some_and(|flushed| flushed >= stored.synced.end()))
     }
 
     /// Whether Kafka, and not Thalweg's last clean shutdown, wrote this partition's entries in the offset checkpoints.
@@ -123,12 +128,12 @@ impl Opening<'_> {
         else {
             return Ok(true);
         };
-        let has_rolled = |point| self.partition.on_disk.last().is_some_and(|last| last.base_offset == point);
+        let has_rolled = |point| self.partition.on_disk.last().is_some_and(|last| last.base() == point);
         Ok(self.recovery_point().await?.is_some_and(|point| point != *own || has_rolled(point)))
     }
 
     /// Kafka's recovery point: the offset up to which its checkpoint records the log as synced.
-    pub(super) async fn recovery_point(&self) -> Result<Option<i64>, IoFailure> {
+    pub(super) async fn recovery_point(&self) -> Result<Option<Offset>, IoFailure> {
         self.stored_offset(RECOVERY_POINT_FILE_NAME, "Using Thalweg's own checkpoint instead").await
     }
 
@@ -137,7 +142,7 @@ impl Opening<'_> {
         &self,
         name: &'static str,
         without: &'static str,
-    ) -> Result<Option<i64>, IoFailure> {
+    ) -> Result<Option<Offset>, IoFailure> {
         let offsets = self.dir.kafkas_offsets.of(OffsetFile { name, without }).await?;
         Ok(offsets.get(&self.partition.name).copied().filter(|_| !self.ignores_kafkas_offsets))
     }

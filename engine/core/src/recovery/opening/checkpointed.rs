@@ -23,16 +23,15 @@ impl Opening<'_> {
             }
             // After a clean shutdown, the recovery point is the end of the log. A segment after it was put back since.
             let point = self.recovery_point().await?;
-            let is_put_back =
-                on_disk.last().is_some_and(|last| last.bytes > 0 && Some(last.base_offset) == point);
+            let is_put_back = on_disk.last().is_some_and(|last| last.bytes > 0 && Some(last.base()) == point);
             let is_closed =
                 self.dir.past.is_closed(self.partition) && !is_put_back && self.has_kafka_written().await?;
             let trailing = if is_closed { TrailingBytes::Nothing } else { TrailingBytes::Kafkas };
             return self.adopt(trailing).await;
         }
         self.take_checkpoint(stored);
-        let last = (stored.synced.position > 0).then_some((stored.synced.segment, stored.synced.position));
-        self.seed.indexed = on_disk.last().map(|last| (last.base_offset, last.bytes)) == last;
+        let last = (stored.synced.position > 0).then_some((stored.synced.base(), stored.synced.position));
+        self.seed.indexed = on_disk.last().map(|last| (last.base(), last.bytes)) == last;
         if !self.seed.indexed && self.seed.corruption.is_none() {
             // Another program, such as Kafka, has written here since the clean shutdown.
             let trailing = if self.dir.past.is_closed(self.partition) {
@@ -57,7 +56,7 @@ impl Opening<'_> {
         let is_ahead = self.plan.comparison.as_ref().is_some_and(|comparison| comparison.fit == Fit::Ahead);
         if is_ahead || stored.may_exceed_journal() || self.outlasts_journal(stored) {
             let was_absent = self.was_absent(stored).await?;
-            let is_continued = self.plan.journal_start == Some(stored.synced.offset);
+            let is_continued = self.plan.journal_start == Some(stored.synced.end());
             let trailing = match stored.may_exceed_journal() {
                 true if !self.dir.past.has_later_run() || was_absent => TrailingBytes::Leading,
                 // The scan must not cross a gap that the journal fills.
@@ -79,7 +78,7 @@ impl Opening<'_> {
     /// then, because a replay would end before those and overwrite them.
     pub(super) fn outlasts_journal(&self, stored: &Stored) -> bool {
         self.plan.comparison.as_ref().is_some_and(|comparison| !comparison.only_copies.is_empty())
-            && self.plan.journal_start == Some(stored.synced.offset)
+            && self.plan.journal_start == Some(stored.synced.end())
             && self.dir.past.may_have_holes()
     }
 
@@ -89,7 +88,7 @@ impl Opening<'_> {
         if !self.plan.is_held || self.plan.has_later_checkpoint || self.dir.past.has_kafka_run {
             return Ok(false);
         }
-        let has_grown = self.recovery_point().await? > Some(stored.synced.offset);
+        let has_grown = self.recovery_point().await? > Some(stored.synced.end());
         Ok(!(has_grown && self.has_kafka_written().await?))
     }
 
@@ -104,12 +103,12 @@ impl Opening<'_> {
         tracing::debug!(
             "{}: the checkpoint ends at offset {}, the segments at offset {}",
             self.seed.directory.display(),
-            stored.synced.offset,
-            self.seed.end_offset
+            stored.synced.end(),
+            self.seed.end()
         );
         // A standalone broker appends in one epoch per run, so batches of an earlier one were put here by someone else.
         // They must not make the original batches look corrupt once those are put back.
-        let is_of_earlier_run = self.seed.end_offset > stored.synced.offset
+        let is_of_earlier_run = self.seed.end() > stored.synced.end()
             && stored.high_watermark().is_none()
             && self.seed.epochs.at(stored.synced.offset) < self.dir.past.checkpoints.leader_epoch;
         if is_of_earlier_run {
@@ -118,14 +117,14 @@ impl Opening<'_> {
         // Skip the sync if nothing follows the checkpoint: that data is synced, and thousands of idle logs
         // would take long.
         let is_all = stored.synced.position > 0
-            && (self.seed.active_base, self.seed.end_offset) == (stored.synced.segment, stored.synced.offset);
+            && (self.seed.active(), self.seed.end()) == (stored.synced.base(), stored.synced.end());
         if !is_all {
-            sync_scanned_from(&self.dir.io, &self.seed, stored.synced.segment).await?;
+            sync_scanned_from(&self.dir.io, &self.seed, stored.synced.base()).await?;
         }
         let Notes { repairs, findings, .. } = &mut self.notes;
-        repairs.note_untrimmed(&self.seed, own, stored.synced.segment);
+        repairs.note_untrimmed(&self.seed, own, stored.synced.base());
         repairs.note_leading();
-        repairs.note_doubtful_indexes(&self.seed, Some(stored.synced.segment), findings);
+        repairs.note_doubtful_indexes(&self.seed, Some(stored.synced.base()), findings);
         Ok(())
     }
 
@@ -141,18 +140,18 @@ impl Opening<'_> {
         }
         let (Some(first), Some(last)) = (on_disk.first(), on_disk.last()) else { return Ok(()) };
         let is_usable = stored.is_some() && self.seed.corruption.is_none();
-        if !is_usable || self.seed.active_base < last.base_offset {
+        if !is_usable || self.seed.active() < last.base() {
             let log_start = stored.map_or(0, |stored| stored.log_start).max(first.base_offset);
             let mut whole = LogSeed { log_start, ..fresh };
             if self.dir.past.has_remote_mark {
                 // Only this snapshot has the producers and the open transactions of a remote part.
-                load_producers(io, &mut whole, first.base_offset).await?;
+                load_producers(io, &mut whole, first.base()).await?;
                 whole.producers.truncate_to(first.base_offset);
             }
-            let start = LogPosition::start_of(first.base_offset);
+            let start = LogPosition::start_of(first.base());
             scan_from(io, &mut whole, on_disk, start, TrailingBytes::Journaled, &mut self.notes.last_batch)
                 .await?;
-            if !is_usable || whole.end_offset > self.seed.end_offset {
+            if !is_usable || whole.end() > self.seed.end() {
                 self.seed = whole;
             }
         }
@@ -162,7 +161,7 @@ impl Opening<'_> {
     fn take_checkpoint(&mut self, stored: &Stored) {
         fill_from(&mut self.seed, stored, &self.partition.on_disk);
         let (checksum, is_clean) = (stored.identity.aborted_checksum, self.dir.past.checkpoints.clean);
-        self.notes.findings.note_checkpoint(&self.seed, stored.log_start, checksum, is_clean);
+        self.notes.findings.note_checkpoint(&self.seed, stored.start(), checksum, is_clean);
     }
 }
 
@@ -183,14 +182,14 @@ fn fill_from(seed: &mut LogSeed, stored: &Stored, on_disk: &[SegmentSeed]) {
         Transactions::recovered(stored.open.iter().copied(), indexed, stored.aborted.iter().copied());
 
     // Segments entirely below the log start offset count as deleted, even if their files still exist.
-    let first = on_disk.partition_point(|segment| segment.base_offset <= stored.log_start).saturating_sub(1);
+    let first = on_disk.partition_point(|segment| segment.base() <= stored.start()).saturating_sub(1);
     let closed = on_disk[first.min(on_disk.len())..].iter().copied();
-    seed.segments = closed.filter(|segment| segment.base_offset < synced.segment).collect();
-    if stored.identity.is_truncating && stored.log_start >= synced.segment {
+    seed.segments = closed.filter(|segment| segment.base() < synced.base()).collect();
+    if stored.identity.is_truncating && stored.start() >= synced.base() {
         // A full truncation was interrupted. An earlier file may reach beyond the new log start, and would come back.
         seed.segments.clear();
     }
-    let active = on_disk.iter().find(|segment| segment.base_offset == synced.segment);
+    let active = on_disk.iter().find(|segment| segment.base() == synced.base());
     match active {
         Some(found) if found.bytes >= synced.position => {
             seed.segments.push(SegmentSeed { base_offset: synced.segment, bytes: synced.position });
@@ -211,8 +210,8 @@ fn missing(seed: &LogSeed, synced: LogPosition, bytes: u64) -> Corruption {
 
 /// The segments without those below the log start offset, whose deletion is pending.
 fn from_first_kept<'a>(seed: &LogSeed, on_disk: &'a [SegmentSeed], stored: &Stored) -> &'a [SegmentSeed] {
-    let first = seed.segments.first().map_or(stored.synced.segment, |first| first.base_offset);
-    &on_disk[on_disk.partition_point(|segment| segment.base_offset < first)..]
+    let first = seed.segments.first().map_or(stored.synced.base(), |first| first.base());
+    &on_disk[on_disk.partition_point(|segment| segment.base() < first)..]
 }
 
 #[cfg(test)]

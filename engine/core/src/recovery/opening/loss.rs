@@ -1,6 +1,7 @@
 //! Reports what an opened log lacks of the records that this broker has acknowledged. See [`Losses`](super::Losses).
 
 use bytes::Bytes;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::small_file::{sync, write_file};
 use thalweg_engine_journal::journal::sidecar::Trimmed;
@@ -14,15 +15,13 @@ impl Opening<'_> {
     /// Warns if the directory does not match its own checkpoint. Returns whether the partition is to be marked as rewound.
     pub(super) async fn report_mismatch(&self) -> Result<bool, IoFailure> {
         let Partition { id, name, path, .. } = self.partition;
-        let (end, written) = (
-            self.seed.end_offset,
-            self.dir.past.checkpoints.partitions.get(id).map_or(0, |it| it.synced.offset),
-        );
+        let (end, written) =
+            (self.seed.end(), self.dir.past.checkpoints.partitions.get(id).map_or(0, |it| it.synced.offset));
         if let Some(fit) = self.plan.mismatch {
             let is_kafkas = self.dir.past.checkpoints.clean
                 && self.dir.past.synced_by_name.contains_key(name)
                 && self.has_kafka_written().await?;
-            if is_kafkas && end >= written {
+            if is_kafkas && end >= Offset::new(written) {
                 return Ok(false);
             }
             tracing::warn!(
@@ -54,20 +53,24 @@ impl Opening<'_> {
                 "The segments of {} from offset {start} up to {} are missing in {}, so its log starts after them. If that is not \
                  intended, stop the broker and put them back",
                 self.partition.name,
-                self.seed.log_start,
+                self.seed.start(),
                 self.partition.path.display()
             );
         }
         let is_replica = |stored: &Stored| stored.high_watermark().is_some();
         let is_unexplained = match &self.plan.stored {
             Some(stored) => {
-                is_replica(stored) && stored.log_start.max(stored.identity.first_file) < self.seed.log_start
+                is_replica(stored)
+                    && Offset::new(stored.log_start.max(stored.identity.first_file)) < self.seed.start()
             }
             // The directory was moved here by hand.
-            None => self.seed.log_start > 0 && self.dir.past.checkpoints.partitions.values().any(is_replica),
+            None => {
+                self.seed.start() > Offset::ZERO
+                    && self.dir.past.checkpoints.partitions.values().any(is_replica)
+            }
         };
         if is_unexplained {
-            let trimmed = Trimmed { partition: self.partition.id, log_start: self.seed.log_start };
+            let trimmed = Trimmed { partition: self.partition.id, log_start: self.seed.start() };
             write_file(&self.dir.io, &self.dir.path.join(trimmed.file_name()), Bytes::new()).await?;
             sync(&self.dir.io, &self.dir.path).await?;
         }

@@ -18,6 +18,7 @@ mod source;
 
 use thalweg_engine_format::state::seed::{LogSeed, SegmentSeed};
 use thalweg_engine_format::state::{LogPosition, Transactions};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::IoFailure;
 
 use super::derived::Findings;
@@ -63,7 +64,7 @@ pub(super) async fn open(
     // A crash may prevent the deletion of the arrival file, which must not override the new checkpoint then.
     opening.seed.moves = opening.seed.moves.max(partition.arrival_moves);
     let remote_start = opening.recover_remote_part(is_tiered).await?;
-    stale.add_stray_snapshots(&partition, remote_start.map(|start| start..=opening.seed.log_start));
+    stale.add_stray_snapshots(&partition, remote_start.map(|start| start..=opening.seed.start()));
     if partition.is_refused {
         opening.seed.corruption = Some(reason_of_refusal(&dir.io, &partition.path).await?);
     } else if opening.seed.corruption.is_none() {
@@ -95,7 +96,7 @@ impl<'a> Opening<'a> {
         let (findings, aborted) = Findings::read(&dir.io, &partition.path, &partition.files).await?;
         let notes = Notes {
             last_deleted: partition.last_deleted,
-            last_indexed_abort: aborted.iter().map(|one| one.last_offset).max(),
+            last_indexed_abort: aborted.iter().map(|one| one.last_offset).max().map(Offset::new),
             skips_journal: plan.skips_journal,
             is_evidence_saved: partition.is_refused,
             findings,

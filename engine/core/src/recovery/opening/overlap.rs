@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::state::seed::LogSeed;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{IoContext, IoFailure};
 use thalweg_engine_io::small_file::{sync, unlink};
 use thalweg_engine_log::volume::Volume;
@@ -22,20 +23,20 @@ pub(super) async fn keep_unexplained_segments(
     plan: &Plan,
 ) -> Result<(), IoFailure> {
     let unexplained = plan.comparison.iter().flat_map(|it| it.unexplained.iter().chain(&it.only_copies));
-    let is_in_log = |base_offset: i64| {
-        base_offset == seed.active_base
-            || seed.segments.binary_search_by_key(&base_offset, |it| it.base_offset).is_ok()
+    let is_in_log = |base_offset: Offset| {
+        base_offset == seed.active()
+            || seed.segments.binary_search_by_key(&base_offset, |it| it.base()).is_ok()
     };
-    let inside = seed.segments.first().map_or(seed.active_base, |first| first.base_offset)..seed.active_base;
-    let found = partition.on_disk.iter().map(|segment| segment.base_offset);
+    let inside = seed.segments.first().map_or(seed.active(), |first| first.base())..seed.active();
+    let found = partition.on_disk.iter().map(|segment| segment.base());
     let skipped = found.filter(|base_offset| inside.contains(base_offset));
-    let later: BTreeSet<i64> =
+    let later: BTreeSet<Offset> =
         unexplained.copied().chain(skipped).filter(|base_offset| !is_in_log(*base_offset)).collect();
     for base_offset in &later {
-        dir.keep_as_torn(&FileKind::Log.path(&partition.path, *base_offset)).await?;
+        dir.keep_as_torn(&FileKind::Log.path_at(&partition.path, *base_offset)).await?;
         dir.remove_indexes(&partition.path, *base_offset).await?;
     }
-    partition.on_disk.retain(|segment| !later.contains(&segment.base_offset));
+    partition.on_disk.retain(|segment| !later.contains(&segment.base()));
     if later.is_empty() { Ok(()) } else { sync(&dir.io, &partition.path).await }
 }
 
@@ -47,14 +48,14 @@ pub(super) async fn finish_truncation(
     seed: &LogSeed,
 ) -> Result<(), IoFailure> {
     for later in
-        partition.on_disk.extract_if(.., |segment| segment.base_offset > seed.active_base).collect::<Vec<_>>()
+        partition.on_disk.extract_if(.., |segment| segment.base() > seed.active()).collect::<Vec<_>>()
     {
         for kind in FileKind::ALL {
             unlink(volume.io(), &kind.path(&partition.path, later.base_offset)).await?;
         }
     }
     if let (Some(file), Some(kept)) = (partition.on_disk.last_mut(), seed.segments.last())
-        && file.base_offset == seed.active_base
+        && file.base() == seed.active()
     {
         let path = FileKind::Log.path(&partition.path, file.base_offset);
         volume.truncate_unshared(&path, kept.bytes).await?.sync().await.context("sync", &path)?;

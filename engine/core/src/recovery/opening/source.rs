@@ -3,6 +3,7 @@
 use thalweg_engine_format::format::epoch_checkpoint;
 use thalweg_engine_format::state::LogPosition;
 use thalweg_engine_format::state::seed::SegmentSeed;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::IoFailure;
 
 use super::Opening;
@@ -25,17 +26,17 @@ impl Opening<'_> {
             .filter(|_| is_anchored)
             .map(|stored| with_restored(stored, self.partition));
         if let Some(stored) = &stored {
-            self.notes.last_batch.note(stored.synced.segment, stored.identity.anchor);
+            self.notes.last_batch.note(stored.synced.base(), stored.identity.anchor);
         }
         // Before the first record is synced, only a clean shutdown and Kafka write this file.
         let is_older = self.partition.files.iter().any(|file| file.name == epoch_checkpoint::FILE_NAME);
-        let synced = stored.as_ref().map_or(LogPosition::start_of(0), |stored| stored.synced);
-        let is_foreign = !on_disk.iter().any(|segment| segment.base_offset == synced.segment)
-            || synced.offset == 0 && (is_older || self.plan.trust == Trust::Clean);
+        let synced = stored.as_ref().map_or(LogPosition::start_of(Offset::ZERO), |stored| stored.synced);
+        let is_foreign = !on_disk.iter().any(|segment| segment.base() == synced.base())
+            || synced.end() == Offset::ZERO && (is_older || self.plan.trust == Trust::Clean);
         match (self.plan.trust, fit, stored) {
             (Trust::Outdated, None | Some(Fit::Exact | Fit::Detached), stored) => {
                 self.load_outdated(stored.as_ref()).await?;
-                let open = stored.map(|stored| stored.synced.segment);
+                let open = stored.map(|stored| stored.synced.base());
                 self.notes.repairs.note_doubtful_indexes(&self.seed, open, &self.notes.findings);
                 self.notes.is_unexplained = true;
             }
@@ -45,8 +46,8 @@ impl Opening<'_> {
             // that, so the checkpoint is a restored one.
             (_, Some(Fit::Exact), Some(_))
                 if self.dir.past.last_use.has_clean_mark
-                    && self.plan.journal_start > Some(synced.offset)
-                    && on_disk.first().is_some_and(|first| first.base_offset > synced.segment) =>
+                    && self.plan.journal_start > Some(synced.end())
+                    && on_disk.first().is_some_and(|first| first.base() > synced.base()) =>
             {
                 self.adopt_partition().await?
             }
@@ -60,8 +61,8 @@ impl Opening<'_> {
             // The partition was created after the last checkpoint, so the journal has all of it and its
             // segments are not synced.
             (Trust::Unclean, Some(Fit::Exact), None)
-                if self.plan.journal_start == Some(0)
-                    || on_disk.first().is_none_or(|first| first.base_offset == 0) =>
+                if self.plan.journal_start == Some(Offset::ZERO)
+                    || on_disk.first().is_none_or(|first| first.base() == Offset::ZERO) =>
             {
                 let empty = Stored::empty(self.partition.id, String::new());
                 if self.outlasts_journal(&empty) {
@@ -87,14 +88,14 @@ impl Opening<'_> {
 fn with_restored(stored: &Stored, partition: &Partition) -> Stored {
     let mut stored = stored.clone();
     let first = partition.on_disk.iter().find(|segment| segment.bytes > 0);
-    let restored = first.filter(|first| first.base_offset < stored.identity.first_file);
+    let restored = first.filter(|first| first.base() < Offset::new(stored.identity.first_file));
     if let Some(first) = restored.filter(|_| !Canary::RestoredSegmentsDeleted.is_active()) {
         tracing::warn!(
             event = "segments_restored",
             "Partition {} has segments below its log start offset {}. Serving them, from offset {}. Retention applies to them again",
             partition.name,
             stored.log_start,
-            first.base_offset
+            first.base()
         );
         stored.checkpoint.log_start = first.base_offset;
         // The checksum does not cover the restored segments' transactions.

@@ -17,11 +17,11 @@ impl Replay<'_> {
         for Applied { held, end, skipped_from } in applied {
             let id = held.id.partition;
             let Some(log) = self.logs.served(id).cloned() else { continue };
-            skipped_from.take_if(|gap| log.end() <= *gap);
+            skipped_from.take_if(|gap| log.offsets().end() <= *gap);
             // Repeat while the log grows: the batches are in journal order, which differs from offset order
             // if the topic changed its durability.
             let mut reached = -1;
-            while reached < log.end() && log.end() < *end {
+            while reached < log.end() && log.offsets().end() < *end {
                 reached = log.end();
                 self.replay_held_file(&held.path(), held.id, &log).await?;
             }
@@ -40,7 +40,10 @@ impl Replay<'_> {
                 // Stop if the log has continued in a later epoch without these batches, and only happens to
                 // end where they begin.
                 let header = &batch.header;
-                if id.is_aside && header.base_offset >= log.end() && header.leader_epoch < log.last_epoch() {
+                if id.is_aside
+                    && header.base_offset >= log.offsets().end()
+                    && header.leader_epoch < log.last_epoch()
+                {
                     return Ok(());
                 }
                 let _: Replayed = self.replay_into(log, &batch, gap).await?;

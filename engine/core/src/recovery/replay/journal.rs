@@ -5,7 +5,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use thalweg_engine_format::batch::StoredBatch;
-use thalweg_engine_format::unit::Sequence;
+use thalweg_engine_format::unit::{Offset, Sequence};
 use thalweg_engine_io::error::{IoFailure, StartError};
 use thalweg_engine_io::id::{PartitionId, ShardId};
 use thalweg_engine_io::small_file::write_file;
@@ -154,7 +154,9 @@ impl JournalReplay<'_, '_> {
                 // The survey has applied the valid ones. Without a damaged one, truncated or deleted records could come back.
                 if let Some(what) = fault.filter(|_| !may_be_torn && !self.is_before_truncation(entry, found))
                 {
-                    self.replay.logs.refuse(entry.partition, corruption(path, position, -1, what));
+                    self.replay
+                        .logs
+                        .refuse(entry.partition, corruption(path, position, Offset::UNKNOWN, what));
                 }
                 continue;
             }
@@ -166,9 +168,7 @@ impl JournalReplay<'_, '_> {
                 // The segment may have the batch, which the comparison took for a copy of this one.
                 Some(_) if may_be_torn => self.note_torn(entry.partition),
                 Some(what) => {
-                    self.replay
-                        .logs
-                        .refuse(entry.partition, corruption(path, position, entry.base_offset, what));
+                    self.replay.logs.refuse(entry.partition, corruption(path, position, entry.base(), what));
                 }
                 None if self.replay_batch(entry, &bytes[range.clone()]).await? => (),
                 None => self.postponed.push(Postponed {
@@ -223,21 +223,23 @@ impl JournalReplay<'_, '_> {
 
     /// Replays the batches that were read before their predecessors. A remaining gap proves that records are
     /// missing, unless the batch may have been in flight together with its predecessor; such gaps are returned.
-    async fn replay_postponed(&mut self) -> Result<BTreeMap<PartitionId, i64>, StartError> {
-        let mut gaps: BTreeMap<PartitionId, i64> = BTreeMap::new();
+    async fn replay_postponed(&mut self) -> Result<BTreeMap<PartitionId, Offset>, StartError> {
+        let mut gaps: BTreeMap<PartitionId, Offset> = BTreeMap::new();
         for Postponed { entry, bytes, path, position, attestation } in std::mem::take(&mut self.postponed) {
             let EntryHeader { partition, base_offset, .. } = entry;
             if self.replay_batch(&entry, &bytes).await? {
                 continue;
             }
             if attestation == Attestation::Unattested {
-                gaps.entry(partition).or_insert(base_offset);
+                gaps.entry(partition).or_insert(Offset::new(base_offset));
             } else {
                 let end = self.replay.logs.log(partition).map_or(0, |log| log.end());
                 let what = format!(
                     "offset gap: the log ends at offset {end}, but this batch starts at {base_offset}"
                 );
-                self.replay.logs.refuse(partition, corruption(&path, position, base_offset, what));
+                self.replay
+                    .logs
+                    .refuse(partition, corruption(&path, position, Offset::new(base_offset), what));
             }
         }
         Ok(gaps)
@@ -276,7 +278,7 @@ impl JournalReplay<'_, '_> {
     /// Takes all of a shard's partitions offline because a durable commit is missing or corrupt. Which
     /// partitions it held is unknown, so none can be proven complete.
     fn refuse_shard(&mut self, shard: ShardId, scan: &Scan, found: &FoundCommit, what: &str) {
-        let damage = corruption(scan.path_of(found), found.position, -1, what.to_string());
+        let damage = corruption(scan.path_of(found), found.position, Offset::UNKNOWN, what.to_string());
         tracing::error!(
             event = "journal_corrupt",
             "{damage}. The partitions of shard {} in {} are offline",

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use thalweg_engine_format::batch::StoredBatch;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{AppendError, IoFailure, StartError};
 use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_journal::journal::JournalFileId;
@@ -32,7 +33,7 @@ pub(super) struct Replay<'a> {
 /// What the journals have that no log has got.
 pub(super) struct Remains {
     /// For each log with a gap, the offset of the first batch after it.
-    pub gaps: BTreeMap<PartitionId, i64>,
+    pub gaps: BTreeMap<PartitionId, Offset>,
     /// The files of cached journals that a power loss left incomplete.
     pub torn_journals: Vec<JournalFileId>,
 }

@@ -3,6 +3,7 @@
 
 use std::rc::Rc;
 
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{Corruption, ReadError, StartError};
 use thalweg_engine_journal::journal::spill::{SpillFileId, SpillReader};
 use thalweg_engine_log::log::Log;
@@ -30,7 +31,7 @@ impl Replay<'_> {
                 let end = log.end();
                 let what =
                     format!("offset gap: the log ends at offset {end}, but this spill file starts later");
-                corruption(&path, 0, spill.start, what)
+                corruption(&path, 0, Offset::new(spill.start), what)
             } else {
                 continue;
             };
@@ -55,7 +56,7 @@ impl Replay<'_> {
                 Ok(None) if log.end() >= spill.end => return Ok(Ok(())),
                 Ok(None) => {
                     let what = format!("the spill file ends early, at offset {}", log.end());
-                    return Ok(Err(corruption(&path, 0, spill.end, what)));
+                    return Ok(Err(corruption(&path, 0, Offset::new(spill.end), what)));
                 }
                 Err(ReadError::Corrupt(damage)) => return Ok(Err(damage)),
                 Err(ReadError::Io(failure)) => return Err(failure.into()),

@@ -3,6 +3,7 @@
 use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::state::seed::{LogSeed, SegmentSeed};
 use thalweg_engine_format::state::{LogPosition, Producers};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{Corruption, IoFailure};
 use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_journal::segment_scan::SegmentScan;
@@ -57,15 +58,15 @@ impl Replay<'_> {
         };
         for open in self.logs.iter_mut().filter(|open| open.is_served() && !may_have_hole(open.log().id())) {
             let (directory, end) = (open.log().directory(), open.log().end());
-            for segment in open.notes().found.iter().filter(|segment| segment.base_offset > end) {
+            for segment in open.notes().found.iter().filter(|segment| segment.base() > Offset::new(end)) {
                 let mut scan = SegmentScan::open(io, &directory, segment).await?;
-                if scan.next_batch(segment.base_offset).await?.is_some() {
+                if scan.next_batch(segment.base()).await?.is_some() {
                     let what = format!(
                         "the log ends at offset {end}, and the records from there to this segment are missing"
                     );
                     let (path, offset) =
-                        (FileKind::Log.path(&directory, segment.base_offset), segment.base_offset);
-                    open.refuse(Corruption { path, position: 0, offset, what });
+                        (FileKind::Log.path(&directory, segment.base_offset), segment.base());
+                    open.refuse(Corruption { path, position: 0, offset: offset.get(), what });
                     break;
                 }
             }
@@ -92,20 +93,20 @@ async fn seed_of_segments(
     let is_first = |segment: &SegmentSeed| {
         // A log that is newer than the checkpoints has had no deletions, so it must start with its first
         // segment or is empty.
-        !past.is_distrusted() || segment.bytes > 0 && (end == 0 || segment.base_offset > end)
+        !past.is_distrusted() || segment.bytes > 0 && (end == 0 || segment.base() > Offset::new(end))
     };
     let at = on_disk.iter().position(is_first).or((end == 0 && !on_disk.is_empty()).then_some(0));
     let Some(at) = at else { return Ok(None) };
-    let last_base = log.with_state(|state| state.synced()).segment;
+    let last_base = log.with_state(|state| state.synced()).base();
     if end > 0 && notes.last_deleted.is_none_or(|deleted| deleted < last_base) {
         return seed_across_gap(log, on_disk, &mut notes.last_batch).await;
     }
-    let first = on_disk[at].base_offset;
+    let first = on_disk[at].base();
     let start = LogPosition::start_of(first);
-    let mut seed = LogSeed { log_start: first, producers: Producers::default(), ..log.to_seed() };
+    let mut seed = LogSeed { log_start: first.get(), producers: Producers::default(), ..log.to_seed() };
     scan_from(log.io(), &mut seed, &on_disk[at..], start, trailing, &mut notes.last_batch).await?;
-    let nothing_gained = if end == 0 { 0 } else { first };
-    if seed.end_offset <= nothing_gained {
+    let nothing_gained = if end == 0 { 0 } else { first.get() };
+    if seed.end() <= Offset::new(nothing_gained) {
         return Ok(None);
     }
     sync_scanned(log.io(), &seed).await?;
@@ -118,17 +119,17 @@ async fn seed_across_gap(
     last_batch: &mut LastBatch,
 ) -> Result<Option<LogSeed>, IoFailure> {
     let (mut seed, end) = (log.to_seed(), log.with_state(|state| state.synced()));
-    let first = seed.segments.first().map_or(end.segment, |first| first.base_offset);
-    let kept = &on_disk[on_disk.partition_point(|segment| segment.base_offset < first)..];
+    let first = seed.segments.first().map_or(end.base(), |first| first.base());
+    let kept = &on_disk[on_disk.partition_point(|segment| segment.base() < first)..];
     scan_from(log.io(), &mut seed, kept, end, TrailingBytes::Kafkas, last_batch).await?;
-    if seed.end_offset <= end.offset || seed.corruption.is_some() {
+    if seed.end() <= end.end() || seed.corruption.is_some() {
         return Ok(None);
     }
     tracing::error!(
         event = "segment_corrupt",
         "The segments of {} have a gap or damage at offset {}. The records before and after it are served",
         log.name(),
-        end.offset
+        end.end()
     );
     sync_scanned(log.io(), &seed).await?;
     Ok(Some(seed))

@@ -18,7 +18,7 @@ use thalweg_engine_format::format::offset_checkpoint::{
 };
 use thalweg_engine_format::format::{clean_shutdown, meta_properties, offset_checkpoint};
 use thalweg_engine_format::state::LogPosition;
-use thalweg_engine_format::unit::Sequence;
+use thalweg_engine_format::unit::{Offset, Sequence};
 use thalweg_engine_io::error::{Corruption, IoContext};
 use thalweg_engine_io::id::{PartitionId, ShardId, TopicPartition};
 use thalweg_engine_io::io::DirEntry;
@@ -249,7 +249,9 @@ async fn lost_logs(
     for (id, sequence) in absent {
         let is_journaled = sequence >= first_needed(&now, id.owning_shard(shards));
         match now.partitions.get(&id).filter(|_| !now.superseded.contains(&id)) {
-            Some(stored) if is_journaled || stored.synced.offset > 0 => lost.push(stored.name.clone()),
+            Some(stored) if is_journaled || stored.synced.end() > Offset::ZERO => {
+                lost.push(stored.name.clone())
+            }
             None if is_journaled => {
                 let what = "the journal has records of a log whose directory is missing. Put it back";
                 return corrupt(dir, what);
@@ -343,8 +345,8 @@ async fn read_offsets_of_backup(
         else {
             return corrupt(dir, "the checkpoint is missing. Open the directory for writing to repair it");
         };
-        (stored.log_start, stored.synced) = (*start, LogPosition::start_of(end));
-        stored.cleaned = cleaned.get(&stored.name).copied().unwrap_or(0);
+        (stored.log_start, stored.synced) = (start.get(), LogPosition::start_of(end));
+        stored.cleaned = cleaned.get(&stored.name).copied().unwrap_or(Offset::ZERO).get();
     }
     Ok(ends.into_keys().collect())
 }

@@ -55,13 +55,13 @@ impl Draft {
         let (version, segments, journaled) = Default::default();
         let log = LogSnapshot {
             path,
-            offsets: 0..0,
+            offsets: Offset::ZERO..Offset::ZERO,
             id,
             version,
             created_ms,
-            cleaned: 0,
+            cleaned: Offset::ZERO,
             segments,
-            segments_end: 0,
+            segments_end: Offset::ZERO,
             journaled,
         };
         Ok(Some(Draft {
@@ -85,31 +85,32 @@ impl Draft {
             }
         }
         let (start, synced) = (stored.log_start, stored.synced);
-        if start < synced.segment {
-            log.segments = closed_segments(io, &log.path, synced.segment).await?;
+        if Offset::new(start) < synced.base() {
+            log.segments = closed_segments(io, &log.path, synced.base()).await?;
         }
         let mut ends = vec![synced];
         if stored.may_exceed_journal() {
-            ends.extend(follow(io, &log.path, synced, i64::MAX).await?);
+            ends.extend(follow(io, &log.path, synced, Offset::MAX).await?);
             self.followed_to = ends.last().copied();
         }
         for end in ends {
-            log.segments.pop_if(|last| last.offsets.start == end.segment);
-            log.segments.extend((end.position > 0).then(|| Segment::new(end.segment..end.offset, None)));
-            log.segments_end = end.offset;
+            log.segments.pop_if(|last| last.offsets.start == end.base());
+            log.segments.extend(
+                (end.position > 0)
+                    .then(|| Segment::new(Offset::new(end.segment)..Offset::new(end.offset), None)),
+            );
+            log.segments_end = end.end();
         }
-        log.segments.retain(|segment| segment.offsets.end > start);
-        (log.offsets, log.cleaned) = (start..log.segments_end, stored.cleaned);
+        log.segments.retain(|segment| segment.offsets.end > Offset::new(start));
+        (log.offsets, log.cleaned) = (Offset::new(start)..log.segments_end, Offset::new(stored.cleaned));
         let first = log.segments.first().map_or(log.segments_end, |first| first.offsets.start);
-        if first > start {
+        if first > Offset::new(start) {
             let what = format!("the segments with offsets {start} to {} are missing", first - 1);
             return corrupt(&log.path, what);
         }
-        let is_needed = synced.position > 0 && start < synced.offset;
+        let is_needed = synced.position > 0 && Offset::new(start) < synced.end();
         if is_needed
-            && !segments_on_disk(&list(io, &log.path).await?)
-                .iter()
-                .any(|it| it.base_offset == synced.segment)
+            && !segments_on_disk(&list(io, &log.path).await?).iter().any(|it| it.base() == synced.base())
         {
             return corrupt(&FileKind::Log.path(&log.path, synced.segment), "the file is missing");
         }
@@ -125,16 +126,13 @@ impl Draft {
         if is_known {
             self.log.version.note_amended();
         }
-        self.log.offsets.start = self.log.offsets.start.max(amended.log_start);
+        self.log.offsets.start = self.log.offsets.start.max(amended.start());
         self.amended_end = self.amended_end.max(amended.synced.end());
         !self.log.version.is_ambiguous()
     }
 
     pub fn replay(&mut self, sequence: Sequence, entry: &EntryHeader, payload: &[u8]) {
-        let floor = Floor {
-            offset: Offset::new(self.log.segments_end).max(self.amended_end),
-            ..Floor::of(&self.stored)
-        };
+        let floor = Floor { offset: self.log.segments_end.max(self.amended_end), ..Floor::of(&self.stored) };
         if self.damage.is_some() || !floor.admits(entry, Lane::Durable, sequence) {
             return;
         }
@@ -159,12 +157,12 @@ impl Draft {
         log.files_if_unchanged(io, later).await?;
         let synced = log.version.entry_in(later, log.id).map_or(before, |stored| stored.synced);
         // Compaction may have merged the last closed segment with later ones before it was listed.
-        if before.position == 0 && log.offsets.start < before.segment && synced.segment > before.segment {
+        if before.position == 0 && log.offsets.start < before.base() && synced.base() > before.base() {
             return Err(SnapshotError::Changed);
         }
         // The batches may have ended only because their file was compacted or deleted. Otherwise they continue now.
-        if let Some(at) = self.followed_to.filter(|at| at.offset < synced.offset)
-            && follow(io, &log.path, at, at.offset + 1).await?.is_empty()
+        if let Some(at) = self.followed_to.filter(|at| at.end() < synced.end())
+            && follow(io, &log.path, at, at.end() + 1).await?.is_empty()
         {
             return Err(SnapshotError::Changed);
         }

@@ -10,7 +10,7 @@ use thalweg_engine_format::format::names::{DirectoryStage, PartitionDirectory};
 use thalweg_engine_format::format::offset_checkpoint::{self, RECOVERY_POINT_FILE_NAME};
 use thalweg_engine_format::format::{meta_properties, topic_id};
 use thalweg_engine_format::state::seed::SegmentSeed;
-use thalweg_engine_format::unit::Sequence;
+use thalweg_engine_format::unit::{Offset, Sequence};
 use thalweg_engine_io::error::{Corruption, IoContext, IoFailure};
 use thalweg_engine_io::id::{PartitionId, ShardId, TopicPartition};
 use thalweg_engine_io::io::DirEntry;
@@ -34,28 +34,28 @@ pub type MissingLogs = BTreeMap<TopicPartition, Missing>;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Missing {
     pub topic: Option<Uuid>,
-    pub log_start: i64,
+    pub log_start: Offset,
     extent: Option<Extent>,
 }
 
 /// Where the records of a log that is not empty end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Extent {
-    last_segment: i64,
+    last_segment: Offset,
     last_bytes: u64,
 }
 
 impl Extent {
     fn of(stored: &Stored) -> Option<Extent> {
         let (log_start, synced) = (stored.log_start, stored.synced);
-        (log_start < synced.offset)
-            .then_some(Extent { last_segment: synced.segment, last_bytes: synced.position })
+        (Offset::new(log_start) < synced.end())
+            .then_some(Extent { last_segment: synced.base(), last_bytes: synced.position })
     }
 
     /// A segment is deleted or shortened only after a checkpoint has recorded that, so no crash explains a lack.
-    fn is_within(self, log_start: i64, on_disk: &[SegmentSeed]) -> bool {
-        let is_last = |it: &SegmentSeed| it.base_offset == self.last_segment && it.bytes >= self.last_bytes;
-        on_disk.first().is_some_and(|first| first.base_offset <= log_start)
+    fn is_within(self, log_start: Offset, on_disk: &[SegmentSeed]) -> bool {
+        let is_last = |it: &SegmentSeed| it.base() == self.last_segment && it.bytes >= self.last_bytes;
+        on_disk.first().is_some_and(|first| first.base() <= log_start)
             && (self.last_bytes == 0 || on_disk.iter().any(is_last))
     }
 }
@@ -154,18 +154,23 @@ async fn with_records(
             .into_iter()
             .flatten()
             .map(|end| end.into_pair());
-        return Ok(ends.filter(|(_, end)| *end > 0).map(|(name, _)| (name, Missing::default())).collect());
+        return Ok(ends
+            .filter(|(_, end)| *end > Offset::ZERO)
+            .map(|(name, _)| (name, Missing::default()))
+            .collect());
     }
     let deleted: HashSet<_> = tombstones(entries).iter().map(|tombstone| tombstone.partition).collect();
     // If a shard's checkpoint is damaged, the base may list logs that were deleted long ago.
     let is_current = |id: &PartitionId| {
         checkpoints.damaged.is_empty() && !checkpoints.superseded.contains(id) && !deleted.contains(id)
     };
-    let stored =
-        checkpoints.partitions.values().filter(|stored| stored.synced.offset > 0 && is_current(&stored.id));
+    let stored = checkpoints
+        .partitions
+        .values()
+        .filter(|stored| stored.synced.end() > Offset::ZERO && is_current(&stored.id));
     let missing = |stored: &Stored| Missing {
         topic: Some(stored.id.topic),
-        log_start: stored.log_start,
+        log_start: stored.start(),
         extent: Extent::of(stored),
     };
     Ok(stored.map(|stored| (stored.name.clone(), missing(stored))).collect())
@@ -202,7 +207,7 @@ fn encode(missing: &MissingLogs) -> String {
     let line = |(name, Missing { topic, log_start, extent }): (&TopicPartition, &Missing)| {
         let offsets = match extent {
             Some(extent) => format!(" {log_start} {} {}", extent.last_segment, extent.last_bytes),
-            None if *log_start > 0 => format!(" {log_start}"),
+            None if *log_start > Offset::ZERO => format!(" {log_start}"),
             None => String::new(),
         };
         format!("{name} {}{}\n", topic.map_or(UNKNOWN_ID.to_owned(), topic_id::format), offsets)
@@ -216,13 +221,15 @@ fn decode(bytes: &[u8]) -> Option<MissingLogs> {
         let [name, id, extent @ ..] = &words[..] else { return None };
         let name = PartitionDirectory::parse(name).filter(|name| name.stage == DirectoryStage::Live)?;
         let topic = if *id == UNKNOWN_ID { None } else { Some(topic_id::parse(id).ok()?) };
-        let log_start =
-            extent.first().map_or(Some(0), |start| start.parse().ok().filter(|start| *start >= 0))?;
+        let log_start = Offset::new(
+            extent.first().map_or(Some(0), |start| start.parse().ok().filter(|start| *start >= 0))?,
+        );
         let extent = match extent {
             [] | [_] => None,
-            [_, segment, bytes] => {
-                Some(Extent { last_segment: segment.parse().ok()?, last_bytes: bytes.parse().ok()? })
-            }
+            [_, segment, bytes] => Some(Extent {
+                last_segment: Offset::new(segment.parse().ok()?),
+                last_bytes: bytes.parse().ok()?,
+            }),
             _ => return None,
         };
         Some((
@@ -241,8 +248,8 @@ mod tests {
     #[test]
     fn a_list_reads_back_and_no_changed_byte_drops_a_log() {
         let name = |topic: &str, partition| TopicPartition { topic: topic.to_owned(), partition };
-        let extent = Some(Extent { last_segment: 10, last_bytes: 700 });
-        let known = Missing { topic: Some(Uuid::from_u128(77)), log_start: 3, extent };
+        let extent = Some(Extent { last_segment: Offset::new(10), last_bytes: 700 });
+        let known = Missing { topic: Some(Uuid::from_u128(77)), log_start: Offset::new(3), extent };
         let missing = MissingLogs::from([(name("a-b", 0), known), (name("votes", 12), Missing::default())]);
         let bytes = encode(&missing).into_bytes();
         assert_eq!(decode(&bytes), Some(missing));

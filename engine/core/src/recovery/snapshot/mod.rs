@@ -35,6 +35,7 @@ pub use pinned::PinnedLogs;
 use segment::{Segment, SegmentReader};
 pub use target::{BackupTarget, CopiedLog};
 use thalweg_engine_format::batch::BatchHeader;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{Corruption, IoFailure};
 use thalweg_engine_io::id::{PartitionId, TopicPartition};
 use thalweg_engine_io::io::DirEntry;
@@ -72,14 +73,14 @@ pub struct DirectorySnapshot {
 /// One log: `segments` hold its records up to `segments_end`, and `journaled` the rest.
 pub struct LogSnapshot {
     pub path: PathBuf,
-    pub offsets: Range<i64>,
+    pub offsets: Range<Offset>,
     id: PartitionId,
     version: Version,
     created_ms: i64,
     /// The log is compacted below this offset.
-    pub cleaned: i64,
+    pub cleaned: Offset,
     segments: Vec<Segment>,
-    segments_end: i64,
+    segments_end: Offset,
     journaled: Vec<Batch>,
 }
 
@@ -90,9 +91,9 @@ impl DirectorySnapshot {
         &self,
         io: &Io,
         log: &LogSnapshot,
-        offset: i64,
+        offset: Offset,
         bytes_max: usize,
-    ) -> Result<(Bytes, i64)> {
+    ) -> Result<(Bytes, Offset)> {
         assert!(log.offsets.contains(&offset), "a read outside the snapshot");
         let Some(segment) = log.segments.iter().find(|segment| offset < segment.offsets.end) else {
             return Ok(log.read_journaled(offset, bytes_max));
@@ -122,7 +123,7 @@ impl DirectorySnapshot {
 }
 
 impl LogSnapshot {
-    fn read_journaled(&self, mut offset: i64, bytes_max: usize) -> (Bytes, i64) {
+    fn read_journaled(&self, mut offset: Offset, bytes_max: usize) -> (Bytes, Offset) {
         let first = self.journaled.partition_point(|(header, _)| header.last_offset < offset);
         let mut batches = Vec::new();
         for (header, bytes) in &self.journaled[first..] {

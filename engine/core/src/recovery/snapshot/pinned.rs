@@ -9,6 +9,7 @@ use std::rc::Rc;
 
 use thalweg_engine_format::batch::StoredBatch;
 use thalweg_engine_format::format::names::{SegmentFile, SegmentFileKind};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::ReadError;
 use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_io::io::DirEntry;
@@ -157,9 +158,12 @@ impl PinnedLog {
                 ReadError::Io(failure) => SnapshotError::Io(failure),
                 other => SnapshotError::Unusable(format!("cannot copy {}: {other}", log.name())),
             })?;
-        let segment = |(offsets, bytes): (std::ops::Range<i64>, Option<u64>)| {
-            let name = SegmentFile::live(offsets.start, SegmentFileKind::Log).file_name();
-            Segment::new(offsets, bytes.map(|len| DirEntry { name, is_dir: false, len, modified_ms: 0 }))
+        let segment = |(offsets, bytes): (std::ops::Range<Offset>, Option<u64>)| {
+            let name = SegmentFile::live(offsets.start.get(), SegmentFileKind::Log).file_name();
+            Segment::new(
+                Offset::range(Offset::bare(offsets)),
+                bytes.map(|len| DirEntry { name, is_dir: false, len, modified_ms: 0 }),
+            )
         };
         let batches = unwritten.iter().flat_map(|bytes| {
             StoredBatch::all(bytes).map(|batch| (batch.header, bytes.slice_ref(batch.bytes)))

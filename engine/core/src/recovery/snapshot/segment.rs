@@ -9,6 +9,7 @@ use thalweg_engine_format::batch::BatchHeader;
 use thalweg_engine_format::format::index::{OffsetIndexView, OffsetPosition};
 use thalweg_engine_format::format::names::{FileKind, FileStage, SegmentFile, SegmentFileKind};
 use thalweg_engine_format::state::LogPosition;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{IoContext, IoFailure};
 use thalweg_engine_io::io::{AlignedBuf, DirEntry, OpenMode};
 use thalweg_engine_io::reactor::{File, Io};
@@ -23,7 +24,7 @@ use crate::recovery::scan::corruption;
 
 pub(super) struct Segment {
     /// From the base offset to the next segment's, or to the end of what the snapshot takes from segments.
-    pub offsets: Range<i64>,
+    pub offsets: Range<Offset>,
     /// The file as it was listed, unless it could still grow.
     closed: Option<DirEntry>,
     /// The last batch that was read. The active segment may have no index file.
@@ -40,14 +41,14 @@ pub(super) struct OpenSegment {
 impl Segment {
     pub async fn open(&self, io: &Io, directory: &Path) -> Result<OpenSegment> {
         let listed = self.closed.as_ref().map(|listed| directory.join(&listed.name));
-        let path = listed.unwrap_or_else(|| FileKind::Log.path(directory, self.offsets.start));
+        let path = listed.unwrap_or_else(|| FileKind::Log.path_at(directory, self.offsets.start));
         let opened = io.open(&path, OpenMode::Buffered).await.and_then(|file| Ok((file.len()?, file)));
         let (bytes, file) =
             opened.map_err(|error| changed_if_missing(IoFailure::new("open", &path, error)))?;
         Ok(OpenSegment { file, path, bytes })
     }
 
-    pub fn new(offsets: Range<i64>, closed: Option<DirEntry>) -> Segment {
+    pub fn new(offsets: Range<Offset>, closed: Option<DirEntry>) -> Segment {
         Segment { offsets, closed, last_read: Mutex::default() }
     }
 
@@ -55,13 +56,13 @@ impl Segment {
     pub fn is_original(&self, files: &[DirEntry], stored: Option<&Stored>) -> bool {
         match &self.closed {
             Some(listed) => files.contains(listed),
-            None => stored.is_none_or(|stored| stored.synced.segment <= self.offsets.start),
+            None => stored.is_none_or(|stored| stored.synced.base() <= self.offsets.start),
         }
     }
 }
 
 /// The closed segments below offset `end`, with a compacted one in place of those that it is replacing.
-pub(super) async fn closed_segments(io: &Io, directory: &Path, end: i64) -> Result<Vec<Segment>> {
+pub(super) async fn closed_segments(io: &Io, directory: &Path, end: Offset) -> Result<Vec<Segment>> {
     let listed = async || {
         let files = list(io, directory)
             .await?
@@ -70,7 +71,7 @@ pub(super) async fn closed_segments(io: &Io, directory: &Path, end: i64) -> Resu
         let is_wanted = |file: &SegmentFile| {
             file.kind == SegmentFileKind::Log
                 && matches!(file.stage, FileStage::Live | FileStage::Swap)
-                && file.base_offset < end
+                && file.base() < end
         };
         Result::<Vec<_>>::Ok(files.filter(|(file, _)| is_wanted(file)).collect())
     };
@@ -84,15 +85,15 @@ pub(super) async fn closed_segments(io: &Io, directory: &Path, end: i64) -> Resu
         if base_offset < replaced_end {
             continue;
         }
-        let segment = Segment::new(base_offset..end, Some(entry));
+        let segment = Segment::new(Offset::new(base_offset)..end, Some(entry));
         if stage == FileStage::Swap {
-            segments.pop_if(|last| last.offsets.start == base_offset);
+            segments.pop_if(|last| last.offsets.start == Offset::new(base_offset));
             let mut reader = SegmentReader::open(io, directory, &segment).await?;
             while let Some((header, _)) = reader.next().await? {
-                replaced_end = header.last_offset + 1;
+                replaced_end = header.last_offset.next().get();
             }
         }
-        segments.last_mut().into_iter().for_each(|last| last.offsets.end = base_offset);
+        segments.last_mut().into_iter().for_each(|last| last.offsets.end = Offset::new(base_offset));
         segments.push(segment);
     }
     Ok(segments)
@@ -103,16 +104,16 @@ pub(super) async fn follow(
     io: &Io,
     directory: &Path,
     mut at: LogPosition,
-    end: i64,
+    end: Offset,
 ) -> Result<Vec<LogPosition>> {
     let mut ends = Vec::new();
     loop {
-        let (segment, from) = (Segment::new(at.segment..i64::MAX, None), at);
+        let (segment, from) = (Segment::new(Offset::new(at.segment)..Offset::MAX, None), at);
         let walk = async {
             let mut reader = SegmentReader::open(io, directory, &segment).await?;
-            reader.move_to(at.position, at.offset);
-            while at.offset < end && reader.next().await?.is_some() && !reader.has_gap {
-                (at.position, at.offset) = (reader.position, reader.offset);
+            reader.move_to(at.position, at.end());
+            while at.end() < end && reader.next().await?.is_some() && !reader.has_gap {
+                (at.position, at.offset) = (reader.position, reader.offset.get());
             }
             Ok(())
         };
@@ -123,7 +124,7 @@ pub(super) async fn follow(
         if at.position == 0 {
             return Ok(ends);
         }
-        at = LogPosition::start_of(at.offset);
+        at = LogPosition::start_of(Offset::new(at.offset));
     }
 }
 
@@ -141,7 +142,7 @@ pub(super) struct SegmentReader<'a> {
     bytes: u64,
     /// The position of the next batch, its lowest possible offset, and the bytes from there on.
     position: u64,
-    offset: i64,
+    offset: Offset,
     buffered: Bytes,
 }
 
@@ -173,7 +174,7 @@ impl<'a> SegmentReader<'a> {
     }
 
     /// About `bytes_max` of batches, from the one with `offset` on, and the offset after them.
-    pub async fn read(&mut self, io: &Io, offset: i64, bytes_max: usize) -> Result<(Bytes, i64)> {
+    pub async fn read(&mut self, io: &Io, offset: Offset, bytes_max: usize) -> Result<(Bytes, Offset)> {
         self.seek(io, offset).await?;
         let (mut batches, mut last_read) = (Vec::new(), None);
         while batches.len() < bytes_max.max(1) {
@@ -182,7 +183,7 @@ impl<'a> SegmentReader<'a> {
                 Ok(Some((header, _))) if header.last_offset < offset => (),
                 Ok(Some((header, bytes))) => {
                     batches.extend_from_slice(&bytes);
-                    last_read = Some(OffsetPosition { offset: header.last_offset, position });
+                    last_read = Some(OffsetPosition { offset: header.last_offset.get(), position });
                 }
                 Err(error) if batches.is_empty() => return Err(error),
                 Ok(None) | Err(_) => break,
@@ -198,18 +199,19 @@ impl<'a> SegmentReader<'a> {
     }
 
     /// Skips batches below `offset`. The index and the last read are only hints, which the batch at their position must confirm.
-    async fn seek(&mut self, io: &Io, offset: i64) -> Result<()> {
+    async fn seek(&mut self, io: &Io, offset: Offset) -> Result<()> {
         let base_offset = self.segment.offsets.start;
         let last_read = *self.segment.last_read.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut hint = last_read.filter(|last| last.offset < offset);
-        if offset > hint.map_or(base_offset, |last| last.offset + 1) {
+        let mut hint = last_read.filter(|last| Offset::new(last.offset) < offset);
+        if offset > hint.map_or(base_offset, |last| Offset::new(last.offset + 1)) {
             let index = read_file(io, &self.path.with_extension("index")).await?.unwrap_or_default();
-            let indexed = OffsetIndexView::new(base_offset, &index).lookup(offset - 1);
+            let indexed = OffsetIndexView::new(base_offset.get(), &index).lookup((offset - 1).get());
             hint = hint.into_iter().chain([indexed]).max_by_key(|hint| hint.offset);
         }
-        if let Some(hint) = hint.filter(|hint| hint.position > 0 && hint.offset < offset) {
+        if let Some(hint) = hint.filter(|hint| hint.position > 0 && Offset::new(hint.offset) < offset) {
             self.move_to(hint.position.into(), base_offset);
-            if !matches!(self.next().await, Ok(Some((header, _))) if header.last_offset == hint.offset) {
+            if !matches!(self.next().await, Ok(Some((header, _))) if header.last_offset == Offset::new(hint.offset))
+            {
                 self.move_to(0, base_offset);
             }
             self.has_gap = false;
@@ -217,7 +219,7 @@ impl<'a> SegmentReader<'a> {
         Ok(())
     }
 
-    fn move_to(&mut self, position: u64, offset: i64) {
+    fn move_to(&mut self, position: u64, offset: Offset) {
         (self.position, self.offset, self.buffered) = (position, offset, Bytes::new());
         self.is_keyless = false;
     }

@@ -16,6 +16,7 @@ use thalweg_engine_format::format::offset_checkpoint::{
 use thalweg_engine_format::format::segment_index::{BatchSpan, IndexBytes, IndexLimits, SegmentIndexer};
 use thalweg_engine_format::format::{clean_shutdown, epoch_checkpoint, partition_metadata};
 use thalweg_engine_format::state::EpochHistory;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{IoContext, IoFailure};
 use thalweg_engine_io::id::TopicPartition;
 use thalweg_engine_io::io::DirEntry;
@@ -41,8 +42,8 @@ pub struct BackupTarget {
 /// What the backup's offset checkpoints say of a log.
 pub struct CopiedLog {
     name: TopicPartition,
-    offsets: Range<i64>,
-    cleaned: i64,
+    offsets: Range<Offset>,
+    cleaned: Offset,
 }
 
 /// One log of a backup that is being written.
@@ -122,7 +123,7 @@ impl BackupTarget {
     }
 
     async fn write_offsets(&self, io: &Io, logs: &[CopiedLog]) -> Result<()> {
-        let offsets = |offset: fn(&CopiedLog) -> Option<i64>| {
+        let offsets = |offset: fn(&CopiedLog) -> Option<Offset>| {
             let entry = |log: &CopiedLog| Some(PartitionOffset::new(&log.name, offset(log)?));
             offset_checkpoint::encode(&Vec::from_iter(logs.iter().filter_map(entry)))
         };
@@ -132,7 +133,7 @@ impl BackupTarget {
             (LOG_START_FILE_NAME, offsets(|log| Some(log.offsets.start))),
             (
                 CLEANER_FILE_NAME,
-                offsets(|log| (log.cleaned > 0).then_some(log.cleaned.max(log.offsets.start))),
+                offsets(|log| (log.cleaned > Offset::ZERO).then_some(log.cleaned.max(log.offsets.start))),
             ),
             (clean_shutdown::FILE_NAME, Vec::new()),
             (ENGINE_MARK_NAME, Vec::new()),
@@ -169,7 +170,7 @@ impl LogWriter<'_> {
             writer.push(batch, &mut epochs).await?;
         }
         writer.finish(io).await?;
-        epochs.truncate_from_start(log.offsets.start);
+        epochs.truncate_from_start(log.offsets.start.get());
         write_synced(io, &directory.join(epoch_checkpoint::FILE_NAME), epochs.encode().into()).await?;
         let topic = partition_metadata::encode(log.id.topic);
         write_synced(io, &directory.join(partition_metadata::FILE_NAME), topic.into()).await?;
@@ -207,10 +208,12 @@ struct SegmentWriter {
 }
 
 impl SegmentWriter {
-    async fn create(io: &Io, directory: &Path, base_offset: i64) -> Result<SegmentWriter, IoFailure> {
-        let path = FileKind::Log.path(directory, base_offset);
-        let (file, indexer) =
-            (create_with(io, &path, Bytes::new()).await?, SegmentIndexer::new(base_offset, INDEX_LIMITS));
+    async fn create(io: &Io, directory: &Path, base_offset: Offset) -> Result<SegmentWriter, IoFailure> {
+        let path = FileKind::Log.path_at(directory, base_offset);
+        let (file, indexer) = (
+            create_with(io, &path, Bytes::new()).await?,
+            SegmentIndexer::new(base_offset.get(), INDEX_LIMITS),
+        );
         Ok(SegmentWriter {
             file,
             path,
@@ -224,8 +227,11 @@ impl SegmentWriter {
     async fn push(&mut self, (header, bytes): &Batch, epochs: &mut EpochHistory) -> Result<(), IoFailure> {
         epochs.note_batch(header.format, header.leader_epoch, header.base_offset);
         let position = u32::try_from(self.written_bytes + self.unwritten.len() as u64).unwrap_or(u32::MAX);
-        let span =
-            BatchSpan { last_offset: header.last_offset, max_timestamp: header.max_timestamp, position };
+        let span = BatchSpan {
+            last_offset: header.last_offset.get(),
+            max_timestamp: header.max_timestamp,
+            position,
+        };
         self.indexer.append(span, &mut self.index).map_err(|error| self.unindexable(error))?;
         self.unwritten.extend_from_slice(bytes);
         if self.unwritten.len() >= READ_ONLY_CHUNK_BYTES { self.flush().await } else { Ok(()) }

@@ -12,6 +12,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use thalweg_engine_format::options::AppendOptions;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{AppendError, Rejection};
 use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_io::reactor::sync::OwnedPermit;
@@ -32,7 +33,7 @@ pub struct AtomicPart {
     /// Empty for a part that only has its offset checked.
     pub batch: Bytes,
     /// The offset that the batch must get, if any.
-    pub expected: Option<i64>,
+    pub expected: Option<Offset>,
 }
 
 /// Why an atomic write has failed. Only after [`Append`](Self::Append) may it have taken effect.
@@ -40,15 +41,15 @@ pub enum AtomicError {
     /// The part with this index would get the offset `end`.
     Conflict {
         part: usize,
-        end: i64,
+        end: Offset,
     },
     /// A removal names an `offset` outside the `offsets` of its log.
     OutOfRange {
-        offset: i64,
-        offsets: Range<i64>,
+        offset: Offset,
+        offsets: Range<Offset>,
     },
     /// A log would end at this offset, which is inside a transaction.
-    InTransaction(i64),
+    InTransaction(Offset),
     Append(AppendError),
 }
 
@@ -60,7 +61,7 @@ impl<E: Into<AppendError>> From<E> for AtomicError {
 
 impl AtomicError {
     /// The error of a truncation to `offset`.
-    pub fn of_rewind(offset: i64, error: RewindError) -> AtomicError {
+    pub fn of_rewind(offset: Offset, error: RewindError) -> AtomicError {
         match error {
             RewindError::OutOfRange(offsets) => AtomicError::OutOfRange { offset, offsets },
             RewindError::InTransaction => AtomicError::InTransaction(offset),
@@ -98,7 +99,7 @@ impl AtomicWrite {
     }
 
     /// Returns the base offset of each part, once all changes are durable and the logs have them.
-    pub async fn commit(self) -> Result<Vec<i64>, AtomicError> {
+    pub async fn commit(self) -> Result<Vec<Offset>, AtomicError> {
         let AtomicWrite { volume, claim, mut parts, removals, locks } = self;
         for part in parts.iter_mut().filter(|part| !part.batch.is_empty()) {
             part.prepare().await?;
@@ -169,7 +170,7 @@ fn plan_offsets(
     parts: &[AtomicPart],
     removals: &mut Removals<'_>,
     (claim, bytes): (Claim, usize),
-) -> Result<Vec<i64>, AtomicError> {
+) -> Result<Vec<Offset>, AtomicError> {
     let (mut ends, mut offsets) = (BTreeMap::new(), Vec::with_capacity(parts.len()));
     for (part, AtomicPart { log, batch, expected }) in parts.iter().enumerate() {
         log.state().check_appendable()?;
@@ -177,7 +178,7 @@ fn plan_offsets(
         let truncation = removals.truncation_of(log);
         let end = ends
             .entry(log.id)
-            .or_insert_with(|| truncation.as_ref().map_or_else(|| log.end(), |it| it.offsets().end));
+            .or_insert_with(|| truncation.as_ref().map_or_else(|| log.state().end(), |it| it.offsets().end));
         if expected.is_some_and(|expected| expected != *end) {
             return Err(AtomicError::Conflict { part, end: *end });
         }
@@ -190,7 +191,7 @@ fn plan_offsets(
             end.checked_add(i64::from(view.last_offset_delta()) + 1).ok_or(Rejection::OffsetsExhausted)?;
         if let Some(truncation) = truncation {
             let mut stamped = batch.to_vec();
-            stamp(&mut stamped, *end, log.leader_epoch());
+            stamp(&mut stamped, end.get(), log.leader_epoch());
             truncation.carry(&stamped.into())?;
         }
         *end = next;

@@ -106,7 +106,7 @@ impl Log {
 impl LogState {
     /// Whether a durable checkpoint covers all appended data, so that no journal is needed to recover it.
     pub(crate) fn is_drained(&self) -> bool {
-        self.offsets.checkpointed().offset >= self.end()
+        self.offsets.checkpointed().end() >= self.end()
     }
 }
 

@@ -3,6 +3,7 @@
 //! A request to many partitions begins all of its appends before it waits for any. They then share a commit, and usually only
 //! the first wait suspends.
 
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::AppendError;
 use thalweg_engine_journal::journal::CommitTicket;
 
@@ -25,8 +26,8 @@ pub(super) enum Wait {
 }
 
 impl PendingAppend {
-    pub fn base_offset(&self) -> i64 {
-        self.appended.base_offset
+    pub fn base_offset(&self) -> Offset {
+        Offset::new(self.appended.base_offset)
     }
 
     /// Resolves when the batch is as durable as the topic's `durability` requires.

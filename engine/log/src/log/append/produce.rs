@@ -186,17 +186,17 @@ impl Log {
                 Ok(PendingAppend { appended, wait: ticket.map_or(Wait::Nothing, wait) })
             }
             Placed::Duplicate { appended } => {
-                Box::pin(self.wait_committed(appended.last_offset)).await?;
+                Box::pin(self.wait_committed(Offset::new(appended.last_offset))).await?;
                 Ok(PendingAppend { appended, wait: Wait::Nothing })
             }
         }
     }
 
     /// Waits until `last_offset` is committed, for example before a duplicate of an uncommitted batch is acknowledged.
-    pub(crate) async fn wait_committed(&self, last_offset: i64) -> Result<(), AppendError> {
+    pub(crate) async fn wait_committed(&self, last_offset: Offset) -> Result<(), AppendError> {
         loop {
             let progress = self.progress.next_change();
-            if self.state.borrow().offsets.committed() > Offset::new(last_offset) {
+            if self.state.borrow().offsets.committed() > last_offset {
                 return Ok(());
             }
             self.state().check_appendable()?;
@@ -235,7 +235,7 @@ impl Log {
         }
         let base_offset = state.end();
         let Some(last_offset) =
-            base_offset.checked_add(i64::from(view.last_offset_delta())).filter(|o| *o < i64::MAX)
+            base_offset.checked_add(i64::from(view.last_offset_delta())).filter(|o| *o < Offset::MAX)
         else {
             return Err(Rejection::OffsetsExhausted.into());
         };
@@ -244,16 +244,16 @@ impl Log {
         let timestamp_ms = if stamps_time { now_ms } else { view.max_timestamp() };
 
         let appended = Appended {
-            base_offset,
-            last_offset,
+            base_offset: base_offset.get(),
+            last_offset: last_offset.get(),
             log_append_time_ms,
-            log_start: state.log_start(),
+            log_start: state.log_start().get(),
             duplicate: false,
         };
         drop(guard);
         let epoch = self.leader_epoch();
         let patch = |bytes: &mut [u8]| {
-            stamp(bytes, base_offset, epoch);
+            stamp(bytes, base_offset.get(), epoch);
             if stamps_time {
                 stamp_log_append_time(bytes, now_ms);
             }
@@ -278,11 +278,11 @@ impl Log {
         let sealed = make_room(self, state, batch.len(), last_offset, timestamp_ms);
         // The batch covers any offset gap before it, so a fetch from within the gap returns this batch.
         let follows = state.end();
-        let mark = Mark { base_offset: Offset::new(follows), start: 0, sequence: Sequence::NONE };
+        let mark = Mark { base_offset: follows, start: 0, sequence: Sequence::NONE };
         let now = self.io.cached_now();
-        let stored = state.tail.append(batch, mark, Offset::after(last_offset), patch, now);
-        state.segments.active_mut().record_append(batch.len(), last_offset, timestamp_ms, now);
-        state.offsets.append(Offset::after(last_offset));
+        let stored = state.tail.append(batch, mark, Offset::after(last_offset.get()), patch, now);
+        state.segments.active_mut().record_append(batch.len(), last_offset.get(), timestamp_ms, now);
+        state.offsets.append(Offset::after(last_offset.get()));
         state.epochs.note_batch(batch[MAGIC_AT].cast_signed(), epoch, base_offset);
         if let Some(produced) = produced {
             state.producers.note(produced, place, now_ms);
@@ -360,9 +360,9 @@ impl LogState {
         self.segment_of_unknown_age().is_none() && !self.needs_carry()
     }
 
-    fn segment_of_unknown_age(&self) -> Option<i64> {
+    fn segment_of_unknown_age(&self) -> Option<Offset> {
         let active = self.active();
-        (active.bytes > 0 && active.first_timestamp_ms.is_none()).then_some(active.base_offset)
+        (active.bytes > 0 && active.first_timestamp_ms.is_none()).then_some(active.base())
     }
 
     fn needs_carry(&self) -> bool {
@@ -378,7 +378,7 @@ fn duplicate(state: &LogState, batch: &ProducedBatch) -> Appended {
             TimestampType::LogAppendTime => batch.timestamp_ms,
             TimestampType::CreateTime => -1,
         },
-        log_start: state.log_start(),
+        log_start: state.log_start().get(),
         duplicate: true,
     }
 }

@@ -21,7 +21,7 @@ pub enum Replayed {
     /// The log already has the batch.
     Known,
     /// The batch starts after the log end offset, so records are missing in between.
-    Gap { end: i64 },
+    Gap { end: Offset },
 }
 
 /// Appends a stored batch unchanged, after `gap` unused offsets. It is idempotent: a batch that the log
@@ -30,7 +30,7 @@ pub enum Replayed {
 /// # Errors
 /// If the segment's last partial page cannot be read.
 pub async fn replay_batch(log: &Rc<Log>, batch: &StoredBatch<'_>, gap: u32) -> Result<Replayed, AppendError> {
-    let end = log.end();
+    let end = log.offsets().end();
     let BatchHeader { base_offset, last_offset, .. } = batch.header;
     if last_offset < end {
         return Ok(Replayed::Known);
@@ -60,10 +60,10 @@ pub(crate) fn append_committed(
     let sealed = make_room(log, state, total_bytes, last_offset, max_timestamp);
     let mark = Mark { base_offset: state.offsets.end(), start: 0, sequence };
     let now = log.io.now();
-    state.tail.append(batch.bytes, mark, Offset::after(last_offset), |_| (), now);
-    state.segments.active_mut().record_append(total_bytes, last_offset, max_timestamp, now);
-    state.offsets.append(Offset::after(last_offset));
-    state.offsets.commit(Offset::after(last_offset));
+    state.tail.append(batch.bytes, mark, last_offset.next(), |_| (), now);
+    state.segments.active_mut().record_append(total_bytes, last_offset.get(), max_timestamp, now);
+    state.offsets.append(last_offset.next());
+    state.offsets.commit(last_offset.next());
     log.files.disk_space().appended(total_bytes as u64);
     state.remember(batch, log.io.wall_clock_ms());
     sealed
@@ -86,7 +86,7 @@ pub async fn write_full_chunks(log: &Rc<Log>) -> Result<(), IoFailure> {
 pub async fn write_tail(log: &Rc<Log>) -> Result<(), IoFailure> {
     let _ = log.flush(Goal::Committed).await?;
     let state = &mut *log.state.borrow_mut();
-    if state.offsets.written().offset < state.end() {
+    if state.offsets.written().end() < state.end() {
         return Ok(());
     }
     state.tail.keep_last_page(state.end_position());

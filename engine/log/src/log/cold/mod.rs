@@ -17,6 +17,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use foldhash::fast::FixedState;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
 use thalweg_engine_io::error::{IoContext, IoFailure};
 use thalweg_engine_io::io::AlignedBuf;
@@ -35,7 +36,7 @@ use crate::bounds::{
 use crate::volume::{ColdReads, Volume};
 
 /// Identifies a chunk: the log's key, the segment's base offset and the chunk's index.
-type Key = (u64, i64, u64);
+type Key = (u64, Offset, u64);
 
 struct Cached {
     /// The valid bytes. A chunk at the end of a growing segment is read again once more of it is written.
@@ -100,7 +101,7 @@ pub struct ColdCache {
 /// The part of a segment that can be read from its file.
 #[derive(Clone)]
 pub(crate) struct ColdSegment {
-    pub base_offset: i64,
+    pub base_offset: Offset,
     pub volume: Rc<Volume>,
     pub path: PathBuf,
     /// The number of written bytes in the segment.
@@ -365,10 +366,11 @@ impl ColdCache {
     }
 
     /// Evicts a log's chunks and spans, or only those of its segments below `before`.
-    pub(crate) fn forget(&self, log: u64, before: Option<i64>) {
+    pub(crate) fn forget(&self, log: u64, before: Option<Offset>) {
         let mut contents = self.contents.borrow_mut();
         let contents = &mut *contents;
-        let (first, end) = ((log, i64::MIN), before.map_or((log + 1, i64::MIN), |before| (log, before)));
+        let (first, end) =
+            ((log, Offset::MIN), before.map_or((log + 1, Offset::MIN), |before| (log, before)));
         self.trusted.forget(first..end);
         for (_, cached) in contents.chunks.extract_if((first.0, first.1, 0)..(end.0, end.1, 0), |_, _| true) {
             contents.by_use.remove(&cached.used);

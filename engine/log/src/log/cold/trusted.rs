@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use thalweg_engine_format::span::{Limit, Span, Spans, runs};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
 use thalweg_engine_io::io::Monotonic;
 use thalweg_engine_io::reactor::File;
@@ -23,7 +24,7 @@ use crate::bounds::{KERNEL_READAHEAD_BYTES_MAX, SPAN_EXPIRY_INTERVAL, SPAN_LIFET
 use crate::canary::Canary;
 
 /// The log's cache key, and a segment's base offset.
-pub(super) type SegmentKey = (u64, i64);
+pub(super) type SegmentKey = (u64, Offset);
 
 /// A token that is valid while a segment's spans have not been revoked. Any shard can check or revoke it.
 #[derive(Clone, Debug, Default)]
@@ -226,7 +227,7 @@ impl TrustedSpans {
     }
 
     /// See [`Spans::run_from`]. The caller checks that the run is cached.
-    pub fn run_from(&self, key: SegmentKey, offset: i64, limit: Limit) -> Option<((i64, Span), Trust)> {
+    pub fn run_from(&self, key: SegmentKey, offset: Offset, limit: Limit) -> Option<((Offset, Span), Trust)> {
         self.with(key, |segment| Some((segment.spans.run_from(offset, limit)?, segment.trust.clone())))?
     }
 

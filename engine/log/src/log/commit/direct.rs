@@ -140,7 +140,7 @@ pub(super) fn note_durable(log: &Log, state: &mut LogState, bytes: usize) {
 
 pub(super) async fn begin_direct(log: &Rc<Log>) {
     // First flush and sync all of the log's data that is in the journal.
-    if log.wait_committed(log.end() - 1).await.is_err() {
+    if log.wait_committed(log.offsets().end() - 1).await.is_err() {
         return;
     }
     let Ok(reached) = log.flush_and_sync().await else {
@@ -149,7 +149,7 @@ pub(super) async fn begin_direct(log: &Rc<Log>) {
     };
     log.state_mut().note_synced(reached);
     let mut state = log.state.borrow_mut();
-    if reached.offset != state.end() || !state.journal.may_exceed_journal || !state.journal.direct.is_wanted()
+    if reached.end() != state.end() || !state.journal.may_exceed_journal || !state.journal.direct.is_wanted()
     {
         return;
     }
@@ -219,11 +219,11 @@ fn fall_back(log: &Rc<Log>, failed: Waiting) {
         permits.extend(group.batches.into_iter().map(|(_, admitted)| admitted));
     }
     let batches = slices.iter().flat_map(|slice| batches_of(&slice.bytes));
-    let mut follows = from.get();
+    let mut follows = from;
     for ((bytes, offsets), admitted) in batches.zip(permits) {
         let entry = Entry { partition: log.id, bytes, gap: gap_between(follows, offsets.start) };
         follows = offsets.end;
-        last = Some(journal.submit(entry, follows, Rc::clone(log) as Rc<_>, admitted).ticket);
+        last = Some(journal.submit(entry, follows.get(), Rc::clone(log) as Rc<_>, admitted).ticket);
     }
     let completion = async move {
         let outcome = match last {
@@ -236,7 +236,7 @@ fn fall_back(log: &Rc<Log>, failed: Waiting) {
 }
 
 /// The batches of a slice, each with its offsets.
-fn batches_of(slice: &Bytes) -> impl Iterator<Item = (Bytes, Range<i64>)> {
+fn batches_of(slice: &Bytes) -> impl Iterator<Item = (Bytes, Range<Offset>)> {
     StoredBatch::all(slice).map(|batch| {
         let BatchHeader { base_offset, last_offset, .. } = batch.header;
         (slice.slice_ref(batch.bytes), base_offset..last_offset + 1)

@@ -178,7 +178,7 @@ impl Log {
             }
             Err(admitted) => admitted,
         };
-        let submitted = journal.submit(entry, state.end(), Rc::clone(self) as Rc<_>, admitted);
+        let submitted = journal.submit(entry, state.end().get(), Rc::clone(self) as Rc<_>, admitted);
         state.tail.set_last_sequence(Sequence::new(submitted.sequence));
         if state.options.effective_durability() == Durability::Memory {
             state.offsets.expose_all();
@@ -256,7 +256,7 @@ impl LogState {
         &mut self,
         Checkpointed { log_start, synced, may_exceed_journal }: Checkpointed,
     ) {
-        self.offsets.checkpoint(Offset::new(log_start), synced);
+        self.offsets.checkpoint(log_start, synced);
         self.journal.may_exceed_journal = may_exceed_journal && self.is_contiguous_from(synced);
     }
 
@@ -279,7 +279,7 @@ impl LogState {
     pub fn awaits_checkpoint(&self) -> bool {
         self.journal.lane == Lane::Cached
             && !self.journal.may_exceed_journal
-            && self.end() > self.offsets.checkpointed().offset
+            && self.end() > self.offsets.checkpointed().end()
     }
 
     /// Whether recovery, scanning from a checkpoint's `position`, finds all written data after the failures
@@ -288,7 +288,7 @@ impl LogState {
     /// cache, though, and its file stays until a later checkpoint is durable.
     fn is_contiguous_from(&self, position: LogPosition) -> bool {
         self.journal.lane == Lane::Cached
-            || self.segments.first().is_none_or(|first| first.base_offset <= position.segment)
+            || self.segments.first().is_none_or(|first| first.base() <= position.base())
     }
 
     /// Deleted segments are never synced, so a power loss can leave a hole before the next segment.
@@ -336,6 +336,6 @@ pub(super) fn sequences_after_commits(volume: &Volume) -> [Sequence; 2] {
 
 /// The number of unused offsets between the log end offset and the next batch. A gap within one segment fits
 /// in a `u32`.
-pub(super) fn gap_between(end: i64, base_offset: i64) -> u32 {
-    u32::try_from(base_offset.saturating_sub(end)).unwrap_or(u32::MAX)
+pub(super) fn gap_between(end: Offset, base_offset: Offset) -> u32 {
+    u32::try_from(base_offset - end).unwrap_or(u32::MAX)
 }

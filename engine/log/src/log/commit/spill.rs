@@ -148,20 +148,20 @@ async fn create_spill_file(
 async fn write_spill_file(log: &Rc<Log>, path: &Path, id: SpillFileId) -> Result<(), ReadError> {
     let journal = log.volume().journal_id();
     let mut writer = SpillWriter::create(&log.io, path, journal, id.generation).await?;
-    let mut offset = id.start;
-    while offset < id.end {
-        let bytes = unsynced_from(log, offset, id.end).await?;
+    let mut offset = Offset::new(id.start);
+    while offset < Offset::new(id.end) {
+        let bytes = unsynced_from(log, offset, Offset::new(id.end)).await?;
         let mut batches = Vec::new();
         let mut at = 0;
         for BatchHeader { base_offset, last_offset, total_bytes, .. } in
             StoredBatch::all(&bytes).map(|batch| batch.header)
         {
-            if base_offset != offset && log.local_start() > offset {
+            if base_offset != offset && log.offsets().local_start() > offset {
                 break;
             }
             let (batch, gap) = (bytes.slice(at..at + total_bytes), gap_between(offset, base_offset));
             batches.push(Entry { partition: log.id, bytes: batch, gap });
-            offset = last_offset + 1;
+            offset = last_offset.next();
             at += total_bytes;
         }
         if batches.is_empty() || at < bytes.len() {
@@ -176,14 +176,14 @@ async fn write_spill_file(log: &Rc<Log>, path: &Path, id: SpillFileId) -> Result
 
 /// Reads whole batches from `offset` on, even below the log start offset: they are part of the log until
 /// a checkpoint records their deletion.
-async fn unsynced_from(log: &Rc<Log>, offset: i64, end: i64) -> Result<Bytes, ReadError> {
-    let tail = log.state.borrow().tail.read(Offset::new(offset), Offset::new(end), COMMIT_BYTES_MAX, true);
+async fn unsynced_from(log: &Rc<Log>, offset: Offset, end: Offset) -> Result<Bytes, ReadError> {
+    let tail = log.state.borrow().tail.read(offset, end, COMMIT_BYTES_MAX, true);
     if let Some(slices) = tail {
         return Ok(joined(slices.into_iter().map(|slice| slice.bytes).collect()));
     }
     let request = ReadRequest::scan(offset, COMMIT_BYTES_MAX);
     let slice = log
-        .consistent(async || Read::below(log, &request, Isolation::Replica, i64::MAX).in_segments().await)
+        .consistent(async || Read::below(log, &request, Isolation::Replica, Offset::MAX).in_segments().await)
         .await?;
     Ok(joined(slice.bytes))
 }
@@ -196,7 +196,7 @@ impl LogState {
 
     /// The size of the data after the synced position, rounded up to whole pages.
     fn unsynced_bytes(&self) -> u64 {
-        let behind = self.segments.iter().filter(|segment| segment.base_offset >= self.synced().segment);
+        let behind = self.segments.iter().filter(|segment| segment.base() >= self.synced().base());
         let bytes = behind.map(|segment| segment.bytes).sum::<u64>();
         bytes.saturating_sub(self.synced().position).next_multiple_of(PAGE_BYTES as u64)
     }

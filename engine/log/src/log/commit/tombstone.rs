@@ -4,7 +4,7 @@
 
 use std::path::PathBuf;
 
-use thalweg_engine_format::unit::Sequence;
+use thalweg_engine_format::unit::{Offset, Sequence};
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::io::OpenMode;
 use thalweg_engine_io::small_file::sync;
@@ -22,7 +22,7 @@ use crate::volume::Volume;
 pub async fn leave_tombstone(log: &Log) -> Result<(), IoFailure> {
     log.state.borrow_mut().journal.has_tombstone = true;
     let has_had_no_record =
-        log.with_state(|it| it.end() == 0 && it.journal.truncated_below == [Sequence::NONE; 2]);
+        log.with_state(|it| it.end() == Offset::ZERO && it.journal.truncated_below == [Sequence::NONE; 2]);
     if has_had_no_record || Canary::RemovalNotRecorded.is_active() {
         return Ok(());
     }

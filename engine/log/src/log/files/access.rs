@@ -18,6 +18,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{Corruption, IoFailure};
 use thalweg_engine_io::reactor::sync::{Notify, OwnedPermit, Semaphore};
 use thalweg_engine_io::small_file::sync;
@@ -44,7 +45,7 @@ pub struct Files {
     /// Keeps a shutdown, and a truncation, which may reuse their names, from running amid the deletion of segments.
     deleting: Semaphore,
     /// Sockets or a backup may hold pages of the batches below this offset.
-    sent_below: Cell<i64>,
+    sent_below: Cell<Offset>,
 }
 
 /// The replacement of segment files, by compaction or by a move.
@@ -101,8 +102,8 @@ impl Files {
         !Rc::ptr_eq(&location.disk_space, location.volume.disk_space())
     }
 
-    pub(crate) fn path_of(&self, kind: FileKind, base_offset: i64) -> PathBuf {
-        kind.path(&self.location.borrow().directory, base_offset)
+    pub(crate) fn path_of(&self, kind: FileKind, base_offset: Offset) -> PathBuf {
+        kind.path_at(&self.location.borrow().directory, base_offset)
     }
 
     /// Makes the names in the log's directory durable.
@@ -154,17 +155,17 @@ impl Files {
     }
 
     /// Records that a socket (through sendfile) or a backup may hold the file's pages with the batches below offset `end`.
-    pub fn note_sent_below(&self, end: i64) {
+    pub fn note_sent_below(&self, end: Offset) {
         self.sent_below.set(self.sent_below.get().max(end));
     }
 
     /// Whether a truncation to `end` would change pages that others hold, so that it has to copy the segment.
-    pub(crate) fn has_sent_from(&self, end: i64) -> bool {
+    pub(crate) fn has_sent_from(&self, end: Offset) -> bool {
         end < self.sent_below.get()
     }
 
     /// Records that others hold no pages from `end` on, because a truncation has replaced the file or never shared them.
-    pub(crate) fn note_truncated(&self, end: i64) {
+    pub(crate) fn note_truncated(&self, end: Offset) {
         self.sent_below.set(self.sent_below.get().min(end));
     }
 

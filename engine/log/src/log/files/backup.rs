@@ -42,12 +42,12 @@ pub struct LogCut {
 
 /// Where a log's committed records are. Unlike a [`LogCut`], it needs no flush, so it works on a full or failed disk.
 pub struct CommittedCut {
-    pub offsets: Range<i64>,
+    pub offsets: Range<Offset>,
     /// The first dirty offset: the log is compacted below it.
-    pub cleaned: i64,
+    pub cleaned: Offset,
     /// The offsets of each segment, with its size if it has ended. They reach up to `unwritten_from`.
-    pub segments: Vec<(Range<i64>, Option<u64>)>,
-    pub unwritten_from: i64,
+    pub segments: Vec<(Range<Offset>, Option<u64>)>,
+    pub unwritten_from: Offset,
     /// The batches that are only in memory and in the journal.
     pub unwritten: Vec<Bytes>,
 }
@@ -88,10 +88,10 @@ impl Log {
         let segments = state.segments.iter().filter(|segment| segment.bytes > 0);
         let epochs = state.epochs.starts().iter();
         Ok(Some(LogCut {
-            log_start: state.local_start().min(log_end),
-            remote_start: state.offsets.remote_start(),
-            log_end,
-            cleaned: state.history.cleaned,
+            log_start: state.local_start().min(log_end).get(),
+            remote_start: state.offsets.remote_start().map(Offset::get),
+            log_end: log_end.get(),
+            cleaned: state.history.cleaned.get(),
             segments: segments.map(|s| SegmentSeed { base_offset: s.base_offset, bytes: s.bytes }).collect(),
             epochs: epochs.map(|s| EpochStart { epoch: s.epoch, start_offset: s.start_offset }).collect(),
             aborted: state.producers.transactions.markers_in(i64::MIN..i64::MAX),
@@ -110,9 +110,9 @@ impl Log {
         let state = self.state.borrow();
         let (flushed, committed) = (state.offsets.flushed_end(), state.offsets.committed());
         let segments = state.local_segments();
-        let next_bases = segments.iter().skip(1).map(|next| next.base_offset).chain([i64::MAX]);
+        let next_bases = segments.iter().skip(1).map(|next| next.base()).chain([Offset::MAX]);
         let written = segments.iter().zip(next_bases).map(|(segment, next)| {
-            (segment.base_offset..next.min(flushed.get()), (next <= flushed.get()).then_some(segment.bytes))
+            (segment.base()..next.min(flushed), (next <= flushed).then_some(segment.bytes))
         });
         let unwritten = if flushed < committed {
             state.tail.read(flushed, committed, usize::MAX, true)
@@ -121,12 +121,12 @@ impl Log {
         };
         let Some(unwritten) = unwritten else { panic!("{} has evicted unwritten records", self.name) };
         Ok(CommittedCut {
-            offsets: state.local_start()..committed.get(),
+            offsets: state.local_start()..committed,
             cleaned: state.cleaned(),
             segments: written
                 .filter(|(offsets, _)| offsets.end > offsets.start.max(state.local_start()))
                 .collect(),
-            unwritten_from: flushed.get(),
+            unwritten_from: flushed,
             unwritten: unwritten.into_iter().map(|slice| slice.bytes).collect(),
         })
     }

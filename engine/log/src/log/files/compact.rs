@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use thalweg_engine_format::format::transaction_index::AbortedTransaction;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{IoFailure, ReadError};
 
 use crate::log::read::slice::header_at;
@@ -13,17 +14,17 @@ use crate::log::{Log, LogState, Phase, TransactionIndexes};
 /// A closed segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentInfo {
-    pub base_offset: i64,
+    pub base_offset: Offset,
     pub bytes: u64,
     /// Base offset of the segment after it.
-    pub next_offset: i64,
+    pub next_offset: Offset,
 }
 
 impl Log {
     /// The segments that may be compacted, in order, and the first dirty offset. Only segments before the
     /// durable checkpoint qualify, because recovery expects the checkpoint's segment at its recorded length.
     /// The list is empty while the log is copied to another log directory.
-    pub fn cleanable_segments(&self) -> (Vec<SegmentInfo>, i64) {
+    pub fn cleanable_segments(&self) -> (Vec<SegmentInfo>, Offset) {
         let state = self.state.borrow();
         if self.files.is_swapping() || self.relocation().is_some() {
             return (Vec::new(), state.history.cleaned);
@@ -32,26 +33,26 @@ impl Log {
         // Records above the high watermark may still be truncated.
         let closed = pairs.take_while(|(segment, next)| {
             segment.phase == Phase::Closed
-                && segment.base_offset < state.offsets.checkpointed().segment
-                && next.base_offset <= state.high_watermark()
+                && segment.base() < state.offsets.checkpointed().base()
+                && next.base() <= state.high_watermark()
         });
         let info = closed.map(|(segment, next)| SegmentInfo {
-            base_offset: segment.base_offset,
+            base_offset: segment.base(),
             bytes: segment.bytes,
-            next_offset: next.base_offset,
+            next_offset: next.base(),
         });
         (info.collect(), state.history.cleaned)
     }
 
     /// Records that the log is durably compacted below `end`.
-    pub fn note_cleaned(&self, end: i64) {
+    pub fn note_cleaned(&self, end: Offset) {
         let mut state = self.state.borrow_mut();
         state.history.cleaned = state.history.cleaned.max(end);
         self.volume().checkpoints.stale.set(true);
     }
 
     /// The timestamp of a segment's first batch.
-    pub async fn first_timestamp(self: &Rc<Self>, base_offset: i64) -> Result<Option<i64>, ReadError> {
+    pub async fn first_timestamp(self: &Rc<Self>, base_offset: Offset) -> Result<Option<i64>, ReadError> {
         let known = self.state.borrow().segments.find(base_offset).and_then(|s| s.first_timestamp_ms);
         if known.is_some() {
             return Ok(known);
@@ -73,11 +74,16 @@ impl Log {
     ///
     /// # Errors
     /// If the transaction index cannot be written.
-    pub async fn merge_transaction_indexes(&self, group: Range<i64>, gone: &[i64]) -> Result<(), IoFailure> {
-        if self.state.borrow().producers.transactions.markers_in(group.clone()).is_empty() {
+    pub async fn merge_transaction_indexes(
+        &self,
+        group: Range<Offset>,
+        gone: &[Offset],
+    ) -> Result<(), IoFailure> {
+        if self.state.borrow().producers.transactions.markers_in(Offset::bare(group.clone())).is_empty() {
             return Ok(());
         }
-        self.state.borrow_mut().producers.transactions.forget_aborted(gone);
+        let gone: Vec<i64> = gone.iter().map(|marker| marker.get()).collect();
+        self.state.borrow_mut().producers.transactions.forget_aborted(&gone);
         TransactionIndexes::of(self).write(group).await
     }
 }
@@ -86,10 +92,10 @@ impl LogState {
     /// The last offset of each known producer. Compaction keeps that batch, even if it removes all its
     /// records. For a producer that has written nothing since its epoch was bumped, this is the marker that
     /// bumped it.
-    pub fn last_offsets_of_producers(&self) -> HashMap<i64, i64> {
+    pub fn last_offsets_of_producers(&self) -> HashMap<i64, Offset> {
         let last = self.producers.table.entries().into_iter().filter_map(|entry| {
             let last = entry.batches.back().map(|batch| batch.last_offset);
-            Some((entry.producer_id, last.or(entry.marker.map(|marker| marker.offset))?))
+            Some((entry.producer_id, Offset::new(last.or(entry.marker.map(|marker| marker.offset))?)))
         });
         last.collect()
     }

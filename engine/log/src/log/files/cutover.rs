@@ -15,6 +15,7 @@ use thalweg_engine_format::format::epoch_checkpoint;
 use thalweg_engine_format::format::names::{
     DirectoryStage, PartitionDirectory, SegmentFile, SegmentFileKind,
 };
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{AppendError, IoContext, IoFailure};
 use thalweg_engine_io::id::TopicPartition;
 use thalweg_engine_io::io::PAGE_BYTES;
@@ -33,7 +34,7 @@ use crate::volume::Volume;
 /// The part of a segment that is written to its file.
 #[derive(Clone, Copy, Debug)]
 pub struct WrittenSegment {
-    pub base_offset: i64,
+    pub base_offset: Offset,
     pub bytes: u64,
     /// Whether the segment is closed: it no longer grows, and its index files are written.
     pub is_closed: bool,
@@ -59,7 +60,7 @@ pub fn cut_over<'a>(
         let Ok(_permit) = log.io.timeout(timeout, log.appender.lock()).await else {
             return Ok(false);
         };
-        match log.io.timeout(timeout, log.wait_committed(log.end() - 1)).await {
+        match log.io.timeout(timeout, log.wait_committed(log.offsets().end() - 1)).await {
             Ok(Ok(())) => (),
             Ok(Err(AppendError::Io(failure))) => return Err(failure.into()),
             Ok(Err(_)) | Err(_) => return Ok(false),
@@ -190,7 +191,7 @@ impl Cutover<'_> {
         // The copy is synced, and its own checkpoint file records that until the target directory's checkpoint does.
         state.offsets.settle();
         state.unsynced = Unsynced::default();
-        state.unsynced.note_trimmed(state.active().base_offset);
+        state.unsynced.note_trimmed(state.active().base());
         state.journal.change_volume();
         state.history.moves += 1;
         state.forget_uploaded_end();
@@ -198,7 +199,7 @@ impl Cutover<'_> {
             segment.allocated = segment.bytes.next_multiple_of(PAGE_BYTES as u64);
         }
         // A closed segment's index may have been rebuilt since it was copied.
-        let first_open = state.segments.open().first().map_or(i64::MAX, |segment| segment.base_offset);
+        let first_open = state.segments.open().first().map_or(Offset::MAX, |segment| segment.base());
         log.indexer.reopen_below(first_open);
         drop(guard);
         log.files.invalidate(&log.cold);
@@ -209,15 +210,15 @@ impl Cutover<'_> {
 }
 
 impl LogState {
-    pub fn has_segment(&self, base_offset: i64) -> bool {
+    pub fn has_segment(&self, base_offset: Offset) -> bool {
         self.segments.find(base_offset).is_some()
     }
 
     /// The segments that have a file.
     pub fn written_segments(&self) -> Vec<WrittenSegment> {
         let written = |segment: &Segment| WrittenSegment {
-            base_offset: segment.base_offset,
-            bytes: self.written_bytes(segment.base_offset, segment.bytes),
+            base_offset: segment.base(),
+            bytes: self.written_bytes(segment.base(), segment.bytes),
             is_closed: segment.phase == Phase::Closed,
         };
         self.segments.iter().filter(|segment| segment.created).map(written).collect()

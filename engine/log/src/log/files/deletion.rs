@@ -24,7 +24,7 @@ use crate::log::{Log, LogState, Phase};
 pub(super) enum DeletionReason {
     RetentionTime { ms: i64 },
     RetentionSize { bytes: u64 },
-    LogStart { offset: i64 },
+    LogStart { offset: Offset },
     Empty,
 }
 
@@ -48,11 +48,11 @@ pub(super) enum Fate {
 }
 
 /// The base offset of a segment to delete, and why.
-pub(super) type Deletion = (i64, DeletionReason);
+pub(super) type Deletion = (Offset, DeletionReason);
 
 /// Advances the log start offset in memory, and returns it.
-pub(crate) async fn advance_start(log: &Rc<Log>, before: i64) -> Result<i64, ReadError> {
-    let target = if before == -1 { log.high_watermark() } else { before };
+pub(crate) async fn advance_start(log: &Rc<Log>, before: Offset) -> Result<Offset, ReadError> {
+    let target = if before == Offset::UNKNOWN { log.high_watermark() } else { before.get() };
     // Wait for a cutover to another log directory, which has already recorded the log start offset.
     log.files.wait_for_swap().await;
     while log.with_state(|state| state.must_keep_below(Offset::new(target))) {
@@ -64,18 +64,18 @@ pub(crate) async fn advance_start(log: &Rc<Log>, before: i64) -> Result<i64, Rea
     log.state().check_readable()?;
     let gone = {
         let state = &mut *log.state.borrow_mut();
-        if target > state.high_watermark() || target < 0 {
+        if Offset::new(target) > state.high_watermark() || target < 0 {
             return Err(state.out_of_range());
         }
         state.offsets.start_at(Offset::new(target));
         let log_start = state.log_start();
-        state.epochs.truncate_from_start(log_start);
-        state.producers.transactions.trim(state.local_start());
+        state.epochs.truncate_from_start(log_start.get());
+        state.producers.transactions.trim(state.local_start().get());
         log.progress.inform_watches(state, log.role());
         state.below(state.local_start())
     };
     drop_segments(log, gone, Fate::Deleted);
-    Ok(log.log_start())
+    Ok(log.offsets().log_start())
 }
 
 /// Deletes the closed segments that lie wholly below the local start.
@@ -94,7 +94,7 @@ pub(super) fn drop_segments(log: &Rc<Log>, gone: Vec<Deletion>, fate: Fate) -> u
     let next = {
         let mut state = log.state.borrow_mut();
         let next = state.segments.base_after(last).unwrap_or(state.end());
-        if state.must_keep_below(Offset::new(next)) {
+        if state.must_keep_below(next) {
             return 0;
         }
         assert!(next <= state.high_watermark().max(state.local_start()), "deletion of unreplicated records");
@@ -102,12 +102,12 @@ pub(super) fn drop_segments(log: &Rc<Log>, gone: Vec<Deletion>, fate: Fate) -> u
         log.indexer.forget(|base| base <= last);
         // Segments that were already below the local start say nothing about the remote part.
         if fate == Fate::Deleted && next > state.local_start() {
-            state.offsets.start_at(Offset::new(next));
+            state.offsets.start_at(next);
         }
-        state.offsets.start_locally_at(Offset::new(next));
+        state.offsets.start_locally_at(next);
         let (log_start, local_start) = (state.log_start(), state.local_start());
-        state.epochs.truncate_from_start(log_start);
-        state.producers.transactions.trim(local_start);
+        state.epochs.truncate_from_start(log_start.get());
+        state.producers.transactions.trim(local_start.get());
         state.raise_to(LogPosition::start_of(next));
         state.note_deleted_segments();
         log.volume().checkpoints.stale.set(true);
@@ -120,7 +120,7 @@ pub(super) fn drop_segments(log: &Rc<Log>, gone: Vec<Deletion>, fate: Fate) -> u
     log.cold.forget(log.files.content(), Some(next));
     log.indexer.count_all_entries(&log.state.borrow().segments);
     report_deletions(log, &gone, next, fate);
-    let gone: Vec<i64> = gone.into_iter().map(|(base, _)| base).collect();
+    let gone: Vec<Offset> = gone.into_iter().map(|(base, _)| base).collect();
     log.state.borrow_mut().history.begin_deletion(&gone);
     let (io, log) = (&log.io, Rc::clone(log));
     let delay = Duration::from_millis(log.options().file_delete_delay_ms);
@@ -130,7 +130,7 @@ pub(super) fn drop_segments(log: &Rc<Log>, gone: Vec<Deletion>, fate: Fate) -> u
 }
 
 /// Logs one line for each run of segments with the same reason. `next` is the base offset after the last of them.
-fn report_deletions(log: &Log, gone: &[Deletion], next: i64, fate: Fate) {
+fn report_deletions(log: &Log, gone: &[Deletion], next: Offset, fate: Fate) {
     let (kind, tier) = if fate == Fate::Remote { ("uploaded ", "local ") } else { ("", "") };
     let mut runs = gone.chunk_by(|one, other| one.1 == other.1).peekable();
     while let Some(run) = runs.next() {
@@ -145,7 +145,7 @@ fn report_deletions(log: &Log, gone: &[Deletion], next: i64, fate: Fate) {
     }
 }
 
-async fn delete_files(log: &Rc<Log>, gone: Vec<i64>, delay: Duration) {
+async fn delete_files(log: &Rc<Log>, gone: Vec<Offset>, delay: Duration) {
     // Wait until the log start offset is durable. Otherwise a crash after some of the deletions would
     // leave a hole in the log.
     while store_state(log).await.is_err() {
@@ -204,16 +204,16 @@ impl LogState {
     /// Removes all references to the deleted segments below `floor` from the written, synced and unsynced state.
     fn raise_to(&mut self, floor: LogPosition) {
         self.offsets.drop_below(floor);
-        self.unsynced.forget(|base| base < floor.segment);
+        self.unsynced.forget(|base| base < floor.base());
         self.journal.forget_evicted(self.offsets.synced_end());
     }
 
     /// The closed segments that lie wholly below `offset`.
-    pub(super) fn below(&self, offset: i64) -> Vec<Deletion> {
+    pub(super) fn below(&self, offset: Offset) -> Vec<Deletion> {
         let pairs = self.segments.iter().zip(self.segments.iter().skip(1));
         pairs
-            .take_while(|(segment, next)| segment.phase == Phase::Closed && next.base_offset <= offset)
-            .map(|(segment, _)| (segment.base_offset, DeletionReason::LogStart { offset }))
+            .take_while(|(segment, next)| segment.phase == Phase::Closed && next.base() <= offset)
+            .map(|(segment, _)| (segment.base(), DeletionReason::LogStart { offset }))
             .collect()
     }
 }

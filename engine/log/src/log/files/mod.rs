@@ -15,6 +15,7 @@ pub(super) mod throttle;
 use std::path::PathBuf;
 use std::rc::Rc;
 
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::ReadError;
 use thalweg_engine_io::reactor::Boxed;
 
@@ -50,9 +51,9 @@ impl Log {
     /// [`ReadError::OutOfRange`] when `before` is above the high watermark.
     pub fn delete_records(self: &Rc<Self>, before: i64) -> Boxed<'_, Result<i64, ReadError>> {
         Box::pin(async move {
-            let start = advance_start(self, before).await?;
+            let start = advance_start(self, Offset::new(before)).await?;
             self.volume().checkpoints.stale.set(true);
-            Ok(start)
+            Ok(start.get())
         })
     }
 
@@ -66,15 +67,16 @@ impl Log {
         before: i64,
         turn: Option<AppendLock>,
     ) -> Result<i64, ReadError> {
-        if turn.is_some() && before <= self.end() {
+        let before = Offset::new(before);
+        if turn.is_some() && before <= self.offsets().end() {
             // If the earlier appends fail, `before` is out of range.
             let _ = self.wait_committed(before - 1).await;
         }
         let start = advance_start(self, before).await?;
         drop(turn);
-        if self.durable_log_start() < start {
+        if self.offsets().durable_start() < start {
             store_state(self).await.inspect_err(|_| self.volume().checkpoints.stale.set(true))?;
         }
-        Ok(start)
+        Ok(start.get())
     }
 }

@@ -16,6 +16,7 @@ use thalweg_engine_format::checkpoint;
 use thalweg_engine_format::checkpoint::{Checkpoint, PartitionCheckpoint};
 use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::state::seed::LogSeed;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{Corruption, IoContext, IoFailure};
 use thalweg_engine_io::io::OpenMode;
 use thalweg_engine_io::reactor::sync::Latch;
@@ -44,7 +45,7 @@ pub struct Relocation {
     approved: Latch,
     is_origin_confirmed: Cell<bool>,
     bytes: Cell<u64>,
-    end_offset: Cell<i64>,
+    end_offset: Cell<Offset>,
 }
 
 /// Why a move between log directories failed.
@@ -64,7 +65,7 @@ pub enum RelocationError {
 }
 
 impl Relocation {
-    pub fn new(target: Rc<Volume>, directory: PathBuf, log_start: i64) -> Rc<Relocation> {
+    pub fn new(target: Rc<Volume>, directory: PathBuf, log_start: Offset) -> Rc<Relocation> {
         Rc::new(Relocation {
             target,
             directory,
@@ -89,7 +90,7 @@ impl Relocation {
 
     /// The log end offset of the copy.
     pub fn end(&self) -> i64 {
-        self.end_offset.get()
+        Offset::get(self.end_offset.get())
     }
 
     /// Whether the copy has caught up, if moves need approval. Once true, it stays true.
@@ -151,7 +152,7 @@ struct Part {
     copied: u64,
     /// Bytes of whole batches that were read back and verified. `end_offset` is the offset after them.
     verified: u64,
-    end_offset: i64,
+    end_offset: Offset,
     /// The segment is closed, and its indexes are copied too.
     is_complete: bool,
 }
@@ -160,7 +161,7 @@ struct Part {
 pub struct Copy {
     io: Io,
     relocation: Rc<Relocation>,
-    parts: BTreeMap<i64, Part>,
+    parts: BTreeMap<Offset, Part>,
     /// Files that were written since they were last synced.
     unsynced: Vec<(PathBuf, File)>,
     /// The throttle. None if the log grows faster than a throttled copy.
@@ -201,12 +202,12 @@ impl Copy {
             }
             self.sync().await?;
             let kept = log.state().written_segments();
-            let is_kept = |base: &i64| kept.iter().any(|segment| segment.base_offset == *base);
-            let gone: Vec<i64> = self.parts.keys().copied().filter(|base| !is_kept(base)).collect();
+            let is_kept = |base: &Offset| kept.iter().any(|segment| segment.base_offset == *base);
+            let gone: Vec<Offset> = self.parts.keys().copied().filter(|base| !is_kept(base)).collect();
             for base in gone {
                 for kind in FileKind::ALL {
                     // A file that remains is below the log start offset, so the next start deletes it.
-                    let _ = self.io.unlink(kind.path(&self.relocation.directory, base)).await;
+                    let _ = self.io.unlink(kind.path_at(&self.relocation.directory, base)).await;
                 }
                 self.parts.remove(&base);
             }
@@ -233,12 +234,12 @@ impl Copy {
         if !room.fits_above_reserve(segment.bytes - part.copied) {
             return Err(no_room());
         }
-        let from = FileKind::Log.path(&log.directory(), base);
+        let from = FileKind::Log.path_at(&log.directory(), base);
         let source = match self.io.open(&from, OpenMode::Direct).await {
             Err(_) if !log.state().has_segment(base) => return Ok(()),
             opened => opened.context("open", &from)?,
         };
-        let to = FileKind::Log.path(&self.relocation.directory, base);
+        let to = FileKind::Log.path_at(&self.relocation.directory, base);
         let mode = if known.is_some() { OpenMode::Direct } else { OpenMode::DirectCreate };
         let target = self.io.open(&to, mode).await.context("open", &to)?;
         while part.copied < segment.bytes {
@@ -261,7 +262,7 @@ impl Copy {
         if part.verified < segment.bytes && !self.rest_is_blank(&to, &part).await? {
             let what = "expected a complete batch. The partition is not moved".to_owned();
             let (position, offset) = (part.verified, part.end_offset);
-            return Err(Corruption { path: from, position, offset, what }.into());
+            return Err(Corruption { path: from, position, offset: offset.get(), what }.into());
         }
         if segment.is_closed {
             target.truncate(segment.bytes).await.context("truncate", &to)?;
@@ -294,9 +295,9 @@ impl Copy {
     async fn verify(&self, path: &Path, part: &mut Part) -> Result<(), IoFailure> {
         let mut scan = SegmentScan::open_at(&self.io, path, part.copied).await?;
         scan.position = part.verified;
-        let mut found = LogSeed { end_offset: part.end_offset, ..LogSeed::default() };
+        let mut found = LogSeed { end_offset: part.end_offset.get(), ..LogSeed::default() };
         scan.run(&mut found).await?;
-        (part.verified, part.end_offset) = (scan.position, found.end_offset);
+        (part.verified, part.end_offset) = (scan.position, found.end());
         Ok(())
     }
 
@@ -325,9 +326,9 @@ impl Copy {
     }
 
     /// Copies a segment's small files of these kinds, skipping those that do not exist.
-    async fn copy_files(&mut self, log: &Log, base: i64, kinds: &[FileKind]) -> Result<(), IoFailure> {
+    async fn copy_files(&mut self, log: &Log, base: Offset, kinds: &[FileKind]) -> Result<(), IoFailure> {
         for kind in kinds {
-            self.copy_file(log, &kind.path(Path::new(""), base)).await?;
+            self.copy_file(log, &kind.path_at(Path::new(""), base)).await?;
         }
         Ok(())
     }

@@ -20,6 +20,7 @@ use bytes::Bytes;
 use thalweg_engine_format::format::names::{FileKind, FileStage, staged};
 use thalweg_engine_format::format::segment_index::IndexBytes;
 use thalweg_engine_format::format::time_index::TimestampOffset;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{Corruption, IoContext, IoFailure};
 use thalweg_engine_io::io::OpenMode;
 use thalweg_engine_io::reactor::{File, Io};
@@ -31,7 +32,7 @@ use crate::log::{Log, Phase, Segment};
 
 /// A compacted segment, synced as `.log.cleaned`.
 pub struct CleanedSegment {
-    pub base_offset: i64,
+    pub base_offset: Offset,
     pub bytes: u64,
     pub index: IndexBytes,
     pub max_timestamp: Option<TimestampOffset>,
@@ -52,7 +53,7 @@ const INDEXES: [FileKind; 2] = [FileKind::Index, FileKind::TimeIndex];
 ///
 /// # Errors
 /// If the file cannot be created.
-pub async fn create_cleaned(log: &Log, base_offset: i64) -> Result<Option<File>, IoFailure> {
+pub async fn create_cleaned(log: &Log, base_offset: Offset) -> Result<Option<File>, IoFailure> {
     // The lock excludes a removal, after which the directory's name may belong to another partition.
     let _lock = log.flusher.lock().await;
     if log.is_removed() {
@@ -63,7 +64,7 @@ pub async fn create_cleaned(log: &Log, base_offset: i64) -> Result<Option<File>,
 }
 
 /// Deletes the `.cleaned` files of an aborted compaction.
-pub async fn discard_cleaned(log: &Log, base_offset: i64) {
+pub async fn discard_cleaned(log: &Log, base_offset: Offset) {
     let _lock = log.flusher.lock().await;
     if log.is_removed() {
         return;
@@ -82,7 +83,7 @@ pub async fn discard_cleaned(log: &Log, base_offset: i64) {
 /// until a restart completes or rolls back the swap.
 pub async fn replace_segments(
     log: &Rc<Log>,
-    group: &[i64],
+    group: &[Offset],
     cleaned: CleanedSegment,
 ) -> Result<Replacement, IoFailure> {
     let swap = SegmentSwap { log, group, cleaned: &cleaned };
@@ -121,7 +122,7 @@ pub async fn replace_segments(
 /// The replacement of the segments with the base offsets `group` by `cleaned`.
 struct SegmentSwap<'l> {
     log: &'l Log,
-    group: &'l [i64],
+    group: &'l [Offset],
     cleaned: &'l CleanedSegment,
 }
 
@@ -129,9 +130,9 @@ impl SegmentSwap<'_> {
     fn is_current(&self) -> bool {
         let Self { log, group, .. } = *self;
         let state = log.state.borrow();
-        let from = state.segments.partition_point(|segment| Some(&segment.base_offset) < group.first());
+        let from = state.segments.partition_point(|segment| Some(&segment.base()) < group.first());
         let held = state.segments.iter().skip(from).take(group.len());
-        let sound = held.filter(|segment| segment.phase == Phase::Closed).map(|segment| segment.base_offset);
+        let sound = held.filter(|segment| segment.phase == Phase::Closed).map(|segment| segment.base());
         matches!(state.status, Status::Open) && sound.eq(group.iter().copied())
     }
 
@@ -186,7 +187,7 @@ impl SegmentSwap<'_> {
     fn swap_state(&self) {
         let Self { log, group, cleaned } = *self;
         let mut state = log.state.borrow_mut();
-        let mut segment = Segment::recovered(cleaned.base_offset, cleaned.bytes);
+        let mut segment = Segment::recovered(cleaned.base_offset.get(), cleaned.bytes);
         segment.max_timestamp = cleaned.max_timestamp;
         state.segments.replace(group.len(), segment);
         state.unsynced.forget(|base| group.contains(&base));

@@ -9,6 +9,7 @@ use std::rc::Rc;
 
 use thalweg_engine_format::format::names::SegmentFileKind;
 use thalweg_engine_format::format::time_index::TimestampOffset;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::ReadError;
 use thalweg_engine_io::reactor::Boxed;
 
@@ -41,7 +42,7 @@ pub fn apply_retention(log: &Rc<Log>) -> Boxed<'_, usize> {
 }
 
 /// The greatest timestamp of a segment, or the time of its last write if its records have none.
-pub fn newest_timestamp(log: &Rc<Log>, base: i64) -> Boxed<'_, Result<Option<i64>, ReadError>> {
+pub fn newest_timestamp(log: &Rc<Log>, base: Offset) -> Boxed<'_, Result<Option<i64>, ReadError>> {
     Box::pin(async move {
         let max = log.consistent(async || max_timestamp(log, base).await).await?;
         Ok(WriteTimes::of(log).newest_ms(base, max).await)
@@ -77,7 +78,7 @@ impl RetentionCheck<'_> {
         }
         let (gone, fate) = {
             let state = log.state.borrow();
-            let bases = || state.segments.iter().rev().map(|segment| segment.base_offset);
+            let bases = || state.segments.iter().rev().map(|segment| segment.base());
             candidates.retain(|(base, _)| !log.replica.keeps_for_epoch(*base, bases(), state.end()));
             // DeleteRecords leaves segments below the log start offset if they were not closed yet.
             let below = state.below(state.local_start());
@@ -115,7 +116,7 @@ impl RetentionCheck<'_> {
 
     /// Fills in the candidates' ages. Deletion stops at the first segment that is kept, so later ones are not
     /// looked up.
-    async fn add_ages(&self, candidates: &mut [(i64, Option<i64>)], now_ms: i64) {
+    async fn add_ages(&self, candidates: &mut [(Offset, Option<i64>)], now_ms: i64) {
         let log = self.log;
         let by_size = log.state.borrow().expired(candidates).len();
         for (number, (base, age_ms)) in candidates.iter_mut().enumerate() {
@@ -145,7 +146,7 @@ impl RetentionCheck<'_> {
 
     /// Whether all records of the active segment have expired. After a crash, finding the greatest timestamp
     /// takes a scan, which is skipped if any record is known to be unexpired.
-    async fn has_active_expired(&self, base: i64) -> bool {
+    async fn has_active_expired(&self, base: Offset) -> bool {
         let Self { log, written } = *self;
         let seen = || log.with_state(|state| state.active().max_timestamp);
         if Canary::AgeFromFileTime.is_active() {
@@ -172,7 +173,7 @@ impl RetentionCheck<'_> {
     }
 
     /// As `newest_timestamp`, but None if the time index cannot be read, so that the segment is kept.
-    async fn segment_newest_ms(&self, base: i64) -> Option<i64> {
+    async fn segment_newest_ms(&self, base: Offset) -> Option<i64> {
         let Self { log, written } = *self;
         let max = log.consistent(async || max_timestamp(log, base).await).await.ok()?;
         written.newest_ms(base, max.filter(|max| !self.is_ignored(max.timestamp))).await
@@ -182,8 +183,7 @@ impl RetentionCheck<'_> {
     /// deleted too, as Kafka does.
     async fn roll_if_expired(&self) {
         let log = self.log;
-        let active_of =
-            |state: &LogState| (state.active().base_offset, state.active().bytes, log.files.content());
+        let active_of = |state: &LogState| (state.active().base(), state.active().bytes, log.files.content());
         let active @ (base_offset, bytes, _) = log.with_state(active_of);
         let has_age = bytes > 0 && log.with_state(LogState::limits).ms.is_some();
         let is_old = has_age && self.has_active_expired(base_offset).await;
@@ -205,7 +205,7 @@ impl RetentionCheck<'_> {
 /// directory is listed once, and only if some segment has no record with a timestamp.
 pub(crate) struct WriteTimes<'a> {
     log: &'a Log,
-    by_base: OnceCell<HashMap<i64, i64>>,
+    by_base: OnceCell<HashMap<Offset, i64>>,
 }
 
 impl WriteTimes<'_> {
@@ -215,19 +215,20 @@ impl WriteTimes<'_> {
 
     /// The greatest timestamp of a segment, or the file's modification time if its records have none, as in
     /// Kafka's `LogSegment.largestTimestamp`.
-    pub async fn newest_ms(&self, base_offset: i64, max: Option<TimestampOffset>) -> Option<i64> {
+    pub async fn newest_ms(&self, base_offset: Offset, max: Option<TimestampOffset>) -> Option<i64> {
         match max.map(|max| max.timestamp).filter(|timestamp| *timestamp >= 0) {
             None => self.of_segment(base_offset).await,
             newest => newest,
         }
     }
 
-    async fn of_segment(&self, base_offset: i64) -> Option<i64> {
+    async fn of_segment(&self, base_offset: Offset) -> Option<i64> {
         if self.by_base.get().is_none() {
             let entries = self.log.io.list_dir(&self.log.directory()).await.unwrap_or_default();
-            let written = entries.iter().filter(|entry| entry.modified_ms > 0).filter_map(|entry| {
-                Some((SegmentFileKind::Log.live_offset(&entry.name)?, entry.modified_ms))
-            });
+            let written = entries
+                .iter()
+                .filter(|entry| entry.modified_ms > 0)
+                .filter_map(|entry| Some((SegmentFileKind::Log.live_base(&entry.name)?, entry.modified_ms)));
             self.by_base.get_or_init(|| written.collect());
         }
         self.by_base.get()?.get(&base_offset).copied()
@@ -236,16 +237,14 @@ impl WriteTimes<'_> {
 
 impl LogState {
     /// The closed segments that retention may consider.
-    fn deletable_segments(&self) -> Vec<i64> {
+    fn deletable_segments(&self) -> Vec<Offset> {
         // Records above the high watermark are never deleted, whatever their timestamps.
         let high_watermark = self.high_watermark();
         let pairs = self.segments.iter().zip(self.segments.iter().skip(1));
         let closed = pairs.filter(|(s, next)| {
-            s.phase == Phase::Closed
-                && next.base_offset <= high_watermark
-                && self.may_delete_below(next.base_offset)
+            s.phase == Phase::Closed && next.base() <= high_watermark && self.may_delete_below(next.base())
         });
-        closed.map(|(segment, _)| segment.base_offset).collect()
+        closed.map(|(segment, _)| segment.base()).collect()
     }
 
     fn limits(&self) -> Limits {
@@ -258,19 +257,19 @@ impl LogState {
     }
 
     /// Whether retention may remove the records below `offset` from the disk. A tiered log must have uploaded them.
-    fn may_delete_below(&self, offset: i64) -> bool {
+    fn may_delete_below(&self, offset: Offset) -> bool {
         self.tiering().is_none() || self.is_uploaded_below(offset)
     }
 
     /// The leading closed segments that retention deletes. `candidates` has their base offsets and ages, in order.
-    fn expired(&self, candidates: &[(i64, Option<i64>)]) -> Vec<Deletion> {
+    fn expired(&self, candidates: &[(Offset, Option<i64>)]) -> Vec<Deletion> {
         let limits = self.limits();
         let mut excess = limits.bytes.map_or(0, |most| self.segments.bytes().saturating_sub(most));
         let retention_ms = limits.ms.map(|most| i64::try_from(most).unwrap_or(i64::MAX));
         let mut gone = Vec::new();
         for (pair, (base, age_ms)) in self.segments.windows(2).zip(candidates) {
             let segment = &pair[0];
-            if segment.base_offset != *base || !self.may_delete_below(pair[1].base_offset) {
+            if segment.base() != *base || !self.may_delete_below(pair[1].base()) {
                 break;
             }
             let aged = retention_ms.filter(|most| age_ms.is_some_and(|age| age > *most));

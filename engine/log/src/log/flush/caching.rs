@@ -14,7 +14,7 @@ use crate::log::tail::Chunk;
 pub(super) fn should_cache_write(log: &Log, is_commit: bool) -> bool {
     let now = log.io.cached_now();
     let cpu_time = || log.io.driver().cpu_wanted().saturating_sub(log.io.driver().busy_polled());
-    log.reader.lag(log.end(), now)
+    log.reader.lag(log.offsets().end(), now)
         || !is_commit
             && log.cold.pace.is_load_moderate(now, cpu_time)
             && log.state.borrow().tail.growth_rate(now) >= CACHED_LOG_RATE_MIN

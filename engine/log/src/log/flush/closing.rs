@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use thalweg_engine_format::state::LogPosition;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::reactor::sync::OwnedPermit;
@@ -53,7 +54,7 @@ pub(super) fn close_segments(log: &Rc<Log>) -> Boxed<'_, Result<(), IoFailure>> 
         }
         let _lock = log.indexer.lock().await;
         // Fix the target now, or continuous appends could keep the loop running forever.
-        let written = log.state.borrow().offsets.written().offset;
+        let written = log.state.borrow().offsets.written().end();
         while !log.is_removed() {
             let mut group = log.state.borrow().ready_to_close(written);
             if group.is_empty() {
@@ -106,7 +107,7 @@ pub(super) fn close_in_background(log: &Rc<Log>) {
 
 /// Closes consecutive segments, given as offset ranges, with one sync of the directory. A snapshot need
 /// not be durable, but recovery takes it as proof that the preceding index is.
-async fn close_group(log: &Rc<Log>, group: Vec<Range<i64>>) -> Result<(), IoFailure> {
+async fn close_group(log: &Rc<Log>, group: Vec<Range<Offset>>) -> Result<(), IoFailure> {
     concurrently(log, group.clone(), async |log, segment| {
         IndexWrite::of(&log, segment.start, WriteReason::Closing).run().await
     })
@@ -114,12 +115,12 @@ async fn close_group(log: &Rc<Log>, group: Vec<Range<i64>>) -> Result<(), IoFail
     // This also syncs the active segment's directory entry, which the next roll would otherwise wait for.
     Syncer::of(log).names().await?;
     for segment in &group {
-        if !log.state.borrow().producers.transactions.markers_in(segment.clone()).is_empty() {
+        if !log.state.borrow().producers.transactions.markers_in(Offset::bare(segment.clone())).is_empty() {
             TransactionIndexes::of(log).write(segment.clone()).await?;
         }
     }
     concurrently(log, group.clone(), async |log, segment| write_snapshot(&log, segment.end).await).await?;
-    ExactSnapshots::of(log).list_rolled(group.last().map_or(i64::MIN, |last| last.end)).await?;
+    ExactSnapshots::of(log).list_rolled(group.last().map_or(Offset::MIN, |last| last.end)).await?;
     for closed in group {
         if let Some(segment) = log.state.borrow_mut().segments.find_mut(closed.start) {
             segment.phase = Phase::Closed;
@@ -161,17 +162,17 @@ pub(super) async fn concurrently<T: 'static>(
 
 impl LogState {
     /// The base offset and end offset of the first rolled, fully written segment in this phase.
-    fn rolled(&self, phase: Phase) -> Option<(i64, i64)> {
-        let written = self.offsets.written().offset;
-        let is_ready = |pair: &&[Segment]| pair[0].phase == phase && written >= pair[1].base_offset;
-        self.segments.open().windows(2).find(is_ready).map(|pair| (pair[0].base_offset, pair[1].base_offset))
+    fn rolled(&self, phase: Phase) -> Option<(Offset, Offset)> {
+        let written = self.offsets.written().end();
+        let is_ready = |pair: &&[Segment]| pair[0].phase == phase && written >= pair[1].base();
+        self.segments.open().windows(2).find(is_ready).map(|pair| (pair[0].base(), pair[1].base()))
     }
 
     /// The offsets of the oldest [`Phase::Whole`] segments that end by offset `end`, as many as can be closed together.
-    fn ready_to_close(&self, end: i64) -> Vec<Range<i64>> {
-        let is_ready = |pair: &&[Segment]| pair[0].phase == Phase::Whole && pair[1].base_offset <= end;
+    fn ready_to_close(&self, end: Offset) -> Vec<Range<Offset>> {
+        let is_ready = |pair: &&[Segment]| pair[0].phase == Phase::Whole && pair[1].base() <= end;
         let ready = self.segments.open().windows(2).take_while(is_ready).take(SEGMENT_CLOSINGS_MAX);
-        ready.map(|pair| pair[0].base_offset..pair[1].base_offset).collect()
+        ready.map(|pair| pair[0].base()..pair[1].base()).collect()
     }
 
     /// The written position, capped at the start of the first segment that still has to be closed.

@@ -129,7 +129,7 @@ impl Log {
                 (state.offsets.written(), state.unsynced.marks())
             };
             close_segments(self).await?;
-            let last = rolled.split_off(rolled.partition_point(|mark| mark.segment < written.segment));
+            let last = rolled.split_off(rolled.partition_point(|mark| mark.segment < written.base()));
             while !rolled.is_empty() {
                 let permits = permits_for_group(self, rolled.len());
                 let group: Vec<SyncMark> = rolled.drain(..=permits.len()).collect();

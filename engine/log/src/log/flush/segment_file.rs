@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use thalweg_engine_format::batch::BatchHeader;
 use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::state::LogPosition;
-use thalweg_engine_format::unit::Position;
+use thalweg_engine_format::unit::{Offset, Position};
 use thalweg_engine_io::error::{IoContext, IoFailure};
 use thalweg_engine_io::io::{AlignedBuf, PAGE_BYTES};
 use thalweg_engine_io::reactor::File;
@@ -28,11 +28,11 @@ const PAGE: u64 = PAGE_BYTES as u64;
 /// One segment's `.log` file.
 pub(crate) struct SegmentFile<'l> {
     log: &'l Log,
-    base_offset: i64,
+    base_offset: Offset,
 }
 
 impl<'l> SegmentFile<'l> {
-    pub fn of(log: &'l Log, base_offset: i64) -> SegmentFile<'l> {
+    pub fn of(log: &'l Log, base_offset: Offset) -> SegmentFile<'l> {
         SegmentFile { log, base_offset }
     }
 
@@ -97,7 +97,7 @@ impl<'l> SegmentFile<'l> {
 
     fn linked_end(&self) -> Option<LogPosition> {
         let Self { log, base_offset } = *self;
-        log.state.borrow().segments.linked_end.filter(|end| end.segment == base_offset)
+        log.state.borrow().segments.linked_end.filter(|end| end.base() == base_offset)
     }
 
     /// Reads the timestamp of the segment's first batch, bypassing the caches. None on an error, which a
@@ -174,8 +174,8 @@ impl<'l> SegmentFile<'l> {
 
 impl LogState {
     /// The size that a segment is likely to reach soon: that of the previous segment if it filled quickly, otherwise 0.
-    fn expected_bytes(&self, base_offset: i64) -> u64 {
-        let pair = self.segments.windows(2).rfind(|pair| pair[1].base_offset == base_offset);
+    fn expected_bytes(&self, base_offset: Offset) -> u64 {
+        let pair = self.segments.windows(2).rfind(|pair| pair[1].base() == base_offset);
         let Some([before, segment]) = pair else { return 0 };
         let took = before.started.zip(segment.started).map(|(from, to)| to.since(from));
         if took.is_some_and(|took| took < SEGMENT_FILLED_QUICKLY) { before.bytes } else { 0 }

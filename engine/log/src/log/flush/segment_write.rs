@@ -18,7 +18,7 @@ pub(super) enum Route {
 
 /// A write of one chunk, or of several adjacent ones.
 pub(super) struct Write {
-    pub segment: i64,
+    pub segment: Offset,
     /// The position in the segment file, on a page boundary.
     pub position: Position,
     /// The last partial page, padded with zeros. Empty if the write ends on a page boundary.

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use thalweg_engine_format::format::epoch_checkpoint;
 use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{IoContext, IoFailure};
 use thalweg_engine_io::reactor::Boxed;
 
@@ -25,17 +26,17 @@ pub fn flush_for_shutdown(log: &Rc<Log>) -> Boxed<'_, Result<(), IoFailure>> {
         let _ = log.flush(Goal::Committed).await?;
         let (segment, bytes, is_created, is_only) = log.with_state(|state| {
             let active = state.active();
-            (active.base_offset, active.bytes, active.created, state.segments.len() == 1)
+            (active.base(), active.bytes, active.created, state.segments.len() == 1)
         });
         // Once retention has deleted every record, only the name of an empty segment keeps the log end offset.
-        if is_created || is_only && segment > 0 {
+        if is_created || is_only && segment > Offset::ZERO {
             trim_active(log, segment, bytes).await?;
         }
         if is_created || log.end() > 0 {
             TransactionIndexes::of(log).write_all().await?;
             // The snapshot at the local start is durable, and a new one would not be.
             if !log.is_remote(log.end() - 1) {
-                write_snapshot(log, log.end()).await?;
+                write_snapshot(log, log.offsets().end()).await?;
             }
             let epochs = log.with_state(|state| state.epochs.encode());
             write_if_changed(&log.io, &log.directory().join(epoch_checkpoint::FILE_NAME), epochs).await?;
@@ -46,7 +47,7 @@ pub fn flush_for_shutdown(log: &Rc<Log>) -> Boxed<'_, Result<(), IoFailure>> {
     })
 }
 
-async fn trim_active(log: &Rc<Log>, segment: i64, bytes: u64) -> Result<(), IoFailure> {
+async fn trim_active(log: &Rc<Log>, segment: Offset, bytes: u64) -> Result<(), IoFailure> {
     let path = log.files.path_of(FileKind::Log, segment);
     let file = match log.with_state(|state| state.active().created) {
         true => log.volume().files.open(&path).await?,

@@ -17,7 +17,7 @@ use crate::log::{Log, LogState};
 /// The fields of a log's checkpoint entry that the log itself needs.
 #[derive(Clone, Copy)]
 pub struct Checkpointed {
-    pub log_start: i64,
+    pub log_start: Offset,
     /// The position up to which the segments are synced.
     pub synced: LogPosition,
     /// Whether recovery scans the segments beyond `synced`.
@@ -88,7 +88,7 @@ impl<'l> Syncer<'l> {
         Ok(())
     }
 
-    fn file(&self, segment: i64) -> Boxed<'_, Result<(), IoFailure>> {
+    fn file(&self, segment: Offset) -> Boxed<'_, Result<(), IoFailure>> {
         let log = self.log;
         Box::pin(async move {
             let path = log.files.path_of(FileKind::Log, segment);
@@ -142,7 +142,7 @@ impl<'l> Syncer<'l> {
     /// Syncs a segment that has grown since it was trimmed, so that it cannot look complete after a power loss.
     pub async fn growth(&self) -> Result<(), IoFailure> {
         let log = self.log;
-        let is_there = |base: &i64| log.state.borrow().segments.find(*base).is_some_and(|it| it.created);
+        let is_there = |base: &Offset| log.state.borrow().segments.find(*base).is_some_and(|it| it.created);
         let grown = log.state.borrow().unsynced.trimmed_segment.filter(is_there);
         if let Some(segment) = grown {
             self.file(segment).await?;

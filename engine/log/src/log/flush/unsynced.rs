@@ -1,34 +1,35 @@
 //! Tracks the changes to a log's files that are not synced yet: segment writes and new directory entries.
 
 use std::collections::BTreeMap;
+use thalweg_engine_format::unit::Offset;
 
 #[derive(Default)]
 pub(crate) struct Unsynced {
     /// The number of the last write to each segment, by base offset.
-    segments: BTreeMap<i64, u64>,
+    segments: BTreeMap<Offset, u64>,
     writes: u64,
     /// The number of files created, and how many of their directory entries are synced.
     names: u64,
     names_synced: u64,
     /// The active segment, if its file was trimmed to its data length. Cleared once the file's growth is synced.
-    pub(super) trimmed_segment: Option<i64>,
+    pub(super) trimmed_segment: Option<Offset>,
 }
 
 /// A segment and its last write, which a sync that starts now will make durable.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SyncMark {
-    pub segment: i64,
+    pub segment: Offset,
     last_write: u64,
 }
 
 impl Unsynced {
     /// Records that the active segment's file ends with its data.
-    pub fn note_trimmed(&mut self, segment: i64) {
+    pub fn note_trimmed(&mut self, segment: Offset) {
         self.trimmed_segment = Some(segment);
     }
 
     /// Records that a write to the segment begins.
-    pub(super) fn note(&mut self, segment: i64) {
+    pub(super) fn note(&mut self, segment: Offset) {
         self.writes += 1;
         self.segments.insert(segment, self.writes);
     }
@@ -72,7 +73,7 @@ impl Unsynced {
     }
 
     /// Removes the entries of deleted segments.
-    pub fn forget(&mut self, is_gone: impl Fn(i64) -> bool) {
+    pub fn forget(&mut self, is_gone: impl Fn(Offset) -> bool) {
         self.segments.retain(|segment, _| !is_gone(*segment));
     }
 }
@@ -84,9 +85,9 @@ mod tests {
     #[test]
     fn a_write_during_a_sync_needs_another_sync() {
         let mut unsynced = Unsynced::default();
-        unsynced.note(5);
+        unsynced.note(Offset::new(5));
         let [mark] = unsynced.marks()[..] else { panic!("one segment was written to") };
-        unsynced.note(5);
+        unsynced.note(Offset::new(5));
         unsynced.synced(mark);
         let [mark] = unsynced.marks()[..] else { panic!("the later write is not synced") };
         unsynced.synced(mark);

@@ -12,44 +12,40 @@ use crate::log::read::slice::header_at;
 
 /// The end of the last batch that is entirely below `offset`. That is below `offset` if a gap follows the
 /// batch: a log must not end in a gap, because a fetch from there would find no batch.
-pub(super) async fn position_of(log: &Rc<Log>, offset: i64) -> Result<LogPosition, ReadError> {
+pub(super) async fn position_of(log: &Rc<Log>, offset: Offset) -> Result<LogPosition, ReadError> {
     log.consistent(async || {
         let Some(segment) = log.cold_segment(offset) else { return Err(ReadError::Removed) };
         if let Some(found) = Seek::of(log, &segment).batch_with(offset).await? {
             // Usually a batch ends right before this one, which saves a scan of the segment.
             let end = found.base_offset.min(offset);
             if has_batch_at(log, end - 1).await? {
-                return Ok(LogPosition::new(
-                    segment.base_offset,
-                    Position::new(found.position),
-                    Offset::new(end),
-                ));
+                return Ok(LogPosition::new(segment.base_offset, Position::new(found.position), end));
             }
         }
         let at = end_below(log, offset, offset).await?;
-        if at.position > 0 || at.segment <= log.local_start() {
+        if at.position > 0 || at.base() <= log.offsets().local_start() {
             return Ok(at);
         }
-        let before = end_below(log, at.segment, at.segment - 1).await?;
-        Ok(if before.offset < at.segment && before.position > 0 { before } else { at })
+        let before = end_below(log, at.base(), at.base() - 1).await?;
+        Ok(if before.end() < at.base() && before.position > 0 { before } else { at })
     })
     .await
 }
 
-async fn has_batch_at(log: &Rc<Log>, offset: i64) -> Result<bool, ReadError> {
+async fn has_batch_at(log: &Rc<Log>, offset: Offset) -> Result<bool, ReadError> {
     let Some(segment) = log.cold_segment(offset) else { return Ok(false) };
     Ok(Seek::of(log, &segment).batch_with(offset).await?.is_some_and(|found| found.base_offset <= offset))
 }
 
 /// Scans the segment that holds offset `inside` for the end of the last batch that is entirely below `offset`.
-async fn end_below(log: &Rc<Log>, offset: i64, inside: i64) -> Result<LogPosition, ReadError> {
+async fn end_below(log: &Rc<Log>, offset: Offset, inside: Offset) -> Result<LogPosition, ReadError> {
     let Some(segment) = log.cold_segment(inside) else { return Err(ReadError::Removed) };
     let mut at = LogPosition::start_of(segment.base_offset);
     while let Some(found) = header_at(log, &segment, at.position).await?
         && found.last_offset < offset
     {
         at.position += found.total as u64;
-        at.offset = found.last_offset + 1;
+        at.offset = found.last_offset.next().get();
     }
     Ok(at)
 }

@@ -37,21 +37,21 @@ impl Carried {
     /// Reads what the tail needs of the segment. Call it before the first [`push`](Self::push), on a log that is flushed.
     pub async fn prepare(&mut self, log: &Log) -> Result<(), IoFailure> {
         self.last_page =
-            SegmentFile::of(log, self.at.segment).page_before(Position::new(self.at.position)).await?;
+            SegmentFile::of(log, self.at.base()).page_before(Position::new(self.at.position)).await?;
         Ok(())
     }
 
     /// Adds valid `batches` that have their offsets.
     pub fn push(&mut self, log: &Log, batches: &Bytes) -> Result<(), Rejection> {
         for StoredBatch { header, bytes, .. } in StoredBatch::all(batches) {
-            assert!(Offset::new(header.base_offset) >= self.end, "a carried batch overlaps the log");
+            assert!(header.base_offset >= self.end, "a carried batch overlaps the log");
             // No segment is rolled during a truncation.
-            if header.last_offset - self.at.segment > i64::from(i32::MAX) {
+            if header.last_offset - self.at.base() > i64::from(i32::MAX) {
                 return Err(Rejection::OffsetsExhausted);
             }
-            let (bytes, gap) = (batches.slice_ref(bytes), gap_between(self.end.get(), header.base_offset));
+            let (bytes, gap) = (batches.slice_ref(bytes), gap_between(self.end, header.base_offset));
             self.batches.push((Entry { partition: log.id, bytes, gap }, Sequence::NONE));
-            self.end = Offset::after(header.last_offset);
+            self.end = header.last_offset.next();
         }
         Ok(())
     }

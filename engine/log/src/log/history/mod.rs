@@ -38,7 +38,7 @@ use crate::log::producers::rebuild::rebuild_producers;
 #[derive(Default)]
 pub(crate) struct History {
     /// The first dirty offset: the log is compacted below it.
-    pub(super) cleaned: i64,
+    pub(super) cleaned: Offset,
     /// How often the log was moved to another log directory.
     pub(super) moves: u32,
     /// Whether a truncation is in progress: it is not durable yet, or the segments still hold
@@ -47,14 +47,14 @@ pub(crate) struct History {
     /// The number of truncations since the log was opened.
     truncations: u32,
     /// The last batch of each recent flush, with its segment, oldest first.
-    flushed: VecDeque<(i64, Anchor)>,
+    flushed: VecDeque<(Offset, Anchor)>,
     /// Base offsets of deleted segments whose files may still exist.
-    deleting: BTreeSet<i64>,
+    deleting: BTreeSet<Offset>,
 }
 
 impl History {
     pub fn new(seed: &LogSeed) -> History {
-        History { cleaned: seed.first_dirty_offset(), moves: seed.moves, ..History::default() }
+        History { cleaned: Offset::new(seed.first_dirty_offset()), moves: seed.moves, ..History::default() }
     }
 
     pub fn is_truncating(&self) -> bool {
@@ -64,7 +64,7 @@ impl History {
     /// Records the last batch of a flushed chunk. `synced` is the offset up to which the log is synced.
     pub fn note_flush(&mut self, chunk: &Chunk, synced: Offset) {
         let Some((position, header)) = chunk.last_written_batch() else { return };
-        if self.flushed.back().is_none_or(|(_, last)| last.base_offset < header.base_offset) {
+        if self.flushed.back().is_none_or(|(_, last)| Offset::new(last.base_offset) < header.base_offset) {
             self.flushed.push_back((chunk.segment, Anchor::of(&header, position)));
         }
         while self.flushed.get(1).is_some_and(|(_, next)| next.base_offset < synced.get()) {
@@ -72,18 +72,18 @@ impl History {
         }
     }
 
-    fn begin_truncation(&mut self, end: i64) {
+    fn begin_truncation(&mut self, end: Offset) {
         (self.is_truncating, self.truncations) = (true, self.truncations.wrapping_add(1));
         self.cleaned = self.cleaned.min(end);
         self.flushed.clear();
     }
 
-    pub fn begin_deletion(&mut self, base_offsets: &[i64]) {
+    pub fn begin_deletion(&mut self, base_offsets: &[Offset]) {
         self.deleting.extend(base_offsets);
     }
 
     /// Records that the files of these segments are durably deleted.
-    pub fn end_deletion(&mut self, base_offsets: &[i64]) {
+    pub fn end_deletion(&mut self, base_offsets: &[Offset]) {
         self.deleting.retain(|base_offset| base_offsets.binary_search(base_offset).is_err());
     }
 }
@@ -119,16 +119,16 @@ impl Log {
                 return Ok(end);
             }
             if end < self.local_start() {
-                truncate_into_remote(self, &lock, end).await?;
+                truncate_into_remote(self, &lock, Offset::new(end)).await?;
                 return Ok(end);
             }
-            let at = position_of(self, end).await.map_err(append_error)?;
-            let rebuilt = rebuild_producers(self, at.offset).await.map_err(append_error)?;
+            let at = position_of(self, Offset::new(end)).await.map_err(append_error)?;
+            let rebuilt = rebuild_producers(self, at.end()).await.map_err(append_error)?;
             tracing::info!(
                 "Truncating {} from offset {} to {} to match the leader's log",
                 self.name,
                 self.end(),
-                at.offset
+                at.end()
             );
             Truncation::to(self, &lock, at, Remainder::Prefix(rebuilt)).run().await?;
             drop(lock);
@@ -147,7 +147,7 @@ impl Log {
                 "Truncating {} fully and starting at offset {offset}: the leader has none of its records",
                 self.name
             );
-            Truncation::of_all(self, &lock, offset).run().await?;
+            Truncation::of_all(self, &lock, Offset::new(offset)).run().await?;
             drop(lock);
             Ok(())
         })
@@ -169,10 +169,16 @@ impl Log {
     ) -> Boxed<'a, Result<(), AppendError>> {
         Box::pin(async move {
             let now_ms = self.io.wall_clock_ms();
-            let predecessor = validated(log_start, next_offset, leader_epochs, producer_snapshot, now_ms)
-                .map_err(|what| Rejection::Unreadable { what })?;
+            let predecessor = validated(
+                Offset::new(log_start),
+                Offset::new(next_offset),
+                leader_epochs,
+                producer_snapshot,
+                now_ms,
+            )
+            .map_err(|what| Rejection::Unreadable { what })?;
             let lock = quiesce(self).await?;
-            restart_at(self, &lock, next_offset, predecessor).await
+            restart_at(self, &lock, Offset::new(next_offset), predecessor).await
         })
     }
 }
@@ -189,29 +195,39 @@ impl LogState {
             id,
             name: name.clone(),
             // Below `Disk` durability, a crash may keep a new log start offset but lose the records before it.
-            log_start: self.local_start().min(self.end()),
+            log_start: self.local_start().min(self.end()).get(),
             synced,
-            cleaned: self.cleaned(),
+            cleaned: self.cleaned().get(),
             moves: self.history.moves,
             leads: self.needs_segment_scan(),
             epochs: self.stored_epochs(),
             producers: self.producers().entries().into_iter().cloned().collect(),
             open: self.producers.transactions.open_at(synced.offset),
             aborted: self.producers.transactions.unindexed(synced.offset),
-            told: self.offsets.external_high_watermark(),
+            told: self.offsets.external_high_watermark().map(Offset::get),
             cut_below: self.journal.truncated_below.map(|sequence| sequence.get()),
         }
     }
 
     /// The identity for a checkpoint with this synced position.
     pub fn identity(&self, synced: LogPosition) -> LogIdentity {
-        let last = self.history.flushed.iter().rev().find(|(_, anchor)| anchor.base_offset < synced.offset);
-        let anchor = last.filter(|(segment, _)| *segment == synced.segment).map(|(_, anchor)| *anchor);
-        let first_kept = self.segments.first().map(|segment| segment.base_offset);
+        let last = self
+            .history
+            .flushed
+            .iter()
+            .rev()
+            .find(|(_, anchor)| Offset::new(anchor.base_offset) < synced.end());
+        let anchor = last.filter(|(segment, _)| *segment == synced.base()).map(|(_, anchor)| *anchor);
+        let first_kept = self.segments.first().map(|segment| segment.base());
         let first_file = first_kept.into_iter().chain(self.history.deleting.first().copied()).min();
-        let first_file = first_file.filter(|_| !self.history.is_truncating).unwrap_or(i64::MIN);
+        let first_file = first_file.filter(|_| !self.history.is_truncating).unwrap_or(Offset::MIN);
         let aborted_checksum =
-            Some(self.producers.transactions.aborted_checksum(self.local_start()..synced.offset));
-        LogIdentity { anchor, first_file, is_truncating: self.history.is_truncating, aborted_checksum }
+            Some(self.producers.transactions.aborted_checksum(self.local_start().get()..synced.offset));
+        LogIdentity {
+            anchor,
+            first_file: first_file.get(),
+            is_truncating: self.history.is_truncating,
+            aborted_checksum,
+        }
     }
 }

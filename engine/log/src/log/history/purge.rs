@@ -9,6 +9,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use thalweg_engine_format::batch::StoredBatch;
 use thalweg_engine_format::record::part::part_of_batch;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{AppendError, Rejection};
 
 use super::truncation::{Truncation, append_error};
@@ -42,12 +43,12 @@ impl Usage {
     async fn of(log: &Rc<Log>) -> Result<Option<Usage>, AppendError> {
         let (start, open_bytes) = log
             .with_state(|state| (state.log_start(), state.segments.open().iter().map(|it| it.bytes).sum()));
-        if start == log.end() {
+        if start == log.offsets().end() {
             return Ok(Some(Usage { deleted: open_bytes, remaining: 0 }));
         }
         // The state of a broker's producers could not be rebuilt from the remaining records.
         let is_candidate =
-            log.with_state(|state| state.active().base_offset < start && state.producers.is_empty());
+            log.with_state(|state| state.active().base() < start && state.producers.is_empty());
         let may_be_worth_it =
             Usage { deleted: open_bytes, remaining: 1 }.is_worth_freeing(!log.has_disk_space());
         let Some(segment) = log.cold_segment(start).filter(|_| is_candidate && may_be_worth_it) else {
@@ -78,7 +79,7 @@ pub async fn free_deleted_records(log: &Rc<Log>, lock: &AppendLock) -> Result<()
     }
     let _pin = log.pin_segments().await;
     flush_all_appends(log, lock).await?;
-    let mut truncation = Truncation::of_all(log, lock, log.log_start());
+    let mut truncation = Truncation::of_all(log, lock, log.offsets().log_start());
     truncation.carry(&remaining_batches(log).await?)?;
     truncation.run().await
 }
@@ -89,7 +90,7 @@ async fn free_drained(log: &Rc<Log>, lock: &AppendLock) -> Result<(), AppendErro
     }
     match log.flush_and_sync().await.inspect_err(|_| log.enqueue()) {
         // A truncation needs no flush, but holds up appends for a checkpoint.
-        Err(failure) if failure.is_no_space() => return reset_to(log, lock, log.end()).await,
+        Err(failure) if failure.is_no_space() => return reset_to(log, lock, log.offsets().end()).await,
         flushed => flushed?,
     };
     drop_deleted_segments(log);
@@ -99,16 +100,16 @@ async fn free_drained(log: &Rc<Log>, lock: &AppendLock) -> Result<(), AppendErro
 /// The batches of a log that is not empty. The first one begins at the log start offset.
 async fn remaining_batches(log: &Rc<Log>) -> Result<Bytes, AppendError> {
     let (start, mut batches) = (log.log_start(), Vec::new());
-    let mut offset = start;
-    while offset < log.end() {
+    let mut offset = Offset::new(start);
+    while offset < log.offsets().end() {
         let request = ReadRequest::scan(offset, CARRIED_BYTES_MAX as usize);
         let stored =
             joined(log.read_isolated(request, Isolation::Replica).await.map_err(append_error)?.bytes);
         assert!(!stored.is_empty(), "{} has no batch below its end", log.name);
         for StoredBatch { header, bytes, .. } in StoredBatch::all(&stored) {
-            offset = header.last_offset + 1;
-            if batches.is_empty() && header.base_offset != start {
-                let part = part_of_batch(&log.io, bytes, start..offset).await;
+            offset = header.last_offset.next();
+            if batches.is_empty() && header.base_offset != Offset::new(start) {
+                let part = part_of_batch(&log.io, bytes, start..offset.get()).await;
                 let part = part
                     .and_then(|part| part.ok_or_else(|| "the log starts inside a transaction".to_owned()));
                 batches = part.map_err(|what| Rejection::Unreadable { what })?;

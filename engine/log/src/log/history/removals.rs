@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{AppendError, Rejection};
 use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_io::reactor::sync::OwnedPermit;
@@ -24,15 +25,15 @@ pub struct Removal {
     pub log: Rc<Log>,
     pub end: Option<NewEnd>,
     /// The records before this offset are deleted. It must not be above the end that the log has without the write's batches.
-    pub start: Option<i64>,
+    pub start: Option<Offset>,
 }
 
 #[derive(Clone, Copy)]
 pub enum NewEnd {
     /// The records from this offset on are removed.
-    TruncatedTo(i64),
+    TruncatedTo(Offset),
     /// All records are removed, and the next one gets this offset.
-    RestartedAt(i64),
+    RestartedAt(Offset),
 }
 
 impl Removal {
@@ -40,7 +41,7 @@ impl Removal {
     pub(crate) fn frees_records(&self) -> bool {
         let is_restart =
             matches!(self.end, Some(NewEnd::RestartedAt(_))) && self.log.log_start() < self.log.end();
-        is_restart || self.start.is_some_and(|start| start > self.log.log_start())
+        is_restart || self.start.is_some_and(|start| start > self.log.offsets().log_start())
     }
 }
 
@@ -51,7 +52,7 @@ struct Planned<'l> {
     log: &'l Rc<Log>,
     /// With the pin that keeps retention and compaction away from it.
     truncation: Option<(Truncation<'l>, OwnedPermit)>,
-    start: Option<i64>,
+    start: Option<Offset>,
     change: Option<PendingChange>,
 }
 
@@ -154,11 +155,18 @@ impl<'l> Planned<'l> {
         }
         // The deleted records may still be in flight, and not through the journal.
         log.wait_direct().await;
-        let offsets = truncation.as_ref().map_or_else(|| log.log_start()..log.end(), |(it, _)| it.offsets());
-        if let Some(offset) = start.filter(|start| *start > offsets.end) {
-            return Err(AtomicError::OutOfRange { offset, offsets });
+        let offsets = truncation
+            .as_ref()
+            .map_or_else(|| log.log_start()..log.end(), |(it, _)| Offset::bare(it.offsets()));
+        if let Some(offset) = start.filter(|start| *start > Offset::new(offsets.end)) {
+            return Err(AtomicError::OutOfRange { offset, offsets: Offset::range(offsets) });
         }
-        Ok(Planned { log, truncation, start: start.filter(|start| *start > offsets.start), change: None })
+        Ok(Planned {
+            log,
+            truncation,
+            start: start.filter(|start| *start > Offset::new(offsets.start)),
+            change: None,
+        })
     }
 
     fn journal_size(&self) -> (usize, usize) {

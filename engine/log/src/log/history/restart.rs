@@ -7,6 +7,7 @@
 use std::rc::Rc;
 
 use thalweg_engine_format::state::{EpochHistory, LogPosition, ProducerState};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::AppendError;
 
 use super::truncation::{Remainder, Truncation};
@@ -19,7 +20,7 @@ use crate::log::{AppendLock, Log};
 #[derive(Default)]
 pub(super) struct Predecessor {
     /// The log start offset, if those records are in remote storage.
-    pub remote_start: Option<i64>,
+    pub remote_start: Option<Offset>,
     pub epochs: EpochHistory,
     pub state: ProducerState,
 }
@@ -29,18 +30,19 @@ pub(super) struct Predecessor {
 pub(super) async fn truncate_into_remote(
     log: &Rc<Log>,
     lock: &AppendLock,
-    end: i64,
+    end: Offset,
 ) -> Result<(), AppendError> {
-    let state = ExactSnapshots::of(log).state_in(log.local_start(), end).await?;
+    let state = ExactSnapshots::of(log).state_in(log.offsets().local_start(), end).await?;
     let mut epochs = log.epoch_history();
-    epochs.truncate_from_end(end);
-    restart_at(log, lock, end, Predecessor { remote_start: Some(log.log_start()), epochs, state }).await
+    epochs.truncate_from_end(end.get());
+    restart_at(log, lock, end, Predecessor { remote_start: Some(log.offsets().log_start()), epochs, state })
+        .await
 }
 
 pub(super) async fn restart_at(
     log: &Rc<Log>,
     lock: &AppendLock,
-    offset: i64,
+    offset: Offset,
     predecessor: Predecessor,
 ) -> Result<(), AppendError> {
     tracing::info!(
@@ -62,13 +64,13 @@ pub(super) async fn restart_at(
 }
 
 pub(super) fn validated(
-    log_start: i64,
-    next_offset: i64,
+    log_start: Offset,
+    next_offset: Offset,
     leader_epochs: &[u8],
     producer_snapshot: &[u8],
     now_ms: i64,
 ) -> Result<Predecessor, String> {
-    if !(0..=next_offset).contains(&log_start) {
+    if !(0..=next_offset.get()).contains(&log_start.get()) {
         return Err(format!("log start offset {log_start} is not between 0 and offset {next_offset}"));
     }
     let bytes = leader_epochs.len().max(producer_snapshot.len());
@@ -76,8 +78,8 @@ pub(super) fn validated(
         return Err(format!("an index has {bytes} bytes, more than the limit of {RECEIVED_STATE_BYTES_MAX}"));
     }
     let mut epochs = EpochHistory::decode(leader_epochs).map_err(|fault| fault.to_string())?;
-    epochs.truncate_from_end(next_offset);
-    epochs.truncate_from_start(log_start);
+    epochs.truncate_from_end(next_offset.get());
+    epochs.truncate_from_start(log_start.get());
     let state = ProducerState::received(producer_snapshot, next_offset, now_ms)?;
     Ok(Predecessor { remote_start: Some(log_start), epochs, state })
 }

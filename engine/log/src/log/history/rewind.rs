@@ -8,6 +8,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use thalweg_engine_format::record::part::part_of_batch;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{AppendError, Rejection};
 use thalweg_engine_journal::bounds::BATCH_BYTES_MAX;
 
@@ -20,7 +21,7 @@ use crate::log::{AppendLock, Isolation, Log, ReadRequest};
 
 pub enum RewindError {
     /// The log has these offsets.
-    OutOfRange(Range<i64>),
+    OutOfRange(Range<Offset>),
     /// A transaction spans the offset. Its coordinator would not end it a second time.
     InTransaction,
     Append(AppendError),
@@ -33,9 +34,9 @@ impl From<AppendError> for RewindError {
 }
 
 /// Durably removes the records from offset `end` on. If no batch ends there, one is rewritten so that it does.
-pub async fn rewind_to(log: &Rc<Log>, lock: &AppendLock, end: i64) -> Result<(), RewindError> {
+pub async fn rewind_to(log: &Rc<Log>, lock: &AppendLock, end: Offset) -> Result<(), RewindError> {
     let _pin = log.pin_segments().await;
-    if end == log.log_start() && end < log.end() {
+    if end == log.offsets().log_start() && end < log.offsets().end() {
         return Ok(remove_all_records(log, lock, end).await?);
     }
     match plan_rewind(log, lock, end).await? {
@@ -45,7 +46,7 @@ pub async fn rewind_to(log: &Rc<Log>, lock: &AppendLock, end: i64) -> Result<(),
 }
 
 /// Durably removes all records. The next one gets `offset`.
-pub async fn reset_to(log: &Rc<Log>, lock: &AppendLock, offset: i64) -> Result<(), AppendError> {
+pub async fn reset_to(log: &Rc<Log>, lock: &AppendLock, offset: Offset) -> Result<(), AppendError> {
     let _pin = log.pin_segments().await;
     remove_all_records(log, lock, offset).await
 }
@@ -54,23 +55,23 @@ pub async fn reset_to(log: &Rc<Log>, lock: &AppendLock, offset: i64) -> Result<(
 pub(crate) async fn plan_rewind<'l>(
     log: &'l Rc<Log>,
     lock: &'l AppendLock,
-    end: i64,
+    end: Offset,
 ) -> Result<Option<Truncation<'l>>, RewindError> {
     log.state().check_appendable()?;
-    let start = log.log_start();
-    if !(start..=log.end()).contains(&end) {
-        return Err(RewindError::OutOfRange(start..log.end()));
+    let start = log.offsets().log_start();
+    if !(start..=log.offsets().end()).contains(&end) {
+        return Err(RewindError::OutOfRange(start..log.offsets().end()));
     }
-    if end == log.end() {
+    if end == log.offsets().end() {
         return Ok(None);
     }
     flush_all_appends(log, lock).await?;
     // The log start offset may be inside a batch.
     let at = if end == start { None } else { Some(position_of(log, end).await.map_err(append_error)?) };
-    let mut truncation = match at.filter(|at| at.offset >= start) {
+    let mut truncation = match at.filter(|at| at.end() >= start) {
         Some(at) => {
-            let rebuilt = rebuild_producers(log, at.offset).await.map_err(append_error)?;
-            if log.state.borrow().producers.splits_transaction(at.offset, &rebuilt) {
+            let rebuilt = rebuild_producers(log, at.end()).await.map_err(append_error)?;
+            if log.state.borrow().producers.splits_transaction(at.end(), &rebuilt) {
                 return Err(RewindError::InTransaction);
             }
             Truncation::to(log, lock, at, Remainder::Prefix(rebuilt))
@@ -87,7 +88,11 @@ pub(crate) async fn plan_rewind<'l>(
 }
 
 /// It works on a full disk too, where the records cannot be flushed first. The caller holds the pin.
-async fn remove_all_records(log: &Rc<Log>, lock: &AppendLock, next_offset: i64) -> Result<(), AppendError> {
+async fn remove_all_records(
+    log: &Rc<Log>,
+    lock: &AppendLock,
+    next_offset: Offset,
+) -> Result<(), AppendError> {
     let is_committed = || log.with_state(|state| state.offsets.committed() == state.offsets.end());
     match flush_all_appends(log, lock).await {
         Err(AppendError::Io(failure)) if failure.is_no_space() && is_committed() => log.wait_direct().await,
@@ -102,7 +107,7 @@ async fn remove_all_records(log: &Rc<Log>, lock: &AppendLock, next_offset: i64) 
 }
 
 /// The batch that has the records with these `offsets`, and ends with the last of them. None if it would have a part of a transaction.
-async fn last_batch(log: &Rc<Log>, offsets: Range<i64>) -> Result<Option<Bytes>, AppendError> {
+async fn last_batch(log: &Rc<Log>, offsets: Range<Offset>) -> Result<Option<Bytes>, AppendError> {
     if offsets.end - offsets.start > i64::from(i32::MAX) {
         return Err(Rejection::OffsetsExhausted.into());
     }
@@ -110,7 +115,7 @@ async fn last_batch(log: &Rc<Log>, offsets: Range<i64>) -> Result<Option<Bytes>,
         .read_isolated(ReadRequest::scan(offsets.end, 1), Isolation::Replica)
         .await
         .map_err(append_error)?;
-    let part = part_of_batch(&log.io, &joined(spanning.bytes), offsets).await;
+    let part = part_of_batch(&log.io, &joined(spanning.bytes), Offset::bare(offsets)).await;
     match part.map_err(|what| Rejection::Unreadable { what })? {
         Some(batch) if batch.len() > BATCH_BYTES_MAX => {
             Err(Rejection::TooLarge { bytes: batch.len(), max: BATCH_BYTES_MAX }.into())

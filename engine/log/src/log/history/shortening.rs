@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::state::LogPosition;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{AppendError, IoContext, IoFailure};
 use thalweg_engine_io::small_file::{sync, write_file};
 use thalweg_engine_journal::bounds::JOURNAL_RETRY_MS;
@@ -28,7 +29,7 @@ pub(crate) struct Shortening<'l> {
     pub(super) log: &'l Rc<Log>,
     pub(super) at: LogPosition,
     /// The base offsets of the segments that are removed whole.
-    pub(super) gone: Vec<i64>,
+    pub(super) gone: Vec<Offset>,
     /// Whether an amendment has made the truncation durable.
     pub(super) is_amended: bool,
 }
@@ -62,7 +63,7 @@ impl Shortening<'_> {
             return Err(failure.into());
         }
         log.files.invalidate(&log.cold);
-        log.files.note_truncated(at.offset);
+        log.files.note_truncated(at.end());
         log.state.borrow_mut().history.is_truncating = false;
         // Until the next checkpoint, recovery expects truncated data in the files. After an amendment, a large one may take its time.
         let due =
@@ -111,7 +112,7 @@ impl Shortening<'_> {
         let is_created = log.state.borrow().active().created;
         if is_created {
             let path = FileKind::Log.path(&directory, at.segment);
-            let file = if log.files.has_sent_from(at.offset) && !Canary::SentPagesTruncated.is_active() {
+            let file = if log.files.has_sent_from(at.end()) && !Canary::SentPagesTruncated.is_active() {
                 log.volume().open_copy(&path, at.position).await?
             } else {
                 log.volume().truncate_unshared(&path, at.position).await?
@@ -122,18 +123,18 @@ impl Shortening<'_> {
         let mut deleted: Vec<PathBuf> = Vec::new();
         for &base_offset in &self.gone {
             // The snapshot at the new local start has replaced that of a segment with the same base offset.
-            let keeps_snapshot = base_offset == at.segment && log.is_remote(base_offset - 1);
+            let keeps_snapshot = base_offset == at.base() && log.is_remote((base_offset - 1).get());
             for kind in
                 FileKind::ALL.into_iter().filter(|kind| !keeps_snapshot || *kind != FileKind::Snapshot)
             {
-                let live = kind.path(&directory, base_offset);
+                let live = kind.path_at(&directory, base_offset);
                 log.volume().forget_files(&live);
                 deleted.extend(rename_to_deleted(&log.io, &live).await?);
             }
         }
-        TransactionIndexes::of(log).trim(at.offset).await?;
+        TransactionIndexes::of(log).trim(at.end()).await?;
         if log.state().is_tiered() {
-            ExactSnapshots::of(log).unlist_above(at.offset).await?;
+            ExactSnapshots::of(log).unlist_above(at.end()).await?;
         }
         sync(&log.io, &directory).await?;
         let discarder = log.volume().discarder.clone();

@@ -52,12 +52,12 @@ pub(super) async fn flush_all_appends(log: &Rc<Log>, _: &AppendLock) -> Result<(
     log.files.wait_for_swap().await;
     loop {
         log.state().check_appendable()?;
-        log.wait_committed(log.end() - 1).await?;
+        log.wait_committed(log.offsets().end() - 1).await?;
         log.wait_direct().await;
         let _permit = log.volume().file_users.truncation().await;
         let reached = log.flush_and_sync().await?;
         log.state_mut().note_synced(reached);
-        if reached.offset == log.end() {
+        if reached.end() == log.offsets().end() {
             return Ok(());
         }
     }
@@ -85,7 +85,7 @@ impl<'l> Truncation<'l> {
     }
 
     /// Removes all records. The next one gets `offset`.
-    pub fn of_all(log: &'l Rc<Log>, lock: &'l AppendLock, offset: i64) -> Truncation<'l> {
+    pub fn of_all(log: &'l Rc<Log>, lock: &'l AppendLock, offset: Offset) -> Truncation<'l> {
         Truncation::to(log, lock, LogPosition::start_of(offset), Remainder::Nothing(Predecessor::default()))
     }
 
@@ -100,13 +100,13 @@ impl<'l> Truncation<'l> {
     }
 
     /// The offsets that the log will have.
-    pub fn offsets(&self) -> std::ops::Range<i64> {
+    pub fn offsets(&self) -> std::ops::Range<Offset> {
         let start = if matches!(self.remainder, Remainder::Prefix(_)) {
             self.log.log_start()
         } else {
             self.at.offset
         };
-        start..self.carried.end().get()
+        Offset::new(start)..self.carried.end()
     }
 
     /// Performs all steps.
@@ -155,7 +155,7 @@ impl<'l> Truncation<'l> {
     }
 
     /// Step 1, from the commit `first` on. The amendment also raises the log start offset to `start`.
-    pub fn submit(&mut self, journal: &Journal, first: Sequence, start: Option<i64>) -> CommitTicket {
+    pub fn submit(&mut self, journal: &Journal, first: Sequence, start: Option<Offset>) -> CommitTicket {
         assert!(first > self.floor(), "two truncations of {} have the same sequence", self.log.name);
         let mut below = sequences_after_commits(&self.log.volume());
         below[Lane::Durable.index()] = first;
@@ -173,7 +173,7 @@ impl<'l> Truncation<'l> {
             Remainder::Prefix(rebuilt) => {
                 let (mut epochs, mut producers) = (before.epochs.clone(), state.producers.uncharged_copy());
                 epochs.truncate_from_end(at.offset);
-                producers.truncate_to(at.offset, rebuilt.clone());
+                producers.truncate_to(at.end(), rebuilt.clone());
                 (before.log_start.min(at.offset), epochs, producers.into_state())
             }
             Remainder::Nothing(predecessor) => {
@@ -228,7 +228,7 @@ impl<'l> Truncation<'l> {
         }
         carried.append_to(log, state);
         drop(guard);
-        log.indexer.note_truncation(at.segment, &log.state.borrow().segments);
+        log.indexer.note_truncation(at.base(), &log.state.borrow().segments);
         log.announce_progress(&log.state.borrow());
         Ok(Shortening { log, at, gone, is_amended: amended_below.is_some() })
     }
@@ -245,8 +245,8 @@ impl LogState {
     }
 
     /// Truncates the state to `at`. Returns the base offsets of the segment files after it.
-    fn truncate_to(&mut self, at: LogPosition, rebuilt: RebuiltProducers, now: Monotonic) -> Vec<i64> {
-        let gone = self.segments.split_after(at.segment);
+    fn truncate_to(&mut self, at: LogPosition, rebuilt: RebuiltProducers, now: Monotonic) -> Vec<Offset> {
+        let gone = self.segments.split_after(at.base());
         let active = self.segments.active_mut();
         active.bytes = at.position;
         active.reopen(&self.options);
@@ -259,33 +259,33 @@ impl LogState {
         }
         self.offsets.truncate_to(at);
         self.epochs.truncate_from_end(at.offset);
-        self.producers.truncate_to(at.offset, rebuilt);
+        self.producers.truncate_to(at.end(), rebuilt);
         self.finish_truncation(at, gone)
     }
 
     /// Resets the state to an empty log at `at`. Returns the base offsets of all previous segment files.
-    fn truncate_fully(&mut self, at: LogPosition, predecessor: Predecessor) -> Vec<i64> {
+    fn truncate_fully(&mut self, at: LogPosition, predecessor: Predecessor) -> Vec<Offset> {
         let gone = self.segments.restart(Segment::new(at.segment, &self.options, 0));
         let Predecessor { remote_start, epochs, state } = predecessor;
-        self.offsets.restart(Offset::new(remote_start.unwrap_or(at.offset)), at);
+        self.offsets.restart(remote_start.unwrap_or(at.end()), at);
         self.epochs = epochs;
         self.producers.replace(state);
         self.finish_truncation(at, gone)
     }
 
-    fn finish_truncation(&mut self, at: LogPosition, gone: Vec<Segment>) -> Vec<i64> {
-        let is_changed = |segment| segment == at.segment || self.segments.find(segment).is_none();
+    fn finish_truncation(&mut self, at: LogPosition, gone: Vec<Segment>) -> Vec<Offset> {
+        let is_changed = |segment| segment == at.base() || self.segments.find(segment).is_none();
         self.unsynced.forget(is_changed);
 
-        self.unsynced.note_trimmed(at.segment);
+        self.unsynced.note_trimmed(at.base());
         self.tail.forget_carry();
-        self.history.begin_truncation(at.offset);
+        self.history.begin_truncation(at.end());
         self.forget_uploaded_end();
         self.tier.iter_mut().for_each(|tier| tier.rolled.clear());
         self.settle_transactions();
         // A segment that was never written may have a file too: the mark of a topic without an id.
-        let has_file = |segment: &&Segment| segment.created || segment.base_offset < at.segment;
-        gone.iter().filter(has_file).map(|segment| segment.base_offset).collect()
+        let has_file = |segment: &&Segment| segment.created || segment.base() < at.base();
+        gone.iter().filter(has_file).map(|segment| segment.base()).collect()
     }
 }
 

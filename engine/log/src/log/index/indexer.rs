@@ -11,6 +11,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::reactor::sync::{OwnedPermit, Semaphore};
 
 use super::cache::{IndexCache, IndexCharge};
@@ -22,7 +23,7 @@ pub(crate) struct Indexer {
     lock: Semaphore,
     rebuild_lock: Semaphore,
     /// The files of each segment, by base offset, unless they are unknown.
-    files: RefCell<BTreeMap<i64, Files>>,
+    files: RefCell<BTreeMap<Offset, Files>>,
     /// The memory of the entries of open and of closed segments.
     open_entries: IndexCharge,
     closed_entries: IndexCharge,
@@ -71,7 +72,7 @@ impl Indexer {
         self.is_active_indexed.get()
     }
 
-    pub(super) fn known(&self, base_offset: i64) -> Option<StoredIndex> {
+    pub(super) fn known(&self, base_offset: Offset) -> Option<StoredIndex> {
         match self.files.borrow().get(&base_offset)? {
             Files::Known(stored) => Some(*stored),
             Files::Corrupt => None,
@@ -79,13 +80,13 @@ impl Indexer {
     }
 
     /// Whether a segment's files can be believed. Those of a segment that was open at a crash cannot.
-    pub(super) fn may_open(&self, base_offset: i64, is_closed: bool) -> bool {
+    pub(super) fn may_open(&self, base_offset: Offset, is_closed: bool) -> bool {
         (is_closed || self.is_active_indexed())
             && self.files.borrow().get(&base_offset) != Some(&Files::Corrupt)
     }
 
     /// Records the files that a segment has now. None if it has none.
-    pub(super) fn note_files(&self, base_offset: i64, stored: Option<StoredIndex>) {
+    pub(super) fn note_files(&self, base_offset: Offset, stored: Option<StoredIndex>) {
         let mut files = self.files.borrow_mut();
         match stored {
             Some(stored) => files.insert(base_offset, Files::Known(stored)),
@@ -99,14 +100,14 @@ impl Indexer {
     }
 
     /// Records that the batches confirm the greatest timestamp of `checked`, unless the files have got another one since.
-    pub(super) fn note_verified(&self, base_offset: i64, checked: &StoredIndex) {
+    pub(super) fn note_verified(&self, base_offset: Offset, checked: &StoredIndex) {
         if let Some(Files::Known(now)) = self.files.borrow_mut().get_mut(&base_offset) {
             now.is_verified |= now.max_timestamp == checked.max_timestamp;
         }
     }
 
     /// Marks a segment's files as corrupt, unless `file` has been replaced since it was read. Returns whether it did.
-    pub(super) fn distrust(&self, base_offset: i64, file: IndexFile) -> bool {
+    pub(super) fn distrust(&self, base_offset: Offset, file: IndexFile) -> bool {
         let is_current = self.known(base_offset).is_some_and(|now| [now.offsets, now.times].contains(&file));
         if is_current {
             self.files.borrow_mut().insert(base_offset, Files::Corrupt);
@@ -115,22 +116,22 @@ impl Indexer {
     }
 
     /// Records that memory has all entries of a segment again.
-    pub(super) fn note_rebuilt(&self, base_offset: i64, _: &IndexLock) {
+    pub(super) fn note_rebuilt(&self, base_offset: Offset, _: &IndexLock) {
         self.files.borrow_mut().retain(|base, files| *base != base_offset || *files != Files::Corrupt);
     }
 
     /// Forgets the files of segments that were deleted or rewritten.
-    pub fn forget(&self, is_gone: impl Fn(i64) -> bool) {
+    pub fn forget(&self, is_gone: impl Fn(Offset) -> bool) {
         self.files.borrow_mut().retain(|base_offset, _| !is_gone(*base_offset));
     }
 
     /// Makes the next lookup in a segment below `base_offset` open its files again.
-    pub fn reopen_below(&self, base_offset: i64) {
+    pub fn reopen_below(&self, base_offset: Offset) {
         self.files.borrow_mut().retain(|base, files| *base >= base_offset || *files == Files::Corrupt);
     }
 
     /// Records that the segment at `active` was shortened, and that only `segments` are left.
-    pub fn note_truncation(&self, active: i64, segments: &Segments) {
+    pub fn note_truncation(&self, active: Offset, segments: &Segments) {
         self.forget(|base_offset| base_offset == active || segments.find(base_offset).is_none());
         self.is_active_indexed.set(false);
         self.count_all_entries(segments);
@@ -166,27 +167,27 @@ mod tests {
     #[test]
     fn corrupt_files_are_not_opened_before_their_rebuild() {
         let indexer = Indexer::new(&IndexCache::new(1 << 20), true);
-        indexer.note_files(0, Some(stored(1)));
-        assert!(indexer.distrust(0, stored(1).offsets));
-        indexer.reopen_below(10);
-        assert!(indexer.known(0).is_none() && !indexer.may_open(0, true));
-        indexer.note_rebuilt(0, &indexer.try_lock_all().unwrap().1);
-        assert!(indexer.may_open(0, true));
+        indexer.note_files(Offset::ZERO, Some(stored(1)));
+        assert!(indexer.distrust(Offset::ZERO, stored(1).offsets));
+        indexer.reopen_below(Offset::new(10));
+        assert!(indexer.known(Offset::ZERO).is_none() && !indexer.may_open(Offset::ZERO, true));
+        indexer.note_rebuilt(Offset::ZERO, &indexer.try_lock_all().unwrap().1);
+        assert!(indexer.may_open(Offset::ZERO, true));
     }
 
     #[test]
     fn a_finding_about_replaced_files_is_ignored() {
         let indexer = Indexer::new(&IndexCache::new(1 << 20), true);
-        indexer.note_files(0, Some(stored(2)));
-        assert!(!indexer.distrust(0, stored(1).offsets));
-        assert_eq!(indexer.known(0), Some(stored(2)));
+        indexer.note_files(Offset::ZERO, Some(stored(2)));
+        assert!(!indexer.distrust(Offset::ZERO, stored(1).offsets));
+        assert_eq!(indexer.known(Offset::ZERO), Some(stored(2)));
     }
 
     #[test]
     fn unsynced_files_of_an_open_segment_are_not_opened() {
         let indexer = Indexer::new(&IndexCache::new(1 << 20), true);
-        assert!(indexer.may_open(0, false));
+        assert!(indexer.may_open(Offset::ZERO, false));
         indexer.note_unsynced_write();
-        assert!(!indexer.may_open(0, false) && indexer.may_open(0, true));
+        assert!(!indexer.may_open(Offset::ZERO, false) && indexer.may_open(Offset::ZERO, true));
     }
 }

@@ -9,6 +9,7 @@ use thalweg_engine_format::format::index::{OffsetIndexView, OffsetPosition};
 use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::format::time_index::{TimeIndexView, TimestampOffset};
 use thalweg_engine_format::format::{index, time_index};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::io::{AlignedBuf, OpenMode};
 use thalweg_engine_io::reactor::File;
@@ -41,7 +42,7 @@ pub(super) struct StoredIndex {
 /// Reads the entries of one file. It opens the file only for blocks that are not cached.
 struct Reader<'a> {
     log: &'a Log,
-    base_offset: i64,
+    base_offset: Offset,
     kind: FileKind,
     index: IndexFile,
     /// The open file and a read permit. Without the permit, a timestamp lookup over all partitions would open
@@ -69,20 +70,27 @@ impl SegmentIndex<'_> {
         let expected = segment.base_offset..log.state().cold_end(segment.base_offset);
         let unindexed = covered.saturating_sub(last.map_or(0, |last| u64::from(last.position)));
         let is_possible = last.is_some() == (offsets.bytes > 0)
-            && last.is_none_or(|last| u64::from(last.position) < covered && expected.contains(&last.offset))
+            && last.is_none_or(|last| {
+                u64::from(last.position) < covered && expected.contains(&Offset::new(last.offset))
+            })
             && unindexed <= UNINDEXED_BYTES_MAX + u64::from(log.options().index_interval_bytes)
-            && max_timestamp.is_none_or(|max| max.timestamp >= 0 && expected.contains(&max.offset));
+            && max_timestamp
+                .is_none_or(|max| max.timestamp >= 0 && expected.contains(&Offset::new(max.offset)));
         Ok(is_possible.then_some(StoredIndex { offsets, times, max_timestamp, is_verified: false }))
     }
 
     /// The position of the last entry at or below `offset`; 0 if there is none.
-    pub(super) async fn stored_position(&self, stored: &StoredIndex, offset: i64) -> Result<u64, IoFailure> {
+    pub(super) async fn stored_position(
+        &self,
+        stored: &StoredIndex,
+        offset: Offset,
+    ) -> Result<u64, IoFailure> {
         let Self { log, segment } = *self;
         let mut reader = Reader::of(log, segment, FileKind::Index, stored.offsets);
         let (mut low, mut high, mut position) = (0, reader.len(), 0);
         while low < high {
             let middle = low + (high - low) / 2;
-            match reader.offset_entry(middle).await?.filter(|entry| entry.offset <= offset) {
+            match reader.offset_entry(middle).await?.filter(|entry| Offset::new(entry.offset) <= offset) {
                 Some(entry) => (low, position) = (middle + 1, entry.position),
                 None => high = middle,
             }
@@ -96,7 +104,7 @@ impl SegmentIndex<'_> {
         &self,
         stored: &StoredIndex,
         timestamp_ms: i64,
-    ) -> Result<Option<[i64; 2]>, IoFailure> {
+    ) -> Result<Option<[Offset; 2]>, IoFailure> {
         let Self { log, segment } = *self;
         let mut reader = Reader::of(log, segment, FileKind::TimeIndex, stored.times);
         let (mut low, mut high) = (0, reader.len());
@@ -107,12 +115,12 @@ impl SegmentIndex<'_> {
                 None => high = middle,
             }
         }
-        let start = TimestampOffset { timestamp: i64::MIN, offset: segment.base_offset };
+        let start = TimestampOffset { timestamp: i64::MIN, offset: segment.base_offset.get() };
         let one = reader.time_entry(low.wrapping_sub(2)).await?.unwrap_or(start);
         let next = reader.time_entry(low.wrapping_sub(1)).await?.unwrap_or(start);
         let is_ascending = (low == 0 || one.timestamp < next.timestamp)
             && (start.offset..=next.offset).contains(&one.offset);
-        Ok(is_ascending.then_some([one.offset, next.offset]))
+        Ok(is_ascending.then_some([Offset::new(one.offset), Offset::new(next.offset)]))
     }
 }
 
@@ -146,18 +154,18 @@ impl<'a> Reader<'a> {
     }
 
     async fn offset_entry(&mut self, number: usize) -> Result<Option<OffsetPosition>, IoFailure> {
-        self.entry(number, |base_offset, bytes| OffsetIndexView::new(base_offset, bytes).last()).await
+        self.entry(number, |base_offset, bytes| OffsetIndexView::new(base_offset.get(), bytes).last()).await
     }
 
     async fn time_entry(&mut self, number: usize) -> Result<Option<TimestampOffset>, IoFailure> {
-        self.entry(number, |base_offset, bytes| TimeIndexView::new(base_offset, bytes).last()).await
+        self.entry(number, |base_offset, bytes| TimeIndexView::new(base_offset.get(), bytes).last()).await
     }
 
     /// Reads one entry. None if the file has no such entry, or has shrunk since its size was read.
     async fn entry<T>(
         &mut self,
         number: usize,
-        decode: impl Fn(i64, &[u8]) -> Option<T>,
+        decode: impl Fn(Offset, &[u8]) -> Option<T>,
     ) -> Result<Option<T>, IoFailure> {
         if number >= self.len() {
             return Ok(None);

@@ -12,6 +12,7 @@ use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::format::segment_index::{BatchSpan, IndexBytes, SegmentIndexer};
 use thalweg_engine_format::format::time_index::{TimeIndexView, TimestampOffset};
 use thalweg_engine_format::format::{index, time_index};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
 use thalweg_engine_io::error::{IoFailure, ReadError};
 use thalweg_engine_io::reactor::Boxed;
@@ -48,9 +49,9 @@ impl<'l> SegmentIndex<'l> {
     }
 
     /// The byte position in the segment at which a search for `offset` starts.
-    pub async fn position_hint(&self, offset: i64) -> Result<u64, ReadError> {
+    pub async fn position_hint(&self, offset: Offset) -> Result<u64, ReadError> {
         let Self { log, segment } = *self;
-        let in_memory = || log.state.borrow().segments.find(segment.base_offset)?.position_hint(offset);
+        let in_memory = || log.state.borrow().segments.find(segment.base_offset)?.position_hint(offset.get());
         let mut position = in_memory().unwrap_or(0);
         if position == 0 {
             position = match self.stored_or_rebuilt().await? {
@@ -68,7 +69,7 @@ impl<'l> SegmentIndex<'l> {
         let Self { log, segment } = *self;
         let entry = stored.max_timestamp;
         let start = match entry {
-            Some(entry) => match Seek::of(log, segment).batch_with(entry.offset).await {
+            Some(entry) => match Seek::of(log, segment).batch_with(Offset::new(entry.offset)).await {
                 Ok(Some(found)) if found.max_timestamp == entry.timestamp => Some(found.position),
                 Ok(_) => return Ok(false),
                 Err(ReadError::Corrupt(_)) => None,
@@ -78,7 +79,7 @@ impl<'l> SegmentIndex<'l> {
         };
         let (timestamp, mut reached) = (entry.map_or(-1, |entry| entry.timestamp), 0);
         let end = log.state.borrow().stored_bytes(segment);
-        let last = self.stored_position(stored, i64::MAX).await?;
+        let last = self.stored_position(stored, Offset::MAX).await?;
         let mut is_max_timestamp = true;
         for start in start.into_iter().chain([last]) {
             let mut walk = Walk::new(log, segment, start.max(reached));
@@ -219,7 +220,7 @@ impl<'l> SegmentIndex<'l> {
     /// Builds the index entries for the batches below byte `to`. None if a shutdown cancels it.
     async fn build(&self, to: u64, purpose: Purpose) -> Result<Option<IndexBytes>, ReadError> {
         let Self { log, segment } = *self;
-        let mut indexer = SegmentIndexer::new(segment.base_offset, log.options().index_limits());
+        let mut indexer = SegmentIndexer::new(segment.base_offset.get(), log.options().index_limits());
         let mut bytes = IndexBytes::default();
         let (mut walk, mut chunk) = (Walk::new(log, segment, 0), 0);
         while walk.position < to {
@@ -229,7 +230,7 @@ impl<'l> SegmentIndex<'l> {
             let Some(step) = walk.next().await? else { break };
             if let Step::Batch(BatchLocation { position, last_offset, max_timestamp, .. }) = step {
                 let position = u32::try_from(position).unwrap_or(u32::MAX);
-                let span = BatchSpan { last_offset, max_timestamp, position };
+                let span = BatchSpan { last_offset: last_offset.get(), max_timestamp, position };
                 // If the index is full, later batches are found by scanning from the last entry.
                 let _ = indexer.append(span, &mut bytes);
             }
@@ -248,9 +249,9 @@ impl<'l> SegmentIndex<'l> {
 /// even if one index entry is corrupt, which the segment data would not reveal.
 pub(crate) async fn time_hints(
     log: &Rc<Log>,
-    base_offset: i64,
+    base_offset: Offset,
     timestamp_ms: i64,
-) -> Result<[i64; 2], ReadError> {
+) -> Result<[Offset; 2], ReadError> {
     let mut hints = [base_offset; 2];
     let Some(segment) = segment_at(log, base_offset) else { return Ok(hints) };
     let index = SegmentIndex::of(log, &segment);
@@ -267,8 +268,8 @@ pub(crate) async fn time_hints(
         // its timestamp.
         let times =
             entries_after(base_offset, &bytes.time_index, stored.and_then(|stored| stored.max_timestamp));
-        let entry = TimeIndexView::new(base_offset, times).lookup(timestamp_ms.saturating_sub(1));
-        hints = hints.map(|hint| hint.max(entry.offset));
+        let entry = TimeIndexView::new(base_offset.get(), times).lookup(timestamp_ms.saturating_sub(1));
+        hints = hints.map(|hint| hint.max(Offset::new(entry.offset)));
     }
     Ok(hints)
 }
@@ -276,7 +277,7 @@ pub(crate) async fn time_hints(
 /// The greatest timestamp of a segment.
 pub(crate) fn max_timestamp(
     log: &Rc<Log>,
-    base_offset: i64,
+    base_offset: Offset,
 ) -> Boxed<'_, Result<Option<TimestampOffset>, ReadError>> {
     Box::pin(async move {
         let known =
@@ -311,7 +312,7 @@ pub(crate) fn max_timestamp(
 
 /// Rebuilds a missing index in the background. A segment that was reopened after a crash is closed
 /// without an index. During recovery, which has no journals, the rebuild is left to the first reader.
-pub(crate) fn rebuild_in_background(log: &Rc<Log>, base_offset: i64) {
+pub(crate) fn rebuild_in_background(log: &Rc<Log>, base_offset: Offset) {
     let is_stored = log.indexer.known(base_offset).is_some();
     if is_stored || log.state().is_closing() || log.volume().journals().next().is_none() {
         return;
@@ -329,12 +330,12 @@ pub(crate) fn rebuild_in_background(log: &Rc<Log>, base_offset: i64) {
     io.spawn("index rebuild", rebuild).detach();
 }
 
-fn segment_at(log: &Log, base_offset: i64) -> Option<ColdSegment> {
+fn segment_at(log: &Log, base_offset: Offset) -> Option<ColdSegment> {
     log.cold_segment(base_offset).filter(|segment| segment.base_offset == base_offset)
 }
 
 /// Marks the index that `file` belongs to as corrupt, so that it is rebuilt on its next use.
-pub(super) fn distrust(log: &Log, base_offset: i64, file: IndexFile) {
+pub(super) fn distrust(log: &Log, base_offset: Offset, file: IndexFile) {
     if log.indexer.distrust(base_offset, file) {
         tracing::warn!("Found a corrupted index of {}, segment {base_offset}", log.name);
     }
@@ -342,14 +343,14 @@ pub(super) fn distrust(log: &Log, base_offset: i64, file: IndexFile) {
 
 /// Prepends rebuilt entries to those in memory. For a closed segment they are written to its files, or
 /// stay in memory if that fails.
-async fn install(log: &Rc<Log>, lock: &IndexLock, base_offset: i64, mut front: IndexBytes) {
+async fn install(log: &Rc<Log>, lock: &IndexLock, base_offset: Offset, mut front: IndexBytes) {
     let is_closed = {
         let (options, mut state) = (log.options(), log.state.borrow_mut());
         log.indexer.note_rebuilt(base_offset, lock);
         let Some(segment) = state.segments.find_mut(base_offset) else { return };
         let mut known = None;
         if let Index::Memory { bytes, indexer, .. } = &segment.index {
-            let last = TimeIndexView::new(base_offset, &front.time_index).last();
+            let last = TimeIndexView::new(base_offset.get(), &front.time_index).last();
             front.offset_index.extend_from_slice(&bytes.offset_index);
             front.time_index.extend_from_slice(entries_after(base_offset, &bytes.time_index, last));
             known = indexer.max_timestamp();

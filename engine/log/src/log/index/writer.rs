@@ -13,6 +13,7 @@ use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::format::segment_index::IndexBytes;
 use thalweg_engine_format::format::time_index::{TimeIndexView, TimestampOffset};
 use thalweg_engine_format::format::{index, time_index};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{IoContext, IoFailure};
 use thalweg_engine_io::io::OpenMode;
 use thalweg_engine_io::reactor::{Boxed, Io};
@@ -51,9 +52,9 @@ pub async fn spill_indexes(log: &Rc<Log>) -> Result<(), IoFailure> {
     let Some(_permits) = log.indexer.try_lock_all() else {
         return Ok(());
     };
-    let held: Vec<(i64, Phase)> = log.with_state(|state| {
+    let held: Vec<(Offset, Phase)> = log.with_state(|state| {
         let held = state.segments.iter().filter(|segment| segment.created && segment.memory_bytes() > 0);
-        held.map(|segment| (segment.base_offset, segment.phase)).collect()
+        held.map(|segment| (segment.base(), segment.phase)).collect()
     });
     for (base_offset, phase) in held {
         let reason = if phase == Phase::Closed { WriteReason::Closed } else { WriteReason::Spill };
@@ -66,12 +67,12 @@ pub async fn spill_indexes(log: &Rc<Log>) -> Result<(), IoFailure> {
 /// One write of a segment's entries from memory to its files.
 pub(crate) struct IndexWrite<'l> {
     log: &'l Rc<Log>,
-    base_offset: i64,
+    base_offset: Offset,
     reason: WriteReason,
 }
 
 impl<'l> IndexWrite<'l> {
-    pub fn of(log: &'l Rc<Log>, base_offset: i64, reason: WriteReason) -> IndexWrite<'l> {
+    pub fn of(log: &'l Rc<Log>, base_offset: Offset, reason: WriteReason) -> IndexWrite<'l> {
         IndexWrite { log, base_offset, reason }
     }
 
@@ -146,7 +147,7 @@ impl<'l> IndexWrite<'l> {
         Ok(StoredIndex {
             offsets: self.file_of(entries.offset_index.len()),
             times: self.file_of(entries.time_index.len()),
-            max_timestamp: TimeIndexView::new(base_offset, &entries.time_index).last(),
+            max_timestamp: TimeIndexView::new(base_offset.get(), &entries.time_index).last(),
             is_verified: true,
         })
     }
@@ -164,7 +165,7 @@ impl<'l> IndexWrite<'l> {
         let offsets = &entries.offset_index;
         let offsets = &offsets[..offsets.len().min(room(before.offsets, index::ENTRY_BYTES))];
         let times = entries_after(base_offset, &entries.time_index, before.max_timestamp);
-        let greatest = TimeIndexView::new(base_offset, times).last();
+        let greatest = TimeIndexView::new(base_offset.get(), times).last();
         let (times, times_at) = match room(before.times, time_index::ENTRY_BYTES) {
             0 if greatest.is_some() => {
                 let at = before.times.bytes.saturating_sub(time_index::ENTRY_BYTES);
@@ -255,8 +256,8 @@ async fn write_entries(
 
 /// The time entries that are later than `last`. The others were created without knowing the segment's earlier
 /// timestamps.
-pub(super) fn entries_after(base_offset: i64, times: &[u8], last: Option<TimestampOffset>) -> &[u8] {
+pub(super) fn entries_after(base_offset: Offset, times: &[u8], last: Option<TimestampOffset>) -> &[u8] {
     let is_earlier = |entry: &TimestampOffset| last.is_some_and(|last| entry.timestamp <= last.timestamp);
-    &times[TimeIndexView::new(base_offset, times).iter().take_while(is_earlier).count()
+    &times[TimeIndexView::new(base_offset.get(), times).iter().take_while(is_earlier).count()
         * time_index::ENTRY_BYTES..]
 }

@@ -18,6 +18,7 @@ use thalweg_engine_format::state::producer::ProducerSequence;
 use thalweg_engine_format::state::{
     Produced, ProducerEntry, ProducerState, Producers, Transactions, producer_snapshot,
 };
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::Rejection;
 
 use self::budget::ProducerCharge;
@@ -63,7 +64,7 @@ impl LogProducers {
     }
 
     /// Encodes the state as the snapshot at `offset`.
-    pub fn snapshot(&self, offset: i64) -> Vec<u8> {
+    pub fn snapshot(&self, offset: Offset) -> Vec<u8> {
         producer_snapshot::encode(&self.table, &self.transactions, offset)
     }
 }

@@ -13,6 +13,7 @@ use std::rc::Rc;
 use thalweg_engine_format::batch::StoredBatch;
 use thalweg_engine_format::state::produced::note_stored;
 use thalweg_engine_format::state::{Produced, ProducerState, Producers, Transactions};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
 use thalweg_engine_io::error::ReadError;
 use thalweg_protocol::batch::BatchView;
@@ -34,13 +35,13 @@ pub(crate) struct RebuiltProducers {
 }
 
 /// Reads the producer state at `end` that a truncation cannot derive from memory. The caller holds the append lock.
-pub(crate) async fn rebuild_producers(log: &Rc<Log>, end: i64) -> Result<RebuiltProducers, ReadError> {
+pub(crate) async fn rebuild_producers(log: &Rc<Log>, end: Offset) -> Result<RebuiltProducers, ReadError> {
     let has_none = log.with_state(|state| state.producers.is_empty());
     if has_none || Canary::ProducerStateNotRebuilt.is_active() {
         return Ok(RebuiltProducers::default());
     }
     let mut affected = BTreeMap::new();
-    visit(log, end..log.end(), |batch, produced| {
+    visit(log, end..log.offsets().end(), |batch, produced| {
         let producers = &log.state.borrow().producers;
         if !producers.is_empty_abort(batch, produced) {
             affected
@@ -56,9 +57,9 @@ pub(crate) async fn rebuild_producers(log: &Rc<Log>, end: i64) -> Result<Rebuilt
     }
     let mut window = FIRST_WINDOW;
     loop {
-        let from = end.saturating_sub(window).max(log.local_start());
+        let from = end.saturating_sub(window).max(log.offsets().local_start());
         let (rebuilt, is_complete) = replay_producers(log, from..end, &producer_ids).await?;
-        if is_complete || from <= log.local_start() {
+        if is_complete || from <= log.offsets().local_start() {
             return Ok(rebuilt);
         }
         window = window.saturating_mul(4);
@@ -75,16 +76,18 @@ fn is_first_of_epoch(log: &Log, batch: &BatchView<'_>) -> bool {
 /// each producer has a batch in the range, and the start of any transaction that it leaves open.
 async fn replay_producers(
     log: &Rc<Log>,
-    offsets: Range<i64>,
+    offsets: Range<Offset>,
     ids: &BTreeSet<i64>,
 ) -> Result<(RebuiltProducers, bool), ReadError> {
     let mut rebuilt = RebuiltProducers { producer_ids: ids.clone(), ..RebuiltProducers::default() };
-    if log.is_remote(offsets.start - 1) {
+    if log.is_remote((offsets.start - 1).get()) {
         let ProducerState { mut producers, transactions } =
             ExactSnapshots::of(log).state_in(offsets.start, offsets.start).await?;
         producers.forget(|id| !ids.contains(&id));
-        let open =
-            transactions.open_at(offsets.start).into_iter().filter(|open| ids.contains(&open.producer_id));
+        let open = transactions
+            .open_at(offsets.start.get())
+            .into_iter()
+            .filter(|open| ids.contains(&open.producer_id));
         (rebuilt.producers, rebuilt.transactions) = (producers, Transactions::recovered(open, [], []));
     }
     let (mut with_batch, mut with_boundary) = (BTreeSet::new(), BTreeSet::new());
@@ -109,34 +112,35 @@ async fn replay_producers(
 /// Calls `show` for each batch with a producer id in a range of offsets.
 async fn visit(
     log: &Rc<Log>,
-    offsets: Range<i64>,
+    offsets: Range<Offset>,
     mut show: impl FnMut(&BatchView<'_>, &Produced),
 ) -> Result<(), ReadError> {
-    let mut offset = offsets.start.max(log.local_start());
+    let mut offset = offsets.start.max(log.offsets().local_start());
     while offset < offsets.end {
         let request = ReadRequest::scan(offset, 4 * COLD_CHUNK_BYTES);
         let slice = log.read_isolated(request, Isolation::Replica).await?;
         let bytes = slice.bytes.concat();
         let batches = StoredBatch::all(&bytes).filter_map(|batch| batch.view());
-        for batch in batches.take_while(|batch| batch.base_offset() < offsets.end) {
+        for batch in batches.take_while(|batch| Offset::new(batch.base_offset()) < offsets.end) {
             Produced::of(&batch).inspect(|produced| show(&batch, produced));
         }
-        if slice.next_offset <= offset {
+        if Offset::new(slice.next_offset) <= offset {
             break;
         }
-        offset = slice.next_offset;
+        offset = Offset::new(slice.next_offset);
     }
     Ok(())
 }
 
 impl LogProducers {
     /// Whether a transaction would be open after a truncation to `end`.
-    pub(crate) fn splits_transaction(&self, end: i64, rebuilt: &RebuiltProducers) -> bool {
-        !self.transactions.open_at(end).is_empty() || !rebuilt.transactions.open_at(end).is_empty()
+    pub(crate) fn splits_transaction(&self, end: Offset, rebuilt: &RebuiltProducers) -> bool {
+        !self.transactions.open_at(end.get()).is_empty()
+            || !rebuilt.transactions.open_at(end.get()).is_empty()
     }
 
     /// Whether a producer has state before `end` that memory may lack. `produced` is from its first batch that is truncated.
-    fn needs_history(&self, produced: &Produced, is_first_of_epoch: bool, end: i64) -> bool {
+    fn needs_history(&self, produced: &Produced, is_first_of_epoch: bool, end: Offset) -> bool {
         match produced {
             Produced::Records { .. } if is_first_of_epoch => false,
             Produced::Records { is_transactional: true, .. } => true,
@@ -154,13 +158,13 @@ impl LogProducers {
     }
 
     /// Restores the producer and transaction state that the log had when it ended at `end`.
-    pub(crate) fn truncate_to(&mut self, end: i64, rebuilt: RebuiltProducers) {
-        self.table.truncate_to(end);
+    pub(crate) fn truncate_to(&mut self, end: Offset, rebuilt: RebuiltProducers) {
+        self.table.truncate_to(end.get());
         self.table.forget(|id| rebuilt.producer_ids.contains(&id));
         self.table.merge_missing(rebuilt.producers);
         self.recharge();
-        self.transactions.truncate_to(end);
-        for open in rebuilt.transactions.open_at(end) {
+        self.transactions.truncate_to(end.get());
+        for open in rebuilt.transactions.open_at(end.get()) {
             self.transactions.begin(open.producer_id, open.first_offset);
         }
     }

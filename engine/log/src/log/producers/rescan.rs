@@ -6,6 +6,7 @@ use std::rc::Rc;
 use thalweg_engine_format::format::transaction_index::AbortedTransaction;
 use thalweg_engine_format::state::seed::LogSeed;
 use thalweg_engine_format::state::{EpochHistory, OpenTransaction, Producers, Transactions};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{IoFailure, ReadError};
 use thalweg_engine_journal::segment_scan::SegmentScan;
 
@@ -18,7 +19,7 @@ use crate::log::{Log, LogState};
 /// Where a scan starts, and with which state.
 pub struct Rescan {
     /// The base offset of the first segment to scan.
-    pub from: i64,
+    pub from: Offset,
     /// The producer state at `from`. None if the log's producers and open transactions are correct and are kept.
     pub producers: Option<Producers>,
     pub open: Vec<OpenTransaction>,
@@ -33,34 +34,42 @@ impl Rescan {
     pub async fn run(self, log: &Log) -> Result<(), IoFailure> {
         let Rescan { from, producers, open } = self;
         // If the log could not be flushed, its last batches are only in memory, and the scan misses them.
-        let written = log.state.borrow().offsets.written().offset;
-        let has_producers = producers.is_some() && written == log.end();
+        let written = log.state.borrow().offsets.written().end();
+        let has_producers = producers.is_some() && written == log.offsets().end();
         let (producers, transactions) =
             (producers.unwrap_or_default(), Transactions::recovered(open, [], []));
         let mut found = LogSeed { producers, transactions, ..LogSeed::default() };
         let known = log.state().aborted();
-        if log.is_remote(from - 1) {
+        if log.is_remote((from - 1).get()) {
             // No batch on disk shows where a transaction began in the remote part.
-            let stored =
-                ExactSnapshots::of(log).state_in(from, from).await?.transactions.open_at(from).into_iter();
-            let indexed =
-                known.iter().filter(|it| it.first_offset < from).map(|it| (it.producer_id, it.first_offset));
+            let stored = ExactSnapshots::of(log)
+                .state_in(from, from)
+                .await?
+                .transactions
+                .open_at(from.get())
+                .into_iter();
+            let indexed = known
+                .iter()
+                .filter(|it| Offset::new(it.first_offset) < from)
+                .map(|it| (it.producer_id, it.first_offset));
             for (id, first_offset) in stored.map(|it| (it.producer_id, it.first_offset)).chain(indexed) {
                 found.transactions.begin(id, first_offset);
             }
         }
         let mut kept_end = from;
         let bases = log.state().segment_bases();
-        for (&base, next) in bases.iter().zip(bases.iter().skip(1).copied().chain([log.end()])) {
+        for (&base, next) in bases.iter().zip(bases.iter().skip(1).copied().chain([log.offsets().end()])) {
             if base >= from && !scan_segment(log, base, next, &known, &mut found).await? {
                 // A corrupt segment may hide aborts that the indexes list, so keep all known entries.
-                kept_end = i64::MAX;
+                kept_end = Offset::MAX;
             }
             found.transactions.advance_high_watermark(log.high_watermark());
-            found.transactions.forget_synced(next);
+            found.transactions.forget_synced(next.get());
         }
-        let kept = known.into_iter().filter(|aborted| !(kept_end..written).contains(&aborted.last_offset));
-        let aborted = kept.chain(found.transactions.markers_in(from..i64::MAX));
+        let kept = known
+            .into_iter()
+            .filter(|aborted| !(kept_end..written).contains(&Offset::new(aborted.last_offset)));
+        let aborted = kept.chain(found.transactions.markers_in(from.get()..i64::MAX));
         {
             let state = &mut *log.state.borrow_mut();
             if has_producers {
@@ -68,7 +77,7 @@ impl Rescan {
                 (state.producers.table, state.producers.transactions) = (found.producers, found.transactions);
             }
             state.producers.transactions.replace_aborted(aborted);
-            state.producers.transactions.trim(state.local_start());
+            state.producers.transactions.trim(state.local_start().get());
         }
         if let Err(failure) = TransactionIndexes::of(log).replace_all().await {
             tracing::warn!(
@@ -83,8 +92,8 @@ impl Rescan {
 /// Applies a segment's batches to `found`. Returns false if some are corrupt.
 async fn scan_segment(
     log: &Log,
-    base: i64,
-    next: i64,
+    base: Offset,
+    next: Offset,
     known: &[AbortedTransaction],
     found: &mut LogSeed,
 ) -> Result<bool, IoFailure> {
@@ -92,17 +101,17 @@ async fn scan_segment(
         return Ok(true);
     };
     let mut scan = SegmentScan::open_at(&log.io, &segment.path, segment.valid).await?;
-    found.end_offset = base;
+    found.end_offset = base.get();
     let mut is_whole = true;
     loop {
         scan.run(found).await?;
-        if scan.position == segment.valid || found.end_offset == next {
+        if scan.position == segment.valid || found.end() == next {
             return Ok(is_whole);
         }
         is_whole = false;
         let position = scan.position;
-        let resumed = scan.resynchronize(found.end_offset..next).await?;
-        let lost = found.end_offset..resumed.map_or(next, |header| header.base_offset);
+        let resumed = scan.resynchronize(found.end()..next).await?;
+        let lost = found.end()..resumed.map_or(next, |header| header.base_offset);
         tracing::error!(
             event = "segment_corrupt",
             "Segment {} is corrupt at byte {position}, and offsets {} to {} are unreadable. If a transaction \
@@ -111,13 +120,13 @@ async fn scan_segment(
             lost.start,
             lost.end - 1
         );
-        for aborted in known.iter().filter(|aborted| lost.contains(&aborted.last_offset)) {
+        for aborted in known.iter().filter(|aborted| lost.contains(&Offset::new(aborted.last_offset))) {
             found.transactions.end(aborted.producer_id, aborted.last_offset, false);
         }
         // Reset the producer state: a producer's last batch may be among the lost ones, and an unknown
         // producer may continue with any sequence.
         found.producers = Producers::default();
-        found.end_offset = lost.end;
+        found.end_offset = lost.end.get();
     }
 }
 
@@ -128,11 +137,11 @@ async fn scan_segment(
 /// When a segment cannot be read.
 pub async fn rebuild_epochs(log: &Rc<Log>) -> Result<(), IoFailure> {
     let mut epochs = EpochHistory::default();
-    let mut next = readable_from(log, log.local_start()).await?;
+    let mut next = readable_from(log, log.offsets().local_start()).await?;
     while let Some(first) = next {
         epochs.note_batch(first.header.format, first.header.leader_epoch, first.base_offset);
         // Loop invariant: the epoch extends at least to `low`, and `next` is the first batch at or after `high`.
-        let (mut low, mut high) = (first.last_offset + 1, log.end());
+        let (mut low, mut high) = (first.last_offset + 1, log.offsets().end());
         let mut probe = high - 1;
         next = None;
         while low < high {
@@ -151,7 +160,7 @@ pub async fn rebuild_epochs(log: &Rc<Log>) -> Result<(), IoFailure> {
 }
 
 /// The first batch that ends at or above `offset` and is not damaged.
-async fn readable_from(log: &Rc<Log>, offset: i64) -> Result<Option<BatchLocation>, IoFailure> {
+async fn readable_from(log: &Rc<Log>, offset: Offset) -> Result<Option<BatchLocation>, IoFailure> {
     let bases = log.state().segment_bases();
     for &base in &bases[bases.partition_point(|base| *base <= offset).saturating_sub(1)..] {
         let Some(segment) = log.cold_segment(base) else { continue };
@@ -165,8 +174,8 @@ async fn readable_from(log: &Rc<Log>, offset: i64) -> Result<Option<BatchLocatio
 }
 
 impl LogState {
-    pub fn active_base(&self) -> i64 {
-        self.active().base_offset
+    pub fn active_base(&self) -> Offset {
+        self.active().base()
     }
 
     /// Bytes of all segments but the active one.

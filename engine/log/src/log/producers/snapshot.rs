@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use thalweg_engine_format::format::names::FileKind;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::reactor::{Boxed, Io};
 use thalweg_engine_io::small_file::{read_file, unlink, write_file};
@@ -10,7 +11,7 @@ use thalweg_engine_io::small_file::{read_file, unlink, write_file};
 use crate::log::{Log, LogState};
 
 /// Writes `NNN.snapshot`: the producer state at `offset`, as Kafka does on a roll and at shutdown.
-pub(crate) async fn write_snapshot(log: &Log, offset: i64) -> Result<(), IoFailure> {
+pub(crate) async fn write_snapshot(log: &Log, offset: Offset) -> Result<(), IoFailure> {
     let path = log.files.path_of(FileKind::Snapshot, offset);
     write_if_changed(&log.io, &path, log.with_state(|state| state.producer_snapshot(offset))).await
 }
@@ -34,7 +35,7 @@ pub(crate) fn write_if_changed<'a>(
 
 impl LogState {
     /// Encodes the producer snapshot at `offset`.
-    pub(crate) fn producer_snapshot(&self, offset: i64) -> Vec<u8> {
+    pub(crate) fn producer_snapshot(&self, offset: Offset) -> Vec<u8> {
         let current = || self.producers.snapshot(offset);
         self.rolled_snapshot(offset).unwrap_or_else(current)
     }

@@ -6,6 +6,7 @@
 use std::rc::Rc;
 
 use thalweg_engine_format::span::{Limit, Span};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
 use thalweg_engine_io::error::ReadError;
 use thalweg_engine_io::reactor::{Boxed, File};
@@ -20,7 +21,7 @@ use crate::log::{FileRange, Isolation, Log, LogSlice, ReadRequest};
 struct Candidate {
     segment: ColdSegment,
     /// If the fetch offset lies within a span, the batches up to this offset are read into memory.
-    prefix_end: i64,
+    prefix_end: Offset,
     span: Span,
     trust: Trust,
 }
@@ -45,7 +46,7 @@ impl<'l> FileFetch<'l> {
         {
             return Ok((slice, Some(range)));
         }
-        let (content, is_cold) = (log.files.content(), !log.state().is_in_tail(request.offset));
+        let (content, is_cold) = (log.files.content(), !log.state().is_in_tail(request.start()));
         let mut slice = log.read_isolated(*request, isolation).await?;
         if !is_cold || slice.total_bytes < SEND_FILE_BYTES_MIN {
             return Ok((slice, None));
@@ -62,16 +63,16 @@ impl<'l> FileFetch<'l> {
     ) -> Boxed<'a, Option<FileRange>> {
         let Self { log, request, .. } = *self;
         Box::pin(async move {
-            let segment = log.cold_segment(request.offset).filter(|segment| segment.content == content)?;
+            let segment = log.cold_segment(request.start()).filter(|segment| segment.content == content)?;
             let limit = Limit {
                 bytes_max: LARGE_BATCH_BYTES,
                 first_bytes_max: 0,
-                end_offset: slice.next_offset.min(slice.high_watermark),
+                end_offset: Offset::new(slice.next_offset.min(slice.high_watermark)),
                 end_position: segment.valid,
             };
-            let candidate = self.candidate_within(segment, request.offset, limit)?;
+            let candidate = self.candidate_within(segment, request.start(), limit)?;
             let kept_bytes = slice.total_bytes.checked_sub(candidate.span.bytes as usize)?;
-            if candidate.span.next_offset != slice.next_offset {
+            if candidate.span.next_offset != Offset::new(slice.next_offset) {
                 return None;
             }
             let file = candidate.segment.volume.files.open_buffered(&candidate.segment.path).await.ok()?;
@@ -94,18 +95,18 @@ impl<'l> FileFetch<'l> {
     fn candidate(&self) -> Option<Candidate> {
         let Self { log, request, isolation } = *self;
         if request.max_bytes < SEND_FILE_BYTES_MIN
-            || request.offset >= log.state.borrow().offsets.written().offset
+            || request.start() >= log.state.borrow().offsets.written().end()
         {
             return None;
         }
-        let segment = log.cold_segment(request.offset)?;
+        let segment = log.cold_segment(request.start())?;
         let limit = Limit {
             bytes_max: request.max_bytes.min(LARGE_BATCH_BYTES),
             first_bytes_max: if request.at_least_one { LARGE_BATCH_BYTES } else { 0 },
-            end_offset: log.visible_end(isolation).min(log.high_watermark()),
+            end_offset: Offset::new(log.visible_end(isolation).min(log.high_watermark())),
             end_position: segment.valid,
         };
-        self.candidate_within(segment, request.offset, limit)
+        self.candidate_within(segment, request.start(), limit)
     }
 
     /// Completes a fetch with the candidate's range. None if the range cannot be sent from the file.
@@ -118,25 +119,25 @@ impl<'l> FileFetch<'l> {
             let Candidate { segment, prefix_end, span, .. } = &candidate;
             let Ok(file) = segment.volume.files.open_buffered(&segment.path).await else { return Ok(None) };
             let read = Read::below(log, request, isolation, *prefix_end);
-            if !log.state().is_in_tail(request.offset) {
+            if !log.state().is_in_tail(request.start()) {
                 let cost_bytes = span.bytes as usize / CACHED_READ_COST_SHARE;
                 log.cold.throttle(cost_bytes, read.max_delay()).await;
             }
             let mut slice = read.run().await?;
             // After a batch from the tail, `next_offset` is the base offset of the next batch, even across an offset gap.
-            let is_adjacent = (*prefix_end..=span.base_offset).contains(&slice.next_offset);
-            let is_visible = span.next_offset <= slice.visible_end.min(slice.high_watermark);
+            let is_adjacent = (*prefix_end..=span.base_offset).contains(&Offset::new(slice.next_offset));
+            let is_visible = span.next_offset <= Offset::new(slice.visible_end.min(slice.high_watermark));
             let added = (span.bytes as usize, span.next_offset);
             let range = (is_adjacent && is_visible).then(|| self.confirm(candidate, &file)).flatten();
             let Some(range) = range else { return Ok(None) };
-            (slice.total_bytes, slice.next_offset) = (slice.total_bytes + added.0, added.1);
+            (slice.total_bytes, slice.next_offset) = (slice.total_bytes + added.0, added.1.get());
             log.cold.count_fetched(range.bytes(), 0);
             log.appender.count_read(isolation, slice.total_bytes);
             Ok(Some((slice, range)))
         })
     }
 
-    fn candidate_within(&self, segment: ColdSegment, offset: i64, limit: Limit) -> Option<Candidate> {
+    fn candidate_within(&self, segment: ColdSegment, offset: Offset, limit: Limit) -> Option<Candidate> {
         let log = self.log;
         let ((prefix_end, span), trust) = log.cold.trusted.run_from(segment.key(), offset, limit)?;
         (span.bytes as usize >= SEND_FILE_BYTES_MIN).then_some(Candidate { segment, prefix_end, span, trust })

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use thalweg_engine_format::batch::BatchHeader;
 use thalweg_engine_format::record::decompress::decompress;
 use thalweg_engine_format::record::old_format::first_batch;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{Corruption, ReadError};
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_protocol::batch::{BatchView, Codec, Records, TimestampType};
@@ -52,7 +53,7 @@ impl<'l> TimestampLookup<'l> {
             let Some(max) = max_timestamp(log, base_offset).await? else { continue };
             if max.timestamp >= timestamp_ms {
                 let hints = time_hints(log, base_offset, timestamp_ms).await?;
-                let [earlier, later] = hints.map(|hint| hint.max(log.local_start()));
+                let [earlier, later] = hints.map(|hint| hint.max(log.offsets().local_start()));
                 return match self.scan_for(earlier, timestamp_ms).await {
                     Err(ReadError::Corrupt(_)) if later > earlier => self.scan_for(later, timestamp_ms).await,
                     outcome => outcome,
@@ -73,22 +74,27 @@ impl<'l> TimestampLookup<'l> {
         // The maximum is updated on append, so its record may not be visible to consumers yet.
         if greatest.offset >= log.high_watermark() {
             // If the commit fails, search without that record.
-            let _ = log.wait_committed(greatest.offset).await;
+            let _ = log.wait_committed(Offset::new(greatest.offset)).await;
         }
-        self.scan_for(greatest.offset.max(log.local_start()), greatest.timestamp).await
+        self.scan_for(Offset::new(greatest.offset.max(log.local_start())), greatest.timestamp).await
     }
 
     /// Scans batches from the one that contains `offset` until one reaches the timestamp, and searches its records.
     fn scan_for(
         &self,
-        offset: i64,
+        offset: Offset,
         timestamp_ms: i64,
     ) -> Boxed<'_, Result<Option<TimestampedOffset>, ReadError>> {
         let Self { log, isolation } = *self;
         Box::pin(async move {
             let mut offset = offset;
-            while offset < log.visible_end(isolation) {
-                let request = ReadRequest { offset, max_bytes: 64 << 10, at_least_one: true, once: false };
+            while offset < log.state().visible_end(isolation) {
+                let request = ReadRequest {
+                    offset: offset.get(),
+                    max_bytes: 64 << 10,
+                    at_least_one: true,
+                    once: false,
+                };
                 let slice = log.read_isolated(request, isolation).await?;
                 if slice.total_bytes == 0 {
                     break;
@@ -120,7 +126,7 @@ async fn find_in_batch(
     batch: Bytes,
     timestamp_ms: i64,
 ) -> Result<Option<TimestampedOffset>, ReadError> {
-    let fault = |what: &str| unreadable(log, -1, what);
+    let fault = |what: &str| unreadable(log, Offset::UNKNOWN, what);
     let (batch, _) = first_batch(&log.io, &batch).await.map_err(|what| fault(&what))?;
     let view = BatchView::parse(&batch).map_err(|error| fault(&error.to_string()))?;
     let leader_epoch = view.leader_epoch();
@@ -150,14 +156,15 @@ async fn find_in_batch(
     Ok(None)
 }
 
-fn unreadable(log: &Log, offset: i64, what: &str) -> ReadError {
-    let corruption = Corruption { path: log.directory(), position: 0, offset, what: what.to_string() };
+fn unreadable(log: &Log, offset: Offset, what: &str) -> ReadError {
+    let corruption =
+        Corruption { path: log.directory(), position: 0, offset: offset.get(), what: what.to_string() };
     tracing::error!(event = "segment_corrupt", "{}: {corruption}", log.name);
     ReadError::Corrupt(corruption)
 }
 
 impl LogState {
-    pub fn segment_bases(&self) -> Vec<i64> {
-        self.segments.iter().map(|segment| segment.base_offset).collect()
+    pub fn segment_bases(&self) -> Vec<Offset> {
+        self.segments.iter().map(|segment| segment.base()).collect()
     }
 }

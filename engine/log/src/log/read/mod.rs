@@ -38,7 +38,7 @@ use crate::log::cold::ColdSegment;
 #[derive(Default)]
 pub(crate) struct Reader {
     /// The time and offset of the latest fetch.
-    last_fetch: Cell<Option<(Monotonic, i64)>>,
+    last_fetch: Cell<Option<(Monotonic, Offset)>>,
     /// The last time that a fetch requested an offset below the tail.
     last_behind: Cell<Option<Monotonic>>,
     ends: ReadEnds,
@@ -47,8 +47,8 @@ pub(crate) struct Reader {
 
 impl Reader {
     /// Whether a reader lags, or all readers have stopped fetching before the log end.
-    pub(super) fn lag(&self, log_end: i64, now: Monotonic) -> bool {
-        let is_away = |(at, offset): (Monotonic, i64)| {
+    pub(super) fn lag(&self, log_end: Offset, now: Monotonic) -> bool {
+        let is_away = |(at, offset): (Monotonic, Offset)| {
             offset < log_end && (READER_SILENT_AFTER..READER_FORGOTTEN_AFTER).contains(&now.since(at))
         };
         self.last_behind.get().is_some_and(|at| now.since(at) < READER_LAGGING_FOR)
@@ -60,8 +60,8 @@ impl Log {
     /// Records that a consumer or follower fetches from `offset`, whether or not there are records.
     pub fn note_fetch(&self, offset: i64) {
         let now = self.io.cached_now();
-        self.reader.last_fetch.set(Some((now, offset)));
-        if offset < self.end() && !self.state().is_in_tail(offset) {
+        self.reader.last_fetch.set(Some((now, Offset::new(offset))));
+        if offset < self.end() && !self.state().is_in_tail(Offset::new(offset)) {
             self.reader.last_behind.set(Some(now));
         }
     }
@@ -83,7 +83,7 @@ impl Log {
         request: ReadRequest,
         isolation: Isolation,
     ) -> Result<LogSlice, ReadError> {
-        let slice = Read::below(self, &request, isolation, i64::MAX).run().await?;
+        let slice = Read::below(self, &request, isolation, Offset::MAX).run().await?;
         self.appender.count_read(isolation, slice.total_bytes);
         Ok(slice)
     }
@@ -92,10 +92,10 @@ impl Log {
     pub fn readable_bytes(&self, offset: i64, isolation: Isolation) -> Option<usize> {
         let state = self.state.borrow();
         let end = state.visible_end(isolation);
-        if offset >= end {
+        if Offset::new(offset) >= end {
             return Some(0);
         }
-        state.tail.bytes_from(Offset::new(offset), Offset::new(end))
+        state.tail.bytes_from(Offset::new(offset), end)
     }
 
     /// Runs a read of segment files, and retries it if they changed meanwhile.
@@ -111,13 +111,22 @@ impl Log {
     }
 
     /// The on-disk part of the segment that would hold `offset`.
-    pub(crate) fn cold_segment(&self, offset: i64) -> Option<ColdSegment> {
+    pub(crate) fn cold_segment(&self, offset: Offset) -> Option<ColdSegment> {
         let state = self.state.borrow();
         let Segment { base_offset, bytes, .. } = *state.segments.starting_at(offset).first()?;
-        let (path, valid) =
-            (self.files.path_of(FileKind::Log, base_offset), state.written_bytes(base_offset, bytes));
+        let (path, valid) = (
+            self.files.path_of(FileKind::Log, Offset::new(base_offset)),
+            state.written_bytes(Offset::new(base_offset), bytes),
+        );
         let (volume, content) = (self.volume(), self.files.content());
-        Some(ColdSegment { base_offset, volume, path, valid, content, max_delay: Duration::ZERO })
+        Some(ColdSegment {
+            base_offset: Offset::new(base_offset),
+            volume,
+            path,
+            valid,
+            content,
+            max_delay: Duration::ZERO,
+        })
     }
 
     /// As [`read_isolated`](Self::read_isolated), for a reader whose connection has no TLS. The batches of the range, if there is one,
@@ -171,7 +180,7 @@ impl Log {
 }
 
 impl LogState {
-    fn is_in_tail(&self, offset: i64) -> bool {
-        self.tail.reaches(Offset::new(offset))
+    fn is_in_tail(&self, offset: Offset) -> bool {
+        self.tail.reaches(offset)
     }
 }

@@ -6,6 +6,7 @@
 
 use std::rc::Rc;
 
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::ReadError;
 use thalweg_engine_io::reactor::Boxed;
 
@@ -28,12 +29,12 @@ struct Search {
 }
 
 impl Search {
-    fn contains(&self, offset: i64) -> bool {
+    fn contains(&self, offset: Offset) -> bool {
         self.found.is_some_and(|found| found.base_offset <= offset)
     }
 
     /// Whether the search neither stopped at zeros nor started after the offset.
-    fn is_plausible(&self, segment: &ColdSegment, offset: i64) -> bool {
+    fn is_plausible(&self, segment: &ColdSegment, offset: Offset) -> bool {
         let reached = self.skipped.map_or(self.start, |skipped| skipped.end());
         (self.found.is_some() || reached >= segment.valid)
             && (self.start == 0 || self.skipped.is_some() || self.contains(offset))
@@ -52,7 +53,7 @@ impl<'l> Seek<'l> {
     }
 
     /// Finds the first batch whose last offset is at or above `offset`. None if the segment has no such batch.
-    pub async fn batch_with(&self, offset: i64) -> Result<Option<BatchLocation>, ReadError> {
+    pub async fn batch_with(&self, offset: Offset) -> Result<Option<BatchLocation>, ReadError> {
         let Self { log, segment } = *self;
         if let Some(position) = log.reader.ends.position(segment, offset) {
             match header_at(log, segment, position).await {
@@ -89,7 +90,7 @@ impl<'l> Seek<'l> {
         SegmentWindow::new(log, segment, skipped.position).check(skipped).await.map(drop)
     }
 
-    fn search_from_hint(&self, hint: u64, offset: i64) -> Boxed<'_, Result<Search, ReadError>> {
+    fn search_from_hint(&self, hint: u64, offset: Offset) -> Boxed<'_, Result<Search, ReadError>> {
         let segment = self.segment;
         Box::pin(async move {
             match self.search_from(hint, offset).await {
@@ -105,7 +106,7 @@ impl<'l> Seek<'l> {
 
     /// Searches with full validation after a search from `hint` has failed. If no corruption explains the
     /// failure, the index is rebuilt.
-    async fn walk_to(&self, hint: u64, offset: i64) -> Result<Option<BatchLocation>, ReadError> {
+    async fn walk_to(&self, hint: u64, offset: Offset) -> Result<Option<BatchLocation>, ReadError> {
         let Self { log, segment } = *self;
         let mut walk = Walk::new(log, segment, self.earlier_hint(hint, offset).await?);
         let mut is_index_wrong = hint > 0;
@@ -125,7 +126,7 @@ impl<'l> Seek<'l> {
     }
 
     /// The position of an earlier index entry than `hint` that points to a batch, or 0.
-    async fn earlier_hint(&self, hint: u64, offset: i64) -> Result<u64, ReadError> {
+    async fn earlier_hint(&self, hint: u64, offset: Offset) -> Result<u64, ReadError> {
         let Self { log, segment } = *self;
         let (mut tried, mut back) = (hint, 1_i64);
         while tried > 0 && offset.saturating_sub(back) >= segment.base_offset {
@@ -142,7 +143,7 @@ impl<'l> Seek<'l> {
         Ok(0)
     }
 
-    async fn search_from(&self, start: u64, offset: i64) -> Result<Search, ReadError> {
+    async fn search_from(&self, start: u64, offset: Offset) -> Result<Search, ReadError> {
         let Self { log, segment } = *self;
         let mut skipped: Option<BatchLocation> = None;
         loop {

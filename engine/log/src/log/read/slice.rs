@@ -49,9 +49,14 @@ pub struct ReadRequest {
 }
 
 impl ReadRequest {
+    #[inline]
+    pub(crate) fn start(&self) -> Offset {
+        Offset::new(self.offset)
+    }
+
     /// A step of a one-time scan, which returns at least one batch.
-    pub(crate) fn scan(offset: i64, max_bytes: usize) -> ReadRequest {
-        ReadRequest { offset, max_bytes, at_least_one: true, once: true }
+    pub(crate) fn scan(offset: Offset, max_bytes: usize) -> ReadRequest {
+        ReadRequest { offset: offset.get(), max_bytes, at_least_one: true, once: true }
     }
 }
 
@@ -98,12 +103,13 @@ pub(super) async fn attempt<T>(
 
 /// The I/O failure that may explain missing data at this position: one in the log directory, if the
 /// position was not synced yet.
-pub(super) fn failed_sync(log: &Log, base_offset: i64, at: u64) -> Option<IoFailure> {
+pub(super) fn failed_sync(log: &Log, base_offset: Offset, at: u64) -> Option<IoFailure> {
     let failure = log.volume().failure()?;
     let LogPosition { segment, position, .. } = log.state.borrow().synced();
     // The last partial page is rewritten with later data, so it does not count as synced.
     let synced_pages = position / PAGE_BYTES as u64 * PAGE_BYTES as u64;
-    (base_offset > segment || base_offset == segment && at >= synced_pages).then_some(failure)
+    (base_offset > Offset::new(segment) || base_offset == Offset::new(segment) && at >= synced_pages)
+        .then_some(failure)
 }
 
 /// See [`SegmentWindow::header`].
@@ -115,8 +121,15 @@ pub(crate) async fn header_at(
     SegmentWindow::new(log, segment, position).header(position).await
 }
 
-pub(crate) fn damage(log: &Log, segment: &ColdSegment, position: u64, offset: i64, what: &str) -> ReadError {
-    let corruption = Corruption { path: segment.path.clone(), position, offset, what: what.to_string() };
+pub(crate) fn damage(
+    log: &Log,
+    segment: &ColdSegment,
+    position: u64,
+    offset: Offset,
+    what: &str,
+) -> ReadError {
+    let corruption =
+        Corruption { path: segment.path.clone(), position, offset: offset.get(), what: what.to_string() };
     // If the file was replaced meanwhile, this is no corruption, and the read is retried.
     if segment.content == log.files.content() {
         tracing::error!(event = "segment_corrupt", "{}: {corruption}", log.name);
@@ -129,11 +142,11 @@ pub(crate) struct Read<'l> {
     log: &'l Rc<Log>,
     request: &'l ReadRequest,
     isolation: Isolation,
-    end: i64,
+    end: Offset,
 }
 
 impl<'l> Read<'l> {
-    pub fn below(log: &'l Rc<Log>, request: &'l ReadRequest, isolation: Isolation, end: i64) -> Read<'l> {
+    pub fn below(log: &'l Rc<Log>, request: &'l ReadRequest, isolation: Isolation, end: Offset) -> Read<'l> {
         Read { log, request, isolation, end }
     }
 
@@ -151,7 +164,7 @@ impl<'l> Read<'l> {
                 break slice;
             }
         };
-        if isolation == Isolation::Committed && request.offset < log.local_start() {
+        if isolation == Isolation::Committed && request.start() < log.offsets().local_start() {
             // The records were deleted during the read, and so was the list of their aborted transactions.
             return Err(log.with_state(LogState::out_of_range));
         }
@@ -161,17 +174,17 @@ impl<'l> Read<'l> {
     fn in_tail(&self) -> Result<Option<LogSlice>, ReadError> {
         let Self { log, request, isolation, end } = *self;
         let state = log.state.borrow();
-        if request.offset < state.local_start() || request.offset > state.end() {
+        if request.start() < state.local_start() || request.start() > state.end() {
             return Err(state.out_of_range());
         }
-        let mut slice = state.empty_slice(request.offset, isolation);
-        let visible_end = end.min(slice.visible_end);
-        if request.offset >= visible_end {
+        let mut slice = state.empty_slice(request.start(), isolation);
+        let visible_end = end.min(Offset::new(slice.visible_end));
+        if request.start() >= visible_end {
             return Ok(Some(slice));
         }
         let tail = state.tail.read(
             Offset::new(request.offset),
-            Offset::new(visible_end),
+            visible_end,
             request.max_bytes,
             request.at_least_one,
         );
@@ -190,7 +203,7 @@ impl<'l> Read<'l> {
     pub fn in_segments(&self) -> Boxed<'_, Result<LogSlice, ReadError>> {
         let Self { log, request, .. } = *self;
         Box::pin(async move {
-            let mut offset = request.offset;
+            let mut offset = request.start();
             loop {
                 let Some(segment) = log.cold_segment(offset) else { return Err(ReadError::Removed) };
                 let segment = ColdSegment { max_delay: self.max_delay(), ..segment };
@@ -203,7 +216,7 @@ impl<'l> Read<'l> {
                 let missing =
                     || damage(log, &segment, segment.valid, offset, "expected a record batch, found none");
                 offset = offset.max(next.ok_or_else(missing)?);
-                let again = ReadRequest { offset, ..*request };
+                let again = ReadRequest { offset: offset.get(), ..*request };
                 if let Some(slice) = (Read { request: &again, ..*self }).in_tail()? {
                     return Ok(slice);
                 }
@@ -224,10 +237,10 @@ impl<'l> Read<'l> {
     /// Collects whole batches from `first` on, up to the request's limits or the end of the segment's written data.
     pub async fn collect(&self, segment: &ColdSegment, first: BatchLocation) -> Result<LogSlice, ReadError> {
         let Self { log, request, isolation, end } = *self;
-        let mut slice = log.state.borrow().empty_slice(request.offset, isolation);
-        let visible_end = slice.visible_end.min(end);
+        let mut slice = log.state.borrow().empty_slice(request.start(), isolation);
+        let visible_end = end.min(Offset::new(slice.visible_end));
         // With an end offset, the caller sends the rest with sendfile, so there is no need to read ahead.
-        let reads_on = end == i64::MAX;
+        let reads_on = end == Offset::MAX;
         let mut window = SegmentWindow::new(log, segment, first.position).for_request(request);
         let mut next = Some(first);
         let mut reached = first.position;
@@ -250,14 +263,14 @@ impl<'l> Read<'l> {
                 Err(error) => return Err(error),
             };
             slice.total_bytes += found.total;
-            slice.next_offset = found.last_offset + 1;
+            slice.next_offset = found.last_offset.next().get();
             reached = found.end();
         }
         if reached == first.position {
             return Ok(slice);
         }
-        if let Some(next) = next.filter(|next| next.base_offset == slice.next_offset) {
-            log.reader.ends.advance(segment, request.offset, &next);
+        if let Some(next) = next.filter(|next| next.base_offset == Offset::new(slice.next_offset)) {
+            log.reader.ends.advance(segment, request.start(), &next);
         }
         slice.bytes = window.into_slices(first.position..reached);
         let chunks = first.position / COLD_CHUNK_BYTES as u64..reached / COLD_CHUNK_BYTES as u64;
@@ -285,7 +298,7 @@ impl<'l> Read<'l> {
         Ok(LogSlice {
             bytes: room.hold_for(parts),
             total_bytes: found.total,
-            next_offset: found.last_offset + 1,
+            next_offset: found.last_offset.next().get(),
             ..slice
         })
     }
@@ -295,7 +308,7 @@ impl<'l> Read<'l> {
 /// the next recovery restores it.
 fn attributed(log: &Log, error: ReadError) -> ReadError {
     let ReadError::Corrupt(corruption) = &error else { return error };
-    let base = corruption.path.file_stem().and_then(|stem| stem.to_str()?.parse::<i64>().ok());
+    let base = corruption.path.file_stem().and_then(|stem| stem.to_str()?.parse().ok().map(Offset::new));
     let failure = base.and_then(|base| failed_sync(log, base, corruption.position));
     failure.map_or(error, Into::into)
 }
@@ -311,31 +324,31 @@ pub(crate) fn joined(parts: Vec<Bytes>) -> Bytes {
 impl LogState {
     /// The offset after the last batch that a segment's file can hold. No CRC covers a base offset, so this
     /// bound detects a corrupt one.
-    pub(crate) fn cold_end(&self, base_offset: i64) -> i64 {
+    pub(crate) fn cold_end(&self, base_offset: Offset) -> Offset {
         let next = self.segments.base_after(base_offset).unwrap_or(self.end());
         let written = self.offsets.written();
-        if written.segment == base_offset { next.min(written.offset) } else { next }
+        if written.base() == base_offset { next.min(written.end()) } else { next }
     }
 
-    pub(crate) fn is_closed(&self, base_offset: i64) -> bool {
+    pub(crate) fn is_closed(&self, base_offset: Offset) -> bool {
         self.segments.find(base_offset).is_some_and(|segment| segment.phase != Phase::Active)
     }
 
-    fn empty_slice(&self, offset: i64, isolation: Isolation) -> LogSlice {
+    fn empty_slice(&self, offset: Offset, isolation: Isolation) -> LogSlice {
         LogSlice {
-            log_start: self.log_start(),
-            high_watermark: self.high_watermark(),
-            last_stable: self.visible_end(Isolation::Committed),
-            visible_end: self.visible_end(isolation),
-            next_offset: offset,
+            log_start: self.log_start().get(),
+            high_watermark: self.high_watermark().get(),
+            last_stable: self.visible_end(Isolation::Committed).get(),
+            visible_end: self.visible_end(isolation).get(),
+            next_offset: offset.get(),
             ..LogSlice::default()
         }
     }
 
     /// How many of a segment's `bytes` are in its file: all of an earlier segment, and up to the written
     /// position of the current one.
-    pub(crate) fn written_bytes(&self, base_offset: i64, bytes: u64) -> u64 {
-        match self.offsets.written().segment.cmp(&base_offset) {
+    pub(crate) fn written_bytes(&self, base_offset: Offset, bytes: u64) -> u64 {
+        match self.offsets.written().base().cmp(&base_offset) {
             std::cmp::Ordering::Greater => bytes,
             std::cmp::Ordering::Equal => self.offsets.written().position,
             std::cmp::Ordering::Less => 0,

@@ -7,6 +7,7 @@
 use std::ops::Range;
 use std::rc::Rc;
 
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
 use thalweg_engine_io::error::{Corruption, ReadError};
 use thalweg_engine_journal::segment_scan::SegmentScan;
@@ -25,7 +26,7 @@ pub(crate) enum Step {
     Batch(BatchLocation),
     /// A corrupt range, which makes the offsets in `lost` unreadable.
     Damage {
-        lost: Range<i64>,
+        lost: Range<Offset>,
         error: ReadError,
     },
 }
@@ -34,9 +35,9 @@ pub(crate) enum Step {
 #[derive(Clone, Copy)]
 pub(super) struct Resumption {
     /// The log's cache key, the segment's base offset and written size, and the position of the corruption.
-    key: (u64, i64, u64, u64),
+    key: (u64, Offset, u64, u64),
     position: u64,
-    offset: i64,
+    offset: Offset,
 }
 
 /// A validating iterator over a segment's batches and corrupt ranges.
@@ -46,7 +47,7 @@ pub(crate) struct Walk<'a> {
     /// The position of the next batch.
     pub position: u64,
     /// The offset after the last batch.
-    end: i64,
+    end: Offset,
 }
 
 impl<'a> Walk<'a> {

@@ -10,6 +10,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use thalweg_engine_format::batch::BatchHeader;
 use thalweg_engine_format::span::Span;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
 use thalweg_engine_io::error::ReadError;
 use thalweg_protocol::batch::HEADER_BYTES;
@@ -28,8 +29,8 @@ const CHUNK_BYTES: u64 = COLD_CHUNK_BYTES as u64;
 pub(crate) struct BatchLocation {
     pub position: u64,
     pub total: usize,
-    pub base_offset: i64,
-    pub last_offset: i64,
+    pub base_offset: Offset,
+    pub last_offset: Offset,
     pub max_timestamp: i64,
     pub header: BatchHeader,
 }
@@ -91,7 +92,7 @@ impl<'a> SegmentWindow<'a> {
 
     fn decode(&self, position: u64, header: &[u8]) -> Result<Option<BatchLocation>, ReadError> {
         let SegmentWindow { log, segment, .. } = *self;
-        let fault = |what: String| damage(log, segment, position, -1, &what);
+        let fault = |what: String| damage(log, segment, position, Offset::UNKNOWN, &what);
         let header = match BatchHeader::decode(header) {
             Ok(header) => header,
             // Zeros are either preallocated space or corruption. Only a `Walk` can distinguish them.

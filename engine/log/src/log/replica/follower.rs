@@ -11,6 +11,7 @@ use bytes::Bytes;
 use thalweg_engine_format::batch::{BatchHeader, StoredBatch};
 use thalweg_engine_format::state::Produced;
 use thalweg_engine_format::state::produced::BatchOffsets;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{AppendError, Rejection};
 use thalweg_engine_journal::journal::Lane;
 
@@ -43,16 +44,16 @@ impl Log {
             if from >= self.end() {
                 break;
             }
-            if theirs.header.last_offset < from {
+            if theirs.header.last_offset < Offset::new(from) {
                 continue;
             }
-            let request = ReadRequest::scan(from, 1);
+            let request = ReadRequest::scan(Offset::new(from), 1);
             let ours = self.read_isolated(request, Isolation::Replica).await.map_err(append_error)?;
             if ours.bytes.concat() != theirs.bytes {
                 self.truncate_to(from).await?;
                 return Ok(None);
             }
-            from = theirs.header.last_offset + 1;
+            from = theirs.header.last_offset.next().get();
         }
         Ok(Some(from).filter(|from| *from < self.end()))
     }
@@ -72,10 +73,10 @@ impl Log {
         // at that batch's base offset.
         if let Ok(Some(first)) = StoredBatch::first(&batches)
             && self.local_start() == self.end()
-            && (first.header.base_offset + 1..=first.header.last_offset).contains(&self.end())
+            && (first.header.base_offset + 1..=first.header.last_offset).contains(&self.offsets().end())
             && first.has_valid_crc()
         {
-            self.truncate_to(first.header.base_offset).await?;
+            self.truncate_to(first.header.base_offset.get()).await?;
         }
         let mut lock = admission.lock().await?;
         if self.appender.must_switch_lane(&lock) {
@@ -83,7 +84,7 @@ impl Log {
         }
         let (mut at, mut last, mut outcome, mut has_gaps) = (0, None, Ok(()), false);
         while at < batches.len() {
-            let copied = match checked(&batches[at..], self.end()) {
+            let copied = match checked(&batches[at..], self.offsets().end()) {
                 Ok(Some(copied)) => copied,
                 // The fetch size limit split this batch. The next fetch returns it whole.
                 Ok(None) => break,
@@ -95,10 +96,10 @@ impl Log {
             let BatchHeader { base_offset, last_offset, total_bytes, .. } = copied.header;
             let batch = &batches[at..at + total_bytes];
             at += total_bytes;
-            if last_offset < self.end() {
+            if last_offset < self.offsets().end() {
                 continue;
             }
-            if is_behind_wide_gap(self.end(), last_offset) {
+            if is_behind_wide_gap(self.offsets().end(), last_offset) {
                 cross_gap(self, &lock, base_offset).await?;
             }
             if self.state_mut().should_leave_journal() {
@@ -110,7 +111,7 @@ impl Log {
             }
             self.state().check_appendable()?;
             admission.confirm(batch.len())?;
-            has_gaps |= base_offset > self.end();
+            has_gaps |= base_offset > self.offsets().end();
             let place = BatchOffsets { base_offset, last_offset, timestamp_ms: copied.header.max_timestamp };
             let produced = copied.view().and_then(|view| Produced::of(&view));
             let (epoch, now_ms) = (copied.header.leader_epoch, self.io.wall_clock_ms());
@@ -137,7 +138,7 @@ impl Log {
 /// Checks that the offsets increase. No checksum covers a base offset, so only the next batch reveals one
 /// that is too high.
 fn check_order(batches: &[u8]) -> Result<(), Rejection> {
-    let mut previous = -1;
+    let mut previous = Offset::UNKNOWN;
     for BatchHeader { last_offset, .. } in StoredBatch::all(batches).map(|batch| batch.header) {
         if last_offset <= previous {
             let what = format!("Out of order offsets found: {last_offset} follows {previous}");
@@ -149,7 +150,7 @@ fn check_order(batches: &[u8]) -> Result<(), Rejection> {
 }
 
 /// Validates the first batch of `bytes`. None if it is incomplete.
-fn checked(bytes: &[u8], end: i64) -> Result<Option<StoredBatch<'_>>, String> {
+fn checked(bytes: &[u8], end: Offset) -> Result<Option<StoredBatch<'_>>, String> {
     let Some(batch) = StoredBatch::first(bytes)? else { return Ok(None) };
     let BatchHeader { base_offset, last_offset, crc, .. } = batch.header;
     if !batch.has_valid_crc() {

@@ -28,7 +28,7 @@ impl Log {
         if leads {
             let mut state = self.state.borrow_mut();
             let end = state.end();
-            state.epochs.assign(epoch, end);
+            state.epochs.assign(epoch, end.get());
         } else {
             self.state_mut().forget_empty_epoch();
         }
@@ -42,7 +42,8 @@ impl Log {
 
     /// As [`wait_past`](Self::wait_past), and also resolves when the log no longer has this `role`.
     pub async fn wait_past_in(&self, role: LogRole, offset: i64, isolation: Isolation) {
-        self.wait_until(|state| state.visible_end(isolation) > offset || self.role() != role).await;
+        self.wait_until(|state| state.visible_end(isolation) > Offset::new(offset) || self.role() != role)
+            .await;
     }
 
     /// Sets whether replication controls the high watermark, through
@@ -71,7 +72,7 @@ impl Log {
         let state = self.state.borrow();
         let current = state.epochs.latest().unwrap_or(-1).max(epoch);
         // Pass a later epoch as the current one, so that this replica's latest epoch also gets an end offset.
-        state.epochs.end_of(epoch, current.saturating_add(1), state.end())
+        state.epochs.end_of(epoch, current.saturating_add(1), state.end().get())
     }
 
     /// The latest epoch in the leader epoch cache; -1 if the cache is empty.
@@ -81,7 +82,7 @@ impl Log {
 
     /// The log end offset when this process opened or created the log. None if recovery could not restore the whole log.
     pub fn end_at_open(&self) -> Option<i64> {
-        self.replica.end_at_open()
+        self.replica.end_at_open().map(Offset::get)
     }
 
     /// The leader epoch that is written into appended batches. A standalone broker bumps it after every
@@ -93,7 +94,7 @@ impl Log {
     /// The end offset of `epoch`, for an OffsetForLeaderEpoch response.
     pub fn epoch_end(&self, epoch: i32) -> EpochEnd {
         let state = self.state.borrow();
-        state.epochs.end_of(epoch, self.leader_epoch(), state.visible_end(Isolation::Replica))
+        state.epochs.end_of(epoch, self.leader_epoch(), state.visible_end(Isolation::Replica).get())
     }
 
     /// The leader epoch in which `offset` was written; -1 if unknown.
@@ -132,12 +133,12 @@ impl Log {
 impl LogState {
     /// Checks a stored batch's offsets and leader epoch, which no CRC covers. Any epoch passes where the epoch
     /// cache is not exact.
-    pub fn check_offsets_and_epoch(&self, header: &BatchHeader, range: Range<i64>) -> Result<(), String> {
+    pub fn check_offsets_and_epoch(&self, header: &BatchHeader, range: Range<Offset>) -> Result<(), String> {
         let BatchHeader { base_offset: first, last_offset: last, leader_epoch, .. } = *header;
         if !range.contains(&first) || !range.contains(&last) {
             return Err(format!("batch offsets {first} to {last} are outside the expected range {range:?}"));
         }
-        let expected = self.epochs.exactly_at(first);
+        let expected = self.epochs.exactly_at(first.get());
         let other = expected.filter(|epoch| header.format == MAGIC && *epoch != leader_epoch);
         other.map_or(Ok(()), |epoch| Err(format!("batch has leader epoch {leader_epoch}, expected {epoch}")))
     }
@@ -146,7 +147,7 @@ impl LogState {
     /// it with a divergence that no truncation removes.
     pub(super) fn forget_empty_epoch(&mut self) {
         if !Canary::EmptyEpochKept.is_active() {
-            self.epochs.truncate_from_end(self.end());
+            self.epochs.truncate_from_end(self.end().get());
         }
     }
 }

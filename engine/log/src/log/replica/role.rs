@@ -6,6 +6,7 @@
 use std::cell::Cell;
 
 use thalweg_engine_format::state::seed::LogSeed;
+use thalweg_engine_format::unit::Offset;
 
 pub(crate) struct Replica {
     role: Cell<LogRole>,
@@ -13,7 +14,7 @@ pub(crate) struct Replica {
     replicates_early: Cell<bool>,
     /// Whether the log was loaded at the startup of a cluster member and has not become leader or follower yet.
     awaits_role: Cell<bool>,
-    end_at_open: Option<i64>,
+    end_at_open: Option<Offset>,
 }
 
 /// A log's leader epoch, and whether this broker leads in it.
@@ -26,7 +27,7 @@ pub struct LogRole {
 impl Replica {
     pub fn new(seed: &LogSeed, leader_epoch: i32) -> Replica {
         let role = Cell::new(LogRole { leader_epoch, leads: seed.high_watermark().is_none() });
-        let end_at_open = (seed.corruption.is_none() && seed.left_out.is_none()).then_some(seed.end_offset);
+        let end_at_open = (seed.corruption.is_none() && seed.left_out.is_none()).then_some(seed.end());
         Replica { role, replicates_early: Cell::new(false), awaits_role: Cell::new(false), end_at_open }
     }
 
@@ -62,11 +63,16 @@ impl Replica {
 
     /// Whether retention must keep the segment at `base_offset` of a log that ends at `end`: the log has no role yet, and no later
     /// segment has a batch. `bases` are those of all segments.
-    pub fn keeps_for_epoch(&self, base_offset: i64, mut bases: impl Iterator<Item = i64>, end: i64) -> bool {
+    pub fn keeps_for_epoch(
+        &self,
+        base_offset: Offset,
+        mut bases: impl Iterator<Item = Offset>,
+        end: Offset,
+    ) -> bool {
         self.awaits_role.get() && !bases.any(|next| (base_offset + 1..end).contains(&next))
     }
 
-    pub fn end_at_open(&self) -> Option<i64> {
+    pub fn end_at_open(&self) -> Option<Offset> {
         self.end_at_open
     }
 }
@@ -78,8 +84,15 @@ mod tests {
     #[test]
     fn retention_keeps_the_last_batch_until_the_first_epoch_which_ends_early_replication() {
         let replica = Replica::new(&LogSeed::default(), 0);
-        let kept =
-            || [0, 10].map(|base_offset| replica.keeps_for_epoch(base_offset, [0, 10, 20].into_iter(), 20));
+        let kept = || {
+            [0, 10].map(|base_offset| {
+                replica.keeps_for_epoch(
+                    Offset::new(base_offset),
+                    [0, 10, 20].map(Offset::new).into_iter(),
+                    Offset::new(20),
+                )
+            })
+        };
         replica.await_role();
         replica.allow_early_replication(true);
         assert_eq!(kept(), [false, true]);

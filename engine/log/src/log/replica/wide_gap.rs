@@ -18,7 +18,7 @@ use crate::log::tail::eviction::drop_front;
 use crate::log::{AppendLock, Log, Segment};
 
 /// Whether `last_offset` would overflow the relative offsets of a segment that begins at the log end offset `end`.
-pub(super) fn is_behind_wide_gap(end: i64, last_offset: i64) -> bool {
+pub(super) fn is_behind_wide_gap(end: Offset, last_offset: Offset) -> bool {
     last_offset - end > i64::from(i32::MAX)
 }
 
@@ -26,11 +26,11 @@ pub(super) fn is_behind_wide_gap(end: i64, last_offset: i64) -> bool {
 pub(super) fn cross_gap<'a>(
     log: &'a Rc<Log>,
     _: &'a AppendLock,
-    base_offset: i64,
+    base_offset: Offset,
 ) -> Boxed<'a, Result<(), AppendError>> {
     Box::pin(async move {
         log.files.wait_for_swap().await;
-        log.wait_committed(log.end() - 1).await?;
+        log.wait_committed(log.offsets().end() - 1).await?;
         log.wait_direct().await;
         let reached = log.flush_and_sync().await?;
         log.state_mut().note_synced(reached);
@@ -48,20 +48,19 @@ pub(super) fn cross_gap<'a>(
 }
 
 /// Rolls a new segment at `base_offset`. The whole log must be in synced segments.
-async fn roll_to(log: &Log, base_offset: i64) -> Result<(), AppendError> {
+async fn roll_to(log: &Log, base_offset: Offset) -> Result<(), AppendError> {
     let _lock = log.flusher.lock().await;
     log.state().check_appendable()?;
     // An empty segment gets a file too: it may be the one that holds the log start offset.
-    if let Some(empty) = log.with_state(|state| (!state.active().created).then(|| state.active().base_offset))
-    {
+    if let Some(empty) = log.with_state(|state| (!state.active().created).then(|| state.active().base())) {
         SegmentFile::of(log, empty).open_or_create().await?;
     }
     let state = &mut *log.state.borrow_mut();
     while drop_front(log, state) {}
     state.tail.forget_carry();
-    state.segments.roll(Segment::new(base_offset, &state.options, log.io.random()));
-    state.offsets.append(Offset::new(base_offset));
-    state.offsets.commit(Offset::new(base_offset));
+    state.segments.roll(Segment::new(base_offset.get(), &state.options, log.io.random()));
+    state.offsets.append(base_offset);
+    state.offsets.commit(base_offset);
     state.offsets.write(LogPosition::start_of(base_offset));
     Ok(())
 }

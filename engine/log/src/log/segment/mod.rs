@@ -8,6 +8,7 @@ pub(super) mod state;
 use thalweg_engine_format::options::LogOptions;
 use thalweg_engine_format::state::LogPosition;
 use thalweg_engine_format::state::seed::LogSeed;
+use thalweg_engine_format::unit::Offset;
 
 use super::{Phase, Segment};
 
@@ -22,7 +23,7 @@ impl Segments {
     pub fn recovered(seed: &LogSeed, options: &LogOptions) -> Segments {
         let mut list: Vec<_> =
             seed.segments.iter().map(|it| Segment::recovered(it.base_offset, it.bytes)).collect();
-        match list.last_mut().filter(|last| last.base_offset == seed.active_base) {
+        match list.last_mut().filter(|last| last.base() == seed.active()) {
             Some(last) => last.reopen(options),
             None => list.push(Segment::new(seed.active_base, options, 0)),
         }
@@ -38,12 +39,12 @@ impl Segments {
         &mut self.list[last]
     }
 
-    pub fn find(&self, base_offset: i64) -> Option<&Segment> {
-        self.get(self.binary_search_by_key(&base_offset, |segment| segment.base_offset).ok()?)
+    pub fn find(&self, base_offset: Offset) -> Option<&Segment> {
+        self.get(self.binary_search_by_key(&base_offset, |segment| segment.base()).ok()?)
     }
 
-    pub fn find_mut(&mut self, base_offset: i64) -> Option<&mut Segment> {
-        let at = self.binary_search_by_key(&base_offset, |segment| segment.base_offset).ok()?;
+    pub fn find_mut(&mut self, base_offset: Offset) -> Option<&mut Segment> {
+        let at = self.binary_search_by_key(&base_offset, |segment| segment.base()).ok()?;
         self.list.get_mut(at)
     }
 
@@ -52,17 +53,17 @@ impl Segments {
     }
 
     /// The segment that would hold `offset`, and all later ones.
-    pub fn starting_at(&self, offset: i64) -> &[Segment] {
+    pub fn starting_at(&self, offset: Offset) -> &[Segment] {
         &self.list[self.index_after(offset).saturating_sub(1)..]
     }
 
     /// The first base offset above `offset`.
-    pub fn base_after(&self, offset: i64) -> Option<i64> {
-        self.get(self.index_after(offset)).map(|next| next.base_offset)
+    pub fn base_after(&self, offset: Offset) -> Option<Offset> {
+        self.get(self.index_after(offset)).map(|next| next.base())
     }
 
-    fn index_after(&self, offset: i64) -> usize {
-        self.partition_point(|segment| segment.base_offset <= offset)
+    fn index_after(&self, offset: Offset) -> usize {
+        self.partition_point(|segment| segment.base() <= offset)
     }
 
     /// The active segment and the segments that are not closed yet.
@@ -78,24 +79,24 @@ impl Segments {
     pub fn roll(&mut self, next: Segment) {
         self.active_mut().phase = Phase::Closing;
         self.list.push(next);
-        debug_assert!(self.open().is_sorted_by_key(|it| it.base_offset), "segments are out of order");
+        debug_assert!(self.open().is_sorted_by_key(|it| it.base()), "segments are out of order");
     }
 
     /// Removes the segments up to the one with the base offset `last`.
-    pub fn remove_through(&mut self, last: i64) {
-        assert!(last < self.active().base_offset, "deletion of the active segment");
+    pub fn remove_through(&mut self, last: Offset) {
+        assert!(last < self.active().base(), "deletion of the active segment");
         self.list.drain(..self.index_after(last));
     }
 
     /// Puts `cleaned` in the place of the `count` segments from its base offset on.
     pub fn replace(&mut self, count: usize, cleaned: Segment) {
-        let from = self.partition_point(|segment| segment.base_offset < cleaned.base_offset);
+        let from = self.partition_point(|segment| segment.base() < cleaned.base());
         let mut replaced = self.list.splice(from..from + count, [cleaned]);
         assert!(replaced.all(|segment| segment.phase == Phase::Closed), "compaction of an open segment");
     }
 
     /// Removes and returns the segments after the one at `base_offset`, which the caller reopens.
-    pub fn split_after(&mut self, base_offset: i64) -> Vec<Segment> {
+    pub fn split_after(&mut self, base_offset: Offset) -> Vec<Segment> {
         self.list.split_off(self.index_after(base_offset))
     }
 

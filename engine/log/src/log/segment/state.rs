@@ -4,6 +4,7 @@ use thalweg_engine_format::format::index::OffsetIndexView;
 use thalweg_engine_format::format::segment_index::{BatchSpan, IndexBytes, SegmentIndexer};
 use thalweg_engine_format::format::time_index::{TimeIndexView, TimestampOffset};
 use thalweg_engine_format::options::LogOptions;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::io::Monotonic;
 
 /// The stage of a segment's life, from active to closed.
@@ -54,6 +55,11 @@ pub struct Segment {
 }
 
 impl Segment {
+    #[inline]
+    pub fn base(&self) -> Offset {
+        Offset::new(self.base_offset)
+    }
+
     /// A new, empty segment at the end of a log.
     pub fn new(base_offset: i64, options: &LogOptions, jitter: u64) -> Segment {
         let mut segment = Segment { created: false, jitter, ..Segment::recovered(base_offset, 0) };

@@ -17,14 +17,14 @@ pub(crate) fn make_room(
     log: &Log,
     state: &mut LogState,
     bytes: usize,
-    last_offset: i64,
+    last_offset: Offset,
     timestamp_ms: i64,
 ) -> Option<Offset> {
     let now = log.io.cached_now();
     if state.must_roll(bytes, last_offset, timestamp_ms, now) {
         state.roll(log.io.random());
     }
-    if state.tail.has_room(state.active().base_offset, bytes) {
+    if state.tail.has_room(state.active().base(), bytes) {
         if let grown @ 1.. = state.tail.reserve_mark() {
             log.tails.grown(&log.volume().tails, grown);
         }
@@ -66,7 +66,7 @@ pub(crate) async fn load_carry(log: &Rc<Log>) -> Result<(), AppendError> {
     let _lock = log.flusher.lock().await;
     log.state().check_appendable()?;
     let at = log.with_state(LogState::end_position);
-    let page = SegmentFile::of(log, at.segment).page_before(Position::new(at.position)).await?;
+    let page = SegmentFile::of(log, at.base()).page_before(Position::new(at.position)).await?;
     log.state.borrow_mut().tail.set_carry(at, page);
     Ok(())
 }

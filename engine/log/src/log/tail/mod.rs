@@ -34,7 +34,7 @@ pub struct Mark {
 #[derive(Debug)]
 pub struct Chunk {
     /// Base offset of the chunk's segment.
-    pub segment: i64,
+    pub segment: Offset,
     /// The chunk's position in the segment file, on a page boundary.
     pub file_start: Position,
     /// The number of bytes before the first batch, which repeat the segment's last partial page.
@@ -233,23 +233,23 @@ impl Tail {
     }
 
     /// Whether the next batch of `bytes` fits the open chunk of this segment.
-    pub fn has_room(&self, segment: i64, bytes: usize) -> bool {
+    pub fn has_room(&self, segment: Offset, bytes: usize) -> bool {
         self.open_chunk(segment).is_some_and(|chunk| chunk.region.capacity() - chunk.filled() >= bytes)
     }
 
-    fn open_chunk(&self, segment: i64) -> Option<&Chunk> {
+    fn open_chunk(&self, segment: Offset) -> Option<&Chunk> {
         self.chunks.back().filter(|chunk| !chunk.sealed && chunk.segment == segment)
     }
 
     /// Whether the partial page before `at`, the log end, has to be read for the next append.
     pub fn needs_carry(&self, at: LogPosition) -> bool {
-        self.open_chunk(at.segment).is_none()
+        self.open_chunk(at.base()).is_none()
             && !self.has_carry(at)
             && !Position::new(at.position).is_page_aligned()
     }
 
     fn has_carry(&self, at: LogPosition) -> bool {
-        self.carry.as_ref().is_some_and(|(end, _)| (end.segment, end.position) == (at.segment, at.position))
+        self.carry.as_ref().is_some_and(|(end, _)| (end.base(), end.position) == (at.base(), at.position))
     }
 
     /// Keeps the last partial page of the open chunk, which ends `at`, beyond its eviction.
@@ -271,7 +271,7 @@ impl Tail {
 
     /// Opens a chunk for a batch at the log end. Without a carry, the partial page before `at` is copied from the previous chunk.
     pub fn open(&mut self, at: LogPosition, wanted: ChunkRequest, now: Monotonic) {
-        let (segment, has_carry) = (at.segment, self.has_carry(at));
+        let (segment, has_carry) = (at.base(), self.has_carry(at));
         let carry = self.carry.take().filter(|_| has_carry);
         let (file_start, carried) = Position::new(at.position).split_page();
         let bytes_wanted = (carried + wanted.bytes).max(self.size_next(now, wanted));
@@ -512,7 +512,7 @@ mod tests {
         let mut position = 0;
         for (offset, size) in sizes.iter().enumerate() {
             let offset = offset as i64;
-            if !tail.has_room(0, *size) {
+            if !tail.has_room(Offset::ZERO, *size) {
                 tail.open(LogPosition { segment: 0, position, offset }, request(*size), NOW);
             }
             let mark = Mark {
@@ -562,7 +562,7 @@ mod tests {
         assert_eq!(filled(&[1000; 3000]).chunks().back().unwrap().capacity(), CHUNK_BYTES_MAX);
         let mut tail = Tail::default();
         for segment in 0..20 {
-            tail.open(LogPosition::start_of(segment), request(100), NOW);
+            tail.open(LogPosition::start_of(Offset::new(segment)), request(100), NOW);
             tail.append(
                 &[0; 100],
                 Mark { base_offset: Offset::new(segment), start: 0, sequence: Sequence::new(1) },

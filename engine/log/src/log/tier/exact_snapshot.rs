@@ -17,6 +17,7 @@ use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::format::snapshot;
 use thalweg_engine_format::state::ProducerState;
 use thalweg_engine_format::state::produced::note_stored;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
 use thalweg_engine_io::error::{IoFailure, ReadError};
 use thalweg_engine_io::small_file::{read_file, replace_file};
@@ -47,7 +48,7 @@ impl<'l> ExactSnapshots<'l> {
     }
 
     /// The last exact snapshot at one of these offsets, and its index among them. Without one, the index is 0.
-    async fn last_among(&self, offsets: &[i64]) -> Result<(usize, Option<Vec<u8>>), IoFailure> {
+    async fn last_among(&self, offsets: &[Offset]) -> Result<(usize, Option<Vec<u8>>), IoFailure> {
         let log = self.log;
         // A rewrite leaves the list empty for a moment. That would start a replay at the first segment, which local
         // retention may be about to delete.
@@ -69,19 +70,19 @@ impl<'l> ExactSnapshots<'l> {
     ///
     /// # Errors
     /// If a shortage prevents the read. A file that is unreadable for another reason counts as missing.
-    pub async fn state_in(&self, offset: i64, end: i64) -> Result<ProducerState, IoFailure> {
+    pub async fn state_in(&self, offset: Offset, end: Offset) -> Result<ProducerState, IoFailure> {
         let entries = self.file(offset).await?.and_then(|bytes| snapshot::decode(&bytes).ok());
         Ok(ProducerState::before(entries.unwrap_or_default(), end))
     }
 
-    async fn file(&self, offset: i64) -> Result<Option<Vec<u8>>, IoFailure> {
+    async fn file(&self, offset: Offset) -> Result<Option<Vec<u8>>, IoFailure> {
         let log = self.log;
         let read = read_file(&log.io, &log.files.path_of(FileKind::Snapshot, offset)).await;
         read.or_else(|failure| if failure.is_shortage() { Err(failure) } else { Ok(None) })
     }
 
     /// Durably writes an exact snapshot.
-    pub async fn store(&self, _: &IndexLock, offset: i64, bytes: Vec<u8>) -> Result<(), IoFailure> {
+    pub async fn store(&self, _: &IndexLock, offset: Offset, bytes: Vec<u8>) -> Result<(), IoFailure> {
         let log = self.log;
         let crc = crc32c(&bytes);
         replace_file(&log.io, &log.files.path_of(FileKind::Snapshot, offset), bytes.into()).await?;
@@ -90,9 +91,9 @@ impl<'l> ExactSnapshots<'l> {
 
     /// Lists the snapshots up to offset `end` that were taken at a roll, once they are written. The caller
     /// holds the index lock.
-    pub async fn list_rolled(&self, end: i64) -> Result<(), IoFailure> {
+    pub async fn list_rolled(&self, end: Offset) -> Result<(), IoFailure> {
         let log = self.log;
-        let written: Vec<(i64, u32)> = log.with_state(|state| {
+        let written: Vec<(Offset, u32)> = log.with_state(|state| {
             let rolled = state.tier.iter().flat_map(|tier| &tier.rolled);
             rolled.filter(|(at, _)| *at <= end).map(|(at, bytes)| (*at, crc32c(bytes))).collect()
         });
@@ -107,19 +108,19 @@ impl<'l> ExactSnapshots<'l> {
     }
 
     /// Removes the snapshots above `end` from the list, after a truncation.
-    pub async fn unlist_above(&self, end: i64) -> Result<(), IoFailure> {
+    pub async fn unlist_above(&self, end: Offset) -> Result<(), IoFailure> {
         let log = self.log;
         let _lock = log.indexer.lock().await;
         self.change_list(|list| list.retain(|offset, _| *offset <= end)).await
     }
 
-    async fn change_list(&self, change: impl FnOnce(&mut BTreeMap<i64, u32>)) -> Result<(), IoFailure> {
+    async fn change_list(&self, change: impl FnOnce(&mut BTreeMap<Offset, u32>)) -> Result<(), IoFailure> {
         let log = self.log;
         let mut list = self.listed().await;
         change(&mut list);
         let mut bytes = Vec::new();
-        for (offset, crc) in list.range(log.local_start()..) {
-            bytes.extend(offset.to_le_bytes());
+        for (offset, crc) in list.range(log.offsets().local_start()..) {
+            bytes.extend(offset.get().to_le_bytes());
             bytes.extend(crc.to_le_bytes());
         }
         write_if_changed(&log.io, &log.directory().join(LIST_NAME), bytes).await
@@ -127,11 +128,14 @@ impl<'l> ExactSnapshots<'l> {
 
     /// The checksums of the exact snapshots, by offset. An unreadable list only causes a replay. The caller holds
     /// the index lock.
-    async fn listed(&self) -> BTreeMap<i64, u32> {
+    async fn listed(&self) -> BTreeMap<Offset, u32> {
         let log = self.log;
         let bytes = read_file(&log.io, &log.directory().join(LIST_NAME)).await.ok().flatten();
         let entry = |entry: &[u8]| {
-            Some((i64::from_le_bytes(*entry.first_chunk()?), u32::from_le_bytes(*entry.last_chunk()?)))
+            Some((
+                Offset::new(i64::from_le_bytes(*entry.first_chunk()?)),
+                u32::from_le_bytes(*entry.last_chunk()?),
+            ))
         };
         bytes.unwrap_or_default().chunks_exact(ENTRY_BYTES).filter_map(entry).collect()
     }
@@ -142,13 +146,13 @@ impl<'l> ExactSnapshots<'l> {
 ///
 /// # Errors
 /// If the log is truncated or removed meanwhile, or a shortage prevents a read that may succeed later.
-pub(super) async fn exact_snapshot(log: &Rc<Log>, end: i64) -> Result<Vec<u8>, ReadError> {
+pub(super) async fn exact_snapshot(log: &Rc<Log>, end: Offset) -> Result<Vec<u8>, ReadError> {
     if log.with_state(|state| state.producers.is_empty()) {
         return Ok(snapshot::encode(&[]));
     }
     let content = log.files.content();
-    let bases: Vec<i64> = log.with_state(|state| {
-        let bases = state.local_segments().iter().map(|segment| segment.base_offset);
+    let bases: Vec<Offset> = log.with_state(|state| {
+        let bases = state.local_segments().iter().map(|segment| segment.base());
         bases.take_while(|base| *base <= end).collect()
     });
     let (first, known) = ExactSnapshots::of(log).last_among(&bases).await?;
@@ -170,7 +174,7 @@ pub(super) async fn exact_snapshot(log: &Rc<Log>, end: i64) -> Result<Vec<u8>, R
 async fn next_snapshot(
     log: &Rc<Log>,
     content: u64,
-    segment: Range<i64>,
+    segment: Range<Offset>,
     before: &[u8],
 ) -> Result<Vec<u8>, ReadError> {
     let mut state = ProducerState::of(&snapshot::decode(before).unwrap_or_default(), segment.start);
@@ -208,7 +212,7 @@ async fn next_snapshot(
     stored.await
 }
 
-async fn replay_segment(log: &Rc<Log>, base: i64, state: &mut ProducerState) -> Result<(), ReadError> {
+async fn replay_segment(log: &Rc<Log>, base: Offset, state: &mut ProducerState) -> Result<(), ReadError> {
     let mut cursor = SegmentCursor::open(log, base).await?;
     loop {
         let bytes = joined(cursor.read(4 * COLD_CHUNK_BYTES).await?);
@@ -225,13 +229,13 @@ impl LogState {
     /// Takes the snapshot at the log end offset, where the active segment is about to end.
     pub(crate) fn take_snapshot_for_roll(&mut self) {
         if let Some(tier) = &mut self.tier {
-            let end = self.offsets.end().get();
+            let end = self.offsets.end();
             tier.rolled.push((end, self.producers.snapshot(end)));
         }
     }
 
     /// The snapshot that a roll has taken at `offset`.
-    pub(crate) fn rolled_snapshot(&self, offset: i64) -> Option<Vec<u8>> {
+    pub(crate) fn rolled_snapshot(&self, offset: Offset) -> Option<Vec<u8>> {
         let rolled = &self.tier.as_ref()?.rolled;
         rolled.iter().find(|(at, _)| *at == offset).map(|(_, bytes)| bytes.clone())
     }

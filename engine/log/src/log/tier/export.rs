@@ -8,6 +8,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use thalweg_engine_format::format::transaction_index;
 use thalweg_engine_format::state::EpochStart;
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
 use thalweg_engine_io::error::{IoFailure, ReadError};
 
@@ -60,18 +61,20 @@ pub struct SegmentExport {
 }
 
 impl SegmentExport {
-    pub(super) async fn start(log: &Rc<Log>, base_offset: i64) -> Result<SegmentExport, ReadError> {
+    pub(super) async fn start(log: &Rc<Log>, base_offset: Offset) -> Result<SegmentExport, ReadError> {
         let mut segments = log.with_state(LogState::describe_segments).into_iter();
-        let Some(mut segment) = segments.find(|it| it.base_offset == base_offset && it.is_uploadable) else {
+        let Some(mut segment) =
+            segments.find(|it| Offset::new(it.base_offset) == base_offset && it.is_uploadable)
+        else {
             return Err(log.with_state(LogState::out_of_range));
         };
         add_timestamp(log, &mut segment, &WriteTimes::of(log)).await?;
         let cursor = SegmentCursor::open(log, base_offset).await?;
         segment.bytes = cursor.bytes;
         let index = SegmentIndex::of(log, &cursor.segment).whole().await?;
-        let producer_snapshot = exact_snapshot(log, segment.next_offset).await?.into();
+        let producer_snapshot = exact_snapshot(log, Offset::new(segment.next_offset)).await?.into();
         let state = log.state.borrow();
-        let aborted = state.producers.transactions.markers_in(base_offset..segment.next_offset);
+        let aborted = state.producers.transactions.markers_in(base_offset.get()..segment.next_offset);
         let mut history = state.epochs.clone();
         history.truncate_from_end(segment.next_offset);
         let indexes = SegmentIndexes {
@@ -81,11 +84,13 @@ impl SegmentExport {
             leader_epochs: history.encode().into(),
             transactions: (!aborted.is_empty()).then(|| transaction_index::encode(&aborted).into()),
         };
-        history.truncate_from_start(base_offset);
+        history.truncate_from_start(base_offset.get());
         let mut epochs = history.starts().to_vec();
         // The cache has forgotten the part of the segment that lies below the log start.
-        if let Some(first) = epochs.first_mut().filter(|first| first.start_offset <= state.log_start()) {
-            first.start_offset = base_offset;
+        if let Some(first) =
+            epochs.first_mut().filter(|first| Offset::new(first.start_offset) <= state.log_start())
+        {
+            first.start_offset = base_offset.get();
         }
         Ok(SegmentExport { segment, epochs, indexes, cursor })
     }
@@ -104,14 +109,14 @@ impl SegmentExport {
 pub(super) struct SegmentCursor {
     log: Rc<Log>,
     segment: ColdSegment,
-    next_offset: i64,
+    next_offset: Offset,
     /// The length of the batches. The file is longer if Kafka has preallocated it.
     bytes: u64,
     position: u64,
 }
 
 impl SegmentCursor {
-    pub async fn open(log: &Rc<Log>, base_offset: i64) -> Result<SegmentCursor, ReadError> {
+    pub async fn open(log: &Rc<Log>, base_offset: Offset) -> Result<SegmentCursor, ReadError> {
         check_unchanged(log, log.files.content(), base_offset)?;
         let segment = log.cold_segment(base_offset).ok_or(ReadError::Removed)?;
         let next_offset = log.state().cold_end(base_offset);
@@ -153,7 +158,7 @@ impl SegmentCursor {
                 return Ok(slice.bytes);
             }
         }
-        Err(damage(log, &segment, self.position, -1, "expected a record batch, found none"))
+        Err(damage(log, &segment, self.position, Offset::UNKNOWN, "expected a record batch, found none"))
     }
 }
 
@@ -164,8 +169,8 @@ pub(super) async fn add_timestamp(
 ) -> Result<(), ReadError> {
     let mut newest_ms = None;
     if segment.bytes > 0 || !segment.is_active {
-        let max = max_timestamp(log, segment.base_offset).await?;
-        newest_ms = written.newest_ms(segment.base_offset, max).await;
+        let max = max_timestamp(log, Offset::new(segment.base_offset)).await?;
+        newest_ms = written.newest_ms(Offset::new(segment.base_offset), max).await;
     }
     segment.max_timestamp_ms = newest_ms.unwrap_or_else(|| log.io.wall_clock_ms());
     Ok(())
@@ -175,15 +180,18 @@ pub(super) async fn add_timestamp(
 pub(super) async fn checkpoint_closed_segments(log: &Rc<Log>) -> Result<(), IoFailure> {
     let (end, offsets) = log.with_state(|state| {
         let stable = state.visible_end(Isolation::Committed);
-        let is_due = |pair: &&[Segment]| pair[0].phase == Phase::Closed && pair[1].base_offset <= stable;
+        let is_due = |pair: &&[Segment]| pair[0].phase == Phase::Closed && pair[1].base() <= stable;
         let last = state.local_segments().windows(2).rfind(is_due);
         (last.map_or(i64::MIN, |pair| pair[1].base_offset), state.offsets)
     });
     let volume = log.volume();
-    if end <= offsets.checkpointed().offset || log.state().is_closing() || volume.failure().is_some() {
+    if Offset::new(end) <= offsets.checkpointed().end()
+        || log.state().is_closing()
+        || volume.failure().is_some()
+    {
         return Ok(());
     }
-    if end > offsets.synced().offset && !log.state().waits_for_checkpoint() {
+    if Offset::new(end) > offsets.synced().end() && !log.state().waits_for_checkpoint() {
         // A checkpoint does not sync a log without `durability=disk`.
         let synced = shielded(log, "flush for an upload", async |log| {
             let _ = log.write_out(Goal::Committed).await?;
@@ -205,11 +213,11 @@ impl LogState {
     /// Describes the local segments, without their timestamps.
     pub(super) fn describe_segments(&self) -> Vec<LocalSegment> {
         let segments = self.local_segments();
-        let ends = segments.iter().skip(1).map(|next| next.base_offset).chain([self.end()]);
-        let settled = self.visible_end(Isolation::Committed).min(self.offsets.checkpointed().offset);
-        let describe = |(segment, next_offset): (&Segment, i64)| LocalSegment {
+        let ends = segments.iter().skip(1).map(|next| next.base()).chain([self.end()]);
+        let settled = self.visible_end(Isolation::Committed).min(self.offsets.checkpointed().end());
+        let describe = |(segment, next_offset): (&Segment, Offset)| LocalSegment {
             base_offset: segment.base_offset,
-            next_offset,
+            next_offset: next_offset.get(),
             bytes: segment.bytes,
             max_timestamp_ms: -1,
             is_active: segment.phase == Phase::Active,

@@ -45,15 +45,15 @@ pub struct Tiering {
 #[derive(Default)]
 pub(crate) struct TieringState {
     tiering: Option<Tiering>,
-    uploaded_end: Option<i64>,
+    uploaded_end: Option<Offset>,
     /// The producer snapshots at the ends of the segments that are rolled but not closed yet, by offset.
-    pub rolled: Vec<(i64, Vec<u8>)>,
+    pub rolled: Vec<(Offset, Vec<u8>)>,
 }
 
 impl Log {
     /// The lowest offset on disk. It is above the [log start](Self::log_start) if older records are only in remote storage.
     pub fn local_start(&self) -> i64 {
-        self.state.borrow().local_start()
+        self.state.borrow().local_start().get()
     }
 
     /// Whether `offset` is only in remote storage. A read of it fails with [`ReadError::OutOfRange`].
@@ -89,12 +89,12 @@ impl Log {
     /// Declares that remote storage durably has every offset of this log's history from the log start up to `end`
     /// (exclusive). A restart, a truncation, a move to another log directory and the end of tiering discard that.
     pub fn set_uploaded_end(&self, end: i64) {
-        self.state.borrow_mut().tier.get_or_insert_default().uploaded_end = Some(end);
+        self.state.borrow_mut().tier.get_or_insert_default().uploaded_end = Some(Offset::new(end));
     }
 
     /// What [`set_uploaded_end`](Self::set_uploaded_end) has set, unless it was discarded since.
     pub fn uploaded_end(&self) -> Option<i64> {
-        self.state.borrow().tier.as_ref()?.uploaded_end
+        self.state.borrow().tier.as_ref()?.uploaded_end.map(Offset::get)
     }
 
     /// The leader epoch cache. It reaches back to the log start.
@@ -135,15 +135,15 @@ impl Log {
         Box::pin(async move {
             self.files.wait_for_swap().await;
             let content = self.files.content();
-            let export = SegmentExport::start(self, base_offset).await;
-            check_unchanged(self, content, base_offset)?;
+            let export = SegmentExport::start(self, Offset::new(base_offset)).await;
+            check_unchanged(self, content, Offset::new(base_offset))?;
             export
         })
     }
 }
 
 /// Fails if the log's files have changed since it had this cache key, or it has lost the segment at `base_offset`.
-pub(super) fn check_unchanged(log: &Log, content: u64, base_offset: i64) -> Result<(), ReadError> {
+pub(super) fn check_unchanged(log: &Log, content: u64, base_offset: Offset) -> Result<(), ReadError> {
     log.state().check_readable()?;
     if content == log.files.content() && log.state().has_segment(base_offset) {
         return Ok(());
@@ -156,7 +156,7 @@ pub(super) fn check_unchanged(log: &Log, content: u64, base_offset: i64) -> Resu
 ///
 /// # Errors
 /// If a file cannot be read or written, or the log has changed meanwhile.
-pub(super) async fn prepare_local_start(log: &Rc<Log>, start: i64) -> Result<(), ReadError> {
+pub(super) async fn prepare_local_start(log: &Rc<Log>, start: Offset) -> Result<(), ReadError> {
     let content = log.files.content();
     let snapshot = exact_snapshot(log, start).await?;
     let files = log.flusher.lock().await;
@@ -174,9 +174,9 @@ pub(super) async fn prepare_local_start(log: &Rc<Log>, start: i64) -> Result<(),
 
 /// Stores what a recovery without a checkpoint needs: the leader epochs of the remote part, and a segment
 /// whose name keeps the log end offset.
-pub(super) async fn describe_local_start(log: &Log, _: &FlushLock, start: i64) -> Result<(), IoFailure> {
+pub(super) async fn describe_local_start(log: &Log, _: &FlushLock, start: Offset) -> Result<(), IoFailure> {
     let directory = log.directory();
-    if log.with_state(|state| state.active().base_offset == start && !state.active().created) {
+    if log.with_state(|state| state.active().base() == start && !state.active().created) {
         SegmentFile::of(log, start).open_or_create().await?;
     }
     let epochs = log.with_state(|state| state.epochs.encode());
@@ -194,7 +194,7 @@ impl LogState {
     }
 
     /// Whether remote storage has all records below `offset`.
-    pub(super) fn is_uploaded_below(&self, offset: i64) -> bool {
+    pub(super) fn is_uploaded_below(&self, offset: Offset) -> bool {
         self.tier.as_ref().and_then(|tier| tier.uploaded_end).is_some_and(|end| offset <= end)
     }
 
@@ -206,6 +206,6 @@ impl LogState {
 
     /// The leader epoch cache for a checkpoint or a seed, which carries the start of the remote part.
     pub fn stored_epochs(&self) -> EpochHistory {
-        self.epochs.clone().with_remote_start(self.offsets.remote_start())
+        self.epochs.clone().with_remote_start(self.offsets.remote_start().map(Offset::get))
     }
 }
