@@ -127,6 +127,7 @@ impl ZeroCopyConnection {
     fn update(&self, change: impl FnOnce(&mut ZeroCopyStats)) {
         let mut stats = self.shard.get();
         change(&mut stats);
+        debug_assert!(stats.charged_bytes <= ZERO_COPY_PINNED_BYTES_MAX, "too much memory is pinned");
         self.shard.set(stats);
     }
 }

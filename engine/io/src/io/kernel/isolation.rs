@@ -239,6 +239,7 @@ impl Isolation {
             None => queue.free += 1,
         }
         if let Ok(Outcome::File(opened)) = completion.result {
+            debug_assert!(self.file(opened).users == 0, "a descriptor is reused while operations use it");
             *self.file(opened) = OpenFile { directory, is_buffered, users: 0, close: None };
         }
         if let Some(file) = file {

@@ -278,6 +278,7 @@ impl Log {
         let sealed = make_room(self, state, batch.len(), last_offset, timestamp_ms);
         // The batch covers any offset gap before it, so a fetch from within the gap returns this batch.
         let follows = state.end();
+        assert!(base_offset >= follows, "another batch has taken the offsets of this one");
         let mark = Mark { base_offset: follows, start: 0, sequence: Sequence::NONE };
         let now = self.io.cached_now();
         let stored = state.tail.append(batch, mark, Offset::after(last_offset.get()), patch, now);

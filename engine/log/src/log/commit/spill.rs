@@ -122,6 +122,7 @@ async fn create_spill_file(
     missing: Range<Offset>,
     generation: u64,
 ) -> Result<PathBuf, ReadError> {
+    debug_assert!(missing.end <= log.offsets().committed(), "uncommitted records are spilled");
     let volume = log.volume();
     let id =
         SpillFileId { generation, partition: log.id, start: missing.start.get(), end: missing.end.get() };

@@ -186,6 +186,7 @@ impl SegmentSwap<'_> {
 
     fn swap_state(&self) {
         let Self { log, group, cleaned } = *self;
+        assert!(log.files.is_swapping(), "segments are replaced outside a swap");
         let mut state = log.state.borrow_mut();
         let mut segment = Segment::recovered(cleaned.base_offset.get(), cleaned.bytes);
         segment.max_timestamp = cleaned.max_timestamp;

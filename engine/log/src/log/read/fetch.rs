@@ -140,6 +140,7 @@ impl<'l> FileFetch<'l> {
     fn candidate_within(&self, segment: ColdSegment, offset: Offset, limit: Limit) -> Option<Candidate> {
         let log = self.log;
         let ((prefix_end, span), trust) = log.cold.trusted.run_from(segment.key(), offset, limit)?;
+        debug_assert!(span.next_offset.get() <= log.high_watermark(), "a range above the high watermark");
         (span.bytes as usize >= SEND_FILE_BYTES_MIN).then_some(Candidate { segment, prefix_end, span, trust })
     }
 

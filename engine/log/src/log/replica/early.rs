@@ -22,6 +22,11 @@ impl LogState {
         // If an earlier batch is uncommitted, its commit wakes the followers. Waking every waiter for each
         // append would cost more.
         let is_first = self.offsets.fetchable() == self.offsets.committed();
+        debug_assert!(
+            self.offsets.committed() > self.offsets.log_start()
+                || Canary::FirstBatchReplicatedEarly.is_active(),
+            "followers may fetch early from a log without a committed batch"
+        );
         self.offsets.make_fetchable();
         is_first
     }
