@@ -148,7 +148,7 @@
 //!
 //! # When raft-engine is the better choice
 //!
-//! For Raft logs alone, `raft-engine` is faster if one thread writes to many groups: several times with a thousand of them. Its
+//! For Raft logs alone, `raft-engine` is faster if one thread writes to many groups: up to twice with a thousand of them. Its
 //! truncations are one write, whereas here a truncation first flushes its log and then shortens a file, which takes several syncs.
 //! It also needs no file per group.
 //!
