@@ -148,6 +148,27 @@ fn a_later_compaction_hides_no_key_of_a_snapshot() {
 }
 
 #[test]
+fn a_log_is_known_to_be_compacted_as_soon_as_it_has_a_gap() {
+    let machine = Machine::start(&SimWorld::new(SimOptions::new(1)), Options::default().segment_bytes(4096));
+    let log = machine.log("a");
+    for key in [0, 1, 2, 0, 3, 4] {
+        machine.wait(log.append([Record::new([1; 1500]).key([key])])).unwrap();
+    }
+    machine.pass_a_checkpoint();
+    machine.wait(log.set_retention(Retention::default().compact())).unwrap();
+    let has_gap = (0..60_000).any(|_| {
+        machine.runner.run_for(Duration::from_millis(1)).unwrap();
+        machine.wait(log.read(0, 1)).unwrap()[0].offset > 0
+    });
+    assert!(has_gap);
+    let snapshot = machine.snapshot().unwrap();
+    assert_eq!(
+        Vec::from_iter(snapshot.view.logs.values().flatten().map(|log| log.cleaned.get() > 0)),
+        [true]
+    );
+}
+
+#[test]
 fn damage_is_an_error_and_leaves_no_backup() {
     let machine = Machine::new(1);
     machine.wait(machine.log("a").append([Record::new("payload")])).unwrap();

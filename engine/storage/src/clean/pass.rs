@@ -207,6 +207,17 @@ impl Pass<'_> {
         Ok(true)
     }
 
+    /// Makes a checkpoint show that the log is compacted before it gets its first gap. Without that, whoever reads the directory
+    /// during the pass, or after a crash, cannot tell the gap from a missing segment.
+    async fn mark_as_compacted(&self) {
+        if self.log.state().cleaned() == Offset::ZERO && self.check().is_ok() {
+            // This claims nothing: a single record supersedes no other.
+            self.log.note_cleaned(Offset::ZERO.next());
+            // Compaction must go on if that fails, because it may free the space that the checkpoint lacks.
+            let _ = self.log.volume().try_state_stored().await;
+        }
+    }
+
     async fn put_in_place(
         &mut self,
         group: &[SegmentInfo],
@@ -216,6 +227,7 @@ impl Pass<'_> {
         let cleaned = writer.finish().await?;
         let after = cleaned.bytes;
         let bases: Vec<Offset> = group.iter().map(|segment| segment.base_offset).collect();
+        self.mark_as_compacted().await;
         let _unpinned = self.log.files().exclude_pins().await;
         self.check()?;
         if let (Some(first), Some(last)) = (group.first(), group.last()) {
