@@ -148,11 +148,11 @@
 //!
 //! # When raft-engine is the better choice
 //!
-//! For Raft logs alone, `raft-engine` is faster if one thread writes to many groups: up to twice with a thousand of them. Its
-//! truncations are one write, whereas here a truncation first flushes its log and then shortens a file, which takes several syncs.
+//! For Raft logs alone, `raft-engine` is faster with a thousand busy groups: by about 40 % with one writing thread, and 10 % with many.
+//! Its truncations are one write, whereas here a truncation first flushes its log and then shortens a file, which takes several syncs.
 //! It also needs no file per group.
 //!
-//! Choose this engine if many threads append, if logs are long and read in order, or if Kafka's tools should read them.
+//! Choose this engine if many threads append to a few dozen logs, if logs are long and read in order, or if Kafka's tools should read them.
 //!
 //! # Features
 //!
