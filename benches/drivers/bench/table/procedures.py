@@ -2,11 +2,11 @@
 
 import os
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from bench import disks
 
-from . import groups, keyed, measure, reads
+from . import even, groups, keyed, measure, reads
 from .measure import Measure, Window
 from .targets import COLUMNS, FLOOR, KAFKA_3, KAFKA_4, KAFKAS, KEYED_PARTITIONS, THALWEGS
 from .testbed import Deployment
@@ -139,6 +139,7 @@ PROCEDURES = {
                        deployment=Deployment.CLOUD, lacks=cloud_lacks),
     "cloud-keyed": on_cloud_disk(20, 300),
     "cloud-keyed-40": on_cloud_disk(40, 60),
+    "cloud-even": replace(on_cloud_disk(20, 60), measure=even.steady, window=Window(15, 60)),
     "partitions": Procedure(measure.partitions, THALWEGS, FEW_AND_MANY, Window(1, 2.5), 5, setup_s=8,
                             deployment=Deployment.MANY_FILES),
 }

@@ -68,6 +68,8 @@ ROWS = {
        for count in KEYED_PARTITIONS},
     "cloud-keyed": Row("cloud disk, 2,000 partitions, {rate} MB/s", (Line(P99, 50, 50, absolute=True),)),
     "cloud-keyed-40": Row("the same at {rate} MB/s", (Line(THROUGHPUT, 40 * RATE_HELD, 40 * RATE_HELD, absolute=True),)),
+    "cloud-even": Row("cloud disk, 2,000 even partitions, {rate} MB/s",
+                      (Line(P99, 50, 50, absolute=True), Line(PAUSE, 50, 50, absolute=True)), is_optional=True),
     "session": Row("1 busy partition of 2,000 against 16", (Line(CPU_RATIO, 2, 2, absolute=True),)),
     **{codec: Row(f"{codec}, 16 KB x16", (Line(THROUGHPUT, 2, 2),)) for codec in ("lz4", "zstd")},
     "behind-load": Row("1 GB behind a load of {rate} MB/s", (Line(THROUGHPUT, 0.9, 0.9),)),
