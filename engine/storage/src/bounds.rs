@@ -32,11 +32,13 @@ pub const REPLICA_CHECKPOINT_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// Logs that one checkpoint writes and syncs at the same time.
 pub const CHECKPOINT_SYNCS_MAX: usize = 16;
 
-/// A deferred flush waits for about this many steps of this length. The short step applies while the tails' memory is used up.
+/// A deferred flush waits for about this many steps of this length. The short step applies once the tail cache's slack is used up.
 pub const DEFERRED_FLUSH_STEPS: usize = 200;
 pub const DEFERRED_FLUSH_STEP: Duration = Duration::from_millis(20);
 pub const DEFERRED_FLUSH_URGENT_STEP: Duration = Duration::from_millis(1);
 
+/// The flushes per second with which all shards begin to make room in their tail caches: a third of a small cloud volume's writes.
+pub const EVICTION_FLUSHES_PER_S: f64 = 1000.0;
 /// The cached journal is written back only while all shards together commit at most this much per second. That is under a third of
 /// a small cloud volume's bandwidth.
 pub const JOURNAL_WRITE_BACK_BYTES_PER_S: u64 = 36_000_000;

@@ -3,7 +3,8 @@
 //! A disk allows a limited number of writes per second, and commits wait behind any burst that exceeds it. With a few logs,
 //! each full chunk is flushed at once, and each checkpoint syncs them all. With many (`TailCache::many_logs`):
 //!
-//! - Small full chunks wait for a few seconds, or until their memory is needed, and one write takes all of a log's.
+//! - Small full chunks wait for a few seconds, or until their memory is needed, and one write takes all of a log's. The cache may
+//!   exceed its budget for a while, so that the flushes which make room are spread too.
 //! - A *sweep* syncs the logs with `durability=disk` in turn, a few at a time. Checkpoints only record how far it has come, and
 //!   the journal grows to hold the records of a round.
 //!
@@ -22,8 +23,28 @@ use thalweg_engine_log::volume::Volume;
 use super::Storage;
 use crate::bounds::{
     CHECKPOINT_SYNCS_MAX, DEFERRED_FLUSH_STEP, DEFERRED_FLUSH_STEPS, DEFERRED_FLUSH_URGENT_STEP,
-    SWEEP_CHECKPOINTS, SWEEP_DURATION_MAX, SWEEP_JOURNAL_SHARE, SWEEP_POLL_INTERVAL, SWEPT_LOGS_PER_S,
+    EVICTION_FLUSHES_PER_S, SWEEP_CHECKPOINTS, SWEEP_DURATION_MAX, SWEEP_JOURNAL_SHARE, SWEEP_POLL_INTERVAL,
+    SWEPT_LOGS_PER_S,
 };
+
+/// One step of the flushes that make room in the tail cache.
+struct EvictionStep {
+    pause: Duration,
+    logs: usize,
+}
+
+impl EvictionStep {
+    /// Logs that fill evenly all need a new chunk at the same moment. The cache then exceeds its budget for a while, and the flushes
+    /// speed up with its `pressure`, so that they use up the disk's IOPS only if the load requires that.
+    fn at(pressure: f64, shards: u16) -> EvictionStep {
+        if pressure >= 1.0 {
+            return EvictionStep { pause: DEFERRED_FLUSH_URGENT_STEP, logs: usize::MAX };
+        }
+        let logs = CHECKPOINT_SYNCS_MAX;
+        let seconds = logs as f64 * f64::from(shards) / EVICTION_FLUSHES_PER_S * (1.0 - pressure * pressure);
+        EvictionStep { pause: Duration::from_secs_f64(seconds).max(DEFERRED_FLUSH_URGENT_STEP), logs }
+    }
+}
 
 impl Storage {
     pub(super) fn start_spread_writers(self: &Rc<Self>, volume: &Rc<Volume>) {
@@ -35,16 +56,17 @@ impl Storage {
     async fn flush_deferred(self: Rc<Self>, volume: Rc<Volume>) {
         while !volume.checkpoints.closed.get() {
             volume.deferred.wait().await;
-            let mut logs = if self.tails.reclaim(&volume.tails) && !volume.tails.next_to_evict().is_empty() {
-                self.io.sleep(DEFERRED_FLUSH_URGENT_STEP).await;
-                volume.tails.next_to_evict()
+            let is_due = |log: &Rc<Log>| log.state().has_unwritten_chunk() && !log.is_failing();
+            let logs = if self.tails.reclaim(&volume.tails) && !volume.tails.next_to_evict().is_empty() {
+                let step = EvictionStep::at(self.tails.pressure(), self.shards);
+                self.io.sleep(step.pause).await;
+                volume.tails.next_to_evict().into_iter().filter(is_due).take(step.logs).collect()
             } else {
                 self.io.sleep(DEFERRED_FLUSH_STEP).await;
                 let due = volume.deferred.take_part::<Log>(DEFERRED_FLUSH_STEPS);
                 due.iter().for_each(|log| log.end_deferral());
-                due
+                due.into_iter().filter(is_due).collect()
             };
-            logs.retain(|log| log.state().has_unwritten_chunk() && !log.is_failing());
             self.write_committed(logs).await;
         }
     }
@@ -161,5 +183,25 @@ impl Storage {
             volume.checkpoints.has_synced_logs.set(true);
         }
         failed.is_empty() && volume.failure().is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn flushes_per_s(pressure: f64, shards: u16) -> f64 {
+        let step = EvictionStep::at(pressure, shards);
+        step.logs as f64 * f64::from(shards) / step.pause.as_secs_f64()
+    }
+
+    #[test]
+    fn making_room_leaves_most_of_a_cloud_volume_to_commits_until_the_slack_is_used_up() {
+        for shards in [1, 2, 64] {
+            assert!((900.0..1_500.0).contains(&flushes_per_s(0.0, shards)));
+            assert!(flushes_per_s(0.5, shards) < 1_500.0);
+            assert!(flushes_per_s(0.95, shards) > 3_000.0);
+            assert_eq!(EvictionStep::at(1.0, shards).pause, DEFERRED_FLUSH_URGENT_STEP);
+        }
     }
 }

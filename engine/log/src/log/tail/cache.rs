@@ -152,6 +152,13 @@ impl TailCache {
         self.bytes.get() > self.bytes_max
     }
 
+    /// How much of the slack above the budget is used, from 0 to 1. The slack absorbs the chunks that many logs open at the same
+    /// moment. It ends well before backpressure begins.
+    pub fn pressure(&self) -> f64 {
+        let slack = self.bytes_max.min(self.full_bytes - self.bytes_max) / 2;
+        (self.bytes.get().saturating_sub(self.bytes_max) as f64 / slack.max(1) as f64).min(1.0)
+    }
+
     /// Whether the usage is so high that backpressure applies.
     pub(crate) fn is_full(&self) -> bool {
         self.bytes.get() > self.full_bytes
