@@ -129,25 +129,37 @@ fn restart(mut world: SimWorld, options: &Options, prng: &mut Prng, check: impl 
 
 #[test]
 fn a_crash_keeps_acknowledged_operations_and_splits_none() {
-    seeds::run("embedded::tests::crash::a_crash_keeps_acknowledged_operations_and_splits_none", 60, |seed| {
-        let prng = &mut Prng::new(seed);
-        let options = Options::default()
-            .segment_bytes(prng.pick(&[4096, 30_000, 1 << 20]))
-            .retention_check_interval(Duration::from_millis(prng.pick(&[20, 5_000])));
-        let options = if prng.chance(0.15) { options.buffer_bytes(1) } else { options };
-        let mut machine = Machine::start(&SimWorld::new(SimOptions::varied(seed)), options.clone());
-        let (mut model, mut logs) = (Model::default(), NAMES.map(|name| machine.log(name)));
-        for _ in 0..4 {
-            let mut observers = Vec::new();
-            let burst = run_until_crash(&machine, &logs, &mut model, &mut observers, prng);
-            machine = restart(machine.runner.world().clone(), &options, prng, |world| {
-                explain(&model, &burst, &read_directory(world, "/data").unwrap());
-                observers.last().inspect(|observer| observer.check_backup(world));
-            });
-            logs = NAMES.map(|name| machine.log(name));
-            model = explain(&model, &burst, &read(&machine, &logs));
-        }
-    });
+    seeds::run(
+        "embedded::tests::crash::a_crash_keeps_acknowledged_operations_and_splits_none",
+        60,
+        crash_repeatedly,
+    );
+}
+
+/// With this seed, a search by time opens a segment that has just been deleted.
+#[test]
+fn a_search_by_time_survives_the_deletion_of_a_segment() {
+    crash_repeatedly(176);
+}
+
+fn crash_repeatedly(seed: u64) {
+    let prng = &mut Prng::new(seed);
+    let options = Options::default()
+        .segment_bytes(prng.pick(&[4096, 30_000, 1 << 20]))
+        .retention_check_interval(Duration::from_millis(prng.pick(&[20, 5_000])));
+    let options = if prng.chance(0.15) { options.buffer_bytes(1) } else { options };
+    let mut machine = Machine::start(&SimWorld::new(SimOptions::varied(seed)), options.clone());
+    let (mut model, mut logs) = (Model::default(), NAMES.map(|name| machine.log(name)));
+    for _ in 0..4 {
+        let mut observers = Vec::new();
+        let burst = run_until_crash(&machine, &logs, &mut model, &mut observers, prng);
+        machine = restart(machine.runner.world().clone(), &options, prng, |world| {
+            explain(&model, &burst, &read_directory(world, "/data").unwrap());
+            observers.last().inspect(|observer| observer.check_backup(world));
+        });
+        logs = NAMES.map(|name| machine.log(name));
+        model = explain(&model, &burst, &read(&machine, &logs));
+    }
 }
 
 #[test]

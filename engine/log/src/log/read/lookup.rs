@@ -17,7 +17,7 @@ use thalweg_protocol::batch::{BatchView, Codec, Records, TimestampType};
 use super::slice::joined;
 use crate::bounds::LOOKUP_RECORDS_PER_TURN;
 use crate::log::index::search::{later, max_timestamp, time_hints};
-use crate::log::{Isolation, Log, LogState, ReadRequest};
+use crate::log::{Isolation, Log, LogState, ReadRequest, Segment};
 
 /// The result of a timestamp lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,9 +40,17 @@ impl<'l> TimestampLookup<'l> {
 
     /// The first record at or after the timestamp, or without one, the record with the greatest.
     pub async fn find(&self, timestamp_ms: Option<i64>) -> Result<Option<TimestampedOffset>, ReadError> {
-        match timestamp_ms {
-            Some(timestamp_ms) => self.first_from(timestamp_ms).await,
-            None => self.greatest().await,
+        let first_segment = || self.log.state().segments.first().map(Segment::base);
+        loop {
+            let first = first_segment();
+            let found = match timestamp_ms {
+                Some(timestamp_ms) => self.first_from(timestamp_ms).await,
+                None => self.greatest().await,
+            };
+            // The search may have opened a segment that was deleted meanwhile.
+            if !matches!(found, Err(ReadError::Io(_))) || first_segment() == first {
+                return found;
+            }
         }
     }
 
