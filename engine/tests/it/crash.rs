@@ -275,6 +275,28 @@ fn recovery_syncs_the_journal_before_it_writes_to_segments() {
     assert!(replays >= 5, "only {replays} power losses interrupted a replay");
 }
 
+/// The second start reused a file that the killed one had not synced, and recorded it as expected. After a power loss the file was
+/// empty, and the third start refused the log directory.
+#[test]
+fn a_journal_file_that_a_killed_start_created_is_synced_before_its_reuse() {
+    let mut unsynced = 0;
+    for syncs in 1..12 {
+        let mut life = CrashRun::new(SimOptions::new(syncs));
+        life.dirs = 1;
+        life.world.crash_at(CrashPoint::SyncIssued(syncs));
+        drop(life.start_and_check(1));
+        life.world = life.world.process_kill();
+        let is_durable = |world: &SimWorld| {
+            let durable = world.dump_image();
+            files(world, "thalweg-journal").iter().all(|(path, bytes)| durable.get(path) == Some(bytes))
+        };
+        unsynced += u32::from(!is_durable(&life.world));
+        let _server = life.start_and_check(1).unwrap();
+        assert!(is_durable(&life.world), "killed at sync {syncs}");
+    }
+    assert!(unsynced > 0, "no kill left an unsynced journal file");
+}
+
 /// A held file could carry such a commit into another log directory.
 #[test]
 fn recovery_syncs_the_journal_before_it_writes_a_held_file() {

@@ -72,6 +72,10 @@ impl Settled {
             self.dir.past.last_use.journal_files.iter().filter(|file| !self.torn_journals.contains(file));
         // Keep the files that one of the new shards can reuse.
         let (kept, dropped): (Vec<JournalFileId>, _) = files.partition(|file| file.shard.0 < shards);
+        if !dropped.is_empty() {
+            // Their markers must not outlast them: without a valid checkpoint, a marker of any generation counts.
+            sync(&self.dir.io, &self.dir.path).await?;
+        }
         for file in dropped {
             unlink(&self.dir.io, &self.dir.path.join(file.file_name())).await?;
         }

@@ -119,6 +119,8 @@ impl Space {
         if file::decode_header(&page) != Some(self.settings.journal) || bytes <= FIRST_COMMIT {
             return Ok(false);
         }
+        // A killed process may have created the file without syncing it. A power loss would then take its header or its length.
+        file.sync().await.context("sync", &*path)?;
         self.expectations.add(id).await;
         self.next_number.set(self.next_number.get().max(id.number + 1));
         self.files.borrow_mut().push(JournalFile { id, file, path, bytes, last_sequence: Sequence::NONE });
