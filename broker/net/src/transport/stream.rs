@@ -2,9 +2,9 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::io::{self, Write};
+use std::io::{self, IoSlice, Write};
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use rustls::Connection;
 use thalweg_engine_core::reactor::Socket;
 use thalweg_engine_core::reactor::sync::Semaphore;
@@ -153,21 +153,38 @@ impl Unsent {
 fn encrypt(session: &mut Connection, data: &mut VecDeque<Bytes>) -> io::Result<(Vec<Bytes>, Unsent)> {
     let (mut records, mut unsent) = (Vec::new(), Unsent::default());
     while unsent.plain_bytes < TLS_SEND_BYTES && !data.is_empty() {
-        let mut room = TLS_SEND_BUFFER_BYTES;
-        while let Some(piece) = data.front_mut().filter(|_| room > 0) {
-            let some = piece.split_to(piece.len().min(room));
-            session.writer().write_all(&some)?;
-            room -= some.len();
-            if piece.is_empty() {
-                data.pop_front();
-            }
-        }
+        unsent.plain_bytes += write_front(session, data)?;
         let buffer = pending(session);
-        unsent.plain_bytes += TLS_SEND_BUFFER_BYTES - room;
         unsent.encrypted_bytes += buffer.len();
         records.extend((!buffer.is_empty()).then_some(buffer));
     }
     Ok((records, unsent))
+}
+
+/// Encrypts up to [`TLS_SEND_BUFFER_BYTES`] from the front of `data`, and returns their number. It takes one vectored write, because each
+/// write ends a TLS record, and a response for many partitions has many small pieces.
+fn write_front(session: &mut Connection, data: &mut VecDeque<Bytes>) -> io::Result<usize> {
+    let (mut parts, mut room) = (Vec::new(), TLS_SEND_BUFFER_BYTES);
+    for piece in &*data {
+        let some = &piece[..piece.len().min(room)];
+        parts.push(IoSlice::new(some));
+        room -= some.len();
+        if room == 0 {
+            break;
+        }
+    }
+    let written = session.writer().write_vectored(&parts)?;
+    if written == 0 && room < TLS_SEND_BUFFER_BYTES {
+        return Err(io::ErrorKind::WriteZero.into());
+    }
+    let mut left = written;
+    while let Some(piece) = data.pop_front_if(|piece| piece.len() <= left) {
+        left -= piece.len();
+    }
+    if let Some(piece) = data.front_mut() {
+        piece.advance(left);
+    }
+    Ok(written)
 }
 
 /// Decrypts `raw` and returns whether it ended with `close_notify`.
@@ -254,5 +271,16 @@ mod tests {
         assert_eq!(&first[..], b"abcd");
         plain.drain_into(&mut second, 9);
         assert_eq!(&second[..], b"ef");
+    }
+
+    #[test]
+    fn small_pieces_share_their_records() {
+        let (mut client, mut server) = connected();
+        let pieces = Vec::from_iter((0..100).map(|index| Bytes::from(vec![index; 100])));
+        let (records, unsent) = encrypt(&mut server, &mut VecDeque::from(pieces.clone())).unwrap();
+        assert!(unsent.encrypted_bytes - unsent.plain_bytes < 32, "more than one record");
+        let mut received = Vec::new();
+        feed(&mut client, &records.concat(), |some| received.extend_from_slice(some)).unwrap();
+        assert!(received == pieces.concat());
     }
 }
