@@ -62,6 +62,9 @@ pub(crate) const STALE_PROPOSAL_BACKOFF: Duration = Duration::from_secs(1);
 /// (`offsets.commit.timeout.ms`).
 pub(crate) const INTERNAL_APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long a request with `acks=all` waits for its partitions one after the other, before it waits for the rest concurrently.
+pub(crate) const WAITS_IN_TURN_MAX: Duration = Duration::from_millis(100);
+
 /// How often a cluster member checks its log directories and its offline replicas.
 pub(crate) const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -14,7 +14,7 @@ use thalweg_engine_core::log::Isolation;
 use thalweg_runtime::{by_shard, detached_call_on, first_of, join_in_batches, join_independent};
 
 use super::ReplicaManager;
-use crate::bounds::{DISK_CHECK_INTERVAL, INTERNAL_APPEND_TIMEOUT};
+use crate::bounds::{DISK_CHECK_INTERVAL, INTERNAL_APPEND_TIMEOUT, WAITS_IN_TURN_MAX};
 use crate::replica::{Replica, Role};
 
 /// One partition's wait for its followers.
@@ -110,15 +110,24 @@ impl ReplicaManager {
         awaited: Vec<ReplicationWait>,
         deadline: Monotonic,
     ) -> Vec<Result<(), ResponseError>> {
-        let replicas = &*self;
-        let mut outcomes = vec![Err(ResponseError::RequestTimedOut); awaited.len()];
-        let waits = awaited.into_iter().zip(&mut outcomes).map(|(one, outcome)| async move {
-            *outcome = match replicas.table.get(one.partition) {
-                Some(replica) => replicas.wait(&replica, one).await,
-                None => Err(ResponseError::NotLeaderOrFollower),
-            };
-        });
-        // One timer serves all partitions of the request.
+        let wait = async |one: &ReplicationWait| match self.table.get(one.partition) {
+            Some(replica) => self.wait(&replica, *one).await,
+            None => Err(ResponseError::NotLeaderOrFollower),
+        };
+        // The same fetches replicate all partitions of a request, so most waits are over when the first one ends.
+        let mut outcomes = Vec::with_capacity(awaited.len());
+        let in_turn = async {
+            for one in &awaited {
+                outcomes.push(wait(one).await);
+            }
+        };
+        first_of(in_turn, self.io.sleep_until(deadline.min(self.io.cached_now().after(WAITS_IN_TURN_MAX))))
+            .await;
+        // Behind a slow partition, the others get their outcomes now, before a change of leadership can fail them.
+        let done = outcomes.len();
+        outcomes.resize(awaited.len(), Err(ResponseError::RequestTimedOut));
+        let rest = awaited.iter().zip(&mut outcomes).skip(done);
+        let waits = rest.map(|(one, outcome)| async { *outcome = wait(one).await });
         first_of(async { drop(join_in_batches(waits, usize::MAX).await) }, self.io.sleep_until(deadline))
             .await;
         outcomes
