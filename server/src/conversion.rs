@@ -171,7 +171,7 @@ async fn append_messages(
     };
     let timestamp_type = view.timestamp_type();
     let body = unpacked.as_deref().unwrap_or(view.body());
-    let (mut records, mut position) = (Records::new(body, view.count()), 0);
+    let (mut records, mut position) = (Records::without_headers(body, view.count()), 0);
     while let Some(record) = records.next() {
         let record = record.map_err(|error| error.to_string())?;
         let offset = view.base_offset() + i64::from(record.offset_delta);

@@ -149,6 +149,12 @@ pub const CONCURRENT_REMOVALS_MAX: usize = 32;
 pub const MANY_LOGS: usize = 128;
 pub const MANY_LOGS_MIN: usize = 32;
 
+/// Among many busy logs, all shards together roll one segment in this interval, unless a roll is urgent. It is urgent at `segment.bytes`,
+/// and this long after `segment.ms`. A segment may roll early once less than its size divided by the share is left.
+pub(crate) const SPREAD_ROLL_INTERVAL: Duration = Duration::from_millis(40);
+pub(crate) const ROLL_DELAY_MS_MAX: u64 = 300_000;
+pub(crate) const EARLY_ROLL_SHARE: u64 = 64;
+
 /// Among many busy logs, a flush of fewer bytes is deferred, and adjacent chunks are copied into one write of up to the second size.
 pub const DEFERRED_FLUSH_BYTES_MAX: u64 = 128 << 10;
 pub const MERGED_WRITE_BYTES_MAX: usize = SEGMENT_WRITE_BYTES;
@@ -287,6 +293,7 @@ pub const SMALL_BODY_BYTES_MAX: usize = 1 << 20;
 
 /// The fixed cost of a record, in the unit of `DECODE_TURN_WORK`.
 pub const DECODE_RECORD_WORK: usize = 16;
+pub(crate) const DECODE_HEADER_WORK: usize = 4;
 
 /// Records that a lookup inspects before it yields to the shard's other tasks.
 pub const LOOKUP_RECORDS_PER_TURN: usize = 4096;

@@ -263,3 +263,29 @@ fn large_batches_yield_and_delay_no_small_one() {
         assert!(turns.get() > 48, "96 MiB were decompressed in {} turns", turns.get());
     });
 }
+
+/// A batch of one record with this many empty headers.
+fn with_headers(count: usize) -> Vec<u8> {
+    let (mut fields, mut body) = (vec![0, 0, 0, 1, 1], Vec::new());
+    varint::put_zigzag(&mut fields, count as i32);
+    fields.resize(fields.len() + 2 * count, 0);
+    varint::put_zigzag(&mut body, fields.len() as i32);
+    sealed(&BatchBuilder::new().record(NOW_MS, None, None).build(), Codec::None, &[body, fields].concat())
+}
+
+/// An uncompressed batch was charged for a 64th of its size, so a turn could scan 16 million headers.
+#[test]
+fn millions_of_headers_are_scanned_in_several_turns() {
+    for (batches, headers) in [(1, 4_000_000), (10, 400_000)] {
+        with_logs(LogOptions { message_bytes_max: 10 << 20, ..LogOptions::default() }, async move |logs| {
+            let (batch, turns) = (with_headers(headers), count_turns(&logs[0]));
+            let mut options = AppendOptions::DEFAULT;
+            options.validation = Validation::Always;
+            for _ in 0..batches {
+                let begun = logs[0].begin_append(Origin::Producer(None), batch.clone().into(), &options);
+                drop(begun.await.unwrap());
+            }
+            assert!(turns.get() >= 10, "{batches} batches took {} turns", turns.get());
+        });
+    }
+}

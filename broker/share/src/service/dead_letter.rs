@@ -10,6 +10,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use thalweg_engine_core::error::ReadError;
 use thalweg_engine_core::log::{ReadRequest, decompress, first_batch};
+use thalweg_engine_core::record::sliced::SlicedBuffer;
 use thalweg_protocol::batch::{
     BATCH_LENGTH_AT, BatchBuilder, BatchView, HEADER_BYTES, Header, LOG_OVERHEAD_BYTES, Records,
 };
@@ -168,15 +169,22 @@ impl SharePartitions {
             Vec::new()
         });
         let mut bytes = 0;
-        for record in Records::new(&body, batch.count()).map_while(Result::ok) {
+        for record in Records::without_headers(&body, batch.count()).map_while(Result::ok) {
             let offset = batch.base_offset() + i64::from(record.offset_delta);
             let letter = letters.get(letters.partition_point(|one| one.span.last < offset));
             if letter.is_some_and(|one| one.span.first <= offset) {
                 bytes += record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len);
-                contents.insert(offset, (record.key.map(<[u8]>::to_vec), record.value.map(<[u8]>::to_vec)));
+                contents.insert(offset, (self.copy(record.key).await, self.copy(record.value).await));
             }
         }
         bytes
+    }
+
+    /// Copies a key or value in slices, because it may have decompressed to many megabytes.
+    async fn copy(&self, bytes: Option<&[u8]>) -> Option<Vec<u8>> {
+        let mut copy = SlicedBuffer::new(Some(&self.io));
+        copy.extend(&[bytes?]).await;
+        Some(copy.into_vec())
     }
 }
 

@@ -136,7 +136,7 @@ impl RemoteReader {
             codec => Some(decompress(&self.io, codec, batch.body()).await?),
         };
         for (index, record) in
-            Records::new(unpacked.as_deref().unwrap_or(batch.body()), batch.count()).enumerate()
+            Records::without_headers(unpacked.as_deref().unwrap_or(batch.body()), batch.count()).enumerate()
         {
             let record = record.map_err(|error| error.to_string())?;
             let record_ms = batch.base_timestamp().saturating_add(record.timestamp_delta);

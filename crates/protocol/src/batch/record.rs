@@ -72,12 +72,19 @@ pub struct Records<'a> {
     count: i32,
     found: i32,
     ended: bool,
+    reads_headers: bool,
 }
 
 impl<'a> Records<'a> {
     /// Iterates over the records of the uncompressed `body`. `count` is the record count from the batch header.
     pub fn new(body: &'a [u8], count: i32) -> Records<'a> {
-        Records { body, position: 0, count, found: 0, ended: false }
+        Records { body, position: 0, count, found: 0, ended: false, reads_headers: true }
+    }
+
+    /// As [`new`](Self::new), but skips the headers unchecked, so that a record with millions of them takes no longer than another.
+    /// Each record seems to have none.
+    pub fn without_headers(body: &'a [u8], count: i32) -> Records<'a> {
+        Records { reads_headers: false, ..Records::new(body, count) }
     }
 
     /// The byte position in the body after the last record that was returned.
@@ -95,7 +102,8 @@ impl<'a> Records<'a> {
             return Ok(None);
         }
         let mut outer = Fields { rest, position: self.position };
-        let record = outer.record()?;
+        let length = outer.varint()?;
+        let record = decode_fields(outer.take(length)?, self.position, self.reads_headers)?;
         self.position = self.body.len() - outer.rest.len();
         self.found += 1;
         Ok(Some(record))
@@ -139,7 +147,11 @@ impl<'a> Iterator for Headers<'a> {
 
 /// Decodes what follows the length of the record at `position`.
 #[inline]
-pub(super) fn decode_fields(bytes: &[u8], position: usize) -> Result<Record<'_>, RecordError> {
+pub(super) fn decode_fields(
+    bytes: &[u8],
+    position: usize,
+    reads_headers: bool,
+) -> Result<Record<'_>, RecordError> {
     let mut fields = Fields { rest: bytes, position };
     let record = Record {
         attributes: fields.take(1)?[0] as i8,
@@ -147,7 +159,11 @@ pub(super) fn decode_fields(bytes: &[u8], position: usize) -> Result<Record<'_>,
         offset_delta: fields.varint()?,
         key: fields.nullable()?,
         value: fields.nullable()?,
-        headers: fields.headers()?,
+        headers: if reads_headers {
+            fields.headers()?
+        } else {
+            Headers { rest: std::mem::take(&mut fields.rest), left: 0 }
+        },
     };
     match fields.rest.len() {
         0 => Ok(record),
@@ -196,11 +212,6 @@ struct Fields<'a> {
 }
 
 impl<'a> Fields<'a> {
-    fn record(&mut self) -> Result<Record<'a>, RecordError> {
-        let length = self.varint()?;
-        decode_fields(self.take(length)?, self.position)
-    }
-
     /// Iterates over the headers once to validate them. Their count is never trusted beyond the remaining bytes.
     #[inline]
     fn headers(&mut self) -> Result<Headers<'a>, RecordError> {
@@ -290,5 +301,16 @@ mod tests {
         assert_eq!(first(&headers).unwrap_err(), RecordError::Length { position: 0, length: 4 });
         let negative = [&[1][..], &FIELDS].concat();
         assert_eq!(first(&negative).unwrap_err(), RecordError::Length { position: 0, length: -1 });
+    }
+
+    #[test]
+    fn skipped_headers_are_not_read() {
+        // A null key, the value "v", and two headers whose bytes are malformed.
+        let body = [22, 0, 0, 0, 1, 2, b'v', 4, 0xff, 0xff, 0xff, 0xff];
+        assert!(Records::new(&body, 1).next().unwrap().is_err());
+        let mut records = Records::without_headers(&body, 1);
+        let record = records.next().unwrap().unwrap();
+        assert_eq!((record.value, record.headers.count()), (Some(&b"v"[..]), 0));
+        assert!(records.next().is_none());
     }
 }

@@ -17,6 +17,8 @@ pub struct RecordOutline {
     pub timestamp_delta: i64,
     pub offset_delta: i32,
     pub has_key: bool,
+    /// The number of its headers, with which the work of a scan grows.
+    pub headers: usize,
 }
 
 /// The state of a scan between two pieces. It must not be used after an error.
@@ -81,11 +83,18 @@ impl RecordScanner {
             && let Ok(bytes) = usize::try_from(length)
             && let Some((fields, rest)) = piece[used..].split_at_checked(bytes)
         {
-            let record = decode_fields(fields, position)?;
+            let record = decode_fields(fields, position, true)?;
             *piece = rest;
             let (timestamp_delta, offset_delta) = (record.timestamp_delta, record.offset_delta);
-            let has_key = record.key.is_some();
-            return Ok(Some(RecordOutline { index: 0, bytes, timestamp_delta, offset_delta, has_key }));
+            let (has_key, headers) = (record.key.is_some(), record.headers.len());
+            return Ok(Some(RecordOutline {
+                index: 0,
+                bytes,
+                timestamp_delta,
+                offset_delta,
+                has_key,
+                headers,
+            }));
         }
         let outline = self.split.get_or_insert_with(|| SplitRecord::at(position)).advance(piece)?;
         if outline.is_some() {
@@ -199,7 +208,7 @@ impl SplitRecord {
             }
             Field::ValueLength => (nullable_length?, Field::HeaderCount),
             Field::HeaderCount => {
-                self.headers_left = length?;
+                (self.outline.headers, self.headers_left) = (length?, length?);
                 (0, Field::HeaderKeyLength)
             }
             Field::HeaderKeyLength => (length?, Field::HeaderValueLength),

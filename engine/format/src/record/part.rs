@@ -6,11 +6,11 @@ use thalweg_engine_io::reactor::Io;
 use thalweg_protocol::batch::{
     ATTRIBUTES_AT, BASE_OFFSET_AT, BASE_SEQUENCE_AT, BASE_TIMESTAMP_AT, BatchView, COUNT_AT, Codec,
     LAST_OFFSET_DELTA_AT, NO_TIMESTAMP, PRODUCER_EPOCH_AT, PRODUCER_ID_AT, Records, TimestampType,
-    renumber_record,
+    renumber_record_start,
 };
 
 use super::reseal::new_header;
-use super::sliced::Pace;
+use super::sliced::SlicedBuffer;
 use super::{compress, decompress, first_batch};
 
 /// The batch that covers exactly `offsets`, with those records of the first batch in `stored` that have one of them. There may be
@@ -60,24 +60,24 @@ async fn select(
     offsets: &Range<i64>,
 ) -> Result<Selected, String> {
     let mut selected = Selected { body: Vec::new(), count: 0, max_timestamp: NO_TIMESTAMP };
-    let (mut rest, mut pace) = (body, Pace::new(Some(io)));
-    for record in Records::new(body, view.count()) {
+    let (mut rest, mut kept, mut start) = (body, SlicedBuffer::new(Some(io)), Vec::new());
+    for record in Records::without_headers(body, view.count()) {
         let record = record.map_err(|error| error.to_string())?;
         let offset = view.base_offset() + i64::from(record.offset_delta);
-        let (offset_delta, before) = ((offset - offsets.start) as i32, selected.body.len());
-        let bytes =
-            renumber_record(rest, offset_delta, &mut selected.body).map_err(|error| error.to_string())?;
+        start.clear();
+        let (unchanged, bytes) = renumber_record_start(rest, (offset - offsets.start) as i32, &mut start)
+            .map_err(|error| error.to_string())?;
         rest = &rest[bytes..];
-        pace.spend(bytes).await;
         if !offsets.contains(&offset) {
-            selected.body.truncate(before);
+            kept.pace().spend(bytes).await;
             continue;
         }
+        kept.extend(&[&start, unchanged]).await;
         selected.count += 1;
         selected.max_timestamp = selected.max_timestamp.max(match view.timestamp_type() {
             TimestampType::CreateTime => view.base_timestamp().wrapping_add(record.timestamp_delta),
             TimestampType::LogAppendTime => view.max_timestamp(),
         });
     }
-    Ok(selected)
+    Ok(Selected { body: kept.into_vec(), ..selected })
 }

@@ -30,6 +30,11 @@ impl DecodeGate {
         total <= DECODE_TURN_WORK
     }
 
+    /// Counts `work` that is done already.
+    pub(crate) fn add(&self, work: usize) {
+        self.work.set(self.work.get() + work);
+    }
+
     /// Counts `work`, and yields if it ends the turn. Those who wait for the caller's permit wait for that too.
     pub(crate) async fn spend(&self, io: &Io, work: usize) {
         if !self.try_spend(work) {

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use thalweg_engine_format::bounds::DECOMPRESSED_BYTES_MAX;
 use thalweg_engine_format::record::BatchHeaderBytes;
-use thalweg_engine_format::record::sliced::SlicedBuffer;
+use thalweg_engine_format::record::sliced::{Pace, SlicedBuffer};
 use thalweg_engine_io::reactor::Io;
 use thalweg_engine_log::bounds::DECODE_RECORD_WORK;
 use thalweg_protocol::batch::{
@@ -65,7 +65,7 @@ impl<'a> RecordFilter<'a> {
         RecordFilter {
             view,
             body,
-            records: Records::new(body, view.count()),
+            records: Records::without_headers(body, view.count()),
             kept: Vec::new(),
             kept_count: 0,
             count: 0,
@@ -75,26 +75,31 @@ impl<'a> RecordFilter<'a> {
     }
 
     /// Filters about `bytes_max` bytes of records, and at least one. Returns false when there are no more.
-    pub fn step(&mut self, rules: &Rules<'_>, bytes_max: usize) -> Result<bool, RecordError> {
+    pub async fn step(
+        &mut self,
+        rules: &Rules<'_>,
+        bytes_max: usize,
+        pace: &mut Pace<'_>,
+    ) -> Result<bool, RecordError> {
         let from = self.records.position();
         while self.records.position() - from < bytes_max {
             let start = self.records.position();
             let Some(record) = self.records.next().transpose()? else { return Ok(false) };
             self.count += 1;
-            if self.is_retained(&record, rules) {
+            if self.is_retained(&record, rules, pace).await {
                 self.keep(start..self.records.position(), &record);
             }
         }
         Ok(true)
     }
 
-    fn is_retained(&self, record: &Record<'_>, rules: &Rules<'_>) -> bool {
+    async fn is_retained(&self, record: &Record<'_>, rules: &Rules<'_>, pace: &mut Pace<'_>) -> bool {
         let offset = self.view.base_offset() + i64::from(record.offset_delta);
         if offset > rules.map.latest() {
             return true;
         }
         let Some(key) = record.key else { return false };
-        let is_last = rules.map.get(key).is_none_or(|last| offset >= last);
+        let is_last = rules.map.get(rules.map.hash(key, pace).await).is_none_or(|last| offset >= last);
         let may_go = record.value.is_none() && horizon(&self.view).is_some_and(|at| at <= rules.now_ms);
         is_last && !may_go
     }
@@ -206,18 +211,16 @@ pub(super) fn horizon(view: &BatchView<'_>) -> Option<i64> {
 
 #[cfg(test)]
 mod tests {
-    use std::pin::pin;
-    use std::task::{Context, Poll, Waker};
-
     use thalweg_protocol::batch::{BatchBuilder, HEADER_BYTES, stamp};
 
     use super::*;
+    use crate::clean::at_once;
 
     const NOW: i64 = 1_700_000_000_000;
 
     fn map(entries: &[(&[u8], i64)]) -> OffsetMap {
         let mut map = OffsetMap::new(100, 1 << 16, 0.9, (3, 4));
-        entries.iter().for_each(|(key, offset)| assert!(map.put(key, *offset)));
+        entries.iter().for_each(|(key, offset)| assert!(map.put_key(key, *offset)));
         map
     }
 
@@ -237,10 +240,8 @@ mod tests {
         let view = BatchView::parse(batch).unwrap();
         let rules = Rules { map, now_ms, horizon_ms: now_ms + 1_000 };
         let mut filter = RecordFilter::new(view, view.body());
-        while filter.step(&rules, 1).unwrap() {}
-        let finished = pin!(filter.finish(None, &rules)).poll(&mut Context::from_waker(Waker::noop()));
-        let Poll::Ready(retained) = finished else { panic!("it has no shard to yield to") };
-        retained
+        while at_once(filter.step(&rules, 1, &mut Pace::new(None))).unwrap() {}
+        at_once(filter.finish(None, &rules))
     }
 
     fn sealed(kept: Retained) -> Vec<u8> {

@@ -51,3 +51,12 @@ impl Default for CleanerOptions {
         }
     }
 }
+
+/// The result of a future that has no shard to yield to.
+#[cfg(test)]
+fn at_once<T>(future: impl Future<Output = T>) -> T {
+    use std::task::{Context, Poll, Waker};
+    let polled = std::pin::pin!(future).poll(&mut Context::from_waker(Waker::noop()));
+    let Poll::Ready(output) = polled else { panic!("it has yielded") };
+    output
+}

@@ -4,6 +4,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use thalweg_engine_format::record::sliced::Pace;
 use thalweg_engine_format::record::{compress, compress_batch, is_legacy_format};
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{Corruption, IoFailure, ReadError};
@@ -147,14 +148,14 @@ impl Pass<'_> {
         if view.is_control() || self.transactions.is_aborted(view) {
             return Ok(true);
         }
-        let mut records = Records::new(body, view.count());
-        let mut turned = 0;
+        let mut records = Records::without_headers(body, view.count());
+        let (mut turned, mut pace) = (0, Pace::new(Some(self.log.io())));
         while let Some(record) = records.next() {
             let record = record.map_err(|error| reader.damage(error.to_string()))?;
             let offset = Offset::new(view.base_offset() + i64::from(record.offset_delta));
             if offset >= first_dirty
                 && let Some(key) = record.key
-                && !map.put(key, offset.get())
+                && !map.put(map.hash(key, &mut pace).await, offset.get())
             {
                 return Ok(false);
             }
@@ -298,8 +299,12 @@ impl Pass<'_> {
             return Ok(keeps_sequence.then_some(left));
         }
         let body = reader.unpacked(view).await?;
-        let mut filter = RecordFilter::new(*view, &body);
-        while filter.step(rules, CLEAN_SLICE_BYTES).map_err(|error| reader.damage(error.to_string()))? {
+        let (mut filter, mut pace) = (RecordFilter::new(*view, &body), Pace::new(Some(self.log.io())));
+        while filter
+            .step(rules, CLEAN_SLICE_BYTES, &mut pace)
+            .await
+            .map_err(|error| reader.damage(error.to_string()))?
+        {
             self.turn(CLEAN_SLICE_BYTES).await?;
         }
         let part = match filter.finish(Some(self.log.io()), rules).await {

@@ -23,7 +23,7 @@ use thalweg_engine_io::error::{ProduceError, Rejection};
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_protocol::batch::{BatchView, Codec, RecordError, RecordScanner, renumber_record_start};
 
-use crate::bounds::{DECODE_RECORD_WORK, SMALL_BODY_BYTES_MAX};
+use crate::bounds::{DECODE_HEADER_WORK, DECODE_RECORD_WORK, SMALL_BODY_BYTES_MAX};
 use crate::log::Log;
 
 /// A produced batch with the settings that apply to it.
@@ -142,16 +142,27 @@ impl<'a> Intake<'a> {
     /// Whether the batch is uncompressed, needs no change, and its scan fits into this turn.
     fn is_valid_and_plain(&self) -> bool {
         let (body, count) = (self.view.body(), self.view.count());
-        // Keys and values are skipped, so most bytes cost nothing.
+        // Keys and values are skipped, so most bytes cost nothing. Headers are counted afterwards, so the size must limit them.
         let work = count.unsigned_abs() as usize * DECODE_RECORD_WORK + body.len() / 64;
         if self.codec != Codec::None
             || self.recompression().is_some()
+            || body.len() > SMALL_BODY_BYTES_MAX
             || !self.log.volume().decode_gate.try_spend(work)
         {
             return false;
         }
         let (mut scanner, mut check) = (RecordScanner::new(count), self.record_check());
-        scanner.feed(body, |record| check.record(record)).is_ok()
+        let mut headers = 0;
+        let scanned = scanner.feed(body, |record| {
+            headers += record.headers;
+            check.record(record);
+        });
+        if headers > 0 || scanned.is_err() {
+            // A malformed record may have had a header in every two bytes.
+            let headers = if scanned.is_ok() { headers } else { body.len() / 2 };
+            self.log.volume().decode_gate.add(headers * DECODE_HEADER_WORK);
+        }
+        scanned.is_ok()
             && scanner.finish().is_ok()
             && check
                 .finish()

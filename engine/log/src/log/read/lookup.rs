@@ -150,7 +150,7 @@ async fn find_in_batch(
         codec => Some(decompress(&log.io, codec, view.body()).await.map_err(|what| fault(&what))?),
     };
     let body = unpacked.as_deref().unwrap_or(view.body());
-    for (index, record) in Records::new(body, view.count()).enumerate() {
+    for (index, record) in Records::without_headers(body, view.count()).enumerate() {
         if index % LOOKUP_RECORDS_PER_TURN == LOOKUP_RECORDS_PER_TURN - 1 {
             log.io.yield_now().await;
         }
