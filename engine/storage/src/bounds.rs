@@ -47,6 +47,11 @@ pub const JOURNAL_WRITE_BACK_BYTES_PER_S: u64 = 36_000_000;
 pub const SWEPT_LOGS_PER_S: f64 = 160.0;
 pub const SWEEP_DURATION_MAX: Duration = Duration::from_secs(30);
 
+/// Among many logs with producers, the retention of all shards together changes one log in this interval, unless a pass would then take
+/// longer than the maximum.
+pub(crate) const RETENTION_PAUSE: Duration = Duration::from_millis(40);
+pub(crate) const RETENTION_PASS_MAX: Duration = Duration::from_secs(120);
+
 /// A round of a sweep ends before the journal's size divided by this has been committed. It checks that at this interval.
 pub const SWEEP_JOURNAL_SHARE: u64 = 3;
 pub const SWEEP_POLL_INTERVAL: Duration = Duration::from_millis(20);

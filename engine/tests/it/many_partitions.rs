@@ -1,13 +1,13 @@
 //! Small batches for hundreds of partitions, as keyed producers send them: how often and when the disk is written.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use nix::errno::Errno;
 use thalweg_engine::bounds::SEGMENT_BACKLOG_BYTES;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimWorld};
-use thalweg_engine::log::{AppendOptions, Durability, LogOptions, Origin};
+use thalweg_engine::log::{AppendOptions, Durability, Log, LogOptions, Origin, TimestampType};
 use thalweg_engine::runtime::EngineOptions;
 
 use crate::failing_disks::two_dirs;
@@ -275,4 +275,54 @@ fn large_last_chunks_are_evicted_and_their_logs_continue_within_the_page() {
             keyed.assert_survives_a_power_loss(0);
         }
     }
+}
+
+/// 2,000 partitions that were created together rolled, and later lost their segments, in the same second. Commits waited half a second.
+#[test]
+fn logs_that_come_due_together_roll_and_expire_in_turn() {
+    let by_age = LogOptions {
+        segment_ms: 2_000,
+        timestamp_type: TimestampType::LogAppendTime,
+        segment_bytes: 1 << 30,
+        ..keeping()
+    };
+    let options = EngineOptions {
+        cache_bytes: CACHE_BYTES,
+        retention_check_interval: Duration::from_secs(1),
+        ..engine_options(1)
+    };
+    let mut keyed = Keyed::with(Durability::Disk, options);
+    let set = |keyed: &Keyed, options: LogOptions| {
+        keyed.partitions.iter().for_each(|id| keyed.server.set_options(*id, options.clone()))
+    };
+    let count = |keyed: &Keyed, is_it: fn(&Log) -> bool| {
+        keyed.server.storages[0].logs().iter().filter(|log| is_it(log)).count()
+    };
+    set(&keyed, by_age.clone());
+    keyed.produce(4);
+    let rolled = count(&keyed, |log| log.state().segment_bases().len() > 1);
+    assert!((25..=55).contains(&rolled), "{rolled} logs rolled in 2 s");
+    // A full segment does not wait for its turn.
+    set(&keyed, LogOptions { segment_bytes: 32 << 10, ..by_age.clone() });
+    keyed.produce(1);
+    assert_eq!(count(&keyed, |log| log.state().segment_bases().len() > 1), PARTITIONS);
+    set(&keyed, LogOptions { retention_bytes: Some(1), segment_ms: u64::MAX, ..by_age });
+    keyed.produce(4);
+    let expired = count(&keyed, |log| log.log_start() > 0);
+    assert!((25..=105).contains(&expired), "{expired} logs lost a segment in 4 s");
+    keyed.produce(12);
+    assert_eq!(count(&keyed, |log| log.log_start() > 0), PARTITIONS);
+}
+
+#[test]
+fn logs_that_fill_together_begin_to_roll_before_their_segments_are_full() {
+    let mut keyed = Keyed::start(Durability::Disk, CACHE_BYTES, 1 << 30);
+    keyed
+        .partitions
+        .iter()
+        .for_each(|id| keyed.server.set_options(*id, LogOptions { segment_bytes: 101_000, ..keeping() }));
+    keyed.produce(11);
+    let logs = keyed.server.storages[0].logs();
+    let ends: BTreeSet<_> = logs.iter().map(|log| log.state().segment_bases()[1]).collect();
+    assert!(ends.len() > 1, "all have rolled at {ends:?}");
 }

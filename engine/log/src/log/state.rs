@@ -16,6 +16,7 @@ use super::offsets::LogOffsets;
 use super::producers::LogProducers;
 use super::segment::Segments;
 use super::segment::linked::if_linked;
+use super::segment::state::RollNeed;
 use super::status::Status;
 use super::tail::Tail;
 use super::tier::TieringState;
@@ -156,18 +157,22 @@ impl LogState {
         self.tail.unwritten_bytes()
     }
 
-    /// Whether a batch of `bytes` has to start a new segment.
-    pub(super) fn must_roll(
+    /// How urgently a batch of `bytes` needs a new segment.
+    pub(super) fn roll_need(
         &self,
         bytes: usize,
         last_offset: Offset,
         timestamp_ms: i64,
         now: Monotonic,
-    ) -> bool {
-        let is_due = self.active().must_roll(&self.options, bytes, last_offset.get(), timestamp_ms, now)
-            || self.segments.must_leave_linked_segment();
-        // A truncation shortens the file of the active segment.
-        is_due && !self.history.is_truncating()
+    ) -> RollNeed {
+        if self.history.is_truncating() {
+            // A truncation shortens the file of the active segment.
+            RollNeed::None
+        } else if self.segments.must_leave_linked_segment() {
+            RollNeed::Now
+        } else {
+            self.active().roll_need(&self.options, bytes, last_offset.get(), timestamp_ms, now)
+        }
     }
 
     /// Closes the active segment and starts the next at the end of the log. `random` picks its jitter.

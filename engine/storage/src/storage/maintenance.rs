@@ -86,9 +86,14 @@ impl Storage {
     async fn retain_periodically(self: Rc<Self>, volume: Rc<Volume>) {
         while !self.closing.get() {
             self.io.sleep(self.retention_check_interval).await;
-            for log in self.logs_of(&volume) {
-                apply_retention(&log).await;
-                self.io.yield_in_background().await;
+            let logs = self.logs_of(&volume);
+            for log in logs.iter().take_while(|_| !self.closing.get()) {
+                let active = log.state().active_base();
+                let has_changed = apply_retention(log).await > 0 || log.state().active_base() != active;
+                match self.retention_pause(&volume, logs.len()).filter(|_| has_changed) {
+                    Some(pause) => self.io.sleep(pause).await,
+                    None => self.io.yield_in_background().await,
+                }
             }
         }
     }

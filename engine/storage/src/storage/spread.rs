@@ -7,6 +7,7 @@
 //!   exceed its budget for a while, so that the flushes which make room are spread too.
 //! - A *sweep* syncs the logs with `durability=disk` in turn, a few at a time. Checkpoints only record how far it has come, and
 //!   the journal grows to hold the records of a round.
+//! - Segments roll in turn (`TailCache::admits_roll`), and retention pauses after each log that it changes.
 //!
 //! Only the timing differs: a sweep syncs a log as a checkpoint does, under the same lock. If the journal is nearly full, a
 //! log fails, or a task waits for synced logs, the next checkpoint syncs all of them.
@@ -14,7 +15,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine_journal::bounds::CHECKPOINT_EVERY_MS;
+use thalweg_engine_journal::bounds::{CHECKPOINT_EVERY_MS, DISCARD_URGENT_SHARE};
 use thalweg_engine_journal::journal::Lane;
 use thalweg_engine_log::bounds::CONCURRENT_REMOVALS_MAX;
 use thalweg_engine_log::log::{Goal, Log};
@@ -23,8 +24,8 @@ use thalweg_engine_log::volume::Volume;
 use super::Storage;
 use crate::bounds::{
     CHECKPOINT_SYNCS_MAX, DEFERRED_FLUSH_STEP, DEFERRED_FLUSH_STEPS, DEFERRED_FLUSH_URGENT_STEP,
-    EVICTION_FLUSHES_PER_S, SWEEP_CHECKPOINTS, SWEEP_DURATION_MAX, SWEEP_JOURNAL_SHARE, SWEEP_POLL_INTERVAL,
-    SWEPT_LOGS_PER_S,
+    EVICTION_FLUSHES_PER_S, RETENTION_PASS_MAX, RETENTION_PAUSE, SWEEP_CHECKPOINTS, SWEEP_DURATION_MAX,
+    SWEEP_JOURNAL_SHARE, SWEEP_POLL_INTERVAL, SWEPT_LOGS_PER_S,
 };
 
 /// One step of the flushes that make room in the tail cache.
@@ -79,6 +80,17 @@ impl Storage {
                 log.enqueue();
             }
         }
+    }
+
+    /// The pause after retention has changed one of a volume's `logs`, whose segments may all have expired together. None if no commit
+    /// would wait behind their deletion, or the space is needed.
+    pub(super) fn retention_pause(&self, volume: &Volume, logs: usize) -> Option<Duration> {
+        let is_short =
+            volume.disk_space().space().is_some_and(|(free, total)| free < total / DISCARD_URGENT_SHARE);
+        let is_paced =
+            logs > self.tails.many_logs() && volume.producers().is_active(self.io.cached_now()) && !is_short;
+        is_paced
+            .then(|| (RETENTION_PAUSE * u32::from(self.shards)).min(RETENTION_PASS_MAX.div_f64(logs as f64)))
     }
 
     /// Whether a checkpoint may leave these dirty logs to a sweep. If so, this starts one.

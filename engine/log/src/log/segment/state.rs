@@ -1,11 +1,23 @@
 //! The in-memory state of one segment: its base offset, size and index.
 
+use crate::bounds::{EARLY_ROLL_SHARE, ROLL_DELAY_MS_MAX};
 use thalweg_engine_format::format::index::OffsetIndexView;
 use thalweg_engine_format::format::segment_index::{BatchSpan, IndexBytes, SegmentIndexer};
 use thalweg_engine_format::format::time_index::{TimeIndexView, TimestampOffset};
 use thalweg_engine_format::options::LogOptions;
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::io::Monotonic;
+
+/// How urgently a segment has to be rolled, in ascending order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum RollNeed {
+    None,
+    /// It is nearly full.
+    Soon,
+    /// It has just passed `segment.ms`.
+    Due,
+    Now,
+}
 
 /// The stage of a segment's life, from active to closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -137,14 +149,34 @@ impl Segment {
         timestamp_ms: i64,
         now: Monotonic,
     ) -> bool {
+        self.roll_need(options, total, last_offset, timestamp_ms, now) >= RollNeed::Due
+    }
+
+    /// How urgently such a batch needs a new segment.
+    pub(crate) fn roll_need(
+        &self,
+        options: &LogOptions,
+        total: usize,
+        last_offset: i64,
+        timestamp_ms: i64,
+        now: Monotonic,
+    ) -> RollNeed {
         if self.bytes == 0 {
-            return false;
+            return RollNeed::None;
         }
+        let (bytes, bytes_max) = (self.bytes + total as u64, u64::from(options.segment_bytes));
         let index_full = matches!(&self.index, Index::Memory { indexer, .. } if indexer.is_full());
-        self.bytes + total as u64 > u64::from(options.segment_bytes)
-            || last_offset - self.base_offset > i64::from(i32::MAX)
-            || index_full
-            || self.age_ms(timestamp_ms, now) > self.age_max_ms(options)
+        if bytes > bytes_max || last_offset - self.base_offset > i64::from(i32::MAX) || index_full {
+            return RollNeed::Now;
+        }
+        let age_ms = self.age_ms(timestamp_ms, now);
+        match age_ms.saturating_sub(self.age_max_ms(options)) {
+            0 if bytes > bytes_max - bytes_max / EARLY_ROLL_SHARE => RollNeed::Soon,
+            0 => RollNeed::None,
+            _ if options.compact && age_ms > options.max_compaction_lag_ms => RollNeed::Now,
+            ..=ROLL_DELAY_MS_MAX => RollNeed::Due,
+            _ => RollNeed::Now,
+        }
     }
 
     /// The age at which the segment is rolled. A compacted log rolls in time for `max.compaction.lag.ms`,

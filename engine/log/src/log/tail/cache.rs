@@ -15,15 +15,17 @@ use std::rc::Rc;
 
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::id::PartitionId;
+use thalweg_engine_io::io::Monotonic;
 use thalweg_engine_io::io::PAGE_BYTES;
 use thalweg_engine_io::reactor::sync::{Notified, Notify};
 
 use super::eviction::{drop_idle_chunks, evict_tail, has_large_last_chunk, holds_chunk};
 use crate::bounds::{
     CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, CHUNK_SHARE_MIN, MANY_LOGS, MANY_LOGS_MIN, SCANNED_LOGS_PER_TURN,
-    SEGMENT_BACKLOG_BYTES, SEGMENT_WRITERS, SLOW_CHUNKS_SHARE,
+    SEGMENT_BACKLOG_BYTES, SEGMENT_WRITERS, SLOW_CHUNKS_SHARE, SPREAD_ROLL_INTERVAL,
 };
 use crate::log::Log;
+use crate::log::segment::state::RollNeed;
 use crate::log::tail::eviction::drop_oldest_chunk;
 use crate::volume::{QueuedLog, TailShare};
 
@@ -79,6 +81,8 @@ pub struct TailCache {
     many_logs: Cell<usize>,
     /// The number of shards that use the same disks.
     shards: Cell<u16>,
+    /// Among many logs, the time of the next roll that is not urgent.
+    next_roll: Cell<Monotonic>,
     /// The ids of the logs that hold chunks, or have dropped their last one since the last [`trim`](Self::trim).
     tracked: RefCell<BTreeSet<PartitionId>>,
     /// The log with which the next `trim` begins; None for the first.
@@ -118,6 +122,7 @@ impl TailCache {
             holders,
             many_logs: Cell::new(usize::MAX),
             shards: Cell::new(1),
+            next_roll: Cell::default(),
             tracked,
             trim_from,
         })
@@ -133,6 +138,10 @@ impl TailCache {
         self.shards.set(shards);
     }
 
+    pub(crate) fn shards(&self) -> u16 {
+        self.shards.get()
+    }
+
     /// The number of logs with recent appends on all shards, if the others have as many as this one.
     pub(crate) fn busy_logs(&self) -> u64 {
         self.holders.get() as u64 * u64::from(self.shards.get())
@@ -145,6 +154,22 @@ impl TailCache {
 
     pub(crate) fn has_many_logs(&self) -> bool {
         self.holders.get() > self.many_logs.get()
+    }
+
+    /// Whether a log rolls its segment now. Many logs that began together reach `segment.ms` or `segment.bytes` together, and each roll
+    /// takes about 20 disk writes. So they take turns, a little after that age or before that size.
+    #[inline]
+    pub(crate) fn admits_roll(&self, need: RollNeed, now: Monotonic) -> bool {
+        match need {
+            RollNeed::None => false,
+            RollNeed::Now => true,
+            _ if !self.has_many_logs() => need == RollNeed::Due,
+            _ if now < self.next_roll.get() => false,
+            _ => {
+                self.next_roll.set(now.after(SPREAD_ROLL_INTERVAL * u32::from(self.shards.get())));
+                true
+            }
+        }
     }
 
     /// Whether the usage exceeds the budget.

@@ -21,7 +21,7 @@ pub(crate) fn make_room(
     timestamp_ms: i64,
 ) -> Option<Offset> {
     let now = log.io.cached_now();
-    if state.must_roll(bytes, last_offset, timestamp_ms, now) {
+    if log.tails.admits_roll(state.roll_need(bytes, last_offset, timestamp_ms, now), now) {
         state.roll(log.io.random());
     }
     if state.tail.has_room(state.active().base(), bytes) {
