@@ -155,6 +155,7 @@ fn the_cache_grows_only_for_repeated_reads_of_data_that_fits_in_it() {
         let (server, id) = with_cache(None, cache_bytes);
         let storage = server.storage_of(id);
         let read_all = || {
+            server.runner.world().drop_page_cache();
             let before = storage.cache_hits_and_misses().1;
             assert_eq!(server.read_all(id).unwrap().unwrap().len() as u64, BATCHES);
             // Rounding down excludes the few cached index blocks.
@@ -171,6 +172,18 @@ fn the_cache_grows_only_for_repeated_reads_of_data_that_fits_in_it() {
             "{bytes}, {misses}"
         );
     }
+}
+
+/// A replay with TLS spent two fifths of its CPU time on filling a cache whose contents the page cache had too.
+#[test]
+fn the_cache_keeps_no_copies_of_validated_pages() {
+    let (server, id) = with_cache(None, 4 * BATCHES as usize * BATCH_BYTES);
+    let storage = server.storage_of(id);
+    for _ in 0..4 {
+        assert_eq!(server.read_all(id).unwrap().unwrap().len() as u64, BATCHES);
+    }
+    assert!(storage.cache_bytes() < COLD_CACHE_FIRST_BYTES + COLD_CHUNK_BYTES);
+    assert!(storage.cold_totals().validated_bytes < 2 * BATCHES * BATCH_BYTES as u64);
 }
 
 /// Starts a task that reads from `offset` to the end of the log, and returns the number of bytes read.

@@ -65,6 +65,7 @@ fn run(world: &SimWorld, point: Option<CrashPoint>) -> (Rc<RefCell<Oracle>>, u64
     let moving = keep_moving(io.clone(), Rc::clone(&server.storages[0]), Rc::clone(&moves));
     io.spawn("mover", moving).detach();
     let ended = server.runner.run_for(Duration::from_millis(500));
+    let ended = ended.and_then(|()| server.runner.run_until(Duration::from_secs(2), || moves.get() >= 2));
     assert!(matches!(ended, Ok(()) | Err(RunError::Crashed { .. })));
     (oracle, moves.get(), ended.is_err())
 }

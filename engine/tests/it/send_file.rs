@@ -4,12 +4,12 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine::bounds::{READER_SILENT_AFTER, SPAN_LIFETIME};
+use thalweg_engine::bounds::{COLD_CHUNK_BYTES, READER_SILENT_AFTER, SPAN_LIFETIME};
 use thalweg_engine::canary::Canary;
 use thalweg_engine::error::ReadError;
 use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::ListenOptions;
 use thalweg_engine::io::sim::{Prng, SimClient, SimOptions, SimWorld};
+use thalweg_engine::io::{AlignedBuf, ListenOptions, OpenMode};
 use thalweg_engine::log::{
     ColdTotals, Durability, FileRange, Isolation, Log, LogOptions, LogSlice, ReadRequest,
 };
@@ -223,6 +223,33 @@ fn cached_records_are_validated_again_after_ten_minutes() {
     assert_eq!((totals.validated_bytes, totals.fetched_from_disk_bytes), (bytes, 0));
 }
 
+/// A consumer with TLS gets copies. The last page that is still cached makes the kernel load the evicted ones after it.
+#[test]
+fn damage_that_the_readahead_of_a_copy_loads_is_not_served() {
+    let (rig, position) = (Rig::usual(), 2_000_000);
+    let (intact, io) = (rig.segment(), rig.server.runner.io(0).clone());
+    rig.damage(position);
+    let path = rig.log().directory().join(SEGMENT_NAME);
+    // With its readahead, this caches five chunks.
+    let cache_start = async move {
+        let file = io.open(&path, OpenMode::Buffered).await.unwrap();
+        file.read_at(AlignedBuf::zeroed(COLD_CHUNK_BYTES), COLD_CHUNK_BYTES, 0).await.0.unwrap();
+    };
+    rig.server.run(rig.id, cache_start).unwrap();
+    let (mut received, mut offset) = (Vec::new(), 0);
+    let error = loop {
+        let (log, request) =
+            (rig.log(), ReadRequest { offset, max_bytes: 100_000, at_least_one: true, once: false });
+        match rig.server.run(rig.id, async move { log.read(request).await }).unwrap() {
+            Ok(slice) => (received, offset) = ([received, slice.bytes.concat()].concat(), slice.next_offset),
+            Err(error) => break error,
+        }
+        assert!(received == intact[..received.len()], "the damage is served");
+    };
+    assert!(matches!(error, ReadError::Corrupt(_)) && received.len() > position - 2 * VALUE_BYTES);
+    assert!(rig.totals().validated_bytes < position as u64 / 2, "the cached start was validated");
+}
+
 /// Readahead reloads the corrupt page before a fetch needs it, so the page looks as if it had never been evicted.
 #[test]
 fn damage_on_the_disk_is_not_served_after_the_page_cache_was_dropped() {
@@ -358,6 +385,7 @@ fn the_tests_detect_each_bug_when_its_fix_is_disabled() {
         Canary::EvictedPagesTrusted,
         damage_on_the_disk_is_not_served_after_the_page_cache_was_dropped
     ));
+    assert!(finds(Canary::EvictedPagesTrusted, damage_that_the_readahead_of_a_copy_loads_is_not_served));
     let evicted = a_response_that_is_evicted_and_damaged_while_it_is_sent_ends_before_the_damage;
     assert!(finds(Canary::EvictedRangeNotValidated, evicted));
     assert!(finds(Canary::SentPagesTruncated, || change_while_sending(

@@ -320,6 +320,14 @@ pub trait Driver {
         Err(io::ErrorKind::Unsupported.into())
     }
 
+    /// Fills `target` from a file on this thread. The range must be [cached](Self::is_cached), or this waits for the disk.
+    ///
+    /// # Errors
+    /// As pread(2), and at the end of the file; `Unsupported` if the driver has no such call.
+    fn read_cached(&self, _file: FileId, _offset: u64, _target: &mut [u8]) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// A count that grows whenever a call of this thread starts a read from a disk, also as readahead.
     fn blocks_read(&self) -> u64 {
         0
@@ -349,6 +357,11 @@ pub trait Driver {
 
     /// The total time that this thread has been running or runnable. Zero if that is unknown.
     fn cpu_wanted(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    /// The CPU time of all threads of the process, kernel workers included. Zero if that is unknown.
+    fn process_cpu(&self) -> Duration {
         Duration::ZERO
     }
 

@@ -66,6 +66,14 @@ impl Driver for SimDriver {
         self.world.borrow().is_cached(self.index, file, &range)
     }
 
+    fn read_cached(&self, file: FileId, offset: u64, target: &mut [u8]) -> io::Result<()> {
+        self.world.borrow_mut().read_cached(self.index, file, offset, target)
+    }
+
+    fn blocks_read(&self) -> u64 {
+        self.world.borrow().page_cache.readaheads
+    }
+
     fn share_file(&self, file: FileId) -> io::Result<SharedFile> {
         self.world.borrow_mut().share_file(self.index, file)
     }

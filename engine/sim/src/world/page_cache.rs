@@ -11,7 +11,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use nix::errno::Errno;
 use thalweg_engine_io::bounds::FOLIO_BYTES_MAX;
-use thalweg_engine_io::io::{FileId, SharedFile, SocketId};
+use thalweg_engine_io::io::{FileId, PAGE_BYTES, SharedFile, SocketId};
 
 use super::submit::Handle;
 use super::{SimWorld, World};
@@ -27,6 +27,10 @@ pub(crate) struct PageCache {
     pages: BTreeMap<InodeId, Extents>,
     shared: BTreeMap<i32, Shared>,
     held: Vec<Held>,
+    /// By file, the last byte that was read ahead. A read of it starts the next readahead, like the kernel's mark on a page.
+    marks: BTreeMap<InodeId, u64>,
+    /// How often a read of cached pages has made the kernel read ahead.
+    pub readaheads: u64,
 }
 
 struct Shared {
@@ -75,7 +79,31 @@ impl World {
         if !range.is_empty() && !self.page_cache.has(inode, &range) {
             let end = (range.end + READAHEAD_BYTES).min(self.disk.file(inode).len());
             self.page_cache.pages.entry(inode).or_default().add(range.start, end.saturating_sub(range.start));
+            self.page_cache.marks.insert(inode, end.saturating_sub(1));
         }
+    }
+
+    pub(crate) fn read_cached(
+        &mut self,
+        driver: usize,
+        file: FileId,
+        offset: u64,
+        target: &mut [u8],
+    ) -> io::Result<()> {
+        let inode = self.inode_of(driver, file).filter(|_| !self.dead).ok_or(Errno::EBADF)?;
+        let (seed, range) = (self.options.seed, offset..offset + target.len() as u64);
+        assert!(
+            self.page_cache.has(inode, &range),
+            "simulation, seed {seed}: a read would wait for the disk"
+        );
+        let next = range.end..self.disk.file(inode).len().min(range.end + PAGE_BYTES as u64);
+        let is_marked = self.page_cache.marks.get(&inode).is_some_and(|mark| range.contains(mark));
+        if is_marked && !next.is_empty() && !self.page_cache.has(inode, &next) {
+            self.page_cache.readaheads += 1;
+            self.note_buffered_read(inode, next);
+        }
+        let is_whole = self.disk.file(inode).read(offset, target) == target.len();
+        if is_whole { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
     }
 
     /// Updates the cache for a write, and panics if it changes pages that a socket holds. Call it before the

@@ -59,6 +59,14 @@ impl Driver for HostDriver {
         self.disk.is_cached(file, range)
     }
 
+    fn read_cached(&self, file: FileId, offset: u64, target: &mut [u8]) -> io::Result<()> {
+        self.disk.read_cached(file, offset, target)
+    }
+
+    fn blocks_read(&self) -> u64 {
+        self.disk.blocks_read()
+    }
+
     fn share_file(&self, file: FileId) -> io::Result<SharedFile> {
         self.disk.share_file(file)
     }

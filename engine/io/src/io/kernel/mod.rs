@@ -26,11 +26,13 @@ use std::cell::RefCell;
 use std::io;
 use std::net::SocketAddr;
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use nix::time::{ClockId, clock_gettime};
 
 use self::backend::Backend;
 use self::busy_poll::BusyPoll;
@@ -155,6 +157,10 @@ impl<B: Backend> Driver for KernelDriver<B> {
         send_file::send(socket, file, range)
     }
 
+    fn read_cached(&self, file: FileId, offset: u64, target: &mut [u8]) -> io::Result<()> {
+        file_call::borrowed(file).read_exact_at(target, offset)
+    }
+
     fn blocks_read(&self) -> u64 {
         send_file::blocks_read()
     }
@@ -183,6 +189,10 @@ impl<B: Backend> Driver for KernelDriver<B> {
     fn cpu_wanted(&self) -> Duration {
         let times = self.event_loop.borrow().scheduling.times();
         times.ran + times.waited
+    }
+
+    fn process_cpu(&self) -> Duration {
+        clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID).map(Duration::from).unwrap_or_default()
     }
 
     fn busy_polled(&self) -> Duration {

@@ -21,18 +21,19 @@ use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
 use thalweg_engine_io::error::{IoContext, IoFailure};
 use thalweg_engine_io::io::AlignedBuf;
-use thalweg_engine_io::reactor::Io;
 use thalweg_engine_io::reactor::sync::{Notify, OwnedPermit};
+use thalweg_engine_io::reactor::{File, Io};
 
 use self::chunk::ColdChunk;
 use self::size::ColdSize;
 use self::throttle::ColdThrottle;
-use self::trusted::{SegmentKey, TrustedSpans};
+use self::trusted::{ReadOrigin, SegmentKey, TrustedSpans};
 use super::index::cache::IndexCache;
 use super::read::large::LargeBatches;
 use crate::bounds::{
     CACHED_READ_COST_SHARE, KERNEL_READAHEAD_BYTES_MAX, READ_AHEAD_CHUNKS, SPAN_MEMORY_SHARE,
 };
+use crate::canary::Canary;
 use crate::volume::{ColdReads, Volume};
 
 /// Identifies a chunk: the log's key, the segment's base offset and the chunk's index.
@@ -43,6 +44,8 @@ struct Cached {
     chunk: ColdChunk,
     /// The size of its buffer, which is smaller at the end of a segment.
     memory_bytes: usize,
+    /// Whether it is a copy of trusted pages. Copying those again costs less than the memory for keeping them.
+    is_copy: bool,
     used: u64,
 }
 
@@ -266,6 +269,9 @@ impl ColdCache {
         let cost_bytes = if is_cached { wanted / CACHED_READ_COST_SHARE } else { wanted };
         let _permit = self.throttled_permit(segment, cost_bytes).await;
         let file = segment.volume.files.open_buffered(&segment.path).await?;
+        if is_cached && let Some(chunk) = self.copy_trusted(segment, &file, key, &range).await {
+            return Ok(chunk);
+        }
         let began = self.io.cached_now();
         let origin = self.trusted.before_read(segment.key(), &file, range, segment.valid, began);
         if origin.is_disk {
@@ -282,30 +288,60 @@ impl ColdCache {
         }
         let memory_bytes = buf.len();
         let chunk = ColdChunk::new(buf.freeze().slice(..wanted), origin, began);
-        self.insert(key, chunk.clone(), memory_bytes);
+        self.size.borrow_mut().note_read(key);
+        self.insert(key, chunk.clone(), memory_bytes, false);
         drop(loading);
         Ok(chunk)
+    }
+
+    /// Copies a chunk of trusted, cached bytes on this thread, which saves the switch to a worker and the search for evicted pages
+    /// after the chunk. None if the chunk needs a normal read.
+    async fn copy_trusted(
+        &self,
+        segment: &ColdSegment,
+        file: &File,
+        key: Key,
+        range: &Range<u64>,
+    ) -> Option<ColdChunk> {
+        self.trusted.covering(segment.key(), range)?;
+        // A fetch copies many chunks in a row.
+        self.io.yield_now().await;
+        let (trusted, trust) =
+            self.trusted.covering(segment.key(), range).filter(|_| file.is_cached(range.clone()))?;
+        let (driver, bytes) = (self.io.driver(), (range.end - range.start) as usize);
+        let (mut buf, blocks_read) = (AlignedBuf::recycled(bytes), driver.blocks_read());
+        let copied = driver.read_cached(file.id(), range.start, &mut buf[..bytes]);
+        if driver.blocks_read() != blocks_read && !Canary::EvictedPagesTrusted.is_active() {
+            trust.revoke();
+            self.detach_later_chunks(key);
+        }
+        // This check comes last: a task that reads evicted pages back revokes the trust first.
+        copied.ok().filter(|()| trust.holds())?;
+        self.totals.borrow_mut().read_bytes += bytes as u64;
+        let (memory_bytes, origin) = (buf.len(), ReadOrigin { trusted, is_disk: false });
+        let chunk = ColdChunk::new(buf.freeze().slice(..bytes), origin, self.io.cached_now());
+        self.insert(key, chunk.clone(), memory_bytes, true);
+        Some(chunk)
     }
 
     /// Marks the following chunks as detached, because kernel readahead may replace the pages that they were
     /// copied from.
     fn detach_later_chunks(&self, (log, segment, index): Key) {
         let contents = self.contents.borrow();
-        let later = index + 1..=index + KERNEL_READAHEAD_BYTES_MAX / COLD_CHUNK_BYTES as u64;
-        for cached in later.filter_map(|index| contents.chunks.get(&(log, segment, index))) {
+        let last = index + KERNEL_READAHEAD_BYTES_MAX / COLD_CHUNK_BYTES as u64;
+        for (_, cached) in contents.chunks.range((log, segment, index + 1)..=(log, segment, last)) {
             cached.chunk.detach_from_page_cache();
         }
     }
 
-    fn insert(&self, key: Key, chunk: ColdChunk, memory_bytes: usize) {
+    fn insert(&self, key: Key, chunk: ColdChunk, memory_bytes: usize, is_copy: bool) {
         let used = self.tick();
         let mut contents = self.contents.borrow_mut();
         contents.remove(key);
         contents.bytes += memory_bytes;
-        contents.chunks.insert(key, Cached { chunk, memory_bytes, used });
+        contents.chunks.insert(key, Cached { chunk, memory_bytes, is_copy, used });
         contents.by_use.insert(used, key);
         drop(contents);
-        self.size.borrow_mut().note_read(key);
         self.shrink();
     }
 
@@ -344,11 +380,13 @@ impl ColdCache {
         }
     }
 
-    /// Loads a chunk in the background, unless it is cached or being loaded.
+    /// Loads a chunk in the background, unless it is cached, being loaded, or quick to copy when it is needed.
     fn prefetch(self: &Rc<Self>, segment: &ColdSegment, index: u64, max_delay: Duration) {
         let key = (segment.content, segment.base_offset, index);
         let wanted = valid_in_chunk(segment.valid, index);
-        if self.has(key, wanted) || self.begin(key).is_some() {
+        let start = index * COLD_CHUNK_BYTES as u64;
+        let is_trusted = || self.trusted.covering(segment.key(), &(start..start + wanted as u64)).is_some();
+        if self.has(key, wanted) || is_trusted() || self.begin(key).is_some() {
             return;
         }
         let (cache, segment) = (Rc::clone(self), ColdSegment { max_delay, ..segment.clone() });
@@ -363,6 +401,16 @@ impl ColdCache {
     pub(super) fn evict(&self, segment: &ColdSegment, indexes: Range<u64>) {
         let mut contents = self.contents.borrow_mut();
         indexes.for_each(|index| contents.remove((segment.content, segment.base_offset, index)));
+    }
+
+    /// As [`evict`](Self::evict), for the copies of trusted pages among these chunks.
+    pub(super) fn evict_copies(&self, segment: &ColdSegment, indexes: Range<u64>) {
+        let mut contents = self.contents.borrow_mut();
+        for key in indexes.map(|index| (segment.content, segment.base_offset, index)) {
+            if contents.chunks.get(&key).is_some_and(|cached| cached.is_copy) {
+                contents.remove(key);
+            }
+        }
     }
 
     /// Evicts a log's chunks and spans, or only those of its segments below `before`.

@@ -13,7 +13,7 @@ use std::time::Duration;
 use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
 use thalweg_engine_io::io::Monotonic;
 
-use super::cpu_load::CpuLoad;
+use super::cpu_load::{CpuLoad, CpuTimes};
 use crate::bounds::{
     CATCH_UP_FACTOR, COLD_PACED_FOR, COLD_WAIT_MAX, LOW_BYTE_RATE_MAX, MODERATE_BATCH_RATE_MAX,
     MODERATE_BYTE_RATE_MAX, PRODUCED_RATE_WINDOW,
@@ -57,7 +57,7 @@ impl ColdThrottle {
     }
 
     /// Whether appends leave the shard CPU to spare.
-    pub fn is_load_moderate(&self, now: Monotonic, cpu_time: impl FnOnce() -> Duration) -> bool {
+    pub fn is_load_moderate(&self, now: Monotonic, cpu_time: impl FnOnce() -> CpuTimes) -> bool {
         let rate = self.produced_rate.get();
         self.batch_rate.get() <= MODERATE_BATCH_RATE_MAX
             && (rate <= LOW_BYTE_RATE_MAX

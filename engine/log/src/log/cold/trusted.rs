@@ -3,7 +3,8 @@
 //!
 //! The kernel does not report evictions, so trust is checked where it could go wrong:
 //! - Bytes are used only while they are cached.
-//! - Before each read, the spans that its readahead can reach are dropped unless they are cached.
+//! - Before a worker reads, the spans that its readahead can reach are dropped unless they are cached.
+//! - The shard copies trusted bytes itself, and revokes all spans of the segment if that has started readahead.
 //! - A [`FileRange`](crate::log::FileRange) that starts readahead or has to be read again, on whichever shard, revokes all spans of its segment.
 //!
 //! That misses a page which is evicted and then read by another process. So a span expires after [`SPAN_LIFETIME`].
@@ -196,7 +197,15 @@ impl TrustedSpans {
         self.bytes.set(self.bytes.get().saturating_sub(gone));
     }
 
-    /// Must be called right before each read of a segment through the page cache. `end` is the segment's written size.
+    /// The run of spans that contains the whole range, if there is one. The caller checks that it is cached.
+    pub(super) fn covering(&self, key: SegmentKey, range: &Range<u64>) -> Option<(Range<u64>, Trust)> {
+        self.with(key, |segment| {
+            let run = segment.spans.first_run_within(range);
+            (run.start <= range.start && range.end <= run.end).then(|| (run, segment.trust.clone()))
+        })?
+    }
+
+    /// Must be called right before a worker reads a segment through the page cache. `end` is the segment's written size.
     pub(super) fn before_read(
         &self,
         key: SegmentKey,

@@ -13,7 +13,11 @@ use crate::log::tail::Chunk;
 /// Whether a write should go through the page cache. `is_commit` means that producers wait for it.
 pub(super) fn should_cache_write(log: &Log, is_commit: bool) -> bool {
     let now = log.io.cached_now();
-    let cpu_time = || log.io.driver().cpu_wanted().saturating_sub(log.io.driver().busy_polled());
+    let cpu_time = || {
+        let (driver, polled) = (log.io.driver(), log.io.driver().busy_polled());
+        let of_process = driver.process_cpu() / u32::from(log.tails.shards());
+        [driver.cpu_wanted(), of_process].map(|time| time.saturating_sub(polled))
+    };
     log.reader.lag(log.offsets().end(), now)
         || !is_commit
             && log.cold.pace.is_load_moderate(now, cpu_time)

@@ -139,7 +139,8 @@ impl Flush<'_> {
         let Self { log, goal, .. } = *self;
         // Acquire this first, because it may take long, and logs with `durability=disk` also need the other permits.
         let room = if goal == Goal::Appended { None } else { self.reserve_write_behind(write).await };
-        let is_paced = goal == Goal::Sealed && room.is_none();
+        // Copies for readers are paced too: the journal's buffered writes queue behind them for the same kernel worker.
+        let is_paced = goal == Goal::Sealed && (room.is_none() || !log.volume().disk_lags());
         let _permit = if is_paced { log.volume().pace().await } else { None };
         let bytes = write.bytes();
         let (end, segment) = (write.position + bytes, SegmentFile::of(log, write.segment));

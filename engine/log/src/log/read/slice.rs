@@ -278,6 +278,7 @@ impl<'l> Read<'l> {
             log.cold.evict_and_read_ahead(segment, chunks);
         } else if reads_on {
             log.cold.read_ahead(segment, chunks.end);
+            log.cold.evict_copies(segment, chunks);
         }
         Ok(slice)
     }
