@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
+use thalweg_engine_core::disk::DelayCause;
 use thalweg_net::Encryption;
 use thalweg_statistics::{Counters, kafka_name};
 
@@ -236,6 +237,20 @@ fn directories(out: &mut Exposition, view: &View<'_>) {
         "Latency of the disk writes that acknowledgements wait for, until the data is on stable storage.",
     );
     all.iter().for_each(|(path, dir)| writes.histogram(&[("directory", path)], &dir.awaited_writes));
+    let mut by_cause = |name, help, value: fn((u64, Duration)) -> f64| {
+        let mut family = out.family(Kind::Counter, name, help);
+        for (path, dir) in &all {
+            for cause in DelayCause::ALL {
+                family.sample(&[("directory", path), ("cause", cause.label())], value(dir.delays.of(cause)));
+            }
+        }
+    };
+    by_cause("thalweg_slow_commits_total", "Commits that waited 10 ms or longer, by cause.", |total| {
+        total.0 as f64
+    });
+    by_cause("thalweg_slow_commit_seconds_total", "Time that those commits waited.", |total| {
+        total.1.as_secs_f64()
+    });
 }
 
 fn shards(out: &mut Exposition, view: &View<'_>) {

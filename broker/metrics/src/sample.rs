@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thalweg_coordinator::group::Positions;
+use thalweg_engine_core::disk::DelayTotals;
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::io::ZeroCopyStats;
 use thalweg_engine_core::log::{ColdTotals, Traffic};
@@ -72,6 +73,7 @@ pub(crate) struct Directory {
     /// Why the directory accepts no more records, if it has failed.
     pub failure: Option<String>,
     pub awaited_writes: HistogramSnapshot,
+    pub delays: DelayTotals,
     /// Free and total bytes at the last measurement.
     pub space: Option<(u64, u64)>,
 }

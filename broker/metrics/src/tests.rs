@@ -18,6 +18,7 @@ fn a_directory_that_failed_or_did_not_open_is_named() {
         path: path.into(),
         failure: failure.map(str::to_owned),
         awaited_writes: HistogramSnapshot::default(),
+        delays: Default::default(),
         space: None,
     };
     let directories = vec![directory("/good", None), directory("/bad", Some("sync: EIO"))];

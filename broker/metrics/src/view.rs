@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
+use thalweg_engine_core::disk::DelayTotals;
 use thalweg_engine_core::io::SelectedDriver;
 use thalweg_engine_core::log::Traffic;
 use thalweg_engine_core::meter::HistogramSnapshot;
@@ -52,6 +53,7 @@ pub(crate) struct ApiRequests {
 pub(crate) struct Directory<'a> {
     pub failure: Option<&'a str>,
     pub awaited_writes: HistogramSnapshot,
+    pub delays: DelayTotals,
     /// Free and total bytes, as a shard last measured them.
     pub space: Option<(u64, u64)>,
 }
@@ -139,6 +141,7 @@ impl View<'_> {
                 directory.failure = directory.failure.or(failure);
                 directory.space = directory.space.or(part.and_then(|part| part.space));
                 directory.awaited_writes += part.map(|part| part.awaited_writes).unwrap_or_default();
+                directory.delays += part.map(|part| part.delays).unwrap_or_default();
             }
         }
         all

@@ -226,3 +226,8 @@ pub const COMMIT_TIMEOUT_MS: u64 = 20_000;
 pub const JOURNAL_RETRY_MS: u64 = 200;
 const _: () = assert!(JOURNAL_PEEK_BYTES.is_multiple_of(PAGE_BYTES));
 const _: () = assert!(JOURNAL_SCAN_BYTES.is_multiple_of(PAGE_BYTES));
+
+/// A wait of this length makes a commit count as slow. A slow write is attributed to other file operations only if this many of one
+/// kind have completed meanwhile.
+pub(crate) const SLOW_COMMIT: Duration = Duration::from_millis(10);
+pub(crate) const COMPETING_OPERATIONS_MIN: u64 = 8;

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use nix::errno::Errno;
+use thalweg_engine::disk::DelayCause;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::sim::{Fault, OpKind, Prng, SimOptions, SimWorld};
 use thalweg_engine::log::{Durability, LogOptions};
@@ -78,6 +79,20 @@ fn appends_continue_during_a_disk_stall_and_survive_a_kill() {
         world.clear_faults();
         assert_eq!(ids(&Server::start(&world, &options()), id), Vec::from_iter(1..=last), "{step:?}");
     }
+}
+
+#[test]
+fn a_slow_commit_is_recorded_with_what_it_waited_for() {
+    let waited = |log_options, stalled: &str, batches| {
+        let world = SimWorld::new(SimOptions::new(1));
+        let (server, id) = started(&world, log_options);
+        let totals = || server.log(id).unwrap().volume().disk_space().delays().totals();
+        world.inject(Fault::stall(STALL / 100).on(OpKind::Write).path(stalled));
+        fill(&server, id, 11..=10 + batches);
+        DelayCause::ALL.into_iter().filter(|cause| totals().of(*cause).1 > STALL / 200).collect::<Vec<_>>()
+    };
+    assert_eq!(waited(small_options(), "thalweg-journal", 1), [DelayCause::Disk]);
+    assert_eq!(waited(os_options(), "/topic", 4 * USUAL_BATCHES), [DelayCause::JournalSpace]);
 }
 
 #[test]

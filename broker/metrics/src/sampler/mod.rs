@@ -130,6 +130,7 @@ fn directories(sampler: &Sampler) -> Vec<Directory> {
         path: volume.dir().to_path_buf(),
         failure: volume.failure().map(|failure| failure.to_string()),
         awaited_writes: volume.disk_space().write_latency().read(),
+        delays: volume.disk_space().delays().totals(),
         space: volume.disk_space().space(),
     };
     sampler.shard.storage.volumes().iter().map(directory).collect()

@@ -10,6 +10,7 @@
 //! There is deliberately no work stealing, and the reactor knows nothing of what tasks do. Tasks have no
 //! priority, but a task can let the others go first with [`Io::defer`].
 
+mod activity;
 mod deferred;
 mod file;
 mod mailbox;
@@ -26,6 +27,7 @@ mod thread;
 mod timer;
 mod turn;
 
+pub use activity::{Activity, FileWork};
 pub use file::File;
 pub use mesh::{Mesh, MeshEnd, ShardGone};
 pub use socket::Socket;

@@ -11,6 +11,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 
+use super::activity::FileWork;
 use super::turn::Io;
 use crate::io::{Completion, FileId, Op, OpId, Outcome, PinnedBuffers, SocketId};
 
@@ -26,12 +27,14 @@ enum State {
 struct Slot {
     generation: u32,
     state: State,
+    work: Option<FileWork>,
 }
 
 struct Slots {
     slots: Vec<Slot>,
     free: u32,
     in_flight: usize,
+    completed: [u64; FileWork::ALL.len()],
 }
 
 impl Slots {
@@ -46,7 +49,7 @@ impl Slots {
         }
         let index = self.slots.len() as u32;
         assert!(index < NO_SLOT, "more than 2^32 operations in flight");
-        self.slots.push(Slot { generation: 0, state });
+        self.slots.push(Slot { generation: 0, state, work: None });
         OpId::new(index, 0)
     }
 
@@ -78,21 +81,39 @@ pub(super) struct Operations {
 
 impl Operations {
     pub(super) fn new() -> Operations {
-        Operations { slots: RefCell::new(Slots { slots: Vec::new(), free: NO_SLOT, in_flight: 0 }) }
+        Operations {
+            slots: RefCell::new(Slots {
+                slots: Vec::new(),
+                free: NO_SLOT,
+                in_flight: 0,
+                completed: Default::default(),
+            }),
+        }
     }
 
     pub(super) fn in_flight(&self) -> usize {
         self.slots.borrow().in_flight
     }
 
-    fn start(&self, state: State) -> OpId {
-        self.slots.borrow_mut().take_free(state)
+    /// See [`Activity::completed`](super::Activity::completed).
+    pub(super) fn completed(&self) -> [u64; FileWork::ALL.len()] {
+        self.slots.borrow().completed
+    }
+
+    fn start(&self, state: State, work: Option<FileWork>) -> OpId {
+        let mut slots = self.slots.borrow_mut();
+        let id = slots.take_free(state);
+        slots.slot(id).work = work;
+        id
     }
 
     /// Passes a completion to its task. Returns the completion if its future was dropped.
     pub(super) fn complete(&self, completion: Completion) -> Option<Completion> {
         let mut slots = self.slots.borrow_mut();
         let id = completion.id;
+        if let Some(work) = slots.slot(id).work {
+            slots.completed[work as usize] += 1;
+        }
         let slot = slots.slot(id);
         match &mut slot.state {
             State::Waiting(waker) => {
@@ -153,35 +174,35 @@ impl Io {
     pub(super) fn submit(&self, op: Op) -> Pending {
         let endless =
             matches!(op, Op::Recv { .. } | Op::Send { .. } | Op::Accept { .. } | Op::Connect { .. });
-        let id = self.operations().start(State::Waiting(None));
+        let id = self.operations().start(State::Waiting(None), FileWork::of(&op));
         self.driver().submit(id, op);
         Pending { io: self.clone(), id, endless, finished: false }
     }
 
     /// Like `submit`, for a vectored write.
     pub(super) fn submit_gathered(&self, file: FileId, offset: u64, parts: Vec<Bytes>) -> Pending {
-        let id = self.operations().start(State::Waiting(None));
+        let id = self.operations().start(State::Waiting(None), None);
         self.driver().submit_gathered(id, file, offset, parts);
         Pending { io: self.clone(), id, endless: false, finished: false }
     }
 
     /// Like `submit`, for a zero-copy send.
     pub(super) fn submit_zero_copy(&self, socket: SocketId, buffers: PinnedBuffers) -> Pending {
-        let id = self.operations().start(State::Waiting(None));
+        let id = self.operations().start(State::Waiting(None), None);
         self.driver().submit_zero_copy(id, socket, buffers);
         Pending { io: self.clone(), id, endless: true, finished: false }
     }
 
     /// Like `submit`, for the wait until a socket is writable.
     pub(super) fn submit_writable(&self, socket: SocketId) -> Pending {
-        let id = self.operations().start(State::Waiting(None));
+        let id = self.operations().start(State::Waiting(None), None);
         self.driver().submit_writable(id, socket);
         Pending { io: self.clone(), id, endless: true, finished: false }
     }
 
     /// Submits an operation and discards its completion.
     pub(super) fn submit_detached(&self, op: Op) {
-        let id = self.operations().start(State::Orphan);
+        let id = self.operations().start(State::Orphan, FileWork::of(&op));
         self.driver().submit(id, op);
     }
 

@@ -96,6 +96,11 @@ impl StallDetector {
         );
     }
 
+    /// See [`Activity::occupied`](super::Activity::occupied). A task that waits for a CPU counts twice.
+    pub(super) fn occupied(&self) -> Duration {
+        self.busy.get() + self.last_sample.get().1
+    }
+
     pub(super) fn seen(&self) -> Stalls {
         Stalls { busy: self.busy.get(), ..self.seen.get() }
     }

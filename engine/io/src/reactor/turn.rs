@@ -318,6 +318,10 @@ impl Io {
         &self.0.driver
     }
 
+    pub fn activity(&self) -> super::Activity {
+        super::Activity { completed: self.operations().completed(), occupied: self.0.stalls.occupied() }
+    }
+
     /// What the stall detector has seen.
     pub fn stalls(&self) -> Stalls {
         self.0.stalls.seen()

@@ -6,6 +6,7 @@
 //! thread. Decisions use the latest sample, minus the claims of all shards that it does not include yet
 //! (`ledger`).
 
+mod delay;
 mod discard;
 mod files;
 mod ledger;
@@ -21,6 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 
+pub use delay::{DelayCause, DelayTotals, Delays};
 pub use discard::{Discarder, settled_users};
 pub use files::SegmentFiles;
 use ledger::Account;
@@ -124,6 +126,7 @@ pub struct DiskSpace {
     had_space: Cell<bool>,
     /// Latency of the writes that an acknowledgement waits for.
     pub awaited_writes: Histogram,
+    delays: Delays,
 }
 
 /// A guard that makes the disk count as full, so that appends are rejected until it is dropped.
@@ -146,6 +149,7 @@ impl DiskSpace {
         DiskSpace {
             io: io.clone(),
             dir: dir.to_path_buf(),
+            delays: Delays::new(io),
             free_bytes: Cell::new(0),
             total_bytes: Cell::new(0),
             requested: Cell::new(None),
@@ -346,9 +350,14 @@ impl DiskSpace {
     /// Runs a write that an acknowledgement waits for, and records its latency.
     pub async fn timed_write<T>(&self, write: impl Future<Output = T>) -> T {
         let began = self.io.now();
-        let output = write.await;
+        let output = self.delays.write(write).await;
         self.write_latency().observe(self.io.now().since(began));
         output
+    }
+
+    /// What slow commits have waited for.
+    pub fn delays(&self) -> &Delays {
+        &self.delays
     }
 
     /// Records that `bytes` were appended.

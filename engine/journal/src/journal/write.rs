@@ -67,13 +67,15 @@ impl Encoded {
 
     async fn write_once(&self, journal: &Journal, slot: &Slot) -> io::Result<()> {
         let (file, position) = (&slot.file, slot.position.get());
-        match self {
+        let disk = journal.settings.disk_space();
+        let parts = match self {
             Encoded::Copied(bytes) if journal.lane() == Lane::Durable => {
-                journal.settings.disk_space().timed_write(file.write_at(bytes.clone(), position, true)).await
+                return disk.timed_write(file.write_at(bytes.clone(), position, true)).await;
             }
-            Encoded::Copied(bytes) => file.write_gathered(std::slice::from_ref(bytes), position).await,
-            Encoded::Gathered(parts) => file.write_gathered(parts, position).await,
-        }
+            Encoded::Copied(bytes) => std::slice::from_ref(bytes),
+            Encoded::Gathered(parts) => parts,
+        };
+        disk.delays().write(file.write_gathered(parts, position)).await
     }
 
     async fn write_when_there_is_room(

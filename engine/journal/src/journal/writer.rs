@@ -20,6 +20,7 @@ use super::space::Slot;
 use super::window::{Ended, Window};
 use super::write::Encoded;
 use crate::bounds::{COMMIT_TIMEOUT_MS, COMMIT_YIELDS_BELOW_BYTES, COMMIT_YIELDS_MAX, EMPTY_COMMIT_AFTER_MS};
+use crate::disk::DelayCause;
 
 /// The state of the writing task.
 pub(super) struct CommitWriter {
@@ -125,7 +126,8 @@ impl CommitWriter {
     async fn start_when_there_is_room(&mut self, bytes: usize, sequence: Sequence) {
         let Some(group) = self.pop() else { return };
         let journal = Rc::clone(&self.journal);
-        let mut place = pin!(journal.space.take(bytes, sequence));
+        let delays = journal.settings.disk_space().delays();
+        let mut place = pin!(delays.wait(DelayCause::JournalSpace, journal.space.take(bytes, sequence)));
         let slot = loop {
             let timeout = Duration::from_millis(COMMIT_TIMEOUT_MS);
             match journal.io.timeout(timeout, place.as_mut()).await {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use thalweg_engine_io::error::AppendError;
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::reactor::sync::OwnedPermit;
-use thalweg_engine_journal::disk::Claim;
+use thalweg_engine_journal::disk::{Claim, DelayCause};
 
 use super::AppendLock;
 use crate::bounds::MEMORY_EVERY_MS;
@@ -78,7 +78,7 @@ impl<'l> Admission<'l> {
     }
 
     fn wait_for_memory(self) -> Boxed<'l, Result<(), AppendError>> {
-        Box::pin(async move {
+        delayed(self.log, DelayCause::Memory, async move {
             let (log, volume) = (self.log, self.log.volume());
             while self.has_backpressure() && log.tails.is_full_for(&volume.tails) {
                 let freed = log.tails.freed();
@@ -94,4 +94,13 @@ impl<'l> Admission<'l> {
             Ok(())
         })
     }
+}
+
+/// Boxes a rare step that appends wait for, and records it if it is slow.
+pub(crate) fn delayed<'a, T>(
+    log: &'a Log,
+    cause: DelayCause,
+    step: impl Future<Output = T> + 'a,
+) -> Boxed<'a, T> {
+    Box::pin(async move { log.volume().disk_space().delays().wait(cause, step).await })
 }

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use thalweg_engine_format::options::LogOptions;
 use thalweg_engine_io::error::{AppendError, IoFailure};
 use thalweg_engine_io::reactor::Boxed;
+use thalweg_engine_journal::disk::DelayCause;
 use thalweg_engine_journal::journal::Lane;
 
 use crate::log::append::Admission;
@@ -77,7 +78,7 @@ impl Log {
         self: &'a Rc<Self>,
         lock: &'a AppendLock,
     ) -> Boxed<'a, Result<(), AppendError>> {
-        Box::pin(async move {
+        super::delayed(self, DelayCause::LogSetup, async move {
             loop {
                 self.state().check_appendable()?;
                 let end = {

@@ -12,6 +12,6 @@ pub(super) mod produce;
 pub(super) mod replay;
 pub(super) mod traffic;
 
-pub(crate) use admission::Admission;
+pub(crate) use admission::{Admission, delayed};
 pub use appender::AppendLock;
 pub(crate) use appender::Appender;

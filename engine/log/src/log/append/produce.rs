@@ -12,14 +12,14 @@ use thalweg_engine_io::error::{AppendError, IoFailure, ProduceError, Rejection};
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::reactor::sync::OwnedPermit;
 use thalweg_engine_journal::bounds::BATCH_BYTES_MAX;
-use thalweg_engine_journal::disk::Claim;
+use thalweg_engine_journal::disk::{Claim, DelayCause};
 use thalweg_engine_journal::journal::CommitTicket;
 use thalweg_engine_journal::journal::commit::Entry;
 use thalweg_protocol::batch::{BatchView, MAGIC_AT, NO_TIMESTAMP, stamp, stamp_log_append_time};
 
 use super::pending::Wait;
-use crate::log::append::Admission;
 use crate::log::append::intake::{accepts_at_once, validate_and_convert};
+use crate::log::append::{Admission, delayed};
 use crate::log::commit::gap_between;
 use crate::log::flush::segment_file::SegmentFile;
 use crate::log::tail::Mark;
@@ -313,7 +313,7 @@ impl Log {
     /// Reads what the next append needs from the active segment if it is not in memory: the last partial
     /// page, for the next chunk, and the timestamp of the first batch, which determines the segment's age.
     pub(crate) fn prepare_tail(self: &Rc<Self>) -> Boxed<'_, Result<(), AppendError>> {
-        Box::pin(async move {
+        delayed(self, DelayCause::LogSetup, async move {
             let _permit = self.volume().file_users.tail_read().await;
             if let Some(base_offset) = self.with_state(LogState::segment_of_unknown_age) {
                 let first_ms = SegmentFile::of(self, base_offset).first_timestamp().await;

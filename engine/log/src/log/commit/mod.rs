@@ -19,6 +19,7 @@ use thalweg_engine_io::error::AppendError;
 use thalweg_engine_io::io::prefetch::Depth;
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::reactor::sync::OwnedPermit;
+use thalweg_engine_journal::disk::DelayCause;
 use thalweg_engine_journal::journal::commit::Entry;
 use thalweg_engine_journal::journal::{CommitObserver, CommitTicket, Journal, Lane};
 
@@ -28,6 +29,7 @@ use super::offsets::LogOffsets;
 use super::tail::Chunk;
 use super::{Checkpointed, Log, LogState, Upcoming};
 use crate::log::AppendLock;
+use crate::log::append::delayed;
 use crate::log::shield::shielded;
 use crate::volume::Volume;
 
@@ -191,10 +193,14 @@ impl Log {
 
     /// Switches to direct appends, and gives the append lock back.
     pub(crate) fn leave_journal(self: &Rc<Self>, append_lock: AppendLock) -> Boxed<'_, AppendLock> {
-        Box::pin(shielded(self, "switch to direct appends", async move |log| {
-            begin_direct(&log).await;
-            append_lock
-        }))
+        delayed(
+            self,
+            DelayCause::LogSetup,
+            shielded(self, "switch to direct appends", async move |log| {
+                begin_direct(&log).await;
+                append_lock
+            }),
+        )
     }
 
     /// Makes the next batch go to the journal. The caller holds the append lock.
