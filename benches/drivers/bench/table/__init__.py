@@ -1,4 +1,4 @@
-"""The table of docs/performance.md, its verdicts in benches/README.md, and the README's chart, from one run.
+"""The table of docs/performance.md, its verdicts, and the README's chart, from one run.
 
     targets      the lines of the table and their targets
     procedures   how each row is measured, and for how long
@@ -8,6 +8,8 @@
     groups       consumer groups
     measure      single measurements
     keyed        single measurements of keyed producers and their consumers
+    even         a load that fills all partitions in step
+    search       the highest rate of a cluster under a latency limit
     reads        single measurements of replays and of consumers that are behind
     warm_up      Kafka's warm-up, and its highest sustained rate
     plan         the duration of a run, and its time limit

@@ -2,7 +2,7 @@
 and disk, and the bare io_uring floor, on this machine's disk while retention deletes segments.
 
     bench-kafka                                  the default rows, in about 50 minutes
-    bench-kafka --write-docs                     the same, written to docs/performance.md, benches/README.md and docs/charts
+    bench-kafka --write-docs                     the same, written to docs/performance.md and docs/charts
     bench-kafka --all-rows                       also groups, TLS, the Java client and more
     bench-kafka --row 64k --skip-kafka           one row, without the JVMs
     bench-kafka --row tls --update               measures one row again, and keeps the other stored rows
@@ -40,7 +40,6 @@ from .testbed import Deployment, Testbed
 
 SELECTING = ("--table", "--row", "--all-rows", "--scale", "--render", "--write-docs")
 FIGURES_PAGE = ROOT / "docs/performance.md"
-VERDICTS_PAGE = ROOT / "benches/README.md"
 CHART = ROOT / "docs/charts/kafka-comparison.svg"
 FREE_GB_MIN = 20
 # The row `partitions` deletes nothing, and writes about this much.
@@ -78,7 +77,7 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     option("--column", action="append", choices=COLUMNS, metavar="NAME", help=f"only this column, likewise: {', '.join(COLUMNS)}")
     option("--skip-kafka", action="store_true", help="leave both Kafka columns out")
     option("--skip-floor", action="store_true", help="leave the floor out")
-    option("--rounds", type=int, default=3, choices=range(1, 100), metavar="N", help="rounds of each row (3)")
+    option("--rounds", type=int, default=3, choices=range(1, 100), metavar="N", help="rounds of a row (3); pauses get 4 times as many")
     option("--scale", type=positive, default=1, metavar="FACTOR", help="multiplies all measurement and warm-up times (1)")
     option("--minutes", type=positive, help="a late run shortens its windows to end in time (55, or none for longer runs)")
     option("--tail-rate", type=positive, metavar="MB/S", help="rate of the `tail` rows (Kafka's highest, or 300 without Kafka)")
@@ -90,7 +89,7 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     option("--update", action="store_true", help="keep the stored rows that this run does not measure")
     option("--render", action="store_true", help="measure nothing, and render the stored results")
     option("--write-docs", action="store_true",
-           help=f"write the figures to docs/performance.md, the verdicts to benches/README.md, and {CHART.relative_to(ROOT)}")
+           help=f"write the figures to docs/performance.md, and the chart to {CHART.relative_to(ROOT)}")
     return parser.parse_args(arguments)
 
 
@@ -217,8 +216,7 @@ def render(report: Report, options: argparse.Namespace) -> None:
     files = {options.json.with_suffix(".md"): tables, options.json.with_suffix(".svg"): drawing}
     print(f"\n{tables}")
     if options.write_docs:
-        files |= {FIGURES_PAGE: text.between_markers(FIGURES_PAGE, figures),
-                  VERDICTS_PAGE: text.between_markers(VERDICTS_PAGE, verdicts), CHART: drawing}
+        files |= {FIGURES_PAGE: text.between_markers(FIGURES_PAGE, figures), CHART: drawing}
     for path, content in files.items():
         path.write_text(content, encoding="utf-8")
     print(f"results: {options.json}\nwritten: {', '.join(map(str, files))}")
@@ -228,8 +226,7 @@ def main(arguments: list[str]) -> int:
     options = parse(arguments)
     if options.write_docs:
         # A page without its markers should fail before the run, not after it.
-        for page in (FIGURES_PAGE, VERDICTS_PAGE):
-            text.between_markers(page, "")
+        text.between_markers(FIGURES_PAGE, "")
     if options.render:
         render(reports.load(options.json), options)
         return 0

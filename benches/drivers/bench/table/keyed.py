@@ -35,6 +35,11 @@ def application(subject: Subject, window: Window) -> Metrics:
     return at_rate(subject, window, APPLICATION_RECORD_BYTES, (*PRODUCERS, *CONSUMER))[1]
 
 
+def application_with_tls(subject: Subject, window: Window) -> Metrics:
+    arguments = (*PRODUCERS, *CONSUMER, "--command-config", subject.bed.tls_client)
+    return at_rate(subject, window, APPLICATION_RECORD_BYTES, arguments)[1]
+
+
 def replicated_application(subject: Subject, window: Window) -> Metrics:
     """The CPU time is that of all three brokers, over the run-in and the window."""
     before = subject.server.cpu_seconds()

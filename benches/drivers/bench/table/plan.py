@@ -38,7 +38,7 @@ class Plan:
         return [column for column in PROCEDURES[row].columns if column in self.columns]
 
     def rounds_of(self, row: str) -> int:
-        return 1 if PROCEDURES[row].is_endurance else self.rounds
+        return 1 if PROCEDURES[row].is_endurance else self.rounds * PROCEDURES[row].rounds_factor
 
     def window_of(self, row: str, pace: float) -> Window:
         procedure = PROCEDURES[row]

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 
 from bench import disks
 
-from . import even, groups, keyed, measure, reads
+from . import even, groups, keyed, measure, reads, search
 from .measure import Measure, Window
 from .targets import COLUMNS, FLOOR, KAFKA_3, KAFKA_4, KAFKAS, KEYED_PARTITIONS, THALWEGS
 from .testbed import Deployment
@@ -55,6 +55,8 @@ class Procedure:
     lacks: Callable[[], str] = str
     # It has one long round, which a late run does not shorten.
     is_endurance: bool = False
+    # It has this many times as many rounds as the other rows.
+    rounds_factor: int = 1
 
     @property
     def is_sequential(self) -> bool:
@@ -69,8 +71,8 @@ class Procedure:
 def longest_pause(full_load_row: str, *arguments: object) -> Procedure:
     """Follows the row with the same batches at full speed, so Kafka needs no further warm-up."""
     partitions = 16 if full_load_row == "16k" else 4
-    return Procedure(measure.fixed_rate(full_load_row, *arguments), COLUMNS, churning(partitions), Window(0.5, 3), 1, warm_s=0,
-                     rate=300, full_load_row=full_load_row, floor_writes_once=full_load_row != "16k")
+    return Procedure(measure.fixed_rate(full_load_row, *arguments), COLUMNS, churning(partitions), Window(0.3, 1.5), 1, warm_s=0,
+                     rounds_factor=4, rate=300, full_load_row=full_load_row, floor_writes_once=full_load_row != "16k")
 
 
 def keyed_rows(partitions: int) -> dict[str, Procedure]:
@@ -125,10 +127,14 @@ PROCEDURES = {
     "replay-16k": Procedure(reads.from_memory(*reads.SMALL_FETCHES), BROKERS, REPLAYED, REPLAY, 1.3, warm_s=0, replays=True),
     "cold-replay": Procedure(reads.from_disk, COLUMNS, REPLAYED, NO_WINDOW, 2.2, warm_s=0, replays=True, lacks=cold_replay_lacks),
     "replay-tls": Procedure(reads.from_memory(tls=True), NEWEST, REPLAYED, REPLAY, 1.3, warm_s=24, replays=True),
+    "app-tls": Procedure(keyed.application_with_tls, NEWEST, (Layout(256, is_keyed=True),), Window(1, 5), 1, setup_s=2, warm_s=40,
+                         rate=5),
     "behind": Procedure(reads.behind, BROKERS, (Layout(4, fill_bytes=WARM_UP_BYTES),), NO_WINDOW, 7, setup_s=3, warm_s=0,
                         replays=True, deployment=Deployment.SLOW_READS, lacks=cloud_lacks),
     "behind-load": Procedure(reads.behind_load, NEWEST, (Layout(4, fill_bytes=WARM_UP_BYTES),), NO_WINDOW, 12, warm_s=0, rate=190,
                              replays=True, deployment=Deployment.SLOW_READS, lacks=cloud_lacks),
+    "replicated-rate": Procedure(search.replicated_rate, THALWEGS, (Layout(256, is_keyed=True),), Window(1, 2), 70, setup_s=7,
+                                 deployment=Deployment.CLUSTER, is_endurance=True),
     "app-replicated": Procedure(keyed.replicated_application, (KAFKA_3, *THALWEGS), (Layout(256, is_keyed=True),), Window(1, 5),
                                 1.5, setup_s=7, warm_s=320, rate=1, deployment=Deployment.CLUSTER),
     "replicated": Procedure(measure.replicated, (KAFKA_3, *THALWEGS), churning(6), Window(0.5, 3), 1.5, setup_s=7,

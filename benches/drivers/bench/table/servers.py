@@ -220,6 +220,9 @@ class Cluster(Server):
             **SETTINGS, "zookeeper.connect": self.zookeeper.address, "zookeeper.connection.timeout.ms": 60_000,
             **({"io.driver": driver, "zookeeper.session.timeout.ms": 30_000} if driver else dict.fromkeys(TIMEOUTS, SESSION_MS)),
         }
+        if driver:
+            # As docs/performance.md advises for brokers that share their cores.
+            settings["num.shards"] = max(len(cpu_set(cpus)) // self.REPLICAS, 1)
         kind, jvm = "thalweg" if driver else "kafka", node.java("1g", node.AS_SHIPPED)
         self.brokers = [node.Broker(home, number + 1, kind, free_port(), settings, jvm) for number in range(self.REPLICAS)]
         self.bootstrap = self.brokers[0].address

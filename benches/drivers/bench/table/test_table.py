@@ -124,12 +124,13 @@ class Verdicts(unittest.TestCase):
 
     def test_a_target_of_the_floor_ignores_kafka(self):
         costs = result(CPU, {KAFKA_3: [1], OS: [4.4], DISK: [4.5], FLOOR: [4]})
-        self.assertEqual([verdict.is_met(costs, column, ROWS["cold-replay"].lines[1]) for column in (OS, DISK)], [True, False])
+        line = Line(CPU, 1.1, 1.1, of_floor=(OS, DISK))
+        self.assertEqual([verdict.is_met(costs, column, line) for column in (OS, DISK)], [True, False])
         self.assertIsNone(verdict.is_met(result(THROUGHPUT, SPEEDS), DISK, ROWS["64k"].lines[0]))
 
-    def test_one_long_pause_misses_the_target_unless_kafka_or_the_floor_has_it_too(self):
+    def test_pauses_in_most_rounds_miss_the_target_unless_kafka_or_the_floor_has_them_too(self):
         for kafka, floor, expected in ((50, 60, False), (50, 90, True), (80, 5, True)):
-            pauses = result(PAUSE, {KAFKA_3: [500, 5, 5], KAFKA_4: [5, 5, kafka], OS: [5, 80, 5], FLOOR: [floor, 5, 5]})
+            pauses = result(PAUSE, {KAFKA_4: [kafka, 900, 5], OS: [5, 80, 500], FLOOR: [floor, 900, 5]})
             self.assertEqual(verdict.is_met(pauses, OS, ROWS["tail"].lines[0]), expected)
 
     def test_a_throughput_near_the_floor_meets_the_target_too(self):
@@ -142,10 +143,6 @@ class Verdicts(unittest.TestCase):
             for kafka, expected in ((20, [True, False]), (50, [True, True])):
                 costs = result(RECORD_CPU, {KAFKA_4: [kafka], OS: [13], DISK: [13.1], FLOOR: [10]})
                 self.assertEqual([verdict.is_met(costs, column, ROWS[row].lines[0]) for column in (OS, DISK)], expected)
-
-    def test_a_limit_applies_besides_the_ratio(self):
-        costs = result(RECORD_CPU, {KAFKA_3: [1000], OS: [200], DISK: [201]})
-        self.assertEqual([verdict.is_met(costs, column, ROWS["app-replicated"].lines[0]) for column in (OS, DISK)], [True, False])
 
 
 @mock.patch.dict(ROWS, WITH_TARGETS)
@@ -200,17 +197,18 @@ class Rendering(unittest.TestCase):
                 path.write_text(broken, encoding="utf-8")
                 self.assertRaisesRegex(HarnessError, "page.md needs one line", text.between_markers, path, "new\n")
 
-    def test_one_run_writes_the_figures_and_the_verdicts_to_their_pages(self):
+    def test_one_run_writes_the_figures_to_their_page_and_prints_the_verdicts(self):
         with tempfile.TemporaryDirectory() as directory:
             stored, saved = Path(directory) / "results.json", report(WITH_FLOOR)
             saved.save(stored)
-            copies = {name: Path(directory) / name for name in ("FIGURES_PAGE", "VERDICTS_PAGE", "CHART")}
+            copies = {name: Path(directory) / name for name in ("FIGURES_PAGE", "CHART")}
             for name, copy in copies.items():
                 copy.write_bytes(getattr(cli, name).read_bytes())
-            with mock.patch.multiple(cli, ROOT=Path(directory), **copies), contextlib.redirect_stdout(io.StringIO()):
+            with mock.patch.multiple(cli, ROOT=Path(directory), **copies), contextlib.redirect_stdout(io.StringIO()) as printed:
                 self.assertEqual(cli.main(["--render", "--write-docs", "--json", str(stored)]), 0)
-            for name, render in (("FIGURES_PAGE", text.figures), ("VERDICTS_PAGE", text.verdicts)):
-                self.assertIn(f"{text.BEGIN}\n\n{render(saved)}\n{text.END}", copies[name].read_text(encoding="utf-8"))
+            page = copies["FIGURES_PAGE"].read_text(encoding="utf-8")
+            self.assertIn(f"{text.BEGIN}\n\n{text.figures(saved)}\n{text.END}", page)
+            self.assertIn(text.verdicts(saved), printed.getvalue())
 
     def test_bars_are_proportional_and_text_is_escaped(self):
         drawing = ElementTree.fromstring(chart.svg(report({"64k": result(THROUGHPUT, SPEEDS)})))

@@ -1,4 +1,4 @@
-"""A report as Markdown: its figures for docs/performance.md, and its verdicts for benches/README.md."""
+"""A report as Markdown: its figures for docs/performance.md, and its verdicts for the driver's output."""
 
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -86,8 +86,6 @@ def target_cell(result: Result, column: str, line: Line) -> str:
         stated += f" floor (is {ratio(found.value)}x)" if found else " floor"
     if line.floor_factor:
         stated += " or floor" if line.floor_factor == 1 else f" or {line.floor_factor:g}x floor"
-    if line.limit:
-        stated += f" and ≤ {line.limit:g}"
     return f"{stated}: {outcome(result, column, line)}"
 
 
@@ -185,7 +183,7 @@ def paragraphs(*parts: str) -> str:
 
 def figures(report: Report) -> str:
     """What users read. Of the notes it keeps one, because a column that did less work is not comparable."""
-    legend = "Figures are medians of the rounds, except the longest pause. Ratios (x) are to the better Kafka."
+    legend = "Figures are medians of the rounds. Ratios (x) are to the better Kafka."
     lines = "\n".join(figure_table(report))
     footnote = f"{SHORTFALL_MARK} The fixed rate was not held, or the consumer fell behind." if SHORTFALL_MARK in lines else ""
     return paragraphs(f"{origin(report)}\n{legend}", lines, footnote)
