@@ -1,13 +1,16 @@
 //! Writes that wait for followers: Produce with `acks=all`, and DeleteRecords.
 
+use std::time::Duration;
+
 use kafka_protocol::error::ResponseError::{
     InvalidRequiredAcks, NotEnoughReplicas, NotEnoughReplicasAfterAppend, NotLeaderOrFollower,
     OffsetOutOfRange, OutOfOrderSequenceNumber, RequestTimedOut,
 };
 use thalweg_protocol::batch::BatchBuilder;
+use thalweg_replication::{ReplicationWait, WaitCondition};
 
 use super::client::{Fetch, LONG_WAIT_MS};
-use super::fixture::{Fixture, ISR_EXPIRY, Setup, follower, leader, outcome, run, run_with};
+use super::fixture::{Fixture, ISR_EXPIRY, PARTITION, Setup, follower, leader, outcome, run, run_with};
 use super::mock::TIMESTAMP;
 
 const ALL: i16 = -1;
@@ -50,6 +53,23 @@ fn a_write_that_times_out_stays_in_the_log() {
         broker.pause(LONG_WAIT_MS as u64 / 1000).await;
         assert_eq!(write.response().await, Err(RequestTimedOut));
         assert_eq!((broker.log().high_watermark(), broker.log().end()), (0, 1));
+    });
+}
+
+#[test]
+fn a_wait_that_times_out_does_not_fail_the_later_ones_of_its_request() {
+    run(async |broker| {
+        broker.assign(leader(5, &[1, 2])).await;
+        broker.append(2).await;
+        broker.replicate(2, 1).await;
+        let wait = |last_offset| {
+            let until = WaitCondition::Replicated { last_offset, in_sync_min: 1 };
+            ReplicationWait { partition: PARTITION, leader_epoch: 5, until }
+        };
+        for timeout in [Duration::ZERO, Duration::from_secs(1)] {
+            let outcomes = broker.shard.replicas.wait_for_all([0, 1, 0].map(wait).into(), timeout).await;
+            assert_eq!(outcomes, [Ok(()), Err(RequestTimedOut), Ok(())]);
+        }
     });
 }
 
