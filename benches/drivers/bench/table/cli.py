@@ -77,7 +77,7 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     option("--column", action="append", choices=COLUMNS, metavar="NAME", help=f"only this column, likewise: {', '.join(COLUMNS)}")
     option("--skip-kafka", action="store_true", help="leave both Kafka columns out")
     option("--skip-floor", action="store_true", help="leave the floor out")
-    option("--rounds", type=int, default=3, choices=range(1, 100), metavar="N", help="rounds of a row (3); pauses get 4 times as many")
+    option("--rounds", type=int, default=3, choices=range(1, 100), metavar="N", help="rounds of a row (3); 4x for pauses")
     option("--scale", type=positive, default=1, metavar="FACTOR", help="multiplies all measurement and warm-up times (1)")
     option("--minutes", type=positive, help="a late run shortens its windows to end in time (55, or none for longer runs)")
     option("--tail-rate", type=positive, metavar="MB/S", help="rate of the `tail` rows (Kafka's highest, or 300 without Kafka)")
