@@ -99,7 +99,8 @@ impl<'a> RecordFilter<'a> {
             return true;
         }
         let Some(key) = record.key else { return false };
-        let is_last = rules.map.get(rules.map.hash(key, pace).await).is_none_or(|last| offset >= last);
+        let is_last =
+            rules.map.get_hash(rules.map.hash_in_slices(key, pace).await).is_none_or(|last| offset >= last);
         let may_go = record.value.is_none() && horizon(&self.view).is_some_and(|at| at <= rules.now_ms);
         is_last && !may_go
     }
@@ -220,7 +221,7 @@ mod tests {
 
     fn map(entries: &[(&[u8], i64)]) -> OffsetMap {
         let mut map = OffsetMap::new(100, 1 << 16, 0.9, (3, 4));
-        entries.iter().for_each(|(key, offset)| assert!(map.put_key(key, *offset)));
+        entries.iter().for_each(|(key, offset)| assert!(map.put(key, *offset)));
         map
     }
 

@@ -12,8 +12,7 @@ use thalweg_engine_format::record::sliced::Pace;
 use crate::bounds::CLEAN_SLICE_BYTES;
 
 /// A key's hash under the secret of one map.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub struct KeyHash(u64, u64);
+type KeyHash = (u64, u64);
 
 /// The two halves of the hash, and the offset plus one: 0 marks a free slot.
 type Slot = [u64; 3];
@@ -45,18 +44,21 @@ impl OffsetMap {
     }
 
     /// Hashes a key in slices, because a small batch can decompress to a key of many megabytes.
-    pub async fn hash(&self, key: &[u8], pace: &mut Pace<'_>) -> KeyHash {
-        let mut hasher = SipHasher24::new_with_keys(self.secret.0, self.secret.1);
+    pub(super) async fn hash_in_slices(&self, key: &[u8], pace: &mut Pace<'_>) -> KeyHash {
+        let mut hasher = self.hasher();
         for slice in key.chunks(CLEAN_SLICE_BYTES) {
             hasher.write(slice);
             pace.spend(slice.len()).await;
         }
-        let hash = hasher.finish128();
-        KeyHash(hash.h1, hash.h2)
+        hasher.finish128().as_u64()
     }
 
     /// Sets the last offset of a key. Returns false, and changes nothing, if the key is new and the map is full.
-    pub fn put(&mut self, hash: KeyHash, offset: i64) -> bool {
+    pub fn put(&mut self, key: &[u8], offset: i64) -> bool {
+        self.put_hash(self.hasher().hash(key).as_u64(), offset)
+    }
+
+    pub(super) fn put_hash(&mut self, hash: KeyHash, offset: i64) -> bool {
         let at = self.place(hash);
         let known = self.slots[at][2] != 0;
         if !known && self.len == self.len_max {
@@ -74,7 +76,11 @@ impl OffsetMap {
     }
 
     /// The last offset of the key among the records seen.
-    pub fn get(&self, hash: KeyHash) -> Option<i64> {
+    pub fn get(&self, key: &[u8]) -> Option<i64> {
+        self.get_hash(self.hasher().hash(key).as_u64())
+    }
+
+    pub(super) fn get_hash(&self, hash: KeyHash) -> Option<i64> {
         let [_, _, offset] = self.slots[self.place(hash)];
         offset.checked_sub(1).and_then(|offset| i64::try_from(offset).ok())
     }
@@ -90,27 +96,20 @@ impl OffsetMap {
         self.slots.len() as u64 * ENTRY_BYTES
     }
 
+    fn hasher(&self) -> SipHasher24 {
+        SipHasher24::new_with_keys(self.secret.0, self.secret.1)
+    }
+
     /// The slot with the hash, or the free slot where it belongs. The load factor guarantees that a free slot exists.
     fn place(&self, hash: KeyHash) -> usize {
         let mut at = hash.0 as usize & self.mask;
         loop {
             let [first, second, offset] = self.slots[at];
-            if offset == 0 || KeyHash(first, second) == hash {
+            if offset == 0 || (first, second) == hash {
                 return at;
             }
             at = (at + 1) & self.mask;
         }
-    }
-}
-
-#[cfg(test)]
-impl OffsetMap {
-    pub fn put_key(&mut self, key: &[u8], offset: i64) -> bool {
-        self.put(super::at_once(self.hash(key, &mut Pace::new(None))), offset)
-    }
-
-    fn get_key(&self, key: &[u8]) -> Option<i64> {
-        self.get(super::at_once(self.hash(key, &mut Pace::new(None))))
     }
 }
 
@@ -122,20 +121,20 @@ mod tests {
     fn the_map_keeps_the_last_offset_of_each_key() {
         let mut map = OffsetMap::new(1_000, 1 << 20, 0.9, (1, 2));
         for offset in 0..3_000_i64 {
-            assert!(map.put_key(&(offset % 1_000).to_le_bytes(), offset));
+            assert!(map.put(&(offset % 1_000).to_le_bytes(), offset));
         }
-        assert!((0..1_000_i64).all(|key| map.get_key(&key.to_le_bytes()) == Some(2_000 + key)));
-        assert_eq!((map.get_key(b"other"), map.latest()), (None, 2_999));
+        assert!((0..1_000_i64).all(|key| map.get(&key.to_le_bytes()) == Some(2_000 + key)));
+        assert_eq!((map.get(b"other"), map.latest()), (None, 2_999));
     }
 
     #[test]
     fn a_full_map_accepts_only_existing_keys() {
         let mut map = OffsetMap::new(1_000_000, 64 * ENTRY_BYTES, 0.5, (1, 2));
         assert_eq!(map.memory_bytes(), 64 * ENTRY_BYTES);
-        let taken = (0..100_u64).take_while(|key| map.put_key(&key.to_le_bytes(), *key as i64)).count();
+        let taken = (0..100_u64).take_while(|key| map.put(&key.to_le_bytes(), *key as i64)).count();
         assert_eq!(taken, 32);
-        assert!(!map.put_key(b"new", 50) && map.put_key(&3_u64.to_le_bytes(), 60));
-        assert_eq!((map.get_key(&3_u64.to_le_bytes()), map.latest()), (Some(60), 60));
+        assert!(!map.put(b"new", 50) && map.put(&3_u64.to_le_bytes(), 60));
+        assert_eq!((map.get(&3_u64.to_le_bytes()), map.latest()), (Some(60), 60));
     }
 
     #[test]
@@ -146,9 +145,11 @@ mod tests {
     #[test]
     fn every_slice_of_a_large_key_counts() {
         let (mut map, mut key) = (OffsetMap::new(10, 1 << 20, 0.9, (1, 2)), vec![0; 3 * CLEAN_SLICE_BYTES]);
-        map.put_key(&key, 5);
-        assert_eq!(map.get_key(&key), Some(5));
+        map.put(&key, 5);
+        let get =
+            |key: &[u8]| map.get_hash(crate::clean::at_once(map.hash_in_slices(key, &mut Pace::new(None))));
+        assert_eq!(get(&key), Some(5));
         key[3 * CLEAN_SLICE_BYTES - 1] = 1;
-        assert_eq!(map.get_key(&key), None);
+        assert_eq!(get(&key), None);
     }
 }

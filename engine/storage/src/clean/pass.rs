@@ -155,7 +155,7 @@ impl Pass<'_> {
             let offset = Offset::new(view.base_offset() + i64::from(record.offset_delta));
             if offset >= first_dirty
                 && let Some(key) = record.key
-                && !map.put(map.hash(key, &mut pace).await, offset.get())
+                && !map.put_hash(map.hash_in_slices(key, &mut pace).await, offset.get())
             {
                 return Ok(false);
             }

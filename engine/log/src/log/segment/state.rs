@@ -174,7 +174,7 @@ impl Segment {
             0 if bytes > bytes_max - bytes_max / EARLY_ROLL_SHARE => RollNeed::Soon,
             0 => RollNeed::None,
             _ if options.compact && age_ms > options.max_compaction_lag_ms => RollNeed::Now,
-            ..=ROLL_DELAY_MS_MAX => RollNeed::Due,
+            1..=ROLL_DELAY_MS_MAX => RollNeed::Due,
             _ => RollNeed::Now,
         }
     }
