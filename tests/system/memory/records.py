@@ -1,6 +1,7 @@
 """The memory that grows with records, partitions and segments."""
 
 import gzip
+import os
 
 from system.harness import wire
 from system.harness.expectation import await_true, expect
@@ -10,14 +11,23 @@ from system.memory.trial import TOPIC, Trial, batch, check
 GZIP = 1
 
 
+def evict_segments(trial: Trial) -> None:
+    for path in trial.home.glob(f"data/{TOPIC}-*/*.log"):
+        with path.open("rb") as segment:
+            os.fdatasync(segment)
+            os.posix_fadvise(segment.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 @check("recent records and read-ahead", "write buffers and free memory")
 def a_log_far_above_the_cache_is_written_and_read_again(trial: Trial, cache: Row, buffers: Row) -> float:
     trial.start({"cache.bytes": 64 * MIB, "socket.zero.copy.enable": "false"})
     trial.create(1)
     trial.produce(batch(500_000), times=400)
-    # A re-read of 20 MB lets the read-ahead grow.
-    for offset in [*range(40), *range(400)]:
-        expect(wire.fetch(trial.client, TOPIC, offset, bytes_max=1)[2], f"offset {offset} was not returned")
+    # A re-read of 20 MB that have left the page cache lets the read-ahead grow.
+    for batches in (40, 400):
+        evict_segments(trial)
+        for offset in range(batches):
+            expect(wire.fetch(trial.client, TOPIC, offset, bytes_max=1)[2], f"offset {offset} was not returned")
     expect(trial.growth() > cache.setting(trial.settings) * 3 / 4, "the cache did not fill")
     return trial.for_writing() + trial.for_cache() - buffers.size()
 
