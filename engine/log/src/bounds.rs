@@ -201,6 +201,10 @@ pub const SPAN_EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 /// While producers are active, bytes read from the page cache count toward the cold read throttle divided by this.
 pub const CACHED_READ_COST_SHARE: usize = 4;
 
+/// How far a file range may be ahead of its slot in that throttle. The ranges of one response are sent together, so a wait between
+/// them would spread no work, and would slow a consumer that is far below the limit.
+pub(crate) const FILE_RANGE_BURST: Duration = Duration::from_millis(4);
+
 /// A shard writes through the page cache for future readers up to this many batches per second. The limit on bytes applies only
 /// if its CPU time is unknown.
 pub const MODERATE_BYTE_RATE_MAX: f64 = 160e6;

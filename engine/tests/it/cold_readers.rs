@@ -107,6 +107,32 @@ fn cold_reads_are_throttled_to_the_configured_rate_while_producers_write() {
     assert!(replay(&server, id, 1, Isolation::Replica) > 5.0, "followers have a pace of their own");
 }
 
+/// Each partition of a fetch waited for its own slot, although the consumer was far below the limit. That cost a quarter of its throughput.
+#[test]
+fn the_file_ranges_of_one_fetch_do_not_wait_for_each_other_but_keep_to_the_rate() {
+    let (server, id) = with_old_records(Some(4 * RATE));
+    server.runner.world().drop_page_cache();
+    server.read_all(id).unwrap().unwrap();
+    let (io, log) = (server.runner.io(0).clone(), server.log(id).unwrap());
+    let seconds_for = |batches: i64| {
+        let (io, log) = (io.clone(), log.clone());
+        let fetches = async move {
+            let began = io.now();
+            for offset in 0..batches {
+                let request = ReadRequest { offset, max_bytes: 150_000, at_least_one: true, once: false };
+                assert!(log.fetch(request, Isolation::Uncommitted).await.unwrap().1.is_some());
+            }
+            io.now().since(began).as_secs_f64()
+        };
+        server.run(id, fetches).unwrap()
+    };
+    seconds_for(300);
+    produce(&server, another_log(&server, false), RATE / 100);
+    let slot = (BATCH_BYTES / CACHED_READ_COST_SHARE) as f64 / (4 * RATE) as f64;
+    let (few, many) = (seconds_for(4) / slot, seconds_for(300) / slot);
+    assert!(few < 1.0 && (280.0..320.0).contains(&many), "{few} and {many} slots");
+}
+
 #[test]
 fn cold_reads_are_not_throttled_without_a_rate_or_by_offset_commits() {
     for (rate, uses_reserve) in [(None, false), (Some(RATE), true)] {

@@ -326,3 +326,29 @@ fn logs_that_fill_together_begin_to_roll_before_their_segments_are_full() {
     let ends: BTreeSet<_> = logs.iter().map(|log| log.state().segment_bases()[1]).collect();
     assert!(ends.len() > 1, "all have rolled at {ends:?}");
 }
+
+/// A paced pass holds its list of logs for seconds.
+#[test]
+fn a_log_that_is_removed_during_a_paced_retention_pass_stays_removed() {
+    let options = EngineOptions {
+        cache_bytes: CACHE_BYTES,
+        retention_check_interval: Duration::from_secs(1),
+        ..engine_options(1)
+    };
+    let mut keyed = Keyed::with(Durability::Disk, options);
+    let expiring = LogOptions { segment_bytes: 16 << 10, retention_bytes: Some(1), ..keeping() };
+    keyed.partitions.iter().for_each(|id| keyed.server.set_options(*id, expiring.clone()));
+    keyed.produce(4);
+    let storage = keyed.server.storages[0].clone();
+    let waiting = storage.logs().into_iter().rfind(|log| log.log_start() == 0).unwrap();
+    assert!(storage.logs().iter().any(|log| log.log_start() > 0), "no pass has begun");
+    let id = waiting.id();
+    keyed.server.run(id, async move { storage.remove(id).await }).unwrap().unwrap();
+    keyed.server.runner.run_for(Duration::from_secs(60)).unwrap();
+    let logs = keyed.server.storages[0].logs();
+    assert_eq!(logs.iter().filter(|log| log.log_start() > 0).count(), PARTITIONS - 1);
+    keyed.server.shutdown().unwrap();
+    let restarted = Server::start(&keyed.world.process_kill(), &keyed.options);
+    assert!(restarted.log(id).is_none());
+    assert_eq!(restarted.storages[0].logs().len(), PARTITIONS - 1);
+}

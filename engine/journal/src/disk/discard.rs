@@ -22,7 +22,7 @@ use thalweg_engine_io::reactor::{Boxed, File, Io};
 
 use crate::bounds::{
     DISCARD_IDLE_AFTER, DISCARD_PAUSE_MAX, DISCARD_PAUSE_SHARE, DISCARD_PER_APPENDED, DISCARD_STEP_BYTES,
-    DISCARD_STEP_BYTES_MAX, DISCARD_URGENT_SHARE, OWN_CLOSE_CHECKS, OWN_CLOSE_PAUSE,
+    DISCARD_STEP_BYTES_MAX, OWN_CLOSE_CHECKS, OWN_CLOSE_PAUSE,
 };
 use crate::canary::Canary;
 use crate::disk::DiskSpace;
@@ -98,7 +98,7 @@ impl Discarder {
 
     /// The pause and the step size after a step that started at `began`.
     fn pace_after(&self, began: Monotonic) -> Pace {
-        if self.room.space().is_some_and(|(free, total)| free < total / DISCARD_URGENT_SHARE) {
+        if self.room.needs_space_urgently() {
             return Pace::URGENT;
         }
         let (now, appended_bytes) = (self.io.now(), self.room.appended_bytes());

@@ -38,8 +38,9 @@ use thalweg_engine_io::reactor::Io;
 pub use write_behind::WriteBehind;
 
 use crate::bounds::{
-    COLD_READS_IDLE_AFTER, DISK_CREDIT_BYTES_MAX, DISK_CREDIT_SHARE, DISK_FULL_FOR, DISK_LOW_BYTES,
-    DISK_RESERVE_BYTES, DISK_SPACE_EVERY_MS, DISK_SPACE_EVERY_MS_WHEN_LOW, DISK_SPACE_TIMEOUT,
+    COLD_READS_IDLE_AFTER, DISCARD_URGENT_SHARE, DISK_CREDIT_BYTES_MAX, DISK_CREDIT_SHARE, DISK_FULL_FOR,
+    DISK_LOW_BYTES, DISK_RESERVE_BYTES, DISK_SPACE_EVERY_MS, DISK_SPACE_EVERY_MS_WHEN_LOW,
+    DISK_SPACE_TIMEOUT,
 };
 
 /// A flag that is set once any shard has seen a log directory fail. All shards share it.
@@ -272,6 +273,11 @@ impl DiskSpace {
     pub fn space(&self) -> Option<(u64, u64)> {
         self.update_sample();
         (!self.is_unknown.get()).then(|| (self.free_bytes.get(), self.total_bytes.get()))
+    }
+
+    /// Whether so little is free that deletions must not be paced.
+    pub fn needs_space_urgently(&self) -> bool {
+        self.space().is_some_and(|(free, total)| free < total / DISCARD_URGENT_SHARE)
     }
 
     fn update_sample(&self) {

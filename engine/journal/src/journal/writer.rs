@@ -150,9 +150,14 @@ impl CommitWriter {
         }
     }
 
+    /// The journal may have reached `journal.bytes` on a disk that has space, so the action says what was awaited.
     fn no_space_error(&self) -> IoFailure {
         let error = io::Error::from_raw_os_error(Errno::ENOSPC as i32);
-        IoFailure::new("allocate journal space in", self.journal.dir(), error)
+        IoFailure::new(
+            "get journal space in time (the disk is full, or flushes lag by journal.bytes) in",
+            self.journal.dir(),
+            error,
+        )
     }
 
     fn start(&mut self, group: Group, slot: Slot) {

@@ -15,7 +15,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine_journal::bounds::{CHECKPOINT_EVERY_MS, DISCARD_URGENT_SHARE};
+use thalweg_engine_journal::bounds::CHECKPOINT_EVERY_MS;
 use thalweg_engine_journal::journal::Lane;
 use thalweg_engine_log::bounds::CONCURRENT_REMOVALS_MAX;
 use thalweg_engine_log::log::{Goal, Log};
@@ -85,10 +85,9 @@ impl Storage {
     /// The pause after retention has changed one of a volume's `logs`, whose segments may all have expired together. None if no commit
     /// would wait behind their deletion, or the space is needed.
     pub(super) fn retention_pause(&self, volume: &Volume, logs: usize) -> Option<Duration> {
-        let is_short =
-            volume.disk_space().space().is_some_and(|(free, total)| free < total / DISCARD_URGENT_SHARE);
-        let is_paced =
-            logs > self.tails.many_logs() && volume.producers().is_active(self.io.cached_now()) && !is_short;
+        let is_paced = logs > self.tails.many_logs()
+            && volume.producers().is_active(self.io.cached_now())
+            && !volume.disk_space().needs_space_urgently();
         is_paced
             .then(|| (RETENTION_PAUSE * u32::from(self.shards)).min(RETENTION_PASS_MAX.div_f64(logs as f64)))
     }

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use thalweg_engine_io::io::Monotonic;
 
-use super::trusted::ReadOrigin;
+use super::trusted::{ReadOrigin, contains};
 use crate::bounds::VALIDATED_BATCH_BYTES_MIN;
 
 /// A batch's position in its segment, and its size.
@@ -47,7 +47,7 @@ impl ColdChunk {
 
     /// Whether this chunk's part of a batch came from pages that needed no validation.
     pub fn is_trusted(&self, batch: &Range<u64>) -> bool {
-        self.known.trusted.start <= batch.start && batch.end <= self.known.trusted.end
+        contains(&self.known.trusted, batch)
     }
 
     /// When the chunk was copied from the page cache. None if validating the chunk proves nothing about the

@@ -31,7 +31,8 @@ use self::trusted::{ReadOrigin, SegmentKey, TrustedSpans};
 use super::index::cache::IndexCache;
 use super::read::large::LargeBatches;
 use crate::bounds::{
-    CACHED_READ_COST_SHARE, KERNEL_READAHEAD_BYTES_MAX, READ_AHEAD_CHUNKS, SPAN_MEMORY_SHARE,
+    CACHED_READ_COST_SHARE, FILE_RANGE_BURST, KERNEL_READAHEAD_BYTES_MAX, READ_AHEAD_CHUNKS,
+    SPAN_MEMORY_SHARE,
 };
 use crate::canary::Canary;
 use crate::volume::{ColdReads, Volume};
@@ -182,6 +183,14 @@ impl ColdCache {
         let wait = self.pace.reserve_slot(bytes, max_delay, self.io.now());
         if !wait.is_zero() {
             self.io.sleep(wait).await;
+        }
+    }
+
+    /// As [`throttle`](Self::throttle), for `bytes` of cached pages that are sent from their file.
+    pub(super) async fn throttle_file_range(&self, bytes: usize, max_delay: Duration) {
+        let wait = self.pace.reserve_slot(bytes / CACHED_READ_COST_SHARE, max_delay, self.io.now());
+        if wait > FILE_RANGE_BURST {
+            self.io.sleep(wait - FILE_RANGE_BURST).await;
         }
     }
 

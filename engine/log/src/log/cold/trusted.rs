@@ -201,7 +201,7 @@ impl TrustedSpans {
     pub(super) fn covering(&self, key: SegmentKey, range: &Range<u64>) -> Option<(Range<u64>, Trust)> {
         self.with(key, |segment| {
             let run = segment.spans.first_run_within(range);
-            (run.start <= range.start && range.end <= run.end).then(|| (run, segment.trust.clone()))
+            contains(&run, range).then(|| (run, segment.trust.clone()))
         })?
     }
 
@@ -224,7 +224,7 @@ impl TrustedSpans {
                 segment.drop_evicted(file, &(read.start..read.end + KERNEL_READAHEAD_BYTES_MAX));
             }
             let trusted = segment.spans.first_run_within(&read);
-            let is_known = is_cached && trusted.start <= read.start && read.end <= trusted.end;
+            let is_known = is_cached && contains(&trusted, &read);
             ReadOrigin { is_disk: !is_known && segment.follow_misses(file, &read, is_cached, end), trusted }
         });
         origin.unwrap_or(ReadOrigin { trusted: 0..0, is_disk: false })
@@ -256,4 +256,8 @@ impl TrustedSpans {
     pub fn memory_bytes(&self) -> usize {
         self.bytes.get()
     }
+}
+
+pub(super) fn contains(outer: &Range<u64>, inner: &Range<u64>) -> bool {
+    outer.start <= inner.start && inner.end <= outer.end
 }

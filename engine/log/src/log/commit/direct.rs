@@ -24,6 +24,7 @@ use thalweg_engine_journal::journal::{CommitObserver, CommitTicket, Lane};
 
 use super::gap_between;
 use super::load::Load;
+use crate::bounds::CHUNK_BYTES_MAX;
 use crate::log::flush::writer::write_durably;
 use crate::log::{Goal, Log, LogState};
 
@@ -194,7 +195,8 @@ async fn wait_for_more_batches(log: &Log) {
     let (complete, delay) = {
         let state = log.state.borrow();
         let Some(on) = &state.journal.direct.on else { return };
-        let Some(waiting) = &on.waiting else { return };
+        // A write takes one chunk, so another batch of this size would need a write of its own.
+        let Some(waiting) = on.waiting.as_ref().filter(|it| it.bytes <= CHUNK_BYTES_MAX / 2) else { return };
         (waiting.complete.notified(), on.linger.delay(waiting.batches.len(), log.io.now()))
     };
     if !delay.is_zero() {

@@ -12,7 +12,7 @@ use thalweg_engine_io::error::ReadError;
 use thalweg_engine_io::reactor::{Boxed, File};
 
 use super::slice::Read;
-use crate::bounds::{CACHED_READ_COST_SHARE, LARGE_BATCH_BYTES, SEND_FILE_BYTES_MIN};
+use crate::bounds::{LARGE_BATCH_BYTES, SEND_FILE_BYTES_MIN};
 use crate::log::cold::ColdSegment;
 use crate::log::cold::trusted::Trust;
 use crate::log::{FileRange, Isolation, Log, LogSlice, ReadRequest};
@@ -120,8 +120,7 @@ impl<'l> FileFetch<'l> {
             let Ok(file) = segment.volume.files.open_buffered(&segment.path).await else { return Ok(None) };
             let read = Read::below(log, request, isolation, *prefix_end);
             if !log.state().is_in_tail(request.start()) {
-                let cost_bytes = span.bytes as usize / CACHED_READ_COST_SHARE;
-                log.cold.throttle(cost_bytes, read.max_delay()).await;
+                log.cold.throttle_file_range(span.bytes as usize, read.max_delay()).await;
             }
             let mut slice = read.run().await?;
             // After a batch from the tail, `next_offset` is the base offset of the next batch, even across an offset gap.

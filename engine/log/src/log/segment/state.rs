@@ -241,6 +241,17 @@ mod tests {
     }
 
     #[test]
+    fn a_roll_by_age_may_wait_five_minutes_but_not_beyond_the_compaction_lag() {
+        let mut segment = Segment::new(5, &options(), 0);
+        segment.record_append(600, 5, 0, Monotonic(0));
+        let need = |options: &LogOptions, age_ms| segment.roll_need(options, 10, 6, age_ms, Monotonic(0));
+        let needs = [100, 101, 300_100, 300_101].map(|age_ms| need(&options(), age_ms));
+        assert_eq!(needs, [RollNeed::None, RollNeed::Due, RollNeed::Due, RollNeed::Now]);
+        let compacted = LogOptions { compact: true, max_compaction_lag_ms: 200, ..options() };
+        assert_eq!([200, 201].map(|age_ms| need(&compacted, age_ms)), [RollNeed::Due, RollNeed::Now]);
+    }
+
+    #[test]
     fn segment_file_names_match_kafka() {
         let path = FileKind::TimeIndex.path(Path::new("/d/t-0"), 17);
         assert_eq!(path, Path::new("/d/t-0/00000000000000000017.timeindex"));

@@ -157,7 +157,7 @@ impl TailCache {
     }
 
     /// Whether a log rolls its segment now. Many logs that began together reach `segment.ms` or `segment.bytes` together, and each roll
-    /// takes about 20 disk writes. So they take turns, a little after that age or before that size.
+    /// creates, writes and syncs several files. So they take turns, a little after that age or before that size.
     #[inline]
     pub(crate) fn admits_roll(&self, need: RollNeed, now: Monotonic) -> bool {
         match need {
