@@ -15,10 +15,10 @@ from pathlib import Path
 
 from system.harness import wire
 from system.harness.broker import events, free_port, program
+from system.harness.cluster import Cluster
 from system.harness.etcd import WITHOUT_VARIABLES, Etcd
 from system.harness.expectation import await_true, expect
 from system.harness.node import Broker
-from system.harness.view import look
 
 PARTITIONS = 3
 RETENTION_MS = 99_000_000_000
@@ -31,12 +31,13 @@ def run(*command: object, text: str = "") -> str:
     return done.stdout
 
 
-class Cluster:
+class Restored(Cluster[Broker]):
     def __init__(self, home: Path, etcd: Etcd) -> None:
         self.etcd, self.snapshot = etcd, home / "snapshot.db"
         settings = etcd.settings() | {"num.shards": 1, "transaction.state.log.num.partitions": 2,
                                       "transaction.state.log.replication.factor": 2}
-        self.brokers = [Broker(home, number, "thalweg", free_port(), settings, jvm=["java"]) for number in (1, 2, 3)]
+        brokers = [Broker(home, number, "thalweg", free_port(), settings, jvm=["java"]) for number in (1, 2, 3)]
+        super().__init__(home, brokers, ())
         self.address = self.brokers[2].address
         self.acknowledged: dict[tuple[str, int], list[str]] = defaultdict(list)
         self.producer_ids: list[int] = []
@@ -64,13 +65,6 @@ class Cluster:
             error, producer_id, _ = wire.init_producer(connection)
         expect(error == 0 and producer_id > max(self.producer_ids, default=-1), f"producer id {producer_id} repeats")
         self.producer_ids.append(producer_id)
-
-    def await_in_sync(self) -> None:
-        def is_in_sync() -> bool:
-            view = look(self.brokers[2], None)
-            return bool(view and len(view.brokers) == 3
-                        and all(one.leader > 0 and one.in_sync == one.replicas for one in view.partitions))
-        await_true("all replicas are in sync", is_in_sync, lambda: look(self.brokers[2], None))
 
     def restore(self, *flags: str) -> None:
         self.etcd.wipe()
@@ -107,7 +101,7 @@ def await_event(broker: Broker, code: str) -> None:
     await_true(f"{broker.name} logs {code}", lambda: events(broker.logged(), code), lambda: broker.logged()[-2000:])
 
 
-def a_restore_with_epochs_below_the_logs_loses_nothing(cluster: Cluster) -> None:
+def a_restore_with_epochs_below_the_logs_loses_nothing(cluster: Restored) -> None:
     cluster.await_in_sync()
     cluster.create("old", 3)
     cluster.create("recreated", 3)
@@ -136,7 +130,7 @@ def a_restore_with_epochs_below_the_logs_loses_nothing(cluster: Cluster) -> None
     expect("log.retention.bytes=9000000" in cluster.configs("--describe", "--broker", 2), "a broker's retention has gone back")
 
 
-def a_second_restore_of_one_snapshot_under_stopped_brokers_loses_nothing(cluster: Cluster) -> None:
+def a_second_restore_of_one_snapshot_under_stopped_brokers_loses_nothing(cluster: Restored) -> None:
     cluster.brokers[0].stop()
     cluster.write("old")
     for broker in cluster.brokers[1:]:
@@ -145,7 +139,7 @@ def a_second_restore_of_one_snapshot_under_stopped_brokers_loses_nothing(cluster
     cluster.restart_stale_broker_first()
 
 
-def a_quorum_that_is_recovered_from_an_outdated_member_loses_nothing(cluster: Cluster) -> None:
+def a_quorum_that_is_recovered_from_an_outdated_member_loses_nothing(cluster: Restored) -> None:
     """Broker 1 fails together with the survivor, which therefore still has it in every ISR.
     It stays stopped until the others wait."""
     (survivor, *lost), (stale, *serving) = cluster.etcd.members, cluster.brokers
@@ -172,7 +166,7 @@ def a_quorum_that_is_recovered_from_an_outdated_member_loses_nothing(cluster: Cl
 
 def main() -> None:
     with tempfile.TemporaryDirectory() as directory, ExitStack() as running:
-        cluster = Cluster(Path(directory), running.enter_context(Etcd(Path(directory), 3, "current").running()))
+        cluster = Restored(Path(directory), running.enter_context(Etcd(Path(directory), 3, "current").running()))
         for broker in cluster.brokers:
             running.enter_context(broker.running())
         for test in (a_restore_with_epochs_below_the_logs_loses_nothing,

@@ -19,17 +19,17 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 
 from system.harness.broker import ROOT, HarnessError, Load, free_port, last_line, program
+from system.harness.cluster import Cluster
 from system.harness.etcd import Etcd
 from system.harness.node import Broker, Client, ZooKeeper
 from system.harness.shell import expect
 from system.harness.store import Store, connection, members, parse_with_store
-from system.harness.view import View, look
+from system.harness.view import View
 
 PAGE = ROOT / "docs/cluster.md"
 DEADLINE_S = 180
@@ -47,52 +47,36 @@ def documented(heading: str) -> list[str]:
     return re.findall(r"^ *```sh\n(.*?)^ *```$", section, re.MULTILINE | re.DOTALL)
 
 
-class Cluster:
+class Maintained(Cluster[Broker]):
     def __init__(self, home: Path, kind: str, store: Store) -> None:
-        self.home, self.store, self.began = home, store, time.monotonic()
+        self.store = store
         self.keeps_members = kind == "thalweg"
         settings = connection(store, 6000 if kind == "thalweg" else 10_000) | {
             "num.shards": 1, "auto.leader.rebalance.enable": "false",
             "controlled.shutdown.retry.backoff.ms": 200, "min.insync.replicas": 2, "replica.fetch.max.bytes": 256 << 10}
-        self.brokers = {number: Broker(home, number, kind, free_port(), settings) for number in (1, 2, 3, 4)}
-        self.clients: list[Client] = []
+        self.by_id = {number: Broker(home, number, kind, free_port(), settings) for number in (1, 2, 3, 4)}
+        super().__init__(home, list(self.by_id.values()), members(store))
         (home / "bin").mkdir()
         (home / "bin/thalweg").symlink_to(Path(program("thalweg")).resolve())
 
     @property
-    def running(self) -> list[Broker]:
-        return [broker for broker in self.brokers.values() if broker.runs]
-
-    @property
     def bootstrap(self) -> str:
-        return ",".join(broker.address for broker in self.running)
+        return ",".join(broker.address for broker in self.present())
 
-    def say(self, text: str) -> None:
-        print(f"{time.monotonic() - self.began:6.1f} s  {text}", flush=True)
-
-    def await_view(self, what: str, met: Callable[[View], bool], topic: str | None = None) -> View:
+    def await_all(self, what: str, met: Callable[[View], bool], topic: str | None = None) -> View:
         """Waits until every running broker's metadata meets the condition."""
-        deadline = time.monotonic() + DEADLINE_S
-        while True:
-            views = [look(broker, topic) for broker in self.running]
-            if views[0] and all(view and met(view) for view in views):
-                return views[0]
-            for node in (*self.clients, *self.brokers.values(), *members(self.store)):
-                node.check()
-            if time.monotonic() > deadline:
-                raise HarnessError(f"timed out waiting until {what}: {views[0]}")
-            time.sleep(0.05)
+        return self.await_view(what, DEADLINE_S, met, topic=topic)
 
     def await_members(self) -> View:
-        ids = {broker.id for broker in self.running}
-        return self.await_view(f"the brokers are {ids}", lambda view: view.brokers == ids and view.controller in ids)
+        ids = {broker.id for broker in self.present()}
+        return self.await_all(f"the brokers are {ids}", lambda view: view.brokers == ids and view.controller in ids)
 
     def start(self, number: int) -> None:
-        self.brokers[number].start()
+        self.by_id[number].start()
         self.await_members()
 
     def stop(self, number: int) -> None:
-        self.brokers[number].stop()
+        self.by_id[number].stop()
         self.await_members()
 
     def shell(self, commands: str) -> list[str]:
@@ -116,9 +100,9 @@ class Cluster:
         """Returns once a partition is on its way."""
         words = self.shell(f"exec thalweg {command} {SLOWLY} --bootstrap-server $BOOTSTRAP")
         client = Client(command, words, self.home / "slow.log")
-        self.clients.append(client)
+        self.servers.append(client)
         client.start()
-        self.await_view("a move is in progress", lambda view: any(len(one.replicas) > 3 for one in view.partitions), ARCHIVE)
+        self.await_all("a move is in progress", lambda view: any(len(one.replicas) > 3 for one in view.partitions), ARCHIVE)
         return client
 
     def throttles(self) -> list[str]:
@@ -126,11 +110,7 @@ class Cluster:
         return sorted(THROTTLE_SETTING.findall(described))
 
     def await_throttles(self, what: str, met: Callable[[list[str]], bool]) -> None:
-        self.await_view(what, lambda _view: met(self.throttles()))
-
-    def discard(self) -> None:
-        for node in (*self.clients, *self.brokers.values(), *members(self.store)):
-            node.discard()
+        self.await_all(what, lambda _view: met(self.throttles()))
 
 
 def is_even(brokers: set[int]) -> Callable[[View], bool]:
@@ -149,20 +129,20 @@ def is_settled(brokers: set[int]) -> Callable[[View], bool]:
         for one in view.partitions)
 
 
-def prepare(cluster: Cluster) -> None:
+def prepare(cluster: Maintained) -> None:
     cluster.store.serve()
     for number in (1, 2, 3):
         cluster.start(number)
     for topic in (ARCHIVE, "live"):
         cluster.tool(f"topics --create --topic {topic} --partitions {PARTITIONS} --replication-factor 3")
-    cluster.await_view("the topics exist", lambda view: len(view.partitions) == 2 * PARTITIONS and is_settled({1, 2, 3})(view))
+    cluster.await_all("the topics exist", lambda view: len(view.partitions) == 2 * PARTITIONS and is_settled({1, 2, 3})(view))
     cluster.run(f"kafka-producer-perf-test.sh --topic {ARCHIVE} --num-records {PARTITIONS * 25} --record-size 50000 "
                 "--throughput -1 --producer-props bootstrap.servers=$BOOTSTRAP linger.ms=0")
     cluster.tool(f"configs --alter --topic {ARCHIVE} --add-config leader.replication.throttled.replicas=0:1")
     cluster.tool(f"configs --alter --broker 2 --add-config {OPERATOR_RATE}")
 
 
-def add_broker(cluster: Cluster) -> None:
+def add_broker(cluster: Maintained) -> None:
     show, execute = documented("Add a broker")
     throttles = cluster.throttles()
     cluster.tool("decommission 3 --execute", "Add a broker first", code=1)
@@ -171,43 +151,43 @@ def add_broker(cluster: Cluster) -> None:
     cluster.run(show, f"The plan copies {2 * PARTITIONS * 3 // 4} replicas")
     cluster.start_slow_moves("rebalance").kill()
     cluster.tool("rebalance --cancel", "The throttle is removed")
-    cluster.await_view("no move is in progress", lambda view: all(len(one.replicas) == 3 for one in view.partitions))
+    cluster.await_all("no move is in progress", lambda view: all(len(one.replicas) == 3 for one in view.partitions))
     expect("--cancel leaves only the operator's throttle", cluster.throttles() == throttles, cluster.throttles())
     cluster.start_slow_moves("rebalance").kill()
     expect("the moves of a killed run stay throttled", len(cluster.throttles()) > len(throttles), cluster.throttles())
     cluster.run(execute, "An earlier run has started")
-    cluster.await_view("the four brokers are even", is_even({1, 2, 3, 4}))
+    cluster.await_all("the four brokers are even", is_even({1, 2, 3, 4}))
     cluster.run(show, "No moves are needed")
     cluster.say("a fourth broker has its share, after a rebalance that was killed and resumed")
 
 
-def restart_all(cluster: Cluster) -> None:
+def restart_all(cluster: Maintained) -> None:
     wait, elect = documented("Rolling restart")
-    for number in cluster.brokers:
+    for number in cluster.by_id:
         cluster.run(wait)
         cluster.stop(number)
         cluster.start(number)
     cluster.run(wait + elect)
-    cluster.await_view("the preferred replicas lead", is_even({1, 2, 3, 4}))
+    cluster.await_all("the preferred replicas lead", is_even({1, 2, 3, 4}))
     cluster.say("every broker has restarted")
 
 
-def replace_disk(cluster: Cluster) -> None:
+def replace_disk(cluster: Maintained) -> None:
     (catch_up,) = documented("Replace a disk")
     cluster.stop(2)
-    (disk,) = cluster.brokers[2].disks
+    (disk,) = cluster.by_id[2].disks
     shutil.rmtree(disk)
     disk.mkdir()
     cluster.start(2)
     cluster.run(catch_up)
-    cluster.await_view("the preferred replicas lead", is_even({1, 2, 3, 4}))
+    cluster.await_all("the preferred replicas lead", is_even({1, 2, 3, 4}))
     cluster.say("broker 2 has a new disk, and leads again")
 
 
-def retire_running_broker(cluster: Cluster) -> None:
+def retire_running_broker(cluster: Maintained) -> None:
     show, execute = documented("Retire a broker")
     cluster.tool("topics --create --topic withdrawn --replica-assignment 3:1:2")
-    cluster.await_view("the topic exists", is_settled({1, 2, 3}), "withdrawn")
+    cluster.await_all("the topic exists", is_settled({1, 2, 3}), "withdrawn")
     cluster.run(show, "Add --execute")
     slow = cluster.start_slow_moves("decommission 3")
     cluster.tool("topics --delete --topic withdrawn")
@@ -216,7 +196,7 @@ def retire_running_broker(cluster: Cluster) -> None:
     cluster.stop(controller)
     cluster.start(controller)
     rates = f"{OPERATOR_RATE},{OPERATOR_RATE.replace('leader', 'follower')}"
-    for number in cluster.brokers:
+    for number in cluster.by_id:
         cluster.tool(f"configs --alter --broker {number} --add-config {rates}")
     slow.await_stop()
     expect("the slow run ends once its rate is raised", "safe to stop" in slow.said, slow.said)
@@ -224,12 +204,12 @@ def retire_running_broker(cluster: Cluster) -> None:
     if cluster.keeps_members:
         cluster.tool("topics --create --topic wide --replication-factor 4", "larger than available brokers: 3", code=1)
     cluster.stop(3)
-    cluster.await_view("broker 3 has nothing", is_settled({1, 2, 4}))
+    cluster.await_all("broker 3 has nothing", is_settled({1, 2, 4}))
     cluster.run(execute, "nothing to decommission", code=1)
     cluster.say("broker 3 is retired, although the controller restarted and a topic was created on it meanwhile")
 
 
-def retire_dead_broker(cluster: Cluster) -> None:
+def retire_dead_broker(cluster: Maintained) -> None:
     _, execute = documented("Retire a broker")
     cluster.start(3)
     if cluster.keeps_members:
@@ -237,15 +217,15 @@ def retire_dead_broker(cluster: Cluster) -> None:
         cluster.run(execute, "no longer a member")
         cluster.run(execute, "nothing to decommission", code=1)
         cluster.start(3)
-    cluster.brokers[1].kill()
+    cluster.by_id[1].kill()
     cluster.await_members()
     cluster.tool("rebalance --execute", "thalweg decommission 1", code=1)
     cluster.run(execute.replace("decommission 3", "decommission 1"), "Broker 1 is not running and holds no replicas")
-    cluster.await_view("broker 1 has nothing", is_settled({2, 3, 4}))
+    cluster.await_all("broker 1 has nothing", is_settled({2, 3, 4}))
     cluster.say("broker 1 was killed, and its replicas are restored on the others")
 
 
-def mix_tools(cluster: Cluster) -> None:
+def mix_tools(cluster: Maintained) -> None:
     """A rate that the reassignment tool sets is the operator's, and a mistyped id fails although a run has left its throttle."""
     plan, throttles = cluster.home / "plan.json", cluster.throttles()
     marker = "configs --alter --broker 4 --add-config thalweg.rebalance.leader.rate=1,leader.replication.throttled.rate=1"
@@ -255,14 +235,14 @@ def mix_tools(cluster: Cluster) -> None:
     cluster.await_throttles("the leftover throttle is removed", lambda found: found == throttles)
     cluster.tool(marker)
     cluster.tool("topics --create --topic single --replica-assignment 4")
-    cluster.await_view("the topic exists", lambda view: bool(view.partitions), "single")
+    cluster.await_all("the topic exists", lambda view: bool(view.partitions), "single")
     plan.write_text('{"partitions": [{"topic": "single", "partition": 0, "replicas": [4]}]}', encoding="utf-8")
     cluster.tool(f"reassign-partitions --reassignment-json-file {plan} --execute --throttle 5000")
     cluster.await_throttles("the marker is removed", lambda found: not any("thalweg" in one for one in found))
     cluster.tool(f"reassign-partitions --reassignment-json-file {plan} --verify", "Clearing")
 
 
-def run(cluster: Cluster) -> None:
+def run(cluster: Maintained) -> None:
     prepare(cluster)
     throttles, ledger = cluster.throttles(), cluster.home / "ledger"
     expect("the operator has a throttle", len(throttles) == 2, throttles)
@@ -296,7 +276,7 @@ def main() -> int:
     home, keep, cluster = Path(tempfile.mkdtemp(prefix="thalweg-maintenance.")), options.keep, None
     try:
         store = Etcd(home, version=options.etcd_version) if options.store == "etcd" else ZooKeeper(home, free_port())
-        cluster = Cluster(home, options.kind, store)
+        cluster = Maintained(home, options.kind, store)
         run(cluster)
         return 0
     except (HarnessError, subprocess.TimeoutExpired, OSError) as error:

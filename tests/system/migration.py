@@ -71,7 +71,7 @@ DESCRIPTIONS = """
 """
 
 
-class Cluster:
+class MigratingCluster:
     def __init__(self, home: Path, kind: str, version: str) -> None:
         self.home, self.kind, self.version = home, kind, version
         self.has_new_groups = not version.startswith("3.")
@@ -162,7 +162,7 @@ class Cluster:
 
 
 class Clients:
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: MigratingCluster) -> None:
         self.cluster = cluster
         self.committed: list[str] = []
 
@@ -221,7 +221,7 @@ class Clients:
         return {row[0]: int(row[2]) for row in rows}
 
 
-def prepare_with_mistakes(cluster: Cluster, clients: Clients, steps: list[str]) -> None:
+def prepare_with_mistakes(cluster: MigratingCluster, clients: Clients, steps: list[str]) -> None:
     """Ends with brokers that are back under ZooKeeper, and a running controller whose metadata is outdated."""
     check, format_controller, execute, verify = steps
     shutil.copy(cluster.home / "broker-1001.properties", cluster.home / "server.properties")
@@ -246,7 +246,7 @@ def prepare_with_mistakes(cluster: Cluster, clients: Clients, steps: list[str]) 
     expect("a controller that has run is refused", "already run" in (said := cluster.run(check, 1)), said)
 
 
-def copy_again(cluster: Cluster, steps: list[str]) -> None:
+def copy_again(cluster: MigratingCluster, steps: list[str]) -> None:
     _, format_controller, execute, verify = steps
     cluster.stop_brokers()
     expect("the outdated copy is noticed", "older state" in (said := cluster.run(verify, 1)), said)
@@ -264,7 +264,7 @@ def copy_again(cluster: Cluster, steps: list[str]) -> None:
     print(f"ok  {said.splitlines()[0][8:]}")
 
 
-def migrate(cluster: Cluster) -> None:
+def migrate(cluster: MigratingCluster) -> None:
     enable_elr = documented(ROOT / "docs/migrate.md", "## Move to KRaft")[-1]
     tool = "thalweg migrate-to-kraft --config server.properties"
     check = f"{tool} --controller-config controller.properties"
@@ -334,7 +334,7 @@ def main() -> int:
     options = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda _signal, _frame: sys.exit(143))
     home = Path(tempfile.mkdtemp(prefix="thalweg-migration."))
-    cluster = Cluster(home, options.kind, options.controller)
+    cluster = MigratingCluster(home, options.kind, options.controller)
     try:
         migrate(cluster)
     except (HarnessError, KafkaException) as error:

@@ -77,7 +77,7 @@ IN_SYNC_DEADLINE_S = 120
 VERIFY_DEADLINE_S = 300
 
 
-class Cluster:
+class FaultRun:
     """One run: its processes and what it says of them."""
 
     def __init__(self, options: argparse.Namespace, home: Path) -> None:
@@ -544,7 +544,7 @@ class Cluster:
             self.network.remove()
 
 
-def run(cluster: Cluster, options: argparse.Namespace) -> None:
+def run(cluster: FaultRun, options: argparse.Namespace) -> None:
     cluster.start()
     if options.command:
         cluster.lend(options.command)
@@ -591,7 +591,7 @@ def main() -> int:
     home = Path(tempfile.mkdtemp(prefix="thalweg-cluster."))
     keep, cluster = options.keep, None
     try:
-        cluster = Cluster(options, home)
+        cluster = FaultRun(options, home)
         run(cluster, options)
         return 0
     except KeyboardInterrupt:

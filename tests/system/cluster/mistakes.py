@@ -18,6 +18,7 @@ from pathlib import Path
 
 from system.harness import wire
 from system.harness.broker import HarnessError, events, free_port, last_line, program
+from system.harness.cluster import Cluster
 from system.harness.etcd import PREFIX, VERSIONS, Etcd
 from system.harness.expectation import await_true, expect
 from system.harness.keys import must, run
@@ -34,16 +35,16 @@ SETTINGS: dict[str, object] = {
     "etcd.session.timeout.ms": 1000 * SESSION_S, "auto.leader.rebalance.enable": "false"}
 
 
-class Cluster:
+class Mistreated(Cluster[Broker]):
     def __init__(self, home: Path, etcd: Etcd) -> None:
-        self.home, self.etcd = home, etcd
-        self.brokers = [Broker(home, number, "thalweg", free_port(), etcd.settings() | SETTINGS) for number in (1, 2, 3)]
+        brokers = [Broker(home, number, "thalweg", free_port(), etcd.settings() | SETTINGS) for number in (1, 2, 3)]
+        super().__init__(home, brokers, ())
+        self.etcd = etcd
         self.values: list[bytes] = []
 
-    def await_view(self, partitions: int = PARTITIONS) -> View:
+    def await_agreement(self, partitions: int = PARTITIONS) -> View:
         def agreed() -> View | None:
-            for broker in self.brokers:
-                broker.check()
+            self.check()
             view, *others = {look(broker, TOPIC) for broker in self.brokers}
             is_whole = view and not others and len(view.brokers) == 3 and view.controller > 0 and partitions == sum(
                 one.leader > 0 and len(one.in_sync) == 3 for one in view.partitions)
@@ -62,13 +63,7 @@ class Cluster:
     def start(self, partitions: int = PARTITIONS) -> View:
         for broker in self.brokers:
             broker.start()
-        return self.await_view(partitions)
-
-    def stop(self) -> None:
-        for broker in self.brokers:
-            broker.ask_to_stop()
-        for broker in self.brokers:
-            broker.await_clean_stop()
+        return self.await_agreement(partitions)
 
     def serves(self, view: View) -> None:
         """Every leader of `view` accepts one more old record with acks=all, and returns all records."""
@@ -126,28 +121,28 @@ class Cluster:
         self.copy_etcd(self.home / "saved", self.etcd.members[0].data)
 
 
-def prepare(cluster: Cluster) -> None:
+def prepare(cluster: Mistreated) -> None:
     """Three brokers store old records."""
     controller = cluster.brokers[cluster.start(partitions=0).controller - 1]
     create_topic(controller, TOPIC, PARTITIONS, 3, {"retention.ms": str(365 * DAY_MS)})
-    cluster.serves(cluster.await_view())
-    cluster.stop()
+    cluster.serves(cluster.await_agreement())
+    cluster.stop_brokers()
 
 
-def wrong_endpoint(cluster: Cluster) -> None:
+def wrong_endpoint(cluster: Mistreated) -> None:
     """A closed port, etcd's peer port, and https for a plaintext etcd stop the start."""
     (member,) = cluster.etcd.members
     for url in (f"http://127.0.0.1:{free_port()}", member.peer_url, f"https://{member.address}"):
         cluster.refuses(f"etcd.endpoints={url}", "etcd.connection.timeout.ms=1000", named=f"etcd.endpoints={url}")
 
 
-def wrong_login(cluster: Cluster) -> None:
+def wrong_login(cluster: Mistreated) -> None:
     """A wrong password and an unknown user stop the start."""
     cluster.refuses("etcd.password=wrong-secret", named="etcd.password", event="event=etcd_login_refused")
     cluster.refuses("etcd.username=nobody", named="etcd.username", event="event=etcd_login_refused")
 
 
-def wrong_prefix(cluster: Cluster) -> None:
+def wrong_prefix(cluster: Mistreated) -> None:
     """A forbidden prefix, an unused one, and that of another cluster stop the start."""
     cluster.refuses("etcd.prefix=/other", named="etcd.prefix", event="event=etcd_login_refused")
     cluster.etcd.ctl("role", "grant-permission", "thalweg", "--prefix", "readwrite", "/other/")
@@ -159,7 +154,7 @@ def wrong_prefix(cluster: Cluster) -> None:
     cluster.etcd.ctl("del", "--prefix", "/other/")
 
 
-def start_and_save_etcd(cluster: Cluster) -> View:
+def start_and_save_etcd(cluster: Mistreated) -> View:
     cluster.serves(cluster.start())
     cluster.copy_etcd(cluster.etcd.members[0].data, cluster.home / "saved")
     # So that the brokers are connected again, and get a deletion as events of their watches.
@@ -168,17 +163,17 @@ def start_and_save_etcd(cluster: Cluster) -> View:
     saved_at = (cluster.home / "saved").stat().st_ctime
     files = [broker.disks[0] / "thalweg.progress" for broker in cluster.brokers]
     await_true("all brokers have recorded their progress", lambda: all(file.stat().st_mtime > saved_at for file in files))
-    return cluster.await_view()
+    return cluster.await_agreement()
 
 
-def deleted_keys(cluster: Cluster) -> None:
+def deleted_keys(cluster: Mistreated) -> None:
     """After etcdctl del --prefix, running brokers serve, and a stopped one does not start."""
     view = start_and_save_etcd(cluster)
     cluster.etcd.ctl("del", "--prefix", PREFIX)
     cluster.survives_empty_etcd(view)
 
 
-def empty_disk(cluster: Cluster) -> None:
+def empty_disk(cluster: Mistreated) -> None:
     """The same holds if etcd returns with an empty disk."""
     view = start_and_save_etcd(cluster)
     cluster.etcd.wipe()
@@ -187,7 +182,7 @@ def empty_disk(cluster: Cluster) -> None:
     cluster.survives_empty_etcd(view)
 
 
-def unmounted_disk(cluster: Cluster) -> None:
+def unmounted_disk(cluster: Mistreated) -> None:
     """The start and the doctor warn of a missing and of an older disk, and an only replica waits for its disk."""
     def doctor() -> str:
         return run(program("thalweg"), "doctor", "--config", broker.command[-1])[1]
@@ -209,7 +204,7 @@ def unmounted_disk(cluster: Cluster) -> None:
     broker.start()
     await_true("the partition is held", lambda: events(broker.logged(), "event=only_copy_missing") and leader() == -1)
     expect(events(broker.logged(), "event=log_dir_missing"), "the start does not report the missing disk")
-    cluster.serves(cluster.await_view())
+    cluster.serves(cluster.await_agreement())
     broker.stop()
     shutil.rmtree(broker.disks[0])
     real.rename(broker.disks[0])
@@ -218,11 +213,11 @@ def unmounted_disk(cluster: Cluster) -> None:
     await_true("the start reports the older disk", lambda: events(broker.logged(), "event=log_dir_older"))
     with wire.Connection(broker.address) as connection:
         await_true("the record is served", lambda: b"only copy" in wire.fetch(connection, "single", 0)[2])
-    cluster.serves(cluster.await_view())
-    cluster.stop()
+    cluster.serves(cluster.await_agreement())
+    cluster.stop_brokers()
 
 
-def canary(cluster: Cluster) -> None:
+def canary(cluster: Mistreated) -> None:
     """Every record is still served, and the default retention does delete them once the topic's own is removed."""
     view = cluster.start()
     cluster.serves(view)
@@ -245,7 +240,7 @@ def main() -> int:
     try:
         with Etcd(home, version=options.etcd_version).running() as etcd:
             etcd.enable_users()
-            cluster = Cluster(home, etcd)
+            cluster = Mistreated(home, etcd)
             for check in (prepare, wrong_endpoint, wrong_login, wrong_prefix, deleted_keys, empty_disk, unmounted_disk,
                           canary):
                 began = time.monotonic()

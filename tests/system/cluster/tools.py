@@ -51,7 +51,7 @@ def eventually(output: Callable[[], str], part: str) -> str:
     return last
 
 
-class Cluster:
+class ToolRig:
     def __init__(self, home: Path, options: argparse.Namespace) -> None:
         self.home = home
         module = "org.apache.zookeeper.server.auth.DigestLoginModule required"
@@ -113,7 +113,7 @@ class Cluster:
         return self.tool("topics", "--describe", "--topic", "t", code=None)
 
 
-def check_zookeeper_acls(cluster: Cluster, zookeeper: ZooKeeper) -> None:
+def check_zookeeper_acls(cluster: ToolRig, zookeeper: ZooKeeper) -> None:
     with Stranger("127.0.0.1", zookeeper.port) as stranger:
         codes = [stranger.ask(GET, "/kafka/config/users/admin", b"\0")[0]]
         codes += [stranger.ask(SET, path, bytes(4), b"\xff" * 4)[0]
@@ -123,7 +123,7 @@ def check_zookeeper_acls(cluster: Cluster, zookeeper: ZooKeeper) -> None:
     expect(cluster.run("configs", *cluster.direct, "--describe", "--user", "admin", code=1), "NoAuth")
 
 
-def first_user(cluster: Cluster) -> None:
+def first_user(cluster: ToolRig) -> None:
     """A user that is stored before the first broker starts lets the brokers log in, and is protected by the store."""
     cluster.store.serve()
     add = ("--alter", "--user", "admin", "--add-config", f"{SCRAM}=[password=first]")
@@ -145,7 +145,7 @@ def first_user(cluster: Cluster) -> None:
     expect(cluster.tool("configs", "--describe", "--broker", 1), "log.retention.ms=86400001")
 
 
-def later_user(cluster: Cluster) -> None:
+def later_user(cluster: ToolRig) -> None:
     """Running brokers learn of a new and of a deleted user, and their own settings are refused."""
     bob = cluster.properties("bob", login("bob", "second"))
     cluster.stored("--alter", "--user", "bob", "--add-config", f"{SCRAM}=[password=second]")
@@ -156,7 +156,7 @@ def later_user(cluster: Cluster) -> None:
     expect(cluster.stored("--describe", "--broker-defaults", code=1), "3 brokers are running")
 
 
-def acls(cluster: Cluster) -> None:
+def acls(cluster: ToolRig) -> None:
     """Every broker applies a new ACL and its removal, and a restarted one loads it."""
     carol = cluster.properties("carol", login("carol", "third"))
 
@@ -178,7 +178,7 @@ def acls(cluster: Cluster) -> None:
     everywhere("does not exist")
 
 
-def token(cluster: Cluster) -> None:
+def token(cluster: ToolRig) -> None:
     """A token logs in until it is expired."""
     created = cluster.tool("delegation-tokens", "--create", "--max-life-time-period", -1, "--owner-principal", "User:job",
                            "--renewer-principal", "User:admin")
@@ -189,7 +189,7 @@ def token(cluster: Cluster) -> None:
     eventually(lambda: cluster.tool("cluster", "cluster-id", user=job, code=None), "Authentication failed")
 
 
-def cancelled_move(cluster: Cluster) -> None:
+def cancelled_move(cluster: ToolRig) -> None:
     """A throttled move stays in progress and blocks other plans, until it is cancelled."""
     cluster.tool("topics", "--create", "--topic", "t", "--replica-assignment", "1:2")
     eventually(cluster.topic, "Leader: 1")
@@ -216,7 +216,7 @@ def cancelled_move(cluster: Cluster) -> None:
     eventually(lambda: cluster.reassign([2, 3], "--verify"), "replica set is 2,1 rather than 2,3")
 
 
-def election(cluster: Cluster) -> None:
+def election(cluster: ToolRig) -> None:
     """The cancellation has put broker 2 first, and a preferred election makes it the leader."""
     expect(cluster.topic(), "Leader: 1")
     expect(cluster.tool("leader-election", "--election-type", "preferred", "--all-topic-partitions"),
@@ -224,7 +224,7 @@ def election(cluster: Cluster) -> None:
     eventually(cluster.topic, "Leader: 2")
 
 
-def completed_move(cluster: Cluster) -> None:
+def completed_move(cluster: ToolRig) -> None:
     """With a higher throttle a move completes, into the chosen log directory, and --verify removes the throttles."""
     disk = cluster.brokers[2].disks[1]
     dirs = [str(disk), "any"]
@@ -241,7 +241,7 @@ def completed_move(cluster: Cluster) -> None:
     expect(cluster.tool("get-offsets", "--topic", "t"), f"t:0:{RECORDS}")
 
 
-def stopped_broker(cluster: Cluster) -> None:
+def stopped_broker(cluster: ToolRig) -> None:
     """A stopped broker cannot be elected, and its replicas can be moved away with a throttle."""
     cluster.brokers[2].stop()
     eventually(lambda: f"{cluster.tool('cluster', 'list-endpoints').count('unfenced')} brokers", "2 brokers")
@@ -258,7 +258,7 @@ def main() -> int:
     options = parse_with_store(parser)
     signal.signal(signal.SIGTERM, lambda _signal, _frame: sys.exit(143))
     home = Path(tempfile.mkdtemp(prefix="thalweg-cluster-tools."))
-    cluster = Cluster(home, options)
+    cluster = ToolRig(home, options)
     try:
         for check in (first_user, later_user, acls, token, cancelled_move, election, completed_move, stopped_broker):
             began = time.monotonic()

@@ -10,7 +10,7 @@ from system.kafka4.actors import LONG_MS
 from system.kafka4.agent import Agent
 from system.kafka4.router import ANY, Router
 from system.kafka4.scenarios import Stage, rebalance, work_queue
-from system.kafka4.three_brokers import Cluster, running_cluster
+from system.kafka4.three_brokers import MixedCluster, running_cluster
 
 UNSUPPORTED_VERSION = 35
 FEATURES = ("group.version", "share.version")
@@ -27,7 +27,7 @@ def enabled_features(broker: Broker) -> list[str]:
     return sorted(item["Name"] for item in found["FinalizedFeatures"] if item["Name"] in FEATURES and item["MaxVersionLevel"])
 
 
-def expect_off(cluster: Cluster, when: str) -> None:
+def expect_off(cluster: MixedCluster, when: str) -> None:
     joins = {"ConsumerGroupHeartbeat": {"RebalanceTimeoutMs": LONG_MS, "TopicPartitions": []}, "ShareGroupHeartbeat": {}}
     for broker in cluster.brokers:
         if broker.runs and broker.kind == "thalweg":

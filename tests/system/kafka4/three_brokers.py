@@ -22,7 +22,7 @@ SETTINGS: Settings = {
 }
 
 
-class Cluster:
+class MixedCluster:
     def __init__(self, home: Path, kinds: tuple[str, ...], more: Settings) -> None:
         home.mkdir(parents=True)
         self.zookeeper = ZooKeeper(home, free_port())
@@ -48,8 +48,9 @@ class Cluster:
 
 
 @contextmanager
-def running_cluster(home: Path, kinds: tuple[str, ...] = ("thalweg",) * 3, more: Settings | None = None) -> Iterator[Cluster]:
-    cluster = Cluster(home, kinds, more or {})
+def running_cluster(home: Path, kinds: tuple[str, ...] = ("thalweg",) * 3,
+                    more: Settings | None = None) -> Iterator[MixedCluster]:
+    cluster = MixedCluster(home, kinds, more or {})
     try:
         cluster.start()
         yield cluster

@@ -22,14 +22,14 @@ from system.harness.node import Broker
 from system.kafka_metrics import recording
 from system.kafka_metrics.exporter import Exporter, scrape
 from system.kafka_metrics.recording import Recording, Series
-from system.kafka_metrics.stages import MODES, Cluster, stages
+from system.kafka_metrics.stages import MODES, ObservedCluster, stages
 
 DEADLINE_S = 30
 # Kafka updates some metrics after it has responded.
 SETTLE_S = 2
 
 
-def observed(cluster: Cluster) -> Iterator[tuple[str, Broker]]:
+def observed(cluster: ObservedCluster) -> Iterator[tuple[str, Broker]]:
     """Takes the cluster through the stages, and yields each section of a recording with its broker."""
     try:
         cluster.start()
@@ -43,7 +43,7 @@ def record(mode: str, home: Path, agents: list[Path], rules: list[Path]) -> None
     recorded: Recording = {}
     for agent in agents:
         exporter = Exporter(agent, rules, home / agent.stem)
-        for section, broker in observed(Cluster(mode, exporter.home, exporter)):
+        for section, broker in observed(ObservedCluster(mode, exporter.home, exporter)):
             time.sleep(SETTLE_S)
             for published in exporter.scrape_with_each_rule_file(broker.metrics_address):
                 recording.merge(recorded.setdefault(section, {}), recording.comparable(published, mode))
@@ -54,7 +54,7 @@ def record(mode: str, home: Path, agents: list[Path], rules: list[Path]) -> None
 def compare(mode: str, home: Path) -> int:
     """Returns the number of series that were equal."""
     recorded, compared = recording.read(MODES[mode].recording), 0
-    for section, broker in observed(Cluster(mode, home)):
+    for section, broker in observed(ObservedCluster(mode, home)):
         expected, deadline = recorded.pop(section, {}), time.monotonic() + DEADLINE_S
         while found := differences(mode, expected, scrape(broker.metrics_address)):
             if time.monotonic() > deadline:

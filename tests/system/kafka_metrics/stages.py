@@ -38,7 +38,7 @@ MODES = {
 }
 
 
-class Cluster:
+class ObservedCluster:
     """Kafka's brokers if there is an exporter, and otherwise Thalweg's."""
 
     def __init__(self, mode: str, home: Path, exporter: Exporter | None = None) -> None:
@@ -137,7 +137,7 @@ def fetch(broker: Broker, topic: str, offset: int, error: int = 0, **options: in
     expect(found == error, f"a Fetch from {topic} at {offset} got error {found} instead of {error}")
 
 
-def stages(cluster: Cluster) -> Iterator[tuple[str, list[Broker]]]:
+def stages(cluster: ObservedCluster) -> Iterator[tuple[str, list[Broker]]]:
     """Yields the name of each stage that is reached, and the brokers to look at."""
     first, last, ids = cluster.brokers[0], cluster.brokers[-1], [broker.id for broker in cluster.brokers]
     yield "started", cluster.brokers

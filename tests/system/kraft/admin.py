@@ -41,7 +41,7 @@ JAAS = "listener.name.sasl_plaintext.plain.sasl.jaas.config"
 USERS = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_admin="admin" user_alice="alice"'
 SECURITY = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:admin",
             "allow.everyone.if.no.acl.found": "true", "delegation.token.secret.key": TOKEN_SECRET}
-Check = Callable[["Cluster", "Client", "Client"], None]
+Check = Callable[["AdminDeployment", "Client", "Client"], None]
 CHECKS: dict[str, Check] = {}
 
 
@@ -125,7 +125,7 @@ class Client(Channel):
         same(error(self.call("AlterClientQuotas", 1, Entries=[entry])), 0)
 
 
-class Cluster(Deployment):
+class AdminDeployment(Deployment):
     def __init__(self, home: Path, version: str) -> None:
         port, self.sasl_address = free_port(), f"127.0.0.1:{free_port()}"
         own = {"listeners": f"PLAINTEXT://127.0.0.1:{port},SASL_PLAINTEXT://{self.sasl_address}", "durability": "os",
@@ -163,7 +163,7 @@ class Cluster(Deployment):
 
 
 @check
-def api_table(cluster: Cluster, admin: Client, alice: Client) -> None:
+def api_table(cluster: AdminDeployment, admin: Client, alice: Client) -> None:
     def table(response: Message) -> dict[int, tuple[int, int]]:
         return {api["ApiKey"]: (api["MinVersion"], api["MaxVersion"]) for api in response["ApiKeys"]}
 
@@ -177,7 +177,7 @@ def api_table(cluster: Cluster, admin: Client, alice: Client) -> None:
 
 
 @check
-def kafkas_tools(cluster: Cluster, admin: Client, alice: Client) -> None:
+def kafkas_tools(cluster: AdminDeployment, admin: Client, alice: Client) -> None:
     assert str(cluster.controller.id) in cluster.tool("MetadataQuorumCommand", "describe", "--status")
     assert "metadata.version" in cluster.tool("FeatureCommand", "describe")
     if cluster.features.get("transaction.version"):
@@ -186,7 +186,7 @@ def kafkas_tools(cluster: Cluster, admin: Client, alice: Client) -> None:
 
 
 @check
-def consumer_groups_obey_the_clusters_level(cluster: Cluster, admin: Client, alice: Client) -> None:
+def consumer_groups_obey_the_clusters_level(cluster: AdminDeployment, admin: Client, alice: Client) -> None:
     if cluster.features.get("group.version"):
         same(error(admin.call("ConsumerGroupDescribe", 0, GroupIds=["g"])) == 35, False)
         lower = {"Feature": "group.version", "MaxVersionLevel": 0, "UpgradeType": 2}
@@ -195,7 +195,7 @@ def consumer_groups_obey_the_clusters_level(cluster: Cluster, admin: Client, ali
 
 
 @check
-def the_response_is_the_controllers(cluster: Cluster, admin: Client, alice: Client) -> None:
+def the_response_is_the_controllers(cluster: AdminDeployment, admin: Client, alice: Client) -> None:
     same(error(admin.create("r")), 0)
     voter = {"ClusterId": cluster.quorum.cluster_id, "VoterId": 7, "VoterDirectoryId": b"0123456789abcdef"}
     requests: list[tuple[str, int, Message]] = [
@@ -214,7 +214,7 @@ def the_response_is_the_controllers(cluster: Cluster, admin: Client, alice: Clie
 
 
 @check
-def a_change_is_visible_when_it_is_acknowledged(cluster: Cluster, admin: Client, alice: Client) -> None:
+def a_change_is_visible_when_it_is_acknowledged(cluster: AdminDeployment, admin: Client, alice: Client) -> None:
     for version in range(2, 8):
         name = f"visible-{version}"
         same(error(admin.create(name, version=version)), 0)
@@ -224,14 +224,14 @@ def a_change_is_visible_when_it_is_acknowledged(cluster: Cluster, admin: Client,
 
 
 @check
-def automatic_and_internal_topics(cluster: Cluster, admin: Client, alice: Client) -> None:
+def automatic_and_internal_topics(cluster: AdminDeployment, admin: Client, alice: Client) -> None:
     same(len(admin.metadata("automatic", create=True)["Topics"][0]["Partitions"]), 3)
     same(error(admin.call("FindCoordinator", 3, Key="group")), 0)
     same(admin.settings(TOPIC, "__consumer_offsets")["cleanup.policy"], "compact")
 
 
 @check
-def the_controller_authorizes_the_clients_principal_and_address(cluster: Cluster, admin: Client, alice: Client) -> None:
+def the_controller_authorizes_the_clients_principal_and_address(cluster: AdminDeployment, admin: Client, alice: Client) -> None:
     same(alice.grant((TOPIC, "guarded"), "alice", ALL), CLUSTER_DENIED)
     cluster.grant((TOPIC, "guarded"), "alice", CREATE, host="192.0.2.1")
     same(error(alice.create("guarded")), TOPIC_DENIED)
@@ -242,7 +242,7 @@ def the_controller_authorizes_the_clients_principal_and_address(cluster: Cluster
 
 
 @check
-def durability_is_a_topic_setting(cluster: Cluster, admin: Client, alice: Client) -> None:
+def durability_is_a_topic_setting(cluster: AdminDeployment, admin: Client, alice: Client) -> None:
     same(error(admin.create("d", {"durability": "tape"})), INVALID_CONFIG)
     same(error(admin.create("d", {"durability": "disk"}, validateOnly=True)), 0)
     same((error(admin.metadata("d")), cluster.stored_durability_keys()), (3, []))
@@ -264,7 +264,7 @@ def durability_is_a_topic_setting(cluster: Cluster, admin: Client, alice: Client
 
 
 @check
-def durability_needs_the_permissions_of_a_topic_setting(cluster: Cluster, admin: Client, alice: Client) -> None:
+def durability_needs_the_permissions_of_a_topic_setting(cluster: AdminDeployment, admin: Client, alice: Client) -> None:
     cluster.grant((TOPIC, "hers"), "alice", CREATE)
     same((error(alice.create("hers", {"durability": "disk"})), admin.durability("hers")), (0, "disk"))
     same((alice.alter(TOPIC, "hers", {"durability": "memory"}), admin.durability("hers")), (TOPIC_DENIED, "disk"))
@@ -275,7 +275,7 @@ def durability_needs_the_permissions_of_a_topic_setting(cluster: Cluster, admin:
 
 
 @check
-def nothing_is_created_if_the_broker_may_not_store_the_durability(cluster: Cluster, admin: Client, alice: Client) -> None:
+def nothing_is_created_if_the_broker_may_not_store_the_durability(cluster: AdminDeployment, admin: Client, alice: Client) -> None:
     cluster.grant(CLUSTER, "ANONYMOUS", ALTER_CONFIGS, DENY)
     refused = admin.create("unstored", {"durability": "disk"})
     same(error(admin.call("DeleteAcls", 3, Filters=[
@@ -287,7 +287,7 @@ def nothing_is_created_if_the_broker_may_not_store_the_durability(cluster: Clust
 
 
 @check
-def settings(cluster: Cluster, admin: Client, alice: Client) -> None:
+def settings(cluster: AdminDeployment, admin: Client, alice: Client) -> None:
     same(error(admin.create("s", {"cleanup.policy": "", "message.timestamp.before.max.ms": "0"})), 0)
     same(admin.settings(TOPIC, "s")["cleanup.policy"], "")
     same(error(admin.call("Produce", 9, **old_record("s"))), 32)
@@ -311,7 +311,7 @@ def old_record(topic: str) -> Message:
 
 
 @check
-def a_password_is_stored_as_kafka_stores_it(cluster: Cluster, admin: Client, alice: Client) -> None:
+def a_password_is_stored_as_kafka_stores_it(cluster: AdminDeployment, admin: Client, alice: Client) -> None:
     same(admin.alter(BROKER, "1", {JAAS: f'{USERS} user_carol="plain-text";'}), 0)
     cluster.connect().plain("carol", "plain-text")
     same(admin.settings(BROKER, "1")[JAAS], None)
@@ -319,7 +319,7 @@ def a_password_is_stored_as_kafka_stores_it(cluster: Cluster, admin: Client, ali
 
 
 @check
-def scram(cluster: Cluster, admin: Client, alice: Client) -> None:
+def scram(cluster: AdminDeployment, admin: Client, alice: Client) -> None:
     salted = hashlib.pbkdf2_hmac("sha256", b"password", b"salt", 4096)
     upsertion = {"Name": "bob", "Mechanism": 1, "Iterations": 4096, "Salt": b"salt", "SaltedPassword": salted}
     same(error(admin.call("AlterUserScramCredentials", 0, Upsertions=[upsertion])), 0)
@@ -330,7 +330,7 @@ def scram(cluster: Cluster, admin: Client, alice: Client) -> None:
 
 
 @check
-def delegation_tokens(cluster: Cluster, admin: Client, alice: Client) -> None:
+def delegation_tokens(cluster: AdminDeployment, admin: Client, alice: Client) -> None:
     def create(client: Client, **owner: Any) -> Message:
         return client.call("CreateDelegationToken", 3, MaxLifetimeMs=-1, **owner)
 
@@ -352,7 +352,7 @@ def delegation_tokens(cluster: Cluster, admin: Client, alice: Client) -> None:
 
 
 @check
-def the_controllers_mutation_quota_throttles_the_client(cluster: Cluster, admin: Client, alice: Client) -> None:
+def the_controllers_mutation_quota_throttles_the_client(cluster: AdminDeployment, admin: Client, alice: Client) -> None:
     admin.quota("alice", "controller_mutation_rate", 0.01)
     same(list(values_of("Value", admin.call("DescribeClientQuotas", 1))), [0.01])
     await_true("the controller has the quota", lambda: error(cluster.connect().plain("alice").create(f"q{free_port()}")) == 89)
@@ -362,7 +362,7 @@ def the_controllers_mutation_quota_throttles_the_client(cluster: Cluster, admin:
 
 
 @check
-def a_byte_rate_quota_throttles_the_producer(cluster: Cluster, admin: Client, alice: Client) -> None:
+def a_byte_rate_quota_throttles_the_producer(cluster: AdminDeployment, admin: Client, alice: Client) -> None:
     same(error(admin.create("metered")), 0)
     admin.quota("alice", "producer_byte_rate", 10_000)
     request = produce_request("metered", 0, [bytes(150_000)])
@@ -372,7 +372,7 @@ def a_byte_rate_quota_throttles_the_producer(cluster: Cluster, admin: Client, al
 
 
 @check
-def the_offsets_of_a_deleted_topic_are_removed(cluster: Cluster, admin: Client, alice: Client) -> None:
+def the_offsets_of_a_deleted_topic_are_removed(cluster: AdminDeployment, admin: Client, alice: Client) -> None:
     same((error(admin.create("read")), error(admin.call("FindCoordinator", 3, Key="readers"))), (0, 0))
     with wire.Connection(cluster.broker.address) as connection:
         await_true("an offset is committed", lambda: wire.commit_offset(connection, "readers", "read", 7) == 0)
@@ -382,12 +382,12 @@ def the_offsets_of_a_deleted_topic_are_removed(cluster: Cluster, admin: Client, 
 
 
 @check
-def the_start_warns_that_streams_groups_are_not_served(cluster: Cluster, admin: Client, alice: Client) -> None:
+def the_start_warns_that_streams_groups_are_not_served(cluster: AdminDeployment, admin: Client, alice: Client) -> None:
     same(len(events(cluster.broker.logged(), "event=streams_groups_not_served")), cluster.features.get("streams.version", 0))
 
 
 @check
-def no_request_is_served_before_the_acls_are_loaded(cluster: Cluster, admin: Client, alice: Client) -> None:
+def no_request_is_served_before_the_acls_are_loaded(cluster: AdminDeployment, admin: Client, alice: Client) -> None:
     """KAFKA-13649. Without its ACL, the topic would be open to everyone."""
     def describe() -> int | None:
         try:
@@ -410,7 +410,7 @@ def no_request_is_served_before_the_acls_are_loaded(cluster: Cluster, admin: Cli
 
 
 @check
-def a_request_waits_for_the_controller_and_delays_no_other(cluster: Cluster, admin: Client, alice: Client) -> None:
+def a_request_waits_for_the_controller_and_delays_no_other(cluster: AdminDeployment, admin: Client, alice: Client) -> None:
     same(error(admin.create("kept", {"durability": "memory"})), 0)
     cluster.controller.kill()
     admin.send("DeleteTopics", 5, {"TopicNames": ["visible-none"], "TimeoutMs": 30_000})
@@ -425,7 +425,7 @@ def a_request_waits_for_the_controller_and_delays_no_other(cluster: Cluster, adm
     same(cluster.connect().plain("admin").durability("kept"), "memory")
 
 
-def passes(name: str, cluster: Cluster) -> bool:
+def passes(name: str, cluster: AdminDeployment) -> bool:
     try:
         CHECKS[name](cluster, cluster.connect().plain("admin"), cluster.connect().plain("alice"))
     except Exception:
@@ -443,7 +443,7 @@ def main() -> int:
     if unknown := set(options.checks) - CHECKS.keys():
         parser.error(f"no such check: {', '.join(unknown)}")
     home = Path(tempfile.mkdtemp(prefix="thalweg-kraft-admin."))
-    cluster = Cluster(home, options.kafka)
+    cluster = AdminDeployment(home, options.kafka)
     try:
         cluster.start()
         cluster.grant(CLUSTER, "ANONYMOUS", ALL)

@@ -4,7 +4,7 @@ from system.harness.expectation import await_true
 from system.harness.node import Broker
 from system.harness.view import look
 from system.kafka4.router import ANY, CONTROLLER, Target
-from system.kraft.deployment import Cluster, Deployment
+from system.kraft.deployment import Deployment, RoutedCluster
 
 OFFSETS, SHARE_STATE, TRANSACTIONS = "__consumer_offsets", "__share_group_state", "__transaction_state"
 TIMEOUT_MS = 30_000
@@ -15,12 +15,12 @@ def internal_topics(cluster: Deployment) -> list[str]:
     return [OFFSETS, TRANSACTIONS] + [SHARE_STATE] * ("share.version" in cluster.features)
 
 
-def admin(cluster: Cluster) -> Target:
+def admin(cluster: RoutedCluster) -> Target:
     """Under KRaft, any broker forwards admin requests."""
     return ANY if isinstance(cluster, Deployment) else CONTROLLER
 
 
-def reassign(cluster: Cluster, replicas: dict[str, list[list[int]]]) -> None:
+def reassign(cluster: RoutedCluster, replicas: dict[str, list[list[int]]]) -> None:
     """Requests these replicas for each topic's partitions, and does not wait."""
     with cluster.router() as router:
         router.insist(admin(cluster), "AlterPartitionReassignments", 0, TimeoutMs=TIMEOUT_MS, Topics=[
@@ -28,7 +28,7 @@ def reassign(cluster: Cluster, replicas: dict[str, list[list[int]]]) -> None:
             for topic, each in replicas.items()])
 
 
-def lead(cluster: Cluster, leaders: dict[str, list[Broker]]) -> None:
+def lead(cluster: RoutedCluster, leaders: dict[str, list[Broker]]) -> None:
     """Makes these brokers the preferred replicas of each topic's partitions, and elects them."""
     everybody = [broker.id for broker in cluster.brokers]
     orders = {topic: [everybody[broker.id - 1:] + everybody[:broker.id - 1] for broker in brokers]
@@ -55,7 +55,7 @@ def coordinate(cluster: Deployment, broker: Broker) -> None:
     lead(cluster, {topic: [broker] for topic in internal_topics(cluster)})
 
 
-def spread(cluster: Cluster, partitions: dict[str, int]) -> None:
+def spread(cluster: RoutedCluster, partitions: dict[str, int]) -> None:
     """Has every broker lead its part of each topic."""
     brokers = cluster.brokers
     lead(cluster, {topic: [brokers[index % len(brokers)] for index in range(count)] for topic, count in partitions.items()})

@@ -33,7 +33,7 @@ def login(user: str, password: str, more: str = "") -> Settings:
     return {JAAS: f'{module} required username="{user}" password="{password}" {more};'}
 
 
-class Cluster(Deployment):
+class SecuredDeployment(Deployment):
     def __init__(self, home: Path, version: str, name: str, keys: Keys) -> None:
         home.mkdir()
         both = protocol(name) | {
@@ -70,7 +70,7 @@ class Cluster(Deployment):
         self.say(f"ok the broker reports: {cause}")
 
 
-def test(cluster: Cluster, name: str, keys: Keys, strangers: Keys) -> None:
+def test(cluster: SecuredDeployment, name: str, keys: Keys, strangers: Keys) -> None:
     cluster.start()
     if name == "SASL_SSL":
         for mistake, cause in ((protocol("SSL"), "If the controllers require SASL"),
@@ -95,7 +95,7 @@ def main() -> int:
     home = Path(tempfile.mkdtemp(prefix="thalweg-kraft-secured."))
     keys, strangers = Keys(home / "keys", stores=False), Keys(home / "strangers", stores=False)
     for name in ("SASL_SSL", "SSL"):
-        cluster = Cluster(home / name, version, name, keys)
+        cluster = SecuredDeployment(home / name, version, name, keys)
         try:
             test(cluster, name, keys, strangers)
         except HarnessError as error:

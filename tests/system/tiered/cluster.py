@@ -5,7 +5,7 @@ import shutil
 from system.harness import wire
 from system.harness.expectation import await_true, expect
 from system.kraft import placement
-from system.kraft.deployment import Cluster, Deployment, KraftBroker
+from system.kraft.deployment import Deployment, KraftBroker, RoutedCluster
 from system.tiered.faults import SHORT_DEADLINE
 from system.tiered.load import ROLLING, Load
 from system.tiered.partition import EARLIEST_LOCAL, Sequenced, create
@@ -17,7 +17,7 @@ TOPIC = "events"
 REPLICAS = [[1, 2, 3], [2, 3, 1], [3, 1, 2]]
 
 
-def deploy(stage: Stage, metadata: str, store: Store) -> Cluster:
+def deploy(stage: Stage, metadata: str, store: Store) -> RoutedCluster:
     if metadata == "kraft":
         return stage.cluster(store, ["thalweg"] * 3, SHORT_DEADLINE)
     deployment = stage.on_store(metadata, store, 3, SHORT_DEADLINE | list_settings(3, 3, 2))
@@ -25,7 +25,7 @@ def deploy(stage: Stage, metadata: str, store: Store) -> Cluster:
     return deployment
 
 
-def create_offsets_topic(cluster: Cluster) -> None:
+def create_offsets_topic(cluster: RoutedCluster) -> None:
     """Otherwise the first consumer creates it during the faults. If the controller is killed before it has announced a new
     partition, the other replicas wait for that broker, and do not fail over."""
     for broker in cluster.brokers:

@@ -8,10 +8,10 @@ from system.harness.expectation import DEADLINE_S
 from system.harness.node import ZooKeeper, write_properties
 from system.harness.store import Store, connection, members
 from system.kafka4.single_broker import Settings
-from system.kraft.deployment import Cluster, KraftBroker
+from system.kraft.deployment import KraftBroker, RoutedCluster
 
 
-class StoreDeployment(Cluster):
+class StoreDeployment(RoutedCluster):
     def __init__(self, home: Path, store: str, count: int, more: Settings) -> None:
         self.store: Store = Etcd(home) if store == "etcd" else ZooKeeper(home, free_port())
         settings = connection(self.store, 6000) | {"num.shards": 2, "auto.leader.rebalance.enable": "false"} | more

@@ -13,7 +13,7 @@ from system.harness.etcd import PREFIX, Etcd
 from system.harness.expectation import DEADLINE_S, await_true, expect
 from system.harness.node import Broker, Client, java
 from system.kafka4.single_broker import Settings
-from system.kraft.deployment import Cluster
+from system.kraft.deployment import RoutedCluster
 from system.tiered.partition import EARLIEST, TIERED, Partition, create
 from system.tiered.stage import Stage, oldest_on_disk
 
@@ -22,19 +22,19 @@ NO_STORE: Settings = {"remote.log.storage.system.enable": "false"}
 TURN_OFF: Settings = {"remote.storage.enable": "false", "remote.log.delete.on.disable": "true"}
 
 
-def command(cluster: Cluster, line: str) -> list[str]:
+def command(cluster: RoutedCluster, line: str) -> list[str]:
     bootstrap = [] if "--bootstrap-server" in line else ["--bootstrap-server", cluster.present()[0].address]
     return [program("thalweg"), *shlex.split(line), *bootstrap]
 
 
-def tool(cluster: Cluster, line: str, prints: str = "", code: int = 0) -> str:
+def tool(cluster: RoutedCluster, line: str, prints: str = "", code: int = 0) -> str:
     done = subprocess.run(command(cluster, line), stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
                           timeout=3 * DEADLINE_S, check=False)
     expect(done.returncode == code and prints in done.stdout, f"thalweg {line} exited with {done.returncode}: {done.stdout}")
     return done.stdout
 
 
-def offloaded(cluster: Cluster, topic: str, replicas: list[int]) -> Partition:
+def offloaded(cluster: RoutedCluster, topic: str, replicas: list[int]) -> Partition:
     (partition,) = create(cluster.addresses, topic, TIERED, [replicas])
     partition.write(3500)
     partition.await_offloaded()
@@ -45,7 +45,7 @@ def await_event(broker: Broker, code: str) -> None:
     await_true(f"{broker.name} logs {code}", lambda: events(broker.logged(), code))
 
 
-def replicate(stage: Stage, cluster: Cluster) -> None:
+def replicate(stage: Stage, cluster: RoutedCluster) -> None:
     """Kills a throttled run, repeats it, and follows its advice."""
     tool(cluster, "replicate", "Nothing has changed yet")
     slow = Client("replicate", command(cluster, "replicate --execute --throttle 1KiB/s --max-concurrent-moves 500"),

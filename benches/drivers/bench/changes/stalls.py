@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from multiprocessing.connection import Connection
 from pathlib import Path
 
-from bench.changes.cluster import BROKERS, DEADLINE_S, Cluster, on_store, under_kraft
+from bench.changes.cluster import BROKERS, DEADLINE_S, IdleCluster, on_store, under_kraft
 from system.harness import wire
 from system.harness.broker import HarnessError, events, free_port
 from system.harness.etcd import Etcd
@@ -70,9 +70,9 @@ def longest_logged(logs: Sequence[str]) -> str:
     return "{} ms in {}".format(*max(stalls)) if stalls else "none"
 
 
-def observe(cluster: Cluster, change: Change, quiet_seconds: float) -> str:
+def observe(cluster: IdleCluster, change: Change, quiet_seconds: float) -> str:
     """Each client is a process, so that this one's work does not delay it."""
-    brokers = [broker for broker in cluster.running() if broker is not change.victim]
+    brokers = [broker for broker in cluster.present() if broker is not change.victim]
     logged, pipes = [len(broker.logged()) for broker in brokers], []
     for broker in brokers:
         ours, theirs = multiprocessing.Pipe()
@@ -117,7 +117,7 @@ def alter(broker: Broker, kind: int, name: str, key: str) -> None:
         lambda r: (r.i16(), r.string(), r.i8(), r.string())[0])
 
 
-def changes(cluster: Cluster, topics: int, has_controller: bool) -> Iterator[Change]:
+def changes(cluster: IdleCluster, topics: int, has_controller: bool) -> Iterator[Change]:
     controller, name = cluster.controller(), wire.string("another.topic")
     expansion = wire.array([name + struct.pack(">ii", 2, -1)]) + TIMEOUT + b"\0"
     yield Change("none (background work)", lambda: None)
@@ -142,7 +142,7 @@ def changes(cluster: Cluster, topics: int, has_controller: bool) -> Iterator[Cha
     yield Change("it starts and joins every ISR", then_settle(controller.start), controller)
 
 
-def cluster_of(options: argparse.Namespace, home: Path) -> AbstractContextManager[Cluster]:
+def cluster_of(options: argparse.Namespace, home: Path) -> AbstractContextManager[IdleCluster]:
     if options.plane == "kraft":
         return under_kraft(home)
     if options.plane == "etcd":
