@@ -1,4 +1,4 @@
-"""The commands of earlier releases work under their old paths, and the system tests form one package."""
+"""The commands that earlier releases named for users work under their old paths, and the system tests form one package."""
 
 import ast
 import os
@@ -12,52 +12,40 @@ ROOT = Path(__file__).resolve().parents[2]
 LAUNCHER = ROOT / "tests/run"
 PROGRAMS = {name: ROOT / "tests/system" / path for name, path in runpy.run_path(str(LAUNCHER))["PROGRAMS"].items()}
 
-# What the manuals of commits 59d81b3, f141c48 and 9345084e name, and the programs that were in scripts/.
+# What the README and the pages for users of released commits name, and the scripts for users.
 RELEASED = {
     "benches/drivers": """
         bench-cluster bench-failover bench-floor bench-groups bench-kafka bench-kraft bench-scaling bench-segments
         bench-shards bench-startup""",
     "benches/drivers/bench": "many_topics.py markdown.py",
     "scripts": """
-        bench-cluster bench-failover bench-floor bench-kafka bench-segments bench-shards both-ways check cluster crash crates
-        demo failing-disks features fuzz generate-messages install-clients install-kafka instrument-check kafka-acls.sh
+        bench-cluster bench-failover bench-floor bench-kafka bench-segments bench-shards check crash
+        demo install-kafka kafka-acls.sh
         kafka-broker-api-versions.sh kafka-cluster.sh kafka-configs.sh kafka-console-consumer.sh kafka-console-producer.sh
         kafka-console-share-consumer.sh kafka-consumer-groups.sh kafka-consumer-perf-test.sh kafka-controller-start.sh
         kafka-controller-stop.sh kafka-delegation-tokens.sh kafka-delete-records.sh kafka-dump-log.sh kafka-features.sh
         kafka-get-offsets.sh kafka-groups.sh kafka-leader-election.sh kafka-log-dirs.sh kafka-metadata-quorum.sh
         kafka-producer-perf-test.sh kafka-reassign-partitions.sh kafka-server-start.sh kafka-server-stop.sh
         kafka-share-groups.sh kafka-storage.sh kafka-topics.sh kafka-transactions.sh kafka-verifiable-consumer.sh
-        kafka-verifiable-producer.sh ktls limits links lint-scripts opens-released package package-test
-        record-metadata-fixtures run-page secured siege startup thalweg-run.sh with-server with-zookeeper
+        kafka-verifiable-producer.sh ktls package siege startup thalweg-run.sh
         zookeeper-server-start.sh zookeeper-server-stop.sh""",
     "scripts/bench": "bad_company.py commits.py commits_then_start.py groups many_topics.py markdown.py restart.py",
-    "scripts/interop": """
-        admin-tools.sh administration-survives connect.sh connect_exactly_once.sh corpus dumps format-check groups.sh
-        installed.sh kafka kafka-opens kafka-wrote kcat_group.sh offsets.sh old-formats roundtrip run streams.sh
-        streams_killed.sh topics.sh""",
-    "scripts/interop/clients": "franz.sh java.sh java_program.sh kcat.sh sarama.sh thalweg.sh",
-    "scripts/interop/transcripts": "run transcripts.py",
-    "tests": """
-        cluster cluster-tools crash failing-disks from-env kafka4 kraft kraft-admin kraft-directories kraft-secured
-        kraft-tools ktls limits maintenance migration opens-released run-page secured shared-reads siege with-zookeeper
-        without-io-uring""",
+    "scripts/interop": "connect.sh streams.sh",
+    "scripts/interop/transcripts": "run",
+    "tests": "kraft-tools ktls maintenance run-page siege",
     "tests/interop": "connect.sh run streams.sh",
     "tests/interop/transcripts": "run",
 }
 COMMANDS = [ROOT / directory / name for directory, names in RELEASED.items() for name in names.split()]
+WITH_USAGE = ("cluster", "cluster-tools", "crash", "failing-disks", "from-env", "kafka4", "kraft", "kraft-admin",
+              "kraft-directories", "kraft-secured", "limits", "secured", "shared-reads")
 # These are passed to an interpreter.
-RELEASED_SOURCES = ("scripts/zookeeper_topics.py", "scripts/interop/zookeeper_topics.py", "scripts/interop/administration.py",
-                    "scripts/interop/edges.py", "tests/interop/administration.py", "tests/interop/edges.py",
-                    "tests/report/check.mjs")
+RELEASED_SOURCES = ("scripts/zookeeper_topics.py", "scripts/interop/zookeeper_topics.py")
 # These may name old paths, as may the files in scripts/lint/older.
 WITH_OLD_PATHS = (
     "scripts/dev/test_layout.py",
     # Paths inside the packages.
-    "scripts/package", "packaging/install-clients",
-    # tests/system/startup needs a command of one word.
-    "tests/system/harness/io_driver.py",
-    # Its header names the link to its generator.
-    "engine/format/src/format/metadata_record/generated/mod.rs",
+    "scripts/package",
 )
 
 
@@ -89,12 +77,13 @@ class Layout(unittest.TestCase):
     def test_every_released_python_command_with_options_prints_its_usage(self):
         """Other commands would take --help for an argument, and `migration` needs the Python clients to load."""
         environment = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
-        commands = {source_of(command): command for command in COMMANDS if command.name not in ("migration", "transcripts.py")}
+        commands = {source_of(command): [command] for command in COMMANDS}
+        commands |= {path: [LAUNCHER, name] for name, path in PROGRAMS.items() if name in WITH_USAGE}
         chosen = [command for source, command in commands.items() if "\nimport argparse\n" in source.read_text()]
         self.assertGreater(len(chosen), 20)
         for command in chosen:
             with self.subTest(command=command):
-                done = subprocess.run([command, "--help"], cwd="/", env=environment, capture_output=True, text=True, check=False)
+                done = subprocess.run([*command, "--help"], cwd="/", env=environment, capture_output=True, text=True, check=False)
                 self.assertEqual(done.returncode, 0, done.stderr)
                 self.assertIn("usage:", done.stdout)
 

@@ -31,7 +31,7 @@ class HarnessError(Exception):
 
 
 def events(text, *codes):
-    """The lines of a server's log that end in one of `codes`. Each is written out with its `event=`, so that scripts/links finds it."""
+    """The lines of a server's log that end in one of `codes`. Each is written out with its `event=`, so that scripts/dev/links finds it."""
     assert all(code.startswith("event=") for code in codes), codes
     return [line for line in text.splitlines() if line.rpartition(") ")[2] in codes]
 

@@ -8,7 +8,8 @@ from pathlib import Path
 
 from system.harness.broker import ROOT, HarnessError, Server, free_port
 
-WITHOUT_IO_URING = ROOT / "tests/without-io-uring"
+# A link to tests/run, because tests/system/startup needs a command of one word.
+WITHOUT_IO_URING = ROOT / "tests/system/harness/without-io-uring"
 NO_IO_URING = "io_uring is not available"
 
 

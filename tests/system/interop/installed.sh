@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034
-# Where scripts/install-clients puts each client, and where the suite finds it. Sourced, never run.
+# Where tests/system/install-clients puts each client, and where the suite finds it. Sourced, never run.
 #
 # Everything lives below one cache directory. A path carries the digest of what it was made from, so a changed
 # pin gives a new path, and an installation that is there is known to be the right one without asking its tool.
