@@ -3,12 +3,12 @@
 //! | binary | what it is |
 //! |---|---|
 //! | `floor` | a raw ring with journal, segments and checkpoint: the best that this machine can do |
-//! | `append-tokio-uring`, `append-glommio`, `append-reactor` | the same append path on three runtimes |
+//! | `append-reactor` | a plain append path on the engine's reactor |
 //!
-//! All implement the part of Kafka's protocol that the load generator needs ([`wire`]), and store all partitions in
-//! one log. A topic has one partition, or N if its name ends in `.N`. All copy each batch into an aligned buffer ([`group`]). Batches that
+//! Both implement the part of Kafka's protocol that the load generator needs ([`wire`]), and store all partitions in
+//! one log. A topic has one partition, or N if its name ends in `.N`. Both copy each batch into an aligned buffer ([`group`]). Batches that
 //! arrive together share one `O_DIRECT|O_DSYNC` write to a zero-filled, recycled file ([`journal`]). The responses
-//! are sent after it. The floor has up to two such writes in flight, and the others one.
+//! are sent after it. The floor has up to two such writes in flight, and `append-reactor` one.
 //!
 //! They are benchmarks, not brokers: a restart begins empty, and a disk error ends the process. Only the floor has
 //! offsets per partition and serves consumers, from memory. The comparison shows the cost of what the engine must

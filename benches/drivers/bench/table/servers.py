@@ -260,7 +260,7 @@ class Floor(Server):
     """benches/src/bin/floor. With `once` it writes each byte once, as `durability=disk` does with large batches."""
 
     has_topics = False
-    BUILD = "cargo build --release -p thalweg-benches --bin floor --no-default-features"
+    BUILD = "cargo build --release -p thalweg-benches --bin floor"
 
     def __init__(self, home: Path, cpus: str, once: bool) -> None:
         super().__init__(home, cpus)
