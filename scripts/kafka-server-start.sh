@@ -24,7 +24,8 @@ find_server() {
     [ -x "$program" ] && { echo "$program"; return; }
   done
   command -v thalweg-server && return
-  echo "thalweg-server is not built. Build it with: cargo build --release -p thalweg-server (in $base)" >&2
+  echo "thalweg-server is not built. Build it with: cargo build --release (in $base)" >&2
+  echo "On two cores that takes 6 to 18 minutes, and also builds the tools." >&2
   return 1
 }
 

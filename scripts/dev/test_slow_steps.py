@@ -21,7 +21,8 @@ class Table(unittest.TestCase):
         self.assertEqual([pattern for pattern in self.patterns if not self.checkout.files([pattern])], [], f"correct {TABLE}")
 
     def test_every_source_directory_of_the_product_is_covered(self):
-        crates = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["default-members"]
+        members = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["members"]
+        crates = [member for member in members if not member.startswith(("benches", "tests/"))]
         sources = {Path(name) for name in self.checkout.files([f"{crate}/src/**/*.rs" for crate in crates])}
         self.assertGreater(len(sources), 100)
         missing = {path.parent for path in sources - set(map(Path, self.checkout.files(self.patterns)))}
