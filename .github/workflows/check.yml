@@ -101,7 +101,7 @@ jobs:
           echo "THALWEG_OLDER_SERVER=$PWD/target/release/thalweg-server" >>"$GITHUB_ENV"
 
       - if: matrix.step == 'default'
-        run: scripts/check
+        run: .ci/run
       - if: matrix.step != 'default'
         run: scripts/check --full "$STEP"
         env:

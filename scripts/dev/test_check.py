@@ -60,8 +60,21 @@ class Check(unittest.TestCase):
     def is_recorded(self):
         return self.checkout.passed().get("crash") == self.checkout.hash("crash")
 
-    def test_the_default_runs_the_fast_steps_and_the_changed_one_and_counts_the_others_as_skipped(self):
+    def test_without_ci_only_the_tests_run_and_the_last_lines_name_the_rest(self):
         lines = self.check()
+        self.assertEqual([line.split()[1] for line in lines if line.startswith("ok ")], ["build", "test", "kcat", "crash-short"])
+        self.assertIn("CI=true scripts/check", lines[-2])
+        self.assertEqual(lines[-1], "4 passed, 0 failed")
+        self.assertFalse(self.is_recorded())
+        self.assertEqual(self.check(code=1, TEST_DOES="exit 1")[-1], "2 passed, 2 failed")
+        self.assertEqual(self.check(code=1, CARGO_EXITS="1")[-1], "0 passed, 1 failed")
+
+    def test_ci_runs_the_fast_steps_and_the_changed_one_and_counts_the_others_as_skipped(self):
+        table = self.root / TABLE
+        table.write_text(table.read_text().replace(str(SHARES), "['crash']"))
+        git = ["git", "-c", "user.name=t", "-c", "user.email=t@example.com", "-c", "commit.gpgsign=false"]
+        subprocess.run([*git, "commit", "-q", "--allow-empty", "-m", "first"], cwd=self.root, check=True)
+        lines = self.check(CI="true")
         self.assertEqual([line.split()[1] for line in lines if line.startswith("ok ")], [*FAST, "crash"])
         skipped = [line.split()[1].rstrip(":") for line in lines if line.startswith("skipped ")]
         self.assertCountEqual(skipped, [*(set(SLOW) - {"crash"}), "upgrade", "fuzz", "packages"])
