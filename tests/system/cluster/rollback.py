@@ -1,4 +1,4 @@
-"""The steps of docs/install.md between a broker's clean shutdown and its start as an older version."""
+"""The steps of docs/rollback.md between a broker's clean shutdown and its start as an older version."""
 
 from system.harness.broker import program
 from system.harness.expectation import DEADLINE_S, expect
