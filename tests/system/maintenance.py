@@ -29,7 +29,7 @@ from system.harness.etcd import Etcd
 from system.harness.node import Broker, Client, ZooKeeper
 from system.harness.shell import expect
 from system.harness.store import Store, connection, members, parse_with_store
-from system.harness.view import View
+from system.harness.view import View, look
 
 PAGE = ROOT / "docs/cluster.md"
 DEADLINE_S = 180
@@ -64,8 +64,10 @@ class Maintained(Cluster[Broker]):
         return ",".join(broker.address for broker in self.present())
 
     def await_all(self, what: str, met: Callable[[View], bool], topic: str | None = None) -> View:
-        """Waits until every running broker's metadata meets the condition."""
-        return self.await_view(what, DEADLINE_S, met, topic=topic)
+        """Waits until every running broker's metadata meets the condition at the same time."""
+        first, *others = self.present()
+        return self.await_view(what, DEADLINE_S, lambda view: met(view) and all(
+            (seen := look(broker, topic)) and met(seen) for broker in others), first, topic)
 
     def await_members(self) -> View:
         ids = {broker.id for broker in self.present()}
