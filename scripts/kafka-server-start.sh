@@ -25,7 +25,7 @@ find_server() {
   done
   command -v thalweg-server && return
   echo "thalweg-server is not built. Build it with: cargo build --release (in $base)" >&2
-  echo "On two cores that takes 6 to 18 minutes, and also builds the tools." >&2
+  echo "On two cores that takes 6 to 19 minutes, and also builds the tools." >&2
   return 1
 }
 

@@ -14,5 +14,5 @@ for program in "$here/thalweg" "${CARGO_TARGET_DIR:-$here/../target}/release/tha
 done
 if program=$(command -v thalweg); then exec "$program" "$@"; fi
 echo "thalweg is not built. Build it with: cargo build --release (in $(dirname "$here"))" >&2
-echo "On two cores that takes 2 to 5 minutes after scripts/demo, and otherwise 6 to 18." >&2
+echo "On two cores that takes 2 to 6 minutes after scripts/demo, and otherwise 6 to 19." >&2
 exit 1
