@@ -138,8 +138,14 @@ fn the_highest_sustained_rate_of_a_broker_is_found() {
         let file = directory.path().join("results/001-1.json");
         let document: Value = serde_json::from_slice(&fs::read(file).unwrap()).unwrap();
         let rate = document["search"]["sustained_records_per_second"].as_f64().unwrap();
-        // The script sets the upper bound. How close the result gets to it depends on the machine's timers.
-        assert!((10.0..51.5).contains(&rate), "{rate}: {}", document["search"]);
+        // The script sets the upper bound, which a result may exceed by the tolerance that it states: three records of this
+        // short window. How close it gets depends on the machine's timers.
+        let tolerance = document["result"]["rate_tolerance"].as_f64().unwrap();
+        assert!(
+            rate >= 10.0 && rate * (1.0 - tolerance) <= 50.0,
+            "{rate}, {tolerance}: {}",
+            document["search"]
+        );
     });
 }
 
