@@ -58,7 +58,7 @@ impl<T> IoContext<T> for io::Result<T> {
 }
 
 pub fn is_no_space(error: &io::Error) -> bool {
-    matches!(error.raw_os_error(), Some(code) if code == nix::libc::ENOSPC || code == nix::libc::EDQUOT)
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// Whether the process or the machine has reached its open file limit (EMFILE, ENFILE).

@@ -7,7 +7,6 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::Duration;
 
-use nix::errno::Errno;
 use thalweg_engine_format::unit::Sequence;
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::io::PAGE_BYTES;
@@ -150,13 +149,14 @@ impl CommitWriter {
         }
     }
 
-    /// The journal may have reached `journal.bytes` on a disk that has space, so the action says what was awaited.
+    /// The journal may have reached `journal.bytes` on a disk that has space, so this is not the kernel's message.
     fn no_space_error(&self) -> IoFailure {
-        let error = io::Error::from_raw_os_error(Errno::ENOSPC as i32);
+        let what =
+            "timed out waiting for journal space. Either the disk is full, or flushes lag by journal.bytes";
         IoFailure::new(
-            "get journal space in time (the disk is full, or flushes lag by journal.bytes) in",
+            "write the journal in",
             self.journal.dir(),
-            error,
+            io::Error::new(io::ErrorKind::StorageFull, what),
         )
     }
 
