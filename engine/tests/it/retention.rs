@@ -139,3 +139,18 @@ fn retention_keeps_the_last_committed_batch_while_the_next_is_replicated_early()
     replica.wait(30);
     assert_eq!((log.log_start(), log.committed()), (1, 2));
 }
+
+/// A recovery does not know the topic's `segment.bytes`. It merged eleven segments into one, which retention then kept.
+#[test]
+fn a_recovery_keeps_the_segments_that_were_rolled_since_the_checkpoint() {
+    let replica = Replica::new(keeping());
+    replica.copy(&[Batch::Plain; 50]);
+    replica.server.runner.run_for(Duration::from_millis(500)).unwrap();
+    let (bases, stored) = (replica.log.state().segment_bases(), replica.log.end());
+    assert_eq!(bases.len(), 10);
+    let world = replica.world.process_kill();
+    drop(replica);
+    let replica = Replica::start(world, keeping());
+    // The active segment had no file yet.
+    assert_eq!((&replica.log.state().segment_bases()[..], replica.log.end()), (&bases[..9], stored));
+}

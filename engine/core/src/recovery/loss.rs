@@ -112,7 +112,7 @@ pub(super) fn warn_of_missing(dir: &Directory, name: &TopicPartition, synced_off
     tracing::warn!(
         event = "partition_missing",
         "The directory of partition {name} is missing in {}. It had records up to offset {synced_offset}. Unless its topic \
-             was deleted, stop the broker and put it back, or these offsets may be assigned again",
+         was deleted or another replica has the records, stop the broker and put it back, or these offsets may be assigned again",
         dir.path.display()
     );
 }

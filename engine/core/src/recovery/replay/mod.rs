@@ -16,7 +16,7 @@ use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{AppendError, IoFailure, StartError};
 use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_journal::journal::JournalFileId;
-use thalweg_engine_log::log::{Log, Replayed, replay_batch};
+use thalweg_engine_log::log::{Log, Replayed, replay_into_segments};
 
 use super::RecoveryReport;
 use super::directory::Directory;
@@ -59,7 +59,8 @@ impl<'a> Replay<'a> {
         batch: &StoredBatch<'_>,
         gap: u32,
     ) -> Result<Replayed, StartError> {
-        let replayed = replay_batch(log, batch, gap).await.map_err(start_error)?;
+        let found = self.logs.get_mut(log.id()).map_or(&[][..], |open| &open.notes().found);
+        let replayed = replay_into_segments(log, batch, gap, found).await.map_err(start_error)?;
         if let Replayed::Appended { sealed } = replayed {
             self.report.replayed_batches += 1;
             self.report.replayed_bytes += batch.bytes.len() as u64;

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use thalweg_engine_format::batch::{BatchHeader, StoredBatch};
 use thalweg_engine_format::state::produced::note_stored;
+use thalweg_engine_format::state::seed::SegmentSeed;
 use thalweg_engine_format::unit::{Offset, Sequence};
 use thalweg_engine_io::error::{AppendError, IoFailure};
 
@@ -30,6 +31,20 @@ pub enum Replayed {
 /// # Errors
 /// If the segment's last partial page cannot be read.
 pub async fn replay_batch(log: &Rc<Log>, batch: &StoredBatch<'_>, gap: u32) -> Result<Replayed, AppendError> {
+    replay_into_segments(log, batch, gap, &[]).await
+}
+
+/// As [`replay_batch`], and rolls where one of the files `found` begins. Those show where the log had rolled by its topic's settings,
+/// which a recovery does not know.
+///
+/// # Errors
+/// If the segment's last partial page cannot be read.
+pub async fn replay_into_segments(
+    log: &Rc<Log>,
+    batch: &StoredBatch<'_>,
+    gap: u32,
+    found: &[SegmentSeed],
+) -> Result<Replayed, AppendError> {
     let end = log.offsets().end();
     let BatchHeader { base_offset, last_offset, .. } = batch.header;
     if last_offset < end {
@@ -41,7 +56,11 @@ pub async fn replay_batch(log: &Rc<Log>, batch: &StoredBatch<'_>, gap: u32) -> R
     if !log.state().is_tail_ready() {
         log.prepare_tail().await?;
     }
-    let sealed = append_committed(log, &mut log.state.borrow_mut(), batch, Sequence::new(1));
+    let state = &mut *log.state.borrow_mut();
+    if state.active().bytes > 0 && found.binary_search_by_key(&end, SegmentSeed::base).is_ok() {
+        state.roll(log.io.random());
+    }
+    let sealed = append_committed(log, state, batch, Sequence::new(1));
     Ok(Replayed::Appended { sealed: sealed.is_some() })
 }
 
