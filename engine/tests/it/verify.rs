@@ -383,3 +383,17 @@ fn a_missing_journal_is_damage_and_so_is_a_flipped_bit_in_a_held_file() {
     assert_eq!(exported.with(&held, |bytes| bytes[4096 + 40] ^= 1), [Some(0..=i64::MAX)]);
     assert_eq!(exported.with(&held, |bytes| bytes[4096 + 2_000] ^= 1), [Some(1..=1)]);
 }
+
+#[test]
+fn an_emptied_segment_is_named() {
+    let world = SimWorld::new(SimOptions::new(1));
+    stop(transactions(&world).0);
+    let exported = Exported::of(&world);
+    let emptied = exported.files(".log").remove(1);
+    fs::write(&emptied, []).unwrap();
+    let findings = exported.findings(Severity::Damaged);
+    assert!(
+        findings.iter().any(|finding| finding.path == emptied && finding.offsets.is_some()),
+        "{findings:?}"
+    );
+}

@@ -25,6 +25,8 @@ pub(super) struct Gap {
     pub is_between_segments: bool,
     /// Whether compaction is ruled out as the cause.
     pub is_certain: bool,
+    /// The segment before the gap, if its file is empty.
+    pub emptied: Option<PathBuf>,
 }
 
 pub(super) struct Gaps {
@@ -83,8 +85,10 @@ pub(super) fn is_wide(gap: &Range<Offset>) -> bool {
 
 fn report_missing(gap: &Gap, report: &mut Report<'_>) {
     let what = match gap.is_between_segments {
+        true if gap.emptied.is_some() => "the file is empty, and its records are missing",
         true => "the records before this segment are missing",
         false => "the records are missing, or the next batch has a wrong base offset",
     };
-    report.records(Severity::Damaged, &gap.segment, (gap.offsets.start, Some(gap.offsets.end)), what);
+    let segment = gap.emptied.as_ref().unwrap_or(&gap.segment);
+    report.records(Severity::Damaged, segment, (gap.offsets.start, Some(gap.offsets.end)), what);
 }

@@ -130,6 +130,7 @@ impl<'a> Partition<'a> {
             is_lost: false,
             is_torn: false,
             is_keyless: false,
+            emptied: None,
         };
         for (at, (base_offset, path)) in segments.iter().enumerate() {
             let next_offset = segments.get(at + 1).map(|(next, _)| *next);

@@ -55,6 +55,8 @@ pub(super) struct Walk<'a, 'r> {
     pub is_torn: bool,
     /// Whether the last batch has a record without a key.
     pub is_keyless: bool,
+    /// The last segment, if its file is empty.
+    pub emptied: Option<PathBuf>,
 }
 
 impl Walk<'_, '_> {
@@ -88,6 +90,7 @@ impl Walk<'_, '_> {
             segment.base_offset..segment.next_offset.unwrap_or(segment.base_offset.saturating_add(1 << 32));
         let mut reader = SegmentReader::open(&segment.path, offsets)?;
         let mut next = reader.next()?;
+        self.emptied = next.is_none().then(|| segment.path.clone());
         while let Some(piece) = next.take().filter(|_| !self.is_torn) {
             if let Piece::Batch(batch) = &piece
                 && batch.header.base_offset == self.end
@@ -187,6 +190,7 @@ impl Walk<'_, '_> {
                 offsets,
                 is_between_segments,
                 is_certain: self.is_keyless || has_orphan,
+                emptied: self.emptied.take().filter(|_| is_between_segments),
             };
             self.gaps.push(gap, self.report);
         }
