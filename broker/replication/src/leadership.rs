@@ -220,6 +220,12 @@ impl Leadership {
         }
     }
 
+    /// The followers that have fetched from beyond `offset` in this epoch, or not at all.
+    pub(crate) fn followers_that_may_have(&self, offset: i64) -> Vec<i32> {
+        let may_have = self.followers.iter().filter(|(_, progress)| !(0..=offset).contains(&progress.end));
+        may_have.map(|(id, _)| *id).collect()
+    }
+
     /// Whether the high watermark depends on any follower.
     pub(crate) fn waits_for_followers(&self, now: Monotonic) -> bool {
         self.is_under_min_isr() || self.awaited(now).next().is_some()

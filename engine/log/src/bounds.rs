@@ -155,6 +155,9 @@ pub(crate) const SPREAD_ROLL_INTERVAL: Duration = Duration::from_millis(40);
 pub(crate) const ROLL_DELAY_MS_MAX: u64 = 300_000;
 pub(crate) const EARLY_ROLL_SHARE: u64 = 64;
 
+/// A log gets another turn to roll once no log that has had none has asked for this long.
+pub(crate) const ROLL_ROUND_IDLE: Duration = Duration::from_millis(250);
+
 /// Among many busy logs, a flush of fewer bytes is deferred, and adjacent chunks are copied into one write of up to the second size.
 pub const DEFERRED_FLUSH_BYTES_MAX: u64 = 128 << 10;
 pub const MERGED_WRITE_BYTES_MAX: usize = SEGMENT_WRITE_BYTES;
@@ -284,6 +287,16 @@ pub const COLD_PACED_FOR: Duration = Duration::from_millis(10);
 pub const CATCH_UP_FACTOR: f64 = 3.0;
 pub const PRODUCED_RATE_WINDOW: Duration = Duration::from_millis(100);
 pub const COLD_WAIT_MAX: Duration = Duration::from_millis(50);
+
+/// While the throttle is saturated, a fetch reads only its first partition. Another one is left out for at most this long, in case
+/// the client never puts it first.
+pub(crate) const COLD_DEFERRAL_MAX: Duration = Duration::from_secs(10);
+
+/// The corrupt places of one log that are remembered, so that each is logged once.
+pub(crate) const LOGGED_CORRUPTIONS_MAX: usize = 32;
+
+/// A wider gap between two segments is no lost segment. A follower rolls at a gap that no segment can span.
+pub(crate) const SEGMENT_GAP_MAX: i64 = 1 << 30;
 
 /// A log's append rate is estimated from this many of its newest chunks.
 pub const GROWTH_CHUNKS: usize = 8;

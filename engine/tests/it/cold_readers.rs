@@ -375,3 +375,32 @@ fn queued_reads_are_paced_once_producers_have_returned() {
     let chunks = chunks_read() - before;
     assert!(chunks <= COLD_READS_MAX as u64 + 2, "{chunks}");
 }
+
+/// Each partition of a fetch waited 50 ms at most, so 32 of them had 14 times the rate.
+#[test]
+fn the_partitions_of_a_fetch_keep_to_the_rate_together() {
+    let (server, id) = with_old_records(Some(RATE));
+    produce(&server, another_log(&server, false), RATE / 100);
+    server.runner.world().drop_page_cache();
+    let (io, log) = (server.runner.io(0).clone(), server.log(id).unwrap());
+    let fetches = async move {
+        // Each part of the log stands for a partition. The client puts another one first each time.
+        let (began, mut offsets, mut bytes) = (io.now(), Vec::from_iter((0..16).map(|part| 25 * part)), 0);
+        for _ in 0..10 {
+            let start = |(at, &offset)| {
+                let (log, at_least_one) = (Rc::clone(&log), at == 0);
+                let request = ReadRequest { offset, max_bytes: 1 << 20, at_least_one, once: false };
+                io.spawn("partition", async move { log.read(request).await.unwrap() })
+            };
+            let reads = Vec::from_iter(offsets.iter().enumerate().map(start));
+            for (offset, read) in offsets.iter_mut().zip(reads) {
+                let slice = read.await;
+                (*offset, bytes) = (slice.next_offset, bytes + slice.total_bytes);
+            }
+            offsets.rotate_left(1);
+        }
+        bytes as f64 / io.now().since(began).as_secs_f64() / RATE as f64
+    };
+    let rate = server.run(id, fetches).unwrap();
+    assert!((0.4..1.3).contains(&rate), "{rate}");
+}

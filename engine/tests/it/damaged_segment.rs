@@ -12,6 +12,7 @@ use thalweg_engine::log::LogOptions;
 use thalweg_protocol::batch::BatchBuilder;
 
 use crate::derived_files::{Stop, is_kind, start_on};
+use crate::operator::events::Events;
 use crate::replica::{Batch, NOW_MS, Replica, keeping, one_batch};
 use crate::seeds;
 
@@ -140,4 +141,85 @@ fn retention_and_compaction_keep_the_records_after_a_zeroed_block() {
     replica.wait(30);
     assert_eq!(replica.world.read_file(segment(0)).as_ref(), Some(&image[&segment(0)]));
     assert_eq!(read(&replica, 40).unwrap(), timed(40));
+}
+
+/// No CRC covers a base offset. One that grew by eleven made the next eleven batches unreadable, and one that shrank the batch before it.
+#[test]
+fn a_wrong_base_offset_fails_only_its_own_batch() {
+    let intact = stopped(Stop::Clean);
+    for (lost, claimed) in (20..24).flat_map(|lost| [-11, -1, 1, 11].map(|change| (lost, lost + change))) {
+        let mut image = intact.clone();
+        let at = lost as usize * batch(0).len();
+        image.get_mut(&segment(0)).unwrap()[at..at + 8].copy_from_slice(&i64::to_be_bytes(claimed));
+        let replica = start_on(&image, options());
+        for offset in 0..40 {
+            let expected = Some(batch(offset)).filter(|_| offset != lost);
+            assert_eq!(read(&replica, offset).ok(), expected, "at {offset}, where {lost} claims {claimed}");
+        }
+        assert_eq!(replica.run(async move |log| log.next_readable_offset(lost).await).unwrap(), lost + 1);
+    }
+}
+
+#[test]
+fn a_corrupt_batch_is_logged_once_with_its_offset() {
+    let mut image = stopped(Stop::Clean);
+    image.get_mut(&segment(0)).unwrap()[31 * batch(0).len() - 1] ^= 1;
+    let (replica, events) = (start_on(&image, options()), Events::collect());
+    read(&replica, 30).unwrap_err();
+    assert!(events.has(&["segment_corrupt"], "(offset 30)"));
+    events.clear();
+    read(&replica, 30).unwrap_err();
+    assert!(!events.has(&["segment_corrupt"], ""));
+}
+
+#[test]
+fn a_deleted_or_shortened_segment_is_reported_unless_compaction_or_kafka_may_have_left_the_gap() {
+    let changes: [fn(&mut DiskImage); 3] = [
+        |image| image.retain(|path, _| path.file_stem() != segment(PER_SEGMENT).file_stem()),
+        |image| image.get_mut(&segment(PER_SEGMENT)).unwrap().clear(),
+        |image| image.get_mut(&segment(PER_SEGMENT)).unwrap().truncate(10 * batch(0).len()),
+    ];
+    let cases = [
+        (Stop::Clean, false, true),
+        (Stop::Killed, false, true),
+        (Stop::Clean, true, false),
+        (Stop::KafkaClean, false, false),
+    ];
+    for (change, (stop, compact, is_reported)) in
+        changes.into_iter().flat_map(|change| cases.map(|case| (change, case)))
+    {
+        let mut image = stopped(stop);
+        change(&mut image);
+        let (replica, offset) = (start_on(&image, LogOptions { compact, ..options() }), PER_SEGMENT + 10);
+        assert_eq!(read(&replica, offset).unwrap(), batch(2 * PER_SEGMENT));
+        assert_eq!(replica.log.skipped_records(offset).is_some(), is_reported, "{stop:?}, compact {compact}");
+        assert_eq!(
+            [PER_SEGMENT - 1, 2 * PER_SEGMENT].map(|intact| replica.log.skipped_records(intact)),
+            [None, None]
+        );
+    }
+}
+
+/// A follower copies the gaps of a topic that once was compacted.
+#[test]
+fn copied_gaps_are_no_missing_segments() {
+    let replica = Replica::new(options());
+    replica.try_copy((0..END).flat_map(|number| batch(3 * number)).collect()).unwrap();
+    let replica = start_on(&Stop::Clean.image_of(replica), options());
+    for offset in 0..replica.log.end() {
+        read(&replica, offset).unwrap();
+        assert_eq!(replica.log.skipped_records(offset), None);
+    }
+}
+
+/// It was an I/O error, for which a leader does not hand over.
+#[test]
+fn a_segment_that_shrinks_or_disappears_under_a_running_broker_is_corrupt() {
+    let replica = start_on(&stopped(Stop::Clean), options());
+    replica.world.put_file(segment(0), &batch(0)).unwrap();
+    replica.world.remove(segment(PER_SEGMENT)).unwrap();
+    for offset in [10, PER_SEGMENT + 10] {
+        let outcome = read(&replica, offset);
+        assert!(matches!(outcome, Err(ReadError::Corrupt(_))), "{outcome:?}");
+    }
 }

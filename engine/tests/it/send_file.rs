@@ -237,17 +237,19 @@ fn damage_that_the_readahead_of_a_copy_loads_is_not_served() {
     };
     rig.server.run(rig.id, cache_start).unwrap();
     let (mut received, mut offset) = (Vec::new(), 0);
-    let error = loop {
+    let (error, validated_bytes) = loop {
+        // A read that fails validates the batches around the damage.
+        let validated_bytes = rig.totals().validated_bytes;
         let (log, request) =
             (rig.log(), ReadRequest { offset, max_bytes: 100_000, at_least_one: true, once: false });
         match rig.server.run(rig.id, async move { log.read(request).await }).unwrap() {
             Ok(slice) => (received, offset) = ([received, slice.bytes.concat()].concat(), slice.next_offset),
-            Err(error) => break error,
+            Err(error) => break (error, validated_bytes),
         }
         assert!(received == intact[..received.len()], "the damage is served");
     };
     assert!(matches!(error, ReadError::Corrupt(_)) && received.len() > position - 2 * VALUE_BYTES);
-    assert!(rig.totals().validated_bytes < position as u64 / 2, "the cached start was validated");
+    assert!(validated_bytes < position as u64 / 2, "the cached start was validated");
 }
 
 /// Readahead reloads the corrupt page before a fetch needs it, so the page looks as if it had never been evicted.

@@ -22,7 +22,7 @@ use crate::canary::Canary;
 use crate::early::EarlyReplication;
 use crate::electability::Electability;
 use crate::leadership::Assignment;
-use crate::replica::Replica;
+use crate::replica::{NO_LEADER, Replica};
 
 /// Why a replica does not take its role.
 pub(super) enum OfflineReason {
@@ -130,10 +130,10 @@ pub(super) fn offline_reason(
         return Some(OfflineReason::DiskFull);
     }
     // The last member of the ISR keeps serving the readable part of a corrupt log.
-    let damage = replicas.damage.borrow().get(&id).cloned();
-    if let Some(damage) =
-        damage.filter(|_| can_hand_over || !is_in_isr && !electability.is_last_fallback_leader)
-    {
+    // Without a leader, the replica also remains a candidate for an unclean election.
+    let is_dispensable =
+        !is_in_isr && !electability.is_last_fallback_leader && assignment.leader != NO_LEADER;
+    if let Some(damage) = replicas.damage_of(id).filter(|_| can_hand_over || is_dispensable) {
         return Some(OfflineReason::Damaged(damage));
     }
     (can_hand_over && !log.has_disk_space() && !Canary::FullDiskLeads.is_active())
@@ -301,7 +301,7 @@ impl fmt::Display for OfflineReason {
             OfflineReason::Damaged(cause) => write!(
                 f,
                 "its log is damaged: {cause}. Stop the broker, move the partition's directory out of log.dirs and restart the broker. \
-                 It then fetches the log from the leader"
+                 It then fetches the log from the leader. Keep the directory until the replica is in the ISR again"
             ),
             OfflineReason::DiskFull => {
                 write!(

@@ -145,11 +145,6 @@ impl ReplicaManager {
         !self.offline.borrow().is_empty() || self.is_recovering.get()
     }
 
-    /// Notes that a read has found a corrupt batch. Leadership then moves to another in-sync replica, if there is one.
-    pub fn report_corruption(&self, id: PartitionId, description: String) {
-        self.damage.borrow_mut().entry(id).or_insert(description);
-    }
-
     pub(super) fn with_leadership<R>(
         &self,
         id: PartitionId,

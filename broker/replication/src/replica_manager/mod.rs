@@ -1,6 +1,7 @@
 //! The replication service of one shard. Its methods are grouped by caller in the submodules.
 
 mod acknowledgement;
+mod damage;
 mod disk_watch;
 mod eligibility;
 mod follower_fetch;
@@ -25,6 +26,7 @@ use thalweg_metadata::{ControlPlane, Metadata};
 use thalweg_net::Connector;
 use thalweg_runtime::{LogLimiter, Shard};
 
+use self::damage::Damage;
 use self::eligibility::Offline;
 use self::metadata_role::Restrictions;
 use self::role::{RoleLocks, Tombstones};
@@ -84,7 +86,7 @@ pub struct ReplicaManager {
     /// The task that recovers lost logs is running.
     is_recovering: Cell<bool>,
     /// The corruption that reads have found in logs. An entry outlasts a StopReplica that keeps the log.
-    damage: RefCell<ByPartition<String>>,
+    damage: RefCell<ByPartition<Damage>>,
 }
 
 impl Deref for ReplicaManager {

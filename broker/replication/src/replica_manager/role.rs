@@ -149,6 +149,7 @@ impl ReplicaManager {
             if role.name.topic.contains(['/', '\0']) {
                 return Err(ResponseError::KafkaStorageError);
             }
+            Box::pin(self.recall_damage(role.id)).await;
             let (leader, leader_epoch) = (role.assignment.leader, role.assignment.leader_epoch);
             let known = self.table.get(role.id);
             let known_epoch = known.as_ref().map(|replica| replica.leader_epoch());

@@ -165,8 +165,11 @@ impl SharePartitions {
                     None => return Ok(None),
                 }
             }
-            Ok(read) => read,
-            Err(error) => return self.read_failed(partition, &error),
+            Ok(read) => match self.replicas.check_nothing_skipped(&partition.log, from) {
+                Ok(()) => read,
+                Err(error) => return self.read_failed(partition, from, &error),
+            },
+            Err(error) => return self.read_failed(partition, from, &error),
         };
         if session.has_ended() || !self.check_leadership(partition) || !partition.delivers() {
             return Ok(None);
@@ -184,15 +187,15 @@ impl SharePartitions {
         Ok(Some(delivery))
     }
 
-    fn read_failed(&self, partition: &SharePartition, error: &ReadError) -> Taken {
+    fn read_failed(&self, partition: &SharePartition, offset: i64, error: &ReadError) -> Taken {
         if let ReadError::OutOfRange { .. } = error {
             // Only the start of both tiers says that records are gone.
             let has_moved = partition.if_active(|window| window.move_log_start(partition.log.log_start()));
             return Ok((has_moved == Some(true)).then(Delivery::default));
         }
         self.warn("share_fetch_failed", partition, format_args!("Error processing fetch operation: {error}"));
-        if matches!(error, ReadError::Corrupt(_)) {
-            self.replicas.report_corruption(partition.log.id(), error.to_string());
+        if let ReadError::Corrupt(corruption) = error {
+            self.replicas.report_corruption(partition.log.id(), offset, corruption);
         }
         Err(error.into())
     }

@@ -137,7 +137,7 @@ impl RoleWorker {
     fn read_failed(&self, error: &ReadError) -> String {
         self.has_read_failed.set(true);
         if let ReadError::Corrupt(corruption) = error {
-            self.logs.replicas.report_corruption(self.partition.id, corruption.to_string());
+            self.logs.replicas.report_corruption(self.partition.id, corruption.offset, corruption);
         }
         format!("cannot read the local segment: {error}")
     }

@@ -128,6 +128,28 @@ impl Trimmed {
     }
 }
 
+/// `thalweg-corrupt.TOPICID.N.OFFSET`: a read of a replica has failed at this offset. The next start reads there again before the
+/// replica takes a role.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Corrupt {
+    pub partition: PartitionId,
+    pub offset: Offset,
+}
+
+impl Corrupt {
+    const PREFIX: &str = "thalweg-corrupt.";
+
+    pub fn file_name(self) -> String {
+        format!("{}{}.{}", Self::PREFIX, partition_name(self.partition), self.offset)
+    }
+
+    pub fn parse(name: &str) -> Option<Corrupt> {
+        let parts = &mut name.strip_prefix(Self::PREFIX)?.split('.');
+        let corrupt = Corrupt { partition: partition(parts)?, offset: Offset::new(number(parts)?) };
+        (corrupt.file_name() == name).then_some(corrupt)
+    }
+}
+
 /// `thalweg-held.TOPICID.N.GENERATION[.aside]`: a [held file](crate::journal::held).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct HeldId {
@@ -193,6 +215,9 @@ mod tests {
             prop_assert_eq!(Rewound::parse(&Rewound(partition).file_name()), Some(Rewound(partition)));
             prop_assert_eq!(HeldId::parse(&held.file_name()), Some(held));
             let trimmed = Trimmed { partition, log_start: Offset::new(i64::from(index)) };
+            let corrupt = Corrupt { partition, offset: trimmed.log_start };
+            prop_assert_eq!(Corrupt::parse(&corrupt.file_name()), Some(corrupt));
+            prop_assert_eq!(Corrupt::parse(&(corrupt.file_name() + &suffix)), None);
             prop_assert_eq!(Trimmed::parse(&trimmed.file_name()), Some(trimmed));
             prop_assert_eq!(Trimmed::parse(&(trimmed.file_name() + &suffix)), None);
             prop_assert_eq!(Expected::parse(&(expected.file_name() + &suffix)), None);

@@ -36,6 +36,8 @@ pub struct LogState {
     pub(super) epochs: EpochHistory,
     pub(super) history: History,
     pub(super) tier: Option<Box<TieringState>>,
+    /// The round in which the log had its last turn to roll; see `TailCache::admits_roll`.
+    pub(super) roll_round: u64,
 }
 
 impl LogState {
@@ -83,6 +85,7 @@ impl LogState {
             epochs,
             history,
             tier: None,
+            roll_round: 0,
         }
     }
 

@@ -11,7 +11,7 @@ use thalweg_engine_io::error::{Corruption, IoContext, IoFailure, StorageError};
 use thalweg_engine_io::id::{PartitionId, TopicPartition};
 use thalweg_engine_io::small_file::{sync, unlink, write_synced};
 use thalweg_engine_journal::journal::held::free_name;
-use thalweg_engine_journal::journal::sidecar::{HeldId, Rewound, Trimmed};
+use thalweg_engine_journal::journal::sidecar::{Corrupt, HeldId, Rewound, Trimmed};
 use thalweg_engine_log::volume::Volume;
 
 use super::Storage;
@@ -23,6 +23,7 @@ pub(super) struct Sidecars {
     held: HashMap<PartitionId, Vec<(PathBuf, HeldId)>>,
     rewound: HashMap<PartitionId, Vec<PathBuf>>,
     trimmed: HashMap<PartitionId, Vec<(PathBuf, Trimmed)>>,
+    corrupt: HashMap<PartitionId, Vec<(PathBuf, Corrupt)>>,
 }
 
 impl Storage {
@@ -44,6 +45,8 @@ impl Storage {
                 }
             } else if let Some(it) = Trimmed::parse(&entry.name).filter(|it| is_own(it.partition)) {
                 self.sidecars.borrow_mut().trimmed.entry(it.partition).or_default().push((dir.into(), it));
+            } else if let Some(it) = Corrupt::parse(&entry.name).filter(|it| is_own(it.partition)) {
+                self.sidecars.borrow_mut().corrupt.entry(it.partition).or_default().push((dir.into(), it));
             }
         }
         Ok(())
@@ -102,6 +105,35 @@ impl Storage {
         }
     }
 
+    /// The offsets at which reads have found the log corrupt, also before a restart.
+    pub fn corrupt_offsets(&self, id: PartitionId) -> Vec<i64> {
+        self.sidecars.borrow().corrupt.get(&id).into_iter().flatten().map(|(_, it)| it.offset.get()).collect()
+    }
+
+    /// Durably adds to the [`corrupt_offsets`](Self::corrupt_offsets). It does nothing if there is no such log.
+    ///
+    /// # Errors
+    /// If the file that records it cannot be written.
+    pub async fn mark_corrupt(&self, id: PartitionId, offset: i64) -> Result<(), IoFailure> {
+        let Some(log) = self.log(id) else { return Ok(()) };
+        let (dir, mark) =
+            (log.volume().dir().to_path_buf(), Corrupt { partition: id, offset: Offset::new(offset) });
+        write_synced(&self.io, &dir.join(mark.file_name()), Bytes::new()).await?;
+        self.sidecars.borrow_mut().corrupt.entry(id).or_default().push((dir.clone(), mark));
+        if log.is_removed() {
+            self.clear_corrupt_offsets(id).await;
+        }
+        sync(&self.io, &dir).await
+    }
+
+    pub async fn clear_corrupt_offsets(&self, id: PartitionId) {
+        let marks = self.sidecars.borrow_mut().corrupt.remove(&id);
+        for (dir, mark) in marks.into_iter().flatten() {
+            // Ignore errors: a file that stays costs the next start one read.
+            let _ = unlink(&self.io, &dir.join(mark.file_name())).await;
+        }
+    }
+
     /// Lets [`create`](Self::create) make an empty log although the journal had records of the missing one.
     /// This is for a replica that fetches them from another broker. The held files are renamed and kept.
     ///
@@ -144,6 +176,7 @@ impl Storage {
     /// Deletes the sidecar files of a deleted partition.
     pub(super) async fn remove_sidecars(&self, id: PartitionId) -> Result<(), IoFailure> {
         self.accept_rewound(id).await;
+        self.clear_corrupt_offsets(id).await;
         let trimmed = self.sidecars.borrow_mut().trimmed.remove(&id);
         for (dir, trimmed) in trimmed.into_iter().flatten() {
             // Ignore errors: a file that stays can only keep records from being deleted.

@@ -1,7 +1,7 @@
 //! Operators who copy, link, move, restore and delete the files of a stopped broker: a random search, and its canaries.
 
 mod action;
-mod events;
+pub mod events;
 mod exemption;
 pub mod files;
 mod held;

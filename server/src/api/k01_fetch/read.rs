@@ -6,9 +6,9 @@
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine_core::error::ReadError;
+use thalweg_engine_core::error::{Corruption, ReadError};
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_core::log::{Isolation, Log, ReadRequest};
+use thalweg_engine_core::log::{Isolation, Log, LogSlice, ReadRequest};
 use thalweg_protocol::fetch::Payload;
 use thalweg_runtime::{join_in_batches, scatter};
 use thalweg_tiered::reader::RemoteRecords;
@@ -188,6 +188,13 @@ pub(super) async fn read_records(
         true => log.fetch(read.request, read.isolation).await,
         false => log.read_isolated(read.request, read.isolation).await.map(|slice| (slice, None)),
     };
+    let mut fetched = fetched.and_then(|fetched| {
+        services.replicas.check_nothing_skipped(&log, read.request.offset).map(|()| fetched)
+    });
+    if let Err(ReadError::Corrupt(corruption)) = fetched {
+        fetched =
+            Box::pin(read_past_damage(services, &log, &read, corruption)).await.map(|slice| (slice, None));
+    }
     // Local retention has passed the offset during the read, and has dropped its aborted transactions too.
     if (fetched.is_err() || read.isolation == Isolation::Committed) && log.is_remote(read.request.offset) {
         return take_remote(services, &log, &read);
@@ -218,13 +225,35 @@ pub(super) async fn read_records(
             })
         }
         Err(error) => {
-            tracing::warn!(partition = %log.name(), offset = read.request.offset, "Error processing fetch operation: {error}");
-            if matches!(error, ReadError::Corrupt(_)) {
-                services.replicas.report_corruption(read.partition, error.to_string());
+            // The engine logs corruption, once for each place.
+            if !matches!(error, ReadError::Corrupt(_)) {
+                tracing::warn!(partition = %log.name(), offset = read.request.offset, "Error processing fetch operation: {error}");
             }
             Err(errors::of_read(&error))
         }
     }
+}
+
+/// Reports the corruption. A follower gets the batches after it if no replica has an intact copy.
+#[cold]
+async fn read_past_damage(
+    services: &DataServices,
+    log: &Rc<Log>,
+    read: &Read,
+    mut corruption: Corruption,
+) -> Result<LogSlice, ReadError> {
+    let mut offset = read.request.offset;
+    services.replicas.report_corruption(read.partition, offset, &corruption);
+    while read.follower.is_some()
+        && let Some(next) = services.replicas.offset_past_damage(log, offset).await
+    {
+        match log.read_isolated(ReadRequest { offset: next, ..read.request }, read.isolation).await {
+            // The damage continues in the next segment.
+            Err(ReadError::Corrupt(further)) if next > offset => (offset, corruption) = (next, further),
+            read => return read,
+        }
+    }
+    Err(corruption.into())
 }
 
 #[cold]

@@ -180,17 +180,19 @@ impl ColdCache {
 
     /// Throttles a read of `bytes` while producers are active.
     pub(super) async fn throttle(&self, bytes: usize, max_delay: Duration) {
-        let wait = self.pace.reserve_slot(bytes, max_delay, self.io.now());
-        if !wait.is_zero() {
-            self.io.sleep(wait).await;
-        }
+        self.throttle_beyond(Duration::ZERO, bytes, max_delay).await;
     }
 
     /// As [`throttle`](Self::throttle), for `bytes` of cached pages that are sent from their file.
     pub(super) async fn throttle_file_range(&self, bytes: usize, max_delay: Duration) {
-        let wait = self.pace.reserve_slot(bytes / CACHED_READ_COST_SHARE, max_delay, self.io.now());
-        if wait > FILE_RANGE_BURST {
-            self.io.sleep(wait - FILE_RANGE_BURST).await;
+        self.throttle_beyond(FILE_RANGE_BURST, bytes / CACHED_READ_COST_SHARE, max_delay).await;
+    }
+
+    /// Lets a read begin up to `burst` before its slot.
+    async fn throttle_beyond(&self, burst: Duration, bytes: usize, max_delay: Duration) {
+        let wait = self.pace.reserve_slot(bytes, max_delay, self.io.now());
+        if wait > burst {
+            self.io.sleep(wait - burst).await;
         }
     }
 
@@ -291,8 +293,8 @@ impl ColdCache {
         self.reads(&segment.volume).note_latency(self.io.cached_now().since(began));
         self.totals.borrow_mut().read_bytes += read as u64;
         if read < wanted {
-            let error =
-                std::io::Error::other(format!("unexpected end of file: {} bytes are missing", wanted - read));
+            let what = format!("unexpected end of file: {} bytes are missing", wanted - read);
+            let error = std::io::Error::new(std::io::ErrorKind::UnexpectedEof, what);
             return Err(IoFailure::new("read", &segment.path, error));
         }
         let memory_bytes = buf.len();

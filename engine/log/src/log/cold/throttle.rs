@@ -15,8 +15,8 @@ use thalweg_engine_io::io::Monotonic;
 
 use super::cpu_load::{CpuLoad, CpuTimes};
 use crate::bounds::{
-    CATCH_UP_FACTOR, COLD_PACED_FOR, COLD_WAIT_MAX, LOW_BYTE_RATE_MAX, MODERATE_BATCH_RATE_MAX,
-    MODERATE_BYTE_RATE_MAX, PRODUCED_RATE_WINDOW,
+    CATCH_UP_FACTOR, COLD_DEFERRAL_MAX, COLD_PACED_FOR, COLD_WAIT_MAX, LOW_BYTE_RATE_MAX,
+    MODERATE_BATCH_RATE_MAX, MODERATE_BYTE_RATE_MAX, PRODUCED_RATE_WINDOW,
 };
 
 /// A shard's throttle for cold reads.
@@ -34,6 +34,20 @@ pub(crate) struct ColdThrottle {
     cpu: CpuLoad,
     /// The earliest time at which the next throttled read may start.
     next_slot: Cell<Monotonic>,
+    /// The bytes that the throttled reads in progress have asked for.
+    admitted_bytes: Cell<u64>,
+}
+
+/// A read that counts against the throttle until it is dropped.
+pub(crate) struct AdmittedRead<'t> {
+    throttle: &'t ColdThrottle,
+    bytes: u64,
+}
+
+impl Drop for AdmittedRead<'_> {
+    fn drop(&mut self) {
+        self.throttle.admitted_bytes.set(self.throttle.admitted_bytes.get() - self.bytes);
+    }
 }
 
 impl ColdThrottle {
@@ -80,6 +94,17 @@ impl ColdThrottle {
         self.next_slot.get().since(now) > COLD_WAIT_MAX / 2
     }
 
+    /// Whether the reads in progress need more than the longest wait, so that a further one would exceed the rate.
+    pub fn is_saturated(&self, now: Monotonic) -> bool {
+        self.rate(now)
+            .is_some_and(|rate| self.admitted_bytes.get() as f64 > rate * COLD_WAIT_MAX.as_secs_f64())
+    }
+
+    pub fn admit(&self, bytes: u64) -> AdmittedRead<'_> {
+        self.admitted_bytes.set(self.admitted_bytes.get() + bytes);
+        AdmittedRead { throttle: self, bytes }
+    }
+
     /// Reserves a time slot for a read of `bytes` and returns its delay. A read whose slot is more than
     /// `max_delay` away waits only that long and takes no slot.
     pub fn reserve_slot(&self, bytes: usize, max_delay: Duration, now: Monotonic) -> Duration {
@@ -97,4 +122,9 @@ impl ColdThrottle {
 pub(crate) fn max_delay(growth_rate: f64) -> Duration {
     let seconds = COLD_CHUNK_BYTES as f64 / (growth_rate.max(1.0) * CATCH_UP_FACTOR);
     Duration::from_secs_f64(seconds).min(COLD_WAIT_MAX)
+}
+
+/// The longest time for which reads of `bytes` from such a log are left to later fetches.
+pub(crate) fn max_deferral(bytes: u64, growth_rate: f64) -> Duration {
+    Duration::from_secs_f64(bytes as f64 / (growth_rate.max(1.0) * CATCH_UP_FACTOR)).min(COLD_DEFERRAL_MAX)
 }

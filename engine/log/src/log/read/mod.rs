@@ -3,6 +3,7 @@
 //! Invariant: the reader's state consists of hints, whose loss costs only time. A read takes no lock unless it rebuilds an index. It
 //! starts again if the files change under it (`Log::consistent`).
 
+pub(super) mod damage;
 mod ends;
 mod fetch;
 pub(super) mod file_range;
@@ -23,6 +24,7 @@ use thalweg_engine_io::error::ReadError;
 use thalweg_engine_io::io::Monotonic;
 use thalweg_engine_io::reactor::Boxed;
 
+use self::damage::Findings;
 use self::ends::ReadEnds;
 use self::fetch::FileFetch;
 use self::file_range::FileRange;
@@ -43,6 +45,9 @@ pub(crate) struct Reader {
     last_behind: Cell<Option<Monotonic>>,
     ends: ReadEnds,
     last_damage: Cell<Option<Resumption>>,
+    findings: Findings,
+    /// Since when the throttle has let no read of this log's segments begin.
+    deferred_since: Cell<Option<Monotonic>>,
 }
 
 impl Reader {

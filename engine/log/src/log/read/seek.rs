@@ -17,7 +17,8 @@ use crate::bounds::LARGE_BATCH_BYTES;
 use crate::log::Log;
 use crate::log::cold::ColdSegment;
 use crate::log::index::search::SegmentIndex;
-use crate::log::read::slice::{damage, header_at};
+use crate::log::read::damage::damage;
+use crate::log::read::slice::header_at;
 
 /// The result of a search for an offset.
 struct Search {
@@ -80,7 +81,7 @@ impl<'l> Seek<'l> {
             let earlier = if earlier < search_start { earlier } else { 0 };
             let owner = self.search_from_hint(earlier, skipped.base_offset).await?.found;
             if owner.is_none_or(|owner| owner.position != skipped.position) {
-                return Err(damage(log, segment, skipped.position, skipped.base_offset, OFFSETS_GO_BACK));
+                return Err(damage(segment, skipped.position, skipped.base_offset, OFFSETS_GO_BACK));
             }
         }
         let _room = match skipped.total {
@@ -107,22 +108,55 @@ impl<'l> Seek<'l> {
     /// Searches with full validation after a search from `hint` has failed. If no corruption explains the
     /// failure, the index is rebuilt.
     async fn walk_to(&self, hint: u64, offset: Offset) -> Result<Option<BatchLocation>, ReadError> {
-        let Self { log, segment } = *self;
-        let mut walk = Walk::new(log, segment, self.earlier_hint(hint, offset).await?);
-        let mut is_index_wrong = hint > 0;
-        let found = loop {
-            match walk.next().await? {
-                Some(Step::Batch(found)) if found.last_offset >= offset => break Some(found),
-                Some(Step::Batch(_)) => (),
-                Some(Step::Damage { lost, error }) if offset < lost.end => return Err(error),
-                Some(Step::Damage { .. }) => is_index_wrong = false,
-                None => break None,
-            }
-        };
-        if is_index_wrong {
-            SegmentIndex::of(log, segment).rebuild().await;
+        let (step, has_passed_damage) = self.step_with(hint, offset).await?;
+        let found = step.map(Step::into_batch).transpose()?;
+        if hint > 0 && !has_passed_damage {
+            SegmentIndex::of(self.log, self.segment).rebuild().await;
         }
         Ok(found)
+    }
+
+    /// As [`batch_with`](Self::batch_with), but it validates the batches on the way.
+    pub fn validated_batch_with(
+        &self,
+        offset: Offset,
+    ) -> Boxed<'_, Result<Option<BatchLocation>, ReadError>> {
+        Box::pin(async move {
+            let hint = SegmentIndex::of(self.log, self.segment).position_hint(offset).await?;
+            self.step_with(hint, offset).await?.0.map(Step::into_batch).transpose()
+        })
+    }
+
+    /// The first offset after the corruption at `offset`, or `offset` if there is none.
+    pub async fn after_damage(&self, offset: Offset) -> Result<Offset, ReadError> {
+        let hint = SegmentIndex::of(self.log, self.segment).position_hint(offset).await?;
+        Ok(match self.step_with(hint, offset).await?.0 {
+            Some(Step::Damage { lost, .. }) => lost.end,
+            // A walk leaves out the CRC of a large batch.
+            Some(Step::Batch(found)) if found.total > LARGE_BATCH_BYTES => {
+                match self.validate_skipped(&found, 0).await {
+                    Err(ReadError::Corrupt(at)) if at.position == found.position => found.last_offset.next(),
+                    Ok(()) | Err(ReadError::Corrupt(_)) => offset,
+                    Err(error) => return Err(error),
+                }
+            }
+            _ => offset,
+        })
+    }
+
+    /// Walks from before `hint` to the batch or corrupt range with `offset`. Also returns whether it has passed other corruption.
+    fn step_with(&self, hint: u64, offset: Offset) -> Boxed<'_, Result<(Option<Step>, bool), ReadError>> {
+        Box::pin(async move {
+            let mut walk = Walk::new(self.log, self.segment, self.earlier_hint(hint, offset).await?);
+            let mut has_passed_damage = false;
+            loop {
+                match walk.next().await? {
+                    Some(Step::Batch(found)) if found.last_offset < offset => (),
+                    Some(Step::Damage { lost, .. }) if lost.end <= offset => has_passed_damage = true,
+                    step => return Ok((step, has_passed_damage)),
+                }
+            }
+        })
     }
 
     /// The position of an earlier index entry than `hint` that points to a batch, or 0.
@@ -150,7 +184,7 @@ impl<'l> Seek<'l> {
             let position = skipped.map_or(start, |skipped| skipped.end());
             match header_at(log, segment, position).await? {
                 Some(found) if skipped.is_some_and(|skipped| found.base_offset <= skipped.last_offset) => {
-                    return Err(damage(log, segment, position, found.base_offset, OFFSETS_GO_BACK));
+                    return Err(damage(segment, position, found.base_offset, OFFSETS_GO_BACK));
                 }
                 Some(found) if found.last_offset < offset => skipped = Some(found),
                 found => return Ok(Search { start, skipped, found }),

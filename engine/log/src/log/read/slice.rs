@@ -12,15 +12,16 @@ use bytes::Bytes;
 use thalweg_engine_format::state::LogPosition;
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
-use thalweg_engine_io::error::{Corruption, IoFailure, ReadError};
+use thalweg_engine_io::error::{IoFailure, ReadError};
 use thalweg_engine_io::io::PAGE_BYTES;
 use thalweg_engine_io::reactor::Boxed;
 
+use super::damage::{attributed, damage, log_once, note_gap};
 use super::seek::Seek;
 use super::window::{BatchLocation, SegmentWindow};
 use crate::bounds::LARGE_BATCH_BYTES;
 use crate::log::cold::ColdSegment;
-use crate::log::cold::throttle::max_delay;
+use crate::log::cold::throttle::{AdmittedRead, max_deferral, max_delay};
 use crate::log::{Log, LogState, Phase};
 
 /// The isolation level, which determines the records that a reader sees.
@@ -42,7 +43,7 @@ pub struct ReadRequest {
     pub offset: i64,
     /// The maximum total size of the returned batches.
     pub max_bytes: usize,
-    /// Return the first batch whole even if it is larger (KIP-74).
+    /// Return the first batch whole even if it is larger (KIP-74). Without it, a throttled read may return nothing.
     pub at_least_one: bool,
     /// Whether this is a one-time scan. Its chunks are then evicted from the cold cache as soon as they are read.
     pub once: bool,
@@ -98,7 +99,7 @@ pub(super) async fn attempt<T>(
     {
         return Ok(None);
     }
-    outcome.map(Some).map_err(|error| attributed(log, error))
+    outcome.map(Some).map_err(|error| attributed(log, error)).inspect_err(|error| log_once(log, error))
 }
 
 /// The I/O failure that may explain missing data at this position: one in the log directory, if the
@@ -121,20 +122,19 @@ pub(crate) async fn header_at(
     SegmentWindow::new(log, segment, position).header(position).await
 }
 
-pub(crate) fn damage(
-    log: &Log,
-    segment: &ColdSegment,
-    position: u64,
-    offset: Offset,
-    what: &str,
-) -> ReadError {
-    let corruption =
-        Corruption { path: segment.path.clone(), position, offset: offset.get(), what: what.to_string() };
-    // If the file was replaced meanwhile, this is no corruption, and the read is retried.
-    if segment.content == log.files.content() {
-        tracing::error!(event = "segment_corrupt", "{}: {corruption}", log.name);
+/// What is known of the offsets in the header of a read's first batch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Offsets {
+    Unchecked,
+    /// They continue those of the batch before it.
+    Validated,
+}
+
+impl Offsets {
+    /// Whether the check of `first` has failed only because of the header after it.
+    fn excuses(self, error: &ReadError, first: &BatchLocation) -> bool {
+        self == Offsets::Validated && matches!(error, ReadError::Corrupt(at) if at.position > first.position)
     }
-    ReadError::Corrupt(corruption)
 }
 
 /// One read, of the batches below offset `end`.
@@ -204,24 +204,57 @@ impl<'l> Read<'l> {
         let Self { log, request, .. } = *self;
         Box::pin(async move {
             let mut offset = request.start();
+            let Some(_admitted) = self.admit() else {
+                return Ok(log.state.borrow().empty_slice(offset, self.isolation));
+            };
             loop {
                 let Some(segment) = log.cold_segment(offset) else { return Err(ReadError::Removed) };
                 let segment = ColdSegment { max_delay: self.max_delay(), ..segment };
                 let start = Seek::of(log, &segment).batch_with(offset).await?;
                 if let Some(first) = start {
-                    return self.collect(&segment, first).await;
+                    match self.collect(&segment, first).await {
+                        Err(ReadError::Corrupt(_)) => (),
+                        collected => return collected,
+                    }
+                    // No CRC covers offsets, so this may be the wrong batch, or its successor may be the corrupt one.
+                    if let Some(first) = Seek::of(log, &segment).validated_batch_with(offset).await? {
+                        return Box::pin(self.collect_from(&segment, first, Offsets::Validated)).await;
+                    }
                 }
                 // This segment has nothing at or above the offset, so continue with the next segment or the tail.
                 let next = log.state.borrow().segments.base_after(segment.base_offset);
                 let missing =
-                    || damage(log, &segment, segment.valid, offset, "expected a record batch, found none");
-                offset = offset.max(next.ok_or_else(missing)?);
+                    || damage(&segment, segment.valid, offset, "expected a record batch, found none");
+                let next = next.ok_or_else(missing)?;
+                note_gap(log, &segment, offset..next);
+                offset = offset.max(next);
                 let again = ReadRequest { offset: offset.get(), ..*request };
                 if let Some(slice) = (Read { request: &again, ..*self }).in_tail()? {
                     return Ok(slice);
                 }
             }
         })
+    }
+
+    /// Counts a consumer's read against the throttle. None if it has to be left to a later fetch: the reads of a fetch run
+    /// concurrently and each waits only briefly, so together they would exceed the rate.
+    fn admit(&self) -> Option<AdmittedRead<'l>> {
+        let Self { log, request, .. } = *self;
+        let (pace, deferred_since, now) = (&log.cold.pace, &log.reader.deferred_since, log.io.cached_now());
+        if self.max_delay().is_zero() {
+            return Some(pace.admit(0));
+        }
+        let in_segment = || log.cold_segment(request.start()).map_or(0, |segment| segment.valid);
+        let bytes = if pace.is_active(now) { in_segment().min(request.max_bytes as u64) } else { 0 };
+        if !request.at_least_one && pace.is_saturated(now) {
+            let since = deferred_since.get().unwrap_or(now);
+            if now.since(since) < max_deferral(bytes, log.state.borrow().tail.growth_rate(now)) {
+                deferred_since.set(Some(since));
+                return None;
+            }
+        }
+        deferred_since.set(None);
+        Some(pace.admit(bytes))
     }
 
     /// The maximum throttle delay per chunk. Only consumers are throttled here: followers have their own
@@ -236,6 +269,15 @@ impl<'l> Read<'l> {
 
     /// Collects whole batches from `first` on, up to the request's limits or the end of the segment's written data.
     pub async fn collect(&self, segment: &ColdSegment, first: BatchLocation) -> Result<LogSlice, ReadError> {
+        self.collect_from(segment, first, Offsets::Unchecked).await
+    }
+
+    async fn collect_from(
+        &self,
+        segment: &ColdSegment,
+        first: BatchLocation,
+        offsets: Offsets,
+    ) -> Result<LogSlice, ReadError> {
         let Self { log, request, isolation, end } = *self;
         let mut slice = log.state.borrow().empty_slice(request.start(), isolation);
         let visible_end = end.min(Offset::new(slice.visible_end));
@@ -254,12 +296,13 @@ impl<'l> Read<'l> {
                 if slice.total_bytes > 0 {
                     break;
                 }
-                return self.collect_large(segment, &found, slice).await;
+                return self.collect_large(segment, &found, offsets, slice).await;
             }
             next = match window.check(&found).await {
                 Ok(following) => following,
                 // Serve the valid batches before the corrupt one. The next read reports the error.
                 Err(_) if slice.total_bytes > 0 => break,
+                Err(error) if offsets.excuses(&error, &found) => None,
                 Err(error) => return Err(error),
             };
             slice.total_bytes += found.total;
@@ -288,12 +331,17 @@ impl<'l> Read<'l> {
         &self,
         segment: &ColdSegment,
         found: &BatchLocation,
+        offsets: Offsets,
         slice: LogSlice,
     ) -> Result<LogSlice, ReadError> {
         let Self { log, request, .. } = *self;
         let room = log.cold.large.room_for(&log.io, found.total).await?;
         let mut window = SegmentWindow::new(log, segment, found.position).for_request(request);
-        window.check(found).await?;
+        if let Err(error) = window.check(found).await
+            && !offsets.excuses(&error, found)
+        {
+            return Err(error);
+        }
         let parts = window.into_slices(found.position..found.end());
 
         Ok(LogSlice {
@@ -303,15 +351,6 @@ impl<'l> Read<'l> {
             ..slice
         })
     }
-}
-
-/// Reports corruption as an I/O error if a failed sync explains it. The journal has the missing data, and
-/// the next recovery restores it.
-fn attributed(log: &Log, error: ReadError) -> ReadError {
-    let ReadError::Corrupt(corruption) = &error else { return error };
-    let base = corruption.path.file_stem().and_then(|stem| stem.to_str()?.parse().ok().map(Offset::new));
-    let failure = base.and_then(|base| failed_sync(log, base, corruption.position));
-    failure.map_or(error, Into::into)
 }
 
 /// Joins the parts of a batch, and copies only if it spans chunks.

@@ -18,7 +18,7 @@ use crate::bounds::LARGE_BATCH_BYTES;
 use crate::canary::Canary;
 use crate::log::Log;
 use crate::log::cold::ColdSegment;
-use crate::log::read::slice::damage;
+use crate::log::read::damage::{damage, log_once};
 
 const ZEROS: &str = "expected a record batch, found zeros";
 
@@ -29,6 +29,15 @@ pub(crate) enum Step {
         lost: Range<Offset>,
         error: ReadError,
     },
+}
+
+impl Step {
+    pub fn into_batch(self) -> Result<BatchLocation, ReadError> {
+        match self {
+            Step::Batch(found) => Ok(found),
+            Step::Damage { error, .. } => Err(error),
+        }
+    }
 }
 
 /// The point at which a walk resumed after corruption. A log caches the last one, because consumers retry.
@@ -66,15 +75,15 @@ impl<'a> Walk<'a> {
             return Ok(None);
         }
         self.log.io.yield_now().await;
-        let what = match self.sound_batch().await {
+        let (what, claimed) = match self.sound_batch().await {
             Ok(Some(found)) => {
                 (self.position, self.end) = (found.end(), found.last_offset + 1);
                 return Ok(Some(Step::Batch(found)));
             }
             // Preallocated space: no offset is missing.
             Ok(None) if self.end >= self.log.state().cold_end(self.segment.base_offset) => return Ok(None),
-            Ok(None) => ZEROS.to_owned(),
-            Err(ReadError::Corrupt(Corruption { what, .. })) => what,
+            Ok(None) => (ZEROS.to_owned(), Offset::UNKNOWN),
+            Err(ReadError::Corrupt(Corruption { what, offset, .. })) => (what, Offset::new(offset)),
             Err(error) => return Err(error),
         };
         if Canary::ZeroedBlockEndsSegment.is_active() {
@@ -82,7 +91,12 @@ impl<'a> Walk<'a> {
         }
         let Resumption { position, offset, .. } = self.resumption().await?;
         let what = format!("{what}. The next readable offset is {offset}");
-        let error = damage(self.log, self.segment, self.position, self.end, &what);
+        let began_here = self.position > 0 && self.end == self.segment.base_offset;
+        let error = damage(self.segment, self.position, if began_here { claimed } else { self.end }, &what);
+        // If the file was replaced meanwhile, this is no corruption, and the read is retried.
+        if self.segment.content == self.log.files.content() {
+            log_once(self.log, &error);
+        }
         let lost = self.end..offset;
         (self.position, self.end) = (position, offset);
         Ok(Some(Step::Damage { lost, error }))
@@ -93,10 +107,17 @@ impl<'a> Walk<'a> {
         let mut window = SegmentWindow::new(self.log, self.segment, self.position);
         let Some(found) = window.header(self.position).await? else { return Ok(None) };
         if found.base_offset < self.end {
-            return Err(damage(self.log, self.segment, self.position, found.base_offset, OFFSETS_GO_BACK));
+            return Err(damage(self.segment, self.position, found.base_offset, OFFSETS_GO_BACK));
         }
         if found.total > LARGE_BATCH_BYTES {
-            // A large batch is validated when it is read, within the memory budget for large batches.
+            // Its CRC is checked when it is read, within the memory budget for large batches.
+            if found.base_offset != self.end
+                && let Ok(Some(next)) =
+                    SegmentWindow::new(self.log, self.segment, found.end()).header(found.end()).await
+                && next.base_offset <= found.last_offset
+            {
+                return Err(damage(self.segment, next.position, next.base_offset, OFFSETS_GO_BACK));
+            }
             return Ok(Some(found));
         }
         match window.check(&found).await {

@@ -19,7 +19,8 @@ use super::slice::OFFSETS_GO_BACK;
 use crate::bounds::SPAN_EXPIRY_INTERVAL;
 use crate::log::cold::ColdSegment;
 use crate::log::cold::chunk::ColdChunk;
-use crate::log::read::slice::{damage, failed_sync};
+use crate::log::read::damage::damage;
+use crate::log::read::slice::failed_sync;
 use crate::log::{Log, ReadRequest};
 
 const CHUNK_BYTES: u64 = COLD_CHUNK_BYTES as u64;
@@ -92,7 +93,7 @@ impl<'a> SegmentWindow<'a> {
 
     fn decode(&self, position: u64, header: &[u8]) -> Result<Option<BatchLocation>, ReadError> {
         let SegmentWindow { log, segment, .. } = *self;
-        let fault = |what: String| damage(log, segment, position, Offset::UNKNOWN, &what);
+        let fault = |what: String| damage(segment, position, Offset::UNKNOWN, &what);
         let header = match BatchHeader::decode(header) {
             Ok(header) => header,
             // Zeros are either preallocated space or corruption. Only a `Walk` can distinguish them.
@@ -130,7 +131,7 @@ impl<'a> SegmentWindow<'a> {
         }
         let following = self.header(found.end()).await.unwrap_or(None);
         if let Some(next) = following.filter(|next| next.base_offset <= found.last_offset) {
-            return Err(damage(self.log, self.segment, next.position, next.base_offset, OFFSETS_GO_BACK));
+            return Err(damage(self.segment, next.position, next.base_offset, OFFSETS_GO_BACK));
         }
         if self.is_fetch
             && !is_trusted
@@ -148,7 +149,7 @@ impl<'a> SegmentWindow<'a> {
             return Ok(());
         }
         let what = "batch header differs between two reads";
-        Err(damage(self.log, self.segment, found.position, found.base_offset, what))
+        Err(damage(self.segment, found.position, found.base_offset, what))
     }
 
     /// Computes the CRC, unless another reader has done so on the same memory.
@@ -163,7 +164,7 @@ impl<'a> SegmentWindow<'a> {
         let (crc, expected) = (checksum.value(), found.header.crc);
         if crc != expected {
             let what = format!("batch CRC {crc:#010x}, expected {expected:#010x}");
-            return Err(damage(self.log, self.segment, found.position, found.base_offset, &what));
+            return Err(damage(self.segment, found.position, found.base_offset, &what));
         }
         pieces().for_each(|(chunk, _)| chunk.mark_validated(found.position, found.total));
         Ok(())

@@ -21,8 +21,8 @@ use thalweg_engine_io::reactor::sync::{Notified, Notify};
 
 use super::eviction::{drop_idle_chunks, evict_tail, has_large_last_chunk, holds_chunk};
 use crate::bounds::{
-    CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, CHUNK_SHARE_MIN, MANY_LOGS, MANY_LOGS_MIN, SCANNED_LOGS_PER_TURN,
-    SEGMENT_BACKLOG_BYTES, SEGMENT_WRITERS, SLOW_CHUNKS_SHARE, SPREAD_ROLL_INTERVAL,
+    CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, CHUNK_SHARE_MIN, MANY_LOGS, MANY_LOGS_MIN, ROLL_ROUND_IDLE,
+    SCANNED_LOGS_PER_TURN, SEGMENT_BACKLOG_BYTES, SEGMENT_WRITERS, SLOW_CHUNKS_SHARE, SPREAD_ROLL_INTERVAL,
 };
 use crate::log::Log;
 use crate::log::segment::state::RollNeed;
@@ -81,8 +81,10 @@ pub struct TailCache {
     many_logs: Cell<usize>,
     /// The number of shards that use the same disks.
     shards: Cell<u16>,
-    /// Among many logs, the time of the next roll that is not urgent.
+    /// Among many logs, the earliest time of the next roll that is not urgent.
     next_roll: Cell<Monotonic>,
+    /// Each log has one such roll in a round, so that none waits for good behind those whose appends come first.
+    roll_round: Cell<u64>,
     /// The ids of the logs that hold chunks, or have dropped their last one since the last [`trim`](Self::trim).
     tracked: RefCell<BTreeSet<PartitionId>>,
     /// The log with which the next `trim` begins; None for the first.
@@ -123,6 +125,7 @@ impl TailCache {
             many_logs: Cell::new(usize::MAX),
             shards: Cell::new(1),
             next_roll: Cell::default(),
+            roll_round: Cell::new(1),
             tracked,
             trim_from,
         })
@@ -157,19 +160,29 @@ impl TailCache {
     }
 
     /// Whether a log rolls its segment now. Many logs that began together reach `segment.ms` or `segment.bytes` together, and each roll
-    /// creates, writes and syncs several files. So they take turns, a little after that age or before that size.
+    /// creates, writes and syncs several files. So they take turns, a little after that age or before that size. `last_round` is
+    /// the round of the log's last turn.
     #[inline]
-    pub(crate) fn admits_roll(&self, need: RollNeed, now: Monotonic) -> bool {
+    pub(crate) fn admits_roll(&self, need: RollNeed, last_round: &mut u64, now: Monotonic) -> bool {
         match need {
             RollNeed::None => false,
             RollNeed::Now => true,
             _ if !self.has_many_logs() => need == RollNeed::Due,
             _ if now < self.next_roll.get() => false,
-            _ => {
-                self.next_roll.set(now.after(SPREAD_ROLL_INTERVAL * u32::from(self.shards.get())));
-                true
-            }
+            _ => self.takes_turn(last_round, now),
         }
+    }
+
+    fn takes_turn(&self, last_round: &mut u64, now: Monotonic) -> bool {
+        if *last_round == self.roll_round.get() {
+            if now.since(self.next_roll.get()) < ROLL_ROUND_IDLE {
+                return false;
+            }
+            self.roll_round.set(*last_round + 1);
+        }
+        *last_round = self.roll_round.get();
+        self.next_roll.set(now.after(SPREAD_ROLL_INTERVAL * u32::from(self.shards.get())));
+        true
     }
 
     /// Whether the usage exceeds the budget.
@@ -335,6 +348,25 @@ mod tests {
         assert_eq!(tails.chunk_bytes_min(), CHUNK_BYTES_MIN);
         (0..20_000).for_each(|_| tails.opened(share, tails.chunk_bytes_min(), true));
         assert!(!tails.is_over(), "{}", tails.memory_bytes());
+    }
+
+    /// The log whose append came first after the interval used to roll, so some rolled five times and others never.
+    #[test]
+    fn every_log_that_is_due_rolls_before_another_rolls_a_third_time() {
+        let (tails, share) = (TailCache::new(128 << 20, 0, 1), &TailShare::default());
+        tails.spread_writes(1);
+        let mut logs = [(0, 0_u32); 1_000];
+        logs.iter().for_each(|_| tails.opened(share, PAGE_BYTES, true));
+        let mut now = Monotonic::default();
+        for _round in 0..600 {
+            for (last_round, rolls) in &mut logs {
+                now = now.after(std::time::Duration::from_micros(100));
+                *rolls += u32::from(tails.admits_roll(RollNeed::Due, last_round, now));
+            }
+        }
+        assert!(logs.iter().all(|(_, rolls)| (1..=2).contains(rolls)));
+        let in_60_s: u32 = logs.iter().map(|(_, rolls)| rolls).sum();
+        assert!((1_200..=1_501).contains(&in_60_s), "{in_60_s}");
     }
 
     #[test]

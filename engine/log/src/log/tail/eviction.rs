@@ -21,7 +21,8 @@ pub(crate) fn make_room(
     timestamp_ms: i64,
 ) -> Option<Offset> {
     let now = log.io.cached_now();
-    if log.tails.admits_roll(state.roll_need(bytes, last_offset, timestamp_ms, now), now) {
+    let need = state.roll_need(bytes, last_offset, timestamp_ms, now);
+    if log.tails.admits_roll(need, &mut state.roll_round, now) {
         state.roll(log.io.random());
     }
     if state.tail.has_room(state.active().base(), bytes) {

@@ -17,8 +17,9 @@ use crate::log::cold::ColdSegment;
 use crate::log::cold::throttle::max_delay;
 use crate::log::files::retention::WriteTimes;
 use crate::log::index::search::{SegmentIndex, max_timestamp};
+use crate::log::read::damage::damage;
 use crate::log::read::seek::Seek;
-use crate::log::read::slice::{Read, damage, header_at};
+use crate::log::read::slice::{Read, header_at};
 use crate::log::shield::shielded;
 use crate::log::tier::check_unchanged;
 use crate::log::{Goal, Isolation, Log, LogState, Phase, ReadRequest, Segment};
@@ -158,7 +159,7 @@ impl SegmentCursor {
                 return Ok(slice.bytes);
             }
         }
-        Err(damage(log, &segment, self.position, Offset::UNKNOWN, "expected a record batch, found none"))
+        Err(damage(&segment, self.position, Offset::UNKNOWN, "expected a record batch, found none"))
     }
 }
 

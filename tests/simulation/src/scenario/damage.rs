@@ -1,0 +1,101 @@
+//! Segments that are damaged or deleted while the checkpoint is intact, so that only a read notices it.
+
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use kafka_protocol::error::ResponseError;
+use thalweg_engine::io::Driver;
+
+use super::Stage;
+use crate::check;
+use crate::client::{Client, Isolation, Route};
+use crate::cluster::Cluster;
+use crate::history::Partition;
+use crate::workload::{admin, eventually};
+
+/// Stops broker 1. Returns the path of its second segment, and the base offsets of that and the next.
+async fn second_segment(cluster: &Cluster, partition: &Partition) -> (PathBuf, [i64; 2]) {
+    let directory = cluster.log(1, partition).expect("a replica").directory();
+    cluster.stop(1).await;
+    let files = cluster.disk(1).driver().list_dir(&directory).expect("a directory");
+    let bases: Vec<i64> =
+        files.iter().filter_map(|file| file.name.strip_suffix(".log")?.parse().ok()).collect();
+    (directory.join(format!("{:020}.log", bases[1])), [bases[1], bases[2]])
+}
+
+fn is_in_isr(cluster: &Cluster, partition: &Partition, broker: i32) -> bool {
+    cluster.observer.state(partition).is_some_and(|state| state.isr.contains(&broker))
+}
+
+/// Consumers skipped the segment's records although two replicas had them. And a restart made a damaged replica lead again.
+pub async fn a_leader_that_lacks_a_segment_hands_over_and_stays_offline_until_it_is_repaired(
+    mut stage: Stage,
+) {
+    let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
+    let (path, [base_offset, _]) = second_segment(&cluster, &partition).await;
+    let bytes = cluster.disk(1).read_file(&path).expect("a segment");
+    cluster.disk(1).remove(&path).expect("a segment");
+    cluster.start(1);
+    check::settle(&cluster).await;
+    eventually(&mut stage.client, "a read of the missing segment", async |client: &mut Client| {
+        let _may_lead_already = client.elect_preferred_leaders().await;
+        match client.fetch(Route::to(1), &partition, base_offset, Isolation::Uncommitted).await {
+            Ok(_) => panic!("the missing records are skipped"),
+            Err(ResponseError::CorruptMessage) => Ok(()),
+            Err(error) => Err(error),
+        }
+    })
+    .await;
+    stage.wait_for_leader(&partition, 2).await;
+
+    cluster.stop(1).await;
+    cluster.start(1);
+    assert!(
+        !cluster.within_ms(20_000, || is_in_isr(&cluster, &partition, 1)).await,
+        "the damage is forgotten"
+    );
+
+    cluster.stop(1).await;
+    cluster.disk(1).put_file(&path, &bytes).expect("room for the segment");
+    cluster.start(1);
+    assert!(
+        cluster.within_ms(30_000, || is_in_isr(&cluster, &partition, 1)).await,
+        "the repair is not noticed"
+    );
+}
+
+/// No follower could copy past the damage, so `acks=all` was refused for good.
+pub async fn followers_pass_the_damage_of_the_last_isr_member_once_no_replica_has_those_records(
+    mut stage: Stage,
+) {
+    let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
+    let directory = cluster.log(3, &partition).expect("a replica").directory();
+    cluster.stop(2).await;
+    cluster.stop(3).await;
+    stage.wait_for_isr(&partition, &[1]).await;
+    let (path, [base_offset, next_base]) = second_segment(&cluster, &partition).await;
+    match cluster.plan.seed.is_multiple_of(2) {
+        true => cluster.disk(1).corrupt(&path, 64, 1).expect("a segment"),
+        false => cluster.disk(1).put_file(&path, &[]).expect("a segment"),
+    }
+    cluster.replace_disk(2);
+    [1, 2].into_iter().for_each(|id| cluster.start(id));
+    let has_passed = || cluster.log(2, &partition).is_some_and(|log| log.end() > base_offset);
+    assert!(!cluster.within_ms(20_000, has_passed).await, "broker 3 has the records");
+
+    cluster.disk(3).rename(directory, "/aside").expect("a directory");
+    cluster.start(3);
+    let has_handed_over = || cluster.observer.state(&partition).is_some_and(|state| state.leader > 1);
+    assert!(cluster.within_ms(60_000, has_handed_over).await, "no follower joins the ISR");
+    stage.write(&partition).await;
+
+    // The final check expects every acknowledged record, on all replicas.
+    cluster.replace_disk(1);
+    cluster.start(1);
+    check::settle(&cluster).await;
+    eventually(&mut stage.client, "DeleteRecords", async |client: &mut Client| {
+        let leader = cluster.observer.state(&partition).expect("a partition").leader;
+        admin::delete_below(client, leader, &partition, next_base).await
+    })
+    .await;
+}
