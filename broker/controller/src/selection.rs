@@ -72,7 +72,7 @@ enum ModeError {
     Embedded(&'static str, PathBuf),
     #[error(
         "{_0} is set, but {} has left its cluster by a start with cluster.mode=standalone. To rejoin, move {METADATA_LOG} out of \
-         log.dirs. Records that were written meanwhile may then be truncated. To stay standalone, set cluster.mode=standalone",
+         log.dirs, and start again. To stay standalone, set cluster.mode=standalone",
         _1.display()
     )]
     Left(&'static str, PathBuf),

@@ -15,6 +15,7 @@
 
 pub mod backup;
 pub mod bounds;
+mod departure;
 mod error;
 mod factory;
 mod host;
@@ -29,6 +30,7 @@ pub mod remote_parts;
 mod selection;
 mod stop;
 
+pub use departure::{DEPARTURE_FILE, Departure};
 pub use error::FatalError;
 pub use factory::{BrokerContext, ControlPlaneFactory, Lifecycle};
 pub use host::{Host, NotReady};

@@ -8,11 +8,14 @@ use thalweg_engine_core::handover::{ENGINE_MARK_NAME, MULTIPLE_DIRS_MARK_NAME};
 use thalweg_engine_core::reactor::Io;
 use thalweg_engine_core::small_file::write_synced;
 
+use crate::departure::Departure;
+
 /// The marks in the log directories at startup.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DirectoryMarks {
     /// An embedded engine has opened one of the directories since a broker last loaded its metadata.
     pub has_engine_run: bool,
+    pub departure: Departure,
     missing: Vec<PathBuf>,
     outdated: Vec<PathBuf>,
 }
@@ -29,7 +32,7 @@ impl DirectoryMarks {
             missing.clear();
             outdated.extend(present);
         }
-        DirectoryMarks { has_engine_run, missing, outdated }
+        DirectoryMarks { has_engine_run, departure: Departure::read(dirs), missing, outdated }
     }
 
     /// Creates and removes marks durably. Call it once the metadata accounts for all logs. A failure is only logged,

@@ -10,6 +10,7 @@ use thalweg_engine_core::format::{partition_metadata, snapshot};
 use thalweg_engine_core::handover::KRAFT_MARK_NAME;
 use thalweg_engine_core::id::METADATA_TOPIC_ID;
 use thalweg_engine_core::log::FileKind;
+use thalweg_lifecycle::DEPARTURE_FILE;
 use thalweg_lifecycle::backup::MANIFEST_NAME;
 use thalweg_lifecycle::identity::SESSION_FILE;
 use thalweg_metadata::{METADATA_LOG, METADATA_TOPIC};
@@ -118,7 +119,9 @@ impl Handover {
         remove_placeholders(&self.dirs.dirs)?;
         for dir in &self.dirs.dirs {
             self.retire_log(dir)?;
-            [SESSION_FILE, KRAFT_MARK_NAME].iter().try_for_each(|name| files::remove(&dir.join(name)))?;
+            [SESSION_FILE, KRAFT_MARK_NAME, DEPARTURE_FILE]
+                .iter()
+                .try_for_each(|name| files::remove(&dir.join(name)))?;
             if is_for_store {
                 downgrade_identity(dir)?;
                 if log_dir::is_kafkas(dir)?

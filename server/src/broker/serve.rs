@@ -288,7 +288,11 @@ impl BrokerInstance {
         let readiness = std::mem::take(&mut *self.readiness.lock().unwrap_or_else(PoisonError::into_inner));
         // Keep the host alive until the end, since requests that are being drained may still need it.
         let host = host::new(shard, startup, readiness);
-        let served = shard.lifecycle.run(Rc::clone(&host)).await;
+        let departure = &self.context.identity.marks.departure;
+        let served = match departure.settle(&shard.replicas, self.control_plane.replicates()).await {
+            Ok(()) => shard.lifecycle.run(Rc::clone(&host)).await,
+            refused => refused,
+        };
         let ended = end(shard, self.control_plane.replicates()).await;
         served.map_err(ServeError::from).and(ended)
     }

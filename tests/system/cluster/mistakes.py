@@ -217,6 +217,31 @@ def unmounted_disk(cluster: Mistreated) -> None:
     cluster.stop_brokers()
 
 
+def standalone_writes(cluster: Mistreated) -> None:
+    """A member that has accepted records as a standalone broker rejoins only without them."""
+    cluster.start()
+    broker = cluster.brokers[0]
+    broker.kill()
+    own = [line for line in Path(broker.command[-1]).read_text().splitlines() if not line.startswith("etcd.")]
+    (config := cluster.home / "standalone.properties").write_text("\n".join([*own, "cluster.mode=standalone", ""]))
+    port = free_port()
+    overrides = ["--override", f"listeners=PLAINTEXT://127.0.0.1:{port}", "--override", "log.retention.ms=-1"]
+    with Node("broker 1, standalone", port, [*broker.command[:-1], str(config), *overrides], broker.log).running() as alone:
+        with wire.Connection(alone.address) as connection:
+            expect(wire.produce(connection, TOPIC, wire.batch([b"standalone"]))[0] == 0, "the standalone broker refuses a record")
+        alone.stop()
+    (broker.disks[0] / "__cluster_metadata-0").rename(cluster.home / "metadata")
+    member = Node("broker 1, diverged", broker.port, broker.command, broker.log)
+    member.start()
+    member.await_stop()
+    refusal = "".join(events(member.logged(), "event=rejoin_refused"))
+    expect(f"cluster: {TOPIC}-0." in refusal, f"the refusal does not name the one partition: {last_line(broker.log)}")
+    (broker.disks[0] / f"{TOPIC}-0").rename(cluster.home / "diverged")
+    broker.start()
+    cluster.serves(cluster.await_agreement())
+    cluster.stop_brokers()
+
+
 def canary(cluster: Mistreated) -> None:
     """Every record is still served, and the default retention does delete them once the topic's own is removed."""
     view = cluster.start()
@@ -242,7 +267,7 @@ def main() -> int:
             etcd.enable_users()
             cluster = Mistreated(home, etcd)
             for check in (prepare, wrong_endpoint, wrong_login, wrong_prefix, deleted_keys, empty_disk, unmounted_disk,
-                          canary):
+                          standalone_writes, canary):
                 began = time.monotonic()
                 check(cluster)
                 print(f"ok  {time.monotonic() - began:4.1f} s  {check.__doc__}", flush=True)
