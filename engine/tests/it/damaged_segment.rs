@@ -6,14 +6,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 
 use thalweg_engine::canary::Canary;
-use thalweg_engine::error::ReadError;
+use thalweg_engine::error::{AppendError, ReadError};
 use thalweg_engine::io::sim::{DiskImage, Prng};
 use thalweg_engine::log::LogOptions;
 use thalweg_protocol::batch::BatchBuilder;
 
 use crate::derived_files::{Stop, is_kind, start_on};
 use crate::operator::events::Events;
-use crate::replica::{Batch, NOW_MS, Replica, keeping, one_batch};
+use crate::replica::{Batch, NOW_MS, Replica, keeping, marker, one_batch, transactional};
 use crate::seeds;
 
 const PER_SEGMENT: i64 = 60;
@@ -222,4 +222,41 @@ fn a_segment_that_shrinks_or_disappears_under_a_running_broker_is_corrupt() {
         let outcome = read(&replica, offset);
         assert!(matches!(outcome, Err(ReadError::Corrupt(_))), "{outcome:?}");
     }
+}
+
+/// Retention took it for a segment that compaction had emptied. The new log start made the other replicas delete their copies.
+#[test]
+fn an_emptied_first_segment_is_deleted_only_with_a_later_one() {
+    let mut image = stopped(Stop::Clean);
+    image.get_mut(&segment(0)).unwrap().clear();
+    let replica = start_on(&image, LogOptions { retention_ms: Some(u64::MAX / 4), ..options() });
+    replica.wait(30);
+    assert_eq!(replica.log.log_start(), 0);
+    let retention_bytes = Some(u64::from(options().segment_bytes));
+    replica.server.set_options(replica.log.id(), LogOptions { retention_bytes, ..options() });
+    replica.wait(30);
+    assert_eq!(replica.log.log_start(), 2 * PER_SEGMENT);
+}
+
+/// A leader refused every write with an I/O error, and did not hand over.
+#[test]
+fn an_append_to_a_shortened_active_segment_reports_corruption() {
+    let replica = start_on(&stopped(Stop::Clean), LogOptions { segment_bytes: 1 << 20, ..options() });
+    replica.world.put_file(segment(2 * PER_SEGMENT), &batch(2 * PER_SEGMENT)).unwrap();
+    let outcome = replica.try_copy(batch(END));
+    assert!(matches!(outcome, Err(AppendError::Corrupt(_))), "{outcome:?}");
+}
+
+/// The replica led, and served the aborted records before any read had reached the gap.
+#[test]
+fn a_replica_that_has_lost_an_abort_marker_is_marked_as_corrupt_at_the_start() {
+    let mut batches = [Batch::Plain; 16];
+    (batches[1], batches[7]) = (transactional(7, 0), marker(7, false));
+    let replica = Replica::with(&batches);
+    replica.log.set_external_high_watermark(true);
+    replica.commit();
+    let mut image = Stop::Clean.image_of(replica);
+    image.retain(|path, _| path.file_stem() != segment(5).file_stem());
+    let replica = start_on(&image, keeping());
+    assert_eq!(replica.server.storages[0].corrupt_offsets(replica.log.id()), [5]);
 }

@@ -33,7 +33,7 @@ pub(super) async fn reload<S: StateMachine>(runtime: &Rc<CoordinatorRuntime<S>>,
 
 async fn load<S: StateMachine>(runtime: Rc<CoordinatorRuntime<S>>, partition: Rc<Partition<S>>) {
     let (started, contents) = (runtime.io.now(), S::CONTENTS);
-    match replay::<S>(&runtime.io, &partition.log).await {
+    match replay(&runtime, &partition.log).await {
         Ok(replay) => {
             partition.loaded_end.set(partition.log.end());
             let summary = S::install(&runtime, &partition, replay).await;
@@ -56,7 +56,11 @@ async fn load<S: StateMachine>(runtime: Rc<CoordinatorRuntime<S>>, partition: Rc
 }
 
 /// Replays every batch in order. I/O errors are retried indefinitely; any other error fails the load.
-async fn replay<S: StateMachine>(io: &Io, log: &Rc<Log>) -> Result<S::Replay, String> {
+async fn replay<S: StateMachine>(
+    runtime: &CoordinatorRuntime<S>,
+    log: &Rc<Log>,
+) -> Result<S::Replay, String> {
+    let io = &runtime.io;
     let mut replay = S::Replay::default();
     let mut records = 0;
     let mut backoff = RETRY_BACKOFF_MIN;
@@ -81,6 +85,10 @@ async fn replay<S: StateMachine>(io: &Io, log: &Rc<Log>) -> Result<S::Replay, St
                 io.sleep(backoff).await;
                 backoff = (2 * backoff).min(LOAD_BACKOFF_MAX);
                 continue;
+            }
+            Err(ReadError::Corrupt(corruption)) => {
+                runtime.replicas.report_corruption(log.id(), offset, &corruption);
+                return Err(corruption.to_string());
             }
             Err(error) => return Err(error.to_string()),
         };

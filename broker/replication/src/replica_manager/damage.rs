@@ -3,11 +3,13 @@
 //! Invariant: a reader gets past such records only if no other replica can have them. Until then it gets an error, and leadership
 //! moves to another ISR member (`eligibility`).
 
+use std::collections::HashSet;
 use std::rc::Rc;
 
 use thalweg_engine_core::error::{Corruption, ReadError};
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_core::log::{Isolation, Log, ReadRequest};
+use thalweg_engine_core::log::{Isolation, Log, LogSlice, ReadRequest};
+use thalweg_protocol::batch::BatchView;
 
 use super::ReplicaManager;
 
@@ -16,8 +18,8 @@ pub(super) struct Damage {
     /// Negative if it is unknown.
     offset: i64,
     description: String,
-    /// Whether the log says why followers cannot get past it.
-    is_wait_logged: bool,
+    /// What has been logged of the followers' attempts to get past the damage.
+    logged: HashSet<String>,
 }
 
 impl ReplicaManager {
@@ -26,7 +28,7 @@ impl ReplicaManager {
         if !self.replicates() || self.damage_of(id).is_some() {
             return;
         }
-        let damage = Damage { offset, description: corruption.to_string(), is_wait_logged: false };
+        let damage = Damage { offset, description: corruption.to_string(), logged: HashSet::new() };
         self.damage.borrow_mut().insert(id, damage);
         if offset < 0 || self.storage.corrupt_offsets(id).contains(&offset) {
             return;
@@ -67,37 +69,33 @@ impl ReplicaManager {
         let holders = self.with_leadership(log.id(), |leadership| {
             (leadership.assignment().isr.len() == 1).then(|| leadership.followers_that_may_have(offset))
         })??;
-        let obstacle = if !holders.is_empty() {
-            format!(
-                "The brokers {holders:?} may have these records. Start them, or repair their replicas if those are damaged too"
-            )
-        } else if !log.aborted_in(offset..log.end()).is_empty() {
-            // Without a marker, a transaction would share the outcome of its producer's next one.
-            "A transaction marker may be lost. Replace the segment, or delete the records up to the next readable offset".to_owned()
-        } else {
-            match log.next_readable_offset(offset).await {
-                Ok(next) => {
+        let name = log.name();
+        match passage(log, offset, &holders).await {
+            Ok(next) => {
+                if self.is_news(log.id(), offset.to_string()) {
                     tracing::error!(
                         event = "records_lost",
-                        "No replica of {} has the records at offset {offset}. A follower continues with the next intact batch.",
-                        log.name()
+                        "No replica of {name} has the records at offset {offset}. The followers continue with the next intact batch."
                     );
-                    return Some(next);
                 }
-                Err(error) => {
-                    format!("Restart this broker, which cannot find the next intact batch: {error}")
-                }
+                Some(next)
             }
-        };
-        let mut damage = self.damage.borrow_mut();
-        if damage.get_mut(&log.id()).is_some_and(|it| !std::mem::replace(&mut it.is_wait_logged, true)) {
-            tracing::error!(
-                event = "replication_blocked",
-                "The only ISR member of {} is damaged at offset {offset}, so its followers cannot catch up. {obstacle}.",
-                log.name()
-            );
+            Err(obstacle) => {
+                if self.is_news(log.id(), obstacle.clone()) {
+                    tracing::error!(
+                        event = "replication_blocked",
+                        "The only ISR member of {name} is damaged at offset {offset}, so its followers cannot catch up. {obstacle}. See \
+                         \"Damaged replicas\" in docs/cluster.md."
+                    );
+                }
+                None
+            }
         }
-        None
+    }
+
+    /// Whether this has not been logged for the damaged log yet.
+    fn is_news(&self, id: PartitionId, subject: String) -> bool {
+        self.damage.borrow_mut().get_mut(&id).is_some_and(|damage| damage.logged.insert(subject))
     }
 
     /// The description of the log's corruption, unless those records have been deleted since.
@@ -116,8 +114,7 @@ impl ReplicaManager {
         }
         if let Some(log) = self.storage.log(id) {
             for offset in offsets {
-                let request = ReadRequest { offset, max_bytes: 1, at_least_one: true, once: true };
-                let read = log.read_isolated(request, Isolation::Replica).await;
+                let read = read_batch(&log, offset).await;
                 match read.and_then(|_| self.check_nothing_skipped(&log, offset)) {
                     Ok(()) | Err(ReadError::OutOfRange { .. }) => (),
                     Err(ReadError::Corrupt(corruption)) => {
@@ -129,4 +126,43 @@ impl ReplicaManager {
         }
         self.storage.clear_corrupt_offsets(id).await;
     }
+}
+
+/// The offset after the damage at `offset`, or the reason why followers must not skip it. `holders` may have the damaged records.
+async fn passage(log: &Rc<Log>, offset: i64, holders: &[i32]) -> Result<i64, String> {
+    if !holders.is_empty() {
+        return Err(format!(
+            "The brokers {holders:?} may have these records, so start them. If their replicas are damaged too, copy their intact segment \
+             to this broker before you repair them, or the records are lost"
+        ));
+    }
+    let unsearchable =
+        |error| format!("Restart this broker, which cannot find the next intact batch: {error}");
+    let next = log.next_readable_offset(offset).await.map_err(unsearchable)?;
+    let following = read_batch(log, next).await;
+    // Without its marker, a transaction would stay open, or share the outcome of its producer's next one.
+    if is_transactional(&read_batch(log, offset - 1).await)
+        || is_transactional(&following)
+        || !log.aborted_in(offset..log.end()).is_empty()
+    {
+        return Err("A transaction marker may be lost. Replace the segment, or delete the records up to the next readable offset".to_owned());
+    }
+    if following.is_ok_and(|slice| slice.total_bytes == 0) {
+        return Err("No intact batch follows from which they could continue. Write one record to the partition with acks=1".to_owned());
+    }
+    Ok(next)
+}
+
+async fn read_batch(log: &Rc<Log>, offset: i64) -> Result<LogSlice, ReadError> {
+    log.read_isolated(
+        ReadRequest { offset, max_bytes: 1, at_least_one: true, once: true },
+        Isolation::Replica,
+    )
+    .await
+}
+
+fn is_transactional(read: &Result<LogSlice, ReadError>) -> bool {
+    read.as_ref().is_ok_and(|slice| {
+        BatchView::parse(&slice.bytes.concat()).is_ok_and(|batch| batch.is_transactional())
+    })
 }

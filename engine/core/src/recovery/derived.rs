@@ -9,6 +9,7 @@ use std::collections::HashSet;
 use std::path::Path;
 use std::rc::Rc;
 
+use bytes::Bytes;
 use thalweg_engine_format::format::names::{FileKind, SegmentFileKind};
 use thalweg_engine_format::format::transaction_index::AbortedTransaction;
 use thalweg_engine_format::format::{epoch_checkpoint, snapshot, transaction_index};
@@ -18,7 +19,8 @@ use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::io::DirEntry;
 use thalweg_engine_io::reactor::Io;
-use thalweg_engine_io::small_file::read_file;
+use thalweg_engine_io::small_file::{read_file, write_file};
+use thalweg_engine_journal::journal::sidecar::Corrupt;
 use thalweg_engine_log::log::{Log, Rescan, rebuild_epochs};
 
 use super::directory::{live, segments_on_disk};
@@ -218,7 +220,7 @@ pub(super) async fn rebuild(logs: &mut Logs, writeback: &mut Writeback) -> Resul
             latest_epoch = latest_epoch.max(log.last_epoch());
         }
         let Some(rescan) = findings.plan_rescan(&log, &mut allowance).await? else { continue };
-        writeback.start(async move { rescan.run(&log).await }).await?;
+        writeback.start(rescan_and_mark(log, rescan)).await?;
         started += 1;
         if started % RECOVERY_RESCANS_MAX == 0 {
             writeback.finish().await?;
@@ -226,6 +228,17 @@ pub(super) async fn rebuild(logs: &mut Logs, writeback: &mut Writeback) -> Resul
     }
     logs.note_epoch(latest_epoch);
     writeback.finish().await
+}
+
+/// Marks a replica whose scan has missed records. It might serve aborted records before any read gets as far as the damage.
+async fn rescan_and_mark(log: Rc<Log>, rescan: Rescan) -> Result<(), IoFailure> {
+    let Some(offset) = rescan.run(&log).await? else { return Ok(()) };
+    if log.to_seed().high_watermark().is_some() {
+        let name = Corrupt { partition: log.id(), offset }.file_name();
+        // The new base checkpoint syncs the directory.
+        write_file(log.io(), &log.volume().dir().join(name), Bytes::new()).await?;
+    }
+    Ok(())
 }
 
 /// Reads one transaction index. None if it is corrupt.

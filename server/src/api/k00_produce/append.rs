@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
+use thalweg_engine_core::error::AppendError;
 use thalweg_engine_core::id::{PartitionId, ShardId};
 use thalweg_engine_core::log::{
     AppendOptions, Appended, Log, Origin, PendingAppend, Upcoming, VerificationGuard,
@@ -116,7 +117,12 @@ async fn begin(services: &DataServices, append: Append) -> Result<Begun, AppendF
     }
     let leader_epoch = log.leader_epoch();
     let begun = log.begin_append(Origin::Producer(append.pass), append.batch, &append.options).await;
-    let pending = begun.map_err(|failure| AppendFailure::of_log(&log, failure))?;
+    let pending = begun.map_err(|failure| {
+        if let AppendError::Corrupt(corruption) = &failure.error {
+            services.replicas.report_corruption(append.partition, log.end() - 1, corruption);
+        }
+        AppendFailure::of_log(&log, failure)
+    })?;
     Ok(Begun { log, leader_epoch, pending })
 }
 

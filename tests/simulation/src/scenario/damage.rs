@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
 use thalweg_engine::io::Driver;
+use thalweg_protocol::batch::BatchView;
 
 use super::Stage;
 use crate::check;
@@ -98,4 +99,55 @@ pub async fn followers_pass_the_damage_of_the_last_isr_member_once_no_replica_ha
         admin::delete_below(client, leader, &partition, next_base).await
     })
     .await;
+}
+
+/// The damaged replica went on leading, so the partition's groups or transactions had no coordinator.
+pub async fn a_coordinator_that_cannot_load_its_log_hands_over(mut stage: Stage) {
+    let (partition, cluster) =
+        (stage.replicate_coordinator("__transaction_state", "p").await, Rc::clone(&stage.cluster));
+    let directory = cluster.log(2, &partition).expect("a replica").directory();
+    cluster.stop(2).await;
+    let files = cluster.disk(2).driver().list_dir(&directory).expect("a directory");
+    let first = files.iter().find(|file| file.name.ends_with(".log")).expect("a segment");
+    cluster.disk(2).corrupt(directory.join(&first.name), 64, 1).expect("a listed file");
+    cluster.start(2);
+    check::settle(&cluster).await;
+    cluster.stop(3).await;
+    stage.wait_for_leader(&partition, 1).await;
+    stage.transactional_producer().await;
+    cluster.replace_disk(2);
+}
+
+/// Without its commit marker, the transaction stayed open on the new leader, and a later abort hid its records.
+pub async fn followers_do_not_skip_a_damaged_transaction_marker(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[1, 2]).await, Rc::clone(&stage.cluster));
+    let writer = stage.transactional_producer().await;
+    let number = stage.transact(&writer, std::slice::from_ref(&partition), 0).await;
+    stage.commit_at(3, &writer, number).await.expect("a commit");
+    cluster.sleep_ms(1_000).await;
+    let log = cluster.log(1, &partition).expect("a replica");
+    let (marker, directory) = (log.end() - 1, log.directory());
+    let path = directory.join(format!("{:020}.log", log.state().active_base().get()));
+    drop(log);
+    stage.write(&partition).await;
+    stage.write(&partition).await;
+    cluster.stop(2).await;
+    stage.wait_for_isr(&partition, &[1]).await;
+    cluster.stop(1).await;
+    let bytes = cluster.disk(1).read_file(&path).expect("a segment");
+    let mut position = 0;
+    while let Some(batch) =
+        BatchView::parse(&bytes[position..]).ok().filter(|batch| batch.base_offset() < marker)
+    {
+        position += batch.total_bytes();
+    }
+    cluster.disk(1).corrupt(&path, position as u64 + 64, 1).expect("a segment");
+    cluster.replace_disk(2);
+    [1, 2].into_iter().for_each(|id| cluster.start(id));
+    let end = || cluster.log(2, &partition).map_or(0, |log| log.end());
+    assert!(cluster.within_ms(30_000, || end() >= marker).await, "the follower does not reach the damage");
+    assert!(!cluster.within_ms(20_000, || end() > marker).await, "the follower has skipped the marker");
+
+    cluster.stop(1).await;
+    cluster.disk(1).put_file(&path, &bytes).expect("room for the segment");
 }

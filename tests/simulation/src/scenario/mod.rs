@@ -222,6 +222,8 @@ scenarios! {
         early::a_leader_that_registers_before_it_is_fenced_gives_up_its_epoch => Some(Canary::RestartedLeaderKeepsEpoch),
     }
     Zookeeper, Etcd, Kraft {
+        damage::a_coordinator_that_cannot_load_its_log_hands_over => None,
+        damage::followers_do_not_skip_a_damaged_transaction_marker => None,
         damage::a_leader_that_lacks_a_segment_hands_over_and_stays_offline_until_it_is_repaired => None,
         damage::followers_pass_the_damage_of_the_last_isr_member_once_no_replica_has_those_records => None,
         tiered::a_replica_that_restarts_from_the_store_serves_all_and_knows_duplicates => Some(canary::Canary::StoreLosesWrites),

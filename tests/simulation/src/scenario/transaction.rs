@@ -14,7 +14,12 @@ const WRITE_TXN_MARKERS: [u8; 2] = [0, 27];
 
 impl Stage {
     /// Writes one record to each of `partitions` in a new transaction, and returns the transaction's number.
-    async fn transact(&mut self, writer: &Producer, partitions: &[Partition], sequence: i32) -> usize {
+    pub(super) async fn transact(
+        &mut self,
+        writer: &Producer,
+        partitions: &[Partition],
+        sequence: i32,
+    ) -> usize {
         let number = self.cluster.history.borrow_mut().begin_transaction();
         for partition in partitions {
             let records = self.cluster.history.borrow_mut().new_records(1, Fate::InTransaction(number));
@@ -32,7 +37,12 @@ impl Stage {
         number
     }
 
-    async fn commit_at(&mut self, broker: i32, writer: &Producer, number: usize) -> Option<Producer> {
+    pub(super) async fn commit_at(
+        &mut self,
+        broker: i32,
+        writer: &Producer,
+        number: usize,
+    ) -> Option<Producer> {
         self.cluster.history.borrow_mut().transactions[number] = Outcome::CommitRequested;
         let next = self.client.end_transaction_at(broker, writer, true).await.ok()?;
         self.cluster.history.borrow_mut().transactions[number] = Outcome::Committed;

@@ -50,8 +50,9 @@ impl Opening<'_> {
         {
             tracing::warn!(
                 event = "log_start_raised",
-                "The segments of {} from offset {start} up to {} are missing in {}, so its log starts after them. If that is not \
-                 intended, stop the broker and put them back",
+                "The segments of {} from offset {start} up to {} are missing in {}, so its log starts after them. Other replicas \
+                 delete those records too once this one leads. If that is not intended, stop the broker, and put the segments back or \
+                 copy the replica again",
                 self.partition.name,
                 self.seed.start(),
                 self.partition.path.display()

@@ -266,7 +266,7 @@ impl LogState {
         let limits = self.limits();
         let mut excess = limits.bytes.map_or(0, |most| self.segments.bytes().saturating_sub(most));
         let retention_ms = limits.ms.map(|most| i64::try_from(most).unwrap_or(i64::MAX));
-        let mut gone = Vec::new();
+        let (mut gone, mut certain) = (Vec::new(), 0);
         for (pair, (base, age_ms)) in self.segments.windows(2).zip(candidates) {
             let segment = &pair[0];
             if segment.base() != *base || !self.may_delete_below(pair[1].base()) {
@@ -274,7 +274,6 @@ impl LogState {
             }
             let aged = retention_ms.filter(|most| age_ms.is_some_and(|age| age > *most));
             let oversize = limits.bytes.filter(|_| excess > 0 && excess >= segment.bytes);
-            // Compaction has removed all records of the segment.
             let empty = segment.bytes == 0 && limits != Limits::default();
             let reason = match (aged, oversize) {
                 (Some(ms), _) => DeletionReason::RetentionTime { ms },
@@ -283,8 +282,14 @@ impl LogState {
                 _ => break,
             };
             excess = excess.saturating_sub(segment.bytes);
+            // Unless compaction has removed its records, another program has emptied the segment. Its deletion would make the other
+            // replicas delete their copies, so it goes only with a later segment.
+            let is_emptied =
+                matches!(reason, DeletionReason::Empty) && self.is_contiguous_up_to(pair[1].base());
             gone.push((*base, reason));
+            certain = if is_emptied { certain } else { gone.len() };
         }
+        gone.truncate(certain);
         gone
     }
 }

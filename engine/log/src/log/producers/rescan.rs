@@ -27,11 +27,11 @@ pub struct Rescan {
 
 impl Rescan {
     /// Rebuilds the aborted transactions from offset `from` on by scanning the batches, in memory and in the
-    /// transaction indexes.
+    /// transaction indexes. Returns the first offset that is corrupt or missing, after which the result may be wrong.
     ///
     /// # Errors
     /// When a segment cannot be read.
-    pub async fn run(self, log: &Log) -> Result<(), IoFailure> {
+    pub async fn run(self, log: &Log) -> Result<Option<Offset>, IoFailure> {
         let Rescan { from, producers, open } = self;
         // If the log could not be flushed, its last batches are only in memory, and the scan misses them.
         let written = log.state.borrow().offsets.written().end();
@@ -56,12 +56,19 @@ impl Rescan {
                 found.transactions.begin(id, first_offset);
             }
         }
-        let mut kept_end = from;
+        let (mut kept_end, mut first_lost) = (from, None);
         let bases = log.state().segment_bases();
         for (&base, next) in bases.iter().zip(bases.iter().skip(1).copied().chain([log.offsets().end()])) {
-            if base >= from && !scan_segment(log, base, next, &known, &mut found).await? {
-                // A corrupt segment may hide aborts that the indexes list, so keep all known entries.
-                kept_end = Offset::MAX;
+            if base >= from {
+                let corrupt = scan_segment(log, base, next, &known, &mut found).await?;
+                if corrupt.is_some() {
+                    // A corrupt segment may hide aborts that the indexes list, so keep all known entries.
+                    kept_end = Offset::MAX;
+                }
+                let end = found.end().max(base);
+                let missing =
+                    (end < next.min(written) && log.state().is_contiguous_up_to(next)).then_some(end);
+                first_lost = first_lost.or(corrupt).or(missing);
             }
             found.transactions.advance_high_watermark(log.high_watermark());
             found.transactions.forget_synced(next.get());
@@ -85,30 +92,30 @@ impl Rescan {
                 log.name
             );
         }
-        Ok(())
+        Ok(first_lost)
     }
 }
 
-/// Applies a segment's batches to `found`. Returns false if some are corrupt.
+/// Applies a segment's batches to `found`. Returns the first offset that is corrupt.
 async fn scan_segment(
     log: &Log,
     base: Offset,
     next: Offset,
     known: &[AbortedTransaction],
     found: &mut LogSeed,
-) -> Result<bool, IoFailure> {
+) -> Result<Option<Offset>, IoFailure> {
     let Some(segment) = log.cold_segment(base).filter(|segment| segment.valid > 0) else {
-        return Ok(true);
+        return Ok(None);
     };
     let mut scan = SegmentScan::open_at(&log.io, &segment.path, segment.valid).await?;
     found.end_offset = base.get();
-    let mut is_whole = true;
+    let mut corrupt = None;
     loop {
         scan.run(found).await?;
         if scan.position == segment.valid || found.end() == next {
-            return Ok(is_whole);
+            return Ok(corrupt);
         }
-        is_whole = false;
+        corrupt.get_or_insert(found.end());
         let position = scan.position;
         let resumed = scan.resynchronize(found.end()..next).await?;
         let lost = found.end()..resumed.map_or(next, |header| header.base_offset);

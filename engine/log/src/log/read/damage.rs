@@ -17,8 +17,8 @@ use thalweg_engine_io::error::{Corruption, IoFailure, ReadError};
 use super::seek::Seek;
 use super::slice::failed_sync;
 use crate::bounds::{LOGGED_CORRUPTIONS_MAX, SEGMENT_GAP_MAX};
-use crate::log::Log;
 use crate::log::cold::ColdSegment;
+use crate::log::{Log, LogState};
 
 #[derive(Default)]
 pub(super) struct Findings {
@@ -73,7 +73,7 @@ pub(super) fn attributed(log: &Log, error: ReadError) -> ReadError {
     }
 }
 
-fn lost_file(log: &Log, failure: &IoFailure) -> Option<Corruption> {
+pub(crate) fn lost_file(log: &Log, failure: &IoFailure) -> Option<Corruption> {
     let what = match failure.source.kind() {
         ErrorKind::NotFound => "the segment file has disappeared",
         ErrorKind::UnexpectedEof => {
@@ -92,7 +92,7 @@ fn base_offset_of(path: &Path) -> Option<Offset> {
 
 /// Notes that `segment` ends before `offsets`, and that the next one begins after them.
 pub(super) fn note_gap(log: &Log, segment: &ColdSegment, offsets: Range<Offset>) {
-    if offsets.is_empty() || may_be_compacted(log) || offsets.end - offsets.start > SEGMENT_GAP_MAX {
+    if offsets.is_empty() || log.state().may_be_compacted() || offsets.end - offsets.start > SEGMENT_GAP_MAX {
         return;
     }
     let mut gaps = log.reader.findings.gaps.borrow_mut();
@@ -101,16 +101,21 @@ pub(super) fn note_gap(log: &Log, segment: &ColdSegment, offsets: Range<Offset>)
     gap.start = gap.start.min(offsets.start);
 }
 
-fn may_be_compacted(log: &Log) -> bool {
-    log.state().options.compact || log.state().cleaned() > Offset::ZERO
+impl LogState {
+    fn may_be_compacted(&self) -> bool {
+        self.options.compact || self.cleaned() > Offset::ZERO
+    }
+
+    /// Whether the segment before `base_offset` must end there. Only compaction leaves a gap between two segments that this engine
+    /// has written. A Kafka follower also rolls at the gaps that it copies.
+    pub(crate) fn is_contiguous_up_to(&self, base_offset: Offset) -> bool {
+        !self.may_be_compacted() && base_offset.get() > self.epochs.exact_from()
+    }
 }
 
 impl Log {
     /// After a read from `offset`: the corruption, if the read has skipped records because their segment was deleted or
-    /// shortened by another program. It is logged once.
-    ///
-    /// Only compaction leaves a gap between two segments that this engine has written. A Kafka follower also rolls at the gaps
-    /// that it copies, so a gap in a part that Kafka may have written is logged, but not returned.
+    /// shortened by another program. It is logged once. A gap in a part that Kafka may have written is logged, but not returned.
     #[inline]
     pub fn skipped_records(&self, offset: i64) -> Option<Corruption> {
         if self.reader.findings.gaps.borrow().is_empty() {
@@ -123,15 +128,16 @@ impl Log {
     fn gap_at(&self, offset: Offset) -> Option<Corruption> {
         let gaps = self.reader.findings.gaps.borrow();
         let (&end, gap) = gaps.range(offset.next()..).next()?;
-        if offset < gap.start || gap.content != self.files.content() || may_be_compacted(self) {
+        if offset < gap.start || gap.content != self.files.content() || self.state().may_be_compacted() {
             return None;
         }
         let what = format!(
-            "this segment ends before offset {}, and the next one begins at {end}. A segment file was deleted or shortened",
-            gap.start
+            "offsets {} to {} are missing at the end of this segment or after it. A segment file was deleted or shortened",
+            gap.start,
+            end - 1
         );
         let corruption = Corruption::of_file(self.cold_segment(offset)?.path, what);
-        let is_certain = end.get() > self.state().epochs.exact_from();
+        let is_certain = self.state().is_contiguous_up_to(end);
         match (self.reader.findings.is_new(&corruption), is_certain) {
             (true, true) => tracing::error!(event = "segment_missing", "{}: {corruption}", self.name),
             (true, false) => tracing::warn!(

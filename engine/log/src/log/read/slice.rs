@@ -245,7 +245,9 @@ impl<'l> Read<'l> {
             return Some(pace.admit(0));
         }
         let in_segment = || log.cold_segment(request.start()).map_or(0, |segment| segment.valid);
-        let bytes = if pace.is_active(now) { in_segment().min(request.max_bytes as u64) } else { 0 };
+        // However small a read is, it loads a whole chunk.
+        let wanted = request.max_bytes.max(COLD_CHUNK_BYTES) as u64;
+        let bytes = if pace.is_active(now) { in_segment().min(wanted) } else { 0 };
         if !request.at_least_one && pace.is_saturated(now) {
             let since = deferred_since.get().unwrap_or(now);
             if now.since(since) < max_deferral(bytes, log.state.borrow().tail.growth_rate(now)) {

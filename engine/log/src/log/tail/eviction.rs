@@ -9,6 +9,7 @@ use super::{Chunk, ChunkRequest};
 use crate::bounds::{CHUNK_BYTES_MIN, CHUNK_IDLE_MS};
 use crate::log::append::Admission;
 use crate::log::flush::segment_file::SegmentFile;
+use crate::log::read::damage::lost_file;
 use crate::log::{Log, LogState};
 
 /// Makes room for the batch in the open chunk, and rolls the segment if that is due. Returns the first
@@ -67,7 +68,9 @@ pub(crate) async fn load_carry(log: &Rc<Log>) -> Result<(), AppendError> {
     let _lock = log.flusher.lock().await;
     log.state().check_appendable()?;
     let at = log.with_state(LogState::end_position);
-    let page = SegmentFile::of(log, at.base()).page_before(Position::new(at.position)).await?;
+    let page = SegmentFile::of(log, at.base()).page_before(Position::new(at.position)).await;
+    let page =
+        page.map_err(|failure| lost_file(log, &failure).map_or(AppendError::Io(failure), Into::into))?;
     log.state.borrow_mut().tail.set_carry(at, page);
     Ok(())
 }
