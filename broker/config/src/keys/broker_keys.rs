@@ -39,7 +39,7 @@ pub(crate) static BROKER_KEYS: &[Key] = &[
     Key::new("default.replication.factor", Kind::Int, Some("1"), "The replication factor of a topic that is created without one. A standalone broker supports only 1."),
     Key::new("delegation.token.expiry.check.interval.ms", Kind::Long, Some("3600000"), "How often expired delegation tokens are removed.").check(Check::Min(1)),
     Key::new("delegation.token.expiry.time.ms", Kind::Long, Some("86400000"), "How long a delegation token is valid before it must be renewed.").check(Check::Min(1)),
-    Key::new("delegation.token.master.key", Kind::Password, None, "An older name of delegation.token.secret.key, which takes precedence."),
+    Key::new("delegation.token.master.key", Kind::Password, None, "An older name of delegation.token.secret.key. If both are set, this one is ignored."),
     Key::new("delegation.token.max.lifetime.ms", Kind::Long, Some("604800000"), "The maximum lifetime of a delegation token, including renewals.").check(Check::Min(1)),
     Key::new("delegation.token.secret.key", Kind::Password, None, "The key from which the HMACs of delegation tokens are derived. If unset, delegation tokens are disabled. Changing it invalidates all existing tokens."),
     Key::new("delete.topic.enable", Kind::Boolean, Some("true"), "Whether topics can be deleted."),

@@ -32,7 +32,7 @@ const REQUESTS: &str =
     "No effect: queued requests are limited by size (queued.max.request.bytes) and per connection.";
 const PRODUCERS: &str = "No effect: expired producers are removed every log.retention.check.interval.ms.";
 const FORMAT: &str = "No effect: records are stored in format 2.";
-const CHECKPOINTS: &str = "No effect: checkpoints are written as journal space is needed.";
+const CHECKPOINTS: &str = "No effect: the broker writes its own checkpoints.";
 
 /// The keys without effect, sorted by name. `doc` says what happens instead.
 static UNSUPPORTED_KEYS: &[Key] = &[
