@@ -249,3 +249,10 @@ fn compaction_keeps_the_committed_record_without_transaction_indexes() {
         assert!(offsets.len() < 10 && offsets[..2] == [0, 2], "{stop:?}: {offsets:?}");
     }
 }
+
+/// Kafka has crashed, and both the transaction indexes and the last segment's snapshot are gone. Nothing showed that the log has
+/// transactions, so only its end was scanned, and aborted records were served.
+#[test]
+fn aborted_transactions_are_rebuilt_if_only_a_lost_snapshot_showed_them() {
+    check_same_answers(2_523_300_067);
+}

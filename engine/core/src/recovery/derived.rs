@@ -171,7 +171,9 @@ impl Findings {
     /// Decides whether and from where to scan a log. `allowance` is the bytes that may still be scanned
     /// without evidence of a missing file.
     async fn plan_rescan(&self, log: &Log, allowance: &mut u64) -> Result<Option<Rescan>, IoFailure> {
-        let (aborted, producers) = (self.need_for_aborted(log), self.need_for_producers(log).await?);
+        let producers = self.need_for_producers(log).await?;
+        // The lost producer state may have been the only sign that the log has transactions.
+        let aborted = self.need_for_aborted(log).max(producers.min(Need::IfSmall));
         let is_small = aborted.max(producers) > Need::No && log.size_bytes() <= *allowance;
         if is_small && [aborted, producers].contains(&Need::IfSmall) {
             *allowance -= log.size_bytes();
