@@ -13,7 +13,9 @@ use thalweg_engine_core::small_file::{read_file, replace_file, sync, unlink};
 use thalweg_runtime::{Sharded, on_all_shards};
 
 use crate::error::FatalError;
-use crate::identity::SESSION_FILE;
+
+/// The file with the session of a broker on ZooKeeper or etcd.
+pub const SESSION_FILE: &str = "thalweg.session";
 
 /// The file with the log end offsets at which a member has become standalone.
 pub const DEPARTURE_FILE: &str = "thalweg.left";

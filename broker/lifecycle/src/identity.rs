@@ -18,8 +18,7 @@ use uuid::Uuid;
 use crate::error::FatalError;
 use crate::marks::DirectoryMarks;
 
-/// The file with the session of a broker on ZooKeeper or etcd.
-pub const SESSION_FILE: &str = "thalweg.session";
+pub use crate::departure::SESSION_FILE;
 
 /// The broker's identity, combined from the log directories and the configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
