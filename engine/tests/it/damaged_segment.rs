@@ -227,7 +227,12 @@ fn a_segment_that_shrinks_or_disappears_under_a_running_broker_is_corrupt() {
 /// Retention took it for a segment that compaction had emptied. The new log start made the other replicas delete their copies.
 #[test]
 fn an_emptied_first_segment_is_deleted_only_with_a_later_one() {
-    let mut image = stopped(Stop::Clean);
+    // A log is also adopted like Kafka's if it no longer matches its checkpoint.
+    [Stop::Clean, Stop::KafkaClean].into_iter().for_each(check_emptied_first_segment);
+}
+
+fn check_emptied_first_segment(stop: Stop) {
+    let mut image = stopped(stop);
     image.get_mut(&segment(0)).unwrap().clear();
     let replica = start_on(&image, LogOptions { retention_ms: Some(u64::MAX / 4), ..options() });
     replica.wait(30);

@@ -284,8 +284,7 @@ impl LogState {
             excess = excess.saturating_sub(segment.bytes);
             // Unless compaction has removed its records, another program has emptied the segment. Its deletion would make the other
             // replicas delete their copies, so it goes only with a later segment.
-            let is_emptied =
-                matches!(reason, DeletionReason::Empty) && self.is_contiguous_up_to(pair[1].base());
+            let is_emptied = matches!(reason, DeletionReason::Empty) && !self.may_be_compacted();
             gone.push((*base, reason));
             certain = if is_emptied { certain } else { gone.len() };
         }

@@ -102,7 +102,7 @@ pub(super) fn note_gap(log: &Log, segment: &ColdSegment, offsets: Range<Offset>)
 }
 
 impl LogState {
-    fn may_be_compacted(&self) -> bool {
+    pub(crate) fn may_be_compacted(&self) -> bool {
         self.options.compact || self.cleaned() > Offset::ZERO
     }
 
