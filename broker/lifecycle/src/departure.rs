@@ -65,9 +65,10 @@ impl Departure {
                     grown(&serde_json::from_slice(&json).map_err(malformed)?, &log_ends(service).await);
                 if !grown.is_empty() {
                     let refusal = format!(
-                        "this broker has accepted records while it was standalone, and the cluster may have other records at the same \
-                         offsets. Move the directories of these partitions out of log.dirs, so that they are copied from the cluster: {}. \
-                         If one of them has no replica on another broker, keep its directory, and delete {}",
+                        "this broker has written records or transaction markers while it was standalone, and the cluster may have others at \
+                         the same offsets: {}. If another broker that did not run standalone has a replica of such a partition, move its \
+                         directory out of log.dirs and keep it; the log is then copied from the cluster. Otherwise exactly one broker must \
+                         leave the directory in place, or the partition starts empty. To start with such directories, delete {}",
                         grown.join(", "),
                         path.display()
                     );

@@ -235,7 +235,7 @@ def standalone_writes(cluster: Mistreated) -> None:
     member.start()
     member.await_stop()
     refusal = "".join(events(member.logged(), "event=rejoin_refused"))
-    expect(f"cluster: {TOPIC}-0." in refusal, f"the refusal does not name the one partition: {last_line(broker.log)}")
+    expect(f": {TOPIC}-0." in refusal, f"the refusal does not name the one partition: {last_line(broker.log)}")
     (broker.disks[0] / f"{TOPIC}-0").rename(cluster.home / "diverged")
     broker.start()
     cluster.serves(cluster.await_agreement())
