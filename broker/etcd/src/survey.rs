@@ -145,7 +145,9 @@ async fn is_large_enough(endpoints: &Endpoints, tally: &Tally, timeout: Duration
     let gateway = &mut Gateway::to_any_cluster(endpoints, &tally.sightings[0].0, timeout);
     let heard = BTreeSet::from_iter(tally.sightings.iter().map(|(_, one)| one.member_id)).len();
     let size = members(gateway).await.map_or(0, |list| list.members.len()).max(heard);
+    // The address may have got its real member back since it was asked, and the list is then that of another cluster.
     2 * size >= heard + tally.unheard(endpoints)
+        && gateway.identify().await.is_ok_and(|again| again.etcd_id == tally.sightings[0].1.etcd_id)
 }
 
 pub(crate) async fn members(gateway: &mut Gateway<'_>) -> Result<Members, Failure> {

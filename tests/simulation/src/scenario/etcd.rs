@@ -96,6 +96,22 @@ pub async fn a_broker_with_an_empty_disk_founds_no_cluster_in_a_stray_member(mut
     stage.write(&partition).await;
 }
 
+/// The broker took the repaired member's list of members for that of the stray one. It then refused the real cluster until a restart.
+pub async fn a_stray_member_that_is_repaired_during_a_start_is_not_chosen(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
+    cluster.kill(2);
+    cluster.etcd().set_stray(Some((0, EtcdSnapshot::default())));
+    let frozen = [EtcdFault::Frozen(1), EtcdFault::Frozen(2)];
+    frozen.into_iter().for_each(|fault| cluster.etcd().begin(fault));
+    cluster.start(2);
+    cluster.sleep_ms(500).await;
+    cluster.etcd().set_stray(None);
+    freeze_all_but_the_stray(&cluster, 10_000).await;
+    cluster.sleep_ms(10_000).await;
+    check::settle(&cluster).await;
+    stage.write(&partition).await;
+}
+
 async fn freeze_all_but_the_stray(cluster: &Cluster, ms: u64) {
     let frozen = [EtcdFault::Frozen(1), EtcdFault::Frozen(2)];
     frozen.into_iter().for_each(|fault| cluster.etcd().begin(fault));

@@ -167,6 +167,7 @@ scenarios! {
         etcd::a_late_write_does_not_bring_back_a_deleted_topic => Some(canary::Canary::LateWriteUnfenced),
         etcd::a_controller_notices_a_death_that_was_compacted => None,
         etcd::an_election_that_crosses_the_quota_is_announced_later => None,
+        etcd::a_stray_member_that_is_repaired_during_a_start_is_not_chosen => None,
         etcd::a_stray_member_does_not_lock_brokers_out => None,
         etcd::a_broker_with_an_empty_disk_founds_no_cluster_in_a_stray_member => None,
         etcd::an_etcd_with_another_cluster_id_gets_no_write_until_the_brokers_restart => None,
