@@ -142,6 +142,12 @@ fn a_search_by_time_survives_the_deletion_of_a_segment() {
     crash_repeatedly(176);
 }
 
+/// With these seeds, a batch repeats a deletion that is in flight, and truncates a log to the end of an append that is.
+#[test]
+fn a_batch_confirms_nothing_that_a_crash_can_undo() {
+    [3_110_300_059, 5_001_155].into_iter().for_each(crash_repeatedly);
+}
+
 fn crash_repeatedly(seed: u64) {
     let prng = &mut Prng::new(seed);
     let options = Options::default()

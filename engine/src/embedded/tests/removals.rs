@@ -94,10 +94,7 @@ fn a_log_whose_truncation_is_abandoned_takes_no_more_appends() {
     let handle = machine.log("a");
     assert!((0..2).all(|_| machine.wait(handle.append([Record::new("a")])).is_ok()));
     machine.pass_a_checkpoint();
-    machine
-        .runner
-        .world()
-        .inject(Fault::stall(Duration::from_secs(2)).on(OpKind::Write).path("journal").nth(1));
+    stall_next_commit(&machine);
     let log = machine.storage.log(handle.id).unwrap();
     let abandoned =
         async move { log.io().timeout(Duration::from_secs(1), log.truncate_to(1)).await.is_err() };
@@ -179,4 +176,49 @@ fn a_batch_is_refused_if_a_full_disk_leaves_no_room_for_its_commit() {
     }
     volume.disk_space().set_full(true);
     assert!(matches!(machine.wait(batch.commit()), Err(Error::NoSpace(_))));
+}
+
+/// The batch saw the start offset that the deletion in flight had set in memory, and stored none of its own.
+#[test]
+fn a_batch_that_repeats_a_deletion_in_flight_makes_it_durable() {
+    let machine = Machine::new(1);
+    let log = machine.log("a");
+    machine.wait(log.append(["a", "b"].map(Record::new))).unwrap();
+    stall_next_commit(&machine);
+    drop(log.delete_before(2));
+    let mut batch = machine.engine.batch();
+    batch.delete_before(&log, 2);
+    machine.wait(batch.commit()).unwrap();
+    assert_eq!(offsets_after_power_loss(&machine, "a"), 2..2);
+}
+
+/// Such a batch has no commit, and returned before that of the append on which its offset rests.
+#[test]
+fn a_batch_that_changes_nothing_waits_for_the_appends_before_it() {
+    let confirmations: [fn(&mut crate::Batch, &crate::LogHandle); 2] = [
+        |batch, log| _ = batch.truncate(log, 1),
+        |batch, log| _ = batch.append_at(log, 1, [Record::new(""); 0]),
+    ];
+    for confirm in confirmations {
+        let machine = Machine::new(1);
+        let log = machine.log("a");
+        stall_next_commit(&machine);
+        drop(log.append([Record::new("a")]));
+        let mut batch = machine.engine.batch();
+        confirm(&mut batch, &log);
+        machine.wait(batch.commit()).unwrap();
+        assert_eq!(offsets_after_power_loss(&machine, "a"), 0..1);
+    }
+}
+
+fn stall_next_commit(machine: &Machine) {
+    machine
+        .runner
+        .world()
+        .inject(Fault::stall(Duration::from_secs(2)).on(OpKind::Write).path("journal").nth(1));
+}
+
+fn offsets_after_power_loss(machine: &Machine, name: &str) -> std::ops::Range<u64> {
+    let machine = Machine::start(&machine.runner.world().power_loss(), Options::default());
+    machine.wait(machine.log(name).offsets()).unwrap()
 }

@@ -100,11 +100,11 @@ impl AtomicWrite {
 
     /// Returns the base offset of each part, once all changes are durable and the logs have them.
     pub async fn commit(self) -> Result<Vec<Offset>, AtomicError> {
-        let AtomicWrite { volume, claim, mut parts, removals, locks } = self;
+        let AtomicWrite { volume, claim, mut parts, removals: requested, locks } = self;
         for part in parts.iter_mut().filter(|part| !part.batch.is_empty()) {
             part.prepare().await?;
         }
-        let mut removals = Removals::plan(&removals, &locks[0]).await.map_err(|error| match error {
+        let mut removals = Removals::plan(&requested, &locks[0]).await.map_err(|error| match error {
             // Nothing is submitted yet, so this is a refusal.
             AtomicError::Append(AppendError::Io(failure)) if failure.is_no_space() => {
                 volume.disk_space().check().err().unwrap_or(AppendError::Io(failure)).into()
@@ -119,6 +119,11 @@ impl AtomicWrite {
         prepare_tails(&parts, &removals).await?;
         let offsets = plan_offsets(&parts, &mut removals, (claim, bytes))?;
 
+        if removals.is_empty() && bytes == 0 {
+            drop((admitted, removals));
+            let logs = parts.iter().map(|part| &part.log).chain(requested.iter().map(|removal| &removal.log));
+            return wait_for_earlier_appends(logs).await.map(|()| offsets);
+        }
         parts.retain(|part| !part.batch.is_empty() && !removals.truncates(&part.log));
         if removals.is_empty() {
             if parts.len() > 1 {
@@ -150,6 +155,14 @@ impl AtomicPart {
         }
         self.log.return_to_journal().await
     }
+}
+
+/// A write that changes nothing has no commit, but its success confirms where the logs end. The caller holds their locks.
+async fn wait_for_earlier_appends(logs: impl Iterator<Item = &Rc<Log>>) -> Result<(), AtomicError> {
+    for log in logs {
+        log.wait_committed(log.offsets().end() - 1).await?;
+    }
+    Ok(())
 }
 
 /// Returns at a moment when no log has to read its segment for an append. An idle tail may be evicted while another is read.

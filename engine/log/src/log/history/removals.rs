@@ -161,12 +161,10 @@ impl<'l> Planned<'l> {
         if let Some(offset) = start.filter(|start| *start > Offset::new(offsets.end)) {
             return Err(AtomicError::OutOfRange { offset, offsets: Offset::range(offsets) });
         }
-        Ok(Planned {
-            log,
-            truncation,
-            start: start.filter(|start| *start > Offset::new(offsets.start)),
-            change: None,
-        })
+        // An earlier deletion may have advanced the start in memory only. A truncation stores it in any case.
+        let stored_start =
+            if truncation.is_some() { Offset::new(offsets.start) } else { log.offsets().durable_start() };
+        Ok(Planned { log, truncation, start: start.filter(|start| *start > stored_start), change: None })
     }
 
     fn journal_size(&self) -> (usize, usize) {
