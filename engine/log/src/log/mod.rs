@@ -43,7 +43,7 @@ pub use append::AppendLock;
 pub use append::atomic::{AtomicError, AtomicPart, AtomicWrite};
 pub use append::pending::PendingAppend;
 pub use append::produce::{Appended, Origin};
-pub use append::replay::{Replayed, replay_batch, replay_into_segments, write_full_chunks, write_tail};
+pub use append::replay::{Replayed, replay_into_segments, write_full_chunks, write_tail};
 pub use append::traffic::Traffic;
 pub use cold::{ColdCache, ColdTotals};
 pub use commit::spill::{resume_after_spill, spill_in_recovery, spill_unflushed};

@@ -28,13 +28,7 @@ pub enum Replayed {
 /// Appends a stored batch unchanged, after `gap` unused offsets. It is idempotent: a batch that the log
 /// already has is skipped.
 ///
-/// # Errors
-/// If the segment's last partial page cannot be read.
-pub async fn replay_batch(log: &Rc<Log>, batch: &StoredBatch<'_>, gap: u32) -> Result<Replayed, AppendError> {
-    replay_into_segments(log, batch, gap, &[]).await
-}
-
-/// As [`replay_batch`], and rolls where one of the files `found` begins. Those show where the log had rolled by its topic's settings,
+/// It rolls where one of the files `found` begins. Those show where the log had rolled by its topic's settings,
 /// which a recovery does not know.
 ///
 /// # Errors
