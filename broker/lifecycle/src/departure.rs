@@ -44,13 +44,23 @@ impl Departure {
     /// Records a member's departure, or checks its return. Call it after recovery, and before any append.
     ///
     /// # Errors
-    /// If a log of a returning member has grown, or the record cannot be written or read.
+    /// If a log of a returning member has grown, or the record cannot be written or read. A full disk is only logged.
     pub async fn settle<S: Sharded>(&self, service: &Rc<S>, is_member: bool) -> Result<(), FatalError> {
         let io = &service.io;
         match (&self.recorded_in, &self.members_dir) {
             (None, Some(dir)) if !is_member => {
                 let json = serde_json::to_vec(&log_ends(service).await).map_err(FatalError::new)?;
-                replace_file(io, &dir.join(DEPARTURE_FILE), json.into()).await.map_err(FatalError::new)
+                match replace_file(io, &dir.join(DEPARTURE_FILE), json.into()).await {
+                    // Only a running broker can free the disk.
+                    Err(failure) if failure.is_no_space() => {
+                        tracing::warn!(
+                            "Failed to record that this member has become standalone: {failure}. If it is to rejoin its cluster, \
+                             write no records to it, because its return cannot be checked"
+                        );
+                        Ok(())
+                    }
+                    written => written.map_err(FatalError::new),
+                }
             }
             (Some(dir), _) if is_member => {
                 let path = dir.join(DEPARTURE_FILE);
