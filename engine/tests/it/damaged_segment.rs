@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use thalweg_engine::canary::Canary;
 use thalweg_engine::error::{AppendError, ReadError};
-use thalweg_engine::io::sim::{DiskImage, Prng};
+use thalweg_engine::io::sim::{DiskImage, Fault, OpKind, Prng, SimOptions, SimWorld};
 use thalweg_engine::log::LogOptions;
 use thalweg_protocol::batch::BatchBuilder;
 
@@ -200,6 +200,28 @@ fn a_deleted_or_shortened_segment_is_reported_unless_compaction_or_kafka_may_hav
     }
 }
 
+/// Such a log is adopted, which made all of it count as written by Kafka. New replicas then copied the gap.
+#[test]
+fn a_missing_segment_is_reported_in_a_log_that_has_also_lost_its_tail() {
+    let kept_bytes = [0, 10 * batch(0).len(), 10 * batch(0).len() + 7];
+    for (stop, kept) in
+        [Stop::Clean, Stop::Killed].into_iter().flat_map(|stop| kept_bytes.map(|kept| (stop, kept)))
+    {
+        let mut image = stopped(stop);
+        image.retain(|path, _| path.file_stem() != segment(PER_SEGMENT).file_stem());
+        image.get_mut(&segment(2 * PER_SEGMENT)).unwrap().truncate(kept);
+        let mut replica = start_on(&image, options());
+        for start in ["first", "second"] {
+            drop(read(&replica, PER_SEGMENT));
+            assert!(
+                replica.log.skipped_records(PER_SEGMENT).is_some(),
+                "{stop:?}, {kept} bytes, {start} start"
+            );
+            replica = start_on(&stop.image_of(replica), options());
+        }
+    }
+}
+
 /// A follower copies the gaps of a topic that once was compacted.
 #[test]
 fn copied_gaps_are_no_missing_segments() {
@@ -252,9 +274,7 @@ fn an_append_to_a_shortened_active_segment_reports_corruption() {
     assert!(matches!(outcome, Err(AppendError::Corrupt(_))), "{outcome:?}");
 }
 
-/// The replica led, and served the aborted records before any read had reached the gap.
-#[test]
-fn a_replica_that_has_lost_an_abort_marker_is_marked_as_corrupt_at_the_start() {
+fn without_abort_marker() -> DiskImage {
     let mut batches = [Batch::Plain; 16];
     (batches[1], batches[7]) = (transactional(7, 0), marker(7, false));
     let replica = Replica::with(&batches);
@@ -262,6 +282,21 @@ fn a_replica_that_has_lost_an_abort_marker_is_marked_as_corrupt_at_the_start() {
     replica.commit();
     let mut image = Stop::Clean.image_of(replica);
     image.retain(|path, _| path.file_stem() != segment(5).file_stem());
-    let replica = start_on(&image, keeping());
+    image
+}
+
+/// The replica led, and served the aborted records before any read had reached the gap.
+#[test]
+fn a_replica_that_has_lost_an_abort_marker_is_marked_as_corrupt_at_the_start() {
+    let replica = start_on(&without_abort_marker(), keeping());
     assert_eq!(replica.server.storages[0].corrupt_offsets(replica.log.id()), [5]);
+}
+
+#[test]
+fn a_replica_starts_if_the_disk_has_no_room_to_mark_it_as_corrupt() {
+    let world = SimWorld::load_image(SimOptions::new(2), &without_abort_marker()).unwrap();
+    world.inject(Fault::error(nix::errno::Errno::ENOSPC).on(OpKind::Open).path("thalweg-corrupt"));
+    let replica = Replica::start(world, keeping());
+    assert_eq!(replica.log.end(), 16);
+    assert_eq!(replica.server.storages[0].corrupt_offsets(replica.log.id()), []);
 }

@@ -39,6 +39,8 @@ pub(super) struct Findings {
     first_unindexed: Option<Offset>,
     /// The offsets of the producer snapshots, in order.
     snapshots: Vec<Offset>,
+    /// The leader epochs in the checkpoint of a log that has lost its tail since.
+    epochs_before_loss: Option<EpochHistory>,
 }
 
 /// The source of a log's recovered state.
@@ -112,6 +114,10 @@ impl Findings {
     /// Records that the log's state comes from the derived files.
     pub fn note_adopted(&mut self, is_clean: bool) {
         self.source = Source::Files { is_clean };
+    }
+
+    pub fn note_epochs_before_loss(&mut self, epochs: EpochHistory) {
+        self.epochs_before_loss = Some(epochs);
     }
 
     pub fn is_adopted(&self) -> bool {
@@ -214,11 +220,13 @@ pub(super) async fn rebuild(logs: &mut Logs, writeback: &mut Writeback) -> Resul
     let (mut allowance, mut started, mut latest_epoch) = (RECOVERY_VERIFIED_BYTES_MAX, 0, -1);
     for open in logs.iter().filter(|open| open.is_served()) {
         let (log, findings) = (Rc::clone(open.log()), &open.notes().findings);
+        // The local batches show nothing of the epochs in a remote part.
+        let earlier = findings.epochs_before_loss.as_ref().filter(|_| log.log_start() == log.local_start());
         if findings.is_adopted()
             && log.state().closed_bytes() > 0
-            && read_epochs(log.io(), &log.directory()).await?.starts().is_empty()
+            && (earlier.is_some() || read_epochs(log.io(), &log.directory()).await?.starts().is_empty())
         {
-            rebuild_epochs(&log).await?;
+            rebuild_epochs(&log, earlier).await?;
             latest_epoch = latest_epoch.max(log.last_epoch());
         }
         let Some(rescan) = findings.plan_rescan(&log, &mut allowance).await? else { continue };
@@ -238,7 +246,13 @@ async fn rescan_and_mark(log: Rc<Log>, rescan: Rescan) -> Result<(), IoFailure> 
     if log.to_seed().high_watermark().is_some() {
         let name = Corrupt { partition: log.id(), offset }.file_name();
         // The new base checkpoint syncs the directory.
-        write_file(log.io(), &log.volume().dir().join(name), Bytes::new()).await?;
+        match write_file(log.io(), &log.volume().dir().join(name), Bytes::new()).await {
+            Err(failure) if failure.is_no_space() => tracing::warn!(
+                "The corrupt replica of {} may lead until a read fails at offset {offset}: {failure}",
+                log.name()
+            ),
+            written => written?,
+        }
     }
     Ok(())
 }

@@ -197,7 +197,7 @@ fn a_batch_that_repeats_a_deletion_in_flight_makes_it_durable() {
 fn a_batch_that_changes_nothing_waits_for_the_appends_before_it() {
     let confirmations: [fn(&mut crate::Batch, &crate::LogHandle); 2] = [
         |batch, log| _ = batch.truncate(log, 1),
-        |batch, log| _ = batch.append_at(log, 1, [Record::new(""); 0]),
+        |batch, log| _ = batch.append_at(log, 1, Vec::<Record>::new()),
     ];
     for confirm in confirmations {
         let machine = Machine::new(1);

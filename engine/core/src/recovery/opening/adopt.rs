@@ -132,6 +132,14 @@ impl Opening<'_> {
         Ok(self.recovery_point().await?.is_some_and(|point| point != *own || has_rolled(point)))
     }
 
+    /// Whether Kafka has written to a log that Thalweg had at its clean shutdown.
+    pub(super) async fn is_kafkas_since_shutdown(&self) -> Result<bool, IoFailure> {
+        let past = &self.dir.past;
+        Ok(past.checkpoints.clean
+            && past.synced_by_name.contains_key(&self.partition.name)
+            && self.has_kafka_written().await?)
+    }
+
     /// Kafka's recovery point: the offset up to which its checkpoint records the log as synced.
     pub(super) async fn recovery_point(&self) -> Result<Option<Offset>, IoFailure> {
         self.stored_offset(RECOVERY_POINT_FILE_NAME, "Using Thalweg's own checkpoint instead").await

@@ -18,10 +18,7 @@ impl Opening<'_> {
         let (end, written) =
             (self.seed.end(), self.dir.past.checkpoints.partitions.get(id).map_or(0, |it| it.synced.offset));
         if let Some(fit) = self.plan.mismatch {
-            let is_kafkas = self.dir.past.checkpoints.clean
-                && self.dir.past.synced_by_name.contains_key(name)
-                && self.has_kafka_written().await?;
-            if is_kafkas && end >= Offset::new(written) {
+            if self.is_kafkas_since_shutdown().await? && end >= Offset::new(written) {
                 return Ok(false);
             }
             tracing::warn!(

@@ -77,7 +77,24 @@ impl Opening<'_> {
             {
                 self.notes.is_unexplained = true
             }
+            (_, Some(Fit::Behind | Fit::Truncated { .. }), _) => {
+                self.adopt_partition().await?;
+                self.note_lost_tail().await?;
+            }
             _ => self.adopt_partition().await?,
+        }
+        Ok(())
+    }
+
+    /// Adoption assumes that Kafka has written the whole log, so that a gap between its segments may be harmless. If the log has only
+    /// lost its tail, the checkpoint still knows which part is Thalweg's.
+    async fn note_lost_tail(&mut self) -> Result<(), IoFailure> {
+        let is_longer = |stored: &&Stored| stored.cleaned == 0 && stored.synced.end() >= self.seed.end();
+        if let Some(stored) = self.plan.stored.as_ref().filter(is_longer)
+            && !self.dir.past.has_kafka_run
+            && !self.is_kafkas_since_shutdown().await?
+        {
+            self.notes.findings.note_epochs_before_loss(stored.epochs.clone());
         }
         Ok(())
     }

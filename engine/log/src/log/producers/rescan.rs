@@ -1,6 +1,7 @@
 //! Rebuilds a log's aborted transactions, producer state and leader epochs from its segments, when the files that held them are
 //! lost. Only recovery calls it, after it has written the replayed batches to segments.
 
+use std::ops::Range;
 use std::rc::Rc;
 
 use thalweg_engine_format::format::transaction_index::AbortedTransaction;
@@ -138,11 +139,11 @@ async fn scan_segment(
 }
 
 /// Rebuilds the leader epoch cache. A binary search finds the first batch of each epoch, so only a few
-/// batches are read.
+/// batches are read. If they agree with an `earlier` cache of the log, that one is used, because it knows more of their origin.
 ///
 /// # Errors
 /// When a segment cannot be read.
-pub async fn rebuild_epochs(log: &Rc<Log>) -> Result<(), IoFailure> {
+pub async fn rebuild_epochs(log: &Rc<Log>, earlier: Option<&EpochHistory>) -> Result<(), IoFailure> {
     let mut epochs = EpochHistory::default();
     let mut next = readable_from(log, log.offsets().local_start()).await?;
     while let Some(first) = next {
@@ -162,8 +163,21 @@ pub async fn rebuild_epochs(log: &Rc<Log>) -> Result<(), IoFailure> {
         }
     }
     epochs.truncate_from_start(log.local_start());
-    log.state.borrow_mut().epochs = epochs.with_exact_from(log.end());
+    let confirmed = earlier.and_then(|earlier| confirm(earlier, &epochs, log.local_start()..log.end()));
+    log.state.borrow_mut().epochs = confirmed.unwrap_or_else(|| epochs.with_exact_from(log.end()));
     Ok(())
+}
+
+/// The `earlier` cache for a log that has only these `offsets` left, if it agrees with the epochs `found` in their batches.
+fn confirm(earlier: &EpochHistory, found: &EpochHistory, offsets: Range<i64>) -> Option<EpochHistory> {
+    let mut probes = found.starts().iter().map(|start| start.start_offset).chain([offsets.end - 1]);
+    if found.starts().is_empty() || probes.any(|offset| earlier.at(offset) != found.at(offset)) {
+        return None;
+    }
+    let mut kept = EpochHistory::from_starts(earlier.starts().iter().copied());
+    kept.truncate_from_end(offsets.end);
+    kept.truncate_from_start(offsets.start);
+    Some(kept.with_exact_from(earlier.exact_from().min(offsets.end)))
 }
 
 /// The first batch that ends at or above `offset` and is not damaged.
@@ -194,5 +208,26 @@ impl LogState {
     pub fn has_transactions(&self) -> bool {
         !self.producers.transactions.is_empty()
             || self.producers.table.entries().iter().any(|entry| entry.marker.is_some())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use thalweg_engine_format::state::EpochStart;
+
+    use super::*;
+
+    fn history(starts: &[(i32, i64)]) -> EpochHistory {
+        EpochHistory::from_starts(
+            starts.iter().map(|&(epoch, start_offset)| EpochStart { epoch, start_offset }),
+        )
+    }
+
+    /// The segment in which epoch 2 starts is missing, and so is all of epoch 5.
+    #[test]
+    fn the_rest_of_a_log_confirms_its_epochs_and_another_log_does_not() {
+        let confirmed = |found| confirm(&history(&[(0, 0), (2, 10), (5, 20)]), &history(found), 0..18);
+        assert_eq!(confirmed(&[(0, 0), (2, 15)]), Some(history(&[(0, 0), (2, 10)])));
+        assert_eq!([confirmed(&[(0, 0), (3, 15)]), confirmed(&[(0, 0)]), confirmed(&[])], [None, None, None]);
     }
 }
