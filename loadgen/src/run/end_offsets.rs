@@ -17,14 +17,20 @@ const REPLICATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The offsets up to which consumers must read. A single broker is waited for, because no other can take over.
 pub(super) fn targets(cluster: &mut Cluster<'_>, plan: &Plan) -> Result<Vec<i64>, ClusterError> {
-    end_offsets(cluster, plan, if plan.leaders.has_peers() { HUNG_LEADER_TIMEOUT } else { REPLY_TIMEOUT })
+    let timeout = if plan.leaders.has_peers() { HUNG_LEADER_TIMEOUT } else { REPLY_TIMEOUT };
+    end_offsets(cluster, plan, OffsetSpec::Latest, timeout)
 }
 
 /// Requests the end offsets from the current leaders, without waiting for an election.
-fn end_offsets(cluster: &mut Cluster<'_>, plan: &Plan, timeout: Duration) -> Result<Vec<i64>, ClusterError> {
+fn end_offsets(
+    cluster: &mut Cluster<'_>,
+    plan: &Plan,
+    spec: OffsetSpec,
+    timeout: Duration,
+) -> Result<Vec<i64>, ClusterError> {
     let mut placed = plan.leaders.locate(&plan.placed);
     cluster.within(timeout, |cluster| {
-        cluster.offsets_with_retries(&plan.topics, &mut placed, OffsetSpec::Latest, Duration::ZERO)
+        cluster.offsets_with_retries(&plan.topics, &mut placed, spec, Duration::ZERO)
     })
 }
 
@@ -43,8 +49,15 @@ pub(super) fn log_growth(
     let repeated_markers = (stats.stops.len() * first_ends.len() * plan.transactional.len()) as u64;
     let deadline = Instant::now() + REPLICATION_TIMEOUT;
     loop {
-        let grown = growth(first_ends, &end_offsets(cluster, plan, HUNG_LEADER_TIMEOUT).ok()?);
-        if grown >= own || Instant::now() >= deadline || cluster.pause(Duration::from_millis(20)).is_err() {
+        let mut request = |spec| end_offsets(cluster, plan, spec, HUNG_LEADER_TIMEOUT).ok();
+        let ends = request(OffsetSpec::Latest)?;
+        let grown = growth(first_ends, &ends);
+        // Foreign records can make up for a marker that is not written yet, and would be undercounted by it.
+        let has_markers = stats.transaction_markers == 0 || request(OffsetSpec::LastStable)? == ends;
+        if grown >= own && has_markers
+            || Instant::now() >= deadline
+            || cluster.pause(Duration::from_millis(20)).is_err()
+        {
             return Some(LogGrowth {
                 foreign_records: grown
                     .saturating_sub(stats.sent_records + stats.transaction_markers + repeated_markers),

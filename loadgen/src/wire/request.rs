@@ -139,14 +139,16 @@ pub fn end_txn(correlation: i32, who: &Member<'_>, commits: bool) -> Vec<u8> {
 pub enum OffsetSpec {
     Earliest,
     Latest,
+    /// The first offset of the oldest open transaction, or the end offset if there is none.
+    LastStable,
 }
 
 /// `topics` has one (topic, partitions) entry per topic.
 pub fn list_offsets(correlation: i32, topics: &[(&str, Vec<i32>)], spec: OffsetSpec) -> Vec<u8> {
-    let timestamp = if spec == OffsetSpec::Latest { -1 } else { -2 };
+    let timestamp = if spec == OffsetSpec::Earliest { -2 } else { -1 };
     let mut e = Encoder::request(LIST_OFFSETS, correlation);
     e.i32(-1);
-    e.i8(0);
+    e.i8(i8::from(spec == OffsetSpec::LastStable));
     e.count(topics.len());
     for (name, partitions) in topics {
         e.string(name);
