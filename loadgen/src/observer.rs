@@ -2,16 +2,11 @@
 //! Prometheus export and the time series. The workers do not depend on it.
 
 use std::io;
-use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::signal::{SigSet, Signal};
-use nix::sys::signalfd::{SfdFlags, SignalFd};
-
 use crate::cli::RunOptions;
-use crate::host;
+use crate::interrupts::Interrupts;
 use crate::over_time::{Interval, Sampler};
 use crate::plan::{Goal, Plan, Window};
 use crate::progress::ProgressLine;
@@ -22,37 +17,6 @@ const STEP_NS_MAX: u64 = 100_000_000;
 /// The polling interval if reaching a goal ends the measurement window. It is short, so that the final
 /// readings are prompt.
 const GOAL_STEP_NS_MAX: u64 = 5_000_000;
-
-/// SIGINT, SIGTERM and SIGHUP as readable events; blocked in every thread started after this.
-#[derive(Debug)]
-pub struct Interrupts {
-    fd: SignalFd,
-}
-
-impl Interrupts {
-    pub fn catch() -> io::Result<Self> {
-        let mut set = SigSet::empty();
-        set.add(Signal::SIGINT);
-        set.add(Signal::SIGTERM);
-        // A blocked signal is delivered even if it is ignored, which would defeat `nohup`.
-        if !host::ignores(Signal::SIGHUP) {
-            set.add(Signal::SIGHUP);
-        }
-        set.thread_block()?;
-        Ok(Self { fd: SignalFd::with_flags(&set, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)? })
-    }
-
-    /// Waits up to `timeout`; true if the user asked to stop.
-    pub fn wait(&self, timeout: Duration) -> io::Result<bool> {
-        let mut fds = [PollFd::new(self.fd.as_fd(), PollFlags::POLLIN)];
-        let timeout = PollTimeout::try_from(timeout).unwrap_or(PollTimeout::MAX);
-        match poll(&mut fds, timeout) {
-            Ok(0) | Err(nix::errno::Errno::EINTR) => Ok(false),
-            Ok(_) => Ok(self.fd.read_signal()?.is_some()),
-            Err(e) => Err(e.into()),
-        }
-    }
-}
 
 /// How progress is shown during the run.
 enum Display {

@@ -13,12 +13,12 @@ use serde_json::{Value, json};
 
 use crate::audit::Audit;
 use crate::catch_up::CatchUp;
-use crate::compare::figure;
 use crate::consumer::share_group::ShareStats;
 use crate::host::Host;
 use crate::measured::{Batching, Measured, Segments, Target};
 use crate::pause::counted;
 use crate::stats::{Latency, median, range};
+use crate::units::figure;
 
 /// The commit that the program was built from. `main` sets it, so that a new commit does not recompile this library.
 pub static COMMIT: OnceLock<&str> = OnceLock::new();

@@ -21,9 +21,9 @@ use crate::access::Access;
 use crate::cli::RunOptions;
 use crate::cluster::{Cluster, ClusterError, Placed};
 use crate::host;
-use crate::ledger::LedgerError;
+use crate::interrupts::Interrupts;
 use crate::measured::{Code, Measured, Warning};
-use crate::observer::{Interrupts, Observer};
+use crate::observer::Observer;
 use crate::plan::{From, Traffic};
 use crate::wire::request::OffsetSpec;
 use crate::worker::Outcome;
@@ -37,20 +37,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(90);
 /// A later `--start-at` is probably in milliseconds.
 const START_DELAY_MAX: Duration = Duration::from_secs(86_400);
 
-/// Why a run could not be performed.
-#[derive(Debug, thiserror::Error)]
-pub enum RunError {
-    #[error("{0}")]
-    Options(String),
-    #[error(transparent)]
-    Cluster(#[from] ClusterError),
-    #[error(transparent)]
-    Ledger(#[from] LedgerError),
-    #[error("{0}")]
-    Io(#[from] io::Error),
-    #[error("worker: {0}")]
-    Worker(String),
-}
+pub use thalweg_loadgen_traffic::error::RunError;
 
 /// Runs all repeats, then prints and writes the result. Returns true if nothing was rejected, lost or corrupt.
 pub fn run(options: &RunOptions) -> Result<bool, RunError> {

@@ -4,10 +4,10 @@ use serde_json::Value;
 
 use super::grouped;
 use super::words::{counted, either, size};
-use crate::compare::figure;
 use crate::stats;
 use crate::stored::{self, Point};
 use crate::sweep::search;
+use crate::units::figure;
 
 pub fn sentence(points: &[&Point]) -> String {
     let all = Points(points);

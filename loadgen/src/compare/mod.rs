@@ -20,6 +20,7 @@ use crate::report::print;
 use crate::run::RunError;
 use crate::stored::{self, Point};
 use crate::sweep::search;
+use crate::units::figure;
 use crate::warnings::MergedWarnings;
 use difference::{Difference, Metric, Verdict, test_all};
 
@@ -448,17 +449,5 @@ fn bound(ratio: f64) -> String {
         r if r > 99.0 => ">99".into(),
         r if r < 0.01 => "<0.01".into(),
         r => format!("{r:.2}"),
-    }
-}
-
-/// Formats a number for display.
-pub fn figure(value: f64) -> String {
-    match value.abs() {
-        v if v >= 1e9 => format!("{:.2}G", value / 1e9),
-        v if v >= 1e6 => format!("{:.2}M", value / 1e6),
-        v if v >= 100.0 => format!("{value:.0}"),
-        v if v >= 1.0 => format!("{value:.2}"),
-        0.0 => "0".into(),
-        _ => format!("{value:.3}"),
     }
 }

@@ -6,10 +6,11 @@ use serde_json::Value;
 
 use super::data::PointData;
 use crate::answer::{Answer, words, workload};
-use crate::compare::{self, figure};
+use crate::compare;
 use crate::screen::time;
 use crate::stored::Point;
 use crate::sweep::search;
+use crate::units::figure;
 
 /// A point that is part of no answer. It reads as "`headline`: `figures`".
 #[derive(Debug, Serialize)]

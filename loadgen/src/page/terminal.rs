@@ -4,9 +4,9 @@
 mod answer;
 
 use super::data::{Page, PointData};
-use crate::compare::figure;
 use crate::screen::time;
 use crate::stats::range;
+use crate::units::figure;
 
 /// Block characters, from one eighth of the height to the full height.
 pub const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];

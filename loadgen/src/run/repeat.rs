@@ -17,8 +17,8 @@ use crate::catch_up::{CatchUp, Lagging};
 use crate::cli::RunOptions;
 use crate::clock::Clock;
 use crate::cluster::{Cluster, ClusterError, Placed};
-use crate::consumer::group::{ConsumerGroup, GroupMembership};
-use crate::consumer::share_group::{Membership, ShareGroup};
+use crate::consumer::group::{ConsumerGroup, GroupMembership, GroupOptions};
+use crate::consumer::share_group::{Membership, ShareGroup, ShareGroupOptions};
 use crate::host::{self, Reading};
 use crate::leaders::Leaders;
 use crate::ledger::{Acked, LedgerWriter, RunEntry, TransactionEntry};
@@ -64,9 +64,9 @@ impl Repeat<'_> {
         cluster: &mut Cluster<'_>,
         observer: &mut Observer<'_>,
     ) -> Result<Measured, RunError> {
-        let join = |name| Membership::join(name, self.options, self.placed, cluster);
+        let join = |name| Membership::join(&self.share_group_options(name), self.placed, cluster);
         let mut membership = self.options.share_group.as_deref().map(join).transpose()?;
-        let join = || GroupMembership::join(self.options, self.placed, &begin, cluster);
+        let join = || GroupMembership::join(&self.group_options(), self.placed, &begin, cluster);
         let mut committing = self.options.commits().then(join).transpose()?;
         let groups = Groups {
             share: membership.as_ref().map(|membership| membership.group.clone()),
@@ -117,6 +117,23 @@ impl Repeat<'_> {
     fn start_at(&self) -> Option<SystemTime> {
         let slot = self.traffic.warmup + self.traffic.duration + self.traffic.drain + CONNECT_LEAD;
         self.options.start_at?.checked_add(slot.checked_mul(self.results.repeats.len() as u32)?)
+    }
+
+    fn group_options(&self) -> GroupOptions {
+        let RunOptions { groups, consumers, .. } = *self.options;
+        let commit_interval = self.options.effective_commit_interval().unwrap_or_default();
+        GroupOptions {
+            name: self.options.group.clone(),
+            groups,
+            consumers,
+            topics: self.options.topic_names(),
+            commit_interval,
+        }
+    }
+
+    fn share_group_options<'a>(&'a self, name: &'a str) -> ShareGroupOptions<'a> {
+        let RunOptions { from, consumers, share_max_records: max_records, .. } = *self.options;
+        ShareGroupOptions { name, topics: self.topics, from, consumers, max_records }
     }
 
     fn await_start(&self, cluster: &Cluster<'_>) -> Result<(), ClusterError> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::audit::Audit;
-use crate::observer::Interrupts;
+use crate::interrupts::Interrupts;
 use crate::wire::error;
 
 /// Parts of the errors that the same command would meet again.

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::failure::{Failure, Kind, Stop};
 use super::process::tie_to_sweep;
-use crate::observer::Interrupts;
+use crate::interrupts::Interrupts;
 
 const POLL: Duration = Duration::from_millis(20);
 /// How long a stopped run may take to exit. With a dead broker, deleting its topics takes half a minute.

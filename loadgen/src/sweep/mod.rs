@@ -45,7 +45,7 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::path::Path;
 
-use crate::observer::Interrupts;
+use crate::interrupts::Interrupts;
 use crate::report;
 use crate::run::RunError;
 use definition::Definition;

@@ -9,7 +9,7 @@ use super::review::{self, Finding, Findings};
 use super::scenario::Point;
 use super::target::Target;
 use super::{Due, Settings, precedence, tuning};
-use crate::observer::Interrupts;
+use crate::interrupts::Interrupts;
 
 /// Reviews each key at the first point that has it, and returns the findings for the topic settings. A failure
 /// is the message with which the sweep stops.

@@ -15,7 +15,7 @@ use super::search::{self, Limits, Search};
 use super::store::Store;
 use super::target::Target;
 use super::{Due, estimate, out_file};
-use crate::observer::Interrupts;
+use crate::interrupts::Interrupts;
 
 /// What the measurements of a sweep need.
 pub struct Runner<'a> {

@@ -11,10 +11,10 @@
 use serde_json::{Value, json};
 
 use super::options::SweepOptions;
-use crate::compare::figure;
 use crate::screen::time;
 use crate::stats::range;
 use crate::stored;
+use crate::units::figure;
 
 /// The search ends when the bounds are this close to each other.
 const PRECISION: f64 = 0.03;

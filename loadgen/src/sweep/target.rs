@@ -20,7 +20,7 @@ use crate::cli::RunOptions;
 use crate::cluster::Cluster;
 use crate::consumer::group;
 use crate::host::Disk;
-use crate::observer::Interrupts;
+use crate::interrupts::Interrupts;
 
 /// The response timeout for deleting topics after a failure, which may be that the cluster is unreachable.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);

@@ -18,7 +18,7 @@ use super::process::{Launch, POLL, Process};
 use super::scratch::Scratch;
 use super::{Settings, etcd, out_file};
 use crate::cluster::Cluster;
-use crate::observer::Interrupts;
+use crate::interrupts::Interrupts;
 
 const START_TIMEOUT: Duration = Duration::from_secs(90);
 /// A starting broker may accept a connection long before it responds. Ctrl-C waits for at most this long.

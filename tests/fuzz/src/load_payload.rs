@@ -1,6 +1,6 @@
 //! Parses the input as the load generator's `--record-size` and as its `--payload-file`.
 
-use thalweg_loadgen::payload::{Delimiter, PayloadFile, Sizes};
+use thalweg_loadgen_traffic::payload::{Delimiter, PayloadFile, Sizes};
 
 pub fn run(bytes: &[u8]) {
     if let Ok(sizes) = String::from_utf8_lossy(bytes).parse::<Sizes>() {

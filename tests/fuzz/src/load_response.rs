@@ -1,8 +1,8 @@
 //! Decodes the input as each of the responses that the load generator reads, and as fetched batches.
 
-use thalweg_loadgen::log_reader::{Checks, batches};
-use thalweg_loadgen::wire::decode::Decoder;
-use thalweg_loadgen::wire::{group, response, share};
+use thalweg_loadgen_traffic::log_reader::{Checks, batches};
+use thalweg_loadgen_traffic::wire::decode::Decoder;
+use thalweg_loadgen_traffic::wire::{group, response, share};
 
 pub fn run(bytes: &[u8]) {
     let input = || Decoder::new(bytes);

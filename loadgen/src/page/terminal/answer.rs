@@ -3,10 +3,10 @@
 
 use super::{BAR_WIDTH, bar};
 use crate::answer::{Answer, Effect, Figure, Level};
-use crate::compare::figure;
 use crate::page::data::Page;
 use crate::page::opening::{Probe, Search};
 use crate::screen::time;
+use crate::units::figure;
 
 const COLUMNS: usize = 100;
 /// The width of a bar with its figure and its interval.

@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use super::{Consumer, Share, locked};
 use crate::plan::Window;
 use crate::stats::add_all;
-pub use membership::{APIS, GroupMembership, delete, numbered};
+pub use membership::{APIS, GroupMembership, GroupOptions, delete, numbered};
 
 const UNASSIGNED_PAUSE: Duration = Duration::from_millis(10);
 

@@ -11,12 +11,12 @@ use base64::Engine as _;
 
 use super::control::{checked, unsupported};
 use super::{Acceptances, ShareGroup, locked};
-use crate::cli::RunOptions;
+
 use crate::clock::Clock;
 use crate::cluster::{Cluster, ClusterError, Placed, by_leader};
+use crate::error::RunError;
 use crate::payload::SplitMix;
 use crate::plan::From;
-use crate::run::RunError;
 use crate::wire::error;
 use crate::wire::share::{Acceptance, FINAL_EPOCH, Sender, TopicPartition};
 
@@ -29,6 +29,15 @@ const BACKOFF: Duration = Duration::from_millis(100);
 
 type HeartbeatThread = JoinHandle<Result<(), ClusterError>>;
 
+/// The share group that a run asks for.
+pub struct ShareGroupOptions<'a> {
+    pub name: &'a str,
+    pub topics: &'a [String],
+    pub from: From,
+    pub consumers: usize,
+    pub max_records: i32,
+}
+
 /// The membership of all of the run's share consumers. They leave the group when it is dropped.
 pub struct Membership {
     pub group: Arc<ShareGroup>,
@@ -38,26 +47,25 @@ pub struct Membership {
 impl Membership {
     /// Returns once every member has its assignment, and the group's start offsets are initialized.
     pub fn join(
-        name: &str,
-        options: &RunOptions,
+        options: &ShareGroupOptions<'_>,
         placed: &[Placed],
         cluster: &mut Cluster<'_>,
     ) -> Result<Self, RunError> {
-        let topics = options.topic_names();
-        let ids = with_retries(cluster, |cluster| cluster.topic_ids(&topics))?;
+        let ShareGroupOptions { name, topics, .. } = *options;
+        let ids = with_retries(cluster, |cluster| cluster.topic_ids(topics))?;
         if options.from == From::Earliest {
             cluster.set_group_config(name, "share.auto.offset.reset", "earliest")?;
         }
         let partitions = placed.iter().map(|p| (ids[p.topic], p.partition)).collect();
-        let group = Arc::new(new_group(name, options, partitions));
-        let mut heartbeats = Heartbeats::new(cluster, group.clone(), topics.clone());
+        let group = Arc::new(new_group(options, partitions));
+        let mut heartbeats = Heartbeats::new(cluster, group.clone(), topics.to_vec());
         heartbeats.await_assignments(cluster)?;
         let (stop, stopped) = mpsc::channel();
         let thread =
             thread::Builder::new().name("heartbeat".into()).spawn(move || heartbeats.serve(&stopped))?;
         let membership = Self { group, thread: Some((stop, thread)) };
         if options.from == From::Latest {
-            with_retries(cluster, |cluster| settle_start(&membership.group, &topics, placed, cluster))?;
+            with_retries(cluster, |cluster| settle_start(&membership.group, topics, placed, cluster))?;
         }
         Ok(membership)
     }
@@ -78,15 +86,15 @@ impl Drop for Membership {
     }
 }
 
-fn new_group(name: &str, options: &RunOptions, partitions: Vec<TopicPartition>) -> ShareGroup {
+fn new_group(options: &ShareGroupOptions<'_>, partitions: Vec<TopicPartition>) -> ShareGroup {
     let mut random = SplitMix(Clock::start().unix_us(0) as u64 ^ (u64::from(std::process::id()) << 40));
     let mut member_id = || {
         let uuid = [random.next_u64().to_be_bytes(), random.next_u64().to_be_bytes()].concat();
         base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(uuid)
     };
     ShareGroup {
-        name: name.to_string(),
-        max_records: options.share_max_records,
+        name: options.name.to_string(),
+        max_records: options.max_records,
         member_ids: (0..options.consumers).map(|_| member_id()).collect(),
         indices: partitions.iter().copied().zip(0..).collect(),
         assignments: (0..options.consumers).map(|_| Mutex::default()).collect(),

@@ -51,7 +51,7 @@ pub(super) fn checked(what: &str, status: &Status) -> Result<(), ClusterError> {
 
 impl Cluster<'_> {
     /// Returns the topic ids, in the order of `topics`.
-    pub(crate) fn topic_ids(&mut self, topics: &[String]) -> Result<Vec<TopicId>, ClusterError> {
+    pub fn topic_ids(&mut self, topics: &[String]) -> Result<Vec<TopicId>, ClusterError> {
         let found = self.call_any_broker(|cluster, address| {
             cluster.call(address, wire::METADATA_WITH_IDS, |c| share::metadata(c, topics), share::topic_ids)
         })?;

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use thalweg_security::client::Stream;
 
 use crate::access::{Access, REPLY_TIMEOUT};
-use crate::observer::Interrupts;
+use crate::interrupts::Interrupts;
 use crate::producer::Transactional;
 use crate::wire::request::{self, OffsetSpec};
 use crate::wire::response::{self, Broker, Metadata};
@@ -199,7 +199,7 @@ impl<'a> Cluster<'a> {
         &self.access
     }
 
-    pub(crate) fn resolve(&self, address: &str) -> Result<Vec<SocketAddr>, ClusterError> {
+    pub fn resolve(&self, address: &str) -> Result<Vec<SocketAddr>, ClusterError> {
         let found = resolve(address)?;
         self.access.name(address, &found);
         Ok(found)
@@ -237,7 +237,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Sleeps before a retry.
-    pub(crate) fn pause(&self, time: Duration) -> Result<(), ClusterError> {
+    pub fn pause(&self, time: Duration) -> Result<(), ClusterError> {
         match self.interrupts {
             Some(interrupts) if interrupts.wait(time).unwrap_or(true) => Err(ClusterError::Interrupted),
             Some(_) => Ok(()),

@@ -22,7 +22,7 @@ use crate::wire::share::TopicPartition;
 pub use acceptances::Acceptances;
 pub use control::{check_support, check_unused};
 pub use member::Member;
-pub use membership::Membership;
+pub use membership::{Membership, ShareGroupOptions};
 
 /// The share group's state that the workers, the heartbeat thread and the main thread share.
 #[derive(Debug)]

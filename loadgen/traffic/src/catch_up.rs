@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use serde_json::{Value, json};
 
-use crate::compare::figure;
+use crate::units::figure;
 
 /// The partitions whose consumers have not reached the high watermark yet. Shared by all workers.
 #[derive(Debug, Default)]

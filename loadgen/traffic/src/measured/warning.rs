@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::Measured;
-use crate::compare::figure;
+use crate::units::figure;
 use crate::wire::error;
 
 /// A worker's utilization or send delay beyond these limits means that the load generator was itself a bottleneck.

@@ -11,11 +11,11 @@ use std::time::{Duration, Instant};
 use super::coordinator::{Coordinator, is_transient};
 use super::heartbeat::{Heartbeats, Partitions};
 use super::{ConsumerGroup, locked};
-use crate::cli::RunOptions;
+
 use crate::clock::Clock;
 use crate::cluster::{Cluster, ClusterError, Placed};
+use crate::error::RunError;
 use crate::measured::{Code, Measured, Warning};
-use crate::run::RunError;
 use crate::stats::Stats;
 use crate::wire::{self, Api};
 
@@ -38,6 +38,17 @@ const BACKOFF: Duration = Duration::from_millis(50);
 
 type MemberThread = JoinHandle<(Stats, Result<(), ClusterError>)>;
 
+/// The consumer groups that a run asks for.
+pub struct GroupOptions {
+    /// None for a generated name.
+    pub name: Option<String>,
+    pub groups: u32,
+    /// The members of each group.
+    pub consumers: usize,
+    pub topics: Vec<String>,
+    pub commit_interval: Duration,
+}
+
 /// The members of all of a repeat's groups. They leave when it is dropped.
 #[derive(Default)]
 pub struct GroupMembership {
@@ -52,18 +63,17 @@ pub struct GroupMembership {
 impl GroupMembership {
     /// Returns once each group is stable. `begin` has the offset of each partition before which nothing is read.
     pub fn join(
-        o: &RunOptions,
+        o: &GroupOptions,
         placed: &[Placed],
         begin: &[i64],
         cluster: &Cluster<'_>,
     ) -> Result<Self, RunError> {
-        let partitions = Arc::new(Partitions { topics: o.topic_names(), placed: placed.to_vec() });
-        let (mut membership, commit_interval) =
-            (Self::default(), o.effective_commit_interval().unwrap_or_default());
+        let partitions = Arc::new(Partitions { topics: o.topics.clone(), placed: placed.to_vec() });
+        let mut membership = Self::default();
         for name in names(o) {
             let mut coordinator = Coordinator::new(cluster, &name);
             check_unused(&mut coordinator, &name, cluster)?;
-            membership.temporary.extend(o.group.is_none().then_some(coordinator));
+            membership.temporary.extend(o.name.is_none().then_some(coordinator));
             let group = Arc::new(ConsumerGroup {
                 name,
                 slots: (0..o.consumers).map(|_| Mutex::default()).collect(),
@@ -71,8 +81,13 @@ impl GroupMembership {
             });
             for member in 0..o.consumers {
                 let coordinator = Coordinator::new(cluster, &group.name);
-                let heartbeats =
-                    Heartbeats::new(coordinator, group.clone(), member, partitions.clone(), commit_interval);
+                let heartbeats = Heartbeats::new(
+                    coordinator,
+                    group.clone(),
+                    member,
+                    partitions.clone(),
+                    o.commit_interval,
+                );
                 let (stop, stopped) = mpsc::channel();
                 let thread = thread::Builder::new()
                     .name("heartbeat".into())
@@ -154,9 +169,9 @@ impl Drop for GroupMembership {
     }
 }
 
-fn names(o: &RunOptions) -> Vec<String> {
+fn names(o: &GroupOptions) -> Vec<String> {
     let generated = || format!("thalweg-loadgen-{:x}-{}", Clock::start().unix_us(0), std::process::id());
-    numbered(&o.group.clone().unwrap_or_else(generated), o.groups)
+    numbered(&o.name.clone().unwrap_or_else(generated), o.groups)
 }
 
 /// The names of the groups of `--group name --groups count`.
