@@ -148,6 +148,13 @@ fn a_batch_confirms_nothing_that_a_crash_can_undo() {
     [3_110_300_059, 5_001_155].into_iter().for_each(crash_repeatedly);
 }
 
+/// With this seed, a log restarts at the offset of a deleted segment whose files are not removed yet. The random topic ids
+/// let that happen in every other run.
+#[test]
+fn a_pending_deletion_spares_a_new_segment_with_the_same_name() {
+    (0..12).for_each(|_| crash_repeatedly(6_003_295));
+}
+
 fn crash_repeatedly(seed: u64) {
     let prng = &mut Prng::new(seed);
     let options = Options::default()

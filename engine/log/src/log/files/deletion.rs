@@ -15,6 +15,7 @@ use thalweg_engine_journal::disk::Discarder;
 use super::replace::rename_to_deleted;
 use crate::bounds::DELETED_SEGMENTS_PER_LOCK;
 use crate::log::flush::sync::Syncer;
+use crate::log::history::PendingDeletion;
 use crate::log::history::amend::store_state;
 use crate::log::tail::eviction::drop_front;
 use crate::log::{Log, LogState, Phase};
@@ -120,11 +121,11 @@ pub(super) fn drop_segments(log: &Rc<Log>, gone: Vec<Deletion>, fate: Fate) -> u
     log.cold.forget(log.files.content(), Some(next));
     log.indexer.count_all_entries(&log.state.borrow().segments);
     report_deletions(log, &gone, next, fate);
-    let gone: Vec<Offset> = gone.into_iter().map(|(base, _)| base).collect();
-    log.state.borrow_mut().history.begin_deletion(&gone);
+    let gone =
+        log.state.borrow_mut().history.begin_deletion(gone.into_iter().map(|(base, _)| base).collect());
     let (io, log) = (&log.io, Rc::clone(log));
     let delay = Duration::from_millis(log.options().file_delete_delay_ms);
-    let count = gone.len();
+    let count = gone.base_offsets.len();
     io.spawn("segment deletion", async move { delete_files(&log, gone, delay).await }).detach();
     count
 }
@@ -145,7 +146,7 @@ fn report_deletions(log: &Log, gone: &[Deletion], next: Offset, fate: Fate) {
     }
 }
 
-async fn delete_files(log: &Rc<Log>, gone: Vec<Offset>, delay: Duration) {
+async fn delete_files(log: &Rc<Log>, gone: PendingDeletion, delay: Duration) {
     // Wait until the log start offset is durable. Otherwise a crash after some of the deletions would
     // leave a hole in the log.
     while store_state(log).await.is_err() {
@@ -161,12 +162,16 @@ async fn delete_files(log: &Rc<Log>, gone: Vec<Offset>, delay: Duration) {
         return;
     }
     // Release the flush lock between groups, because appends may wait for it.
-    for group in gone.chunks(DELETED_SEGMENTS_PER_LOCK) {
+    for group in gone.base_offsets.chunks(DELETED_SEGMENTS_PER_LOCK) {
         let _lock = log.flusher.lock().await;
         if log.is_removed() {
             return;
         }
-        for (base, kind) in group.iter().flat_map(|base| FileKind::ALL.map(|kind| (*base, kind))) {
+        // After a full truncation, a new segment may have the same name.
+        let is_left = |base: &&Offset| log.state.borrow().history.is_left_to(&gone, **base);
+        for (base, kind) in
+            group.iter().filter(is_left).flat_map(|base| FileKind::ALL.map(|kind| (*base, kind)))
+        {
             let path = log.files.path_of(kind, base);
             log.volume().forget_files(&path);
             match rename_to_deleted(&log.io, &path).await {

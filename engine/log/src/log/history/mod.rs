@@ -17,7 +17,7 @@ pub(super) mod rewind;
 mod shortening;
 pub(super) mod truncation;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use thalweg_engine_format::checkpoint::PartitionCheckpoint;
@@ -48,8 +48,8 @@ pub(crate) struct History {
     truncations: u32,
     /// The last batch of each recent flush, with its segment, oldest first.
     flushed: VecDeque<(Offset, Anchor)>,
-    /// Base offsets of deleted segments whose files may still exist.
-    deleting: BTreeSet<Offset>,
+    /// Base offsets of deleted segments whose files may still exist, each with the number of truncations before its deletion.
+    deleting: BTreeMap<Offset, u32>,
 }
 
 impl History {
@@ -78,14 +78,33 @@ impl History {
         self.flushed.clear();
     }
 
-    pub fn begin_deletion(&mut self, base_offsets: &[Offset]) {
-        self.deleting.extend(base_offsets);
+    pub fn begin_deletion(&mut self, base_offsets: Vec<Offset>) -> PendingDeletion {
+        self.deleting.extend(base_offsets.iter().map(|base_offset| (*base_offset, self.truncations)));
+        PendingDeletion { base_offsets, truncations: self.truncations }
+    }
+
+    /// Whether the files with this base offset are still those that `deletion` is to remove.
+    pub fn is_left_to(&self, deletion: &PendingDeletion, base_offset: Offset) -> bool {
+        self.deleting.get(&base_offset) == Some(&deletion.truncations)
+    }
+
+    /// Hands the pending deletions from `base_offset` on to a truncation, after which the log may use their names again.
+    fn take_deletions_from(&mut self, base_offset: Offset) -> impl Iterator<Item = Offset> + use<> {
+        self.deleting.split_off(&base_offset).into_keys()
     }
 
     /// Records that the files of these segments are durably deleted.
-    pub fn end_deletion(&mut self, base_offsets: &[Offset]) {
-        self.deleting.retain(|base_offset| base_offsets.binary_search(base_offset).is_err());
+    pub fn end_deletion(&mut self, deletion: &PendingDeletion) {
+        self.deleting.retain(|base_offset, truncations| {
+            *truncations != deletion.truncations || deletion.base_offsets.binary_search(base_offset).is_err()
+        });
     }
+}
+
+/// Segments that have left a log, and whose files are removed in the background.
+pub(crate) struct PendingDeletion {
+    pub base_offsets: Vec<Offset>,
+    truncations: u32,
 }
 
 impl Log {
@@ -219,7 +238,7 @@ impl LogState {
             .find(|(_, anchor)| Offset::new(anchor.base_offset) < synced.end());
         let anchor = last.filter(|(segment, _)| *segment == synced.base()).map(|(_, anchor)| *anchor);
         let first_kept = self.segments.first().map(|segment| segment.base());
-        let first_file = first_kept.into_iter().chain(self.history.deleting.first().copied()).min();
+        let first_file = first_kept.into_iter().chain(self.history.deleting.keys().next().copied()).min();
         let first_file = first_file.filter(|_| !self.history.is_truncating).unwrap_or(Offset::MIN);
         let aborted_checksum =
             Some(self.producers.transactions.aborted_checksum(self.local_start().get()..synced.offset));

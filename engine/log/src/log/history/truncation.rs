@@ -285,7 +285,8 @@ impl LogState {
         self.settle_transactions();
         // A segment that was never written may have a file too: the mark of a topic without an id.
         let has_file = |segment: &&Segment| segment.created || segment.base() < at.base();
-        gone.iter().filter(has_file).map(|segment| segment.base()).collect()
+        let pending = self.history.take_deletions_from(at.base());
+        pending.chain(gone.iter().filter(has_file).map(|segment| segment.base())).collect()
     }
 }
 
