@@ -141,7 +141,9 @@ async fn passage(log: &Rc<Log>, offset: i64, holders: &[i32]) -> Result<i64, Str
     let next = log.next_readable_offset(offset).await.map_err(unsearchable)?;
     let following = read_batch(log, next).await;
     // Without its marker, a transaction would stay open, or share the outcome of its producer's next one.
-    if is_transactional(&read_batch(log, offset - 1).await)
+    // The log forgets producers that have expired, which only their batches and aborts still show.
+    if log.state().has_transactions()
+        || is_transactional(&read_batch(log, offset - 1).await)
         || is_transactional(&following)
         || !log.aborted_in(offset..log.end()).is_empty()
     {

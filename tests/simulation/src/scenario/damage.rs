@@ -123,6 +123,10 @@ pub async fn followers_do_not_skip_a_damaged_transaction_marker(mut stage: Stage
     let (partition, cluster) = (stage.partition(&[1, 2]).await, Rc::clone(&stage.cluster));
     let writer = stage.transactional_producer().await;
     let number = stage.transact(&writer, std::slice::from_ref(&partition), 0).await;
+    if cluster.plan.seed.is_multiple_of(2) {
+        // Then neither neighbour of the marker is transactional.
+        stage.write(&partition).await;
+    }
     stage.commit_at(3, &writer, number).await.expect("a commit");
     cluster.sleep_ms(1_000).await;
     let log = cluster.log(1, &partition).expect("a replica");
