@@ -155,6 +155,12 @@ fn a_pending_deletion_spares_a_new_segment_with_the_same_name() {
     (0..12).for_each(|_| crash_repeatedly(6_003_295));
 }
 
+/// With these seeds, a log is truncated inside a gap that compaction has left at its end.
+#[test]
+fn a_truncation_needs_no_batch_after_its_offset() {
+    [8_004_291, 8_006_202].into_iter().for_each(crash_repeatedly);
+}
+
 fn crash_repeatedly(seed: u64) {
     let prng = &mut Prng::new(seed);
     let options = Options::default()

@@ -11,6 +11,7 @@ use thalweg_engine_format::record::part::part_of_batch;
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{AppendError, Rejection};
 use thalweg_engine_journal::bounds::BATCH_BYTES_MAX;
+use thalweg_protocol::batch::BatchBuilder;
 
 use super::boundary::position_of;
 use super::truncation::{Remainder, Truncation, append_error};
@@ -115,7 +116,16 @@ async fn last_batch(log: &Rc<Log>, offsets: Range<Offset>) -> Result<Option<Byte
         .read_isolated(ReadRequest::scan(offsets.end, 1), Isolation::Replica)
         .await
         .map_err(append_error)?;
-    let part = part_of_batch(&log.io, &joined(spanning.bytes), Offset::bare(offsets)).await;
+    let stored = if spanning.total_bytes > 0 {
+        joined(spanning.bytes)
+    } else {
+        // Compaction has removed all later records. Any batch outside the offsets yields an empty one.
+        let outside = BatchBuilder::new()
+            .base_offset(offsets.end.get())
+            .leader_epoch(log.epoch_of(offsets.start.get()));
+        outside.record(0, None, None).build().into()
+    };
+    let part = part_of_batch(&log.io, &stored, Offset::bare(offsets)).await;
     match part.map_err(|what| Rejection::Unreadable { what })? {
         Some(batch) if batch.len() > BATCH_BYTES_MAX => {
             Err(Rejection::TooLarge { bytes: batch.len(), max: BATCH_BYTES_MAX }.into())
