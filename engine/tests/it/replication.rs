@@ -352,3 +352,16 @@ fn only_the_leader_accepts_producer_appends() {
     assert!(matches!(append(&server, id, numbered(3, 10)), Err(AppendError::Following)));
     assert_eq!((log.end(), log.last_epoch()), (1, 4));
 }
+
+/// Without it, no leader could tell the replica that its deleted offsets have other records after an unclean election.
+#[test]
+fn a_replica_whose_records_are_all_deleted_keeps_their_epoch_through_a_restart() {
+    let replica = crate::replica::Replica::with(&[crate::replica::Batch::Plain; 3]);
+    replica.log.set_external_high_watermark(true);
+    replica.commit();
+    replica.delete_records(3);
+    replica.wait(30);
+    let replica = replica.restart();
+    replica.log.begin_epoch(5, false);
+    assert_eq!((replica.log.log_start(), replica.log.last_epoch()), (3, 1));
+}

@@ -28,8 +28,14 @@ pub(super) async fn reset_offset(
         return Ok(Next::Continue);
     }
     replica.agrees_with_leader.set(false);
-    let outcome = if end < log.end() {
+    let outcome = if end < log.log_start() {
+        // An unclean election has put the leader's records at offsets that this log has deleted, so it needs all of them.
+        log.truncate_fully_and_start_at(start).await
+    } else if end < log.end() {
         remote::truncate(log, end).await
+    } else if start <= log.end() && log.is_emptied() && log.last_epoch() > fetch.leader_epoch {
+        // The epochs were reset. This drops the one that the leader cannot place.
+        remote::truncate(log, log.end()).await
     } else {
         if start <= log.end() {
             replica.unverified_from.set(replica.unverified_from.get().map(|from| from.max(start)));

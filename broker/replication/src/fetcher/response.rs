@@ -81,6 +81,9 @@ pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: Parti
         let _ = Box::pin(log.delete_records(data.log_start_offset.min(log.high_watermark()))).await;
     }
     persist_log_start(context, replica, data.log_start_offset);
+    if data.high_watermark == log.end() {
+        log.note_epoch_if_emptied(fetch.leader_epoch);
+    }
     if replica.unverified_from.get().is_none() && !replica.agrees_with_leader.replace(true) {
         context.tier.replica_changed(replica.id);
     }

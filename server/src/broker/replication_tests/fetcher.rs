@@ -15,7 +15,7 @@ use thalweg_protocol::control::LeaderAndIsrPartition;
 
 use super::client::batches;
 use super::fixture::{Fixture, PARTITION, Setup, TOPIC_ID, follower, leader, run, run_with};
-use super::mock::TIMESTAMP;
+use super::mock::{MockLog, TIMESTAMP};
 
 /// Replaces the mock leader's log by one with these epochs, and gives the follower time to react.
 async fn lead_with(broker: &Fixture, epochs: &[i32]) {
@@ -229,6 +229,55 @@ fn a_follower_below_the_leaders_start_drops_its_log_and_begins_there() {
         lead_with(&broker, &[1, 1, 1, 1, 4, 4]).await;
         assert_eq!((broker.log().log_start(), broker.log().high_watermark()), (4, 4));
         assert_eq!(stored(&broker).await, [4, 4]);
+    });
+}
+
+/// The follower joined the ISR without the records below its old log start offset, and deleted them everywhere once it led.
+#[test]
+fn a_follower_without_records_fetches_those_that_an_unclean_election_has_put_at_its_deleted_offsets() {
+    for (has_led, theirs) in [false, true].into_iter().flat_map(|has_led| [3, 4, 6].map(|end| (has_led, end)))
+    {
+        run(async move |broker| {
+            follow_with(&broker, &[1; 4]).await;
+            (broker.leader.log(0).start, broker.leader.log(0).high_watermark) = (4, 4);
+            broker.pause(2).await;
+            if has_led {
+                broker.assign(leader(10, &[1, 2])).await;
+            }
+            *broker.leader.log(0) =
+                MockLog { epochs: [vec![1], vec![12; theirs - 1]].concat(), ..MockLog::default() };
+            broker.assign(follower(12)).await;
+            broker.pause(3).await;
+            assert_eq!(
+                (broker.log().log_start(), stored(&broker).await),
+                (1, vec![12; theirs - 1]),
+                "{has_led}"
+            );
+        });
+    }
+}
+
+#[test]
+fn a_new_replica_of_an_emptied_log_takes_its_leaders_epoch() {
+    run(async |broker| {
+        *broker.leader.log(0) =
+            MockLog { start: 4, high_watermark: 4, epochs: vec![9; 4], ..MockLog::default() };
+        broker.assign(follower(9)).await;
+        broker.pause(3).await;
+        assert_eq!(positions(&broker), [(0, -1), (4, -1)]);
+        assert_eq!(broker.leader.log(0).fetches.last().unwrap().last_fetched_epoch, 9);
+    });
+}
+
+#[test]
+fn a_follower_whose_log_starts_after_the_leaders_end_fetches_all_of_the_leaders_records() {
+    run(async |broker| {
+        follow_with(&broker, &[1; 4]).await;
+        (broker.leader.log(0).start, broker.leader.log(0).high_watermark) = (4, 4);
+        broker.pause(2).await;
+        *broker.leader.log(0) = MockLog { ignores_epochs: true, ..MockLog::default() };
+        lead_with(&broker, &[9, 9]).await;
+        assert_eq!((broker.log().log_start(), stored(&broker).await), (0, vec![9, 9]));
     });
 }
 

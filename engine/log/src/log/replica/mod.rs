@@ -29,10 +29,25 @@ impl Log {
             let mut state = self.state.borrow_mut();
             let end = state.end();
             state.epochs.assign(epoch, end.get());
-        } else {
+        } else if !self.is_emptied() {
             self.state_mut().forget_empty_epoch();
         }
         self.progress.announce_role(&self.state(), self.role());
+    }
+
+    /// Whether the log has had records, and all of them are deleted. It keeps a leader epoch all the same, which none of them exceeded.
+    /// Without that, a leader could not tell it that an unclean election has put other records at their offsets.
+    pub fn is_emptied(&self) -> bool {
+        self.end() > 0 && self.log_start() == self.end()
+    }
+
+    /// Gives an [emptied](Self::is_emptied) log that has no epoch that of a leader whose log ends at the same offset.
+    pub fn note_epoch_if_emptied(&self, leader_epoch: i32) {
+        if self.last_epoch() < 0 && self.is_emptied() {
+            let end = self.end();
+            self.state_mut().epochs.assign(leader_epoch, end);
+            self.volume().checkpoints.has_synced_logs.set(true);
+        }
     }
 
     /// The role that the last [`begin_epoch`](Self::begin_epoch) has set.
