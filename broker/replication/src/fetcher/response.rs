@@ -1,6 +1,7 @@
 //! Applies one partition of a Fetch response to the follower's log: append or truncate, then the high watermark and the log start
 //! offset.
 
+use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -52,6 +53,7 @@ pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: Parti
     context.record_fetched_bytes(replica, data.records.as_ref().map_or(0, |records| records.len()));
     let diverges = diverging.epoch >= 0 || diverging.end_offset >= 0;
     let is_unverifiable = ends_unverifiably(fetch, data.log_start_offset);
+    let offsets = data.log_start_offset..data.high_watermark;
     let outcome = if diverges {
         let leader = EpochEnd { epoch: diverging.epoch, end_offset: diverging.end_offset };
         let local = log.end_offset_for_epoch(leader.epoch);
@@ -66,6 +68,10 @@ pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: Parti
     };
     if let Err(error) = outcome {
         report_failure(replica, &error);
+        if !diverges && !is_unverifiable {
+            // A deletion may be what frees a full disk.
+            follow_offsets(context, replica, offsets).await;
+        }
         return Next::BackOff;
     }
     replica.is_append_failing.set(false);
@@ -74,13 +80,7 @@ pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: Parti
         // Fetch again: further truncations may be needed until the log is a prefix of the leader's.
         return Next::Continue;
     }
-    let verified_end = replica.unverified_from.get().unwrap_or(i64::MAX);
-    log.advance_high_watermark(data.high_watermark.min(verified_end));
-    if data.log_start_offset > log.log_start() {
-        // The log start offset follows the leader's, but never passes the high watermark.
-        let _ = Box::pin(log.delete_records(data.log_start_offset.min(log.high_watermark()))).await;
-    }
-    persist_log_start(context, replica, data.log_start_offset);
+    follow_offsets(context, replica, offsets).await;
     if data.high_watermark == log.end() {
         log.note_epoch_if_emptied(fetch.leader_epoch);
     }
@@ -88,6 +88,16 @@ pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: Parti
         context.tier.replica_changed(replica.id);
     }
     Next::Continue
+}
+
+/// Takes over the leader's log start offset and high watermark, as far as this log has the records.
+async fn follow_offsets(context: &Context, replica: &Rc<Replica>, leader: Range<i64>) {
+    let (log, verified_end) = (&replica.log, replica.unverified_from.get().unwrap_or(i64::MAX));
+    log.advance_high_watermark(leader.end.min(verified_end));
+    if leader.start > log.log_start() {
+        let _ = Box::pin(log.delete_records(leader.start.min(log.high_watermark()))).await;
+    }
+    persist_log_start(context, replica, leader.start);
 }
 
 /// Whether the log ends with records that may never have been committed, at offsets that the leader has deleted. The leader's

@@ -98,6 +98,20 @@ fn a_follower_takes_the_leaders_log_start_offset_and_reports_it() {
     });
 }
 
+/// On a full disk, DeleteRecords timed out, and the follower never got its space back.
+#[test]
+fn a_follower_takes_the_leaders_log_start_offset_although_its_appends_fail() {
+    run(async |broker| {
+        follow_with(&broker, &[1, 1, 1]).await;
+        broker.leader.log(0).corrupt_offset = Some(3);
+        lead_with(&broker, &[1, 1, 1, 1]).await;
+        (broker.leader.log(0).start, broker.leader.log(0).high_watermark) = (2, 4);
+        broker.pause(5).await;
+        let reported = broker.leader.log(0).fetches.last().unwrap().log_start_offset;
+        assert_eq!((broker.log().log_start()..broker.log().end(), reported), (2..3, 2));
+    });
+}
+
 /// If the follower reported the log start offset from before the truncation, DeleteRecords would be
 /// acknowledged too early, and a power loss would bring the records back.
 #[test]
