@@ -41,8 +41,8 @@ impl Choice {
     }
 }
 
-/// The replicas that have records, the most complete first. Among equal logs a member comes first, then one that is
-/// not trimmed, and then the lowest id.
+/// The replicas that have records, the most complete first. Among equal logs one that is not trimmed comes first,
+/// because the others would delete what the leader lacks. Then comes a member, and then the lowest id.
 fn ranking(ends: &[(i32, LogEnd)], members: &[i32], trimmed: &[i32], leader_epoch: i32) -> Vec<i32> {
     // A Kafka broker responds with the partition's current leader epoch rather than its log's last one. Then
     // only offsets are compared.
@@ -53,7 +53,7 @@ fn ranking(ends: &[(i32, LogEnd)], members: &[i32], trimmed: &[i32], leader_epoc
     let mut logs: Vec<_> = ends.iter().filter(|(_, (_, end))| *end > 0).collect();
     logs.sort_unstable_by_key(|(id, (epoch, end))| {
         let completeness = (Some(*end) >= committed, has_epochs.then_some(*epoch), *end);
-        (Reverse((completeness, members.contains(id))), trimmed.contains(id), *id)
+        (Reverse((completeness, !trimmed.contains(id), members.contains(id))), *id)
     });
     logs.into_iter().map(|(id, _)| *id).collect()
 }
@@ -82,6 +82,11 @@ mod tests {
     fn among_equal_logs_one_with_all_its_segments_leads() {
         assert_eq!(Choice::of(1, &[(2, (4, 10)), (3, (4, 10))], &[1], &[2], 9), HandOverTo(3));
         assert_eq!(Choice::of(1, &[(2, (4, 11)), (3, (4, 10))], &[1], &[2], 9), HandOverTo(2));
+        assert_eq!(
+            Choice::of(1, &[(1, (4, 10)), (3, (4, 10))], &[1], &[1], 9),
+            HandOverTo(3),
+            "although 1 is the member"
+        );
     }
 
     #[test]
