@@ -10,8 +10,9 @@ use std::rc::Rc;
 use thalweg_engine_core::handover::KRAFT_MARK_NAME;
 use thalweg_engine_core::id::METADATA_TOPIC_ID;
 use thalweg_engine_core::small_file::{read_file, replace_file, sync, unlink};
-use thalweg_runtime::{Sharded, on_all_shards};
+use thalweg_runtime::{Sharded, join_in_batches, on_all_shards};
 
+use crate::bounds::LOG_CHANGES_MAX;
 use crate::error::FatalError;
 
 /// The file with the session of a broker on ZooKeeper or etcd.
@@ -84,12 +85,26 @@ impl Departure {
                     );
                     return Err(FatalError::new(refusal).with_event(Some("rejoin_refused")));
                 }
+                mark_incomplete(service).await?;
                 unlink(io, &path).await.map_err(FatalError::new)?;
                 sync(io, dir).await.map_err(FatalError::new)
             }
             _ => Ok(()),
         }
     }
+}
+
+/// Makes each log be compared with its other replicas before it leads. A standalone start accepts the losses that it finds.
+async fn mark_incomplete<S: Sharded>(service: &Rc<S>) -> Result<(), FatalError> {
+    let failures = on_all_shards(service, |there: Rc<S>| async move {
+        let logs = there.storage.logs();
+        let marks = logs
+            .iter()
+            .filter(|log| log.id().topic != METADATA_TOPIC_ID)
+            .map(|log| there.storage.mark_rewound(log.id()));
+        join_in_batches(marks, LOG_CHANGES_MAX).await.into_iter().find_map(Result::err)
+    });
+    failures.await.into_iter().flatten().next().map_or(Ok(()), |failure| Err(FatalError::new(failure)))
 }
 
 async fn log_ends<S: Sharded>(service: &Rc<S>) -> LogEnds {
