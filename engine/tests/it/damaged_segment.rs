@@ -222,6 +222,18 @@ fn a_missing_segment_is_reported_in_a_log_that_has_also_lost_its_tail() {
     }
 }
 
+/// The replica only warned, led, and made the others truncate.
+#[test]
+fn a_replica_that_has_lost_its_checkpoint_and_its_last_segment_is_marked_as_rewound() {
+    for loses_segment in [false, true] {
+        let mut image = stopped(Stop::Clean);
+        image.retain(|path, _| !path.to_string_lossy().contains("thalweg-checkpoint"));
+        image.retain(|path, _| !loses_segment || *path != segment(2 * PER_SEGMENT));
+        let replica = start_on(&image, options());
+        assert_eq!(replica.server.storages[0].is_rewound(replica.log.id()), loses_segment);
+    }
+}
+
 /// A follower copies the gaps of a topic that once was compacted.
 #[test]
 fn copied_gaps_are_no_missing_segments() {

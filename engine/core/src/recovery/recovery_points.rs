@@ -1,7 +1,7 @@
 //! Warns of records below a recovery point that are gone, where no valid checkpoint of Thalweg's covers them.
 //!
 //! Kafka rewrites its recovery points after it has deleted or truncated a log. It may crash in between, and the entries have no
-//! topic id, so they justify only a warning: no log is marked as rewound.
+//! topic id, so they justify only a warning. Only after a clean shutdown is the log also marked as rewound.
 
 use std::cell::LazyCell;
 use std::collections::{HashMap, HashSet};
@@ -10,6 +10,7 @@ use std::rc::Rc;
 use thalweg_engine_format::format::offset_checkpoint::RECOVERY_POINT_FILE_NAME;
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::id::{PartitionId, TopicPartition};
+
 use thalweg_engine_log::log::Log;
 
 use super::checkpoints::Checkpoints;
@@ -17,7 +18,7 @@ use super::directory::Directory;
 use super::inventory::Renamed;
 use super::kafkas_offsets::OffsetFile;
 use super::logs::Logs;
-use super::loss::{CONSEQUENCE, warn_of_missing};
+use super::loss::{CONSEQUENCE, Losses, warn_of_missing};
 use super::past_run::PastRun;
 use super::seal::Settled;
 
@@ -39,10 +40,23 @@ pub(super) async fn report_losses(directories: &[Settled]) {
                         log.directory().display(),
                         log.end()
                     );
+                    if dir.past.last_use.has_clean_mark {
+                        mark_rewound(dir, log).await;
+                    }
                 }
                 _ => (),
             }
         }
+    }
+}
+
+/// Keeps a replica from making the others truncate to its log.
+async fn mark_rewound(dir: &Directory, log: &Log) {
+    if let Err(failure) = Losses::default().note_rewound(dir, &[log.id()]).await {
+        tracing::warn!(
+            "Failed to mark {} as incomplete, so it may lead although another replica has more records: {failure}",
+            log.name()
+        );
     }
 }
 
