@@ -222,6 +222,17 @@ fn a_missing_segment_is_reported_in_a_log_that_has_also_lost_its_tail() {
     }
 }
 
+#[test]
+fn the_records_of_a_log_whose_segments_are_all_emptied_are_reported_as_missing() {
+    let mut image = stopped(Stop::Clean);
+    (0..3).for_each(|number| image.get_mut(&segment(number * PER_SEGMENT)).unwrap().clear());
+    let replica = start_on(&image, options());
+    replica.try_copy(batch(2 * PER_SEGMENT)).unwrap();
+    replica.commit();
+    read(&replica, 0).unwrap();
+    assert!(replica.log.skipped_records(0).is_some());
+}
+
 /// The replica only warned, led, and made the others truncate.
 #[test]
 fn a_replica_that_has_lost_its_checkpoint_and_its_last_segment_is_marked_as_rewound() {
@@ -300,8 +311,12 @@ fn without_abort_marker() -> DiskImage {
 /// The replica led, and served the aborted records before any read had reached the gap.
 #[test]
 fn a_replica_that_has_lost_an_abort_marker_is_marked_as_corrupt_at_the_start() {
-    let replica = start_on(&without_abort_marker(), keeping());
-    assert_eq!(replica.server.storages[0].corrupt_offsets(replica.log.id()), [5]);
+    for loses_tail in [false, true] {
+        let mut image = without_abort_marker();
+        image.retain(|path, _| !loses_tail || *path != segment(15));
+        let replica = start_on(&image, keeping());
+        assert_eq!(replica.server.storages[0].corrupt_offsets(replica.log.id()), [5], "{loses_tail}");
+    }
 }
 
 #[test]

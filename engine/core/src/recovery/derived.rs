@@ -10,6 +10,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use thalweg_engine_format::checkpoint::PartitionCheckpoint;
 use thalweg_engine_format::format::names::{FileKind, SegmentFileKind};
 use thalweg_engine_format::format::transaction_index::AbortedTransaction;
 use thalweg_engine_format::format::{epoch_checkpoint, snapshot, transaction_index};
@@ -41,6 +42,8 @@ pub(super) struct Findings {
     snapshots: Vec<Offset>,
     /// The leader epochs in the checkpoint of a log that has lost its tail since.
     epochs_before_loss: Option<EpochHistory>,
+    /// Whether that checkpoint is a replica's.
+    was_replica: bool,
 }
 
 /// The source of a log's recovered state.
@@ -116,8 +119,10 @@ impl Findings {
         self.source = Source::Files { is_clean };
     }
 
-    pub fn note_epochs_before_loss(&mut self, epochs: EpochHistory) {
-        self.epochs_before_loss = Some(epochs);
+    /// Records that the log has lost its tail since this checkpoint.
+    pub fn note_lost_tail(&mut self, stored: &PartitionCheckpoint) {
+        (self.epochs_before_loss, self.was_replica) =
+            (Some(stored.epochs.clone()), stored.high_watermark().is_some());
     }
 
     pub fn is_adopted(&self) -> bool {
@@ -222,15 +227,16 @@ pub(super) async fn rebuild(logs: &mut Logs, writeback: &mut Writeback) -> Resul
         let (log, findings) = (Rc::clone(open.log()), &open.notes().findings);
         // The local batches show nothing of the epochs in a remote part.
         let earlier = findings.epochs_before_loss.as_ref().filter(|_| log.log_start() == log.local_start());
-        if findings.is_adopted()
-            && log.state().closed_bytes() > 0
-            && (earlier.is_some() || read_epochs(log.io(), &log.directory()).await?.starts().is_empty())
+        if earlier.is_some()
+            || findings.is_adopted()
+                && log.state().closed_bytes() > 0
+                && read_epochs(log.io(), &log.directory()).await?.starts().is_empty()
         {
             rebuild_epochs(&log, earlier).await?;
             latest_epoch = latest_epoch.max(log.last_epoch());
         }
         let Some(rescan) = findings.plan_rescan(&log, &mut allowance).await? else { continue };
-        writeback.start(rescan_and_mark(log, rescan)).await?;
+        writeback.start(rescan_and_mark(log, rescan, findings.was_replica)).await?;
         started += 1;
         if started % RECOVERY_RESCANS_MAX == 0 {
             writeback.finish().await?;
@@ -241,9 +247,9 @@ pub(super) async fn rebuild(logs: &mut Logs, writeback: &mut Writeback) -> Resul
 }
 
 /// Marks a replica whose scan has missed records. It might serve aborted records before any read gets as far as the damage.
-async fn rescan_and_mark(log: Rc<Log>, rescan: Rescan) -> Result<(), IoFailure> {
+async fn rescan_and_mark(log: Rc<Log>, rescan: Rescan, was_replica: bool) -> Result<(), IoFailure> {
     let Some(offset) = rescan.run(&log).await? else { return Ok(()) };
-    if log.to_seed().high_watermark().is_some() {
+    if was_replica || log.to_seed().high_watermark().is_some() {
         let name = Corrupt { partition: log.id(), offset }.file_name();
         // The new base checkpoint syncs the directory.
         match write_file(log.io(), &log.volume().dir().join(name), Bytes::new()).await {

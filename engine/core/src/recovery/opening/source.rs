@@ -94,7 +94,7 @@ impl Opening<'_> {
             && !self.dir.past.has_kafka_run
             && !self.is_kafkas_since_shutdown().await?
         {
-            self.notes.findings.note_epochs_before_loss(stored.epochs.clone());
+            self.notes.findings.note_lost_tail(stored);
         }
         Ok(())
     }

@@ -62,14 +62,15 @@ impl Rescan {
         for (&base, next) in bases.iter().zip(bases.iter().skip(1).copied().chain([log.offsets().end()])) {
             if base >= from {
                 let corrupt = scan_segment(log, base, next, &known, &mut found).await?;
-                if corrupt.is_some() {
-                    // A corrupt segment may hide aborts that the indexes list, so keep all known entries.
-                    kept_end = Offset::MAX;
-                }
+
                 let end = found.end().max(base);
                 let missing =
                     (end < next.min(written) && log.state().is_contiguous_up_to(next)).then_some(end);
                 first_lost = first_lost.or(corrupt).or(missing);
+                if first_lost.is_some() {
+                    // The lost records may have aborts that the indexes list, so keep all known entries.
+                    kept_end = Offset::MAX;
+                }
             }
             found.transactions.advance_high_watermark(log.high_watermark());
             found.transactions.forget_synced(next.get());
@@ -163,7 +164,10 @@ pub async fn rebuild_epochs(log: &Rc<Log>, earlier: Option<&EpochHistory>) -> Re
         }
     }
     epochs.truncate_from_start(log.local_start());
-    let confirmed = earlier.and_then(|earlier| confirm(earlier, &epochs, log.local_start()..log.end()));
+    // A log whose segments are all empty contradicts nothing.
+    let found = |earlier| if log.size_bytes() == 0 { earlier } else { &epochs };
+    let confirmed =
+        earlier.and_then(|earlier| confirm(earlier, found(earlier), log.local_start()..log.end()));
     log.state.borrow_mut().epochs = confirmed.unwrap_or_else(|| epochs.with_exact_from(log.end()));
     Ok(())
 }
