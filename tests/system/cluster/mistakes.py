@@ -217,20 +217,26 @@ def unmounted_disk(cluster: Mistreated) -> None:
     cluster.stop_brokers()
 
 
-def standalone_writes(cluster: Mistreated) -> None:
-    """A member that has accepted records as a standalone broker rejoins only without them."""
-    cluster.start()
-    broker = cluster.brokers[0]
-    broker.kill()
+def run_standalone(cluster: Mistreated, broker: Broker, record: bytes | None = None) -> None:
+    """Starts and stops a member with cluster.mode=standalone, and prepares its return as the manual says."""
     own = [line for line in Path(broker.command[-1]).read_text().splitlines() if not line.startswith("etcd.")]
     (config := cluster.home / "standalone.properties").write_text("\n".join([*own, "cluster.mode=standalone", ""]))
     port = free_port()
     overrides = ["--override", f"listeners=PLAINTEXT://127.0.0.1:{port}", "--override", "log.retention.ms=-1"]
     with Node("broker 1, standalone", port, [*broker.command[:-1], str(config), *overrides], broker.log).running() as alone:
-        with wire.Connection(alone.address) as connection:
-            expect(wire.produce(connection, TOPIC, wire.batch([b"standalone"]))[0] == 0, "the standalone broker refuses a record")
+        if record:
+            with wire.Connection(alone.address) as connection:
+                expect(wire.produce(connection, TOPIC, wire.batch([record]))[0] == 0, "the standalone broker refuses a record")
         alone.stop()
-    (broker.disks[0] / "__cluster_metadata-0").rename(cluster.home / "metadata")
+    (broker.disks[0] / "__cluster_metadata-0").rename(cluster.home / f"metadata-{port}")
+
+
+def standalone_writes(cluster: Mistreated) -> None:
+    """A member that has accepted records as a standalone broker rejoins only without them."""
+    cluster.start()
+    broker = cluster.brokers[0]
+    broker.kill()
+    run_standalone(cluster, broker, record=b"standalone")
     member = Node("broker 1, diverged", broker.port, broker.command, broker.log)
     member.start()
     member.await_stop()
@@ -239,6 +245,18 @@ def standalone_writes(cluster: Mistreated) -> None:
     (broker.disks[0] / f"{TOPIC}-0").rename(cluster.home / "diverged")
     broker.start()
     cluster.serves(cluster.await_agreement())
+    cluster.stop_brokers()
+
+
+def standalone_with_short_log(cluster: Mistreated) -> None:
+    """The last ISR member has lost records, which a standalone run accepts. The other replicas must keep them."""
+    cluster.start()
+    for broker in reversed(cluster.brokers):
+        broker.stop()
+    for segment in (cluster.brokers[0].disks[0] / f"{TOPIC}-0").glob("*.log"):
+        segment.write_bytes(b"")
+    run_standalone(cluster, cluster.brokers[0])
+    cluster.serves(cluster.start())
     cluster.stop_brokers()
 
 
@@ -267,7 +285,7 @@ def main() -> int:
             etcd.enable_users()
             cluster = Mistreated(home, etcd)
             for check in (prepare, wrong_endpoint, wrong_login, wrong_prefix, deleted_keys, empty_disk, unmounted_disk,
-                          standalone_writes, canary):
+                          standalone_writes, standalone_with_short_log, canary):
                 began = time.monotonic()
                 check(cluster)
                 print(f"ok  {time.monotonic() - began:4.1f} s  {check.__doc__}", flush=True)
