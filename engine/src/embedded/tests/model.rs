@@ -180,7 +180,7 @@ impl Operation {
         (0..LOGS).map(|log| Operation::AppendAsync(log, Item::of_append(prng, bytes_max))).collect()
     }
 
-    /// Deletions come only `is_first`, because they do not wait for appends in flight.
+    /// Deletions come only `is_first`, because that of a log does not wait for appends in flight.
     fn random(prng: &mut Prng, model: &Model, bytes_max: u64, is_first: bool) -> Operation {
         let items = |prng: &mut Prng| Item::of_append(prng, bytes_max);
         let log = prng.below(LOGS as u64) as usize;

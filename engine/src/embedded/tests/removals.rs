@@ -159,6 +159,19 @@ fn a_deletion_follows_the_appends_that_were_called_before_it() {
     assert_eq!(machine.wait(log.offsets()).unwrap(), 1..2);
 }
 
+/// A backup in between had neither the deleted record nor the one that was to replace it.
+#[test]
+fn no_reader_sees_a_deletion_before_an_append_that_was_called_earlier() {
+    let machine = Machine::new(1);
+    let log = machine.log("a");
+    machine.wait(log.append([Record::new("old")])).unwrap();
+    stall_next_commit(&machine);
+    drop(log.append([Record::new("new")]));
+    drop(log.delete_before(1));
+    machine.runner.run_for(Duration::from_secs(1)).unwrap();
+    assert_eq!(machine.wait(log.offsets()).unwrap(), 0..1);
+}
+
 /// It waited for journal space without a timeout.
 #[test]
 fn a_batch_is_refused_if_a_full_disk_leaves_no_room_for_its_commit() {

@@ -69,8 +69,8 @@ impl Log {
     ) -> Result<i64, ReadError> {
         let before = Offset::new(before);
         if turn.is_some() && before <= self.offsets().end() {
-            // If the earlier appends fail, `before` is out of range.
-            let _ = self.wait_committed(before - 1).await;
+            // No reader or backup may see the deletion without the earlier appends. If those fail, `before` may be out of range.
+            let _ = self.wait_committed(self.offsets().end() - 1).await;
         }
         let start = advance_start(self, before).await?;
         drop(turn);
