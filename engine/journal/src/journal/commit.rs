@@ -275,7 +275,12 @@ pub fn rebuild_header(
         let table = bytes.get(HEADER_BYTES..HEADER_BYTES + entries * ENTRY_BYTES)?;
         if let (Some(first), Some(last)) = (table.get(..ENTRY_BYTES), table.rchunks_exact(ENTRY_BYTES).next())
         {
-            used_bytes += ENTRY_BYTES as u64 + u64::from(decode_entry(last).payload_bytes);
+            let payload_bytes = decode_entry(last).payload_bytes;
+            used_bytes += ENTRY_BYTES as u64 + u64::from(payload_bytes);
+            // The table has ended. Going on would checksum ever longer parts of a payload that repeats one byte.
+            if payload_bytes == 0 || used_bytes > bytes.len() as u64 {
+                return None;
+            }
             let payload = bytes.get(HEADER_BYTES + table.len()..)?;
             if !payload.starts_with(&decode_entry(first).base_offset.to_be_bytes()) {
                 continue;
