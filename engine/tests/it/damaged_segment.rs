@@ -239,6 +239,11 @@ fn a_replica_that_has_lost_its_checkpoint_and_its_last_segment_is_marked_as_rewo
     for loses_segment in [false, true] {
         let mut image = stopped(Stop::Clean);
         image.retain(|path, _| !path.to_string_lossy().contains("thalweg-checkpoint"));
+        image.insert("/data/.kafka_cleanshutdown".into(), Vec::new());
+        image.insert(
+            "/data/recovery-point-offset-checkpoint".into(),
+            format!("0\n1\ntopic1 0 {END}\n").into(),
+        );
         image.retain(|path, _| !loses_segment || *path != segment(2 * PER_SEGMENT));
         let replica = start_on(&image, options());
         assert_eq!(replica.server.storages[0].is_rewound(replica.log.id()), loses_segment);
