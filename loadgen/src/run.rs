@@ -145,7 +145,7 @@ fn repeat(
         {
             break;
         }
-        results.save_partial(|| None);
+        results.save_between_repeats(options.save_interval);
     }
     observer.finish();
     Ok(())

@@ -348,7 +348,8 @@ impl Repeat<'_> {
             own_cpu_ns: after.own_cpu_ns.saturating_sub(before.own_cpu_ns),
             server_cpu_ns,
             server_resident_bytes: host::sum_over(&pids, host::resident_bytes),
-            core_busy: cores.map(|(a, b)| b.saturating_sub(*a) as f64 / ticks).collect(),
+            // The kernel counts whole ticks, which can exceed a short window.
+            core_busy: cores.map(|(a, b)| (b.saturating_sub(*a) as f64 / ticks).min(1.0)).collect(),
             notes: notes.into_iter().flatten().map(Warning::plain).collect(),
             record_bytes: plan.value_bytes(),
             is_open_loop: self.traffic.rate.records_per_second(self.traffic.record_bytes).is_some(),

@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
@@ -78,6 +79,8 @@ pub(super) struct Results<'a> {
     pub repeats: Vec<Measured>,
     /// Includes the phases that are not reported, and outlives a run that fails.
     pub own_offsets: Rc<OwnOffsets>,
+    /// Until then, the end of a repeat saves nothing.
+    next_save: Instant,
 }
 
 impl<'a> Results<'a> {
@@ -95,6 +98,16 @@ impl<'a> Results<'a> {
             target: Arc::new(target),
             repeats: Vec::new(),
             own_offsets,
+            next_save: Instant::now(),
+        }
+    }
+
+    /// Saves the finished repeats, unless that would take more than a tenth of the time. Each save encodes all of them again.
+    pub fn save_between_repeats(&mut self, interval_max: Duration) {
+        let began = Instant::now();
+        if began >= self.next_save {
+            self.save_partial(|| None);
+            self.next_save = Instant::now() + (began.elapsed() * 10).min(interval_max);
         }
     }
 
