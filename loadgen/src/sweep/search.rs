@@ -55,7 +55,8 @@ impl Limits {
         if result["rate_held"] != true {
             return Some("the rate was not held".into());
         }
-        let needed = number(&result["records_per_second"]) - rate * number(&result["rate_tolerance"]);
+        let needed = readable_rate(config, number(&result["records_per_second"]))
+            - rate * number(&result["rate_tolerance"]);
         if (follows && consumed < needed) || number(&result["unread_consumers"]) > 0.0 {
             return Some("consumers fell behind".into());
         }
@@ -68,6 +69,15 @@ impl Limits {
         above("latency", "p99", self.p99_us)
             .or_else(|| above("end_to_end", "end-to-end p99", self.end_to_end_p99_us))
     }
+}
+
+/// The part of the `produced` rate that consumers can read within the window. They get no aborted records, and each producer may have
+/// a transaction open at its end, after one that was aborted.
+fn readable_rate(config: &Value, produced: f64) -> f64 {
+    let number = |name: &str| config[name].as_f64().filter(|value| *value > 0.0);
+    let committed = produced * (1.0 - number("abort_every").map_or(0.0, f64::recip));
+    let open = 2.0 * number("transaction").unwrap_or(0.0) * number("producers").unwrap_or(1.0);
+    committed - number("duration_seconds").map_or(0.0, |seconds| open / seconds)
 }
 
 /// The search for one point. Call [`Search::next`] for a rate to probe, and pass the result to
@@ -379,5 +389,19 @@ mod tests {
             assert!(text.contains(expected), "{text}");
         }
         assert_eq!(answer(&[]), None);
+    }
+
+    /// Every rate failed as "consumers fell behind".
+    #[test]
+    fn aborted_and_open_transactions_are_no_consumer_lag() {
+        let violated = |config: Value, consumed: f64| {
+            let result = serde_json::json!({ "rate_held": true, "records_per_second": 1000, "consumed_records_per_second": consumed });
+            Limits { p99_us: None, end_to_end_p99_us: None }
+                .violated(1000.0, &serde_json::json!({ "config": config, "result": result }))
+        };
+        let aborting = serde_json::json!({ "consumers": 1, "producers": 1, "transaction": 100, "abort_every": 2, "duration_seconds": 2 });
+        assert_eq!(violated(aborting.clone(), 450.0), None);
+        assert!(violated(aborting, 350.0).is_some());
+        assert!(violated(serde_json::json!({ "consumers": 1, "duration_seconds": 2 }), 950.0).is_some());
     }
 }
