@@ -357,8 +357,9 @@ fn only_the_leader_accepts_producer_appends() {
 #[test]
 fn a_replica_whose_records_are_all_deleted_keeps_their_epoch_through_a_restart() {
     let replica = crate::replica::Replica::with(&[crate::replica::Batch::Plain; 3]);
-    replica.log.set_external_high_watermark(true);
     replica.commit();
+    // As on a leader that is the only ISR member.
+    replica.log.set_external_high_watermark(false);
     replica.delete_records(3);
     replica.wait(30);
     let replica = replica.restart();

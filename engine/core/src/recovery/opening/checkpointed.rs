@@ -174,10 +174,9 @@ fn fill_from(seed: &mut LogSeed, stored: &Stored, on_disk: &[SegmentSeed]) {
     seed.told = stored.high_watermark();
     seed.moves = stored.moves;
     seed.epochs = stored.epochs.clone();
-    // A replica without records keeps its epoch: see `Log::is_emptied`.
-    let is_emptied_replica =
-        seed.told.is_some() && synced.offset > 0 && stored.first_offset() == synced.offset;
-    seed.epochs.truncate_from_end(synced.offset.saturating_add(i64::from(is_emptied_replica)));
+    // A log without records keeps its epoch: see `Log::is_emptied`.
+    let is_emptied = synced.offset > 0 && stored.first_offset() == synced.offset;
+    seed.epochs.truncate_from_end(synced.offset.saturating_add(i64::from(is_emptied)));
     seed.producers = stored.producers();
     seed.producers.truncate_to(synced.offset);
     let indexed = seed.transactions.markers_in(i64::MIN..synced.offset);
