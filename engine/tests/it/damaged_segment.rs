@@ -244,9 +244,11 @@ fn a_replica_that_has_lost_its_checkpoint_and_its_last_segment_is_marked_as_rewo
             "/data/recovery-point-offset-checkpoint".into(),
             format!("0\n1\ntopic1 0 {END}\n").into(),
         );
+        image.insert("/data/topic1-0/leader-epoch-checkpoint".into(), format!("0\n2\n1 0\n4 {END}\n").into());
         image.retain(|path, _| !loses_segment || *path != segment(2 * PER_SEGMENT));
         let replica = start_on(&image, options());
         assert_eq!(replica.server.storages[0].is_rewound(replica.log.id()), loses_segment);
+        assert!(!loses_segment || replica.log.last_epoch() == 1, "it would rank above the complete replicas");
     }
 }
 

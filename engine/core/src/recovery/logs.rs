@@ -56,6 +56,8 @@ pub(super) struct Notes {
     /// The offset of the last abort marker in the transaction indexes.
     pub last_indexed_abort: Option<Offset>,
     pub last_batch: LastBatch,
+    /// The latest leader epoch that an adopted directory lists, even if the log ends before it.
+    pub listed_epoch: Option<i32>,
     /// Whether the log has no trusted checkpoint after an unclean shutdown. The journal is replayed before its segments are considered.
     pub is_unexplained: bool,
     /// See [`Plan::skips_journal`](super::reconciliation::Plan::skips_journal).
@@ -101,7 +103,7 @@ impl Logs {
 
     /// Opens a log, which is offline if the seed has a corruption.
     pub fn open(&mut self, seed: LogSeed, notes: Notes) {
-        self.note_epoch(seed.epochs.latest().unwrap_or(-1));
+        self.note_epoch(seed.epochs.latest().max(notes.listed_epoch).unwrap_or(-1));
         let (offline, log) = (seed.corruption.clone(), self.log_of(seed));
         self.by_id.insert(log.id(), OpenLog { log, offline, unflushed: None, notes });
     }

@@ -84,6 +84,9 @@ impl Opening<'_> {
                 self.seed.epochs = stored_epochs;
             }
         }
+        // An epoch whose records are lost would rank this log above complete ones.
+        self.notes.listed_epoch = self.seed.epochs.latest();
+        self.seed.epochs.truncate_from_end(self.seed.end_offset.saturating_add(1));
         // The epochs of Kafka's batches have not been checked against the cache.
         self.seed.epochs = std::mem::take(&mut self.seed.epochs).with_exact_from(self.seed.end_offset);
         Ok(())
