@@ -237,9 +237,7 @@ fn the_records_of_a_log_whose_segments_are_all_emptied_are_reported_as_missing()
 #[test]
 fn a_replica_that_has_lost_its_checkpoint_and_its_last_segment_is_marked_as_rewound() {
     for loses_segment in [false, true] {
-        let mut image = stopped(Stop::Clean);
-        image.retain(|path, _| !path.to_string_lossy().contains("thalweg-checkpoint"));
-        image.insert("/data/.kafka_cleanshutdown".into(), Vec::new());
+        let mut image = stopped(Stop::KafkaClean);
         image.insert(
             "/data/recovery-point-offset-checkpoint".into(),
             format!("0\n1\ntopic1 0 {END}\n").into(),

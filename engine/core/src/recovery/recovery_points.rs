@@ -10,7 +10,6 @@ use std::rc::Rc;
 use thalweg_engine_format::format::offset_checkpoint::RECOVERY_POINT_FILE_NAME;
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::id::{PartitionId, TopicPartition};
-
 use thalweg_engine_log::log::Log;
 
 use super::checkpoints::Checkpoints;
