@@ -11,7 +11,7 @@ use thalweg_engine::handover::Handover;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::sim::{RunError, SimRunner, SimWorld};
 use thalweg_engine::log::{Log, LogOptions, ReadRequest};
-use thalweg_engine::recovery::{RecoveryOptions, RecoveryReport, recover_tiered, recover_with};
+use thalweg_engine::recovery::{RecoveryMode, RecoveryOptions, RecoveryReport, recover_as};
 use thalweg_engine::runtime::{EngineOptions, seeds};
 use thalweg_engine::storage::Storage;
 use thalweg_engine::volume::SharedSyncs;
@@ -110,12 +110,8 @@ impl Server {
             options: Arc::new(options.default_log_options.clone()),
             memory_bytes_max,
         };
-        let recovered = starter.run(0, LIMIT, async move {
-            match is_tiered {
-                true => recover_tiered(&io, &recovery, handover).await,
-                false => recover_with(&io, &recovery, handover).await,
-            }
-        });
+        let mode = RecoveryMode { handover, is_tiered, in_cluster: options.in_cluster };
+        let recovered = starter.run(0, LIMIT, async move { recover_as(&io, &recovery, mode).await });
         starter.io(0).shutdown();
         let recovered = recovered?.map_err(StartFailure::Refused)?;
         tracing::debug!("recovered: {:?}", recovered.report);

@@ -239,6 +239,12 @@ fn records_that_a_power_loss_has_set_aside_do_not_return_to_a_replica() {
     crash_and_rejoin(3, Durability::Os, 0.0);
 }
 
+/// The first power loss comes before any checkpoint shows that the log is a replica.
+#[test]
+fn records_that_a_power_loss_has_set_aside_do_not_return_to_a_new_replica() {
+    crash_and_rejoin(2_538_000_042, Durability::Os, 1.0);
+}
+
 /// The process is killed after it truncated a file, but before that is durable. A later power loss must not
 /// bring the truncated records back in place of their successors.
 #[test]

@@ -86,6 +86,16 @@ pub struct RecoveryOptions {
     pub memory_bytes_max: u64,
 }
 
+/// The kind of program that recovers.
+#[derive(Clone, Copy, Debug)]
+pub struct RecoveryMode {
+    pub handover: Handover,
+    /// See [`recover_tiered`].
+    pub is_tiered: bool,
+    /// Whether the logs may have replicas on other brokers.
+    pub in_cluster: bool,
+}
+
 /// What recovery did, for the summary that is logged at startup.
 #[derive(Clone, Debug, Default)]
 pub struct RecoveryReport {
@@ -158,7 +168,7 @@ pub async fn recover_with(
     options: &RecoveryOptions,
     handover: Handover,
 ) -> Result<Recovered, StartError> {
-    recover_as(io, options, handover, false).await
+    recover_as(io, options, RecoveryMode { handover, is_tiered: false, in_cluster: false }).await
 }
 
 /// As [`recover_with`], for a broker with tiered storage. In a directory that Kafka wrote, a log start offset below the first
@@ -172,15 +182,19 @@ pub async fn recover_tiered(
     options: &RecoveryOptions,
     handover: Handover,
 ) -> Result<Recovered, StartError> {
-    recover_as(io, options, handover, true).await
+    recover_as(io, options, RecoveryMode { handover, is_tiered: true, in_cluster: false }).await
 }
 
-pub(crate) async fn recover_as(
+/// As [`recover`], for any kind of program.
+///
+/// # Errors
+/// As [`recover`].
+pub async fn recover_as(
     io: &Io,
     options: &RecoveryOptions,
-    handover: Handover,
-    is_tiered: bool,
+    mode: RecoveryMode,
 ) -> Result<Recovered, StartError> {
+    let RecoveryMode { handover, is_tiered, in_cluster } = mode;
     let mut report = RecoveryReport { clean: true, ..RecoveryReport::default() };
     for (dir, what) in &options.failed_dirs {
         report.leave_out(dir, what);
@@ -220,7 +234,7 @@ pub(crate) async fn recover_as(
     let directories =
         run_on_each(directories, &mut report, async |it, _| it.hold_missing(&found).await).await;
     let held = Holdings::of_all(directories.iter().map(Surveyed::holdings));
-    let all = Surroundings { options, is_tiered, held, written_elsewhere };
+    let all = Surroundings { options, is_tiered, in_cluster, held, written_elsewhere };
     let directories =
         run_on_each(directories, &mut report, async |it, report| it.recover(&all, report).await).await;
     report.check_any_works(directories.len())?;

@@ -122,6 +122,7 @@ pub(super) async fn reconcile(
     survey: &mut Survey,
     holdings: &mut Holdings,
     held: &HeldFiles,
+    in_cluster: bool,
 ) -> Result<Vec<(Partition, Plan)>, IoFailure> {
     partitions.iter_mut().for_each(|partition| ignore_old_arrival(&dir.past, survey, partition));
     let mut plans = compare_all(dir, survey, &partitions).await;
@@ -130,7 +131,7 @@ pub(super) async fn reconcile(
         // Save the directory's own entry, because a held file may replace it in the plan.
         let (own, mut applied_batches) = (plan.stored.clone(), Vec::new());
         for held in held.get(&partition.id).into_iter().flatten().filter(|_| !partition.is_refused) {
-            consider(dir, held, partition, plan, &mut applied_batches).await?;
+            consider(dir, held, partition, plan, &mut applied_batches, in_cluster).await?;
         }
         holds.extend(plan.conclude(&dir.past, partition, own).map(|hold| (partition.id, hold)));
     }
@@ -206,12 +207,14 @@ async fn consider(
     partition: &Partition,
     plan: &mut Plan,
     applied_batches: &mut Vec<Batches>,
+    in_cluster: bool,
 ) -> Result<(), IoFailure> {
+    // The checkpoint has no high watermark for a new replica, or for the only ISR member.
+    let is_replica =
+        in_cluster || plan.stored.as_ref().is_some_and(|stored| stored.high_watermark().is_some());
     // A power loss leaves segments ahead of a cached journal too. A replica may then have fetched the records before
     // the held ones again, from a leader that no longer has those.
-    let may_have_refetched = plan.trust == Trust::Unclean
-        && dir.past.may_have_holes()
-        && plan.stored.as_ref().is_some_and(|stored| stored.high_watermark().is_some());
+    let may_have_refetched = is_replica && plan.trust == Trust::Unclean && dir.past.may_have_holes();
     let is_replaced = match &plan.comparison {
         Some(Comparison { fit: Fit::Ahead, .. }) if may_have_refetched => false,
         Some(comparison) => comparison.fit != Fit::Exact && plan.trust != Trust::Outdated,

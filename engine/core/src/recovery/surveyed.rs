@@ -39,6 +39,7 @@ pub(super) struct Surroundings<'a> {
     pub options: &'a RecoveryOptions,
     /// Whether the broker has tiered storage.
     pub is_tiered: bool,
+    pub in_cluster: bool,
     pub held: HeldFiles,
     /// The synced offsets of the partitions whose directories were removed externally.
     pub written_elsewhere: HashMap<PartitionId, Offset>,
@@ -90,7 +91,9 @@ impl Surveyed {
     ) -> Result<Settled, StartError> {
         let Surveyed { dir, inventory, mut survey, mut holdings, mut losses, mut stale, next_generation } =
             self;
-        let plans = reconcile(&dir, inventory.partitions, &mut survey, &mut holdings, &all.held).await?;
+        let plans =
+            reconcile(&dir, inventory.partitions, &mut survey, &mut holdings, &all.held, all.in_cluster)
+                .await?;
 
         let (mut logs, mut applied) = (Logs::new(&dir, plans.len(), all.options), Vec::new());
         for (partition, mut plan) in plans {

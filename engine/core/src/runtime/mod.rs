@@ -32,7 +32,7 @@ pub use thalweg_engine_storage::storage::{CleanPartition, CleanStop, write_clean
 use thalweg_engine_storage::storage::{Storage, StorageSeed};
 
 use crate::bounds::{RECOVERY_WORKERS, WRITE_BEHIND_SHARE};
-use crate::recovery::{Recovered, RecoveryOptions, RecoveryReport, recover_as};
+use crate::recovery::{Recovered, RecoveryMode, RecoveryOptions, RecoveryReport, recover_as};
 
 /// The engine's settings.
 #[derive(Clone, Debug)]
@@ -261,8 +261,10 @@ fn recover_all(
         // Recovery may use the whole cache budget, because no shard has a cache yet.
         memory_bytes_max: options.cache_bytes,
     };
+    let mode =
+        RecoveryMode { handover: mode.handover, is_tiered: mode.is_tiered, in_cluster: options.in_cluster };
     with_reactor(driver, capabilities, RECOVERY_WORKERS, |io| async move {
-        recover_as(&io, &recovery, mode.handover, mode.is_tiered).await
+        recover_as(&io, &recovery, mode).await
     })?
 }
 

@@ -17,7 +17,7 @@ use thalweg_engine::format::meta_properties::{self, MetaProperties, MetaVersion}
 use thalweg_engine::io::sim::SimWorld;
 use thalweg_engine::io::{Driver, Monotonic};
 use thalweg_engine::reactor::{Io, MeshEnd, Task};
-use thalweg_engine::recovery::{Recovered, RecoveryOptions, recover_with};
+use thalweg_engine::recovery::{Recovered, RecoveryMode, RecoveryOptions, recover_as};
 use thalweg_engine::runtime::{self, CleanStop, ShardContext};
 use thalweg_engine::storage::{Storage, StorageSeed};
 use thalweg_lifecycle::{StopRequest, identity};
@@ -97,10 +97,11 @@ impl BrokerProcess {
             options: Arc::new(options.default_log_options),
             memory_bytes_max: options.cache_bytes,
         };
-        let (io, handover) = (process.spawn_reactor(), broker.handover());
-        let recovering = io
-            .clone()
-            .spawn("recovery", async move { recover_with(&io, &recovery, handover).await.map_err(text) });
+        let mode =
+            RecoveryMode { handover: broker.handover(), is_tiered: false, in_cluster: options.in_cluster };
+        let io = process.spawn_reactor();
+        let recovering =
+            io.clone().spawn("recovery", async move { recover_as(&io, &recovery, mode).await.map_err(text) });
         let (phase, broker) = (Phase::Recovering(recovering), Rc::new(broker));
         BrokerProcess { phase, shards: Shards::default(), broker, stop, process }
     }
