@@ -245,6 +245,14 @@ fn records_that_a_power_loss_has_set_aside_do_not_return_to_a_new_replica() {
     crash_and_rejoin(2_538_000_042, Durability::Os, 1.0);
 }
 
+/// The time index of such a segment is empty, like that of one that compaction has emptied.
+#[test]
+fn a_new_log_ends_at_a_lost_segment_whose_records_had_no_timestamps() {
+    for seed in [2_701_062_588, 2_701_063_302, 2_701_065_708] {
+        crash_and_rejoin(seed, Durability::Os, 1.0);
+    }
+}
+
 /// The process is killed after it truncated a file, but before that is durable. A later power loss must not
 /// bring the truncated records back in place of their successors.
 #[test]

@@ -121,6 +121,12 @@ pub(super) async fn scan_from(
     Ok(())
 }
 
+/// The segments up to the first empty one. In a log that is newer than the checkpoints, a power loss has emptied it, and not
+/// compaction. [`is_trimmed`] cannot tell that if its records had no timestamps.
+pub(super) fn up_to_hole(on_disk: &[SegmentSeed]) -> &[SegmentSeed] {
+    on_disk.split_inclusive(|segment| segment.bytes == 0).next().unwrap_or_default()
+}
+
 /// Syncs the scanned segments. After a process crash their data may be only in the page cache, and from
 /// now on no journal has it.
 pub(super) async fn sync_scanned(io: &Io, seed: &LogSeed) -> Result<(), IoFailure> {

@@ -4,6 +4,7 @@ use thalweg_engine_format::checkpoint::PartitionCheckpoint;
 use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::state::seed::{LogSeed, SegmentSeed};
 use thalweg_engine_format::state::{LogPosition, Transactions};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{Corruption, IoFailure};
 
 use super::Opening;
@@ -11,7 +12,7 @@ use crate::recovery::checkpoints::Stored;
 use crate::recovery::comparison::Fit;
 use crate::recovery::derived::load_producers;
 use crate::recovery::logs::Notes;
-use crate::recovery::scan::{TrailingBytes, scan_from, sync_scanned, sync_scanned_from};
+use crate::recovery::scan::{TrailingBytes, scan_from, sync_scanned, sync_scanned_from, up_to_hole};
 
 impl Opening<'_> {
     pub(super) async fn load_clean(&mut self, stored: &Stored) -> Result<(), IoFailure> {
@@ -99,7 +100,8 @@ impl Opening<'_> {
         own: &[SegmentSeed],
         trailing: TrailingBytes,
     ) -> Result<(), IoFailure> {
-        self.scan(own, stored.synced, trailing).await?;
+        let is_new = trailing == TrailingBytes::Journaled && stored.synced.end() == Offset::ZERO;
+        self.scan(if is_new { up_to_hole(own) } else { own }, stored.synced, trailing).await?;
         tracing::debug!(
             "{}: the checkpoint ends at offset {}, the segments at offset {}",
             self.seed.directory.display(),

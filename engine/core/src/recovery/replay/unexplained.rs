@@ -13,7 +13,7 @@ use super::Replay;
 use crate::recovery::directory::Directory;
 use crate::recovery::logs::Notes;
 use crate::recovery::past_run::PastRun;
-use crate::recovery::scan::{LastBatch, TrailingBytes, scan_from, sync_scanned};
+use crate::recovery::scan::{LastBatch, TrailingBytes, scan_from, sync_scanned, up_to_hole};
 
 impl Replay<'_> {
     /// After the journals, recovers from their segments the partitions whose beginning was in none.
@@ -104,7 +104,9 @@ async fn seed_of_segments(
     let first = on_disk[at].base();
     let start = LogPosition::start_of(first);
     let mut seed = LogSeed { log_start: first.get(), producers: Producers::default(), ..log.to_seed() };
-    scan_from(log.io(), &mut seed, &on_disk[at..], start, trailing, &mut notes.last_batch).await?;
+    let own =
+        if !past.is_distrusted() && past.may_have_holes() { up_to_hole(on_disk) } else { &on_disk[at..] };
+    scan_from(log.io(), &mut seed, own, start, trailing, &mut notes.last_batch).await?;
     let nothing_gained = if end == 0 { 0 } else { first.get() };
     if seed.end() <= Offset::new(nothing_gained) {
         return Ok(None);
