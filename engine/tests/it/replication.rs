@@ -253,6 +253,12 @@ fn a_new_log_ends_at_a_lost_segment_whose_records_had_no_timestamps() {
     }
 }
 
+/// The power loss takes the whole journal, and leaves the segment as the previous recovery had trimmed it.
+#[test]
+fn a_replica_ends_at_a_gap_that_a_power_loss_has_left_after_a_trimmed_segment() {
+    crash_and_rejoin(2_701_078_065, Durability::Os, 0.3);
+}
+
 /// The process is killed after it truncated a file, but before that is durable. A later power loss must not
 /// bring the truncated records back in place of their successors.
 #[test]

@@ -64,6 +64,10 @@ impl Opening<'_> {
                 false if is_continued && (self.dir.past.may_have_holes() || was_absent) => {
                     TrailingBytes::Leading
                 }
+                // A replica fetches the records after a gap again, but never those in it.
+                false if self.dir.past.may_have_holes() && stored.high_watermark().is_some() => {
+                    TrailingBytes::Leading
+                }
                 false if self.dir.past.may_have_holes() => TrailingBytes::Journaled,
                 _ => TrailingBytes::Kafkas,
             };
