@@ -63,13 +63,16 @@ pub async fn the_first_batch_of_an_epoch_is_committed_before_it_is_replicated(mu
     crash_and_go_on(&mut stage, &partition).await;
 }
 
+/// An emptied log also keeps its epoch through a restart, so the records alone would not show whether the deletion has waited.
 pub async fn a_deletion_leaves_the_epoch_of_batches_that_were_replicated_early(mut stage: Stage) {
     let partition = stage.partition(&[1, 2]).await;
     let committed = stage.cluster.log(1, &partition).expect("a replica").committed();
     append_uncommitted(&stage, &partition).await;
     assert!(is_follower_ahead(&stage), "the follower fetches early");
     stage.cluster.history.borrow_mut().of(&partition).deletable_below = committed;
-    let _waits = stage.client.delete_records(1, &partition, committed).await;
+    let deleted = stage.client.delete_records(1, &partition, committed).await;
+    let log_start = stage.cluster.log(1, &partition).expect("a replica").log_start();
+    assert!(deleted.is_err() && log_start < committed, "the deletion waits for the leader's commit");
     crash_and_go_on(&mut stage, &partition).await;
 }
 
