@@ -194,7 +194,7 @@ spec:
                     app.kubernetes.io/name: thalweg
       containers:
         - name: broker
-          image: thalweg:0.4.0
+          image: thalweg:0.5.0-dev
           ports:
             - {name: kafka, containerPort: 9092}
             - {name: metrics, containerPort: 9405}
