@@ -13,7 +13,7 @@ use crate::keys::key::{Key, Kind};
 use crate::keys::listener_keys::base_key;
 use crate::keys::tiered_keys;
 use crate::keys::topic_keys::{self, HIDDEN_TOPIC_KEYS, TOPIC_KEYS};
-use crate::{BrokerConfig, GroupOverrides, TopicConfig};
+use crate::{BrokerConfig, GroupOverrides, TopicConfig, default_log_dir};
 
 /// Where a value comes from (`DescribeConfigsResponse.ConfigSource`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,6 +84,18 @@ impl Described {
             kind,
             documentation: None,
         }
+    }
+
+    /// This key with a default that no table can hold, because it depends on the machine or the cluster.
+    #[must_use]
+    pub fn with_default(mut self, default: impl ToString) -> Described {
+        let (value, source) = (Some(default.to_string()), ConfigSource::Default);
+        if self.source == source {
+            self.value.clone_from(&value);
+        }
+        self.synonyms.retain(|synonym| synonym.source != source);
+        self.synonyms.push(Synonym { name: self.name.clone(), value, source });
+        self
     }
 
     /// A logger and its level.
@@ -202,7 +214,7 @@ fn describe_broker_key(config: &BrokerConfig, key: &Key, broker_id: i32) -> Desc
         "cache.bytes" if set_value(config, key.name).is_none() => Some(config.cache_bytes.to_string()),
         name => set_value(config, name).map(|text| canonical(key, text)).or(key.default.map(str::to_owned)),
     };
-    Described {
+    let described = Described {
         name: key.name.to_owned(),
         value: value.filter(|_| !key.is_sensitive()),
         source: synonyms.first().map_or(ConfigSource::Default, |synonym| synonym.source),
@@ -211,6 +223,10 @@ fn describe_broker_key(config: &BrokerConfig, key: &Key, broker_id: i32) -> Desc
         synonyms,
         kind: key.kind.code(),
         documentation: Some(key.doc),
+    };
+    match key.name {
+        "log.dir" => described.with_default(default_log_dir().display()),
+        _ => described,
     }
 }
 

@@ -47,6 +47,7 @@ mod zookeeper_tls;
 pub use authorizer::AuthorizerConfig;
 pub use broker::BrokerConfig;
 pub use broker::credentials::{broker_credentials, broker_token_renewal};
+pub use broker::default_log_dir::default_log_dir;
 pub use broker::dynamic::{DynamicConfig, InvalidDynamicConfig, is_dynamic};
 pub use broker::group_check::InvalidGroupConfig;
 pub use broker::listener_limits::ListenerLimits;

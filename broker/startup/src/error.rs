@@ -8,6 +8,7 @@ use thalweg_lifecycle::FatalError;
 use thalweg_lifecycle::backup::BackupError;
 use thalweg_lifecycle::identity::IdentityError;
 
+use crate::default_dir::DefaultDirError;
 use crate::listeners::LoadError;
 
 /// Why a broker must not start. The message says what to change.
@@ -22,6 +23,8 @@ pub enum StartupError {
     Config { place: String, source: ConfigError },
     #[error("cannot determine the number of available CPUs: {0}")]
     Cores(std::io::Error),
+    #[error(transparent)]
+    DefaultDir(#[from] DefaultDirError),
     #[error(transparent)]
     Lock(#[from] LockError),
     #[error("Duplicate log directory found: {} and {} are the same directory. Remove one from log.dirs", one.display(), other.display())]
@@ -54,6 +57,7 @@ impl StartupError {
     /// The event code of the log line that reports this error, if it has one.
     pub fn event(&self) -> Option<&'static str> {
         match self {
+            Self::DefaultDir(_) => Some("log_dirs_required"),
             Self::Lock(LockError::Taken { .. }) => Some("log_dir_locked"),
             Self::Identity(IdentityError::Cluster { .. }) => Some("cluster_id_mismatch"),
             Self::ControlPlane(error) => error.event(),

@@ -5,7 +5,7 @@
 //! doctor:  Configuration::load -> dry_run: inspects the directories -> check
 //! ```
 //!
-//! Invariants: only [`take_dirs`] writes or locks anything. A new reason to refuse a start belongs in [`check()`], or in what it
+//! Invariants: only [`take_dirs`] writes anything, and only it and [`temporary_dir::protect`] lock. A new reason to refuse a start belongs in [`check()`], or in what it
 //! calls. This crate names no control plane.
 
 #![forbid(unsafe_code)]
@@ -13,6 +13,7 @@
 
 mod check;
 mod configuration;
+mod default_dir;
 mod dry_run;
 mod error;
 mod host_name;
@@ -21,9 +22,11 @@ mod log_dirs;
 mod memory;
 pub mod migration;
 pub mod retention;
+pub mod temporary_dir;
 
 pub use check::{Checked, Start, check, context};
 pub use configuration::{Configuration, Sources};
+pub use default_dir::DefaultDirError;
 pub use dry_run::{DryRun, dry_run};
 pub use error::StartupError;
 pub use listeners::{ListenerSecurity, LoadError, Setup, name_listeners};

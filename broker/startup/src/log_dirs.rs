@@ -80,7 +80,7 @@ fn check_distinct(all: &[PathBuf]) -> Result<(), StartupError> {
 }
 
 /// The canonical path of a directory that may not exist yet.
-fn resolve(dir: &Path) -> Option<PathBuf> {
+pub(crate) fn resolve(dir: &Path) -> Option<PathBuf> {
     let dir = std::path::absolute(dir).ok()?;
     dir.ancestors().find_map(|base| Some(base.canonicalize().ok()?.join(dir.strip_prefix(base).ok()?)))
 }

@@ -12,6 +12,7 @@ use nix::sys::statfs::{
 };
 use nix::sys::statvfs::statvfs;
 use thalweg_engine_core::bounds::DISK_RESERVE_BYTES;
+use thalweg_startup::temporary_dir;
 
 use super::Finding::{self, Advice, Fault, Good};
 use super::size;
@@ -41,6 +42,7 @@ pub fn check(dir: &Path) -> Vec<Finding> {
         Err(error) => return vec![Fault(format!("{shown}: {error}"))],
     };
     let mut findings = vec![file_system(dir, kind)];
+    findings.extend(temporary_dir::warning(dir).map(Advice));
     findings.extend(room(dir, existing_dir));
     findings.push(match durable_write(existing_dir) {
         Err(error) => Fault(format!("{shown} is not writable: {error}")),

@@ -20,6 +20,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use thalweg_config::tiered::TieredStorage;
+use thalweg_config::default_log_dir;
 use thalweg_control_planes::CONTROL_PLANES;
 use thalweg_engine_core::io::DriverChoice;
 use thalweg_security::placeholder;
@@ -132,7 +133,7 @@ fn configured_log_dirs(file: &Path) -> Result<Vec<PathBuf>, Failure> {
     settings.retain(|key, _| KEYS.contains(&key.as_str()) || placeholder::is_key(key));
     placeholder::resolve(&mut settings).map_err(|error| failed(&error))?;
     let mut values = KEYS.iter().filter_map(|key| settings.get(*key)).map(|value| value.trim());
-    Ok(split(values.find(|value| !value.is_empty()).unwrap_or("/tmp/kafka-logs")))
+    Ok(values.find(|value| !value.is_empty()).map_or_else(|| vec![default_log_dir()], split))
 }
 
 /// Formats a byte count with a human-readable unit.
@@ -159,7 +160,7 @@ mod tests {
         for (text, expected) in [
             ("log.dirs=/a, /b\nlog.dir=/c\n", &["/a", "/b"][..]),
             ("log.dirs=\nlog.dir=/c\n", &["/c"]),
-            ("broker.id=1\n", &["/tmp/kafka-logs"]),
+            ("broker.id=1\n", &[default_log_dir().to_str().unwrap()]),
         ] {
             std::fs::write(&file, text).unwrap();
             let found = configured_log_dirs(&file).unwrap();

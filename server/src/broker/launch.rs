@@ -5,7 +5,7 @@ use thalweg_engine_core::dir_lock::DirLock;
 use thalweg_engine_core::runtime::Hosting;
 use thalweg_lifecycle::backup::BackupRequests;
 use thalweg_lifecycle::{Selector, StopRequest};
-use thalweg_startup::{Configuration, Start, take_dirs};
+use thalweg_startup::{Configuration, Start, take_dirs, temporary_dir};
 
 use super::host::Readiness;
 use super::{BrokerError, permissions, serve};
@@ -35,6 +35,14 @@ impl Launch<'_> {
             let Some(broker) = checked? else { return Ok(()) };
             locks.iter_mut().for_each(DirLock::keep_file);
             dirs.iter().for_each(|dir| permissions::restrict(dir));
+            let temporary = dirs.iter().filter_map(|dir| Some((dir, temporary_dir::warning(dir)?)));
+            let _protections = Vec::from_iter(temporary.map(|(dir, warning)| {
+                // A broker inside a test is meant to be temporary.
+                if matches!(hosting, Hosting::Dedicated) {
+                    tracing::warn!(event = "log_dir_temporary", "{warning}");
+                }
+                temporary_dir::protect(dir)
+            }));
             backups.watch(&dirs);
             Ok(serve::run(broker, backups)?)
         };

@@ -3,6 +3,7 @@
 mod control_plane_keys;
 mod cordon;
 pub(crate) mod credentials;
+pub(crate) mod default_log_dir;
 pub(crate) mod dynamic;
 pub(crate) mod group_check;
 mod kraft_node;

@@ -11,6 +11,7 @@ use thalweg_engine_core::clean::CleanerOptions;
 use thalweg_engine_core::io::DriverChoice;
 
 use super::tiered::{self, TieredStorage};
+use crate::broker::default_log_dir::default_log_dir;
 use crate::broker::dynamic::{DynamicConfig, is_dynamic};
 use crate::broker::{cordon, kraft_node, security_check, topic_defaults};
 use crate::error::{ConfigError, refuse};
@@ -264,12 +265,10 @@ fn listeners(
 }
 
 fn log_dirs(reader: &Reader<'_>) -> Result<Vec<PathBuf>, ConfigError> {
-    // An empty `log.dirs`, such as an unset template variable leaves, must not fall back to `log.dir`, which
-    // is in /tmp by default.
-    let (key, text) = match reader.value("log.dirs")? {
-        Some(text) => ("log.dirs", text.to_string()),
-        None => ("log.dir", reader.text("log.dir")?.unwrap_or_default()),
-    };
+    // An empty value, such as an unset template variable leaves, must not fall back to a default: the broker would start empty there.
+    let named = ["log.dirs", "log.dir"].into_iter().find_map(|key| Some((key, reader.properties.get(key)?)));
+    let Some((key, text)) = named else { return Ok(vec![default_log_dir()]) };
+    let text = text.trim().to_owned();
     let mut dirs: Vec<PathBuf> = Vec::new();
     for dir in split_list(&text).into_iter().filter(|dir| !dir.is_empty()).map(PathBuf::from) {
         if dirs.contains(&dir) {
@@ -407,10 +406,10 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_file_gives_kafkas_defaults() {
+    fn an_empty_file_gives_the_defaults() {
         let config = resolved(&[]);
         assert_eq!((config.broker_id, config.shards), (None, 4));
-        assert_eq!(config.log_dirs, [PathBuf::from("/tmp/kafka-logs")]);
+        assert_eq!(config.log_dirs, [std::env::home_dir().unwrap().join(".local/share/thalweg/data")]);
         assert_eq!(config.listeners[0].bind.port(), 9092);
         assert_eq!((config.request_bytes_max, config.socket_backlog), (104_857_600, 50));
         assert_eq!(config.socket_send_buffer_bytes, Some(102_400));

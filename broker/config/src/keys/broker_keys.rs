@@ -83,7 +83,7 @@ pub(crate) static BROKER_KEYS: &[Key] = &[
     Key::new("log.cleaner.min.cleanable.ratio", Kind::Double, Some("0.5"), "Default of min.cleanable.dirty.ratio.").check(Check::Fraction(0.0, 1.0)),
     Key::new("log.cleaner.min.compaction.lag.ms", Kind::Long, Some("0"), "Default of min.compaction.lag.ms.").check(Check::Min(0)),
     Key::new("log.cleanup.policy", Kind::List, Some("delete"), "Default of cleanup.policy.").check(Check::EachOneOf(&["compact", "delete"])),
-    Key::new("log.dir", Kind::String, Some("/tmp/kafka-logs"), "The log directory, if log.dirs is not set."),
+    Key::new("log.dir", Kind::String, None, "The log directory, if log.dirs is not set. If neither is set, it is .local/share/thalweg/data in the home directory of the broker's user."),
     Key::new("log.dirs", Kind::String, None, "The log directories, as a comma-separated list."),
     Key::new("log.flush.interval.messages", Kind::Long, Some("9223372036854775807"), "Default of flush.messages.").check(Check::Min(1)),
     Key::new("log.flush.interval.ms", Kind::Long, None, "Default of flush.ms. If unset, log.flush.scheduler.interval.ms applies."),
