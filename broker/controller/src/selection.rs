@@ -3,8 +3,8 @@
 //!
 //! A log directory keeps its mode: one with an embedded metadata log belongs to a standalone broker, and a
 //! member's directory needs its ZooKeeper. Only if neither applies does `zookeeper.connect` decide. Kafka's
-//! default `server.properties` names a ZooKeeper on this machine, so a local one that does not come up in
-//! time is ignored. `etcd.endpoints` is never ignored.
+//! default `server.properties` names a ZooKeeper on this machine, so with new directories a local one that does
+//! not come up in time is ignored. Directories with a cluster id never turn standalone by a timeout. `etcd.endpoints` is never ignored.
 
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use thalweg_config::{BrokerConfig, ConfigError, ConnectString};
 use thalweg_lifecycle::identity::SESSION_FILE;
-use thalweg_lifecycle::{FatalError, Selection, SelectionInput, Selector};
+use thalweg_lifecycle::{FatalError, Identity, Selection, SelectionInput, Selector};
 use thalweg_metadata::METADATA_LOG;
 use thalweg_node_store::RETRY_BACKOFF;
 
@@ -40,7 +40,7 @@ pub const SELECTOR: Selector = Selector {
 /// If the settings contradict the log directories, or the ZooKeeper login cannot be read.
 fn select(input: SelectionInput<'_>) -> Result<Selection, FatalError> {
     let dirs = &input.identity.dirs;
-    let mode = Mode::find(input.config, dirs, || input.stop.is_requested());
+    let mode = Mode::find(input.config, input.identity, || input.stop.is_requested());
     match mode.map_err(|error| FatalError::new(&error).with_event(error.event()))? {
         Mode::Standalone(reason) => Ok(Selection::Declined(reason)),
         Mode::Member(address, reason) => {
@@ -96,6 +96,12 @@ enum ModeError {
          start standalone without ACLs", _0.as_millis()
     )]
     Authorizer(Duration),
+    #[error(
+        "no ZooKeeper listens at zookeeper.connect after {} ms (zookeeper.connection.timeout.ms), and log.dirs may belong to its \
+         cluster. Start ZooKeeper, and then this broker. To serve this data without that cluster, and without the topic settings and \
+         ACLs that are in ZooKeeper, add the line cluster.mode=standalone", _0.as_millis()
+    )]
+    ZooKeeperAbsent(Duration),
 }
 
 impl ModeError {
@@ -103,6 +109,7 @@ impl ModeError {
     fn event(&self) -> Option<&'static str> {
         match self {
             Self::Member(_) => Some("zookeeper_connect_missing"),
+            Self::ZooKeeperAbsent(_) => Some("zookeeper_absent"),
             Self::Authorizer(_) | Self::LeavesAcls(_) => Some("acls_unavailable"),
             _ => None,
         }
@@ -110,24 +117,25 @@ impl ModeError {
 }
 
 impl Mode {
-    /// Decides the mode. `dirs` are the usable log directories. May wait for a ZooKeeper on this machine; if
+    /// Decides the mode. May wait for a ZooKeeper on this machine; if
     /// `is_stopping` ends that wait, the result is meaningless.
     ///
     /// # Errors
     /// [`ModeError`].
     fn find(
         config: &BrokerConfig,
-        dirs: &[PathBuf],
+        identity: &Identity,
         is_stopping: impl Fn() -> bool,
     ) -> Result<Mode, ModeError> {
-        Mode::decide(config, dirs, |zookeeper, limit| starts_listening(zookeeper, limit, is_stopping))
+        Mode::decide(config, identity, |zookeeper, limit| starts_listening(zookeeper, limit, is_stopping))
     }
 
     fn decide(
         config: &BrokerConfig,
-        dirs: &[PathBuf],
+        identity: &Identity,
         starts_listening: impl FnOnce(&ConnectString, Duration) -> bool,
     ) -> Result<Mode, ModeError> {
+        let dirs = &identity.dirs;
         let standalone = |why: &str| Ok(Mode::Standalone(why.to_owned()));
         let embedded = dirs.iter().find(|dir| dir.join(METADATA_LOG).is_dir());
         let of_member = dirs.iter().find(|dir| dir.join(SESSION_FILE).is_file());
@@ -152,6 +160,8 @@ impl Mode {
             (StoreAddress::Etcd(_), Some(dir)) => return is_embedded("etcd.endpoints", dir),
         };
         let limit = config.cluster.connection_timeout.unwrap_or(LOCAL_ZOOKEEPER_WAIT);
+        // A directory that is offline may have the cluster id.
+        let is_new = identity.stored.is_empty() && dirs.len() == config.log_dirs.len();
         match (config.cluster.mode.as_str(), embedded) {
             (MODE, Some(dir)) => is_embedded("cluster.mode=zookeeper", dir),
             (MODE, None) => member("cluster.mode=zookeeper"),
@@ -162,12 +172,16 @@ impl Mode {
             (_, None) if !zookeeper.is_local() || starts_listening(zookeeper, limit) => {
                 member("zookeeper.connect is set")
             }
+            (_, None) if !is_new => match config.cluster.connection_timeout {
+                Some(_) => Err(ModeError::ZooKeeperAbsent(limit)),
+                None => member("log.dirs may belong to the cluster at zookeeper.connect"),
+            },
             (_, None) if config.authorizer.is_some() => Err(ModeError::Authorizer(limit)),
             (_, None) => {
                 tracing::warn!(
                     event = "standalone_fallback",
-                    "No ZooKeeper has come up within {limit:?}. Starting standalone, without the topic settings that \
-                     ZooKeeper may hold. These log.dirs stay standalone at later starts. Set cluster.mode=zookeeper to \
+                    "No ZooKeeper has come up within {limit:?}. Starting standalone, because log.dirs are new. \
+                     These log.dirs stay standalone at later starts. Set cluster.mode=zookeeper to \
                      prevent this fallback."
                 );
                 standalone("zookeeper.connect names this machine, where no ZooKeeper listens")
@@ -235,10 +249,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         for file in files.iter().map(|file| dir.path().join(file)) {
             std::fs::create_dir_all(file.parent().unwrap()).unwrap();
-            std::fs::write(file, "").unwrap();
+            std::fs::write(file, "version=0\nbroker.id=1\ncluster.id=AAAAAAAAAAAAAAAAAAAAAQ\n").unwrap();
         }
         let config = resolve(settings.iter().copied().collect(), 1).unwrap().0;
-        match Mode::decide(&config, &[dir.path().to_owned()], |_, _| starts_listening) {
+        let identity = thalweg_lifecycle::identity::read(&config, &[dir.path().to_owned()]).unwrap();
+        match Mode::decide(&config, &identity, |_, _| starts_listening) {
             Ok(Mode::Standalone(why)) => format!("standalone: {why}"),
             Ok(Mode::Member(_, why)) => format!("member: {why}"),
             Err(error) => format!("refused: {error:?}"),
@@ -256,6 +271,20 @@ mod tests {
         }
         assert!(mode(&[LOCAL], &[], false).starts_with("standalone: zookeeper.connect names this machine"));
         assert!(mode(&[LOCAL], &[], true).starts_with("member: zookeeper.connect is set"));
+    }
+
+    /// A Kafka broker was replaced, and its machine rebooted. ZooKeeper was slow to start, and the broker acknowledged records
+    /// standalone that its cluster never got.
+    #[test]
+    fn a_directory_with_a_cluster_id_never_turns_standalone_by_a_timeout() {
+        let (kafkas, timeout) = (["meta.properties"], ("zookeeper.connection.timeout.ms", "18000"));
+        assert!(mode(&[LOCAL, timeout], &kafkas, false).starts_with("refused: ZooKeeperAbsent"));
+        assert!(mode(&[LOCAL], &kafkas, false).starts_with("member: "));
+        assert!(mode(&[LOCAL, timeout], &kafkas, true).starts_with("member: "));
+        assert!(mode(&[LOCAL, timeout, STANDALONE], &kafkas, false).starts_with("standalone: "));
+        assert!(mode(&[LOCAL, timeout], &[], false).starts_with("standalone: "));
+        let one_is_offline = ("log.dirs", "/a,/b");
+        assert!(mode(&[LOCAL, timeout, one_is_offline], &[], false).starts_with("refused: ZooKeeperAbsent"));
     }
 
     #[test]
