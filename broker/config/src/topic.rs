@@ -11,7 +11,6 @@ use thalweg_engine_core::log::{
 use thalweg_protocol::batch::Codec;
 
 use self::tiering::TopicTiering;
-use crate::keys::kafka4_keys::TIMESTAMP_AFTER_MAX_MS;
 use crate::keys::key::{Key, RECORD_BYTES_MAX};
 use crate::keys::topic_keys::{self, HIDDEN_TOPIC_KEYS, TOPIC_KEYS};
 use crate::keys::value::{InvalidValue, Value};
@@ -62,7 +61,6 @@ pub struct TopicConfig {
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct BrokerWide {
     pub producer_id_expiration_ms: u64,
-    pub has_kafka4_defaults: bool,
     /// Whether a broker setting limits how far in the future a timestamp may be.
     pub limits_future_timestamps: bool,
     pub has_tiered_storage: bool,
@@ -73,6 +71,9 @@ pub(crate) struct BrokerWide {
 const TIMESTAMP_AFTER: &str = "message.timestamp.after.max.ms";
 const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 
+/// How far ahead a timestamp may be unless a setting limits that (KIP-1030).
+const TIMESTAMP_AFTER_MAX_MS: i64 = 3_600_000;
+
 impl TopicConfig {
     /// The broker's topic defaults: the values in `set` for the topic keys that broker keys set, and Kafka's
     /// defaults for the others.
@@ -82,6 +83,8 @@ impl TopicConfig {
             .chain(HIDDEN_TOPIC_KEYS)
             .filter_map(|key| Some((key.name, key.default_value()?)))
             .collect();
+        // This value leaves the limit to a timestamp difference. `append_options` applies the default if neither is set.
+        values.insert(TIMESTAMP_AFTER, Value::Number(i64::MAX));
         values.extend(set);
         TopicConfig::of(values, BTreeMap::new(), broker)
     }
@@ -124,15 +127,6 @@ impl TopicConfig {
     pub(crate) fn with_disk_durability(mut self) -> TopicConfig {
         self.values.insert("durability", Value::Text("disk".to_owned()));
         TopicConfig::of(self.values, self.overrides, self.broker)
-    }
-
-    /// Returns these topic defaults with or without the defaults of Kafka 4.
-    pub(crate) fn with_kafka4_defaults(&self, has_kafka4_defaults: bool) -> TopicConfig {
-        TopicConfig::of(
-            self.values.clone(),
-            BTreeMap::new(),
-            BrokerWide { has_kafka4_defaults, ..self.broker },
-        )
     }
 
     /// Returns these topic defaults for a broker with or without tiered storage.
@@ -191,12 +185,12 @@ impl TopicConfig {
         self.values.get(key.name).map(Value::to_string)
     }
 
-    /// Whether Kafka 4's default limit on future timestamps applies. A configured timestamp difference, which
+    /// Whether the default limit on future timestamps applies. A configured timestamp difference, which
     /// only Kafka 3 has and which may allow more, also overrides it.
-    fn has_kafka4_timestamp_limit(&self) -> bool {
+    fn has_default_timestamp_limit(&self) -> bool {
         let has_own =
             [TIMESTAMP_AFTER, TIMESTAMP_DIFFERENCE].iter().any(|key| self.overrides.contains_key(*key));
-        self.broker.has_kafka4_defaults && !self.broker.limits_future_timestamps && !has_own
+        !self.broker.limits_future_timestamps && !has_own
     }
 
     /// Whether old records may be deleted: without `delete` in its policy, retention
@@ -292,7 +286,7 @@ impl TopicConfig {
         };
         options.timestamp_before_max_ms = self.number("message.timestamp.before.max.ms");
         options.timestamp_after_max_ms = self.number(TIMESTAMP_AFTER);
-        if self.has_kafka4_timestamp_limit() {
+        if self.has_default_timestamp_limit() {
             // A default must not undo `compression.validation.enable=false`, with which only the header is checked.
             (options.timestamp_after_max_ms, options.trusts_max_timestamp) = (TIMESTAMP_AFTER_MAX_MS, true);
         }
@@ -360,7 +354,6 @@ mod tests {
         let producer_id_expiration_ms = LogOptions::default().producer_id_expiration_ms;
         let broker = BrokerWide {
             producer_id_expiration_ms,
-            has_kafka4_defaults: false,
             limits_future_timestamps: false,
             has_tiered_storage: false,
             validates_compressed_batches: true,
@@ -381,6 +374,7 @@ mod tests {
     fn validated() -> AppendOptions {
         let mut options = AppendOptions::DEFAULT;
         options.validation = Validation::Always;
+        (options.timestamp_after_max_ms, options.trusts_max_timestamp) = (TIMESTAMP_AFTER_MAX_MS, true);
         options
     }
 
@@ -426,7 +420,10 @@ mod tests {
         let broker = crate::resolve(file.into_iter().collect(), 1).unwrap().0;
         let topic =
             broker.topic_defaults.with_overrides([("message.timestamp.difference.max.ms", "9")]).unwrap();
-        assert_eq!((topic.log.timestamp_difference_max_ms, topic.append), (9, validated()));
+        assert_eq!(
+            (topic.log.timestamp_difference_max_ms, topic.append.timestamp_after_max_ms),
+            (9, i64::MAX)
+        );
     }
 
     #[test]

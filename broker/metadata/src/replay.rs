@@ -311,10 +311,7 @@ impl ImageBuilder {
     fn close(&mut self) {
         self.close_topic();
         if let Some(stored) = self.dynamic.take() {
-            let in_cluster =
-                self.image.is_kafka4_cluster().map(|is| self.image.file.with_kafka4_defaults(is));
-            let file = in_cluster.as_ref().unwrap_or(&self.image.file);
-            self.image.config = Arc::new(file.with_stored_dynamic(stored, |_, _| {}));
+            self.image.config = Arc::new(self.image.file.with_stored_dynamic(stored, |_, _| {}));
             self.change.is_broker_configured = true;
             self.stale = self.image.topics().map(|topic| topic.id).collect();
         }

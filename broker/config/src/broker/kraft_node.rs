@@ -26,24 +26,17 @@ pub(super) fn without_repeated_items(properties: &Properties) -> Properties {
 }
 
 impl BrokerConfig {
-    /// Returns this configuration with or without the defaults of Kafka 4. A KRaft node starts with them.
-    #[must_use]
-    pub fn with_kafka4_defaults(&self, has_kafka4_defaults: bool) -> BrokerConfig {
-        let topic_defaults = self.topic_defaults.with_kafka4_defaults(has_kafka4_defaults).into();
-        BrokerConfig { has_kafka4_defaults, topic_defaults, ..self.clone() }
-    }
-
     /// The definition of `name` with its Kafka 4 default, if that applies to this broker and differs from the
     /// main tables.
     pub(crate) fn kafka4_default(&self, name: &str) -> Option<&'static Key> {
-        KAFKA4_DEFAULTS.iter().find(|key| self.has_kafka4_defaults && key.name == name)
+        KAFKA4_DEFAULTS.iter().find(|key| self.is_kraft_node && key.name == name)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{ConfigError, DynamicConfig, resolve};
+    use crate::{ConfigError, resolve};
 
     const COMBINED: (&str, &str) = ("process.roles", "broker,controller");
     const ZOOKEEPER: (&str, &str) = ("zookeeper.connect", "zookeeper:2181");
@@ -74,33 +67,6 @@ mod tests {
         let config = resolved(&[COMBINED, listeners, ("log.dirs", "/b,/a,/b")]).unwrap();
         assert_eq!((config.listeners.len(), config.log_dirs), (1, vec!["/b".into(), "/a".into()]));
         assert!(resolved(&[COMBINED, ("log.dirs", "")]).is_err());
-    }
-
-    /// The limit on future timestamps, and whether it is checked against the batch header's max timestamp only.
-    fn ahead_max(config: &BrokerConfig, topic: &[(&str, &str)]) -> (i64, bool) {
-        let append = config.topic_defaults.with_overrides(topic.iter().copied()).unwrap().append;
-        (append.timestamp_after_max_ms, append.trusts_max_timestamp)
-    }
-
-    #[test]
-    fn a_kafka_4_node_limits_timestamps_to_an_hour_ahead_unless_a_setting_says_otherwise() {
-        let (hour, unlimited) = ((3_600_000, true), (i64::MAX, false));
-        let node = resolved(&[COMBINED]).unwrap();
-        assert_eq!(ahead_max(&node, &[("retention.ms", "1")]), hour);
-        assert_eq!(ahead_max(&node, &[("message.timestamp.after.max.ms", "5")]), (5, false));
-        assert_eq!(ahead_max(&node, &[("message.timestamp.difference.max.ms", "5")]), unlimited);
-        assert_eq!(ahead_max(&resolved(&[]).unwrap(), &[]), unlimited);
-        for key in ["log.message.timestamp.after.max.ms", "log.message.timestamp.difference.max.ms"] {
-            let setting = (key, "9223372036854775807");
-            assert_eq!(ahead_max(&resolved(&[COMBINED, setting]).unwrap(), &[]), unlimited);
-            let cluster = [(setting.0.to_owned(), setting.1.to_owned())].into();
-            let set = node.with_dynamic(DynamicConfig { cluster, ..DynamicConfig::default() }).unwrap();
-            assert_eq!(ahead_max(&set, &[]), unlimited);
-            assert_eq!(ahead_max(&set.with_dynamic(DynamicConfig::default()).unwrap(), &[]), hour);
-        }
-        let older = node.with_kafka4_defaults(false);
-        assert_eq!(ahead_max(&older, &[]), unlimited);
-        assert_eq!(ahead_max(&older.with_dynamic(DynamicConfig::default()).unwrap(), &[]), unlimited);
     }
 
     #[test]

@@ -46,8 +46,6 @@ pub struct BrokerConfig {
     /// Whether `process.roles` makes this a node of a KRaft cluster, or a standalone broker that replaces a
     /// single KRaft node.
     pub is_kraft_node: bool,
-    /// Whether the defaults of Kafka 4 apply where they differ from those of Kafka 3.
-    pub has_kafka4_defaults: bool,
     /// `broker.rack`.
     pub rack: Option<String>,
     /// `listeners` with their advertised addresses; at least one. These come from the file; the server applies the stored listener

@@ -94,7 +94,6 @@ fn broker_config(
         broker_id_generation,
         reserved_broker_id_max,
         is_kraft_node,
-        has_kafka4_defaults: is_kraft_node,
         rack: reader.text("broker.rack")?,
         listeners,
         inter_broker_listener,
@@ -155,7 +154,7 @@ fn broker_config(
         tiered: TieredStorage::Off,
         cleaner: cleaner(&reader, shards)?,
         metadata_snapshot_bytes: reader.unsigned("metadata.log.max.record.bytes.between.snapshots")?,
-        topic_defaults: Arc::new(topic_defaults::resolve(&reader, is_kraft_node, false)?),
+        topic_defaults: Arc::new(topic_defaults::resolve(&reader, false)?),
         properties: Properties::default(),
         dynamic: DynamicConfig::default(),
         effective: Arc::new(properties.clone()),
@@ -198,7 +197,7 @@ pub(crate) fn reconfigured(
         cordoned_log_dirs: cordon::resolve(&reader, &config.log_dirs)?,
         groups: group::resolve(&reader)?,
         tiered: tiered::resolve::reconfigured(config, properties)?,
-        topic_defaults: Arc::new(topic_defaults::resolve(&reader, config.has_kafka4_defaults, is_tiered)?),
+        topic_defaults: Arc::new(topic_defaults::resolve(&reader, is_tiered)?),
         ..config.clone()
     })
 }

@@ -15,7 +15,6 @@ const HOUR_MS: i64 = 60 * MINUTE_MS;
 /// Builds the topic defaults from the broker keys that the topic table lists as synonyms.
 pub(super) fn resolve(
     reader: &Reader<'_>,
-    has_kafka4_defaults: bool,
     has_tiered_storage: bool,
 ) -> Result<TopicConfig, ConfigError> {
     let mut set = BTreeMap::new();
@@ -28,7 +27,6 @@ pub(super) fn resolve(
     }
     let broker = BrokerWide {
         producer_id_expiration_ms: reader.unsigned("producer.id.expiration.ms")?,
-        has_kafka4_defaults,
         has_tiered_storage,
         validates_compressed_batches: reader.flag("compression.validation.enable")?,
         limits_future_timestamps: [
@@ -80,5 +78,38 @@ fn retention_ms(reader: &Reader<'_>) -> Result<Option<Value>, ConfigError> {
             refuse(&key, 0, "log.retention.ms must be unlimited (-1) or, equal or greater than 1")
         }
         found => Ok(found.map(|(_, ms)| Value::Number(ms.max(-1)))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{BrokerConfig, DynamicConfig};
+
+    fn resolved(settings: &[(&str, &str)]) -> BrokerConfig {
+        crate::resolve(settings.iter().copied().collect(), 1).unwrap().0
+    }
+
+    /// The limit on future timestamps, and whether it is checked against the batch header's max timestamp only.
+    fn ahead_max(config: &BrokerConfig, topic: &[(&str, &str)]) -> (i64, bool) {
+        let append = config.topic_defaults.with_overrides(topic.iter().copied()).unwrap().append;
+        (append.timestamp_after_max_ms, append.trusts_max_timestamp)
+    }
+
+    /// One record with a timestamp in microseconds kept its segment, and all later ones, for ever.
+    #[test]
+    fn timestamps_are_limited_to_an_hour_ahead_unless_a_setting_says_otherwise() {
+        let (hour, unlimited) = ((3_600_000, true), (i64::MAX, false));
+        let broker = resolved(&[]);
+        assert_eq!(ahead_max(&broker, &[("retention.ms", "1")]), hour);
+        assert_eq!(ahead_max(&broker, &[("message.timestamp.after.max.ms", "5")]), (5, false));
+        assert_eq!(ahead_max(&broker, &[("message.timestamp.difference.max.ms", "5")]), unlimited);
+        for key in ["log.message.timestamp.after.max.ms", "log.message.timestamp.difference.max.ms"] {
+            let setting = (key, "9223372036854775807");
+            assert_eq!(ahead_max(&resolved(&[setting]), &[]), unlimited);
+            let cluster = [(setting.0.to_owned(), setting.1.to_owned())].into();
+            let set = broker.with_dynamic(DynamicConfig { cluster, ..DynamicConfig::default() }).unwrap();
+            assert_eq!(ahead_max(&set, &[]), unlimited);
+            assert_eq!(ahead_max(&set.with_dynamic(DynamicConfig::default()).unwrap(), &[]), hour);
+        }
     }
 }

@@ -91,7 +91,7 @@ pub(crate) static BROKER_KEYS: &[Key] = &[
     Key::new("log.index.interval.bytes", Kind::Int, Some("4096"), "Default of index.interval.bytes.").check(Check::Min(0)),
     Key::new("log.index.size.max.bytes", Kind::Int, Some("10485760"), "Default of segment.index.bytes.").check(Check::Min(4)),
     Key::new("log.message.downconversion.enable", Kind::Boolean, Some("true"), "Default of message.downconversion.enable."),
-    Key::new("log.message.timestamp.after.max.ms", Kind::Long, Some("9223372036854775807"), "Default of message.timestamp.after.max.ms. On a Kafka 4 node it is 3600000, unless a timestamp difference is set.").check(Check::Min(0)),
+    Key::new("log.message.timestamp.after.max.ms", Kind::Long, Some("3600000"), "Default of message.timestamp.after.max.ms.").check(Check::Min(0)),
     Key::new("log.message.timestamp.before.max.ms", Kind::Long, Some("9223372036854775807"), "Default of message.timestamp.before.max.ms.").check(Check::Min(0)),
     Key::new("log.message.timestamp.difference.max.ms", Kind::Long, Some("9223372036854775807"), "Default of message.timestamp.difference.max.ms."),
     Key::new("log.message.timestamp.type", Kind::String, Some("CreateTime"), "Default of message.timestamp.type.").check(Check::OneOf(&["CreateTime", "LogAppendTime"])),

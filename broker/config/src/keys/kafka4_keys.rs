@@ -37,13 +37,9 @@ pub(crate) static UNSUPPORTED_KAFKA4_KEYS: &[Key] = &[
     Key::new("unstable.feature.versions.enable", Kind::Boolean, Some("false"), UNSTABLE),
 ];
 
-/// How far ahead a timestamp may be on a Kafka 4 node (KIP-1030).
-pub(crate) const TIMESTAMP_AFTER_MAX_MS: i64 = 3_600_000;
-
 /// The definitions that replace those of Kafka 3.2.0 on a Kafka 4 node. None of them affects the deletion of records.
 #[rustfmt::skip]
 pub(crate) static KAFKA4_DEFAULTS: &[Key] = &[
-    Key::new("log.message.timestamp.after.max.ms", Kind::Long, Some("3600000"), "Default of message.timestamp.after.max.ms.").check(Check::Min(0)),
     Key::new("num.recovery.threads.per.data.dir", Kind::Int, Some("2"), THREADS).check(Check::Min(1)),
 ];
 

@@ -27,7 +27,7 @@ pub(crate) static TOPIC_KEYS: &[Key] = &[
     Key::new("max.message.bytes", Kind::Int, Some("1048588"), "The maximum size of a record batch, after compression.").check(Check::Min(0)).lowered_to(BATCH_BYTES_MAX).synonym("message.max.bytes"),
     Key::new("message.downconversion.enable", Kind::Boolean, Some("true"), "Whether records are down-converted for clients older than Kafka 0.11. If false, such clients get UNSUPPORTED_VERSION.").synonym("log.message.downconversion.enable"),
     Key::new("message.format.version", Kind::String, Some("3.0-IV1"), "No effect: records are stored in format 2.").check(Check::KafkaVersion).synonym("log.message.format.version"),
-    Key::new("message.timestamp.after.max.ms", Kind::Long, Some("9223372036854775807"), "How far a record's timestamp may be ahead of the broker's clock. With the default, message.timestamp.difference.max.ms applies. Ignored with LogAppendTime.").check(Check::Min(0)).synonym("log.message.timestamp.after.max.ms"),
+    Key::new("message.timestamp.after.max.ms", Kind::Long, Some("3600000"), "How far a record's timestamp may be ahead of the broker's clock. A record from the far future would stop retention. If this is not set and message.timestamp.difference.max.ms is, that applies instead. Ignored with LogAppendTime.").check(Check::Min(0)).synonym("log.message.timestamp.after.max.ms"),
     Key::new("message.timestamp.before.max.ms", Kind::Long, Some("9223372036854775807"), "How far a record's timestamp may be behind the broker's clock. With the default, message.timestamp.difference.max.ms applies. Ignored with LogAppendTime.").check(Check::Min(0)).synonym("log.message.timestamp.before.max.ms"),
     Key::new("message.timestamp.difference.max.ms", Kind::Long, Some("9223372036854775807"), "The maximum difference between a record's timestamp and the broker's clock, in each direction that has no limit of its own. Ignored with LogAppendTime.").check(Check::Min(0)).synonym("log.message.timestamp.difference.max.ms"),
     Key::new("message.timestamp.type", Kind::String, Some("CreateTime"), "The source of a record's timestamp: the producer (CreateTime) or the broker (LogAppendTime).").check(Check::OneOf(&["CreateTime", "LogAppendTime"])).synonym("log.message.timestamp.type"),
@@ -57,9 +57,7 @@ pub(crate) static HIDDEN_TOPIC_KEYS: &[Key] = &[
     Key::new("remote.storage.enable", Kind::Boolean, Some("false"), "Whether closed segments are uploaded to the broker's store. retention.ms and retention.bytes then cover both tiers. Compacted and internal topics cannot be tiered."),
 ];
 
-/// The keys that Kafka added after 3.2.0. `message.timestamp.after.max.ms` has the default of Kafka 3.9,
-/// because Kafka 4's default of one hour would reject records of producers that work with 3.2.0. Only a Kafka
-/// 4 node uses one hour.
+/// The keys that Kafka added after 3.2.0.
 const LATER_KEYS: &[&str] = &[
     "compression.gzip.level",
     "compression.lz4.level",

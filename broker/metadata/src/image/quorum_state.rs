@@ -16,9 +16,6 @@ pub(crate) type SettingsByName = BTreeMap<String, BTreeMap<String, String>>;
 /// The level of `share.version` that introduces dead-letter topics (KIP-1191).
 const DEAD_LETTER_VERSION: i16 = 2;
 
-/// The first level of `metadata.version` that Kafka 3.9 does not support.
-const KAFKA4_VERSION: i16 = 22;
-
 /// The metadata that only KRaft controllers provide. Cloning is cheap.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct QuorumState {
@@ -54,11 +51,6 @@ impl MetadataImage {
     /// Whether share groups may use dead-letter topics.
     pub fn allows_dead_letters(&self) -> bool {
         self.quorum.is_none() || self.feature_level(feature::SHARE) >= DEAD_LETTER_VERSION
-    }
-
-    /// Whether all Kafka brokers of the cluster run version 4. None if no controller has finalized `metadata.version`.
-    pub(crate) fn is_kafka4_cluster(&self) -> Option<bool> {
-        self.feature_levels()?.get(feature::METADATA).map(|level| *level >= KAFKA4_VERSION)
     }
 
     /// The minimum ISR size with which a partition accepts `acks=all`. It is capped by the number of replicas under KRaft, and

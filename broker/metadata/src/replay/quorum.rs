@@ -83,10 +83,6 @@ impl ImageBuilder {
             0 => levels.remove(name),
             _ => levels.insert(name.to_owned(), level),
         };
-        let config = &self.image.config;
-        if self.image.is_kafka4_cluster().is_some_and(|is| is != config.has_kafka4_defaults) {
-            self.dynamic.get_or_insert_with(|| config.stored());
-        }
         self.image.features_epoch = self.offset;
         self.change.has_features = true;
     }

@@ -32,8 +32,8 @@ use thalweg_protocol::control::{
 
 use super::fixture::{TOPIC, TOPIC_ID};
 
-/// A record timestamp that is late enough for retention not to delete the records.
-pub(super) const TIMESTAMP: i64 = 4_000_000_000_000;
+/// A record timestamp half an hour after the simulated clock's start, which the broker accepts and retention does not delete.
+pub(super) const TIMESTAMP: i64 = 1_700_001_800_000;
 
 pub(super) fn port(broker: i32) -> u16 {
     9091 + u16::try_from(broker).unwrap()

@@ -73,10 +73,11 @@ fn old_message(format: i8, timestamp: i64, codec: Codec, value: &[u8]) -> Vec<u8
 #[test]
 fn past_and_future_timestamps_have_separate_limits_that_default_to_the_difference_setting() {
     const HOURS: [i64; 6] = [-30, -10, -2, 2, 10, 30];
-    let cases: [(&str, &[i32]); 6] = [
-        ("", &[]),
+    let cases: [(&str, &[i32]); 7] = [
+        ("", &[3, 4, 5]),
+        (r#""message.timestamp.after.max.ms":"9223372036854775807""#, &[]),
         (AFTER_AN_HOUR, &[3, 4, 5]),
-        (r#""message.timestamp.before.max.ms":"3600000""#, &[0, 1, 2]),
+        (r#""message.timestamp.before.max.ms":"3600000""#, &[0, 1, 2, 3, 4, 5]),
         (
             r#""message.timestamp.difference.max.ms":"18000000","message.timestamp.after.max.ms":"3600000""#,
             &[0, 1, 3, 4, 5],
@@ -125,7 +126,7 @@ fn a_missing_timestamp_is_accepted_and_extreme_ones_do_not_overflow() {
     lead(r#""message.timestamp.before.max.ms":"3600000""#, async |broker, now_ms| {
         let response =
             broker.produce_batch(1, batch_at([now_ms, NO_TIMESTAMP, -2, i64::MAX, i64::MIN])).await;
-        assert_eq!(refused(&response), [2, 4]);
+        assert_eq!(refused(&response), [2, 3, 4]);
     });
 }
 

@@ -176,18 +176,6 @@ fn a_single_kraft_node_lowers_the_minimum_isr_and_another_standalone_broker_does
     assert_eq!(["broker,controller", ""].map(min_isr), [2, 3]);
 }
 
-/// A Kafka 3.9 broker in the same cluster accepts any timestamp by default, and a Kafka 4 broker does not.
-#[test]
-fn the_default_timestamp_limit_follows_the_metadata_version() {
-    let limit = |image: &MetadataImage| image.topic("t").unwrap().config.append.timestamp_after_max_ms;
-    let file = MetadataImage::sample(1, &[("process.roles", "broker")]).for_quorum();
-    let old = file.after_quorum(&[level(feature::METADATA, 21), topic("t", TOPIC)]);
-    let old = old.after_quorum(&[setting(4, "", "log.retention.ms", Some("5"))]);
-    let (new, delta) = replay(&old, &[level(feature::METADATA, 22)]).unwrap();
-    assert_eq!((limit(&old), limit(&new), delta.configured.contains(&TOPIC)), (i64::MAX, 3_600_000, true));
-    assert_eq!(new.topic("t").unwrap().config.log.retention_ms, Some(5));
-}
-
 #[test]
 fn a_setting_that_cannot_be_used_never_lets_a_default_delete_records() {
     let deletes = |records: &[Record]| {
