@@ -41,6 +41,8 @@ pub struct TopicConfig {
     pub append: AppendOptions,
     /// `min.insync.replicas`.
     pub min_insync_replicas: i32,
+    /// Whether neither the topic nor the broker sets `min.insync.replicas`. A cluster may then require more.
+    pub has_default_min_isr: bool,
     /// `unclean.leader.election.enable`: whether an out-of-sync replica may become leader.
     pub allows_unclean_election: bool,
     /// `leader.replication.throttled.replicas`.
@@ -63,6 +65,8 @@ pub(crate) struct BrokerWide {
     pub producer_id_expiration_ms: u64,
     /// Whether a broker setting limits how far in the future a timestamp may be.
     pub limits_future_timestamps: bool,
+    /// Whether the broker sets `min.insync.replicas`.
+    pub sets_min_isr: bool,
     pub has_tiered_storage: bool,
     /// `compression.validation.enable`.
     pub validates_compressed_batches: bool,
@@ -205,6 +209,7 @@ impl TopicConfig {
         broker: BrokerWide,
     ) -> TopicConfig {
         let mut config = TopicConfig {
+            has_default_min_isr: !broker.sets_min_isr && !overrides.contains_key("min.insync.replicas"),
             overrides,
             unusable: BTreeMap::new(),
             log: Arc::default(),
@@ -355,6 +360,7 @@ mod tests {
         let broker = BrokerWide {
             producer_id_expiration_ms,
             limits_future_timestamps: false,
+            sets_min_isr: false,
             has_tiered_storage: false,
             validates_compressed_batches: true,
         };

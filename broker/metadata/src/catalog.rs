@@ -21,6 +21,10 @@ pub trait Catalog {
     fn members(&self) -> Vec<i32> {
         self.live_brokers()
     }
+    /// Whether a member runs Kafka, whose defaults then apply.
+    fn has_kafka_broker(&self) -> bool {
+        false
+    }
     /// Whether all log directories of a broker are cordoned, so that it gets no new partitions.
     fn is_cordoned(&self, broker: i32) -> bool;
     /// Whether a broker that is not live may register later.

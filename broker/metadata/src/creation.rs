@@ -23,6 +23,7 @@ use crate::error::{ChangeError, ForwardError};
 use crate::image::MetadataImage;
 pub use crate::metric_names::MetricNames;
 use crate::name::{METADATA_TOPIC, check_topic_name};
+use crate::replication_defaults::default_replication_factor;
 use crate::tiering;
 
 /// A requested topic. -1 stands for the broker's default.
@@ -251,11 +252,13 @@ fn overrides(spec: &TopicSpec) -> Result<BTreeMap<String, String>, CreationError
 
 fn spread(spec: &TopicSpec, catalog: &impl Catalog) -> Result<ReplicaLayout, CreationError> {
     let config = catalog.config();
-    let replicas = match spec.replication_factor {
-        -1 => config.replication_factor_default,
-        replicas => replicas,
+    let requested = Some(spec.replication_factor).filter(|factor| *factor != -1);
+    let replicas = match requested.or(config.replication_factor_default) {
+        Some(replicas) => usize::try_from(replicas).unwrap_or(0),
+        None if catalog.has_kafka_broker() => 1,
+        None => default_replication_factor(catalog.members().into_iter().filter(|id| !catalog.is_cordoned(*id)).count()),
     };
-    let (partitions, replicas) = (requested_partitions(spec, config), usize::try_from(replicas).unwrap_or(0));
+    let partitions = requested_partitions(spec, config);
     if partitions == 0 && replicas > 0 {
         let message = ErrorMessage::new(
             "Number of partitions must be larger than 0.",

@@ -121,6 +121,15 @@ impl Metadata {
         }
     }
 
+    /// Sets whether a ZooKeeper cluster has Kafka brokers. The conditions of [`apply`](Self::apply) hold.
+    pub fn set_has_kafka_brokers(&self, has_kafka_brokers: bool) {
+        if self.image().has_kafka_brokers != has_kafka_brokers {
+            let mut image = (*self.snapshot()).clone();
+            image.has_kafka_brokers = has_kafka_brokers;
+            self.publish(image);
+        }
+    }
+
     /// Replaces the image. Only one writer may be between reading the image and publishing its successor, or a change is lost.
     pub fn publish(&self, image: MetadataImage) {
         let quotas = image.quotas.clone();

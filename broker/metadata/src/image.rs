@@ -113,6 +113,8 @@ pub struct MetadataImage {
     /// and share groups.
     pub(crate) allows_features: bool,
     pub(crate) features_epoch: i64,
+    /// Whether a ZooKeeper cluster has a broker that runs Kafka, or may have run it last.
+    pub(crate) has_kafka_brokers: bool,
     pub(crate) users: Users,
     pub(crate) quotas: Quotas,
     pub(crate) acls: Arc<Acls>,
@@ -139,6 +141,7 @@ impl MetadataImage {
             groups: Groups::default(),
             allows_features: true,
             features_epoch: 0,
+            has_kafka_brokers: false,
             users: Users::default(),
             quotas: Quotas::default(),
             acls: Arc::default(),

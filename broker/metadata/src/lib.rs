@@ -37,11 +37,13 @@ mod partition;
 pub mod pending_deletion;
 pub mod quota;
 mod replay;
+mod replication_defaults;
 pub mod snapshot;
 pub mod testing;
 pub mod tiering;
 mod users;
 
+pub use replication_defaults::{REPLICAS_DEFAULT, default_min_isr};
 pub use alteration::{
     Alteration, AlterationError, ConfigEdit, ConfigResource, EditKind, check_edits, edit_stored,
     settings_after,
@@ -52,7 +54,7 @@ pub use control_plane::{
     Admin, Caller, ControlPlane, ControllerStatistics, Election, ElectionResult, FeatureRange, Forwarding,
     InterBroker, InternalReplication, IsrOutcome, IsrProposal, LookupError, PartitionName, Pending,
     Reassignment, ReassignmentError, ReassignmentTarget, SubscriptionChange, TokenUpdate,
-    UnregistrationError, UserSetting, default_min_isr, remote_log_metadata_spec,
+    UnregistrationError, UserSetting, remote_log_metadata_spec,
 };
 pub use creation::{
     Creation, CreationError, CreationFault, MetricNames, NewTopic, PartitionBudget, TopicSpec,

@@ -96,10 +96,11 @@ impl<'a> Cluster<'a> {
             return self.offline.add(topic, index, partition);
         }
         let in_sync = partition.placement.isr.len();
-        if in_sync < usize::try_from(self.image.min_isr(topic, partition)).unwrap_or(1) {
+        let factor = partition.placement.replicas.iter().filter(|id| !adding.contains(id)).count();
+        if in_sync < usize::try_from(self.image.min_isr_with_factor(topic, partition, factor)).unwrap_or(1) {
             self.under_min_isr.add(topic, index, partition);
         }
-        if in_sync < partition.placement.replicas.iter().filter(|id| !adding.contains(id)).count() {
+        if in_sync < factor {
             self.under_replicated.add(topic, index, partition);
         }
     }

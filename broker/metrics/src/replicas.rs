@@ -29,13 +29,13 @@ impl Replicas {
         let me = image.broker.id;
         for topic in image.topics() {
             for (index, partition) in (0..).zip(&topic.partitions) {
-                let minimum = usize::try_from(image.min_isr(topic, partition)).unwrap_or(1);
                 let (replicas, in_sync) = (&partition.placement.replicas, partition.placement.isr.len());
                 found.here += usize::from(replicas.contains(&me));
                 found.offline += usize::from(!partition.has_leader());
                 if partition.leader == me {
                     found.led += 1;
                     let factor = moving.get(&(topic.id, index)).copied().unwrap_or(replicas.len());
+                    let minimum = usize::try_from(image.min_isr_with_factor(topic, partition, factor)).unwrap_or(1);
                     found.under_replicated += usize::from(in_sync < factor);
                     found.under_minimum += usize::from(in_sync < minimum);
                 }

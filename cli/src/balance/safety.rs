@@ -49,7 +49,10 @@ impl Settings {
     pub fn of_brokers(client: &mut Client, view: &View) -> Result<Settings, ClientError> {
         let mut settings = Settings::default();
         for id in view.brokers.keys() {
-            settings.brokers.insert(*id, configs::describe(client, &Resource::Broker(Some(*id)), false)?);
+            let mut entries = configs::describe(client, &Resource::Broker(Some(*id)), false)?;
+            // A default minimum above 1 is Thalweg's. It follows each partition's replication factor, so it never needs a change.
+            entries.retain(|one| one.name != MIN_ISR || one.source != Source::DEFAULT || one.value.as_deref() == Some("1"));
+            settings.brokers.insert(*id, entries);
         }
         Ok(settings)
     }

@@ -2,6 +2,7 @@
 
 use thalweg_config::BrokerConfig;
 use thalweg_controller::tools::Export;
+use thalweg_metadata::REPLICAS_DEFAULT;
 use thalweg_metadata::internal_topic::{
     OFFSETS_TOPIC, REMOTE_LOG_METADATA_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC,
 };
@@ -57,7 +58,11 @@ pub(super) fn check(export: &Export, new: &BrokerConfig, target: &Place, brokers
         false => format!(", or start {needed} brokers"),
     };
     let mut findings = Vec::new();
-    let factor = usize::try_from(new.replication_factor_default).unwrap_or(1);
+    let factor = match new.replication_factor_default {
+        Some(factor) => usize::try_from(factor).unwrap_or(1),
+        None if target.may_run_kafka(new) => 1,
+        None => brokers.min(REPLICAS_DEFAULT),
+    };
     let min_isr = usize::try_from(new.topic_defaults.min_insync_replicas).unwrap_or(1);
     if factor > brokers {
         findings.push(Advice(format!(

@@ -15,8 +15,8 @@ use kafka_protocol::messages::create_topics_response::{
     CreatableTopicConfigs, CreatableTopicResult, CreateTopicsResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use thalweg_config::{BrokerConfig, TopicConfig, describe_topic};
-use thalweg_metadata::{Creation, CreationError, Dialect, TopicSpec};
+use thalweg_config::{TopicConfig, describe_topic};
+use thalweg_metadata::{Creation, CreationError, Dialect, MetadataImage, TopicSpec};
 use thalweg_runtime::{InTurns, Turns};
 
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, config_warning, oldest};
@@ -86,7 +86,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
                 config.value.as_deref().unwrap_or_default(),
             );
         }
-        let result = result(&services.metadata.image().config, topic, outcome, request.dialect());
+        let result = result(&services.metadata.image(), topic, outcome, request.dialect());
         if shows_config(&topic.name) || result.error_code != 0 { result } else { without_config(result) }
     });
     let twice = named.into_iter().filter(|(_, times)| *times > 1).map(|(name, _)| {
@@ -144,7 +144,7 @@ fn spec(topic: &CreatableTopic) -> TopicSpec {
 }
 
 fn result(
-    config: &BrokerConfig,
+    image: &MetadataImage,
     topic: &CreatableTopic,
     outcome: Result<(Creation, i16), CreationError>,
     dialect: Dialect,
@@ -156,7 +156,7 @@ fn result(
             .with_error_message(None)
             .with_num_partitions(i32::try_from(creation.partitions).unwrap_or(i32::MAX))
             .with_replication_factor(replicas)
-            .with_configs(Some(configs(config, &creation.config, dialect))),
+            .with_configs(Some(configs(image, &creation.config, replicas, dialect))),
         Err(error) => result
             .with_error_code(error.code().code())
             .with_error_message(Some(StrBytes::from_string(match error.code() {
@@ -170,7 +170,7 @@ fn result(
     }
 }
 
-fn configs(broker: &BrokerConfig, topic: &TopicConfig, dialect: Dialect) -> Vec<CreatableTopicConfigs> {
+fn configs(image: &MetadataImage, topic: &TopicConfig, replicas: i16, dialect: Dialect) -> Vec<CreatableTopicConfigs> {
     let shown = |key: thalweg_config::Described| {
         CreatableTopicConfigs::default()
             .with_name(StrBytes::from_string(key.name))
@@ -179,7 +179,8 @@ fn configs(broker: &BrokerConfig, topic: &TopicConfig, dialect: Dialect) -> Vec<
             .with_config_source(key.source.code())
             .with_is_sensitive(key.sensitive)
     };
-    describe_topic(broker, topic, |_| dialect == Dialect::Kafka4).into_iter().map(shown).collect()
+    let keys = describe_topic(&image.config, topic, |_| dialect == Dialect::Kafka4);
+    image.with_replication_defaults(keys, usize::try_from(replicas).unwrap_or(1)).into_iter().map(shown).collect()
 }
 
 /// Removes the configuration, for a client that may create the topic but not describe its configs.

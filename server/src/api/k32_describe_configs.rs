@@ -17,7 +17,7 @@ use thalweg_config::{
     ConfigSource, Described, GroupOverrides, Synonym, describe_broker_with, describe_cluster_default,
     describe_group, describe_subscription, describe_topic, reveal_unknown,
 };
-use thalweg_metadata::{Dialect, MetadataImage, check_topic_name, durability_key};
+use thalweg_metadata::{Dialect, MetadataImage, REPLICAS_DEFAULT, check_topic_name, durability_key};
 use thalweg_runtime::{EventLoop, Turns};
 
 use super::config_resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, Refusal, TOPIC, allowed};
@@ -153,7 +153,9 @@ fn describe(
                 }
                 Some(topic) => {
                     let is_expected = |key: &str| dialect == Dialect::Kafka4 || is_named(key);
-                    Ok(describe_topic(&services.metadata.image().config, &topic.config, is_expected))
+                    let image = services.metadata.image();
+                    let factor = topic.partitions.first().map_or(1, |first| first.placement.replicas.len());
+                    Ok(image.with_replication_defaults(describe_topic(&image.config, &topic.config, is_expected), factor))
                 }
                 None => Err((ResponseError::UnknownTopicOrPartition, String::new())),
             }
@@ -163,7 +165,9 @@ fn describe(
             let id = services.metadata.image().broker.id;
             match name.parse() {
                 Ok(requested) if id == requested => {
-                    Ok(describe_broker_with(&services.metadata.image().config, id, is_named))
+                    let image = services.metadata.image();
+                    let factor = if services.control_plane.keeps_members() { REPLICAS_DEFAULT } else { 1 };
+                    Ok(image.with_replication_defaults(describe_broker_with(&image.config, id, is_named), factor))
                 }
                 Ok(requested) => {
                     let requested: i32 = requested;

@@ -98,8 +98,8 @@ pub struct BrokerConfig {
 
     /// `num.partitions`.
     pub partitions_default: i32,
-    /// `default.replication.factor`.
-    pub replication_factor_default: i16,
+    /// `default.replication.factor`. None leaves it to the size of the cluster.
+    pub replication_factor_default: Option<i16>,
     /// `auto.create.topics.enable`.
     pub auto_create_topics: bool,
     /// `delete.topic.enable`.

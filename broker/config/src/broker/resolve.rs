@@ -119,8 +119,7 @@ fn broker_config(
         io_driver: reader.text("io.driver")?.as_deref().and_then(DriverChoice::from_name).unwrap_or_default(),
         kernel_tls: reader.flag("tls.kernel.enable")?,
         partitions_default: reader.int("num.partitions")?,
-        replication_factor_default: i16::try_from(reader.number("default.replication.factor")?.max(0))
-            .unwrap_or(i16::MAX),
+        replication_factor_default: replication_factor_default(&reader)?,
         auto_create_topics: reader.flag("auto.create.topics.enable")?,
         delete_topics: reader.flag("delete.topic.enable")?,
         socket_zero_copy: reader.flag("socket.zero.copy.enable")?,
@@ -290,6 +289,12 @@ fn shards(reader: &Reader<'_>, cores: usize) -> Result<u16, ConfigError> {
     let bound =
         if reader.is_set("num.io.threads") { u16::try_from(threads).unwrap_or(u16::MAX) } else { u16::MAX };
     Ok(cores.min(bound))
+}
+
+fn replication_factor_default(reader: &Reader<'_>) -> Result<Option<i16>, ConfigError> {
+    const KEY: &str = "default.replication.factor";
+    let factor = i16::try_from(reader.number(KEY)?.max(0)).unwrap_or(i16::MAX);
+    Ok(reader.is_set(KEY).then_some(factor))
 }
 
 fn connections_per_ip(reader: &Reader<'_>) -> Result<usize, ConfigError> {

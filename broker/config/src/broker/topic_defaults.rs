@@ -27,6 +27,7 @@ pub(super) fn resolve(
     }
     let broker = BrokerWide {
         producer_id_expiration_ms: reader.unsigned("producer.id.expiration.ms")?,
+        sets_min_isr: reader.is_set("min.insync.replicas"),
         has_tiered_storage,
         validates_compressed_batches: reader.flag("compression.validation.enable")?,
         limits_future_timestamps: [

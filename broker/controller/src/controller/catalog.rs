@@ -33,6 +33,10 @@ impl Catalog for ClusterCatalog<'_> {
         self.state.members().into_keys().collect()
     }
 
+    fn has_kafka_broker(&self) -> bool {
+        self.state.has_kafka_broker()
+    }
+
     fn is_cordoned(&self, broker: i32) -> bool {
         match self.state.brokers().get(&broker) {
             Some(running) => running.node.thalweg_cordoned,
@@ -115,6 +119,27 @@ mod tests {
 
     use super::*;
     use crate::node::BrokerNode;
+
+    /// Three brokers with default settings kept one copy, and the loss of a disk lost the records.
+    #[test]
+    fn a_new_topic_gets_three_replicas_or_one_on_each_member() {
+        let factor = |brokers: i32, kafkas: i32, settings: &[(&str, &str)]| {
+            let mut state = State::new(1, 1, "PLAINTEXT".to_owned());
+            let node = |id| {
+                let mut node = BrokerNode::new(&[], None, 0);
+                node.features.retain(|_, _| id > kafkas);
+                node
+            };
+            state.set_brokers((1..=brokers).map(|id| (id, (1, node(id)))).collect());
+            let catalog = ClusterCatalog { state: &state, image: &MetadataImage::sample(1, settings) };
+            let spec = TopicSpec::with_defaults("t".into());
+            let topic = validate_creation(&spec, &catalog, &MetricNames::default()).unwrap();
+            catalog.assign("t", topic.layout, || 0)[0].len()
+        };
+        assert_eq!([1, 2, 3, 5].map(|brokers| factor(brokers, 0, &[])), [1, 2, 3, 3]);
+        assert_eq!(factor(3, 0, &[("default.replication.factor", "1")]), 1);
+        assert_eq!(factor(3, 1, &[]), 1);
+    }
 
     #[test]
     fn a_fully_cordoned_broker_gets_no_new_partition() {

@@ -48,6 +48,7 @@ async fn refresh(
     };
     member.metadata.allow_features(finding.as_ref().is_ok_and(GroupSupport::is_complete));
     if let Ok(support) = &finding {
+        member.metadata.set_has_kafka_brokers(!support.is_complete());
         member.ensemble.has_group_records.store(support.has_records, Ordering::Relaxed);
     }
     let message = describe(&finding);

@@ -5,10 +5,7 @@ use thalweg_config::tiered::ListTopicConfig;
 
 use crate::creation::TopicSpec;
 use crate::internal_topic::{InternalTopic, REMOTE_LOG_METADATA_TOPIC};
-
-/// Kafka's default replication factor and minimum ISR of these topics.
-const COORDINATOR_REPLICAS: usize = 3;
-const COORDINATOR_REPLICAS_IN_SYNC: i16 = 2;
+use crate::replication_defaults::{default_min_isr, default_replication_factor};
 
 /// How [`REMOTE_LOG_METADATA_TOPIC`] is created. It has only settings that a Kafka controller knows, and states its retention, so
 /// that the defaults of a Kafka broker do not apply either. Unless it `is_replicated`, it has one replica.
@@ -28,12 +25,6 @@ pub fn remote_log_metadata_spec(config: &ListTopicConfig, is_replicated: bool) -
         configs: settings.map(|(key, value)| (key.to_owned(), Some(value))).into(),
         ..TopicSpec::default()
     }
-}
-
-/// The `min.insync.replicas` of an internal topic with this many replicas, unless it is configured. With two replicas, a minimum of
-/// two would stop all writes whenever a broker restarts.
-pub fn default_min_isr(replication_factor: usize) -> i16 {
-    if replication_factor >= COORDINATOR_REPLICAS { COORDINATOR_REPLICAS_IN_SYNC } else { 1 }
 }
 
 /// The replication that an internal topic should have once the cluster has enough brokers.
@@ -86,7 +77,7 @@ impl InternalTopic {
             |key: &str| config.properties.get(key).and_then(|text| text.trim().parse::<i16>().ok());
         let (factor_key, min_isr_key) = self.keys();
         let replication_factor = configured(factor_key)
-            .unwrap_or_else(|| i16::try_from(brokers.clamp(1, COORDINATOR_REPLICAS)).unwrap_or(1));
+            .unwrap_or_else(|| i16::try_from(default_replication_factor(brokers)).unwrap_or(1));
         let default = default_min_isr(usize::try_from(replication_factor).unwrap_or(1));
         let min_isr =
             min_isr_key.map(|key| ("min.insync.replicas", configured(key).unwrap_or(default).to_string()));

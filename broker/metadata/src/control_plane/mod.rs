@@ -28,7 +28,7 @@ use thalweg_engine_core::id::TopicPartition;
 pub use admin::{Admin, TokenUpdate, UserSetting};
 pub use forwarding::{Caller, FeatureRange, Forwarding, SubscriptionChange};
 pub use inter_broker::InterBroker;
-pub use internal_spec::{InternalReplication, default_min_isr, remote_log_metadata_spec};
+pub use internal_spec::{InternalReplication, remote_log_metadata_spec};
 pub use placement::{
     Election, ElectionResult, PartitionName, Reassignment, ReassignmentError, ReassignmentTarget,
     UnregistrationError,

@@ -6,9 +6,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use crate::features::feature;
-use crate::image::{MetadataImage, Topic};
-use crate::internal_topic::is_never_tiered;
-use crate::partition::Partition;
+use crate::image::MetadataImage;
 
 /// The settings of resources of one type, by the resource's name.
 pub(crate) type SettingsByName = BTreeMap<String, BTreeMap<String, String>>;
@@ -51,15 +49,6 @@ impl MetadataImage {
     /// Whether share groups may use dead-letter topics.
     pub fn allows_dead_letters(&self) -> bool {
         self.quorum.is_none() || self.feature_level(feature::SHARE) >= DEAD_LETTER_VERSION
-    }
-
-    /// The minimum ISR size with which a partition accepts `acks=all`. It is capped by the number of replicas under KRaft, and
-    /// for the internal topics, which a small cluster creates with fewer replicas than it would like.
-    pub fn min_isr(&self, topic: &Topic, partition: &Partition) -> i32 {
-        let configured = topic.config.min_insync_replicas;
-        let replicas = i32::try_from(partition.placement.replicas.len()).unwrap_or(i32::MAX);
-        let is_capped = || self.quorum.is_some() || self.config.is_kraft_node || is_never_tiered(&topic.name);
-        if replicas < configured && is_capped() { replicas } else { configured }
     }
 
     /// The settings of the subscriptions to client metrics (KIP-714), by name. They have no effect on this broker.

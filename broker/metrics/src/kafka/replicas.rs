@@ -39,7 +39,12 @@ impl Replica<'_> {
 pub(super) fn write(out: &mut Exposition, view: &View<'_>) {
     let known = samples(view).flat_map(|sample| &sample.replicas).filter_map(|sample| {
         let topic = view.image.topic_by_id(sample.id.topic)?;
-        let min_isr = view.image.min_isr(topic, topic.state(sample.id.index)?);
+        let partition = topic.state(sample.id.index)?;
+        let factor = match sample.status {
+            ReplicaStatus::Leader(leader) => leader.replication_factor,
+            _ => partition.placement.replicas.len(),
+        };
+        let min_isr = view.image.min_isr_with_factor(topic, partition, factor);
         Some(Replica { topic: &topic.name, sample, min_isr: usize::try_from(min_isr).unwrap_or(1) })
     });
     let mut replicas: Vec<Replica<'_>> = known.collect();

@@ -15,6 +15,7 @@ use thalweg_runtime::{by_shard, detached_call_on, first_of, join_in_batches, joi
 
 use super::ReplicaManager;
 use crate::bounds::{DISK_CHECK_INTERVAL, INTERNAL_APPEND_TIMEOUT, WAITS_IN_TURN_MAX};
+use crate::leadership::Assignment;
 use crate::replica::{Replica, Role};
 
 /// One partition's wait for its followers.
@@ -29,7 +30,7 @@ pub struct ReplicationWait {
 /// The condition that ends a wait.
 #[derive(Debug, Clone, Copy)]
 pub enum WaitCondition {
-    /// The high watermark is past `last_offset`. `in_sync_min` is `min.insync.replicas`.
+    /// The high watermark is past `last_offset`. `in_sync_min` is `min.insync.replicas` according to the metadata image.
     Replicated { last_offset: i64, in_sync_min: usize },
     /// Followers' logs start at this offset or later.
     DeletedBelow(i64),
@@ -91,8 +92,31 @@ impl ReplicaManager {
     /// # Errors
     /// If the ISR is too small. The error holds its size and the required size.
     pub fn check_min_isr(&self, partition: PartitionId) -> Result<(), (usize, usize)> {
-        let (in_sync, minimum) = (self.isr_size(partition), self.min_isr(partition));
-        if in_sync >= minimum { Ok(()) } else { Err((in_sync, minimum)) }
+        self.check_isr(partition, self.min_isr(partition))
+    }
+
+    /// Like [`check_min_isr`](Self::check_min_isr), for a caller that has read the `minimum` from the image.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn check_isr(&self, partition: PartitionId, minimum: usize) -> Result<(), (usize, usize)> {
+        let in_sync = self.isr_size(partition);
+        let is_enough = in_sync >= minimum
+            || self.table.get(partition).is_some_and(|replica| match &*replica.role.borrow() {
+                Role::Leader(leadership) => self.is_enough_while_growing(&replica, leadership.assignment()),
+                Role::Follower { .. } => false,
+            });
+        if is_enough { Ok(()) } else { Err((in_sync, minimum)) }
+    }
+
+    /// Whether the ISR suffices for the replication factor that the partition had before a reassignment began to add replicas.
+    /// Otherwise a partition that grows from one replica to three would refuse writes until a copy is complete.
+    fn is_enough_while_growing(&self, replica: &Replica, assignment: &Assignment) -> bool {
+        let factor = assignment.replicas.len().saturating_sub(replica.reassigning.get().adding);
+        let image = self.metadata.image();
+        let topic = image.topic_by_id(replica.id.topic);
+        let minimum = topic.and_then(|topic| Some(image.min_isr_with_factor(topic, topic.state(replica.id.index)?, factor)));
+        minimum.is_some_and(|minimum| usize::try_from(minimum).is_ok_and(|minimum| assignment.isr.len() >= minimum))
     }
 
     pub(super) fn min_isr(&self, partition: PartitionId) -> usize {
@@ -168,7 +192,8 @@ impl ReplicaManager {
         };
         match awaited.until {
             WaitCondition::Replicated { last_offset, in_sync_min } => {
-                let is_enough = leadership.assignment().isr.len() >= in_sync_min;
+                let assignment = leadership.assignment();
+                let is_enough = assignment.isr.len() >= in_sync_min || self.is_enough_while_growing(replica, assignment);
                 let outcome =
                     if is_enough { Ok(()) } else { Err(ResponseError::NotEnoughReplicasAfterAppend) };
                 (replica.log.high_watermark() > last_offset).then_some(outcome)

@@ -110,10 +110,8 @@ impl Begun {
 async fn begin(services: &DataServices, append: Append) -> Result<Begun, AppendFailure> {
     let log = services.replicas.leader_log(append.partition).map_err(AppendFailure::NotLeader)?;
     if let Some(minimum) = append.in_sync_min.filter(|minimum| *minimum > 1) {
-        let in_sync = services.replicas.isr_size(append.partition);
-        if in_sync < minimum {
-            return Err(AppendFailure::TooFewInSync { minimum, in_sync });
-        }
+        let checked = services.replicas.check_isr(append.partition, minimum);
+        checked.map_err(|(in_sync, minimum)| AppendFailure::TooFewInSync { minimum, in_sync })?;
     }
     let leader_epoch = log.leader_epoch();
     let begun = log.begin_append(Origin::Producer(append.pass), append.batch, &append.options).await;

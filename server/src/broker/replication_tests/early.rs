@@ -9,7 +9,9 @@ use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 use thalweg_protocol::control::LeaderAndIsrPartition;
 
 use super::client::{CONSUMER, Fetch, LATEST, ListOffsets, offsets};
-use super::fixture::{Fixture, ISR_EXPIRY, Outcome, Setup, Waiting, follower, leader, run, run_with};
+use super::fixture::{
+    Fixture, ISR_EXPIRY, Outcome, Setup, Waiting, follower, leader, run, run_with, run_with_min_isr_1,
+};
 
 /// Seconds that a stalled commit takes.
 const STALL: u64 = 20;
@@ -142,7 +144,7 @@ fn the_first_batch_of_an_epoch_waits_for_its_commit() {
 
 #[test]
 fn the_only_isr_member_replicates_nothing_early() {
-    run(async |broker| {
+    run_with_min_isr_1(async |broker| {
         lead(&broker, &[1]).await;
         let _write = stalled_write(&broker, STALL).await;
         assert_eq!(fetched(&broker, 2, 0).await, [0]);

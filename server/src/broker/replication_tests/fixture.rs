@@ -87,6 +87,11 @@ pub(super) fn run(test: impl AsyncFnOnce(Rc<Fixture>) + 'static) {
     run_with(Setup::default(), test);
 }
 
+/// For a test whose leader is the only ISR member, and takes writes with `acks=all`.
+pub(super) fn run_with_min_isr_1(test: impl AsyncFnOnce(Rc<Fixture>) + 'static) {
+    run_with(Setup { topic: r#""min.insync.replicas":"1""#, ..Setup::default() }, test);
+}
+
 pub(super) fn run_with(setup: Setup, test: impl AsyncFnOnce(Rc<Fixture>) + 'static) {
     let world = setup.world.unwrap_or_else(|| SimWorld::new(SimOptions::new(1)));
     // Each run has a new ZooKeeper. A restarted broker that it did not know would set its logs aside.

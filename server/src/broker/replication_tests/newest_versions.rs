@@ -9,7 +9,7 @@ use thalweg_messages::{DescribeLogDirsRequest, ListOffsetsRequest, WriteTxnMarke
 use thalweg_metadata::{Alteration, ConfigEdit, ConfigResource, EditKind};
 
 use super::client::{CONSUMER, LATEST};
-use super::fixture::{Fixture, Outcome, TOPIC, leader, outcome, run};
+use super::fixture::{Fixture, Outcome, TOPIC, leader, outcome, run, run_with_min_isr_1};
 
 /// The offset for each entry of the response.
 async fn list_offsets(broker: &Fixture, timestamps: &[i64]) -> Vec<Outcome<i64>> {
@@ -51,7 +51,7 @@ async fn abort(broker: &Fixture, version: i16, transaction_version: i8, producer
 
 #[test]
 fn a_marker_of_transaction_version_2_must_raise_the_epoch_of_an_open_transaction() {
-    run(async |broker| {
+    run_with_min_isr_1(async |broker| {
         broker.assign(leader(5, &[1])).await;
         broker.begin_transaction(7).await;
         assert_eq!(abort(&broker, 2, 2, 0).await, Err(InvalidProducerEpoch));
@@ -65,7 +65,7 @@ fn a_marker_of_transaction_version_2_must_raise_the_epoch_of_an_open_transaction
 #[test]
 fn an_older_marker_may_have_the_epoch_of_its_transaction() {
     for version in 0..=2 {
-        run(async move |broker| {
+        run_with_min_isr_1(async move |broker| {
             broker.assign(leader(5, &[1])).await;
             broker.begin_transaction(7).await;
             assert_eq!(abort(&broker, version, 1, 0).await, Ok(()));

@@ -7,7 +7,7 @@ use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 use thalweg_protocol::control::LeaderAndIsrPartition;
 use thalweg_replication::bounds::LOG_CREATION_BACKOFF;
 
-use super::fixture::{PARTITION, follower, leader, run};
+use super::fixture::{PARTITION, follower, leader, run, run_with_min_isr_1};
 use crate::coordinator_tests::Rig;
 
 #[test]
@@ -32,7 +32,7 @@ fn a_replica_whose_log_cannot_be_created_is_offline_until_it_can() {
 
 #[test]
 fn an_isr_member_without_its_log_creates_none_unless_it_was_elected_uncleanly() {
-    run(async |broker| {
+    run_with_min_isr_1(async |broker| {
         let known = |state| LeaderAndIsrPartition { is_new: false, ..state };
         for state in [follower(5), leader(6, &[1, 2]), leader(7, &[1])] {
             assert_eq!(broker.try_assign(known(state)).await, Err(KafkaStorageError));

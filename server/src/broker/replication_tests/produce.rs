@@ -10,7 +10,9 @@ use thalweg_protocol::batch::BatchBuilder;
 use thalweg_replication::{ReplicationWait, WaitCondition};
 
 use super::client::{Fetch, LONG_WAIT_MS};
-use super::fixture::{Fixture, ISR_EXPIRY, PARTITION, Setup, follower, leader, outcome, run, run_with};
+use super::fixture::{
+    Fixture, ISR_EXPIRY, PARTITION, Setup, follower, leader, outcome, run, run_with, run_with_min_isr_1,
+};
 use super::mock::TIMESTAMP;
 
 const ALL: i16 = -1;
@@ -86,6 +88,28 @@ fn min_insync_replicas_is_checked_before_and_after_the_append() {
 }
 
 #[test]
+fn by_default_acks_all_on_three_replicas_needs_two() {
+    run(async |broker| {
+        broker.assign(leader(5, &[1])).await;
+        assert_eq!((broker.produce(ALL).await, broker.log().end()), (Err(NotEnoughReplicas), 0));
+    });
+    run_with_min_isr_1(async |broker| {
+        broker.assign(leader(5, &[1])).await;
+        assert_eq!(broker.produce(ALL).await, Ok(0));
+    });
+}
+
+#[test]
+fn a_partition_that_grows_to_three_replicas_takes_writes_while_they_are_copied() {
+    run(async |broker| {
+        let mut growing = leader(5, &[1]);
+        growing.adding_replicas = vec![2, 3];
+        broker.assign(growing).await;
+        assert_eq!(broker.produce(ALL).await, Ok(0));
+    });
+}
+
+#[test]
 fn a_waiting_write_outlasts_a_new_epoch_of_the_same_leader() {
     run_with(with_min_isr_2(), async |broker| {
         broker.assign(leader(5, &[1, 2, 3])).await;
@@ -143,7 +167,7 @@ fn a_duplicate_waits_until_its_original_is_replicated() {
 /// A producer uses the log start offset to distinguish lost records from ones that retention has deleted.
 #[test]
 fn an_out_of_order_sequence_error_includes_the_log_start_offset() {
-    run(async |broker| {
+    run_with_min_isr_1(async |broker| {
         broker.assign(leader(5, &[1])).await;
         broker.append(2).await;
         broker.produce_batch(ALL, idempotent(0)).await;
