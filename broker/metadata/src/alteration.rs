@@ -302,8 +302,15 @@ fn plan_broker(
     // An ignored setting that is not edited must not fail the other edits.
     let unusable = untouched(unusable, alteration);
     wanted.retain(|name, _| !unusable.contains_key(name));
+    let is_unknown = |name: &&String| !set.contains_key(*name) && image.config.is_unknown_setting(name);
+    let unknown = wanted.keys().find(is_unknown).filter(|_| !image.may_have_kafka_brokers()).cloned();
     *dynamic.scope(is_cluster) = wanted;
     let after = image.config.with_dynamic(dynamic)?;
+    if let Some(name) = unknown {
+        return Err(AlterationError::Config(format!(
+            "Unknown broker config name: {name}. It would have no effect"
+        )));
+    }
     tiering::check_broker(image, &after)?;
     Ok(records)
 }
@@ -567,6 +574,19 @@ mod tests {
         );
         let long = "x".repeat(CONFIG_TEXT_BYTES_MAX + 1);
         assert_eq!(refusal(ConfigResource::Broker, set("my.key", &long)).0, InvalidConfig);
+    }
+
+    /// A misspelled `log.retention.ms` was confirmed, and had no effect.
+    #[test]
+    fn an_unknown_broker_setting_is_refused_unless_a_kafka_broker_may_read_it() {
+        for name in ["log.retention.days", "listener.name.plaintext.max.conections"] {
+            let edits = || vec![edit(name, EditKind::Set, "30")];
+            let (code, message) = refusal(ConfigResource::Broker, edits());
+            assert_eq!((code, message.contains(name)), (ResponseError::InvalidConfig, true), "{message}");
+            let mut mixed = image(&[]);
+            mixed.has_kafka_brokers = true;
+            assert_eq!(plan(&on(ConfigResource::Broker, edits()), &mixed).unwrap().len(), 1);
+        }
     }
 
     /// Each appended value is within the size limit, but the resulting list does not fit into a record. That

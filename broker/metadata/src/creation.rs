@@ -256,7 +256,9 @@ fn spread(spec: &TopicSpec, catalog: &impl Catalog) -> Result<ReplicaLayout, Cre
     let replicas = match requested.or(config.replication_factor_default) {
         Some(replicas) => usize::try_from(replicas).unwrap_or(0),
         None if catalog.has_kafka_broker() => 1,
-        None => default_replication_factor(catalog.members().into_iter().filter(|id| !catalog.is_cordoned(*id)).count()),
+        None => default_replication_factor(
+            catalog.members().into_iter().filter(|id| !catalog.is_cordoned(*id)).count(),
+        ),
     };
     let partitions = requested_partitions(spec, config);
     if partitions == 0 && replicas > 0 {

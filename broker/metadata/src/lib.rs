@@ -43,7 +43,6 @@ pub mod testing;
 pub mod tiering;
 mod users;
 
-pub use replication_defaults::{REPLICAS_DEFAULT, default_min_isr};
 pub use alteration::{
     Alteration, AlterationError, ConfigEdit, ConfigResource, EditKind, check_edits, edit_stored,
     settings_after,
@@ -80,6 +79,7 @@ pub use name::{METADATA_LOG, METADATA_TOPIC, check_topic_name};
 pub use partition::{Partition, Placement};
 pub use quota::{QuotaChange, Quotas, quota_record};
 pub use replay::{ImageBuilder, resolve_topic_config};
+pub use replication_defaults::{REPLICAS_DEFAULT, default_min_isr};
 pub use thalweg_net::Endpoint;
 pub use thalweg_runtime::CONTROLLER_SHARD;
 pub use users::record as user_record;

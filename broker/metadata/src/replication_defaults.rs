@@ -73,7 +73,8 @@ mod tests {
 
     /// The minimum for one to four replicas, with these settings of the broker and of the topic.
     fn minimums(image: &MetadataImage, overrides: &[(&str, &str)]) -> [i32; 4] {
-        let overrides: BTreeMap<_, _> = overrides.iter().map(|&(key, value)| (key.into(), value.into())).collect();
+        let overrides: BTreeMap<_, _> =
+            overrides.iter().map(|&(key, value)| (key.into(), value.into())).collect();
         let sample = MetadataImage::sample_cluster();
         let topic = (**sample.topic("t").unwrap()).clone();
         let topic = Topic { config: image.config.topic_config(&overrides).unwrap(), ..topic };

@@ -35,7 +35,8 @@ impl Replicas {
                 if partition.leader == me {
                     found.led += 1;
                     let factor = moving.get(&(topic.id, index)).copied().unwrap_or(replicas.len());
-                    let minimum = usize::try_from(image.min_isr_with_factor(topic, partition, factor)).unwrap_or(1);
+                    let minimum =
+                        usize::try_from(image.min_isr_with_factor(topic, partition, factor)).unwrap_or(1);
                     found.under_replicated += usize::from(in_sync < factor);
                     found.under_minimum += usize::from(in_sync < minimum);
                 }

@@ -8,6 +8,7 @@ pub(crate) mod dynamic;
 pub(crate) mod group_check;
 mod kraft_node;
 pub(crate) mod listener_limits;
+mod misplaced;
 pub(crate) mod provided;
 pub(crate) mod resolve;
 pub(crate) mod security_check;

@@ -13,7 +13,7 @@ use thalweg_engine_core::io::DriverChoice;
 use super::tiered::{self, TieredStorage};
 use crate::broker::default_log_dir::default_log_dir;
 use crate::broker::dynamic::{DynamicConfig, is_dynamic};
-use crate::broker::{cordon, kraft_node, security_check, topic_defaults};
+use crate::broker::{cordon, kraft_node, misplaced, security_check, topic_defaults};
 use crate::error::{ConfigError, refuse};
 use crate::keys::value::split_list;
 use crate::keys::{broker_keys, unsupported_keys};
@@ -159,7 +159,9 @@ fn broker_config(
         effective: Arc::new(properties.clone()),
         unusable: DynamicConfig::default(),
     };
-    BrokerConfig { properties, ..config }.with_tiered_storage()
+    let config = BrokerConfig { properties, ..config }.with_tiered_storage()?;
+    misplaced::check(&config)?;
+    Ok(config)
 }
 
 /// `config` with the values that `properties` have for the keys that can change while the server runs.

@@ -13,10 +13,7 @@ const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
 
 /// Builds the topic defaults from the broker keys that the topic table lists as synonyms.
-pub(super) fn resolve(
-    reader: &Reader<'_>,
-    has_tiered_storage: bool,
-) -> Result<TopicConfig, ConfigError> {
+pub(super) fn resolve(reader: &Reader<'_>, has_tiered_storage: bool) -> Result<TopicConfig, ConfigError> {
     let mut set = BTreeMap::new();
     for key in TOPIC_KEYS.iter().chain(HIDDEN_TOPIC_KEYS) {
         let Some(synonym) = key.synonym else { continue };

@@ -10,8 +10,8 @@ use thalweg_engine_core::io::Monotonic;
 use thalweg_metadata::bounds::PARTITIONS_PER_CREATION_MAX;
 use thalweg_metadata::{
     ChangeError, Creation, CreationError, CreationFault, DeletionError, Expansion, ExpansionError,
-    MetadataImage, MetricNames, PartitionBudget, REPLICAS_DEFAULT, TopicRef, TopicSpec, validate_creation, validate_deletion,
-    validate_expansion,
+    MetadataImage, MetricNames, PartitionBudget, REPLICAS_DEFAULT, TopicRef, TopicSpec, validate_creation,
+    validate_deletion, validate_expansion,
 };
 use thalweg_node_store::{Op, StoreError};
 use uuid::Uuid;
@@ -119,7 +119,9 @@ impl ActiveController {
             return Err(CreationError::exists(&spec.name));
         }
         let factor = replicas.first().map_or(-1, |first| i16::try_from(first.len()).unwrap_or(i16::MAX));
-        let is_default = spec.replication_factor == -1 && spec.assignments.is_empty() && image.config.replication_factor_default.is_none();
+        let is_default = spec.replication_factor == -1
+            && spec.assignments.is_empty()
+            && image.config.replication_factor_default.is_none();
         let is_short = replicas.first().is_some_and(|first| first.len() < REPLICAS_DEFAULT);
         if is_default && is_short && !validate_only && !self.state.borrow().has_kafka_broker() {
             tracing::warn!(

@@ -43,7 +43,11 @@ pub fn resolve<'a>(
     let is_unusable = |(key, broker_key): &(&str, &str)| {
         let lacks_default = own.contains_key(*broker_key)
             || (cluster.contains_key(*broker_key) && !broker.dynamic.broker.contains_key(*broker_key));
-        config.unusable.contains_key(*key) || (lacks_default && !config.overrides.contains_key(*key))
+        // Kafka, and an earlier version, confirm a topic setting's name as a broker setting.
+        let is_misplaced =
+            own.get(*key).or(cluster.get(*key)).is_some_and(|text| broker.would_keep_more(key, text));
+        config.unusable.contains_key(*key)
+            || ((lacks_default || is_misplaced) && !config.overrides.contains_key(*key))
     };
     if DELETION_KEYS.iter().any(is_unusable) {
         let log = Arc::make_mut(&mut Arc::make_mut(&mut config).log);

@@ -115,8 +115,11 @@ impl ReplicaManager {
         let factor = assignment.replicas.len().saturating_sub(replica.reassigning.get().adding);
         let image = self.metadata.image();
         let topic = image.topic_by_id(replica.id.topic);
-        let minimum = topic.and_then(|topic| Some(image.min_isr_with_factor(topic, topic.state(replica.id.index)?, factor)));
-        minimum.is_some_and(|minimum| usize::try_from(minimum).is_ok_and(|minimum| assignment.isr.len() >= minimum))
+        let minimum = topic
+            .and_then(|topic| Some(image.min_isr_with_factor(topic, topic.state(replica.id.index)?, factor)));
+        minimum.is_some_and(|minimum| {
+            usize::try_from(minimum).is_ok_and(|minimum| assignment.isr.len() >= minimum)
+        })
     }
 
     pub(super) fn min_isr(&self, partition: PartitionId) -> usize {
@@ -193,7 +196,8 @@ impl ReplicaManager {
         match awaited.until {
             WaitCondition::Replicated { last_offset, in_sync_min } => {
                 let assignment = leadership.assignment();
-                let is_enough = assignment.isr.len() >= in_sync_min || self.is_enough_while_growing(replica, assignment);
+                let is_enough =
+                    assignment.isr.len() >= in_sync_min || self.is_enough_while_growing(replica, assignment);
                 let outcome =
                     if is_enough { Ok(()) } else { Err(ResponseError::NotEnoughReplicasAfterAppend) };
                 (replica.log.high_watermark() > last_offset).then_some(outcome)

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use thalweg_security::placeholder;
+
 use super::{DynamicConfig, is_dynamic, is_per_broker};
+use crate::broker::misplaced;
 use crate::broker::tiered::plugin::Plugin;
 use crate::error::ConfigError;
 use crate::keys::listener_keys::{base_key, is_security_setting, is_store_key, split_prefix};
@@ -49,6 +52,9 @@ pub enum InvalidDynamicConfig {
          configuration"
     )]
     Zero(String),
+    /// A topic setting, with what to do instead.
+    #[error("{0}")]
+    Misplaced(String),
     #[error(transparent)]
     Value(#[from] ConfigError),
 }
@@ -83,7 +89,16 @@ pub(super) fn check_names(
     check_names_of(config, &dynamic.cluster, true)
 }
 
-/// Unknown keys are kept, as Kafka keeps them for its plug-ins.
+impl BrokerConfig {
+    /// Whether nothing in this broker reads a dynamic setting of this name. A plugin of a Kafka broker may.
+    pub fn is_unknown_setting(&self, name: &str) -> bool {
+        let key =
+            self.key(name).or_else(|| Plugin::new(&self.properties).key(name)).or_else(|| base_key(name));
+        key.is_none() && !placeholder::is_key(name)
+    }
+}
+
+/// Unknown keys pass, because a Kafka broker may have stored them for its plugins.
 fn check_names_of(
     config: &BrokerConfig,
     settings: &BTreeMap<String, String>,
@@ -95,6 +110,9 @@ fn check_names_of(
         let names: Vec<&str> = settings.keys().map(String::as_str).filter(|name| is_wrong(name)).collect();
         (!names.is_empty()).then(|| names.join(", "))
     };
+    if let Some(advice) = settings.keys().find_map(|name| misplaced::advice(name)) {
+        return Err(InvalidDynamicConfig::Misplaced(advice));
+    }
     if let Some(names) = named(&|name| (is_known(name) || is_security_setting(name)) && !is_dynamic(name)) {
         return Err(InvalidDynamicConfig::NotDynamic(names));
     }
