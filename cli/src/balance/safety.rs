@@ -51,7 +51,9 @@ impl Settings {
         for id in view.brokers.keys() {
             let mut entries = configs::describe(client, &Resource::Broker(Some(*id)), false)?;
             // A default minimum above 1 is Thalweg's. It follows each partition's replication factor, so it never needs a change.
-            entries.retain(|one| one.name != MIN_ISR || one.source != Source::DEFAULT || one.value.as_deref() == Some("1"));
+            entries.retain(|one| {
+                one.name != MIN_ISR || one.source != Source::DEFAULT || one.value.as_deref() == Some("1")
+            });
             settings.brokers.insert(*id, entries);
         }
         Ok(settings)

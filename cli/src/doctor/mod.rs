@@ -19,8 +19,8 @@ mod stored_listeners;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use thalweg_config::tiered::TieredStorage;
 use thalweg_config::default_log_dir;
+use thalweg_config::tiered::TieredStorage;
 use thalweg_control_planes::CONTROL_PLANES;
 use thalweg_engine_core::io::DriverChoice;
 use thalweg_security::placeholder;

@@ -170,7 +170,12 @@ fn result(
     }
 }
 
-fn configs(image: &MetadataImage, topic: &TopicConfig, replicas: i16, dialect: Dialect) -> Vec<CreatableTopicConfigs> {
+fn configs(
+    image: &MetadataImage,
+    topic: &TopicConfig,
+    replicas: i16,
+    dialect: Dialect,
+) -> Vec<CreatableTopicConfigs> {
     let shown = |key: thalweg_config::Described| {
         CreatableTopicConfigs::default()
             .with_name(StrBytes::from_string(key.name))
@@ -180,7 +185,11 @@ fn configs(image: &MetadataImage, topic: &TopicConfig, replicas: i16, dialect: D
             .with_is_sensitive(key.sensitive)
     };
     let keys = describe_topic(&image.config, topic, |_| dialect == Dialect::Kafka4);
-    image.with_replication_defaults(keys, usize::try_from(replicas).unwrap_or(1)).into_iter().map(shown).collect()
+    image
+        .with_replication_defaults(keys, usize::try_from(replicas).unwrap_or(1))
+        .into_iter()
+        .map(shown)
+        .collect()
 }
 
 /// Removes the configuration, for a client that may create the topic but not describe its configs.

@@ -155,7 +155,10 @@ fn describe(
                     let is_expected = |key: &str| dialect == Dialect::Kafka4 || is_named(key);
                     let image = services.metadata.image();
                     let factor = topic.partitions.first().map_or(1, |first| first.placement.replicas.len());
-                    Ok(image.with_replication_defaults(describe_topic(&image.config, &topic.config, is_expected), factor))
+                    Ok(image.with_replication_defaults(
+                        describe_topic(&image.config, &topic.config, is_expected),
+                        factor,
+                    ))
                 }
                 None => Err((ResponseError::UnknownTopicOrPartition, String::new())),
             }
@@ -167,7 +170,8 @@ fn describe(
                 Ok(requested) if id == requested => {
                     let image = services.metadata.image();
                     let factor = if services.control_plane.keeps_members() { REPLICAS_DEFAULT } else { 1 };
-                    Ok(image.with_replication_defaults(describe_broker_with(&image.config, id, is_named), factor))
+                    Ok(image
+                        .with_replication_defaults(describe_broker_with(&image.config, id, is_named), factor))
                 }
                 Ok(requested) => {
                     let requested: i32 = requested;
