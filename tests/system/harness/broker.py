@@ -95,7 +95,7 @@ def answers(port):
 class Server:
     """One data directory and, between start and stop or kill, the server on it.
 
-    `settings` become --override arguments. The log of all its starts is one file.
+    `settings` become --override arguments, except those that are None. The log of all its starts is one file.
     """
 
     def __init__(self, directory, log, settings=None, cpus=None):
@@ -117,7 +117,7 @@ class Server:
         settings = {"listeners": f"PLAINTEXT://{self.bootstrap}", "log.dirs": str(self.directory), "metrics.listener": "", **self.settings}
         command = [*map(str, through), program("thalweg-server"), str(ROOT / "config/server.properties")]
         for key, value in settings.items():
-            command += ["--override", f"{key}={value}"]
+            command += [] if value is None else ["--override", f"{key}={value}"]
         with open(self.log, "a", encoding="utf-8") as log:
             log.write(f"$ {' '.join(command)}\n")
         self.process = spawn(command, self.log, self.cpus)
