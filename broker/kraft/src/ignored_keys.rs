@@ -12,7 +12,6 @@ const CONTROLLER_KEYS: &[&str] = &[
     "delegation.token.expiry.check.interval.ms",
     "delegation.token.expiry.time.ms",
     "delegation.token.max.lifetime.ms",
-    "delete.topic.enable",
     "leader.imbalance.check.interval.seconds",
     "metadata.log.max.record.bytes.between.snapshots",
     "unclean.leader.election.enable",
@@ -57,15 +56,17 @@ mod tests {
     fn ignored_keys_are_listed_in_one_warning_per_kind_of_fix() {
         let keys = [
             "delegation.token.max.lifetime.ms",
-            "delete.topic.enable",
             "num.partitions",
+            "unclean.leader.election.enable",
             "zookeeper.set.acl",
         ];
         assert_eq!(
             named(&keys),
-            ["delegation.token.max.lifetime.ms, delete.topic.enable", "zookeeper.set.acl"]
+            ["delegation.token.max.lifetime.ms, unclean.leader.election.enable", "zookeeper.set.acl"]
         );
-        assert!(named(&["delegation.token.secret.key", "min.insync.replicas"]).is_empty());
+        assert!(
+            named(&["delegation.token.secret.key", "delete.topic.enable", "min.insync.replicas"]).is_empty()
+        );
     }
 
     #[test]

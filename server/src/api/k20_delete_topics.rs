@@ -124,6 +124,19 @@ fn partitions(services: &AdminServices, topic: &TopicRef) -> usize {
 /// The oldest version that `kafka-protocol` supports.
 const OLDEST: i16 = 1;
 
+/// Applies this broker's `delete.topic.enable`, also to a request that a KRaft controller would carry out.
+pub(crate) fn check_enabled(
+    services: &AdminServices,
+    version: i16,
+) -> Result<(), (ResponseError, &'static str)> {
+    if services.config.delete_topics {
+        return Ok(());
+    }
+    let error =
+        if version < 3 { ResponseError::InvalidRequest } else { ResponseError::TopicDeletionDisabled };
+    Err((error, "Topic deletion is disabled."))
+}
+
 /// Validates one entry of the request, and returns the topic to delete.
 fn checked(
     services: &AdminServices,
@@ -131,11 +144,7 @@ fn checked(
     is_repeated: bool,
     version: i16,
 ) -> Result<TopicRef, (ResponseError, &'static str)> {
-    if !services.config.delete_topics {
-        let error =
-            if version < 3 { ResponseError::InvalidRequest } else { ResponseError::TopicDeletionDisabled };
-        return Err((error, "Topic deletion is disabled."));
-    }
+    check_enabled(services, version)?;
     let invalid = |message| Err((ResponseError::InvalidRequest, message));
     match (&topic.name, topic.topic_id.is_nil()) {
         (Some(_), false) => invalid("You may not specify both topic name and topic id."),

@@ -15,7 +15,8 @@ use thalweg_metadata::{ForwardError, Forwarding};
 use super::refusal::{self, Refusal};
 use super::{list_protection, throttle_time};
 use crate::api::{
-    AdminServices, Frame, Reply, Request, RequestError, k19_create_topics, k38_create_delegation_token, token,
+    AdminServices, Frame, Reply, Request, RequestError, k19_create_topics, k20_delete_topics,
+    k38_create_delegation_token, token,
 };
 
 pub(super) async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
@@ -30,6 +31,11 @@ pub(super) async fn handle(services: Rc<AdminServices>, request: Request) -> Res
     request.checked_body()?;
     if let Some(error) = token_error(&services, &request)? {
         return refusal::respond(&request, &Refusal { error, message: None });
+    }
+    if request.api.key == k20_delete_topics::API.key
+        && let Err((error, message)) = k20_delete_topics::check_enabled(&services, request.version)
+    {
+        return refusal::respond(&request, &Refusal { error, message: Some(message.into()) });
     }
     match exchange(&services, forwarding, &request).await? {
         Ok(reply) => {

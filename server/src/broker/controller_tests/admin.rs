@@ -350,6 +350,17 @@ fn delete_topics_is_validated_the_same_in_every_mode() {
 }
 
 #[test]
+fn a_broker_with_deletion_disabled_deletes_no_topic_in_any_mode() {
+    for mode in [Mode::Standalone, Mode::ZooKeeper, Mode::Etcd, Mode::KRaft] {
+        let rig = Rig::with(mode, &[("delete.topic.enable", "false")]);
+        rig.create("t", 1);
+        let request = DeleteTopicsRequest::default().with_topics(vec![by_name("t")]).with_timeout_ms(10_000);
+        assert_eq!(rig.call(6, request).responses[0].error_code, TopicDeletionDisabled.code(), "{mode:?}");
+        assert_topics(&rig, mode, &[("t", 1)]);
+    }
+}
+
+#[test]
 fn a_request_sees_the_result_of_the_one_before_even_without_a_timeout() {
     in_each_mode(|rig, mode| {
         let create = |name: &str| {
