@@ -93,6 +93,22 @@ class Run(ImageCase):
                 broker.output("nc", "-z", "localhost", "9099")
                 broker.remove()
 
+    def test_a_mounted_file_without_a_log_directory_uses_the_volume(self):
+        file, volume = new_directory() / "server.properties", new_directory()
+        file.write_text("num.partitions=2\n")
+        self.start_broker(Options(volumes={"/var/lib/thalweg": volume, "/mnt/shared/config/server.properties": file})).remove()
+        self.assertTrue((volume / "data/meta.properties").exists())
+
+    def test_data_in_the_former_default_directory_is_found_on_a_volume_at_tmp(self):
+        file = new_directory() / "server.properties"
+        file.write_text("advertised.listeners=PLAINTEXT://localhost:9092\n")
+        volumes = {"/tmp": new_directory(), "/etc/thalweg/server.properties": file}
+        broker = self.start_broker(Options(ports=PORTS, volumes=volumes, environment={"KAFKA_LOG_DIRS": "/tmp/kafka-logs"}))
+        self.assert_round_trip(9092)
+        broker.remove()
+        self.start_broker(Options(ports=PORTS, volumes=volumes))
+        self.assert_stored(9092)
+
     def test_a_wrong_variable_stops_the_container_and_is_named(self):
         broker = self.start(Options(environment={"KAFKA_NUM_PARTITIONS": "many"}))
         self.assertEqual(broker.process.wait(60), 1)

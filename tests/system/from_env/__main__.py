@@ -234,17 +234,52 @@ def a_single_node_follows_kafka_4(home: Path) -> None:
         expect((found[1], found[4]) == (0, unknown_topic_or_partition), f"the quorum of another log is {found}")
 
 
-def image(home: Path) -> Path:
-    """The container image's start script, with its files under `home`."""
+def image(home: Path, *volumes: str) -> Path:
+    """The container image's start script, with its files under `home`, and a mount table that has these volumes."""
     scripts = home / "etc/kafka/docker"
     shutil.copytree(ROOT / "packaging/container/etc/kafka/docker", scripts)
     for script in scripts.iterdir():
-        text = re.sub(r"([ =<])/(etc|usr/share|mnt|bitnami|opt|var/lib)/", rf"\1{home}/\2/", script.read_text())
+        text = re.sub(r"([ =<])/(etc|usr/share|mnt|bitnami|opt|var/lib|tmp|proc)\b", rf"\1{home}/\2", script.read_text())
         script.write_text(text.replace("/usr/bin/thalweg-server", program("thalweg-server")))
-    for directory in ("etc/thalweg", "usr/share/thalweg"):
+    for directory in ("etc/thalweg", "usr/share/thalweg", "proc/self"):
         (home / directory).mkdir(parents=True)
+    for directory in ("etc/thalweg", "usr/share/thalweg"):
         shutil.copy(SAMPLE, home / directory)
+    (home / "proc/self/mountinfo").write_text("".join(f"2 1 0:1 / {home}{volume} rw\n" for volume in volumes))
     return scripts / "run"
+
+
+def stores_in(home: Path, start: Path, *options: str) -> list[str]:
+    """The directories that have data after a start."""
+    with serving(home, {}, *options, start=start):
+        return sorted(f"/{path.parent.relative_to(home)}" for path in home.rglob("meta.properties"))
+
+
+def the_image_uses_its_volume_unless_a_mounted_file_names_a_directory(home: Path) -> None:
+    cases: list[tuple[str, str, tuple[str, ...], str]] = [
+        ("/var/lib/thalweg", "#log.dirs=HOME/named\nlog.dir.failure.timeout.ms=1000\n", (), "/var/lib/thalweg/data"),
+        ("/var/lib/kafka/data", "", (), "/var/lib/kafka/data"),
+        ("/tmp", "", (), "/var/lib/thalweg/data"),
+        ("/var/lib/thalweg", "num.partitions=2\r  log.dirs : HOME/named\r\n", (), "/named"),
+        ("/var/lib/thalweg", "log.dir HOME/named\n", (), "/named"),
+        ("/var/lib/thalweg", "", ("--override", "log.dir=HOME/named"), "/named")]
+    for number, (volume, text, options, expected) in enumerate(cases):
+        root = home / str(number)
+        start = image(root, volume)
+        (root / "etc" / ("thalweg", "kafka/docker")[number % 2] / "server.properties").write_text(text.replace("HOME", str(root)))
+        found = stores_in(root, start, *(option.replace("HOME", str(root)) for option in options))
+        expect(found == [expected], f"with a volume at {volume}, {text!r} and {options}, the data is in {found}")
+
+
+def the_image_finds_data_in_the_former_default_directory(home: Path) -> None:
+    for number, volume in enumerate(("/tmp/kafka-logs", "/tmp")):
+        root = home / str(number)
+        start = image(root, volume, "/var/lib/thalweg")
+        (root / "etc/thalweg/server.properties").write_text("num.partitions=2\n")
+        stores_in(root, start, "--override", f"log.dirs={root}/tmp/kafka-logs")
+        expect((found := stores_in(root, start)) == ["/tmp/kafka-logs"], f"with a volume at {volume}, the data is in {found}")
+        stores_in(root, start, "--override", f"log.dirs={root}/var/lib/thalweg/data")
+        expect("Set KAFKA_LOG_DIRS" in (said := refusal({}, start)), said)
 
 
 def the_image_keeps_the_broker_id_of_its_volume(home: Path) -> None:
@@ -278,7 +313,8 @@ CHECKS: dict[str, Callable[[Path], None]] = {
     **{check.__name__.replace("_", "-"): check for check in (
         mistakes_name_their_variable, without_the_flag_there_is_only_a_hint, the_jaas_file_of_kafka_opts_has_the_users,
         format_creates_the_first_scram_user, a_single_node_follows_kafka_4, the_image_keeps_the_broker_id_of_its_volume,
-        the_image_runs_the_commands_for_id_and_voters)},
+        the_image_runs_the_commands_for_id_and_voters, the_image_uses_its_volume_unless_a_mounted_file_names_a_directory,
+        the_image_finds_data_in_the_former_default_directory)},
 }
 
 
