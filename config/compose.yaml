@@ -39,6 +39,9 @@ services:
     image: zookeeper:3.9
     restart: unless-stopped
     volumes: ["zookeeper-data:/data", "zookeeper-log:/datalog"]
+    environment:
+      # By default ZooKeeper keeps all snapshots, until the disk is full.
+      ZOO_AUTOPURGE_PURGEINTERVAL: 1
 
   broker-1:
     <<: *broker

@@ -42,6 +42,7 @@ directory=$(path_setting metadata.log.dir)
 directory=${directory:-$(path_setting log.dirs)}
 directory=${directory:-$(path_setting log.dir)}
 [ -n "$directory" ] || die "$config needs log.dirs"
+check_sample_directory log.dirs "$directory" kraft-controller-logs kraft-broker
 
 java=${JAVA_HOME:+$JAVA_HOME/bin/}java
 command -v "$java" >/dev/null || die "$java is missing; install Java 17 or newer (Debian: apt-get install default-jre-headless)"

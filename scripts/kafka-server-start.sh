@@ -33,6 +33,15 @@ daemon=
 if [ "$1" = -daemon ]; then daemon=1; shift; fi
 server=$(find_server)
 
+# The sample for KRaft had its directory under /tmp in release 0.4.0. The server would only advise to format the new one.
+sample=
+[ ! -f "${1:-}" ] || [ ! -r "$1" ] || sample=$(sed -n 's|^log\.dirs=data/\(kraft-broker-[a-z0-9]*\)$|\1|p' -- "$1" | tail -1)
+if [[ -n $sample && ! -d data/$sample && -e /tmp/$sample/meta.properties && $* != *log.dirs=* ]]; then
+  printf '%s\n' "/tmp/$sample holds a broker's data, and data/$sample does not exist. Move it there, or set this line in $1:" \
+    "  log.dirs=/tmp/$sample" >&2
+  exit 1
+fi
+
 if [ -z "$daemon" ]; then exec "$server" "$@"; fi
 
 log_dir=${LOG_DIR:-$base/logs}

@@ -20,6 +20,7 @@ daemon=
 if [ "$1" = -daemon ]; then daemon=1; shift; fi
 config=${1:-}
 if [ ! -f "$config" ] || [ ! -r "$config" ]; then die "cannot read the file ${config:-zookeeper.properties}"; fi
+check_sample_directory dataDir "$(setting dataDir)" zookeeper thalweg
 
 java=${JAVA_HOME:+$JAVA_HOME/bin/}java
 command -v "$java" >/dev/null || die "$java is missing; install Java 8 or newer (Debian: apt-get install default-jre-headless)"

@@ -3,10 +3,28 @@
 # directory of the installation, and `config`, the server's properties file.
 # shellcheck disable=SC2154
 
+# The servers store credentials and ACLs.
+umask g-w,o=
+
 die() { echo "$(basename "$0" .sh): $*" >&2; exit 1; }
 
 # setting KEY: its value in the configuration, without white space; nothing if it is not there
 setting() { sed -n "1s/^\xef\xbb\xbf//; s/^[[:space:]]*${1//./\\.}[[:space:]]*[=:][[:space:]]*//p" "$config" | tail -1 | tr -d '[:space:]'; }
+
+# check_sample_directory KEY DIRECTORY SAMPLE BROKERS: these servers start empty in a missing directory. So refuse the relative one of
+# the sample file, data/SAMPLE, if their data may be elsewhere. BROKERS is the name of the brokers' directories beside it.
+check_sample_directory() {
+  local former=/tmp/$3
+  [ "$2" = "data/$3" ] && [ ! -d "$2" ] || return 0
+  [ . -ef "$base" ] ||
+    die "$1=$2 is relative, and $PWD has no such directory. Start this script in $base, or set an absolute path in $config"
+  [ -z "$(ls -A "$former" 2>/dev/null)" ] ||
+    die "$former holds data, and $2 does not exist. To continue with that data, set this line in $config:
+  $1=$former
+and keep the brokers' log.dirs, such as /tmp/$4-1. A reboot may empty /tmp, so it is better to stop the servers and move their directories:
+  mkdir -p data && mv $former /tmp/$4-[123] data/
+To start empty instead, run: mkdir -p $2"
+}
 
 # listens ADDRESS PORT
 listens() {

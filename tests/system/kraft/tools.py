@@ -198,6 +198,8 @@ def page(home: Path) -> None:
 
     shutil.copytree(ROOT / "scripts", home / "scripts", symlinks=True)
     (home / "config").mkdir()
+    for file in (home / "scripts/lib/java-server.sh", home / "scripts/kafka-server-start.sh"):
+        file.write_text(localized(file.read_text(encoding="utf-8")), encoding="utf-8")
     for file in (ROOT / "config").glob("*.properties"):
         (home / "config" / file.name).write_text(localized(file.read_text(encoding="utf-8")), encoding="utf-8")
     start, use = map(localized, documented(ROOT / "docs/cluster.md", "### Start three brokers with KRaft"))
@@ -207,6 +209,9 @@ def page(home: Path) -> None:
                    lambda: all("started" in (home / f"logs/{n}/kafkaServer.out").read_text(encoding="utf-8") for n in (1, 2, 3)))
         said = run(home, use)
         expect("three replicas are in sync", len(re.findall(r"Isr: \d,\d,\d\tElr: ", said)) == 3 and '"id": 1000' in said, said)
+        expect("acks=all needs two replicas", "min.insync.replicas=2" in said, said)
+        stored = sorted(path.parent.name for path in home.glob("data/*/meta.properties"))
+        expect("all data is in data/", stored == [*(f"kraft-broker-{n}" for n in (1, 2, 3)), "kraft-controller-logs"], stored)
         diagnose(home, f"localhost:{first + 2}", 0, "ok +brokers 1, 2, 3: Thalweg")
         run(home, "scripts/kafka-controller-stop.sh")
         eventually("the controller stops", lambda: not answers(first))
