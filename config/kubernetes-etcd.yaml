@@ -1,9 +1,32 @@
-# Three Thalweg brokers and three etcd members on Kubernetes 1.28 or newer. Set the brokers' `image`, then:
+# Three Thalweg brokers and three etcd members on Kubernetes 1.28 or newer. Set the brokers' `image`, then run this in bash:
 #
-#   kubectl apply -f kubernetes-etcd.yaml
+#   namespace=default
+#   scripts/issue-certificate server thalweg-etcd-{0,1,2}.thalweg-etcd "*.thalweg-etcd.$namespace.svc" \
+#     localhost thalweg "thalweg.$namespace.svc" "*.thalweg.$namespace.svc"
+#   scripts/issue-certificate client admin
+#   kubectl -n $namespace create secret generic thalweg-certificates --from-file=certificates/server
+#   kubectl -n $namespace apply -f config/kubernetes-etcd.yaml
 #
-# Clients in the same namespace connect to thalweg:9092. There is no authentication: see docs/security.md and docs/etcd.md.
-# Do not apply this file over a cluster of the other samples, which have the same names: docs/migrate.md moves the metadata.
+# Clients in the same namespace connect to thalweg:9092, with the settings in certificates/clients/admin/client.properties. Give each
+# application a certificate of its own, as in docs/install.md.
+#
+# Do not apply this file over a cluster without TLS, whose pods could not reach the new ones, or over one of the other samples,
+# which have the same names: docs/migrate.md moves the metadata.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: thalweg-login
+# How brokers and their clients log in. The files are those of the Secret thalweg-certificates.
+data:
+  KAFKA_SECURITY_INTER_BROKER_PROTOCOL: SSL
+  KAFKA_SSL_CLIENT_AUTH: required
+  KAFKA_SSL_KEYSTORE_TYPE: PEM
+  KAFKA_SSL_KEYSTORE_LOCATION: /etc/kafka/secrets/identity.pem
+  KAFKA_SSL_TRUSTSTORE_TYPE: PEM
+  KAFKA_SSL_TRUSTSTORE_LOCATION: /etc/kafka/secrets/trusted.pem
+  KAFKA_ETCD_SSL_KEYSTORE_LOCATION: /etc/kafka/secrets/identity.pem
+  KAFKA_ETCD_SSL_TRUSTSTORE_LOCATION: /etc/kafka/secrets/ca.pem
+---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -88,18 +111,30 @@ spec:
             - --name=$(POD_NAME)
             # A subdirectory, because a new volume may contain lost+found.
             - --data-dir=/var/lib/etcd/data
-            - --listen-client-urls=http://0.0.0.0:2379
-            - --listen-peer-urls=http://0.0.0.0:2380
-            - --advertise-client-urls=http://$(POD_NAME).thalweg-etcd:2379
-            - --initial-advertise-peer-urls=http://$(POD_NAME).thalweg-etcd:2380
-            - "--initial-cluster=thalweg-etcd-0=http://thalweg-etcd-0.thalweg-etcd:2380,\
-              thalweg-etcd-1=http://thalweg-etcd-1.thalweg-etcd:2380,\
-              thalweg-etcd-2=http://thalweg-etcd-2.thalweg-etcd:2380"
+            - --listen-client-urls=https://0.0.0.0:2379
+            - --listen-peer-urls=https://0.0.0.0:2380
+            - --advertise-client-urls=https://$(POD_NAME).thalweg-etcd:2379
+            - --initial-advertise-peer-urls=https://$(POD_NAME).thalweg-etcd:2380
+            - "--initial-cluster=thalweg-etcd-0=https://thalweg-etcd-0.thalweg-etcd:2380,\
+              thalweg-etcd-1=https://thalweg-etcd-1.thalweg-etcd:2380,\
+              thalweg-etcd-2=https://thalweg-etcd-2.thalweg-etcd:2380"
+            # Clients and peers need the servers' certificate.
+            - --client-cert-auth
+            - --trusted-ca-file=/etc/certificates/ca.pem
+            - --cert-file=/etc/certificates/identity.pem
+            - --key-file=/etc/certificates/identity.pem
+            - --peer-client-cert-auth
+            - --peer-trusted-ca-file=/etc/certificates/ca.pem
+            - --peer-cert-file=/etc/certificates/identity.pem
+            - --peer-key-file=/etc/certificates/identity.pem
+            # For the probe, which has no certificate. This port serves only health checks and metrics.
+            - --listen-metrics-urls=http://0.0.0.0:2381
             # By default etcd keeps all history, until its quota is full.
             - --auto-compaction-retention=1h
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
+            - {name: metrics, containerPort: 2381}
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -107,7 +142,7 @@ spec:
             requests: {cpu: 250m, memory: 256Mi}
             limits: {memory: 1Gi}
           readinessProbe:
-            httpGet: {path: /readyz, port: client}
+            httpGet: {path: /readyz, port: metrics}
             timeoutSeconds: 5
           securityContext:
             allowPrivilegeEscalation: false
@@ -116,6 +151,10 @@ spec:
               drop: [ALL]
           volumeMounts:
             - {name: data, mountPath: /var/lib/etcd}
+            - {name: certificates, mountPath: /etc/certificates, readOnly: true}
+      volumes:
+        - name: certificates
+          secret: {secretName: thalweg-certificates, defaultMode: 0440}
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -198,6 +237,8 @@ spec:
           ports:
             - {name: kafka, containerPort: 9092}
             - {name: metrics, containerPort: 9405}
+          envFrom:
+            - configMapRef: {name: thalweg-login}
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -206,11 +247,11 @@ spec:
             - name: KAFKA_BROKER_ID
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
             - name: KAFKA_ETCD_ENDPOINTS
-              value: "http://thalweg-etcd-0.thalweg-etcd.$(POD_NAMESPACE).svc:2379,\
-                http://thalweg-etcd-1.thalweg-etcd.$(POD_NAMESPACE).svc:2379,\
-                http://thalweg-etcd-2.thalweg-etcd.$(POD_NAMESPACE).svc:2379"
-            - {name: KAFKA_LISTENERS, value: "PLAINTEXT://:9092"}
-            - {name: KAFKA_ADVERTISED_LISTENERS, value: "PLAINTEXT://$(POD_NAME).thalweg.$(POD_NAMESPACE).svc:9092"}
+              value: "https://thalweg-etcd-0.thalweg-etcd.$(POD_NAMESPACE).svc:2379,\
+                https://thalweg-etcd-1.thalweg-etcd.$(POD_NAMESPACE).svc:2379,\
+                https://thalweg-etcd-2.thalweg-etcd.$(POD_NAMESPACE).svc:2379"
+            - {name: KAFKA_LISTENERS, value: "SSL://:9092"}
+            - {name: KAFKA_ADVERTISED_LISTENERS, value: "SSL://$(POD_NAME).thalweg.$(POD_NAMESPACE).svc:9092"}
             - {name: KAFKA_DEFAULT_REPLICATION_FACTOR, value: "3"}
             - {name: KAFKA_MIN_INSYNC_REPLICAS, value: "2"}
             - {name: KAFKA_SHARE_COORDINATOR_STATE_TOPIC_REPLICATION_FACTOR, value: "3"}
@@ -247,6 +288,7 @@ spec:
                   - -c
                   - |
                     while [ $SECONDS -lt 180 ] && timeout 20 kafka-topics.sh --bootstrap-server localhost:9092 \
+                      --command-config /etc/kafka/secrets/client.properties \
                       --describe --under-replicated-partitions | grep -q Partition; do sleep 2; done
           securityContext:
             allowPrivilegeEscalation: false
@@ -255,6 +297,10 @@ spec:
               drop: [ALL]
           volumeMounts:
             - {name: data, mountPath: /var/lib/thalweg}
+            - {name: certificates, mountPath: /etc/kafka/secrets, readOnly: true}
+      volumes:
+        - name: certificates
+          secret: {secretName: thalweg-certificates, defaultMode: 0440}
   volumeClaimTemplates:
     - metadata:
         name: data

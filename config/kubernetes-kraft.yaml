@@ -1,10 +1,31 @@
 # Three Thalweg brokers and three KRaft controllers of Apache Kafka on Kubernetes 1.28 or newer. Set the brokers' `image` and
-# CLUSTER_ID, then:
+# CLUSTER_ID, then run this in bash:
 #
-#   kubectl apply -f kubernetes-kraft.yaml
+#   namespace=default
+#   scripts/issue-certificate server thalweg-controller-{0,1,2}.thalweg-controller \
+#     localhost thalweg "thalweg.$namespace.svc" "*.thalweg.$namespace.svc"
+#   scripts/issue-certificate client admin
+#   kubectl -n $namespace create secret generic thalweg-certificates --from-file=certificates/server
+#   kubectl -n $namespace apply -f config/kubernetes-kraft.yaml
 #
-# Clients in the same namespace connect to thalweg:9092. There is no authentication: see docs/security.md.
-# Do not apply this file over a cluster of kubernetes.yaml, which has the same names: docs/migrate.md moves one to KRaft.
+# Clients in the same namespace connect to thalweg:9092, with the settings in certificates/clients/admin/client.properties. Give each
+# application a certificate of its own, as in docs/install.md.
+#
+# Do not apply this file over a cluster without TLS, whose pods could not reach the new ones, or over one of kubernetes.yaml,
+# which has the same names: docs/migrate.md moves one to KRaft.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: thalweg-login
+# How controllers, brokers and clients log in. The files are those of the Secret thalweg-certificates.
+data:
+  KAFKA_SECURITY_INTER_BROKER_PROTOCOL: SSL
+  KAFKA_SSL_CLIENT_AUTH: required
+  KAFKA_SSL_KEYSTORE_TYPE: PEM
+  KAFKA_SSL_KEYSTORE_LOCATION: /etc/kafka/secrets/identity.pem
+  KAFKA_SSL_TRUSTSTORE_TYPE: PEM
+  KAFKA_SSL_TRUSTSTORE_LOCATION: /etc/kafka/secrets/trusted.pem
+---
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -17,6 +38,7 @@ data:
     1001@thalweg-controller-1.thalweg-controller:9090,\
     1002@thalweg-controller-2.thalweg-controller:9090"
   KAFKA_CONTROLLER_LISTENER_NAMES: CONTROLLER
+  KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: CONTROLLER:SSL,SSL:SSL
   KAFKA_DEFAULT_REPLICATION_FACTOR: "3"
   KAFKA_MIN_INSYNC_REPLICAS: "2"
 ---
@@ -85,6 +107,7 @@ spec:
           ports:
             - {name: controller, containerPort: 9090}
           envFrom:
+            - configMapRef: {name: thalweg-login}
             - configMapRef: {name: thalweg-cluster}
           env:
             - name: POD_INDEX
@@ -92,6 +115,8 @@ spec:
             - {name: KAFKA_NODE_ID, value: "100$(POD_INDEX)"}
             - {name: KAFKA_PROCESS_ROLES, value: controller}
             - {name: KAFKA_LISTENERS, value: "CONTROLLER://:9090"}
+            # Only servers may log in here, and no clients.
+            - {name: KAFKA_SSL_TRUSTSTORE_LOCATION, value: /etc/kafka/secrets/ca.pem}
             # A subdirectory, because a new volume may contain lost+found.
             - {name: KAFKA_LOG_DIRS, value: /var/lib/kafka/data/metadata}
             - {name: KAFKA_HEAP_OPTS, value: -Xmx512m}
@@ -106,6 +131,10 @@ spec:
               drop: [ALL]
           volumeMounts:
             - {name: data, mountPath: /var/lib/kafka/data}
+            - {name: certificates, mountPath: /etc/kafka/secrets, readOnly: true}
+      volumes:
+        - name: certificates
+          secret: {secretName: thalweg-certificates, defaultMode: 0440}
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -189,6 +218,7 @@ spec:
             - {name: kafka, containerPort: 9092}
             - {name: metrics, containerPort: 9405}
           envFrom:
+            - configMapRef: {name: thalweg-login}
             - configMapRef: {name: thalweg-cluster}
           env:
             - name: POD_NAME
@@ -198,8 +228,8 @@ spec:
             - name: KAFKA_NODE_ID
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
             - {name: KAFKA_PROCESS_ROLES, value: broker}
-            - {name: KAFKA_LISTENERS, value: "PLAINTEXT://:9092"}
-            - {name: KAFKA_ADVERTISED_LISTENERS, value: "PLAINTEXT://$(POD_NAME).thalweg.$(POD_NAMESPACE).svc:9092"}
+            - {name: KAFKA_LISTENERS, value: "SSL://:9092"}
+            - {name: KAFKA_ADVERTISED_LISTENERS, value: "SSL://$(POD_NAME).thalweg.$(POD_NAMESPACE).svc:9092"}
             - {name: KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR, value: "3"}
             - {name: KAFKA_TRANSACTION_STATE_LOG_REPLICATION_FACTOR, value: "3"}
           # The CPU limit sets the number of shards.
@@ -233,6 +263,7 @@ spec:
                   - -c
                   - |
                     while [ $SECONDS -lt 180 ] && timeout 20 kafka-topics.sh --bootstrap-server localhost:9092 \
+                      --command-config /etc/kafka/secrets/client.properties \
                       --describe --under-replicated-partitions | grep -q Partition; do sleep 2; done
           securityContext:
             allowPrivilegeEscalation: false
@@ -241,6 +272,10 @@ spec:
               drop: [ALL]
           volumeMounts:
             - {name: data, mountPath: /var/lib/thalweg}
+            - {name: certificates, mountPath: /etc/kafka/secrets, readOnly: true}
+      volumes:
+        - name: certificates
+          secret: {secretName: thalweg-certificates, defaultMode: 0440}
   volumeClaimTemplates:
     - metadata:
         name: data

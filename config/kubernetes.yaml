@@ -1,10 +1,33 @@
-# Three Thalweg brokers on Kubernetes 1.28 or newer. Set `image` and KAFKA_ZOOKEEPER_CONNECT, then:
+# Three Thalweg brokers on Kubernetes 1.28 or newer. Set `image` and KAFKA_ZOOKEEPER_CONNECT, and write their login for your ZooKeeper
+# to broker-jaas.conf, as in docs/security.md. Then run this in bash:
 #
-#   kubectl apply -f kubernetes.yaml
+#   namespace=default
+#   scripts/issue-certificate server localhost thalweg "thalweg.$namespace.svc" "*.thalweg.$namespace.svc"
+#   scripts/issue-certificate client admin
+#   kubectl -n $namespace create secret generic thalweg-certificates --from-file=certificates/server --from-file=broker-jaas.conf
+#   kubectl -n $namespace apply -f config/kubernetes.yaml
 #
-# Clients in the same namespace connect to thalweg:9092. There is no authentication: see docs/security.md.
+# Clients in the same namespace connect to thalweg:9092, with the settings in certificates/clients/admin/client.properties. Give each
+# application a certificate of its own, as in docs/install.md.
 #
+# Do not apply this file over a cluster without TLS, whose pods could not reach the new ones.
 # For a new cluster, use kubernetes-etcd.yaml, which needs no ZooKeeper.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: thalweg-login
+# How brokers and their clients log in. The files are those of the Secret thalweg-certificates.
+data:
+  KAFKA_SECURITY_INTER_BROKER_PROTOCOL: SSL
+  KAFKA_SSL_CLIENT_AUTH: required
+  KAFKA_SSL_KEYSTORE_TYPE: PEM
+  KAFKA_SSL_KEYSTORE_LOCATION: /etc/kafka/secrets/identity.pem
+  KAFKA_SSL_TRUSTSTORE_TYPE: PEM
+  KAFKA_SSL_TRUSTSTORE_LOCATION: /etc/kafka/secrets/trusted.pem
+  KAFKA_OPTS: -Djava.security.auth.login.config=/etc/kafka/secrets/broker-jaas.conf
+  # Only this login may change the brokers' nodes in ZooKeeper.
+  KAFKA_ZOOKEEPER_SET_ACL: "true"
+---
 apiVersion: v1
 kind: Service
 metadata:
@@ -79,6 +102,8 @@ spec:
           ports:
             - {name: kafka, containerPort: 9092}
             - {name: metrics, containerPort: 9405}
+          envFrom:
+            - configMapRef: {name: thalweg-login}
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -88,8 +113,8 @@ spec:
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
             - {name: KAFKA_CLUSTER_MODE, value: zookeeper}
             - {name: KAFKA_ZOOKEEPER_CONNECT, value: "zookeeper:2181"}
-            - {name: KAFKA_LISTENERS, value: "PLAINTEXT://:9092"}
-            - {name: KAFKA_ADVERTISED_LISTENERS, value: "PLAINTEXT://$(POD_NAME).thalweg.$(POD_NAMESPACE).svc:9092"}
+            - {name: KAFKA_LISTENERS, value: "SSL://:9092"}
+            - {name: KAFKA_ADVERTISED_LISTENERS, value: "SSL://$(POD_NAME).thalweg.$(POD_NAMESPACE).svc:9092"}
             - {name: KAFKA_DEFAULT_REPLICATION_FACTOR, value: "3"}
             - {name: KAFKA_MIN_INSYNC_REPLICAS, value: "2"}
             - {name: KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR, value: "3"}
@@ -125,6 +150,7 @@ spec:
                   - -c
                   - |
                     while [ $SECONDS -lt 180 ] && timeout 20 kafka-topics.sh --bootstrap-server localhost:9092 \
+                      --command-config /etc/kafka/secrets/client.properties \
                       --describe --under-replicated-partitions | grep -q Partition; do sleep 2; done
           securityContext:
             allowPrivilegeEscalation: false
@@ -133,6 +159,10 @@ spec:
               drop: [ALL]
           volumeMounts:
             - {name: data, mountPath: /var/lib/thalweg}
+            - {name: certificates, mountPath: /etc/kafka/secrets, readOnly: true}
+      volumes:
+        - name: certificates
+          secret: {secretName: thalweg-certificates, defaultMode: 0440}
   volumeClaimTemplates:
     - metadata:
         name: data
