@@ -86,6 +86,8 @@ def manual(home: Path, version: str) -> None:
     member = f"localhost:{etcd.members[0].port}"
     setup = "".join(documented(PAGE, "## TLS and login")).replace("localhost:2379", member)
     exports = [line for line in setup.splitlines(keepends=True) if line.startswith("export")]
+    for user, password in (("thalweg", "broker-secret"), ("admin", "admin-secret")):
+        (home / f"{user}.password").write_text(f"{password}\n", encoding="utf-8")
     with etcd.running():
         broker.shell(setup)
         etcd.has_users = True

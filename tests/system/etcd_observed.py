@@ -6,7 +6,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from system.harness.broker import ROOT, free_port
-from system.harness.etcd import Etcd
+from system.harness.etcd import ROOT_PASSWORD, Etcd
 from system.harness.node import Standalone
 from system.harness.shell import eventually, expect, shell, shell_environment
 
@@ -23,6 +23,8 @@ class Observed(Standalone):
                                       "metrics.listener": self.metrics, "listeners": listener, **settings})
         self.environment = {name: value for name, value in shell_environment().items() if not name.startswith("ETCDCTL_")}
         self.environment["PATH"] = f"{etcd.programs}:{self.environment['PATH']}"
+        # The manual's commands then use it, and so the harness can log in as root.
+        (home / "root.password").write_text(ROOT_PASSWORD + "\n", encoding="utf-8")
 
     def shell(self, commands: str, code: int = 0) -> str:
         return shell(commands, self.home, self.environment, code)

@@ -42,6 +42,8 @@ class Operator:
         self.broker.doctor("advice", "requires no login")
         self.broker.shell(create_users)
         expect("the doctor names the unused login", "auth enable" in (said := self.broker.shell(configure)), said)
+        files = [self.broker.home / name for name in ("thalweg.password", "server.properties")]
+        expect("other users cannot read the password", not any(file.stat().st_mode & 0o007 for file in files), files)
         self.restart_broker()
         expect("the unused login is logged", bool(events(self.broker.logged(), "event=etcd_login_unused")), self.broker.logged())
         self.broker.environment["ETCDCTL_USER"] = self.broker.shell(f"{enable}\necho $ETCDCTL_USER").split()[-1]
@@ -63,7 +65,7 @@ class Operator:
         for member in self.etcd.members:
             self.broker.await_metric(f'up{{member="{member.address}"}}', 0)
         self.broker.doctor("FAULT", "set the old one again", "etcd.password=hasty-secret")
-        self.broker.shell(change.format("next-secret"))
+        self.broker.shell(change.format("$(<thalweg-2.password)"))
         self.await_registration()
         self.restart_broker()
 
