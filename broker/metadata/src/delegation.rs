@@ -3,14 +3,15 @@
 //! A token's HMAC is computed from its id and the broker's secret key, and is never stored. It is the password of a SCRAM login
 //! whose user name is the token id. This module validates token requests; the tokens are in the metadata image.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::fmt;
 use std::num::NonZeroU32;
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use ring::hmac;
+use rpds::RedBlackTreeMapSync;
 use thalweg_config::{DelegationConfig, Mechanism, Secret};
 use thalweg_engine_core::format::metadata_record::{
     DelegationTokenRecord, MetadataRecord, RemoveDelegationTokenRecord,
@@ -89,26 +90,25 @@ impl DelegationToken {
     }
 }
 
-/// All tokens, by id. Cloning is cheap.
+/// All tokens, by id. Copies share what they have in common.
 #[derive(Debug, Clone, Default)]
-pub struct Tokens(Arc<BTreeMap<String, Arc<DelegationToken>>>);
+pub struct Tokens(RedBlackTreeMapSync<String, DelegationToken>);
 
 impl Tokens {
     pub fn get(&self, id: &str) -> Option<&DelegationToken> {
-        self.0.get(id).map(|token| &**token)
+        self.0.get(id)
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &DelegationToken> {
-        self.0.values().map(|token| &**token)
+        self.0.values()
     }
 
     pub(crate) fn set(&mut self, record: &DelegationTokenRecord) {
-        let token = Arc::new(DelegationToken::from(record.clone()));
-        Arc::make_mut(&mut self.0).insert(record.token_id.clone(), token);
+        self.0.insert_mut(record.token_id.clone(), DelegationToken::from(record.clone()));
     }
 
     pub(crate) fn remove(&mut self, id: &str) {
-        Arc::make_mut(&mut self.0).remove(id);
+        self.0.remove_mut(id);
     }
 
     pub(crate) fn records(&self) -> impl Iterator<Item = MetadataRecord> {

@@ -1,36 +1,36 @@
 //! The groups that have settings of their own. A group need not exist to have them, and keeps them when it is deleted.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
+use rpds::RedBlackTreeMapSync;
 use thalweg_config::GroupOverrides;
 use thalweg_engine_core::format::metadata_record::{ConfigRecord, MetadataRecord};
 
 /// The resource type of a group, in requests and in a [`ConfigRecord`].
 pub const GROUP_RESOURCE: i8 = 32;
 
-/// Group settings by group id. Cloning is cheap.
+/// Group settings by group id. Copies share what they have in common.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Groups(Arc<BTreeMap<Arc<str>, Arc<GroupOverrides>>>);
+pub(crate) struct Groups(RedBlackTreeMapSync<String, GroupOverrides>);
 
 impl Groups {
     pub(crate) fn get(&self, group: &str) -> Option<&GroupOverrides> {
-        self.0.get(group).map(|own| &**own)
+        self.0.get(group)
     }
 
     pub(crate) fn names(&self) -> impl ExactSizeIterator<Item = &str> {
-        self.0.keys().map(|group| &**group)
+        self.0.keys().map(String::as_str)
     }
 
     pub(crate) fn set(&mut self, record: &ConfigRecord) {
-        let (groups, group) = (Arc::make_mut(&mut self.0), record.resource_name.as_str());
-        let mut stored = groups.remove(group).map(|own| own.stored().clone()).unwrap_or_default();
+        let group = &record.resource_name;
+        let mut stored = self.get(group).map(|own| own.stored().clone()).unwrap_or_default();
         match &record.value {
             Some(value) => drop(stored.insert(record.name.clone(), value.clone())),
             None => drop(stored.remove(&record.name)),
         }
-        if !stored.is_empty() {
-            groups.insert(Arc::from(group), Arc::new(GroupOverrides::new(stored)));
+        if stored.is_empty() {
+            self.0.remove_mut(group);
+        } else {
+            self.0.insert_mut(group.clone(), GroupOverrides::new(stored));
         }
     }
 

@@ -15,6 +15,7 @@ use thalweg_engine_core::id::PartitionId;
 use thalweg_net::Endpoint;
 use thalweg_runtime::bounds::DISPOSED_ENTRIES_MIN;
 use thalweg_runtime::drop_off_shard;
+use thalweg_runtime::occupancy::Occupancy;
 use uuid::Uuid;
 
 use crate::acl::Acls;
@@ -245,6 +246,11 @@ impl MetadataImage {
     /// All users with credentials.
     pub fn users(&self) -> impl Iterator<Item = (&str, &BTreeMap<String, String>)> {
         self.users.iter()
+    }
+
+    /// How full the table of [`users`](Self::users) is.
+    pub fn user_occupancy(&self) -> Occupancy {
+        self.users.occupancy()
     }
 
     /// The client quotas.

@@ -17,6 +17,7 @@ pub fn fits(used: usize, name_bytes: usize) -> bool {
 }
 
 /// How full a table of the metadata is.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Occupancy {
     entries: usize,
     long_bytes: usize,
@@ -37,10 +38,21 @@ impl Occupancy {
     pub fn admit(&mut self, bytes: usize) -> bool {
         let has_room = self.entries < METADATA_ENTRIES_MAX && fits(self.long_bytes, bytes);
         if has_room {
-            self.entries += 1;
-            self.long_bytes += long_bytes(bytes);
+            self.add(bytes);
         }
         has_room
+    }
+
+    /// Counts an entry that is stored, whether or not there is room for it.
+    pub fn add(&mut self, bytes: usize) {
+        self.entries += 1;
+        self.long_bytes += long_bytes(bytes);
+    }
+
+    /// Stops counting an entry that was added with this size.
+    pub fn remove(&mut self, bytes: usize) {
+        self.entries -= 1;
+        self.long_bytes -= long_bytes(bytes);
     }
 }
 

@@ -34,12 +34,11 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     let requested: AlterClientQuotasRequest = request.decode()?;
     let validated: Vec<Result<QuotaChange, String>> = {
         let image = services.metadata.image();
-        let bytes = |entity: &Entity| entity.parts().iter().filter_map(|(_, name)| name.map(str::len)).sum();
-        let mut occupancy = Occupancy::of(image.quotas().iter().map(|(entity, _)| bytes(entity)));
+        let mut occupancy = image.quotas().occupancy();
         let mut admitted = |change: QuotaChange| {
             let is_new = image.quotas().get(&change.entity).is_none()
                 && change.quotas.iter().any(|(_, value)| value.is_some());
-            if is_new && !occupancy.admit(bytes(&change.entity)) {
+            if is_new && !occupancy.admit(change.entity.name_bytes()) {
                 Err(Occupancy::FULL.to_owned())
             } else {
                 Ok(change)

@@ -93,7 +93,7 @@ fn plan<'a>(requested: &'a AlterUserScramCredentialsRequest, image: &MetadataIma
     let deletions = requested.deletions.iter().map(|deletion| (&deletion.name, delete(deletion)));
     let upsertions = requested.upsertions.iter().map(|upsertion| (&upsertion.name, upsert(upsertion)));
     let mut plan = by_user(deletions.chain(upsertions));
-    let mut occupancy = Occupancy::of(image.users().map(|(user, _)| user.len()));
+    let mut occupancy = image.user_occupancy();
     for (user, planned) in &mut plan {
         if let Ok(changes) = planned
             && let Err(refusal) = check_together(image, user, changes, &mut occupancy)

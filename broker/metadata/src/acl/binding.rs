@@ -150,6 +150,13 @@ pub struct Binding {
     pub entry: Entry,
 }
 
+impl Binding {
+    /// The length of the resource's name, the principal and the host together.
+    pub fn name_bytes(&self) -> usize {
+        self.resource.name.len() + self.entry.principal.len() + self.entry.host.len()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

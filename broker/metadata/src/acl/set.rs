@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use rpds::{HashTrieMapSync, RedBlackTreeMapSync};
 use thalweg_runtime::bounds::DISPOSED_ENTRIES_MIN;
+use thalweg_runtime::occupancy::Occupancy;
 use thalweg_runtime::{EventLoop, InTurns, Turns, drop_off_shard};
 use uuid::Uuid;
 
@@ -23,14 +24,18 @@ use super::range;
 /// An ACL with the id by which metadata records refer to it.
 type Known = (Uuid, Arc<Binding>);
 
-/// ACLs by resource type and pattern type, then by name, then by the version that added them.
-type Resources = BTreeMap<(ResourceKind, PatternKind), RedBlackTreeMapSync<String, BTreeMap<u64, Known>>>;
+/// The ACLs of one resource pattern, by the version that added them.
+type Entries = RedBlackTreeMapSync<u64, Known>;
+
+/// ACLs by resource type and pattern type, and then by name.
+type Resources = BTreeMap<(ResourceKind, PatternKind), RedBlackTreeMapSync<String, Entries>>;
 
 /// The set of all ACLs. Copies share what they have in common.
 #[derive(Debug, Clone, Default)]
 pub struct Acls {
     resources: Resources,
     ids: HashTrieMapSync<Uuid, (u64, Arc<Binding>)>,
+    occupancy: Occupancy,
     /// The number of changes so far.
     version: u64,
 }
@@ -78,9 +83,10 @@ impl Acls {
         let names = self.resources.entry((*kind, *pattern)).or_default();
         let known = (id, Arc::clone(&binding));
         match names.get_mut(name) {
-            Some(others) => drop(others.insert(self.version, known)),
-            None => names.insert_mut(name.clone(), BTreeMap::from([(self.version, known)])),
+            Some(others) => others.insert_mut(self.version, known),
+            None => names.insert_mut(name.clone(), Entries::from_iter([(self.version, known)])),
         }
+        self.occupancy.add(binding.name_bytes());
         self.ids.insert_mut(id, (self.version, binding));
     }
 
@@ -88,12 +94,13 @@ impl Acls {
     pub fn remove(&mut self, id: Uuid) -> bool {
         let Some((added, binding)) = self.ids.get(&id).cloned() else { return false };
         self.ids.remove_mut(&id);
+        self.occupancy.remove(binding.name_bytes());
         self.version += 1;
         let Resource { kind, pattern, name } = &binding.resource;
         if let Some(names) = self.resources.get_mut(&(*kind, *pattern))
             && let Some(known) = names.get_mut(name)
         {
-            known.remove(&added);
+            known.remove_mut(&added);
             if known.is_empty() {
                 names.remove_mut(name);
             }
@@ -103,7 +110,13 @@ impl Acls {
 
     /// An empty set with a higher version, which invalidates the authorizations that connections have cached.
     pub(crate) fn emptied(&self) -> Acls {
-        Acls { version: self.version + 1, resources: Resources::new(), ids: HashTrieMapSync::default() }
+        let (resources, ids, occupancy) = Default::default();
+        Acls { version: self.version + 1, resources, ids, occupancy }
+    }
+
+    /// How full the set is.
+    pub fn occupancy(&self) -> Occupancy {
+        self.occupancy
     }
 
     /// The version of the set, which increases with each change.
@@ -113,7 +126,7 @@ impl Acls {
 
     /// All ACLs, grouped by resource.
     pub fn iter(&self) -> impl Iterator<Item = (Uuid, &Binding)> {
-        let known = self.resources.values().flat_map(RedBlackTreeMapSync::values).flat_map(BTreeMap::values);
+        let known = self.resources.values().flat_map(RedBlackTreeMapSync::values).flat_map(Entries::values);
         known.map(|(id, binding)| (*id, &**binding))
     }
 
@@ -121,7 +134,7 @@ impl Acls {
     pub fn of(&self, resource: &Resource) -> impl Iterator<Item = (Uuid, &Binding)> {
         let names = self.resources.get(&(resource.kind, resource.pattern));
         let known = names.and_then(|names| names.get(&resource.name));
-        known.into_iter().flat_map(BTreeMap::values).map(|(id, binding)| (*id, &**binding))
+        known.into_iter().flat_map(Entries::values).map(|(id, binding)| (*id, &**binding))
     }
 
     /// Returns the `bindings` that do not exist yet, without duplicates.
@@ -188,7 +201,7 @@ impl Acls {
         let all = literal.filter(|_| name != WILDCARD).and_then(|names| names.get(WILDCARD));
         let prefixed = self.resources.get(&(kind, PatternKind::Prefixed));
         let prefixed = prefixed.into_iter().flat_map(move |names| prefixes(names, name));
-        own.into_iter().chain(all).chain(prefixed).flat_map(BTreeMap::values)
+        own.into_iter().chain(all).chain(prefixed).flat_map(Entries::values)
     }
 
     /// Whether `who` may perform the operation on any resource of a type, which an idempotent producer needs

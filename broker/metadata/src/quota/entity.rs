@@ -91,6 +91,11 @@ impl Entity {
         }
     }
 
+    /// The length of its names together.
+    pub fn name_bytes(&self) -> usize {
+        self.parts().iter().filter_map(|(_, name)| name.map(str::len)).sum()
+    }
+
     /// The entity in the form of a metadata record.
     pub fn record(&self) -> Vec<QuotaEntity> {
         let part = |(kind, name): (&str, Option<&str>)| QuotaEntity {

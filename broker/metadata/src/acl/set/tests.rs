@@ -116,3 +116,18 @@ fn an_acl_belongs_to_the_first_filter_that_matches_it() {
         }
     }
 }
+
+#[test]
+fn a_change_of_one_acl_copies_no_other_of_its_resource_and_is_counted() {
+    let of = |principal: &str| binding(&["Topic", "LITERAL", "t", principal, "*", "Read", "Allow"]);
+    let (mut before, long) = (Acls::default(), format!("User:{}", "x".repeat(293)));
+    before.insert(Uuid::from_u128(1), of("User:a"));
+    before.insert(Uuid::from_u128(2), of("User:b"));
+    let mut after = before.clone();
+    after.insert(Uuid::from_u128(3), of(&long));
+    after.insert(Uuid::from_u128(3), of(&long));
+    assert!(after.remove(Uuid::from_u128(2)));
+    let first = |acls: &Acls| std::ptr::from_ref(acls.applicable(ResourceKind::Topic, "t").next().unwrap());
+    assert_eq!(first(&before), first(&after));
+    assert_eq!((before.iter().count(), after.occupancy()), (2, Occupancy::of([8, 300].into_iter())));
+}
