@@ -51,8 +51,15 @@ pub(crate) const STALLED_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// in [`STALLED_REQUEST_TIMEOUT`].
 pub(crate) const SLOW_READER_BYTES_MIN: usize = 64 << 10;
 
-/// The largest request body that is decoded with `kafka-protocol`, in bytes. Decoded, it takes about 15 times as much.
-pub(crate) const DECODED_REQUEST_BYTES_MAX: usize = 2 << 20;
+/// The largest request of an API that has no other limit, in bytes. Decoded, it takes up to 15 times as much.
+pub(crate) const REQUEST_BYTES_MAX: usize = 2 << 20;
+
+/// The largest request of an API that lists all of a client's topics or partitions. Names are not copied when it is decoded, so
+/// [`REQUEST_ELEMENTS_MAX`] bounds the memory that it takes besides its own bytes.
+pub(crate) const LIST_REQUEST_BYTES_MAX: usize = 16 << 20;
+
+/// The largest SyncGroup request. The leader's has the assignments of all members, which may take this much memory.
+pub(crate) const SYNC_GROUP_BYTES_MAX: usize = 64 << 20;
 
 /// The total size of a request's strings that are not UTF-8, in bytes. Replacing them takes the shard's time, and may triple them.
 pub(crate) const INVALID_TEXT_BYTES_MAX: usize = 128 << 10;
@@ -183,7 +190,9 @@ const _: () = assert!(IDLE_RECEIVE_BYTES_MAX <= LARGE_REQUEST_BYTES);
 const _: () = assert!(RECEIVE_GROWTH > 1);
 const _: () = assert!(LARGE_REQUEST_BYTES < SHARD_REQUEST_BYTES);
 const _: () = assert!(OVERLAPPING_BYTES_MAX < SHARD_REQUEST_BYTES);
-const _: () = assert!(DECODED_REQUEST_BYTES_MAX < SHARD_REQUEST_BYTES);
+const _: () = assert!(REQUEST_BYTES_MAX <= LIST_REQUEST_BYTES_MAX);
+const _: () = assert!(LIST_REQUEST_BYTES_MAX <= SYNC_GROUP_BYTES_MAX);
+const _: () = assert!(SYNC_GROUP_BYTES_MAX <= SHARD_REQUEST_BYTES);
 const _: () = assert!(AUTO_CREATIONS_MAX <= PARTITIONS_PER_CREATION_MAX);
 const _: () = assert!(FETCH_RESPONSE_BYTES_MIN <= FETCH_RESPONSE_BYTES_MAX);
 const _: () = assert!(FETCH_RESPONSE_BYTES_MAX < SHARD_UNSENT_BYTES);

@@ -23,7 +23,7 @@ use uuid::Uuid;
 use super::shape;
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
-use crate::bounds::{DECODED_REQUEST_BYTES_MAX, REQUEST_ELEMENTS_MAX};
+use crate::bounds::REQUEST_ELEMENTS_MAX;
 use crate::errors;
 
 pub const API: Api = Api {
@@ -102,12 +102,6 @@ impl<'a> CommitRequest<'a> {
 
     /// Reads the fields before the topics.
     fn begin(body: &'a [u8], version: i16) -> Result<(CommitRequest<'a>, Reader<'a>), RequestError> {
-        if body.len() > DECODED_REQUEST_BYTES_MAX {
-            return Err(RequestError::Malformed(format!(
-                "the OffsetCommit request is too large ({} bytes)",
-                body.len()
-            )));
-        }
         let mut reader = Reader::new(body, API.is_flexible(version));
         let group = reader.string()?;
         let (generation, member_id) = if version >= 1 { (reader.i32()?, reader.string()?) } else { (-1, "") };

@@ -25,7 +25,7 @@ pub(crate) static API: Api = Api {
 };
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let body = request.body()?;
+    let body = request.body();
     shape::check_in_turns(&services.io, &API, &body, request.version).await?;
     let mut reader = Reader::new(&body, API.is_flexible(request.version));
     let count = reader.nullable_count()?.unwrap_or(0);
@@ -46,15 +46,11 @@ async fn create(
     requested: &[Fields<'_>],
     version: i16,
 ) -> Vec<AclCreationResult> {
-    let bytes = |Binding { resource, entry }: &Binding| {
-        resource.name.len() + entry.principal.len() + entry.host.len()
-    };
-    let (io, image) = (&services.io, services.metadata.snapshot());
-    let sizes = image.acls().iter().map(|(_, binding)| bytes(binding)).collect_in_turns(io).await;
-    let mut occupancy = Occupancy::of(sizes.into_iter());
+    let io = &services.io;
+    let mut occupancy = services.metadata.image().acls().occupancy();
     let mut admitted = |binding: Binding| {
         services.control_plane.check_acl_name(&binding.resource.name)?;
-        if occupancy.admit(bytes(&binding)) { Ok(binding) } else { Err(Occupancy::FULL.to_owned()) }
+        if occupancy.admit(binding.name_bytes()) { Ok(binding) } else { Err(Occupancy::FULL.to_owned()) }
     };
     let mut valid = Vec::with_capacity(requested.len());
     let validate = |fields: &Fields<'_>| {

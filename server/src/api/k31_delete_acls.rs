@@ -28,7 +28,7 @@ pub(crate) static API: Api = Api {
 };
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let body = request.body()?;
+    let body = request.body();
     shape::check_in_turns(&services.io, &API, &body, request.version).await?;
     let mut reader = Reader::new(&body, API.is_flexible(request.version));
     let count = reader.nullable_count()?.unwrap_or(0);

@@ -31,7 +31,7 @@ impl Request {
         let decode = |mut body| {
             M::decode(&mut body, version).map_err(|error| RequestError::Malformed(error.to_string()))
         };
-        decode_parts(event_loop, self.api, version, self.body()?, list, decode).await
+        decode_parts(event_loop, self.api, version, self.body(), list, decode).await
     }
 
     /// Like [`decode_in_turns`](Self::decode_in_turns). If `list` has only one element, its first array, `inner`, is split instead.
@@ -45,7 +45,7 @@ impl Request {
         inner: fn(&mut E) -> &mut Vec<I>,
     ) -> Result<M, RequestError> {
         assert_eq!(M::KEY, self.api.key, "the shape that is checked must be the decoder's");
-        decode_nested(event_loop, self.api, self.version, self.body()?, list, inner).await
+        decode_nested(event_loop, self.api, self.version, self.body(), list, inner).await
     }
 
     /// Like [`decode_in_turns`](Self::decode_in_turns), with a hand-written decoder.
@@ -58,7 +58,7 @@ impl Request {
         read: fn(&[u8]) -> Result<M, WireError>,
         list: fn(&mut M) -> &mut Vec<E>,
     ) -> Result<M, RequestError> {
-        decode_parts(event_loop, self.api, self.version, self.body()?, list, |body| Ok(read(&body)?)).await
+        decode_parts(event_loop, self.api, self.version, self.body(), list, |body| Ok(read(&body)?)).await
     }
 
     /// The response with `elements`, which never exist all at once. None is one that the client may not see, which has also taken

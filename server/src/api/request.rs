@@ -194,7 +194,7 @@ impl Request {
         more: &[u8],
     ) -> Result<M, RequestError> {
         assert_eq!(M::KEY, self.api.key, "the shape that is checked must be the decoder's");
-        let mut body = self.body()?;
+        let mut body = self.body();
         if !more.is_empty() {
             body = [&body, more].concat().into();
         }
@@ -207,22 +207,13 @@ impl Request {
     /// # Errors
     /// The same as for `decode`.
     pub(crate) fn checked_body(&self) -> Result<Bytes, RequestError> {
-        let body = self.body()?;
+        let body = self.body();
         shape::check(self.api, &body, self.version)?;
         Ok(body)
     }
 
-    pub(super) fn body(&self) -> Result<Bytes, RequestError> {
-        let body = self.frame.slice(self.body_at.min(self.frame.len())..);
-        if body.len() > bounds::DECODED_REQUEST_BYTES_MAX {
-            return Err(RequestError::Malformed(format!(
-                "{} bytes in one {} request exceed the limit of {}",
-                body.len(),
-                self.api.name,
-                bounds::DECODED_REQUEST_BYTES_MAX
-            )));
-        }
-        Ok(body)
+    pub(super) fn body(&self) -> Bytes {
+        self.frame.slice(self.body_at.min(self.frame.len())..)
     }
 
     /// Encodes `message` as the response to this request, in the request's version.

@@ -1,4 +1,5 @@
 //! Which APIs a broker offers, in which versions, and which of them it forwards. That depends on where its controller runs.
+//! Also how large the requests of each may be.
 
 use std::sync::Arc;
 
@@ -7,13 +8,16 @@ use thalweg_metadata::{ControlPlane, Forwarding};
 use thalweg_metrics::ApiName;
 
 use super::{
-    APIS, Api, Handler, k19_create_topics, k20_delete_topics, k30_create_acls, k31_delete_acls,
-    k37_create_partitions, k38_create_delegation_token, k39_renew_delegation_token,
-    k40_expire_delegation_token, k43_elect_leaders, k45_alter_partition_reassignments,
-    k46_list_partition_reassignments, k49_alter_client_quotas, k51_alter_user_scram_credentials,
-    k55_describe_quorum, k57_update_features, k64_unregister_broker, k80_add_raft_voter,
-    k81_remove_raft_voter, k94_unregister_controller,
+    APIS, Api, Handler, k00_produce, k02_list_offsets, k03_metadata, k08_offset_commit, k09_offset_fetch,
+    k11_join_group, k14_sync_group, k19_create_topics, k20_delete_topics, k28_txn_offset_commit,
+    k30_create_acls, k31_delete_acls, k32_describe_configs, k37_create_partitions,
+    k38_create_delegation_token, k39_renew_delegation_token, k40_expire_delegation_token, k43_elect_leaders,
+    k45_alter_partition_reassignments, k46_list_partition_reassignments, k49_alter_client_quotas,
+    k51_alter_user_scram_credentials, k55_describe_quorum, k57_update_features, k64_unregister_broker,
+    k67_allocate_producer_ids, k68_consumer_group_heartbeat, k80_add_raft_voter, k81_remove_raft_voter,
+    k94_unregister_controller,
 };
+use crate::bounds::{LIST_REQUEST_BYTES_MAX, REQUEST_BYTES_MAX, SYNC_GROUP_BYTES_MAX};
 
 /// The APIs that are forwarded to KRaft controllers in the client's version. The two that alter
 /// configurations are re-encoded.
@@ -37,6 +41,19 @@ pub(crate) static FORWARDED: &[&Api] = &[
     &k80_add_raft_voter::API,
     &k81_remove_raft_voter::API,
     &k94_unregister_controller::API,
+];
+
+/// The APIs whose requests grow with the number of a client's topics or partitions, and which clients do not split.
+static WITH_LISTS: &[&Api] = &[
+    &k02_list_offsets::API,
+    &k03_metadata::API,
+    &k08_offset_commit::API,
+    &k09_offset_fetch::API,
+    &k11_join_group::API,
+    &k28_txn_offset_commit::API,
+    &k30_create_acls::API,
+    &k32_describe_configs::API,
+    &k68_consumer_group_heartbeat::API,
 ];
 
 /// The names of the APIs that pass `filter`, for the metrics.
@@ -82,6 +99,18 @@ impl Api {
                 matches!(quorum, Quorum::Store | Quorum::Remote)
             }
             _ => true,
+        }
+    }
+
+    /// The largest request with its header, in bytes. It is at least [`REQUEST_BYTES_MAX`]. `socket.request.max.bytes` applies too.
+    pub(crate) fn request_bytes_max(&self) -> usize {
+        match self.handler {
+            // These carry the cluster's metadata, and have the limits of `control_limits`.
+            Handler::InterBroker(_) if self.key != k67_allocate_producer_ids::API.key => usize::MAX,
+            _ if self.key == k00_produce::API.key => usize::MAX,
+            _ if self.key == k14_sync_group::API.key => SYNC_GROUP_BYTES_MAX,
+            _ if WITH_LISTS.iter().any(|api| api.key == self.key) => LIST_REQUEST_BYTES_MAX,
+            _ => REQUEST_BYTES_MAX,
         }
     }
 

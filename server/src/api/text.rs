@@ -10,7 +10,7 @@ use thalweg_protocol::wire::WireError;
 use thalweg_runtime::EventLoop;
 
 use super::{Api, Request, k00_produce, k01_fetch, k08_offset_commit, shape};
-use crate::bounds::{DECODED_BYTES_PER_TURN, DECODED_REQUEST_BYTES_MAX, INVALID_TEXT_BYTES_MAX};
+use crate::bounds::{DECODED_BYTES_PER_TURN, INVALID_TEXT_BYTES_MAX};
 
 // The requests that are decoded by hand, and so have no generated shape.
 const PRODUCE: &Shape = &[
@@ -51,7 +51,6 @@ impl Request {
 
     fn is_scanned(&self) -> bool {
         ![k00_produce::API.key, k01_fetch::API.key].contains(&self.api.key)
-            && self.frame.len() <= DECODED_REQUEST_BYTES_MAX
     }
 
     /// Whether the search for invalid text needs more than one turn of the event loop.

@@ -74,6 +74,7 @@ impl End {
             End::Dispatch(DispatchError::Api { key, .. }) => {
                 Some(dispatch::name_of(*key).unwrap_or_else(|| "unknown API".to_owned()))
             }
+            End::Dispatch(DispatchError::Size { name, .. }) => Some(format!("size of {name}")),
             End::Frame(_) => Some("size".to_owned()),
             End::Dispatch(DispatchError::Header(_)) => Some("header".to_owned()),
             End::Request { failed, .. } => Some(failed.api.to_owned()),

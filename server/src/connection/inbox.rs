@@ -177,6 +177,12 @@ impl Inbox {
         self.splitter.frame_bytes(&self.buffer).ok().flatten()
     }
 
+    /// The first bytes of the request that is being received, and its size. None until they include its API and version.
+    pub(super) fn partial(&self) -> Option<(&[u8], usize)> {
+        let start = self.buffer.get(SIZE_BYTES..).filter(|start| start.len() >= HEADER_BYTES_MIN)?;
+        Some((start, self.announced_bytes()?))
+    }
+
     /// The oldest complete request.
     pub(super) fn front(&self) -> Option<&Bytes> {
         self.frames.front()

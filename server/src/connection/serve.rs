@@ -31,7 +31,7 @@ use super::relocation::PendingInput;
 use super::send::send;
 use crate::api::{Client, Frame, k36_sasl_authenticate};
 use crate::bounds::{
-    HELD_REQUEST_TIMEOUT, IDLE_RECEIVE_BYTES_MAX, LARGE_REQUEST_BYTES, RECEIVE_BYTES_MIN,
+    HELD_REQUEST_TIMEOUT, IDLE_RECEIVE_BYTES_MAX, LARGE_REQUEST_BYTES, RECEIVE_BYTES_MIN, REQUEST_BYTES_MAX,
     SLOW_READER_BYTES_MIN, STALLED_REQUEST_TIMEOUT, UNSENT_BYTES_MAX,
 };
 use crate::dispatch::{self, DispatchError};
@@ -75,6 +75,8 @@ struct Connection {
     active: Monotonic,
     /// Set once the connection is closing: nothing more is received, and running requests are completed.
     end: Option<End>,
+    /// Why the request that is arriving is refused. Its rest is not received, and the connection ends after the requests before it.
+    refusal: Option<DispatchError>,
     /// Responses can no longer be sent.
     is_broken: bool,
     /// The next request waits for the broker's metadata.
@@ -258,6 +260,7 @@ impl Connection {
             progress: SendProgress { since: connections.io.now(), bytes: 0 },
             active: connections.io.now(),
             end: None,
+            refusal: None,
             is_broken: false,
             is_held: false,
             moves_to: None,
@@ -330,6 +333,7 @@ impl Connection {
     /// Whether to start another receive. Receiving also detects a client that disconnects while its requests run.
     fn wants_more(&self) -> bool {
         self.end.is_none()
+            && self.refusal.is_none()
             && self.moves_to.is_none()
             && !self.inbox.is_full()
             // A login is received one message at a time.
@@ -372,7 +376,19 @@ impl Connection {
         if let Err(error) = cut {
             self.end_with(self.diagnose(error.into()));
         }
+        self.refusal = self.check_partial().err();
         self.recharge();
+    }
+
+    /// Checks a large request as soon as its header has arrived, so that one that would be refused takes no memory.
+    fn check_partial(&self) -> Result<(), DispatchError> {
+        match self.inbox.partial() {
+            // A login has limits of its own, and its messages may have no header.
+            Some((start, bytes)) if bytes > REQUEST_BYTES_MAX && self.login.is_none() => {
+                dispatch::api_of(start, bytes).map(drop)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The reason for closing a connection that sent invalid bytes: the foreign protocol if one is
@@ -400,14 +416,14 @@ impl Connection {
     }
 
     fn start_next(&mut self) -> Result<bool, DispatchError> {
-        let Some(frame) = self.inbox.front() else { return Ok(false) };
+        let Some(frame) = self.inbox.front() else { return self.refusal.take().map_or(Ok(false), Err) };
         if self.login.is_some() && (!self.pipeline.is_empty() || self.check_login().is_err()) {
             return Ok(false);
         }
         if self.client.session.awaits_bare_token() {
             return Ok(self.start_bare_token());
         }
-        let api = dispatch::api_of(frame)?;
+        let api = dispatch::api_of(frame, frame.len())?;
         if self.connections.holds_clients() && dispatch::needs_metadata(api) {
             match self.end {
                 Some(_) => self.inbox.discard(),

@@ -1,6 +1,6 @@
 //! Decodes the request header and starts the handler for its API and version.
 //!
-//! An unsupported API or version closes the connection, as in Kafka, with a log line that names the client and the
+//! An unsupported API or version, or a request that is too large for its API, closes the connection, as in Kafka, with a log line that names the client and the
 //! request. The exception is ApiVersions with a newer version: it gets a version 0 response with the supported range
 //! (KIP-511), and the connection stays open.
 
@@ -27,7 +27,7 @@ use crate::api::{
     k18_api_versions, k36_sasl_authenticate, text,
 };
 use crate::authorizer::Authorizer;
-use crate::bounds::{DECODED_BYTES_PER_TURN, LOGGED_BYTES_MAX};
+use crate::bounds::{DECODED_BYTES_PER_TURN, LOGGED_BYTES_MAX, REQUEST_BYTES_MAX};
 use crate::quota::QuotaManager;
 
 /// The services of each family of handlers.
@@ -104,6 +104,11 @@ pub(crate) enum DispatchError {
         name_of(*key).map(|name| name + ", ").unwrap_or_default()
     )]
     Api { key: i16, version: i16, client_id: String },
+    #[error(
+        "{bytes} bytes in one {name} request exceed the limit of {limit}, which no setting raises. Send several smaller requests \
+         (client id {client_id:?})"
+    )]
+    Size { name: &'static str, bytes: usize, limit: usize, client_id: String },
 }
 
 /// Kafka's name for an API, whether or not it is supported.
@@ -111,18 +116,23 @@ pub(crate) fn name_of(key: i16) -> Option<String> {
     ApiKey::try_from(key).ok().map(|api| format!("{api:?}"))
 }
 
-/// Identifies the API of a frame from its first bytes and its size, so that the connection can decide when to start it.
+/// Identifies the API of a request of `bytes` bytes, so that the connection can decide when to start it. `frame` is as much of it as
+/// has arrived, and at least [`HEADER_BYTES_MIN`].
 ///
 /// # Errors
-/// If the API or version is not supported. ApiVersions is always accepted.
-pub(crate) fn api_of(frame: &[u8]) -> Result<&'static Api, DispatchError> {
+/// If the API or version is not supported, or the request is too large for it. ApiVersions is accepted in any version.
+pub(crate) fn api_of(frame: &[u8], bytes: usize) -> Result<&'static Api, DispatchError> {
     let peek = RequestPeek::parse(frame)?;
     let Some(api) = api::find(peek.api_key) else {
         let (key, version) = (peek.api_key, peek.api_version);
         return Err(DispatchError::Api { key, version, client_id: client_id_of(frame) });
     };
+    if bytes > REQUEST_BYTES_MAX && bytes > api.request_bytes_max() {
+        let (name, limit) = (api.name, api.request_bytes_max());
+        return Err(DispatchError::Size { name, bytes, limit, client_id: client_id_of(frame) });
+    }
     if api.supports(peek.api_version) || api.key == k18_api_versions::API.key {
-        let is_large_commit = api.key == k08_offset_commit::API.key && frame.len() > DECODED_BYTES_PER_TURN;
+        let is_large_commit = api.key == k08_offset_commit::API.key && bytes > DECODED_BYTES_PER_TURN;
         return Ok(if is_large_commit { &k08_offset_commit::LARGE } else { api });
     }
     let (first, last) = api.versions;
@@ -235,6 +245,28 @@ mod tests {
     fn frame(key: i16, version: i16) -> Vec<u8> {
         [&key.to_be_bytes()[..], &version.to_be_bytes(), &7i32.to_be_bytes(), &[0, 2, b'm', b'e', 0, 0]]
             .concat()
+    }
+
+    fn api_of(frame: &[u8]) -> Result<&'static Api, DispatchError> {
+        super::api_of(frame, frame.len())
+    }
+
+    #[test]
+    fn the_size_limit_of_a_request_depends_on_its_api() {
+        let is_taken = |key, bytes| super::api_of(&frame(key, 0), bytes).is_ok();
+        let (heartbeat, fetch, metadata, offset_commit, join_group, sync_group) = (12, 1, 3, 8, 11, 14);
+        for (key, mib) in [
+            (heartbeat, 2),
+            (fetch, 2),
+            (metadata, 16),
+            (offset_commit, 16),
+            (join_group, 16),
+            (sync_group, 64),
+        ] {
+            assert!(is_taken(key, mib << 20) && !is_taken(key, (mib << 20) + 1), "API key {key}");
+        }
+        let (produce, update_metadata) = (0, 6);
+        assert!(is_taken(produce, 1 << 30) && is_taken(update_metadata, 1 << 30));
     }
 
     #[test]

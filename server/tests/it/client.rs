@@ -40,6 +40,19 @@ impl Client {
         self.0.write_all(&[&(body.len() as u32).to_be_bytes(), &body[..]].concat()).unwrap();
     }
 
+    /// Sends bytes as they are.
+    pub fn write(&mut self, bytes: &[u8]) {
+        self.0.write_all(bytes).unwrap();
+    }
+
+    /// Whether the broker closes the connection within a minute, without another response.
+    pub fn is_closed(&mut self) -> bool {
+        self.0.set_read_timeout(Some(std::time::Duration::from_secs(60))).unwrap();
+        self.0
+            .read(&mut [0])
+            .map_or_else(|error| error.kind() == std::io::ErrorKind::ConnectionReset, |bytes| bytes == 0)
+    }
+
     pub fn receive<R: Request>(&mut self, version: i16) -> R::Response {
         let mut length = [0; 4];
         self.0.read_exact(&mut length).unwrap();

@@ -1,4 +1,5 @@
 //! Requests about thousands of topics, which are decoded, handled and encoded in parts. Only the last topic exists.
+//! Also requests at the limits of their size.
 
 use std::time::Duration;
 
@@ -12,8 +13,8 @@ use kafka_protocol::messages::offset_commit_request::{
 };
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::{
-    DeleteTopicsRequest, DescribeConfigsRequest, FindCoordinatorRequest, GroupId, ListOffsetsRequest,
-    MetadataRequest, OffsetCommitRequest, OffsetFetchRequest, TopicName,
+    DeleteTopicsRequest, DescribeConfigsRequest, FindCoordinatorRequest, GroupId, HeartbeatRequest,
+    ListOffsetsRequest, MetadataRequest, OffsetCommitRequest, OffsetFetchRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 use thalweg_server::{Broker, Config};
@@ -99,4 +100,35 @@ fn a_small_commit_does_not_overtake_a_large_one_of_its_connection() {
     let fetched =
         client.call(7, &OffsetFetchRequest::default().with_group_id(group).with_topics(Some(topics))).topics;
     assert_eq!((fetched.len(), fetched[TOPICS - 1].partitions[0].committed_offset), (TOPICS, 3));
+}
+
+#[test]
+fn a_request_that_is_too_large_for_its_api_is_refused_at_its_header_after_the_requests_before_it() {
+    let broker = Broker::start(Config::temporary()).unwrap();
+    let mut client = Client::of(&broker);
+    client.send(1, &MetadataRequest::default());
+    let heartbeat = [0, 12, 0, 0, 0, 0, 0, 1, 0xff, 0xff];
+    client.write(&[&(3_i32 << 20).to_be_bytes()[..], &heartbeat].concat());
+    assert_eq!(client.receive::<MetadataRequest>(1).brokers.len(), 1);
+    assert!(client.is_closed());
+}
+
+#[test]
+fn a_metadata_request_may_name_more_topics_than_fit_in_two_megabytes() {
+    let broker = Broker::start(Config::temporary()).unwrap();
+    let topic =
+        |number| MetadataRequestTopic::default().with_name(Some(TopicName(format!("{number:0240}").into())));
+    let request = MetadataRequest::default().with_topics(Some((0..10_000).map(topic).collect()));
+    let response = Client::of(&broker).call(12, &request.with_allow_auto_topic_creation(false));
+    assert_eq!(response.topics.len(), 10_000);
+}
+
+#[test]
+fn a_string_beyond_the_limit_of_the_protocol_closes_the_connection() {
+    let broker = Broker::start(Config::temporary()).unwrap();
+    let mut client = Client::of(&broker);
+    let heartbeat = |bytes| HeartbeatRequest::default().with_group_id(GroupId("g".repeat(bytes).into()));
+    client.call(4, &heartbeat(32_767));
+    client.send(4, &heartbeat(32_768));
+    assert!(client.is_closed());
 }

@@ -54,9 +54,8 @@ use thalweg_runtime::{LogLimiter, first_of};
 use super::{Api, DataServices, Handler, Reply, Request, RequestError, leader_hint, shape};
 use crate::authorizer::Operation;
 use crate::bounds::{
-    CONSUMER_FULL_PROBE_INTERVAL, DECODED_REQUEST_BYTES_MAX, EAGER_READ_BYTES_MAX, FETCH_RESPONSE_BYTES_MAX,
-    FETCH_RESPONSE_BYTES_MIN, FOLLOWER_PROBES_PER_TURN_MAX, SHARD_UNSENT_BYTES, UNCOUNTED_WATCHES_MAX,
-    UNWATCHED_POLL_INTERVAL,
+    CONSUMER_FULL_PROBE_INTERVAL, EAGER_READ_BYTES_MAX, FETCH_RESPONSE_BYTES_MAX, FETCH_RESPONSE_BYTES_MIN,
+    FOLLOWER_PROBES_PER_TURN_MAX, SHARD_UNSENT_BYTES, UNCOUNTED_WATCHES_MAX, UNWATCHED_POLL_INTERVAL,
 };
 use crate::response_memory::Reservation;
 
@@ -145,12 +144,6 @@ async fn find_leaders(
 }
 
 fn decode(request: &Request) -> Result<FetchRequest, RequestError> {
-    if request.frame.len() > DECODED_REQUEST_BYTES_MAX {
-        let bytes = request.frame.len();
-        return Err(RequestError::Malformed(format!(
-            "the Fetch request has {bytes} bytes, more than the limit of {DECODED_REQUEST_BYTES_MAX}"
-        )));
-    }
     request.decode_frame(FetchRequest::decode).map_err(|error| RequestError::Malformed(error.to_string()))
 }
 

@@ -9,7 +9,7 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_config::MigrationPolicy;
 
 use super::Context;
-use super::admission::{Sender, fresh_member_id, kept, kept_optional};
+use super::admission::{Sender, fresh_member_id, kept, kept_optional, too_large};
 use super::embedded::{CONSUMER, Subscription, decode_subscription, encode_assignment};
 use super::member::{Classic, Member, MemberState, Profile, by_topic, partitions_of};
 use super::reconcile::Reported;
@@ -61,6 +61,10 @@ impl ConsumerGroup {
     /// Joins a classic member, and returns its generation.
     fn join(&mut self, id: &StrBytes, join: &Join, cx: &Context, out: &mut Output) -> Result<i32, Refusal> {
         let sender = self.classic_sender(id, join, cx)?;
+        if join.protocols.iter().any(|(_, data)| data.len() > cx.settings.record_set_bytes_max) {
+            // It could not be stored, and would take long to decode.
+            return Err(too_large("The subscription"));
+        }
         let subscription = join.protocols.first().and_then(|(_, data)| decode_subscription(data, cx.topics));
         let subscription = subscription.ok_or(GroupError::InconsistentProtocol)?;
         let was_classic = self.known_member(&sender).is_none_or(Member::is_classic);
