@@ -146,8 +146,27 @@ fn offsets_stay_while_their_topic_is_subscribed_and_the_group_expires_with_its_l
     });
     assert_eq!((deleted, rig.fetch("g").unwrap().len()), (Ok(vec![Err(GroupError::Subscribed)]), 1));
     member.leave(&rig);
-    rig.wait(Duration::from_secs(21));
+    rig.wait(Duration::from_secs(81));
     assert_eq!((rig.listed("g"), testing::offset_bytes(&rig.shard.groups)), (None, 0));
+}
+
+/// The members of a group on an idle topic restart, long after their last commit.
+#[test]
+fn the_offsets_of_an_empty_group_expire_counting_from_when_its_last_member_left() {
+    let world = SimWorld::new(SimOptions::new(1));
+    let rig = Rig::with_topic(&world, &SHORT_RETENTION);
+    let mut member = Consumer::joined(&rig, "g", "a");
+    rig.commit_as("g", member.identity(), 0).unwrap();
+    (0..25).for_each(|_| rig.settle(&mut [&mut member]));
+    member.leave(&rig);
+    rig.wait(Duration::from_secs(21));
+    assert_eq!(rig.fetch("g").unwrap().len(), 1);
+    rig.stop();
+    let rig = Rig::with_topic(&world, &SHORT_RETENTION);
+    rig.wait(Duration::from_secs(25));
+    assert_eq!(rig.fetch("g").unwrap().len(), 1);
+    rig.wait(Duration::from_secs(25));
+    assert_eq!(rig.listed("g"), None, "a restart of the broker does not postpone the expiry");
 }
 
 #[test]

@@ -176,6 +176,9 @@ impl GroupCoordinator {
         self.state.timers.set(slot, group.due());
         log_changes(&slot.name, &group, before, &out.notices);
         drop(group);
+        if !out.records.is_empty() {
+            slot.changed_ms.set(self.io.wall_clock_ms());
+        }
         write::submit_change(self, partition, slot, &out.records);
     }
 

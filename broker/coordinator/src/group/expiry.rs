@@ -49,8 +49,11 @@ fn expired_offsets(
             Some(group.expired_offsets(&offsets, now_ms, retention_ms))
         }
         Group::Consumer(group) if is_known => {
+            // Members need not commit while a topic is idle. Counting from their commit alone would lose the offsets as soon as
+            // they all restart.
+            let empty_since_ms = if group.member_count() == 0 { slot.changed_ms.get() } else { i64::MIN };
             Some(offsets.expired(now_ms, retention_ms, |topic, committed| {
-                (!group.is_subscribed(topic)).then_some(committed.commit_ms)
+                (!group.is_subscribed(topic)).then_some(committed.commit_ms.max(empty_since_ms))
             }))
         }
         _ => None,

@@ -89,6 +89,7 @@ fn install_group(
     }
     let (environment, mut repair) =
         (groups.environment(partition, name, Claimant::Established), Output::default());
+    let changed_ms = stored.changed_ms;
     let Some((group, offsets)) = stored.finish(groups.limits(), &environment, &mut repair) else {
         return false;
     };
@@ -102,6 +103,7 @@ fn install_group(
         );
     }
     let slot = groups.insert(partition, name, group, offsets);
+    slot.changed_ms.set(changed_ms);
     for (producer_id, Pending { key: (_, topic, index), base_offset, committed }) in pending {
         let commit = (StrBytes::from_string(topic), index, committed);
         partition.state.pending.restore(groups, &slot, producer_id, commit, base_offset);
@@ -116,6 +118,8 @@ fn install_group(
 struct Origin {
     /// The base offset of the record's batch.
     base_offset: i64,
+    /// The latest timestamp in that batch.
+    timestamp_ms: i64,
     /// The producer id, if the record is transactional and waits for a marker.
     transaction: Option<i64>,
 }
@@ -135,7 +139,10 @@ impl Replay {
             return self.end_transaction(view.producer_id(), records);
         }
         let transaction = view.is_transactional().then(|| view.producer_id());
-        self.apply_records(records, Origin { base_offset: view.base_offset(), transaction });
+        self.apply_records(
+            records,
+            Origin { base_offset: view.base_offset(), timestamp_ms: view.max_timestamp(), transaction },
+        );
     }
 
     /// Takes the offsets that have no marker yet, by group and with their producer ids.
@@ -179,7 +186,9 @@ impl Replay {
                 self.apply_offset((group, topic, partition), record.value, origin)
             }
             Ok(Key::Group { group }) => self.apply_group(group, record.value),
-            Err(RecordError::KeyVersion(key_type)) => return self.apply_newer(key_type, key, record.value),
+            Err(RecordError::KeyVersion(key_type)) => {
+                return self.apply_newer(key_type, key, record.value, origin);
+            }
             Err(error) => Err(error),
         };
         if let Err(error) = applied {
@@ -188,9 +197,14 @@ impl Replay {
     }
 
     /// Applies a record with a key type above 2. All such keys begin with the group id.
-    fn apply_newer(&mut self, key_type: i16, key: &[u8], value: Option<&[u8]>) {
+    fn apply_newer(&mut self, key_type: i16, key: &[u8], value: Option<&[u8]>, origin: Origin) {
         let group = Reader::new(&key[size_of::<i16>()..], false).string().map_err(|error| error.to_string());
-        if let Err(cause) = group.and_then(|group| self.stored(group).apply_newer(key_type, key, value)) {
+        let applied = group.and_then(|group| {
+            let stored = self.stored(group);
+            stored.changed_ms = origin.timestamp_ms;
+            stored.apply_newer(key_type, key, value)
+        });
+        if let Err(cause) = applied {
             self.skip(&format_args!("key type {key_type}: {cause}"));
         }
     }
@@ -199,7 +213,7 @@ impl Replay {
         &mut self,
         (group, topic, partition): (&str, &str, i32),
         value: Option<&[u8]>,
-        Origin { base_offset, transaction }: Origin,
+        Origin { base_offset, transaction, .. }: Origin,
     ) -> Result<(), RecordError> {
         let key = || (group.to_owned(), topic.to_owned(), partition);
         let Some(value) = value else {

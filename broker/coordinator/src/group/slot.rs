@@ -118,6 +118,8 @@ pub struct Slot {
     pub(super) unstored: Cell<usize>,
     /// How often the group has changed its kind.
     pub(super) conversions: Cell<u64>,
+    /// The wall-clock time of its last record as another kind than classic. For an empty group, that is when its last member left.
+    pub(super) changed_ms: Cell<i64>,
 }
 
 impl AsRef<Timer> for Slot {

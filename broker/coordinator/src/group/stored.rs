@@ -24,6 +24,8 @@ pub(super) struct StoredGroup {
     pub offsets: Offsets,
     /// An open transaction has offsets of this group.
     pub is_open: bool,
+    /// The timestamp of the last of the `newer` records.
+    pub changed_ms: i64,
 }
 
 /// The records with key types above 2.
