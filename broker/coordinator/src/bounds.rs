@@ -16,6 +16,11 @@ pub(crate) const BATCH_BYTES: usize = 256 << 10;
 /// An upper bound of a record's size in a batch besides its key and value: lengths, attributes and deltas.
 pub(crate) const RECORD_OVERHEAD_BYTES: usize = 40;
 
+/// The largest record set that is compressed to find out whether it fits `max.message.bytes`. A load has to decompress it.
+pub(crate) const COMPRESSED_RECORD_SET_BYTES_MAX: usize = GROUP_MEMBER_BYTES_MAX;
+
+const _: () = assert!(COMPRESSED_RECORD_SET_BYTES_MAX <= thalweg_engine_core::bounds::DECOMPRESSED_BYTES_MAX);
+
 /// The size of one read while a partition loads.
 pub(crate) const LOAD_READ_BYTES: usize = 1 << 20;
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use thalweg_config::BrokerConfig;
 use thalweg_engine_core::log::{Durability, LogOptions};
+use thalweg_protocol::batch::Codec;
 
 /// The topic that holds all groups and their committed offsets.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -51,6 +52,15 @@ impl InternalTopic {
             InternalTopic::Offsets => config.groups.topic_partitions,
             InternalTopic::Transactions => config.transactions.topic_partitions,
             InternalTopic::ShareState => config.share_coordinator.topic_partitions,
+        }
+    }
+
+    /// The codec with which its coordinator compresses batches.
+    pub fn codec(self, config: &BrokerConfig) -> Codec {
+        match self {
+            InternalTopic::Offsets => config.groups.topic_codec,
+            InternalTopic::Transactions => Codec::None,
+            InternalTopic::ShareState => config.share_coordinator.topic_codec,
         }
     }
 

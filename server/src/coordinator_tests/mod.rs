@@ -1,5 +1,6 @@
 //! Tests of the coordinators in a standalone broker with one shard, on a simulated disk.
 
+mod compression;
 mod consumer;
 mod durability;
 mod large_commit;

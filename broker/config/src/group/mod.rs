@@ -13,6 +13,7 @@ pub use bounded::{Bounded, MembershipConfig};
 pub use consumer::{ConsumerAssignor, ConsumerGroupConfig, MigrationPolicy};
 pub use settings::{ConsumerGroupSettings, GroupOverrides, GroupSettings, ShareGroupSettings};
 pub use share::{ShareCoordinatorConfig, ShareGroupConfig};
+use thalweg_protocol::batch::Codec;
 
 use crate::error::ConfigError;
 use crate::properties::Properties;
@@ -35,6 +36,8 @@ pub struct GroupConfig {
     pub offsets_retention: Duration,
     /// `offsets.retention.check.interval.ms`.
     pub retention_check_interval: Duration,
+    /// `offsets.topic.compression.codec`.
+    pub topic_codec: Codec,
     /// `offsets.topic.num.partitions`.
     pub topic_partitions: i32,
     /// `offsets.topic.replication.factor`.
@@ -56,6 +59,7 @@ pub(crate) fn resolve(reader: &Reader<'_>) -> Result<GroupConfig, ConfigError> {
         offset_metadata_max: reader.size("offset.metadata.max.bytes")?,
         offsets_retention: Duration::from_secs(60 * reader.unsigned("offsets.retention.minutes")?),
         retention_check_interval: reader.millis("offsets.retention.check.interval.ms")?,
+        topic_codec: codec(reader, "offsets.topic.compression.codec")?,
         topic_partitions: reader.int("offsets.topic.num.partitions")?,
         topic_replication_factor: i16::try_from(reader.number("offsets.topic.replication.factor")?)
             .unwrap_or(i16::MAX),
@@ -64,6 +68,11 @@ pub(crate) fn resolve(reader: &Reader<'_>) -> Result<GroupConfig, ConfigError> {
         consumer: consumer::resolve(reader)?,
         share: share::resolve(reader)?,
     })
+}
+
+/// The codec whose id is the value of the key `name`, which is checked to be an assigned one.
+fn codec(reader: &Reader<'_>, name: &str) -> Result<Codec, ConfigError> {
+    Ok(i16::try_from(reader.int(name)?).ok().and_then(Codec::from_attributes).unwrap_or(Codec::None))
 }
 
 /// The result of `resolve` for an empty configuration file.

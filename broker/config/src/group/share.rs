@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use thalweg_protocol::batch::Codec;
+
 use super::bounded::{Bounded, MembershipConfig, Order, require};
 use crate::error::ConfigError;
 use crate::reader::Reader;
@@ -36,6 +38,8 @@ impl Default for ShareGroupConfig {
 /// Settings of the share coordinator and of `__share_group_state`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShareCoordinatorConfig {
+    /// `share.coordinator.state.topic.compression.codec`.
+    pub topic_codec: Codec,
     /// `share.coordinator.state.topic.num.partitions`.
     pub topic_partitions: i32,
     /// `share.coordinator.state.topic.segment.bytes`.
@@ -76,6 +80,7 @@ pub(super) fn resolve(reader: &Reader<'_>) -> Result<ShareGroupConfig, ConfigErr
 
 pub(crate) fn resolve_coordinator(reader: &Reader<'_>) -> Result<ShareCoordinatorConfig, ConfigError> {
     Ok(ShareCoordinatorConfig {
+        topic_codec: super::codec(reader, "share.coordinator.state.topic.compression.codec")?,
         topic_partitions: reader.int("share.coordinator.state.topic.num.partitions")?,
         topic_segment_bytes: reader.int("share.coordinator.state.topic.segment.bytes")?,
         updates_per_snapshot: reader

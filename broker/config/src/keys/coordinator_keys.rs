@@ -57,6 +57,7 @@ pub(crate) static COORDINATOR_KEYS: &[Key] = &[
     int("group.streams.session.timeout.ms", "45000", Check::Min(1), "Default of the group's streams.session.timeout.ms."),
     int("share.coordinator.cold.partition.snapshot.interval.ms", "300000", Check::Min(1), "How often the state of idle share partitions is written again, so that older records of __share_group_state can be deleted."),
     int("share.coordinator.snapshot.update.records.per.snapshot", "500", Check::Range(0, 500), "The number of updates of a share partition's state between two snapshots."),
+    int("share.coordinator.state.topic.compression.codec", "0", Check::Range(0, 4), "The codec of the batches in __share_group_state, numbered as for offsets.topic.compression.codec."),
     Key::new("share.coordinator.state.topic.min.isr", Kind::Short, Some("2"), "In a cluster: the min.insync.replicas with which __share_group_state is created. If unset, 2 with three replicas and 1 with fewer.").check(Check::Min(1)),
     int("share.coordinator.state.topic.num.partitions", "50", Check::Min(1), "The number of partitions with which __share_group_state is created."),
     int("share.coordinator.state.topic.prune.interval.ms", "300000", Check::Min(1), "How often the records of __share_group_state that snapshots have replaced are deleted."),
@@ -67,7 +68,6 @@ pub(crate) static COORDINATOR_KEYS: &[Key] = &[
 
 const LINGER: &str = "No effect: a coordinator's records that arrive during one write form the next batch.";
 const BUFFERS: &str = "No effect: coordinators size their own buffers.";
-const STATE_CODEC: &str = "No effect: the state of share groups is stored uncompressed.";
 const CLASSES: &str =
     "No effect: share groups use the built-in assignor simple, persister and dead-letter queue.";
 pub(super) const OFFLOAD: &str = "No effect: the coordinator's shard computes assignments.";
@@ -110,7 +110,6 @@ pub(crate) static UNSUPPORTED_COORDINATOR_KEYS: &[Key] = &[
     without_effect("share.coordinator.append.linger.ms", "-1", -1, LINGER),
     without_effect("share.coordinator.cached.buffer.max.bytes", "1048588", 524_288, BUFFERS),
     without_effect("share.coordinator.load.buffer.size", "5242880", 1, BUFFERS),
-    Key::new("share.coordinator.state.topic.compression.codec", Kind::Int, Some("0"), STATE_CODEC),
     without_effect("share.coordinator.threads", "1", 1, THREADS),
     Key::new("share.fetch.purgatory.purge.interval.requests", Kind::Int, Some("1000"), PURGATORY),
 ];

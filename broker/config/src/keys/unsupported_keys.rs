@@ -22,7 +22,6 @@ const VERSIONS: &str = "No effect: brokers use the inter-broker protocol of Kafk
 const CONTROLLED_SHUTDOWN: &str = "No effect: a cluster member always performs a controlled shutdown.";
 const COMMITS: &str = "No effect: an offset commit completes when it is on stable storage or has failed.";
 const LOADING: &str = "No effect: the offsets topic is loaded with a fixed buffer size.";
-const OFFSETS_CODEC: &str = "No effect: committed offsets are stored uncompressed; compressed ones are read.";
 const CLEANER: &str = "No effect: every shard cleans its own logs, through buffers of a fixed size.";
 pub(super) const METRICS: &str = "No effect: there are no metrics reporters in this version.";
 pub(super) const PURGATORY: &str =
@@ -87,7 +86,6 @@ static UNSUPPORTED_KEYS: &[Key] = &[
     Key::new("offsets.commit.required.acks", Kind::Short, Some("-1"), COMMITS),
     Key::new("offsets.commit.timeout.ms", Kind::Int, Some("5000"), COMMITS).check(Check::Min(1)),
     Key::new("offsets.load.buffer.size", Kind::Int, Some("5242880"), LOADING).check(Check::Min(1)),
-    Key::new("offsets.topic.compression.codec", Kind::Int, Some("0"), OFFSETS_CODEC),
     Key::new("process.roles", Kind::List, Some(""), KRAFT_BROKER)
         .check(Check::EachOneOf(&["broker", "controller"])),
     Key::new("producer.id.expiration.check.interval.ms", Kind::Int, Some("600000"), PRODUCERS)

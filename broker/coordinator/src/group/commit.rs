@@ -167,7 +167,7 @@ pub(super) fn encode_after(
     group: &str,
     offsets: &[Commit],
 ) -> Result<RecordSet, GroupError> {
-    let bytes_max = partition.record_set_bytes_max();
+    let bytes_max = partition.compressible_bytes_max();
     for (topic, index, committed) in offsets {
         records.push_offset(group, topic, *index, committed);
         if records.batch_bytes() > bytes_max {

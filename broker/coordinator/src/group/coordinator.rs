@@ -253,6 +253,7 @@ impl GroupCoordinator {
             timer: state.timers.create(),
             unstored: Cell::new(0),
             conversions: Cell::new(0),
+            changed_ms: Cell::new(0),
         });
         state.long_name_bytes.set(state.long_name_bytes.get() + occupancy::long_bytes(name.len()));
         state.count.set(state.count.get() + 1);
@@ -348,8 +349,8 @@ impl GroupCoordinator {
                 Action::Store(id, metadata) => {
                     let mut records = RecordSet::default();
                     records.push_group(&slot.name, &metadata);
-                    let effect =
-                        Effect::Group { slot: Rc::clone(slot), conversions: slot.conversions.get(), id };
+                    let (conversions, bytes) = (slot.conversions.get(), records.batch_bytes());
+                    let effect = Effect::Group { slot: Rc::clone(slot), conversions, id, bytes };
                     write::submit(self, partition, None, &records, effect);
                 }
             }

@@ -13,6 +13,7 @@ use super::record::{self, GroupMetadata};
 use super::removal::Removal;
 use super::slot::Slot;
 use super::transactional::CommitNumber;
+use crate::bounds::LOGGED_BYTES_MAX;
 use crate::offset::{Commit, CommittedOffset};
 use crate::runtime::{RecordSet, StoreError, TransactionalWriter};
 
@@ -39,6 +40,8 @@ pub enum Effect {
         /// [`Slot::conversions`] at the time of the write.
         conversions: u64,
         id: StoreId,
+        /// The size of the record, uncompressed.
+        bytes: usize,
     },
     /// A change of a consumer group or a share group, which is in memory already.
     Change {
@@ -72,7 +75,7 @@ impl RecordSet {
     }
 }
 
-/// Queues a write. Records that may exceed `max.message.bytes` fail at once.
+/// Queues a write. Records that may exceed `max.message.bytes` fail at once, unless compression may make them fit.
 pub(super) fn submit(
     groups: &Rc<GroupCoordinator>,
     partition: &Rc<GroupPartition>,
@@ -80,7 +83,7 @@ pub(super) fn submit(
     records: &RecordSet,
     effect: Effect,
 ) {
-    if records.batch_bytes() > partition.record_set_bytes_max() {
+    if records.batch_bytes() > partition.compressible_bytes_max() {
         return complete(groups, partition, effect, Err(StoreError::TooLarge));
     }
     partition.write(groups, writer, records, effect);
@@ -125,7 +128,10 @@ pub(super) fn complete(
         }
         // The classic group that wrote the record has been converted since.
         Effect::Group { slot, conversions, .. } if conversions != slot.conversions.get() => (),
-        Effect::Group { slot, id, .. } => {
+        Effect::Group { slot, id, bytes, .. } => {
+            if result == Err(StoreError::TooLarge) {
+                log_too_large(partition, &slot.name, bytes);
+            }
             let _classic =
                 groups.apply(partition, &slot, |group, clock, out| group.stored(clock, id, result, out));
         }
@@ -138,6 +144,19 @@ pub(super) fn complete(
         Effect::Barrier { done } => done.send(result),
         Effect::Tombstones { offsets, removal } => removal.complete(groups, partition, &offsets, result),
     }
+}
+
+/// The members only get UNKNOWN_SERVER_ERROR, and rebalance again and again.
+fn log_too_large(partition: &GroupPartition, group: &str, bytes: usize) {
+    let group = &group[..group.floor_char_boundary(LOGGED_BYTES_MAX)];
+    tracing::error!(
+        event = "group_metadata_too_large",
+        partition = %partition.log.name(),
+        "Failed to store the metadata of group {group:?}, so it cannot complete its rebalance: the subscriptions and assignments take \
+         {bytes} bytes uncompressed, and a batch of __consumer_offsets may have {}. Raise max.message.bytes of that topic, and its \
+         segment.bytes if that is smaller, or set offsets.topic.compression.codec.",
+        partition.message_bytes_max()
+    );
 }
 
 /// Waits for the result of a write.

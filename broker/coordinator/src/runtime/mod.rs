@@ -208,6 +208,7 @@ impl<S: StateMachine> CoordinatorRuntime<S> {
                     id,
                     log,
                     self.replicas.batches_must_fit_segment(),
+                    S::TOPIC.codec(&self.config),
                     S::partition_state(self),
                 ));
                 self.partitions.borrow_mut().insert(id, Rc::clone(&partition));

@@ -10,10 +10,12 @@ use bytes::Bytes;
 use thalweg_engine_core::error::{AppendError, ProduceError, Rejection};
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::log::{AppendOptions, Log, Origin, VerificationGuard};
-use thalweg_protocol::batch::{BatchBuilder, HEADER_BYTES};
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::record::compress_batch;
+use thalweg_protocol::batch::{BatchBuilder, Codec, HEADER_BYTES};
 
 use super::{CoordinatorRuntime, RecordSet, StateMachine, load};
-use crate::bounds::{BATCH_BYTES, DEFERRED_LINGER_MAX};
+use crate::bounds::{BATCH_BYTES, COMPRESSED_RECORD_SET_BYTES_MAX, DEFERRED_LINGER_MAX};
 use crate::producer::Producer;
 
 /// The state of a partition's load.
@@ -63,6 +65,7 @@ pub struct Partition<S: StateMachine> {
     pub(crate) log: Rc<Log>,
     /// See [`AppendOptions::must_fit_segment`].
     must_fit_segment: bool,
+    codec: Codec,
     pub(crate) load_state: Cell<LoadState>,
     /// The slots, by group id or transactional id.
     pub(crate) slots: RefCell<HashMap<String, Rc<S::Slot>>>,
@@ -90,6 +93,7 @@ impl<S: StateMachine> Partition<S> {
         id: PartitionId,
         log: Rc<Log>,
         must_fit_segment: bool,
+        codec: Codec,
         state: S::PartitionState,
     ) -> Partition<S> {
         let (slots, queue, is_writing, has_failed, loaded_end) = Default::default();
@@ -98,6 +102,7 @@ impl<S: StateMachine> Partition<S> {
             id,
             log,
             must_fit_segment,
+            codec,
             load_state,
             slots,
             state,
@@ -146,7 +151,8 @@ impl<S: StateMachine> Partition<S> {
         self.slots.borrow().values().cloned().collect()
     }
 
-    fn message_bytes_max(&self) -> usize {
+    /// The largest batch that the log accepts.
+    pub(crate) fn message_bytes_max(&self) -> usize {
         let options = self.log.options();
         let segment_bytes = if self.must_fit_segment { options.segment_bytes } else { u32::MAX };
         options.message_bytes_max.min(segment_bytes) as usize
@@ -155,6 +161,14 @@ impl<S: StateMachine> Partition<S> {
     /// The largest [`RecordSet::batch_bytes`] that the log is sure to accept.
     pub(crate) fn record_set_bytes_max(&self) -> usize {
         self.message_bytes_max().saturating_sub(HEADER_BYTES)
+    }
+
+    /// The largest [`RecordSet::batch_bytes`] that the log may accept, if they compress well enough.
+    pub(crate) fn compressible_bytes_max(&self) -> usize {
+        match self.codec {
+            Codec::None => self.record_set_bytes_max(),
+            _ => self.record_set_bytes_max().max(COMPRESSED_RECORD_SET_BYTES_MAX),
+        }
     }
 
     /// Queues `records` behind all earlier ones. [`StateMachine::complete`] gets `effect` when they are stored or have failed.
@@ -249,7 +263,8 @@ impl<S: StateMachine> Partition<S> {
         let origin = writer.map_or(Origin::Producer(None), |writer| Origin::Group(writer.guard));
         let mut options = AppendOptions::DEFAULT;
         options.must_fit_segment = self.must_fit_segment;
-        let appended = self.log.append_with(origin, Bytes::from(records.build()), &options).await;
+        let batch = self.encode(&runtime.io, records).await?;
+        let appended = self.log.append_with(origin, Bytes::from(batch), &options).await;
         let appended = appended.map_err(|ProduceError { error, .. }| {
             tracing::error!(event = "coordinator_write_failed", partition = %self.log.name(), "Failed to write {contents}: {error}");
             StoreError::from(&error)
@@ -259,6 +274,20 @@ impl<S: StateMachine> Partition<S> {
             return Err(StoreError::Storage);
         }
         Ok(appended.base_offset)
+    }
+
+    /// The batch in the topic's codec. One that only fits uncompressed stays so, because its writer has relied on that size.
+    async fn encode(&self, io: &Io, records: BatchBuilder) -> Result<Vec<u8>, StoreError> {
+        let plain = records.build();
+        if self.codec == Codec::None {
+            return Ok(plain);
+        }
+        let compressed = compress_batch(io, &plain, self.codec).await.map_err(|error| {
+            tracing::error!(event = "coordinator_write_failed", partition = %self.log.name(), "Failed to write {}: {error}", S::CONTENTS);
+            StoreError::Storage
+        })?;
+        let fits = |batch: &Vec<u8>| batch.len() <= self.message_bytes_max();
+        [compressed, plain].into_iter().find(fits).ok_or(StoreError::TooLarge)
     }
 }
 
