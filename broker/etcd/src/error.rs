@@ -88,6 +88,16 @@ impl Failure {
         if let Failure::Refused(why) = self { Some(why) } else { None }
     }
 
+    /// Explains a new connection that brought no HTTP response. A port that expects TLS, or serves only gRPC, just closes it.
+    pub(crate) fn of_first_request(self, has_tls: bool) -> Failure {
+        let Failure::Unavailable(why) = self else { return self };
+        let scheme = if has_tls { "" } else { " If etcd uses TLS, etcd.endpoints needs https://." };
+        Failure::Unavailable(format!(
+            "{why}.{scheme} If etcd has --listen-client-http-urls, etcd.endpoints needs those URLs, because the ones that etcdctl \
+             uses then serve only gRPC"
+        ))
+    }
+
     /// Explains an error that is the gateway's own. It connects to its member as a client, with the member's certificate
     /// (etcd#9785), so etcdctl works all the same.
     pub(crate) fn behind_tls_gateway(self) -> Failure {

@@ -130,19 +130,18 @@ impl<'a> Gateway<'a> {
 
     /// Sends a request, and waits without a timeout until its response begins with success.
     pub(crate) async fn open(&mut self, method: &str, json: &str) -> Result<Stream, Failure> {
-        let may_need_tls = self.idle.is_none() && self.endpoints.config.tls.is_none();
+        let is_first = self.idle.is_none();
         let socket = match self.idle.take() {
             Some(socket) => socket,
             None => self.connect_past_strays().await?,
         };
         socket.send_counting(vec![self.request(method, json)], |_| ()).await?;
         let mut stream = Stream { socket, received: BytesMut::new(), response: Response::default() };
-        stream.receive().await.map_err(|failure| match may_need_tls {
-            true => {
-                Failure::Unavailable(format!("{failure}. If etcd uses TLS, etcd.endpoints needs https://"))
-            }
-            false => failure,
-        })?;
+        let has_tls = self.endpoints.config.tls.is_some();
+        stream
+            .receive()
+            .await
+            .map_err(|failure| if is_first { failure.of_first_request(has_tls) } else { failure })?;
         while stream.response.status != 200 && !stream.response.is_complete() {
             stream.receive().await?;
         }

@@ -11,6 +11,18 @@ fn a_gateway_that_is_switched_off_is_named() {
     });
 }
 
+/// With `--listen-client-http-urls`, which etcd 3.4.16 lacks, the client port closes the connection of every HTTP/1.1 request.
+#[test]
+#[ignore = "needs etcd"]
+fn a_port_that_serves_only_grpc_names_the_flag_of_the_http_port() {
+    run(async {
+        let etcd = Member::started("").await;
+        let proxy = Proxy::to(&etcd);
+        proxy.cut();
+        assert_names(&failure_of(proxy.config()).await, "--listen-client-http-urls");
+    });
+}
+
 #[test]
 #[ignore = "needs etcd"]
 fn the_peer_port_is_named_and_skipped() {
