@@ -87,6 +87,24 @@ class Layout(unittest.TestCase):
                 self.assertEqual(done.returncode, 0, done.stderr)
                 self.assertIn("usage:", done.stdout)
 
+    def test_the_class_of_every_tool_runs_it_and_other_classes_are_refused(self) -> None:
+        script = ROOT / "scripts/kafka-run-class.sh"
+
+        def run(*words: str) -> tuple[int, str]:
+            done = subprocess.run([script, *words], env=os.environ | {"THALWEG": "/bin/echo"}, capture_output=True, text=True,
+                                  check=False)
+            return done.returncode, done.stdout or done.stderr
+
+        for package in ("kafka.tools", "org.apache.kafka.tools"):
+            self.assertEqual(run(f"{package}.GetOffsetShell", "--time", "-1"), (0, "get-offsets --time -1\n"))
+        wrappers = "".join(path.read_text() for path in (ROOT / "scripts").glob("kafka-*.sh"))
+        self.assertEqual({run(f"kafka.admin.{name}")[1].strip() for name in re.findall(r"(\w+)\) echo ", script.read_text())},
+                         set(re.findall(r'/thalweg-run.sh" ([a-z-]+) ', wrappers)))
+        for name in ("kafka.tools.JmxTool", "org.example.TopicCommand"):
+            code, said = run(name)
+            self.assertEqual(code, 1)
+            self.assertIn(f"Could not find or load main class {name}", said)
+
     def test_sources_name_the_current_paths_and_not_the_links(self):
         links = [f"{top}/{path.name}" for top in ("scripts", "tests") for path in (ROOT / top).iterdir() if path.is_symlink()]
         pattern = rf"(?<![\w-])({'|'.join(map(re.escape, links))})(?![\w-]|\.\w)"
