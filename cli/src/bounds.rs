@@ -50,6 +50,9 @@ pub const BALANCE_ROUNDS_MAX: usize = 10;
 /// The size limit of one input line of the console producer. No record may be larger.
 pub const LINE_BYTES_MAX: usize = 1_000_000_000;
 
+/// How long a producing tool waits for the settings of its topic, once it has the topic's metadata.
+pub const BATCH_LIMIT_WAIT: Duration = Duration::from_secs(10);
+
 /// The size of one read from the console producer's input.
 pub const READ_BYTES: usize = 64 << 10;
 

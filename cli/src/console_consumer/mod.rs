@@ -6,21 +6,21 @@
 //! ```
 //! An offset is stored, and so may be committed, only after its record has been flushed to stdout. At the
 //! end, the stored offsets are committed if the group commits at all. Like Kafka's tool, it prints the record
-//! count on stderr. It exits with 0, even after `--timeout-ms` or a consumer failure; with 1 if a record
-//! could not be written; and with 128 plus the signal number after Ctrl-C.
+//! count on stderr. It exits with 0, also after `--timeout-ms` or when stdout is closed; with 1 if the consumer fails or a
+//! record could not be written; and with 128 plus the signal number after Ctrl-C.
 
 mod deserializer;
 pub(crate) mod formatter;
 pub(crate) mod options;
 
-use std::io::Write;
+use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use rdkafka::Offset;
 use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
-use rdkafka::message::{BorrowedMessage, Headers, Message, Timestamp};
+use rdkafka::message::{BorrowedMessage, Message, Timestamp};
 use thalweg_engine_core::format::names::check_topic_name;
 
 use self::formatter::{FormatError, Formatter, Incoming, RecordTimestamp};
@@ -29,10 +29,10 @@ use crate::failure::Failure;
 use crate::options::Parsed;
 use crate::record_client::beginning::Beginning;
 use crate::record_client::consumer::{self, PollError};
-use crate::record_client::exception;
 use crate::record_client::log::{self, Level};
 use crate::record_client::signal::Signals;
 use crate::record_client::subscription::Subscription;
+use crate::record_client::{exception, header};
 use crate::tool::Tool;
 
 pub use options::number_below;
@@ -68,7 +68,6 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     let consumer = config.consumer(Beginning::of(&config))?;
     let subscription = begin(&consumer, &settings, &config)?;
     let mut console = Console {
-        stores: config.is("enable.auto.commit"),
         client_id: config.given.get("client.id").unwrap_or_default().to_owned(),
         consumer,
         subscription,
@@ -77,7 +76,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
         settings,
         records: 0,
         unwritten: 0,
-        reached: Vec::new(),
+        unprinted: TopicPartitionList::new(),
     };
     let outcome = console.process(out);
     console.finish(outcome, out)
@@ -121,24 +120,25 @@ struct Console {
     signals: Signals,
     settings: Settings,
     client_id: String,
-    /// Whether offsets will be committed.
-    stores: bool,
     records: u64,
-    /// The number of records since stdout was last flushed. The next field has their last offset in each partition.
+    /// The number of records since stdout was last flushed.
     unwritten: usize,
-    reached: Vec<(String, i32, i64)>,
+    /// The record that could not be formatted. The group continues with it.
+    unprinted: TopicPartitionList,
 }
 
 /// Why consumption ended.
 pub(crate) enum End {
     Enough,
     Signal(u8),
+    /// No record has arrived for `--timeout-ms`, which has been printed on stderr.
+    TimedOut,
     /// The consumer failed, and the error has been printed on stderr.
     Failed,
     /// A record could not be formatted, and skipping is not enabled.
     Broken(String),
-    /// The reader of stdout has closed it.
-    Unread,
+    /// Writing to stdout failed: its reader has closed it, or the disk is full.
+    Unread(io::Error),
 }
 
 impl Console {
@@ -160,9 +160,13 @@ impl Console {
                     (waiting_since, pause) = (Instant::now(), Duration::ZERO);
                     self.records += 1;
                     let end = self.classify(write(&self.formatter, &message, out));
-                    note(&mut self.reached, &message);
+                    if end.is_some() {
+                        let mut place = self.unprinted.add_partition(message.topic(), message.partition());
+                        // This fails only for a negative offset.
+                        drop(place.set_offset(Offset::Offset(message.offset())));
+                    }
                     self.unwritten += 1;
-                    if self.unwritten < UNWRITTEN_MAX { end } else { end.or(self.write_out(out)) }
+                    if self.unwritten < UNWRITTEN_MAX { end } else { end.or_else(|| self.write_out(out)) }
                 }
                 Some(Err(error)) => self.handle_error(&error).or_else(|| self.check_timeout(waiting_since)),
                 None if self.unwritten > 0 => self.write_out(out),
@@ -178,8 +182,9 @@ impl Console {
         End::Enough
     }
 
-    /// Runs when no record is available: refreshes the subscription and checks `--timeout-ms`.
+    /// Runs when no record is available: settles the positions, refreshes the subscription and checks `--timeout-ms`.
     fn idle(&mut self, since: Instant, pause: &mut Duration) -> Option<End> {
+        self.consumer.context().settle(&self.consumer);
         if let Err(error) = self.subscription.refresh(&self.consumer)
             && let Some(end) = self.handle_error(&error)
         {
@@ -199,28 +204,23 @@ impl Console {
             return None;
         }
         self.log_error(&exception::timeout().to_string());
-        Some(End::Failed)
+        Some(End::TimedOut)
     }
 
     /// Flushes stdout, and then stores the offsets of the flushed records for the next commit.
     fn write_out(&mut self, out: &mut dyn Write) -> Option<End> {
-        if out.flush().is_err() {
-            return Some(End::Unread);
+        if let Err(error) = out.flush() {
+            return Some(End::Unread(error));
         }
         self.unwritten = 0;
-        for (topic, partition, offset) in self.reached.drain(..) {
-            if self.stores {
-                // This fails only for a partition that has been reassigned to another member.
-                drop(self.consumer.store_offset(&topic, partition, offset));
-            }
-        }
+        self.consumer.context().store_positions(&self.consumer, &self.unprinted);
         None
     }
 
     fn classify(&self, written: Result<(), FormatError>) -> Option<End> {
         match written {
             Ok(()) => None,
-            Err(FormatError::Output(_)) => Some(End::Unread),
+            Err(FormatError::Output(error)) => Some(End::Unread(error)),
             Err(error) if self.settings.skip_on_error => {
                 let message = "Error processing message, skipping this message: ";
                 log::write_caught(Level::Error, LOGGER, message, error);
@@ -249,9 +249,16 @@ impl Console {
 
     /// Leaves the group, which commits the stored offsets, and prints the record count.
     fn finish(mut self, end: End, out: &mut dyn Write) -> Result<(), Failure> {
-        if !matches!(end, End::Unread) && self.write_out(out).is_some() {
-            tell!("{UNREAD}");
-        }
+        let end = match end {
+            End::Unread(_) => end,
+            End::Enough | End::TimedOut => self.write_out(out).unwrap_or(end),
+            End::Signal(_) | End::Failed | End::Broken(_) => {
+                if self.write_out(out).is_some() {
+                    tell!("{UNREAD}");
+                }
+                end
+            }
+        };
         let Console { consumer, records, settings, .. } = self;
         drop(consumer);
         end.report(LOGGER, records, settings.systest_events, out)
@@ -267,7 +274,7 @@ impl End {
         systest_events: bool,
         out: &mut dyn Write,
     ) -> Result<(), Failure> {
-        if matches!(self, End::Unread) {
+        if matches!(self, End::Unread(_)) {
             tell!("{UNREAD}");
         }
         tell!("Processed a total of {records} messages");
@@ -275,7 +282,9 @@ impl End {
             writeln!(out, "shutdown_complete")?;
         }
         match self {
-            End::Enough | End::Failed | End::Unread => Ok(()),
+            End::Enough | End::TimedOut => Ok(()),
+            End::Failed => Err(Failure::Reported(1)),
+            End::Unread(error) => Err(Failure::Output(error)),
             End::Broken(why) => {
                 log::write_caught(Level::Error, logger, UNKNOWN_ERROR, why);
                 Err(Failure::Reported(1))
@@ -285,28 +294,13 @@ impl End {
     }
 }
 
-/// Records the message's offset in `reached`, which has the last offset of each partition.
-fn note(reached: &mut Vec<(String, i32, i64)>, message: &BorrowedMessage<'_>) {
-    let topic_partition = (message.topic(), message.partition());
-    match reached
-        .iter_mut()
-        .rev()
-        .find(|(topic, partition, _)| (topic.as_str(), *partition) == topic_partition)
-    {
-        Some((_, _, offset)) => *offset = message.offset(),
-        None => reached.push((topic_partition.0.to_owned(), topic_partition.1, message.offset())),
-    }
-}
-
 fn write(
     formatter: &Formatter,
     message: &BorrowedMessage<'_>,
     out: &mut dyn Write,
 ) -> Result<(), FormatError> {
-    let headers: Vec<(&str, Option<&[u8]>)> = message
-        .headers()
-        .map(|headers| headers.iter().map(|header| (header.key, header.value)).collect())
-        .unwrap_or_default();
+    let headers = header::all(message);
+    let headers: Vec<_> = headers.iter().map(|(name, value)| (&**name, *value)).collect();
     let timestamp = match message.timestamp() {
         Timestamp::NotAvailable => RecordTimestamp::None,
         Timestamp::CreateTime(at) => RecordTimestamp::Create(at),

@@ -5,8 +5,7 @@
 //! ```
 //! A single thread polls stdin and the signal descriptor, and handles delivery reports in between. At end of
 //! input or Ctrl-C, it waits until all records read so far are acknowledged, and then exits with 0, or 128
-//! plus the signal number. Like Kafka's tool, it exits with 0 even if records could not be delivered, unless
-//! `--sync` was given.
+//! plus the signal number. Unlike Kafka's tool, it exits with 1 if a record could not be delivered.
 
 mod line;
 mod options;
@@ -15,6 +14,8 @@ mod reader;
 use std::cell::Cell;
 use std::io::{self, IsTerminal, Write};
 use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -72,10 +73,11 @@ fn check_reader_class(options: &Parsed) -> Result<(), Failure> {
     }
 }
 
-/// Reports records that could not be delivered, and keeps the last failure for `--sync`.
-#[derive(Default)]
+/// Reports and counts records that could not be delivered, and keeps the last failure for `--sync`.
+#[derive(Default, Clone)]
 struct Deliveries {
-    failed: std::sync::Mutex<Option<Exception>>,
+    failed: Arc<Mutex<Option<Exception>>>,
+    dropped: Arc<AtomicU64>,
 }
 
 impl ClientContext for Deliveries {
@@ -94,7 +96,7 @@ impl ProducerContext<NoCustomPartitioner> for Deliveries {
         let Err((error, message)) = result else { return };
         let exception = exception::of(error);
         if waits == 0 {
-            log_error(
+            self.report_dropped(
                 message.topic(),
                 message.key().map(<[u8]>::len),
                 message.payload().map(<[u8]>::len),
@@ -108,12 +110,17 @@ impl ProducerContext<NoCustomPartitioner> for Deliveries {
     }
 }
 
-fn log_error(topic: &str, key: Option<usize>, value: Option<usize>, exception: &Exception) {
-    let bytes = |length: Option<usize>| length.map_or("null".to_owned(), |length| format!("{length} bytes"));
-    let (key, value) = (bytes(key), bytes(value));
-    let what =
-        format!("Error when sending message to topic {topic} with key: {key}, value: {value} with error:");
-    log::write_caught(Level::Error, CALLBACK, what, exception);
+impl Deliveries {
+    fn report_dropped(&self, topic: &str, key: Option<usize>, value: Option<usize>, exception: &Exception) {
+        self.dropped.fetch_add(1, Ordering::Relaxed);
+        let bytes =
+            |length: Option<usize>| length.map_or("null".to_owned(), |length| format!("{length} bytes"));
+        let (key, value) = (bytes(key), bytes(value));
+        let what = format!(
+            "Error when sending message to topic {topic} with key: {key}, value: {value} with error:"
+        );
+        log::write_caught(Level::Error, CALLBACK, what, exception);
+    }
 }
 
 struct Console<'a> {
@@ -136,7 +143,9 @@ impl Console<'_> {
         signals.forget();
         sender.flush(&mut || signals.exit_code().is_some());
         outcome?;
-        stopped.map_or(Ok(()), |code| Err(Failure::Reported(code)))
+        // Only a signal leaves records in flight. It may have come after the end of the input.
+        let stopped = stopped.or_else(|| signals.exit_code());
+        sender.outcome(sender.producer.context().dropped.load(Ordering::Relaxed), stopped)
     }
 
     fn pump(&mut self, lines: &mut LineSplitter, out: &mut dyn Write) -> Result<(), Failure> {
@@ -189,7 +198,12 @@ impl Console<'_> {
             Err((exception, _)) if self.sync => return Err(thrown(&exception)),
             Err((exception, _)) => {
                 let length = |bytes: &Option<Vec<u8>>| bytes.as_ref().map(Vec::len);
-                log_error(self.topic, length(&record.key), length(&record.value), &exception);
+                self.sender.producer.context().report_dropped(
+                    self.topic,
+                    length(&record.key),
+                    length(&record.value),
+                    &exception,
+                );
             }
         }
         let failed = self.sender.producer.context().failed.lock().ok().and_then(|mut failed| failed.take());

@@ -72,7 +72,8 @@ impl Console {
             if self.records > records_before {
                 last_record = Instant::now();
             } else if timeout.is_some_and(|timeout| last_record.elapsed() > timeout) {
-                return failed(&exception::timeout().to_string());
+                log::write_caught(Level::Error, LOGGER, TERMINATING, exception::timeout());
+                return End::TimedOut;
             }
         }
         End::Enough
@@ -86,8 +87,11 @@ impl Console {
     fn deliver(&mut self, mut delivery: Delivery, out: &mut dyn Write) -> Option<End> {
         let mut end = None;
         let visited = delivery.visit(&mut |record| self.print(record, out).map_break(|why| end = Some(why)));
-        if matches!(end, Some(End::Unread)) || out.flush().is_err() {
-            return Some(End::Unread);
+        if matches!(end, Some(End::Unread(_))) {
+            return end;
+        }
+        if let Err(error) = out.flush() {
+            return Some(End::Unread(error));
         }
         self.consumer.acknowledge(delivery);
         end.or_else(|| Some(failed(&visited.err()?)))
@@ -100,7 +104,7 @@ impl Console {
         self.records += 1;
         match self.settings.formatter.write(record, out) {
             Ok(()) => ControlFlow::Continue(self.settings.acknowledgement),
-            Err(FormatError::Output(_)) => ControlFlow::Break(End::Unread),
+            Err(FormatError::Output(error)) => ControlFlow::Break(End::Unread(error)),
             Err(error) if self.settings.reject_on_error => {
                 log::write_caught(
                     Level::Error,

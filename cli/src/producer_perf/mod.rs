@@ -1,15 +1,16 @@
 //! `kafka-producer-perf-test.sh`: produces records as fast as possible or at a fixed rate, and reports
 //! throughput and latency.
 //!
-//! Latency is measured from the send call to the acknowledgement, including time queued in the client. As in
-//! Kafka's tool, a failed record counts too, and its error goes to stderr.
+//! Latency is measured from the send call to the acknowledgement, including time queued in the client. A record that
+//! fails does not count: its error goes to stderr, and the tool exits with 1.
 
 mod options;
 mod payload;
 mod statistics;
 
 use std::io::Write;
-use std::sync::{Mutex, PoisonError};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use rdkafka::client::ClientContext;
@@ -22,13 +23,14 @@ use self::payload::{JavaRandom, Keys, Payload};
 use self::statistics::Phases;
 use crate::failure::Failure;
 use crate::options::Parsed;
+use crate::record_client::exception::{self, Exception};
 use crate::record_client::metrics::{self, Metrics, Side};
 use crate::record_client::producer;
 use crate::record_client::property::Translated;
 use crate::record_client::sender::{Outgoing, Sender};
 use crate::record_client::signal::Signals;
 use crate::record_client::throttle::Throttle;
-use crate::record_client::{Properties, exception, log};
+use crate::record_client::{Properties, log};
 use crate::tool::Tool;
 
 pub use options::PROGRAM;
@@ -76,7 +78,11 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     }
     let signals = Signals::watch()?;
     let statistics = Phases::new(records, warmup, Duration::from_millis(interval));
-    let context = Deliveries { statistics: Mutex::new(statistics), metrics: Metrics::default() };
+    let context = Deliveries {
+        statistics: Arc::new(Mutex::new(statistics)),
+        metrics: Arc::default(),
+        dropped: Arc::default(),
+    };
     let sender = Sender::new(&config, options.value("topic")?.unwrap_or_default(), context)?;
     let throttle = Throttle::new(options.number("throughput")?.unwrap_or(-1.0));
     let random = JavaRandom::new(options.number::<i64>("random-seed")?.unwrap_or(0).cast_unsigned());
@@ -91,7 +97,8 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     if options.has("print-metrics") {
         test.print_metrics(&config, out)?;
     }
-    test.signals.exit_code().map_or(Ok(()), |code| Err(Failure::Reported(code)))
+    test.sender
+        .outcome(test.sender.producer.context().dropped.load(Ordering::Relaxed), test.signals.exit_code())
 }
 
 /// Checks that producer properties are given, and that only one spelling of each option is used.
@@ -174,15 +181,17 @@ struct Sent {
     bytes: u64,
 }
 
+#[derive(Clone)]
 struct Deliveries {
-    statistics: Mutex<Phases>,
-    metrics: Metrics,
+    statistics: Arc<Mutex<Phases>>,
+    metrics: Arc<Metrics>,
+    dropped: Arc<AtomicU64>,
 }
 
 impl Deliveries {
-    fn done(&self, sent: &Sent) {
-        let mut statistics = self.statistics.lock().unwrap_or_else(PoisonError::into_inner);
-        statistics.record(sent.iteration, sent.at.elapsed(), sent.bytes);
+    fn report_dropped(&self, exception: &Exception) {
+        self.dropped.fetch_add(1, Ordering::Relaxed);
+        tell!("{exception}");
     }
 }
 
@@ -202,10 +211,11 @@ impl ProducerContext<NoCustomPartitioner> for Deliveries {
     type DeliveryOpaque = Box<Sent>;
 
     fn delivery(&self, result: &DeliveryResult<'_>, sent: Box<Sent>) {
-        self.done(&sent);
         if let Err((error, _)) = result {
-            tell!("{}", exception::of(error));
+            return self.report_dropped(&exception::of(error));
         }
+        let mut statistics = self.statistics.lock().unwrap_or_else(PoisonError::into_inner);
+        statistics.record(sent.iteration, sent.at.elapsed(), sent.bytes);
     }
 }
 
@@ -223,6 +233,8 @@ struct Test {
 impl Test {
     fn run(&mut self, out: &mut dyn Write) -> Result<(), Failure> {
         if self.transaction.is_some() {
+            let found = self.sender.await_metadata(&mut || self.signals.exit_code().is_some());
+            found.map_err(|exception| Failure::message(exception.to_string()))?;
             self.transact(|sender| sender.producer.init_transactions(Duration::from_secs(60)))?;
         }
         let mut open: Option<Instant> = None;
@@ -258,10 +270,8 @@ impl Test {
         let sent = Box::new(Sent { iteration, at: Instant::now(), bytes: value.len() as u64 });
         let record = Outgoing { key, value: Some(value), ..Outgoing::default() };
         let signals = &mut self.signals;
-        if let Err((exception, sent)) = self.sender.send(&record, sent, &mut || signals.exit_code().is_some())
-        {
-            self.sender.producer.context().done(&sent);
-            tell!("{exception}");
+        if let Err((exception, _)) = self.sender.send(&record, sent, &mut || signals.exit_code().is_some()) {
+            self.sender.producer.context().report_dropped(&exception);
         }
         self.sender.producer.poll(Duration::ZERO);
     }

@@ -35,7 +35,7 @@ impl Phases {
         }
     }
 
-    /// Counts a record that has been acknowledged, or has failed.
+    /// Counts a record that has been acknowledged.
     pub fn record(&mut self, iteration: u64, latency: Duration, bytes: u64) {
         self.whole.record(iteration, latency, bytes);
         if let Some((steady, iteration)) = self.steady.as_mut().zip(iteration.checked_sub(self.warmup)) {
@@ -120,7 +120,7 @@ impl Statistics {
         }
     }
 
-    /// Counts record number `iteration`, which has been acknowledged or has failed.
+    /// Counts record number `iteration`, which has been acknowledged.
     fn record(&mut self, iteration: u64, latency: Duration, bytes: u64) {
         let latency_ms = u64::try_from(latency.as_millis()).unwrap_or(u64::MAX);
         self.total.add(latency_ms, bytes);

@@ -1,17 +1,19 @@
-//! Determines and commits the start position of a group that has no committed offset.
+//! Determines where a consumer starts, and keeps its group's offsets at its positions.
 //!
 //! The Java consumer commits its positions, even in a partition from which it has read no record, and the
 //! group resumes there. librdkafka only commits offsets after a consumed record. A group that started at the
-//! end and received nothing would start at the end again, and miss the records written in between. So the
-//! start position is looked up here when a partition is assigned, and stored for the next commit. The same
-//! lookup implements `by_duration`, which librdkafka lacks.
+//! end, or was reset to it, and received nothing would start at the end again, and miss the records written in
+//! between. So such a position is looked up here when a partition is assigned or reset, and stored for the next
+//! commit. The same lookup implements `by_duration`, which librdkafka lacks.
 
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use jiff::Timestamp;
 use rdkafka::client::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
-use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext, RebalanceProtocol};
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, RebalanceProtocol};
 use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::topic_partition_list::TopicPartitionListElem;
 use rdkafka::types::RDKafkaRespErr;
@@ -22,7 +24,7 @@ use super::property::{Translated, invalid};
 use crate::failure::Failure;
 use crate::groups::when;
 
-/// The timeout of each lookup. After a timeout, librdkafka finds the start position itself, and does not commit it.
+/// The timeout of each lookup. After a timeout, librdkafka finds the start position itself.
 const LOOKUP_WAIT: Duration = Duration::from_secs(5);
 
 /// `auto.offset.reset`
@@ -64,20 +66,87 @@ impl Reset {
     }
 }
 
-/// A consumer context that forwards librdkafka's log, and commits the group's start positions.
+/// A consumer context that forwards librdkafka's log, and commits the group's positions.
 pub struct Beginning {
     reset: Reset,
     commits: bool,
+    /// The partitions that librdkafka may have moved to their end. It does not tell to which offset.
+    unsettled: Mutex<BTreeSet<(String, i32)>>,
 }
 
 impl Beginning {
     pub fn of(config: &Translated) -> Beginning {
-        Beginning { commits: config.is("enable.auto.commit"), ..Beginning::uncommitted(config) }
+        let reset = Reset::of(config).unwrap_or(Reset::None);
+        Beginning { reset, commits: config.is("enable.auto.commit"), unsettled: Mutex::default() }
     }
 
-    /// Creates a context that commits no start positions, for a consumer that does not store offsets itself.
-    pub fn uncommitted(config: &Translated) -> Beginning {
-        Beginning { reset: Reset::of(config).unwrap_or(Reset::None), commits: false }
+    /// Stores the positions for the next commit, which also pass transaction markers. The caller has printed all records that it has
+    /// polled, except those from the offsets in `unprinted` on.
+    pub fn store_positions<C: ConsumerContext>(
+        &self,
+        consumer: &BaseConsumer<C>,
+        unprinted: &TopicPartitionList,
+    ) {
+        if !self.commits {
+            return;
+        }
+        let stored = consumer.position().and_then(|positions| {
+            let mut positions = select(&positions, has_number)?;
+            copy_offsets(&mut positions, unprinted)?;
+            consumer.store_offsets(&positions)
+        });
+        // This fails only for a partition that has been assigned to another member, who reads the records again.
+        drop(stored);
+    }
+
+    /// Call this when a poll has brought nothing and all records are printed. It stores the positions, and commits the end of each
+    /// partition that was reset to it.
+    pub fn settle<C: ConsumerContext>(&self, consumer: &BaseConsumer<C>) {
+        self.store_positions(consumer, &TopicPartitionList::new());
+        let unsettled = std::mem::take(&mut *self.unsettled());
+        if !unsettled.is_empty()
+            && let Err(error) = self.commit_resets(consumer, &unsettled)
+        {
+            log::write(
+                Level::Warn,
+                "librdkafka",
+                format!("Failed to commit the offsets after their reset: {error}"),
+            );
+        }
+    }
+
+    fn commit_resets<C: ConsumerContext>(
+        &self,
+        consumer: &BaseConsumer<C>,
+        partitions: &BTreeSet<(String, i32)>,
+    ) -> KafkaResult<()> {
+        let current = select(&consumer.position()?, |one| {
+            partitions.contains(&(one.topic().to_owned(), one.partition()))
+        })?;
+        if current.count() == 0 {
+            return Ok(());
+        }
+        let mut positions = consumer.committed_offsets(current.clone(), LOOKUP_WAIT)?;
+        copy_offsets(&mut positions, &select(&current, has_number)?)?;
+        let found = self.find(consumer, &positions)?;
+        if found.count() == 0 {
+            return Ok(());
+        }
+        consumer.seek_partitions(found.clone(), LOOKUP_WAIT)?;
+        consumer.store_offsets(&found)?;
+        // An automatic commit would skip an offset that is below the committed one.
+        consumer.commit(&found, CommitMode::Async)
+    }
+
+    fn unsettled(&self) -> MutexGuard<'_, BTreeSet<(String, i32)>> {
+        self.unsettled.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Under the other policies, a later run misses nothing if it is reset again.
+    fn note_unsettled(&self, topic: &str, partition: i32) {
+        if self.commits && self.reset == Reset::Latest {
+            self.unsettled().insert((topic.to_owned(), partition));
+        }
     }
 
     /// Applies a rebalance.
@@ -108,8 +177,11 @@ impl Beginning {
         let mut found = TopicPartitionList::new();
         if assigned.count() > 0 && (self.commits || is_by_duration) {
             let committed = consumer.committed_offsets(assigned.clone(), LOOKUP_WAIT);
-            found =
-                self.or_left_to_librdkafka(committed.and_then(|committed| self.find(consumer, &committed)));
+            let looked_up = committed.and_then(|committed| self.find(consumer, &committed));
+            if looked_up.is_err() {
+                assigned.elements().iter().for_each(|one| self.note_unsettled(one.topic(), one.partition()));
+            }
+            found = self.or_left_to_librdkafka(looked_up);
         }
         copy_offsets(assigned, &found)?;
         match consumer.rebalance_protocol() {
@@ -145,53 +217,47 @@ impl Beginning {
         found.unwrap_or_default()
     }
 
-    /// The partitions whose position the policy decides, each with that position.
+    /// The partitions whose position is unset or out of range, each with the one that the policy selects. Fails unless every lookup
+    /// succeeds, because records might otherwise be skipped.
     fn find<C: ConsumerContext>(
         &self,
         consumer: &BaseConsumer<C>,
         positions: &TopicPartitionList,
     ) -> KafkaResult<TopicPartitionList> {
-        let time = match self.reset {
-            Reset::Earliest => Offset::Beginning,
-            Reset::Latest => Offset::End,
-            Reset::None => return Ok(TopicPartitionList::new()),
-            Reset::ByDuration(millis) => return find_by_duration(consumer, positions, millis),
+        if self.reset == Reset::None {
+            return Ok(TopicPartitionList::new());
+        }
+        let check =
+            |list: &TopicPartitionList| list.elements().iter().try_for_each(TopicPartitionListElem::error);
+        let look_up = |partitions: &TopicPartitionList, time| {
+            let found = look_up(consumer, partitions, time)?;
+            check(&found).and_then(|()| select(&found, has_number))
         };
-        let unset = select(positions, |position| position.offset() == Offset::Invalid)?;
-        select(&look_up(consumer, &unset, time)?, has_number)
+        check(positions)?;
+        let positions =
+            select(positions, |position| position.offset() == Offset::Invalid || has_number(position))?;
+        // Look up the end offsets before the time: a partition without a recent record starts at its end, and
+        // must not miss one that arrives meanwhile.
+        let (starts, ends) = (look_up(&positions, Offset::Beginning)?, look_up(&positions, Offset::End)?);
+        let mut found =
+            select(&ends, |end| match (offset_in(&positions, end), offset_in(&starts, end), end.offset()) {
+                // An open transaction can hold the end below a valid position, so only the broker's refusal starts a replay.
+                (Some(Offset::Offset(position)), Some(Offset::Offset(start)), Offset::Offset(end)) => {
+                    position < start || position > end && (self.reset != Reset::Earliest || start == end)
+                }
+                (position, ..) => position == Some(Offset::Invalid),
+            })?;
+        let earlier = match self.reset {
+            Reset::Earliest => select(&starts, |start| offset_in(&found, start).is_some())?,
+            Reset::ByDuration(millis) => look_up(
+                &found,
+                Offset::Offset(Timestamp::now().as_millisecond().saturating_sub(millis).max(0)),
+            )?,
+            Reset::Latest | Reset::None => return Ok(found),
+        };
+        copy_offsets(&mut found, &earlier)?;
+        Ok(found)
     }
-}
-
-/// Finds the `by_duration` positions, also for offsets that are out of range. Fails unless every lookup
-/// succeeds, because records might otherwise be skipped.
-fn find_by_duration<C: ConsumerContext>(
-    consumer: &BaseConsumer<C>,
-    positions: &TopicPartitionList,
-    millis: i64,
-) -> KafkaResult<TopicPartitionList> {
-    let check =
-        |list: &TopicPartitionList| list.elements().iter().try_for_each(TopicPartitionListElem::error);
-    let look_up = |partitions: &TopicPartitionList, time| {
-        let found = look_up(consumer, partitions, time)?;
-        check(&found).and_then(|()| select(&found, has_number))
-    };
-    check(positions)?;
-    let positions =
-        select(positions, |position| position.offset() == Offset::Invalid || has_number(position))?;
-    // Look up the end offsets before the time: a partition without a recent record starts at its end, and
-    // must not miss one that arrives meanwhile.
-    let (starts, ends) = (look_up(&positions, Offset::Beginning)?, look_up(&positions, Offset::End)?);
-    let mut found =
-        select(&ends, |end| match (offset_in(&positions, end), offset_in(&starts, end), end.offset()) {
-            (Some(Offset::Offset(position)), Some(Offset::Offset(start)), Offset::Offset(end)) => {
-                !(start..=end).contains(&position)
-            }
-            (position, ..) => position == Some(Offset::Invalid),
-        })?;
-    let time = Timestamp::now().as_millisecond().saturating_sub(millis).max(0);
-    let recent = look_up(&found, Offset::Offset(time))?;
-    copy_offsets(&mut found, &recent)?;
-    Ok(found)
 }
 
 /// The offsets at `time`.
@@ -239,6 +305,9 @@ fn copy_offsets(list: &mut TopicPartitionList, found: &TopicPartitionList) -> Ka
 
 impl ClientContext for Beginning {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
+        if let Some((topic, partition)) = log::reset_partition(facility, message) {
+            self.note_unsettled(topic, partition);
+        }
         log::forward(level, facility, message);
     }
 

@@ -229,6 +229,16 @@ pub fn classify(error: &KafkaError, client_id: &str, topic: &str) -> PollError {
         | RDKafkaErrorCode::FencedInstanceId
         | RDKafkaErrorCode::UnsupportedVersion
         | RDKafkaErrorCode::Fatal => PollError::Fatal(exception::of_code(code)),
+        // librdkafka has skipped a batch that it cannot read, and would go on behind it.
+        RDKafkaErrorCode::BadMessage
+        | RDKafkaErrorCode::BadCompression
+        | RDKafkaErrorCode::NotImplemented => PollError::Fatal(Exception::new(
+            "org.apache.kafka.common.KafkaException",
+            format!(
+                "Received exception when fetching the next record from {topic}: {code}. If needed, seek past the batch to \
+                     continue consumption."
+            ),
+        )),
         RDKafkaErrorCode::AllBrokersDown
         | RDKafkaErrorCode::BrokerTransportFailure
         | RDKafkaErrorCode::Resolve => PollError::Transient,
@@ -277,5 +287,13 @@ mod tests {
             configured("auto.offset.reset=none").unwrap().client.get("auto.offset.reset"),
             Some("error")
         );
+    }
+
+    #[test]
+    fn a_batch_that_cannot_be_read_ends_the_consumer_instead_of_being_skipped() {
+        let is_fatal =
+            |code| matches!(classify(&KafkaError::MessageConsumption(code), "c", "t"), PollError::Fatal(_));
+        assert!(is_fatal(RDKafkaErrorCode::BadMessage) && is_fatal(RDKafkaErrorCode::BadCompression));
+        assert!(is_fatal(RDKafkaErrorCode::NotImplemented) && !is_fatal(RDKafkaErrorCode::AllBrokersDown));
     }
 }

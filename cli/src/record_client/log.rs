@@ -33,15 +33,15 @@ pub fn write_caught(level: Level, logger: &str, message: impl Display, caught: i
     let _ = writeln!(std::io::stderr().lock(), "{caught}");
 }
 
-/// Forwards librdkafka's log to stderr: its errors, and disconnects that suggest a wrong `security.protocol`.
-/// Other messages are dropped.
+/// Forwards librdkafka's log to stderr: its errors, resets of offsets that are out of range, and disconnects that
+/// suggest a wrong `security.protocol`. Other messages are dropped.
 pub fn forward(level: RDKafkaLogLevel, facility: &str, message: &str) {
     // With TLS or SASL, the relay detects and reports this more precisely.
     let is_early_disconnect = is_early_disconnect(message) && !relay::is_in_use();
     let level = match level {
         RDKafkaLogLevel::Emerg | RDKafkaLogLevel::Alert | RDKafkaLogLevel::Critical => Level::Error,
         RDKafkaLogLevel::Error => Level::Warn,
-        _ if is_early_disconnect => Level::Warn,
+        _ if is_early_disconnect || reset_partition(facility, message).is_some() => Level::Warn,
         _ => return,
     };
     let advice = if is_early_disconnect {
@@ -50,6 +50,13 @@ pub fn forward(level: RDKafkaLogLevel, facility: &str, message: &str) {
         ""
     };
     write(level, "librdkafka", format!("{message} [{facility}]{advice}"));
+}
+
+/// The topic and partition, if the message says that a consumer has left an offset that is out of range.
+pub(super) fn reset_partition<'a>(facility: &str, message: &'a str) -> Option<(&'a str, i32)> {
+    let (subject, _) = message.split_once("]: offset reset (").filter(|_| facility == "OFFSET")?;
+    let (before, partition) = subject.rsplit_once(" [")?;
+    Some((before.rsplit(' ').next()?, partition.parse().ok()?))
 }
 
 /// Whether a broker closed the connection during the first requests, as a listener does without explanation

@@ -7,10 +7,12 @@
 //! [`relay`], not by librdkafka.
 
 mod assignor;
+mod batch_limit;
 pub mod beginning;
 pub mod consumer;
 pub mod exception;
 pub mod group_protocol;
+pub mod header;
 #[cfg(test)]
 mod kafka_values;
 pub mod key;

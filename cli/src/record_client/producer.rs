@@ -211,7 +211,6 @@ fn misconfigured(why: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record_client::sender::Sender;
 
     fn configured(pairs: &[&str]) -> Result<Translated, String> {
         let arguments: Vec<String> = pairs.iter().map(|&pair| pair.to_owned()).collect();
@@ -238,7 +237,7 @@ mod tests {
             let pairs = [&["bootstrap.servers=localhost:1", "transactional.id=t"], more].concat();
             let pairs: Vec<String> = pairs.into_iter().map(str::to_owned).collect();
             let config = configure(Properties::of_arguments(&pairs)).unwrap();
-            assert!(Sender::new(&config, "t", rdkafka::producer::DefaultProducerContext).is_ok(), "{more:?}");
+            assert!(config.producer(rdkafka::producer::DefaultProducerContext).is_ok(), "{more:?}");
         }
     }
 

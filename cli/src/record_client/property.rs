@@ -37,7 +37,7 @@ const CONNECT_MS_MIN: i64 = 1000;
 pub struct Properties(BTreeMap<String, String>);
 
 /// A client's configuration: librdkafka's settings, and the properties that the user gave.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Translated {
     pub client: ClientConfig,
     pub given: Properties,

@@ -9,8 +9,10 @@ use super::exception::{self, Exception};
 use super::log::{self, Level};
 use super::partitioner::RoundRobin;
 use super::property::Translated;
-use super::relay;
+use super::{batch_limit, relay};
 use crate::failure::Failure;
+
+const LOGGER: &str = "org.apache.kafka.clients.producer.KafkaProducer";
 
 /// How long one lookup of metadata may take.
 const METADATA_ROUND: Duration = Duration::from_millis(500);
@@ -57,8 +59,13 @@ fn varint_bytes(value: usize) -> usize {
 }
 
 /// Sends to one topic: waits for metadata and for room in the buffer, each for `max.block.ms` at most.
+///
+/// It may replace its producer before the first record is queued, so the clones of its context must share their state.
 pub struct Sender<C: ProducerContext + 'static> {
     pub producer: BaseProducer<C>,
+    config: Translated,
+    /// Why the topic's limit for batches is not known.
+    limit_failure: Option<String>,
     topic: String,
     client_id: String,
     block: Duration,
@@ -69,13 +76,15 @@ pub struct Sender<C: ProducerContext + 'static> {
     round_robin: Option<RoundRobin>,
 }
 
-impl<C: ProducerContext + 'static> Sender<C> {
+impl<C: ProducerContext + Clone + 'static> Sender<C> {
     /// # Errors
     /// If librdkafka rejects the configuration.
     pub fn new(config: &Translated, topic: &str, context: C) -> Result<Sender<C>, Failure> {
         let producer = config.producer(context)?;
         Ok(Sender {
             producer,
+            config: config.clone(),
+            limit_failure: None,
             topic: topic.to_owned(),
             client_id: config.given.get("client.id").unwrap_or("rdkafka").to_owned(),
             block: Duration::from_millis(u64::try_from(config.number("max.block.ms")).unwrap_or(0)),
@@ -127,7 +136,11 @@ impl<C: ProducerContext + 'static> Sender<C> {
     }
 
     /// Blocks the first record until the topic's metadata is available. The Metadata request may auto-create the topic.
-    fn await_metadata(&mut self, stop: &mut dyn FnMut() -> bool) -> Result<(), Exception> {
+    /// Transactions must not be initialized before this has succeeded.
+    ///
+    /// # Errors
+    /// The exception that the Java client would throw.
+    pub fn await_metadata(&mut self, stop: &mut dyn FnMut() -> bool) -> Result<(), Exception> {
         if let Some(since) = self.known {
             self.refresh_partitions(since);
             return Ok(());
@@ -147,7 +160,7 @@ impl<C: ProducerContext + 'static> Sender<C> {
                 (Some(topic), None) if !topic.partitions().is_empty() => {
                     self.known = Some(Instant::now());
                     self.round_robin.iter_mut().for_each(|round_robin| round_robin.update(topic));
-                    return Ok(());
+                    return self.fit_batches();
                 }
                 (_, Some(RDKafkaErrorCode::InvalidTopic)) => {
                     return Err(Exception::new(
@@ -166,6 +179,44 @@ impl<C: ProducerContext + 'static> Sender<C> {
             }
             self.producer.poll(Duration::from_millis(100));
         }
+    }
+
+    /// Replaces the producer if its batches could exceed the topic's limit. It has no records yet.
+    fn fit_batches(&mut self) -> Result<(), Exception> {
+        let limit = batch_limit::look_up(&self.config, &self.topic).unwrap_or_else(|error| {
+            self.limit_failure = Some(error.to_string());
+            None
+        });
+        let sizes =
+            ["batch.size", "message.max.bytes"].map(|name| self.config.applied(name).unwrap_or(i64::MAX));
+        let Some(limit) = limit.filter(|limit| sizes.iter().all(|size| size > limit)) else { return Ok(()) };
+        self.config.client.set("batch.size", limit.max(1).to_string());
+        let producer = self.config.producer(C::clone(self.producer.context()));
+        self.producer = producer
+            .map_err(|failure| Exception::new("org.apache.kafka.common.KafkaException", failure.text()))?;
+        Ok(())
+    }
+
+    /// The result of a tool that could not deliver `dropped` records, and was perhaps stopped by a signal with an exit code.
+    ///
+    /// # Errors
+    /// If either has happened. The count is logged.
+    pub fn outcome(&self, dropped: u64, signal: Option<u8>) -> Result<(), Failure> {
+        if dropped > 0 {
+            let advice = self.limit_failure.as_ref().map(|why| {
+                format!(
+                    " The topic's max.message.bytes could not be read ({why}). If records below that size were refused as too \
+                     large, set batch.size to it, or allow DescribeConfigs on the topic."
+                )
+            });
+            let (topic, advice) = (&self.topic, advice.unwrap_or_default());
+            log::write(
+                Level::Error,
+                LOGGER,
+                format!("Failed to deliver {dropped} record(s) to topic {topic}.{advice}"),
+            );
+        }
+        signal.or((dropped > 0).then_some(1)).map_or(Ok(()), |code| Err(Failure::Reported(code)))
     }
 
     /// Refreshes the topic's partitions. If the lookup fails, the previous ones stay in use.

@@ -1,5 +1,5 @@
 //! `kafka-verifiable-consumer.sh`: consumes in a group, and prints a line of JSON for every rebalance, batch
-//! of records and commit.
+//! of records and commit. It commits only records that it has reported, and exits with 1 if the consumer fails.
 
 mod options;
 
@@ -92,13 +92,10 @@ struct CommittedOffset {
 }
 
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
-    let mut config = consumer::configure(properties(options)?).map_err(Failure::uncaught)?;
-    if options.has("enable-autocommit") {
-        config.client.set("enable.auto.offset.store", "true");
-    }
+    let config = consumer::configure(properties(options)?).map_err(Failure::uncaught)?;
     let signals = Signals::watch()?;
-    let consumer = config
-        .consumer(Rebalances { lines: Mutex::default(), beginning: Beginning::uncommitted(&config) })?;
+    let consumer =
+        config.consumer(Rebalances { lines: Mutex::default(), beginning: Beginning::of(&config) })?;
     let verifiable = Verifiable {
         poll_batch: PollBatch::of(&config),
         client_id: config.given.get("client.id").unwrap_or_default().to_owned(),
@@ -163,7 +160,7 @@ struct Rebalances {
 
 impl ClientContext for Rebalances {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
-        log::forward(level, facility, message);
+        self.beginning.log(level, facility, message);
     }
 
     fn error(&self, _: KafkaError, _: &str) {}
@@ -212,7 +209,7 @@ impl Verifiable {
             Ok(()) => self.consume(out)?,
             Err(error) => Some(exception::of(&error)),
         };
-        if let Some(exception) = failed {
+        if let Some(exception) = &failed {
             log::write_caught(
                 Level::Error,
                 LOGGER,
@@ -235,7 +232,7 @@ impl Verifiable {
         std::thread::spawn(move || drop((consumer, closing)));
         let _closed_or_late = closed.recv_timeout(close_timeout.saturating_sub(began.elapsed()));
         writeln!(out, "{}", bare_line("shutdown_complete"))?;
-        signals.exit_code().map_or(Ok(()), |code| Err(Failure::Reported(code)))
+        signals.exit_code().or(failed.map(|_| 1)).map_or(Ok(()), |code| Err(Failure::Reported(code)))
     }
 
     fn consume(&mut self, out: &mut dyn Write) -> Result<Option<Exception>, Failure> {
@@ -254,6 +251,8 @@ impl Verifiable {
             self.print_events(out)?;
             if !records.is_empty() {
                 self.receive(records, out)?;
+            } else if fault.is_none() {
+                self.consumer.context().beginning.settle(&self.consumer);
             }
             if let Some(error) = fault
                 && let PollError::Fatal(exception) = consumer::classify(&error, &self.client_id, &self.topic)
@@ -268,9 +267,18 @@ impl Verifiable {
     fn receive(&mut self, records: Vec<Record>, out: &mut dyn Write) -> Result<(), Failure> {
         let count = records.len();
         let mut partitions: Vec<PartitionSummary> = Vec::new();
+        let mut unreported = TopicPartitionList::new();
         for record in records {
             if self.left == Some(0) {
-                break;
+                if unreported.find_partition(&record.topic, record.partition).is_none() {
+                    let added = unreported.add_partition_offset(
+                        &record.topic,
+                        record.partition,
+                        Offset::Offset(record.offset),
+                    );
+                    added.map_err(|error| Failure::message(exception::of(&error).to_string()))?;
+                }
+                continue;
             }
             self.left = self.left.map(|left| left - 1);
             let known = partitions.iter_mut().find(|known| known.partition == record.partition);
@@ -302,7 +310,9 @@ impl Verifiable {
             let success = error.is_none();
             writeln!(out, "{}", line("offsets_committed", Committed { offsets, error, success }))?;
         }
-        Ok(out.flush()?)
+        out.flush()?;
+        self.consumer.context().beginning.store_positions(&self.consumer, &unreported);
+        Ok(())
     }
 
     fn commit(&self, offsets: &[CommittedOffset]) -> Result<(), KafkaError> {

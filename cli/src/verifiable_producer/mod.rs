@@ -1,9 +1,11 @@
 //! `kafka-verifiable-producer.sh`: produces ascending numbers, and prints a line of JSON for every event.
+//!
+//! It exits with 1 if a record was not acknowledged.
 
 mod options;
 
 use std::io::Write;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use rdkafka::client::ClientContext;
@@ -126,8 +128,8 @@ fn properties(options: &Parsed) -> Result<Properties, Failure> {
 }
 
 /// The JSON lines of delivery reports, queued until the main loop prints them.
-#[derive(Default)]
-struct Deliveries(Mutex<DeliveryLog>);
+#[derive(Default, Clone)]
+struct Deliveries(Arc<Mutex<DeliveryLog>>);
 
 #[derive(Default)]
 struct DeliveryLog {
@@ -212,7 +214,7 @@ impl Verifiable<'_> {
         let avg_throughput = 1000.0 * acked as f64 / elapsed_ms as f64;
         let summary = Summary { sent: self.sent, acked, target_throughput: self.throughput, avg_throughput };
         writeln!(out, "{}", line("tool_data", summary))?;
-        code.map_or(Ok(()), |code| Err(Failure::Reported(code)))
+        self.sender.outcome(self.sent - acked, code)
     }
 
     fn send(&mut self, out: &mut dyn Write) -> Result<(), Failure> {

@@ -1,17 +1,20 @@
-"""Our console tools where no transcript reaches: on a terminal, under signals, in a group, and how fast they start.
+"""Our console tools where no transcript reaches: on a terminal, under signals, in a group, with records that are refused, and how fast they start.
 
     consoles.py BOOTSTRAP --list     the names of the checks; those of groups only if the broker has groups
     consoles.py BOOTSTRAP NAME       one check
 """
 
+import contextlib
 import os
 import pty
 import select
 import signal
+import struct
 import subprocess
 import sys
 import time
 import uuid
+from collections.abc import Iterator
 from pathlib import Path
 
 from system.harness import wire
@@ -19,7 +22,8 @@ from system.harness.broker import program
 
 HERE = Path(__file__).resolve().parent
 DEADLINE_S = 60
-JOIN_GROUP = 11
+JOIN_GROUP, DELETE_RECORDS = 11, 21
+FIRST_RECORD = ("--partition", "0", "--offset", "0", "--max-messages", "1")
 # What the issue asks for; a busy machine may take longer, so the best of several counts.
 START_S_MAX = 0.05
 
@@ -64,9 +68,9 @@ def expect(what, got, wanted):
         raise SystemExit(f"{what}: {got!r}, expected {wanted!r}")
 
 
-def topic(bootstrap, partitions=1):
+def topic(bootstrap, partitions=1, *configs):
     name = f"consoles-{uuid.uuid4().hex[:12]}"
-    subprocess.run([sys.executable, HERE / "topic.py", "create", bootstrap, name, str(partitions)], check=True)
+    subprocess.run([sys.executable, HERE / "topic.py", "create", bootstrap, name, str(partitions), *configs], check=True)
     return name
 
 
@@ -263,6 +267,160 @@ def current_offset(bootstrap, group, name):
     return next((row[3] for row in rows if row[:3] == [group, name, "0"]), None)
 
 
+def run(bootstrap: str, name: str, tool: str, *words: str, feed: str = "") -> tuple[int, str]:
+    """The exit code and the output of a tool on the topic."""
+    process = thalweg(tool, "--bootstrap-server", bootstrap, "--topic", name, *words, stdin=subprocess.PIPE)
+    out, _ = process.communicate(feed, timeout=DEADLINE_S)
+    return process.returncode, out
+
+
+def end_offset(bootstrap: str, name: str) -> int:
+    return int(run(bootstrap, name, "get-offsets")[1].rpartition(":")[2])
+
+
+def await_offset(bootstrap: str, name: str, wanted: int) -> None:
+    deadline = time.monotonic() + DEADLINE_S
+    while (offset := current_offset(bootstrap, name, name)) != str(wanted):
+        if time.monotonic() > deadline:
+            raise SystemExit(f"the group's offset is {offset!r} after {DEADLINE_S} s, expected {wanted}")
+        time.sleep(0.2)
+
+
+@contextlib.contextmanager
+def reader(bootstrap: str, name: str) -> Iterator[subprocess.Popen]:
+    """A console consumer in the group with the topic's name."""
+    with thalweg("console-consumer", "--bootstrap-server", bootstrap, "--topic", name, "--group", name, "--consumer-property",
+                 "auto.commit.interval.ms=100") as consumer:
+        try:
+            yield consumer
+        finally:
+            consumer.send_signal(signal.SIGCONT)
+            consumer.terminate()
+            consumer.communicate(timeout=DEADLINE_S)
+
+
+def commit(bootstrap: str, name: str, offset: int) -> None:
+    """For the group with the topic's name."""
+    words = ("--group", name, "--reset-offsets", "--to-offset", str(offset), "--execute")
+    expect("the exit code of the reset", run(bootstrap, name, "consumer-groups", *words)[0], 0)
+
+
+def delete_records(bootstrap: str, name: str, offset: int) -> None:
+    with wire.Connection(bootstrap) as connection, wire.Connection(wire.leaders(connection, name)[0]) as leader:
+        partitions = wire.array([wire.string(name) + wire.array([struct.pack(">iq", 0, offset)])])
+        answer = leader.ask(DELETE_RECORDS, 0, partitions + struct.pack(">i", 30_000))
+    expect("the error code of the deletion", answer.data[-2:], bytes(2))
+
+
+def append(bootstrap: str, name: str, batch: bytes) -> None:
+    with wire.Connection(bootstrap) as connection, wire.Connection(wire.leaders(connection, name)[0]) as leader:
+        expect("the error code of the append", wire.produce(leader, name, batch)[0], 0)
+
+
+def reset_at_start(bootstrap: str) -> str:
+    """A group whose offset was deleted starts at the end and commits it, or its next run would start at the end again."""
+    name = topic(bootstrap)
+    write(bootstrap, name, "x\n" * 5)
+    commit(bootstrap, name, 1)
+    delete_records(bootstrap, name, 4)
+    with reader(bootstrap, name):
+        await_offset(bootstrap, name, 5)
+    return name
+
+
+def reset_while_running(bootstrap: str) -> str:
+    """The same if retention overtakes a consumer that runs."""
+    name = topic(bootstrap)
+    with reader(bootstrap, name) as consumer:
+        await_offset(bootstrap, name, 0)
+        consumer.send_signal(signal.SIGSTOP)
+        # A fetch that is waiting takes the first record along.
+        write(bootstrap, name, "x\n")
+        write(bootstrap, name, "x\n" * 4)
+        delete_records(bootstrap, name, 4)
+        consumer.send_signal(signal.SIGCONT)
+        await_offset(bootstrap, name, 5)
+    return name
+
+
+def behind_a_marker(bootstrap: str) -> str:
+    """The offset of a transaction's marker would be out of range as soon as retention has deleted the transaction."""
+    name = topic(bootstrap)
+    commit(bootstrap, name, 0)
+    run(bootstrap, name, "producer-perf-test", *perf_options(2, 1), "--transactional-id", name)
+    with reader(bootstrap, name):
+        await_offset(bootstrap, name, 3)
+    return name
+
+
+def unprinted_records(bootstrap: str) -> str:
+    """A record that cannot be formatted, or that is beyond the wanted number, is not committed."""
+    name = topic(bootstrap)
+    write(bootstrap, name, "four\nthree\nx\nx\n")
+    integers = ("--value-deserializer", "org.apache.kafka.common.serialization.IntegerDeserializer")
+    expect("the exit code", run(bootstrap, name, "console-consumer", "--group", name, "--from-beginning", *integers)[0], 1)
+    expect("the offset after the console consumer", current_offset(bootstrap, name, name), "1")
+    run(bootstrap, name, "verifiable-consumer", "--group-id", name, "--enable-autocommit", "--max-messages", "1")
+    expect("the offset after the verifiable consumer", current_offset(bootstrap, name, name), "2")
+    return name
+
+
+def header_in_latin_1(bootstrap: str) -> str:
+    name = topic(bootstrap)
+    fields = (b"v", 2, b"gr\xf6sse", b"1", b"none", -1)
+    body = bytes(3) + wire.varint(-1) + b"".join(wire.varint(one) if isinstance(one, int) else wire.varint(len(one)) + one
+                                                 for one in fields)
+    append(bootstrap, name, wire.batch([b"v"], timestamp=int(time.time() * 1000), pack=lambda _: wire.varint(len(body)) + body))
+    said = run(bootstrap, name, "console-consumer", *FIRST_RECORD, "--property", "print.headers=true")
+    expect("the consumer's result", said, (0, "gr\ufffdsse:1,none:null\tv\n"))
+    return name
+
+
+def consumer_fails(bootstrap: str) -> str:
+    """Output that a full disk did not take is a failure, and so is an error of the consumer. A timeout is none."""
+    name = topic(bootstrap)
+    write(bootstrap, name, "x" * 100_000)
+    with open("/dev/full", "wb") as full:
+        words = ["console-consumer", "--bootstrap-server", bootstrap, "--topic", name, *FIRST_RECORD]
+        done = subprocess.run([program("thalweg"), *words], stdout=full, stderr=subprocess.DEVNULL, check=False, timeout=DEADLINE_S)
+    expect("the exit code on a full disk", done.returncode, 1)
+    beyond = ("--partition", "0", "--offset", "9", "--consumer-property", "auto.offset.reset=none")
+    expect("the result at an offset out of range", run(bootstrap, name, "console-consumer", *beyond), (1, ""))
+    expect("the result of a timeout", run(bootstrap, name, "console-consumer", "--partition", "0", "--timeout-ms", "200"), (0, ""))
+    return name
+
+
+def perf_options(records: int, size: int) -> tuple[str, ...]:
+    return "--num-records", str(records), "--record-size", str(size), "--throughput", "-1"
+
+
+def small_batches(bootstrap: str) -> str:
+    """A topic whose limit is below batch.size gets every record of each producing tool, in order."""
+    name = topic(bootstrap, 1, "max.message.bytes=2000")
+    lines = "".join(f"{number:0100}\n" for number in range(1000))
+    expect("the console producer's result", run(bootstrap, name, "console-producer", feed=lines), (0, ""))
+    expect("the records are in order", read_all(bootstrap, name, 1000) == lines, True)
+    linger = ("--command-property", "linger.ms=500")
+    for tool, *words in (("producer-perf-test", *perf_options(1000, 100), *linger),
+                         ("verifiable-producer", "--max-messages", "1000")):
+        expect(f"the exit code of {tool}", run(bootstrap, name, tool, *words)[0], 0)
+    expect("the end offset", end_offset(bootstrap, name), 3000)
+    words = [*perf_options(1000, 100), *linger, "--transactional-id", name]
+    expect("the exit code with transactions", run(bootstrap, name, "producer-perf-test", *words)[0], 0)
+    return name
+
+
+def refused_records(bootstrap: str) -> str:
+    """Each producing tool fails if a record is refused. The records around it are stored, and only those count."""
+    name = topic(bootstrap, 1, "max.message.bytes=2000")
+    expect("the console producer's result", run(bootstrap, name, "console-producer", feed=f"a\n{'x' * 3000}\nb\n"), (1, ""))
+    expect("what was written", read_all(bootstrap, name, 2), "a\nb\n")
+    code, out = run(bootstrap, name, "producer-perf-test", *perf_options(3, 3000))
+    expect("the performance producer's result", (code, out.partition(",")[0]), (1, "0 records sent"))
+    expect("the verifiable producer's exit code", run(bootstrap, "not/valid", "verifiable-producer", "--max-messages", "1")[0], 1)
+    return name
+
+
 def start(_):
     """Every tool answers --help within 50 ms, the best of ten. That is enforced only on an idle machine (THALWEG_STALLS=fail)."""
     for tool in ("topics", "consumer-groups", "configs", "get-offsets", "delete-records", "log-dirs", "broker-api-versions",
@@ -281,10 +439,12 @@ def start(_):
 
 CHECKS = {check.__name__.replace("_", "-"): check
           for check in (start, prompt, no_prompt_in_a_pipe, producer_interrupted, consumer_interrupted, consumer_terminated, closed_pipe,
-                        committed, nothing_read, before_its_topic, group)}
+                        committed, nothing_read, before_its_topic, group, reset_at_start, reset_while_running, behind_a_marker,
+                        unprinted_records, header_in_latin_1, consumer_fails, small_batches, refused_records)}
 
 
-GROUP_CHECKS = {"committed", "nothing-read", "before-its-topic", "group"}
+GROUP_CHECKS = {"committed", "nothing-read", "before-its-topic", "group", "reset-at-start", "reset-while-running", "behind-a-marker",
+                "unprinted-records"}
 
 
 def has_groups(bootstrap):

@@ -7,7 +7,7 @@
 //! another library. Instead of each connection, it gets one end of a socket pair, and a thread relays between
 //! the other end and the broker. The pair has no address, so no other process can connect to it.
 //!
-//! A tool has one client, and so one [`Route`]. It stores any authentication failure that a retry cannot fix,
+//! The clients of a tool have the same settings, and share one [`Route`]. It stores any authentication failure that a retry cannot fix,
 //! so that the tool can exit with it.
 
 mod carrier;
@@ -101,17 +101,15 @@ pub fn refusal() -> Option<Exception> {
 }
 
 /// Gives a client its bootstrap servers, which it must not have yet, and makes it connect to all brokers
-/// through `route`.
+/// through `route`, or through that of the process's first client.
 ///
 /// # Errors
-/// If this process already has such a client, or librdkafka accepts none of the servers.
+/// If librdkafka accepts none of the servers.
 pub fn attach<C: ClientContext>(client: &Client<C>, servers: &str, route: Route) -> Result<(), Failure> {
     let servers = parse_bootstrap(servers).map_err(Failure::message)?;
     let list = servers.iter().map(Address::to_string).collect::<Vec<_>>().join(",");
     let list = CString::new(list).map_err(|error| Failure::message(error.to_string()))?;
-    if ROUTE.set(route).is_err() {
-        return Err(Failure::message("thalweg: only one client per process can use TLS or SASL"));
-    }
+    ROUTE.get_or_init(|| route);
     let native = client.native_ptr();
     // SAFETY: `native` is a live client for as long as `client` is borrowed, and its configuration is a field
     // of it. librdkafka reads the two callbacks when it connects to a broker, which cannot happen before
