@@ -253,7 +253,8 @@ mod tests {
 
     #[test]
     fn the_size_limit_of_a_request_depends_on_its_api() {
-        let is_taken = |key, bytes| super::api_of(&frame(key, 0), bytes).is_ok();
+        let is_taken =
+            |key, bytes| super::api_of(&frame(key, api::find(key).unwrap().versions.1), bytes).is_ok();
         let (heartbeat, fetch, metadata, offset_commit, join_group, sync_group) = (12, 1, 3, 8, 11, 14);
         for (key, mib) in [
             (heartbeat, 2),

@@ -67,7 +67,7 @@ def main() -> int:
     parser.add_argument("--only", default="", metavar="NAME", help="checks whose name contains NAME")
     parser.add_argument("--keep", action="store_true", help="keep the brokers' logs and data")
     options = parser.parse_args()
-    everything = (login.CHECKS + largest.TABLES + repeated.CHECKS, largest.REQUESTS)
+    everything = (login.CHECKS + largest.TABLES + repeated.CHECKS, largest.REQUESTS, largest.SIZES)
     groups = [[check for check in group if options.only in title(check)] for group in everything]
     if not any(groups):
         parser.error(f"no check matches {options.only}")

@@ -12,7 +12,8 @@ from system.limits.client import Broker
 from system.limits.layout import APIS, BATCH, ELEMENTS_MAX, NAME_BYTES_MAX, Encoder, Filling, fillings, names, parse
 
 DESCRIBE_ACLS, CREATE_ACLS, CREATE_DELEGATION_TOKEN, OFFSET_DELETE, ALTER_CLIENT_QUOTAS, ALTER_SCRAM = 29, 30, 38, 47, 49, 51
-COORDINATOR_NOT_AVAILABLE, INVALID_REQUEST, POLICY_VIOLATION = 15, 42, 44
+JOIN_GROUP, SYNC_GROUP = 11, 14
+UNKNOWN_SERVER_ERROR, COORDINATOR_NOT_AVAILABLE, INVALID_REQUEST, POLICY_VIOLATION = -1, 15, 42, 44
 # Twice what a table takes of the longest names.
 LONG_NAMES = 1024
 
@@ -86,6 +87,31 @@ def one_partition_many_times(broker: Broker) -> None:
         expect(connection.ask(OFFSET_DELETE, 0, wire.string(group) + topics).i16() == 0, "failed to delete the offset")
 
 
+def requests_of_many_megabytes_at_once(broker: Broker) -> None:
+    """The APIs that may exceed 2 MiB. A group beyond max.message.bytes or coordinator.memory.bytes is refused."""
+
+    def assign(group: str, mib: int) -> int:
+        with broker.log_in() as connection:
+            protocols = wire.array([wire.string("p") + wire.sized(bytes(3 << 20))])
+            joining = wire.string(group) + struct.pack(">i", 300_000) + wire.string("") + wire.string("other") + protocols
+            joined = connection.ask(JOIN_GROUP, 0, joining)
+            expect(joined.i16() == 0, "failed to join with a subscription of 3 MiB")
+            generation, _, member = joined.i32(), joined.string(), wire.string(joined.string())
+            assignments = wire.array([member + wire.sized(bytes(mib << 20))])
+            syncing = wire.string(group) + struct.pack(">i", generation) + member + assignments
+            return int(connection.ask(SYNC_GROUP, 0, syncing).i16())
+
+    def describe(_: int) -> None:
+        with broker.log_in() as connection:
+            connection.ask(wire.METADATA, 4, wire.array([wire.string(long_name(number)) for number in range(500)]) + b"\0")
+
+    with ThreadPoolExecutor(2) as threads:
+        errors = list(threads.map(assign, ("large", "huge"), (3, 60)))
+        list(threads.map(describe, range(4)))
+    expect(errors == [UNKNOWN_SERVER_ERROR, COORDINATOR_NOT_AVAILABLE], f"assignments of 3 and 60 MiB got the errors {errors}")
+    expect("group_metadata_too_large" in broker.log(), "the log does not say why a group was not stored")
+
+
 def long_name(number: int) -> str:
     return str(number).ljust(NAME_BYTES_MAX, "x")
 
@@ -151,3 +177,4 @@ def fetch_sessions_keep_no_long_names(broker: Broker) -> None:
 
 REQUESTS = (every_api_has_a_layout, every_api_takes_its_longest_names_and_lists, one_partition_many_times)
 TABLES = (fetch_sessions_keep_no_long_names, tables_are_bounded_in_bytes)
+SIZES = (requests_of_many_megabytes_at_once,)
