@@ -229,7 +229,7 @@ pub fn classify(error: &KafkaError, client_id: &str, topic: &str) -> PollError {
         | RDKafkaErrorCode::FencedInstanceId
         | RDKafkaErrorCode::UnsupportedVersion
         | RDKafkaErrorCode::Fatal => PollError::Fatal(exception::of_code(code)),
-        // librdkafka has skipped a batch that it cannot read, and would go on behind it.
+        // librdkafka would skip a batch that it cannot read, or fetch it again forever.
         RDKafkaErrorCode::BadMessage
         | RDKafkaErrorCode::BadCompression
         | RDKafkaErrorCode::NotImplemented => PollError::Fatal(Exception::new(

@@ -337,6 +337,11 @@ def obeys_acls(secured: Secured) -> None:
         sees_others = "-L" in words and f'"{TOPIC}"' in said
         if (code == 0) != goes_well or told not in said or sees_others:
             raise HarnessError(f"{user}: kcat {' '.join(words)} exited with {code}: {said.strip()[-400:]}")
+    config = secured.settings("SASL_PLAINTEXT", login("PLAIN", user="bo"))
+    code, said = run(program("thalweg"), "console-producer", "--bootstrap-server", secured.address("SASL_PLAINTEXT"),
+                     "--producer.config", config, "--topic", ours, feed="four\n")
+    if code or "User:bo is Denied Operation = DescribeConfigs" in secured.log():
+        raise HarnessError(f"our producer needs or tries more than a producer's ACLs allow: {said.strip()[-400:]}")
     say("users can do what kafka-acls.sh grants them, see no other topics, and get authorization errors otherwise")
 
 
