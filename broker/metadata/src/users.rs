@@ -66,7 +66,7 @@ mod tests {
         let long = "x".repeat(300);
         let before =
             MetadataImage::sample(1, &[]).after(&["a", "b", &long].map(|user| set(user, Some("first"))));
-        let after = before.after(&[set(&long, Some("second")), set("b", None), set("absent", None)]);
+        let after = before.clone().after(&[set(&long, Some("second")), set("b", None), set("absent", None)]);
         assert!(std::ptr::eq(before.user_settings("a").unwrap(), after.user_settings("a").unwrap()));
         assert_eq!(before.user_settings(&long).unwrap()["SCRAM-SHA-256"], "first");
         assert_eq!(after.user_occupancy(), Occupancy::of([1, 300].into_iter()));

@@ -126,7 +126,7 @@ mod tests {
         let set = |entity: &Entity, value| quota_record(entity, "producer_byte_rate", value);
         let before =
             MetadataImage::sample(1, &[]).after(&[&kept, &removed, &long].map(|one| set(one, Some(1.0))));
-        let after = before.after(&[set(&long, Some(2.0)), set(&removed, None), set(&removed, None)]);
+        let after = before.clone().after(&[set(&long, Some(2.0)), set(&removed, None), set(&removed, None)]);
         let (before, after) = (before.quotas(), after.quotas());
         assert!(std::ptr::eq(before.get(&kept).unwrap(), after.get(&kept).unwrap()));
         assert!(!after.is_copy_of(before) && after.is_copy_of(&after.clone()));
