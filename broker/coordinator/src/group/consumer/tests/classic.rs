@@ -329,3 +329,10 @@ fn an_upgrade_that_cannot_fit_a_batch_is_refused_before_a_subscription_is_decode
     classic.protocols[0][0].1 = malformed;
     assert!(f.upgrade(&classic).unwrap_err().message.unwrap().contains("max.message.bytes"));
 }
+
+#[test]
+fn a_classic_subscription_that_cannot_fit_a_batch_is_refused_before_it_is_decoded() {
+    let mut f = Fixture::with_a();
+    let malformed = Bytes::from(vec![0xff; f.env.settings.record_set_bytes_max + 1]);
+    assert_eq!(f.join(classic_join("c", malformed)).error, Some(GroupError::Internal));
+}
