@@ -1,4 +1,4 @@
-"""Our console tools where no transcript reaches: on a terminal, under signals, in a group, with records that are refused, and how fast they start.
+"""Our console tools where no transcript reaches: on a terminal, under signals, in a group, on failures, and how fast they start.
 
     consoles.py BOOTSTRAP --list     the names of the checks; those of groups only if the broker has groups
     consoles.py BOOTSTRAP NAME       one check
@@ -382,11 +382,13 @@ def consumer_fails(bootstrap: str) -> str:
     write(bootstrap, name, "x" * 100_000)
     with open("/dev/full", "wb") as full:
         words = ["console-consumer", "--bootstrap-server", bootstrap, "--topic", name, *FIRST_RECORD]
-        done = subprocess.run([program("thalweg"), *words], stdout=full, stderr=subprocess.DEVNULL, check=False, timeout=DEADLINE_S)
+        done = subprocess.run([program("thalweg"), *words], stdout=full, stderr=subprocess.DEVNULL, check=False,
+                              timeout=DEADLINE_S)
     expect("the exit code on a full disk", done.returncode, 1)
     beyond = ("--partition", "0", "--offset", "9", "--consumer-property", "auto.offset.reset=none")
     expect("the result at an offset out of range", run(bootstrap, name, "console-consumer", *beyond), (1, ""))
-    expect("the result of a timeout", run(bootstrap, name, "console-consumer", "--partition", "0", "--timeout-ms", "200"), (0, ""))
+    idle = ("--partition", "0", "--timeout-ms", "200")
+    expect("the result of a timeout", run(bootstrap, name, "console-consumer", *idle), (0, ""))
     return name
 
 
