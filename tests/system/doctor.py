@@ -28,7 +28,8 @@ SASL = PLAIN + ",SASL_PLAINTEXT://127.0.0.1:{other} sasl.enabled.mechanisms="
 BEARER = ("OAUTHBEARER listener.name.sasl_plaintext.oauthbearer.sasl.server.callback.handler.class="
           "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler "
           r"listener.name.sasl_plaintext.oauthbearer.sasl.jaas.config=org.apache.kafka.common.security.oauthbearer."
-          r"OAuthBearerLoginModule\u0020required; sasl.oauthbearer.expected.audience=a sasl.oauthbearer.jwks.endpoint.url=")
+          r"OAuthBearerLoginModule\u0020required; sasl.oauthbearer.expected.audience=a sasl.oauthbearer.expected.issuer=b "
+          "sasl.oauthbearer.jwks.endpoint.url=")
 KRAFT = "process.roles=broker node.id=0 controller.listener.names=C controller.quorum.voters=9@127.0.0.1:{other} "
 TIERED = "remote.log.storage.system.enable=true rsm.config.storage.root="
 ABSENT_ZOOKEEPER = "zookeeper.connect=127.0.0.1:{other} zookeeper.connection.timeout.ms=200 "

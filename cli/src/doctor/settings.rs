@@ -221,7 +221,8 @@ mod tests {
             faults(&format!(
                 "{BROKER} listeners=S://b:2 listener.security.protocol.map=C:SASL_SSL,S:SASL_SSL inter.broker.listener.name=S \
                  ssl.keystore.location=/absent.p12 ssl.keystore.password ssl.key.password super.users sasl.enabled.mechanisms={mechanism} \
-                 sasl.mechanism.inter.broker.protocol={mechanism} sasl.mechanism.controller.protocol={mechanism}"
+                 sasl.mechanism.inter.broker.protocol={mechanism} sasl.mechanism.controller.protocol={mechanism} \
+                 sasl.oauthbearer.jwks.endpoint.url=file:///keys sasl.oauthbearer.expected.issuer=us sasl.oauthbearer.expected.audience=kafka"
             ))
         };
         for mechanism in ["PLAIN", "SCRAM-SHA-512", "OAUTHBEARER"] {

@@ -15,7 +15,7 @@ from system.harness.broker import HarnessError, free_port, program
 from system.harness.keys import STORE, Keys, must, run
 from system.harness.node import Broker, java, write_properties
 from system.harness.store import Store
-from system.secured.issuer import Issuer
+from system.secured.issuer import EXPECTED_CLAIMS, Issuer
 
 LISTENER, USER, PASSWORD = "BETWEEN", "admin", "pa$$w0rd-of-brokers"
 # The protocol, how brokers prove who they are, and whom the others then take them for.
@@ -147,6 +147,7 @@ class Secured:
             f"{own}.connections.max.reauth.ms": SESSION_MS,
             "sasl.oauthbearer.token.endpoint.url": url,
             "sasl.oauthbearer.jwks.endpoint.url": url,
+            **EXPECTED_CLAIMS,
         }
 
     def address(self, broker: Broker) -> str:

@@ -268,8 +268,8 @@ def takes_tokens(secured: Secured) -> None:
     file, own = secured.home / "token", Own(secured)
     signed, unsecured = tokens.login_with(file), tokens.login_unsecured("write")
     # With its own settings a listener takes no others' tokens.
-    cases = [(tokens.SIGNED, signed, issuer.token("PS256", aud=tokens.AUDIENCE), True),
-             (tokens.SIGNED, signed, other.token(aud=tokens.AUDIENCE), False),
+    cases = [(tokens.SIGNED, signed, issuer.token("PS256"), True),
+             (tokens.SIGNED, signed, other.token(), False),
              (tokens.SIGNED, unsecured, "", False), (tokens.UNSECURED, unsecured, "", True),
              (tokens.UNSECURED, tokens.login_unsecured("none"), "", False)]
     for listener, settings, token, is_right in cases:

@@ -14,6 +14,8 @@ from pathlib import Path
 
 HASHES = {"RS256": "sha256", "RS512": "sha512", "PS256": "sha256", "ES256": "sha256", "ES384": "sha384"}
 COORDINATE_BYTES = {"ES256": 32, "ES384": 48}
+NAME, AUDIENCE = "https://login.example", "kafka"
+EXPECTED_CLAIMS: dict[str, object] = {"sasl.oauthbearer.expected.issuer": NAME, "sasl.oauthbearer.expected.audience": AUDIENCE}
 
 
 def encode(data: bytes) -> str:
@@ -54,7 +56,7 @@ class Issuer:
     def token(self, algorithm: str = "RS256", lifetime_s: float = 600, **claims: object) -> str:
         """Valid from now on. A claim that is None is left out; `none` does not sign."""
         now = int(time.time())
-        told = {"sub": "al", "iat": now, "exp": now + lifetime_s} | claims
+        told = {"sub": "al", "iss": NAME, "aud": AUDIENCE, "iat": now, "exp": now + lifetime_s} | claims
         told = {name: claim for name, claim in told.items() if claim is not None}
         key = algorithm if algorithm in COORDINATE_BYTES else "RSA"
         header = {"alg": algorithm} | ({} if algorithm == "none" else {"kid": key})

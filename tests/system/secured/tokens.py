@@ -3,12 +3,12 @@
 from pathlib import Path
 
 from system.harness.node import installed
-from system.secured.issuer import Issuer
+from system.secured.issuer import EXPECTED_CLAIMS, Issuer
 
 PACKAGE = "org.apache.kafka.common.security.oauthbearer"
 MODULE = f"{PACKAGE}.OAuthBearerLoginModule required"
 SIGNED, UNSECURED = "TOKEN", "UNSECURED"
-AUDIENCE = "kafka"
+UNSECURED_HANDLER = f"{PACKAGE}.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler"
 
 
 def listener_settings(keys: str) -> dict[str, object]:
@@ -19,8 +19,9 @@ def listener_settings(keys: str) -> dict[str, object]:
         f"{signed}.oauthbearer.sasl.server.callback.handler.class": f"{PACKAGE}.secured.OAuthBearerValidatorCallbackHandler",
         f"{signed}.oauthbearer.sasl.jaas.config": f"{MODULE};",
         "sasl.oauthbearer.jwks.endpoint.url": keys,
-        "sasl.oauthbearer.expected.audience": AUDIENCE,
+        **EXPECTED_CLAIMS,
         f"{unsecured}.sasl.enabled.mechanisms": "OAUTHBEARER",
+        f"{unsecured}.oauthbearer.sasl.server.callback.handler.class": UNSECURED_HANDLER,
         f"{unsecured}.oauthbearer.sasl.jaas.config": f'{MODULE} unsecuredValidatorRequiredScope="write";',
     }
 
@@ -39,9 +40,10 @@ def login_unsecured(scope: str) -> str:
 
 def of_clients(issuer: Issuer, other: Issuer) -> dict[str, tuple[str, bool]]:
     """Tokens for the Python clients, and whether they are right."""
-    return {"right": (issuer.token("ES256", aud=AUDIENCE), True),
-            "expired": (issuer.token(aud=AUDIENCE, iat=1, lifetime_s=-60), False),
-            "forged": (other.token(aud=AUDIENCE), False),
+    return {"right": (issuer.token("ES256"), True),
+            "expired": (issuer.token(iat=1, lifetime_s=-60), False),
+            "forged": (other.token(), False),
+            "foreign": (issuer.token(iss="https://login.example/other-tenant"), False),
             "misdirected": (issuer.token(aud="web"), False)}
 
 

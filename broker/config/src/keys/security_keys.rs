@@ -42,8 +42,8 @@ static KEYS: &[Key] = &[
 /// The keys of later versions up to Kafka 4.4.0, sorted by name. They are described only if they are set.
 #[rustfmt::skip]
 static LATER_KEYS: &[Key] = &[
-    Key::new("sasl.oauthbearer.allow.unverified.audience", Kind::Boolean, None, "Without sasl.oauthbearer.expected.audience: true accepts tokens for any audience, with false the broker refuses to start."),
-    Key::new("sasl.oauthbearer.allow.unverified.issuer", Kind::Boolean, None, "Without sasl.oauthbearer.expected.issuer: true accepts tokens of any issuer, with false the broker refuses to start."),
+    Key::new("sasl.oauthbearer.allow.unverified.audience", Kind::Boolean, Some("false"), "Without sasl.oauthbearer.expected.audience: true accepts tokens for any audience, with false the broker refuses to start."),
+    Key::new("sasl.oauthbearer.allow.unverified.issuer", Kind::Boolean, Some("false"), "Without sasl.oauthbearer.expected.issuer: true accepts tokens of any issuer, with false the broker refuses to start."),
     Key::new("sasl.oauthbearer.assertion.algorithm", Kind::String, Some("RS256"), OF_ASSERTION),
     Key::new("sasl.oauthbearer.assertion.claim.aud", Kind::String, None, OF_ASSERTION),
     Key::new("sasl.oauthbearer.assertion.claim.exp.seconds", Kind::Int, Some("300"), OF_ASSERTION),

@@ -18,6 +18,9 @@ const SIGNED: &str =
     "org.apache.kafka.common.security.oauthbearer.secured.OAuthBearerValidatorCallbackHandler";
 /// The class name of the handler for signed tokens in Kafka 3.4 and later.
 const SIGNED_LATER: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler";
+/// Kafka's handler for unsigned tokens. Kafka uses it by default; here it must be named.
+const UNSECURED: &str = "org.apache.kafka.common.security.oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
+const KEY_SET: &str = "sasl.oauthbearer.jwks.endpoint.url";
 
 /// Which tokens are accepted.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,10 +43,9 @@ pub struct UnsecuredRules {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SignedRules {
     pub keys: KeySource,
-    /// The token must name one of these audiences. If the list is empty, the token must have no audience.
+    /// The token must name one of these audiences. If the list is empty, the claim is not checked.
     pub audiences: Vec<String>,
-    /// `sasl.oauthbearer.allow.unverified.audience`: without `audiences`, the claim is not checked.
-    pub allows_any_audience: bool,
+    /// The token must name this issuer. Without one, the claim is not checked.
     pub issuer: Option<String>,
     /// The name of the claim that holds the principal.
     pub principal: String,
@@ -81,28 +83,37 @@ impl OfListener<'_> {
         }
     }
 
+    /// Tokens must be signed, unless the handler for unsigned ones is named. So no forgotten line admits them.
     pub(crate) fn token_rules(&self, listener: &str) -> Result<TokenRules, ConfigError> {
-        let class = self.of_mechanism(ME, HANDLER)?;
-        let options = self.bearer_options(listener)?;
-        match class.filter(|class| [SIGNED, SIGNED_LATER].contains(&class.as_str())) {
-            Some(_signed) => {
-                self.signed_rules(listener, &options.unwrap_or_default()).map(TokenRules::Signed)
+        let options = self.bearer_options(listener)?.unwrap_or_default();
+        let own = format!("{}oauthbearer.", self.prefix);
+        match (self.of_mechanism(ME, HANDLER)?.as_deref(), self.of_mechanism(ME, KEY_SET)?) {
+            // A key set with a wider scope than the handler is meant for other listeners.
+            (Some(UNSECURED), _) if self.specificity(KEY_SET) >= self.specificity(HANDLER) => {
+                Err(conflict(format!(
+                    "listener {listener}: {HANDLER}={UNSECURED} accepts unsigned tokens, and would ignore {KEY_SET}. \
+                     Remove one of the two"
+                )))
             }
-            None => {
-                let options = options.ok_or_else(|| {
-                    conflict(format!(
-                        "listener {listener}: OAUTHBEARER without {HANDLER} accepts unsigned tokens, so any client can claim any \
-                         identity. Set listener.name.{}.oauthbearer.{HANDLER}={SIGNED} with \
-                         sasl.oauthbearer.jwks.endpoint.url; or, for testing, listener.name.{0}.oauthbearer.sasl.jaas.config=\
-                         org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;",
-                        listener.to_lowercase()
-                    ))
-                })?;
-                unsecured_rules(&options)
-                    .map(TokenRules::Unsecured)
-                    .map_err(|why| conflict(format!("listener {listener}, sasl.jaas.config: {why}")))
+            (Some(UNSECURED), _) => unsecured_rules(&options)
+                .map(TokenRules::Unsecured)
+                .map_err(|why| conflict(format!("listener {listener}, sasl.jaas.config: {why}"))),
+            (Some(SIGNED | SIGNED_LATER), _) | (_, Some(_)) => {
+                self.signed_rules(listener, &options).map(TokenRules::Signed)
             }
+            (_, None) => Err(conflict(format!(
+                "listener {listener}: OAUTHBEARER needs the keys that sign the tokens. Add {KEY_SET}=URL. For a test \
+                 with unsigned tokens, where any client can claim any identity, add {own}{HANDLER}={UNSECURED}"
+            ))),
         }
+    }
+
+    /// How narrowly `name` is set: 0 for the broker, 1 for this listener, 2 for its mechanism. None if it is not set.
+    fn specificity(&self, name: &str) -> Option<usize> {
+        let prefixes = [String::new(), self.prefix.clone(), format!("{}oauthbearer.", self.prefix)];
+        prefixes.iter().rposition(|prefix| {
+            self.reader.raw(&format!("{prefix}{name}")).is_some_and(|value| !value.trim().is_empty())
+        })
     }
 
     /// The options of the listener's OAUTHBEARER login module, if any. A JAAS setting for all mechanisms may
@@ -114,18 +125,18 @@ impl OfListener<'_> {
     }
 
     fn signed_rules(&self, listener: &str, options: &LoginOptions) -> Result<SignedRules, ConfigError> {
-        const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
-        let url = self.of_mechanism(ME, URL)?.ok_or_else(|| {
+        let url = self.of_mechanism(ME, KEY_SET)?.ok_or_else(|| {
             conflict(format!(
-                "listener {listener}: {URL} is not set; set it to the URL of the keys that sign the tokens"
+                "listener {listener}: {KEY_SET} is not set; set it to the URL of the keys that sign the tokens"
             ))
         })?;
-        let location =
-            Location::parse(&url).map_err(|why| conflict(format!("listener {listener}: {URL}: {why}")))?;
+        let location = Location::parse(&url)
+            .map_err(|why| conflict(format!("listener {listener}: {KEY_SET}: {why}")))?;
         let truststore = thalweg_security::client::truststore(options)
             .map_err(|why| conflict(format!("listener {listener}, sasl.jaas.config: {why}")))?;
         let millis = |name| Ok::<_, ConfigError>(Duration::from_millis(self.number_of_mechanism(ME, name)?));
         let claim = |name: &str| Ok::<_, ConfigError>(self.of_mechanism(ME, name)?.unwrap_or_default());
+        let (audiences, issuer) = self.expected_claims(listener)?;
         Ok(SignedRules {
             keys: KeySource {
                 location,
@@ -134,9 +145,8 @@ impl OfListener<'_> {
                 retry_backoff: millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms")?,
                 retry_backoff_max: millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms")?,
             },
-            audiences: items(&self.expected(listener, "audience")?.unwrap_or_default()),
-            allows_any_audience: self.allows_unverified("audience")? == Some(true),
-            issuer: self.expected(listener, "issuer")?,
+            audiences,
+            issuer,
             principal: claim("sasl.oauthbearer.sub.claim.name")?,
             scope: claim("sasl.oauthbearer.scope.claim.name")?,
             clock_skew: Duration::from_secs(
@@ -145,22 +155,31 @@ impl OfListener<'_> {
         })
     }
 
-    /// `sasl.oauthbearer.allow.unverified.CLAIM`; None if it is not set.
-    fn allows_unverified(&self, claim: &str) -> Result<Option<bool>, ConfigError> {
-        let allowed = self.of_mechanism(ME, &format!("sasl.oauthbearer.allow.unverified.{claim}"))?;
-        Ok(allowed.map(|text| text.eq_ignore_ascii_case("true")))
-    }
-
-    /// `sasl.oauthbearer.expected.CLAIM`. It is optional, as in Kafka 3.2, unless a setting of Kafka 4.4 demands it.
-    fn expected(&self, listener: &str, claim: &str) -> Result<Option<String>, ConfigError> {
-        let key = format!("sasl.oauthbearer.expected.{claim}");
-        let expected = self.of_mechanism(ME, &key)?;
-        if expected.is_none() && self.allows_unverified(claim)? == Some(false) {
-            return Err(conflict(format!(
-                "listener {listener}: sasl.oauthbearer.allow.unverified.{claim}=false needs {key}; set it"
-            )));
+    /// The expected audiences and issuer. A provider signs for many applications and tenants with the same keys, so each
+    /// is required unless `sasl.oauthbearer.allow.unverified.CLAIM` waives it.
+    fn expected_claims(&self, listener: &str) -> Result<(Vec<String>, Option<String>), ConfigError> {
+        let audiences =
+            items(&self.of_mechanism(ME, "sasl.oauthbearer.expected.audience")?.unwrap_or_default());
+        let issuer = self.of_mechanism(ME, "sasl.oauthbearer.expected.issuer")?;
+        let mut fixes = Vec::new();
+        for (claim, short, is_set) in
+            [("issuer", "iss", issuer.is_some()), ("audience", "aud", !audiences.is_empty())]
+        {
+            let waiver = format!("sasl.oauthbearer.allow.unverified.{claim}");
+            if !is_set && self.value_of_mechanism(ME, &waiver)? != Value::Boolean(true) {
+                fixes.push(format!(
+                    "Add sasl.oauthbearer.expected.{claim}=VALUE with the claim {short} of your tokens, or \
+                     {waiver}=true to accept any {claim}"
+                ));
+            }
         }
-        Ok(expected)
+        if fixes.is_empty() {
+            return Ok((audiences, issuer));
+        }
+        Err(conflict(format!(
+            "listener {listener} would accept tokens that the provider has signed for others. {}",
+            fixes.join(". ")
+        )))
     }
 
     /// A setting of one mechanism. It is looked up with the prefix `listener.name.NAME.MECHANISM.`, then the listener's prefix, then
@@ -238,14 +257,49 @@ mod tests {
         Ok(config.listeners[0].sasl.clone().unwrap().tokens.unwrap())
     }
 
+    const OWN_HANDLER: &str = "listener.name.a.oauthbearer.sasl.server.callback.handler.class";
+    const URL: (&str, &str) = (KEY_SET, "http://login.example/keys");
+    const ISSUER: (&str, &str) = ("sasl.oauthbearer.expected.issuer", "us");
+    const AUDIENCE: (&str, &str) = ("sasl.oauthbearer.expected.audience", "kafka");
+
+    #[test]
+    fn a_key_set_alone_requires_signed_tokens() {
+        let login = format!("{LOGIN} unsecuredLoginStringClaim_sub=unused;");
+        let given = rules(&[("sasl.jaas.config", &login), URL, ISSUER, AUDIENCE]);
+        assert!(matches!(given, Ok(TokenRules::Signed(_))), "{given:?}");
+    }
+
+    #[test]
+    fn the_handler_for_unsigned_tokens_overrules_only_a_key_set_of_a_wider_scope() {
+        assert!(matches!(rules(&[(OWN_HANDLER, UNSECURED), URL]), Ok(TokenRules::Unsecured(_))));
+        let own_url = (&*format!("listener.name.a.{KEY_SET}"), URL.1);
+        for url in [URL, own_url] {
+            assert!(rules(&[(HANDLER, UNSECURED), url]).unwrap_err().contains("would ignore"));
+        }
+    }
+
+    #[test]
+    fn the_issuer_and_the_audience_are_required_unless_waived() {
+        let named = |settings: &[(&str, &str)]| {
+            let error = rules(&[&[URL], settings].concat()).err().unwrap_or_default();
+            [ISSUER.0, AUDIENCE.0].map(|key| error.contains(key))
+        };
+        assert_eq!(named(&[]), [true, true]);
+        assert_eq!(named(&[AUDIENCE]), [true, false]);
+        assert_eq!(named(&[ISSUER, (AUDIENCE.0, ",")]), [false, true]);
+        assert!(rules(&[URL, AUDIENCE, ("sasl.oauthbearer.allow.unverified.issuer", "true")]).is_ok());
+        assert!(rules(&[URL, ISSUER, ("sasl.oauthbearer.allow.unverified.audience", "true")]).is_ok());
+    }
+
     #[test]
     fn unsecured_tokens_must_be_enabled_explicitly() {
-        let error = rules(&[]).unwrap_err();
-        assert!(error.contains(SIGNED) && error.contains("listener.name.a.oauthbearer"), "{error}");
         let login = format!(
             "{LOGIN} unsecuredValidatorRequiredScope=\"a b\" unsecuredValidatorAllowableClockSkewMs=5;"
         );
-        let given = rules(&[("listener.name.a.oauthbearer.sasl.jaas.config", &login)]);
+        let login = ("listener.name.a.oauthbearer.sasl.jaas.config", login.as_str());
+        let error = rules(&[login]).unwrap_err();
+        assert!(error.contains(KEY_SET) && error.ends_with(&format!("{OWN_HANDLER}={UNSECURED}")), "{error}");
+        let given = rules(&[login, (OWN_HANDLER, UNSECURED)]);
         let Ok(TokenRules::Unsecured(given)) = given else { panic!("{given:?}") };
         assert_eq!(
             (given.principal.as_str(), given.scopes_required),
@@ -253,18 +307,19 @@ mod tests {
         );
         assert_eq!(given.clock_skew, Duration::from_millis(5));
         let wrong = format!("{LOGIN} unsecuredValidatorAllowableClockSkewMs=-1;");
-        assert!(rules(&[("sasl.jaas.config", &wrong)]).unwrap_err().contains("ClockSkewMs"));
+        let error = rules(&[("sasl.jaas.config", &wrong), (OWN_HANDLER, UNSECURED)]).unwrap_err();
+        assert!(error.contains("ClockSkewMs"), "{error}");
     }
 
     #[test]
     fn a_listener_has_its_own_rules_for_signed_tokens() {
-        let handler = ("listener.name.a.oauthbearer.sasl.server.callback.handler.class", SIGNED);
-        let url = ("sasl.oauthbearer.jwks.endpoint.url", "http://login.example/keys");
-        assert!(rules(&[handler]).unwrap_err().contains(url.0));
+        let handler = (OWN_HANDLER, SIGNED);
+        assert!(rules(&[handler]).unwrap_err().contains(KEY_SET));
         let given = rules(&[
             handler,
-            url,
-            ("sasl.oauthbearer.expected.audience", "x"),
+            URL,
+            ISSUER,
+            AUDIENCE,
             ("listener.name.a.sasl.oauthbearer.expected.audience", "a, b,"),
             ("listener.name.a.oauthbearer.sasl.oauthbearer.clock.skew.seconds", "7"),
         ]);
@@ -273,7 +328,10 @@ mod tests {
             (given.audiences, given.clock_skew),
             (vec!["a".to_owned(), "b".to_owned()], Duration::from_secs(7))
         );
-        assert_eq!((given.principal.as_str(), given.scope.as_str(), given.issuer), ("sub", "scope", None));
+        assert_eq!(
+            (given.principal.as_str(), given.scope.as_str(), given.issuer.as_deref()),
+            ("sub", "scope", Some("us"))
+        );
         assert_eq!(given.keys.refresh, Duration::from_secs(3600));
     }
 

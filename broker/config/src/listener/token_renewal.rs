@@ -88,6 +88,9 @@ mod tests {
             ("inter.broker.listener.name", "B"),
             ("sasl.enabled.mechanisms", "OAUTHBEARER"),
             ("sasl.mechanism.inter.broker.protocol", "OAUTHBEARER"),
+            ("sasl.oauthbearer.jwks.endpoint.url", "file:///keys"),
+            ("sasl.oauthbearer.expected.issuer", "us"),
+            ("sasl.oauthbearer.expected.audience", "kafka"),
         ];
         let settings = listener.into_iter().chain(settings.iter().copied()).collect();
         let (config, warnings) = resolve(settings, 1).map_err(|error| error.to_string())?;

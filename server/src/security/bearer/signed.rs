@@ -52,15 +52,12 @@ fn valid_until(token: &Token<'_>, rules: &SignedRules, now_ms: i64) -> Result<i6
     Ok(expires.saturating_mul(1000))
 }
 
-/// Validates the audience. By default, a token that has an audience is rejected if none is configured.
 fn check_audience(token: &Token<'_>, rules: &SignedRules) -> Result<(), Refusal> {
-    if rules.allows_any_audience && rules.audiences.is_empty() {
+    if rules.audiences.is_empty() {
         return Ok(());
     }
     let audiences = token.texts("aud").ok_or("the token's audience claim (aud) is malformed")?;
-    let is_for_anybody = token.claim("aud").is_none() && rules.audiences.is_empty();
-    match is_for_anybody || audiences.iter().any(|one| rules.audiences.iter().any(|expected| expected == one))
-    {
+    match audiences.iter().any(|one| rules.audiences.iter().any(|expected| expected == one)) {
         true => Ok(()),
         false => Err("the token audience (aud) does not match sasl.oauthbearer.expected.audience".into()),
     }
@@ -98,7 +95,6 @@ mod tests {
         SignedRules {
             keys,
             audiences: audiences.iter().map(|one| (*one).to_owned()).collect(),
-            allows_any_audience: false,
             issuer: issuer.map(str::to_owned),
             principal: "sub".to_owned(),
             scope: "scope".to_owned(),
@@ -144,15 +140,6 @@ mod tests {
     }
 
     #[test]
-    fn any_audience_is_accepted_only_on_request_and_where_none_is_expected() {
-        let accepts = |audiences, allows_any_audience| {
-            validated(&SignedRules { allows_any_audience, ..rules(audiences, None) }, json!({"aud": "b"}))
-                .is_ok()
-        };
-        assert_eq!([accepts(&[], true), accepts(&[], false), accepts(&["a"], true)], [true, false, false]);
-    }
-
-    #[test]
     fn only_a_token_intended_for_this_broker_is_accepted() {
         let (any, ours, theirs) = (rules(&[], None), rules(&["kafka", "logs"], None), rules(&[], Some("us")));
         assert!(
@@ -162,7 +149,7 @@ mod tests {
         for wrong in [json!({}), json!({"aud": "web"}), json!({"aud": []}), json!({"aud": 1})] {
             assert!(validated(&ours, wrong.clone()).is_err(), "{wrong}");
         }
-        assert!(validated(&any, json!({"aud": "kafka"})).is_err(), "nobody is expected");
+        assert!(validated(&any, json!({"aud": "kafka"})).is_ok(), "the check is waived");
         assert!(validated(&theirs, json!({"iss": "us"})).is_ok());
         assert!(
             validated(&theirs, json!({})).is_err() && validated(&theirs, json!({"iss": "them"})).is_err()
