@@ -170,8 +170,8 @@ fn check_lifetime(access: &Access, traffic: &Traffic) -> Result<(), RunError> {
     let needed = traffic.warmup + traffic.duration + traffic.drain;
     match access.lifetime() {
         Some(lifetime) if lifetime < needed && !traffic.may_reconnect() => Err(RunError::Options(format!(
-            "the broker closes authenticated connections after {lifetime:?} (connections.max.reauth.ms), \
-             and a measurement may take {needed:?}: shorten --duration or use --reconnect"
+            "the broker closes authenticated connections after {lifetime:?} (the token's lifetime, or \
+             connections.max.reauth.ms), and a measurement may take {needed:?}: shorten --duration or use --reconnect"
         ))),
         _ => Ok(()),
     }

@@ -151,6 +151,12 @@ impl Authenticator for OnListener<'_> {
     }
 }
 
+/// Whether the delegation token with this id exists and has not expired.
+pub(crate) fn is_valid_delegation_token(services: &AuthenticationServices, id: &str) -> bool {
+    let now_ms = services.io.wall_clock_ms();
+    services.metadata.image().tokens().get(id).is_some_and(|token| !token.is_expired(now_ms))
+}
+
 /// Handles a raw SASL token without Kafka framing, and responds in the same form.
 pub(crate) fn handle_bare_token(
     services: &Rc<AuthenticationServices>,

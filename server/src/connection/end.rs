@@ -70,6 +70,7 @@ impl End {
             End::Login(LoginExcess::Size { .. }) => Some("size before authentication".to_owned()),
             End::Handshake(_) => Some("TLS handshake".to_owned()),
             End::ForeignProtocol(ForeignProtocol::Text(_)) => Some("plain text".to_owned()),
+            End::Dispatch(DispatchError::SessionExpired { .. }) => Some("expired session".to_owned()),
             End::Dispatch(DispatchError::Version { name, .. }) => Some(format!("version of {name}")),
             End::Dispatch(DispatchError::Api { key, .. }) => {
                 Some(dispatch::name_of(*key).unwrap_or_else(|| "unknown API".to_owned()))

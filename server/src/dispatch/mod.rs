@@ -96,6 +96,11 @@ pub(crate) enum DispatchError {
     )]
     Unauthenticated { name: &'static str, client_id: String },
     #[error(
+        "the SASL session expired before a request of type {name} (client id {client_id:?}). The client must \
+         re-authenticate before its token expires, and within connections.max.reauth.ms"
+    )]
+    SessionExpired { name: &'static str, client_id: String },
+    #[error(
         "{name} version {version} is not supported; the supported versions are {first} to {last} (client id {client_id:?})"
     )]
     Version { name: &'static str, version: i16, first: i16, last: i16, client_id: String },
@@ -176,8 +181,15 @@ pub(crate) fn start(
         let (key, version) = (api.key, peek.api_version);
         return Err(DispatchError::Api { key, version, client_id: client_id_of(&frame) });
     }
+    client.session.check_delegation_token(|id| {
+        k36_sasl_authenticate::is_valid_delegation_token(&dispatcher.handlers.authentication, id)
+    });
     if !client.session.admits(api.key, dispatcher.io.cached_now()) {
-        return Err(DispatchError::Unauthenticated { name: api.name, client_id: client_id_of(&frame) });
+        let (name, client_id) = (api.name, client_id_of(&frame));
+        return Err(match client.session.is_established() {
+            true => DispatchError::SessionExpired { name, client_id },
+            false => DispatchError::Unauthenticated { name, client_id },
+        });
     }
     let header = RequestHeader::parse(&frame)?;
     if let Some(statistics) = &dispatcher.handlers.data.statistics {

@@ -3,7 +3,7 @@
 //! It is pure except for the exchange's random numbers. It determines the responses of the SaslHandshake and
 //! SaslAuthenticate handlers.
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{OnceCell, RefCell};
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -20,6 +20,9 @@ use thalweg_config::{Mechanism, SaslSettings};
 /// APIs that need no authentication: ApiVersions, SaslHandshake and SaslAuthenticate.
 const OPEN_TO_ALL: [i16; 3] = [18, 17, 36];
 
+/// The longest session. Java clients convert the lifetime to nanoseconds, which overflows for a token of centuries.
+const SESSION_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+
 /// One connection's authentication.
 #[derive(Default)]
 pub(crate) struct Session {
@@ -30,8 +33,8 @@ pub(crate) struct Session {
     mechanism: OnceCell<Mechanism>,
     /// The principal from the client's certificate, if it has presented one on a listener without SASL.
     certified: OnceCell<User>,
-    /// Whether the client authenticated with a delegation token.
-    is_delegated: Cell<bool>,
+    /// The id of the delegation token that the client authenticated with.
+    delegation_token: RefCell<Option<String>>,
     who: OnceCell<Rc<Requester>>,
 }
 
@@ -70,7 +73,7 @@ pub(crate) struct SessionSnapshot {
     state: State,
     known: Option<User>,
     mechanism: Option<Mechanism>,
-    is_delegated: bool,
+    delegation_token: Option<String>,
 }
 
 /// The result of processing one SASL token.
@@ -105,21 +108,26 @@ impl Session {
 
     /// Takes the authentication state out of this session, for the shard that the connection moves to.
     pub(crate) fn hand_over(&self) -> SessionSnapshot {
-        let (known, is_delegated) = (self.known.get().cloned(), self.is_delegated.get());
         SessionSnapshot {
             state: self.state.take(),
-            known,
+            known: self.known.get().cloned(),
             mechanism: self.mechanism.get().copied(),
-            is_delegated,
+            delegation_token: self.delegation_token.take(),
         }
     }
 
     /// Restores the session of a connection that has moved from another shard.
     pub(crate) fn resume(snapshot: SessionSnapshot) -> Session {
         let known = snapshot.known.map_or_else(OnceCell::new, OnceCell::from);
-        let is_delegated = Cell::new(snapshot.is_delegated);
+        let delegation_token = RefCell::new(snapshot.delegation_token);
         let mechanism = snapshot.mechanism.map_or_else(OnceCell::new, OnceCell::from);
-        Session { state: RefCell::new(snapshot.state), known, mechanism, is_delegated, ..Session::default() }
+        Session {
+            state: RefCell::new(snapshot.state),
+            known,
+            mechanism,
+            delegation_token,
+            ..Session::default()
+        }
     }
 
     /// Whether a request of this API may start.
@@ -133,6 +141,15 @@ impl Session {
                 | State::Exchanging { .. }
                 | State::Refused { .. } => false,
             }
+    }
+
+    /// Ends the session if it rests on a delegation token whose id no longer `is_valid`, because its owner has expired it early.
+    pub(crate) fn check_delegation_token(&self, is_valid: impl FnOnce(&str) -> bool) {
+        if self.delegation_token.borrow().as_deref().is_some_and(|id| !is_valid(id))
+            && let State::Authenticated { until } = &mut *self.state.borrow_mut()
+        {
+            *until = Some(Monotonic(0));
+        }
     }
 
     /// Whether the client has authenticated, or need not, and is not re-authenticating.
@@ -178,7 +195,7 @@ impl Session {
             State::Open | State::Chosen { .. } | State::Exchanging { .. } | State::Refused { .. } => false,
         };
         if may {
-            self.is_delegated.set(false);
+            self.delegation_token.take();
             *state = State::Chosen { mechanism, is_bare };
         }
         may
@@ -252,7 +269,7 @@ impl Session {
                 let mechanism = exchange.mechanism();
                 let ended = exchange.end(token);
                 ended.and_then(|(user, server_message)| {
-                    self.is_delegated.set(delegated.is_some());
+                    self.delegation_token.replace(delegated.is_some().then(|| user.clone()));
                     let (user, until_ms) =
                         delegated.map_or((user, None), |owner| (owner.user, Some(owner.until_ms)));
                     self.unchanged(user).map(|()| done(mechanism, until_ms, server_message))
@@ -286,7 +303,7 @@ impl Session {
 
     /// Whether the client authenticated with a delegation token.
     pub(crate) fn is_delegated(&self) -> bool {
-        self.is_delegated.get()
+        self.delegation_token.borrow().is_some()
     }
 
     /// Sets the principal from the client's certificate. Only the first call has an effect.
@@ -305,19 +322,19 @@ impl Session {
     }
 }
 
-/// The session lifetime for a credential with the given expiry. As in Kafka, sessions expire only if the operator has
-/// set a limit.
+/// The session lifetime for a credential with the given expiry. A session with a password expires only if the operator
+/// has set a limit.
 fn session_length(
     settings: &SaslSettings,
     mechanism: Mechanism,
     proof_ends_ms: Option<i64>,
     authenticator: &impl Authenticator,
 ) -> Option<Duration> {
-    let limit = *settings.session_max.get(&mechanism)?;
-    let Some(ends_ms) = proof_ends_ms else { return Some(limit) };
+    let limit = settings.session_max.get(&mechanism).copied();
+    let Some(ends_ms) = proof_ends_ms else { return limit };
     // Never 0, which a client reads as unlimited. Clock skew can let an already expired credential pass.
     let left_ms = u64::try_from(ends_ms.saturating_sub(authenticator.now_ms())).unwrap_or(0).max(1);
-    Some(limit.min(Duration::from_millis(left_ms)))
+    Some(limit.unwrap_or(SESSION_MAX).min(Duration::from_millis(left_ms)))
 }
 
 /// The user name of an unauthenticated client.
@@ -408,7 +425,7 @@ mod tests {
         assert!(
             session.choose(Mechanism::Plain, false) && take(&session, b"\0al\0x", limit).unwrap().is_ok()
         );
-        session.is_delegated.set(true);
+        session.delegation_token.replace(Some("id".to_owned()));
         let moved = Session::resume(session.hand_over());
         assert!(moved.is_delegated(), "it may ask for no tokens there either");
         let after = |seconds| Monotonic(0).after(Duration::from_secs(seconds));
@@ -430,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_expires_with_its_token_if_session_lifetimes_are_limited() {
+    fn a_session_expires_with_its_token() {
         let lasts = |ends: &[u8], limit: Option<u64>| {
             let session = Session::new(true);
             assert!(session.choose(Mechanism::OAuthBearer, false));
@@ -443,8 +460,36 @@ mod tests {
             [lasts(b"109", Some(60)), lasts(b"900", Some(60))],
             [9, 60].map(|s| Some(Duration::from_secs(s)))
         );
-        assert_eq!(lasts(b"109", None), None);
+        assert_eq!(lasts(b"109", None), Some(Duration::from_secs(9)));
+        assert_eq!(lasts(b"253402300799", None), Some(SESSION_MAX), "the end of the year 9999");
         assert_eq!(lasts(b"99", Some(60)), Some(Duration::from_millis(1)), "within the skew of the clocks");
+    }
+
+    #[test]
+    fn a_new_token_extends_a_session_without_a_configured_limit() {
+        let session = Session::new(true);
+        let admits = |seconds| session.admits(PRODUCE, Monotonic(0).after(Duration::from_secs(seconds)));
+        assert!(
+            session.choose(Mechanism::OAuthBearer, false) && take(&session, b"109", None).unwrap().is_ok()
+        );
+        assert!(admits(8) && !admits(9));
+        assert!(
+            session.choose(Mechanism::OAuthBearer, false) && take(&session, b"200", None).unwrap().is_ok()
+        );
+        assert!(admits(99) && !admits(100));
+    }
+
+    #[test]
+    fn a_session_ends_when_its_delegation_token_is_withdrawn() {
+        let session = Session::new(true);
+        assert!(session.choose(Mechanism::Plain, false) && take(&session, b"\0al\0x", None).unwrap().is_ok());
+        let survives = |valid: &str| {
+            session.check_delegation_token(|id| id == valid);
+            session.admits(PRODUCE, Monotonic(0))
+        };
+        assert!(survives("other"), "it rests on a password");
+        session.delegation_token.replace(Some("own".to_owned()));
+        assert!(survives("own") && !survives("other"));
     }
 
     #[test]

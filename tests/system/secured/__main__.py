@@ -15,12 +15,14 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from pathlib import Path
 
 from system.harness.broker import ROOT, HarnessError, free_port, program
 from system.harness.keys import STORE, Keys, run
 from system.harness.node import Standalone, installed, java
+from system.harness.shell import eventually
 from system.secured import certificates, configuration, delegation, reconfiguration, resumption, tokens
 from system.secured.issuer import Issuer
 
@@ -298,8 +300,24 @@ def delegates(secured: Secured) -> None:
                 if (code == 0, TOPIC in said) != (is_there, is_there) or token[1] in said + secured.log():
                     raise HarnessError(f"a login with a delegation token: {said.strip()[-400:]} ({code})")
         if is_there:
-            delegation.expire(secured.kafka, listener, al, token)
-    say("a delegation token of kafka-delegation-tokens.sh authenticates Kafka's tools and ours until it expires")
+            expire_in_use(secured, listener, al, token)
+    say("a delegation token of kafka-delegation-tokens.sh authenticates Kafka's tools and ours, and its sessions end with it")
+
+
+def expire_in_use(secured: Secured, listener: str, owner: str, token: tuple[str, str]) -> None:
+    """Expires a token while a consumer that has logged in with it keeps fetching."""
+    config = secured.settings(listener, delegation.login_with(token, SCRAM[0]))
+    command = [program("thalweg"), "console-consumer", "--bootstrap-server", secured.address(listener), "--consumer.config",
+               str(config), "--topic", TOPIC, "--partition", "0", "--offset", "earliest", "--timeout-ms", "120000"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as consumer:
+        try:
+            if not (consumer.stdout and consumer.stdout.readline()):
+                raise HarnessError("a consumer with a delegation token read no record")
+            threading.Thread(target=consumer.stdout.read, daemon=True).start()
+            delegation.expire(secured.kafka, listener, owner, token)
+            eventually("the broker ends the consumer's session", lambda: "the SASL session expired" in secured.log())
+        finally:
+            consumer.kill()
 
 
 def obeys_acls(secured: Secured) -> None:

@@ -49,7 +49,9 @@ fn valid_until(token: &Token<'_>, rules: &SignedRules, now_ms: i64) -> Result<i6
     if expires < issued || begins.is_some_and(|begins| expires < begins) {
         return Err("the token expires before it becomes valid (exp, iat, nbf)".into());
     }
-    Ok(expires.saturating_mul(1000))
+    // A token that only the skew lets in lasts as long as the skew. Otherwise its client would log in without a pause.
+    let until = if now < expires { expires } else { expires.saturating_add(skew) };
+    Ok(until.saturating_mul(1000))
 }
 
 fn check_audience(token: &Token<'_>, rules: &SignedRules) -> Result<(), Refusal> {
@@ -117,6 +119,7 @@ mod tests {
             validated(&any, json!({})),
             Ok(TokenIdentity { user: "al".to_owned(), until_ms: 1_100_000 })
         );
+        assert_eq!(validated(&any, json!({"exp": 990})).unwrap().until_ms, 1_020_000, "within the skew");
         assert!(validated(&any, json!({"exp": 971, "nbf": 1030})).is_err(), "it ends before it begins");
         for good in
             [json!({"exp": 971}), json!({"nbf": 1030}), json!({"scope": "a b"}), json!({"scope": ["a", "b"]})]
