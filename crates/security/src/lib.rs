@@ -24,6 +24,7 @@ pub mod placeholder;
 mod protocol;
 pub mod records;
 pub mod scram;
+pub mod token_signature;
 pub mod trust;
 
 use std::fmt;

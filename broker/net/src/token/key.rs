@@ -1,17 +1,30 @@
 //! Public keys for verifying tokens, from a JSON Web Key Set (RFC 7517, RFC 7518).
 //!
-//! Supported: RSA of at least 2048 bits with SHA-2 (PKCS #1 or PSS), and ECDSA on P-256 and P-384. Other keys in the
-//! set are skipped. Symmetric keys (such as HS256) are not accepted, because anyone who can verify a token could also
-//! forge one.
+//! Supported: RSA of 2048 to 8192 bits with SHA-2 (PKCS #1 or PSS), ECDSA on P-256, P-384 and P-521, and EdDSA (RFC 8037).
+//! Other keys in the set are skipped, each with its reason. Symmetric keys (such as HS256) are not accepted, because
+//! anyone who can verify a token could also forge one.
 
 use base64::Engine;
 use ring::signature::{
-    self, EcdsaVerificationAlgorithm, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey,
+    self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm,
 };
-use serde_json::{Map, Value};
+use serde_json::Value;
+use thalweg_security::token_signature;
 
 use super::{BASE64, Token};
 use crate::bounds::TOKEN_KEYS_MAX;
+
+/// The sizes of a modulus that `ring` verifies with, in bytes.
+const RSA_BYTES: std::ops::RangeInclusive<usize> = 256..=1024;
+
+/// The members of a key set.
+#[derive(Default)]
+pub struct KeySet {
+    /// The keys that can verify tokens. There may be none.
+    pub keys: Vec<Key>,
+    /// The name of each other member, and why it is skipped.
+    pub skipped: Vec<String>,
+}
 
 /// A public key of a key set.
 pub struct Key {
@@ -23,53 +36,56 @@ pub struct Key {
 }
 
 enum Public {
-    Rsa {
-        modulus: Vec<u8>,
-        exponent: Vec<u8>,
-    },
-    /// An elliptic curve key, with the only algorithm of its curve.
-    Point {
-        algorithm: &'static str,
-        point: Vec<u8>,
-    },
+    Rsa { modulus: Vec<u8>, exponent: Vec<u8> },
+    Point { curve: Curve, point: Vec<u8> },
 }
 
-/// Parses a key set, and returns the keys that can verify tokens. There may be none.
+#[derive(Clone, Copy)]
+enum Curve {
+    P256,
+    P384,
+    P521,
+    Ed25519,
+    Ed448,
+}
+
+/// Parses a key set.
 ///
 /// # Errors
 /// If the text is not a key set.
-pub fn parse_set(json: &str) -> Result<Vec<Key>, String> {
+pub fn parse_set(json: &str) -> Result<KeySet, String> {
     let set: Value =
         serde_json::from_str(json).map_err(|error| format!("the key set is not valid JSON: {error}"))?;
-    let keys = set
+    let members = set
         .get("keys")
         .and_then(Value::as_array)
         .ok_or("not a JSON Web Key Set: the member \"keys\" is missing")?;
-    Ok(keys.iter().filter_map(|key| Key::parse(key.as_object()?)).take(TOKEN_KEYS_MAX).collect())
+    let mut set = KeySet::default();
+    for (number, member) in (1..).zip(members) {
+        if set.keys.len() == TOKEN_KEYS_MAX {
+            set.skipped
+                .push(format!("key {number} and all later ones: at most {TOKEN_KEYS_MAX} keys are used"));
+            break;
+        }
+        match Key::parse(member) {
+            Ok(key) => set.keys.push(key),
+            Err(why) => set.skipped.push(format!("key {number} (kid {}): {why}", member["kid"])),
+        }
+    }
+    Ok(set)
 }
 
 impl Key {
-    fn parse(key: &Map<String, Value>) -> Option<Key> {
-        let text = |name: &str| key.get(name).and_then(Value::as_str);
-        let number = |name: &str| {
-            let bytes = BASE64.decode(text(name)?).ok()?;
-            Some(bytes.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<u8>>())
-                .filter(|bytes| !bytes.is_empty())
-        };
+    fn parse(key: &Value) -> Result<Key, String> {
+        let text = |name: &str| key[name].as_str();
         if text("use").is_some_and(|purpose| purpose != "sig") {
-            return None;
+            return Err(format!("it is not for signatures (use {})", key["use"]));
         }
-        let public = match (text("kty")?, text("crv")) {
-            ("RSA", _) => Public::Rsa { modulus: number("n")?, exponent: number("e")? },
-            ("EC", Some("P-256")) => {
-                Public::Point { algorithm: "ES256", point: point(32, number("x")?, number("y")?)? }
-            }
-            ("EC", Some("P-384")) => {
-                Public::Point { algorithm: "ES384", point: point(48, number("x")?, number("y")?)? }
-            }
-            _ => return None,
-        };
-        Some(Key { id: text("kid").map(str::to_owned), algorithm: text("alg").map(str::to_owned), public })
+        let public = Public::parse(key)?;
+        if text("alg").is_some_and(|algorithm| !public.supports(algorithm)) {
+            return Err(format!("the algorithm {} is not supported for this type of key", key["alg"]));
+        }
+        Ok(Key { id: text("kid").map(str::to_owned), algorithm: text("alg").map(str::to_owned), public })
     }
 
     /// Whether this key is a candidate for the token, because the token names this key or none.
@@ -87,13 +103,78 @@ impl Key {
                 let key = RsaPublicKeyComponents { n: modulus, e: exponent };
                 key.verify(parameters, message, &token.signature).is_ok()
             }),
-            Public::Point { algorithm, point } if *algorithm == token.algorithm() => {
-                let key = UnparsedPublicKey::new(curve(algorithm), point);
-                key.verify(message, &token.signature).is_ok()
+            Public::Point { curve, point } => {
+                curve.algorithm() == token.algorithm() && curve.verifies(point, message, &token.signature)
             }
-            Public::Point { .. } => false,
         }
     }
+}
+
+impl Public {
+    fn parse(key: &Value) -> Result<Public, String> {
+        let (curve, length) = match (key["kty"].as_str(), key["crv"].as_str()) {
+            (Some("RSA"), _) => {
+                let modulus = number(key, "n")?;
+                if !RSA_BYTES.contains(&modulus.len()) {
+                    return Err(format!("it has {} bits, and RSA needs 2048 to 8192", modulus.len() * 8));
+                }
+                return Ok(Public::Rsa { modulus, exponent: number(key, "e")? });
+            }
+            (Some("EC"), Some("P-256")) => (Curve::P256, 32),
+            (Some("EC"), Some("P-384")) => (Curve::P384, 48),
+            (Some("EC"), Some("P-521")) => (Curve::P521, 66),
+            (Some("OKP"), Some("Ed25519")) => (Curve::Ed25519, 32),
+            (Some("OKP"), Some("Ed448")) => (Curve::Ed448, 57),
+            _ => return Err(format!("its type is not supported (kty {}, crv {})", key["kty"], key["crv"])),
+        };
+        let point = match curve {
+            Curve::Ed25519 | Curve::Ed448 => Some(bytes(key, "x")?).filter(|point| point.len() == length),
+            Curve::P256 | Curve::P384 | Curve::P521 => point(length, number(key, "x")?, number(key, "y")?),
+        };
+        Ok(Public::Point { curve, point: point.ok_or("its length does not fit its curve")? })
+    }
+
+    fn supports(&self, algorithm: &str) -> bool {
+        match self {
+            Public::Rsa { .. } => rsa(algorithm).is_some(),
+            Public::Point { curve, .. } => curve.algorithm() == algorithm,
+        }
+    }
+}
+
+impl Curve {
+    /// The only algorithm of this curve.
+    fn algorithm(self) -> &'static str {
+        match self {
+            Curve::P256 => "ES256",
+            Curve::P384 => "ES384",
+            Curve::P521 => "ES512",
+            Curve::Ed25519 | Curve::Ed448 => "EdDSA",
+        }
+    }
+
+    fn verifies(self, point: &[u8], message: &[u8], signature: &[u8]) -> bool {
+        let algorithm: &'static dyn VerificationAlgorithm = match self {
+            Curve::P256 => &signature::ECDSA_P256_SHA256_FIXED,
+            Curve::P384 => &signature::ECDSA_P384_SHA384_FIXED,
+            Curve::Ed25519 => &signature::ED25519,
+            Curve::P521 => return token_signature::verifies_es512(point, message, signature),
+            Curve::Ed448 => return token_signature::verifies_ed448(point, message, signature),
+        };
+        UnparsedPublicKey::new(algorithm, point).verify(message, signature).is_ok()
+    }
+}
+
+/// Decodes a member of a key. The standard demands base64url, but some providers write ordinary base64, or wrap its lines.
+fn bytes(key: &Value, name: &str) -> Result<Vec<u8>, String> {
+    let text = key[name].as_str().ok_or_else(|| format!("the member {name} is missing"))?;
+    let text = String::from_iter(text.split_ascii_whitespace()).replace('+', "-").replace('/', "_");
+    BASE64.decode(text).map_err(|error| format!("the member {name} is not base64: {error}"))
+}
+
+/// Decodes a big-endian number, without its leading zeros.
+fn number(key: &Value, name: &str) -> Result<Vec<u8>, String> {
+    Ok(bytes(key, name)?.into_iter().skip_while(|byte| *byte == 0).collect())
 }
 
 fn rsa(algorithm: &str) -> Option<&'static RsaParameters> {
@@ -106,14 +187,6 @@ fn rsa(algorithm: &str) -> Option<&'static RsaParameters> {
         "PS512" => &signature::RSA_PSS_2048_8192_SHA512,
         _ => return None,
     })
-}
-
-fn curve(algorithm: &str) -> &'static EcdsaVerificationAlgorithm {
-    if algorithm == "ES384" {
-        &signature::ECDSA_P384_SHA384_FIXED
-    } else {
-        &signature::ECDSA_P256_SHA256_FIXED
-    }
 }
 
 /// Encodes a curve point in uncompressed form, with both coordinates padded to their full length.
@@ -129,7 +202,7 @@ fn point(length: usize, x: Vec<u8>, y: Vec<u8>) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use ring::rand::SystemRandom;
-    use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
+    use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, Ed25519KeyPair, KeyPair};
     use serde_json::json;
 
     use super::*;
@@ -145,7 +218,7 @@ mod tests {
         let (x, y) = pair.public_key().as_ref()[1..].split_at(32);
         let mut key = json!({"kty": "EC", "crv": "P-256", "x": BASE64.encode(x), "y": BASE64.encode(y)});
         key.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-        parse_set(&json!({"keys": [{"kty": "oct", "k": "c2VjcmV0"}, key]}).to_string()).unwrap()
+        parse_set(&json!({"keys": [{"kty": "oct", "k": "c2VjcmV0"}, key]}).to_string()).unwrap().keys
     }
 
     fn signed(pair: &EcdsaKeyPair, header: Value) -> String {
@@ -180,7 +253,7 @@ mod tests {
         assert!(fits(json!({"kid": "1"}), json!({"alg": "ES256"})));
         assert!(!fits(json!({"kid": "1"}), json!({"alg": "ES256", "kid": "2"})));
         assert!(!fits(json!({}), json!({"alg": "ES256", "kid": "2"})));
-        assert!(!fits(json!({"alg": "RS256"}), json!({"alg": "ES256"})));
+        assert!(!fits(json!({"alg": "ES256"}), json!({"alg": "RS256"})));
     }
 
     #[test]
@@ -191,7 +264,71 @@ mod tests {
         }
         let encryption = r#"{"keys":[{"kty":"RSA","use":"enc","n":"AQAB","e":"AQAB"}]}"#;
         for empty in [r#"{"keys":[]}"#, r#"{"keys":[1]}"#, encryption] {
-            assert!(parse_set(empty).unwrap().is_empty(), "{empty}");
+            assert!(parse_set(empty).unwrap().keys.is_empty(), "{empty}");
         }
+    }
+
+    fn unpadded(algorithm: &str, claims: &Value) -> String {
+        written(&json!({"alg": algorithm}), claims).replace('=', "")
+    }
+
+    /// Whether `key` accepts `signature` for a token without claims, and for no other.
+    fn verifies(key: &Value, algorithm: &str, signature: &str) -> bool {
+        let key = Key::parse(key).unwrap();
+        let accepts = |claims| {
+            let text = format!("{}.{signature}", unpadded(algorithm, &claims));
+            key.has_signed(&Token::parse(&text).ok().unwrap())
+        };
+        accepts(json!({})) && !accepts(json!({"sub": "bo"}))
+    }
+
+    #[test]
+    fn an_ed25519_key_verifies_eddsa() {
+        let pair = Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap();
+        let key = json!({"kty": "OKP", "crv": "Ed25519", "x": BASE64.encode(pair.public_key())});
+        let signature = BASE64.encode(pair.sign(unpadded("EdDSA", &json!({})).as_bytes()));
+        assert!(verifies(&key, "EdDSA", &signature));
+    }
+
+    /// OpenSSL has generated these keys and signatures.
+    #[test]
+    fn keys_on_ed448_and_p521_verify_their_algorithms() {
+        let x = "-WlECkXLhXXdlcxqKFQvLU09OU5y2CsnRkFnmVeCjMFW6MP5AZzP4lu5PpNsAsov05YEKFxkjyIA";
+        let signature = "t9DoWp8oS2TrpEj1VfieVebkAdyQ61geE-2k5NqgzEFANsMAypDfpPAEme9ppzAhUKzq2rKio0yAMzVM9geG9cSC\
+             ztfsVYh8EjHhKJvWhOb9rD8FpkHDLguKva00psk_8V5OW9b2NCTI8cg7BTmxmz8A";
+        assert!(verifies(&json!({"kty": "OKP", "crv": "Ed448", "x": x}), "EdDSA", signature));
+        let x = "Af8fFJIfzX1SpABdWXxOEDjc1Dw9_ngROALr8_uvdwfAPchYD0iz_azB7gB_Tqz-16C4YZiRZxB-D95vQ1uOFd5w";
+        let y = "ALui5CahzRPIPyJ2mqNwIJC4BstIiSbVO5rjOuLXIMrvN6oxfiqvV-gngiXqrlno84a423l7Tl1r3qLqaStPfmQs";
+        let signature = "AB17gRKSbyLFCu8Zhi8C3lxE-HEY1d654X_hYf0ewGx9HtlhNv3Q01NweiLeWIIOmXbRMyY7d8ngtzsQGPISY_dV\
+             AMscdcC2LptQ8s7bOnIgTsUOlYzayBFj0wElxA9qK6SMdQGP6ShfPlR9VuhiUl7xeHZNLE7d8OnH8S8F0zcHCYlK";
+        assert!(verifies(&json!({"kty": "EC", "crv": "P-521", "x": x, "y": y}), "ES512", signature));
+    }
+
+    #[test]
+    fn a_number_in_ordinary_base64_has_the_same_value() {
+        for text in ["-_8", "+/8=", "+/\n8="] {
+            assert_eq!(number(&json!({"n": text}), "n"), Ok(vec![0xfb, 0xff]), "{text}");
+        }
+    }
+
+    #[test]
+    fn every_skipped_key_is_named_with_its_reason() {
+        let modulus = BASE64.encode([0xff; 256]);
+        for (mut key, why) in [
+            (json!({"kty": "RSA", "n": "AQAB", "e": "AQAB"}), "24 bits"),
+            (json!({"kty": "RSA", "n": "%", "e": "AQAB"}), "n is not base64"),
+            (json!({"kty": "RSA", "n": modulus}), "e is missing"),
+            (json!({"kty": "RSA", "n": modulus, "e": "AQAB", "alg": "RSA-OAEP"}), "RSA-OAEP"),
+            (json!({"kty": "RSA", "use": "enc"}), "not for signatures"),
+            (json!({"kty": "EC", "crv": "secp256k1"}), "secp256k1"),
+            (json!({"kty": "OKP", "crv": "Ed25519", "x": "AQAB"}), "length"),
+        ] {
+            key["kid"] = json!("odd");
+            let KeySet { keys, skipped } = parse_set(&json!({"keys": [key]}).to_string()).unwrap();
+            assert!(keys.is_empty() && skipped[0].contains("odd") && skipped[0].contains(why), "{skipped:?}");
+        }
+        let many = vec![json!({"kty": "RSA", "n": modulus, "e": "AQAB"}); TOKEN_KEYS_MAX + 1];
+        let set = parse_set(&json!({"keys": many}).to_string()).unwrap();
+        assert_eq!((set.keys.len(), set.skipped.len()), (TOKEN_KEYS_MAX, 1));
     }
 }

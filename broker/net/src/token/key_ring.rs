@@ -14,8 +14,8 @@ use thalweg_security::location::HttpTimeouts;
 use thalweg_security::trust::TrustStore;
 
 use super::Token;
-use super::key::{self, Key};
-use crate::bounds::TOKEN_KEYS_RELOAD_INTERVAL_MIN;
+use super::key::{self, Key, KeySet};
+use crate::bounds::{TOKEN_KEYS_MAX, TOKEN_KEYS_RELOAD_INTERVAL_MIN};
 
 /// Why a listener's keys could not be loaded.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -46,15 +46,17 @@ impl KeyRing {
     }
 
     fn open(listener: &str, source: KeySource) -> Result<Arc<KeyRing>, String> {
-        let keys = read(&source)?;
+        let KeySet { keys, skipped } = read(&source)?;
+        log_skipped(listener, &skipped);
         if keys.is_empty() {
-            return Err(format!("the key set {NO_KEYS}"));
+            let reasons = skipped.iter().take(TOKEN_KEYS_MAX).flat_map(|line| ["; ", line]);
+            return Err(format!("the key set {NO_KEYS}{}", String::from_iter(reasons)));
         }
         let keys = ArcSwap::from_pointee(keys);
         let (reload, reload_requests) = sync_channel(1);
         let ring = Arc::new(KeyRing { listener: listener.to_owned(), keys, reload });
         let weak = Arc::downgrade(&ring);
-        let reload_periodically = move || reload_periodically(&weak, &source, &reload_requests);
+        let reload_periodically = move || reload_periodically(&weak, &source, &reload_requests, skipped);
         thread::Builder::new()
             .name("token keys".to_owned())
             .spawn(reload_periodically)
@@ -86,15 +88,35 @@ impl KeyRing {
     }
 }
 
-const NO_KEYS: &str = "contains no RSA, P-256 or P-384 public key for signatures";
+const NO_KEYS: &str = "contains no usable public key for signatures";
 
-/// Reloads the keys periodically and on request, until the ring is dropped.
-fn reload_periodically(ring: &Weak<KeyRing>, source: &KeySource, reload_requests: &Receiver<()>) {
+fn log_skipped(listener: &str, skipped: &[String]) {
+    if !skipped.is_empty() {
+        tracing::warn!(
+            event = "jwks_keys_skipped",
+            "Listener {listener} accepts no tokens of these keys from sasl.oauthbearer.jwks.endpoint.url: {}",
+            skipped.join("; ")
+        );
+    }
+}
+
+/// Reloads the keys periodically and on request, until the ring is dropped. Skipped keys are logged if they differ
+/// from those that were `logged`.
+fn reload_periodically(
+    ring: &Weak<KeyRing>,
+    source: &KeySource,
+    reload_requests: &Receiver<()>,
+    mut logged: Vec<String>,
+) {
     while !matches!(reload_requests.recv_timeout(source.refresh), Err(RecvTimeoutError::Disconnected)) {
         let read = read_with_retries(source);
         let Some(ring) = ring.upgrade() else { return };
         match read {
-            Ok(keys) => {
+            Ok(KeySet { keys, skipped }) => {
+                if skipped != logged {
+                    log_skipped(&ring.listener, &skipped);
+                    logged = skipped;
+                }
                 // An empty set is applied too, because that is how a provider revokes its only key.
                 if keys.is_empty() {
                     tracing::warn!(
@@ -117,7 +139,7 @@ fn reload_periodically(ring: &Weak<KeyRing>, source: &KeySource, reload_requests
 }
 
 /// Reads the keys, retrying for as long as Kafka does.
-fn read_with_retries(source: &KeySource) -> Result<Vec<Key>, String> {
+fn read_with_retries(source: &KeySource) -> Result<KeySet, String> {
     let (began, mut rest) = (Instant::now(), source.retry_backoff);
     loop {
         let read = read(source);
@@ -130,7 +152,7 @@ fn read_with_retries(source: &KeySource) -> Result<Vec<Key>, String> {
     }
 }
 
-fn read(source: &KeySource) -> Result<Vec<Key>, String> {
+fn read(source: &KeySource) -> Result<KeySet, String> {
     let trusted = match source.location.has_tls() {
         true => client::authorities(source.truststore.clone()).map_err(|error| error.to_string())?,
         false => TrustStore::default(),
@@ -144,7 +166,7 @@ mod tests {
 
     use super::*;
 
-    const KEY: &str = r#"{"keys":[{"kty":"RSA","kid":"ID","n":"AQAB","e":"AQAB"}]}"#;
+    const KEY: &str = r#"{"keys":[{"kty":"EC","crv":"P-256","kid":"ID","x":"AQAB","y":"AQAB"}]}"#;
 
     #[test]
     fn new_keys_are_read_when_a_token_names_one() {
@@ -162,7 +184,7 @@ mod tests {
         let ring = KeyRing::open("A", source.clone()).unwrap();
         std::fs::write(&file, KEY.replace("ID", "new")).unwrap();
         let token =
-            crate::token::written(&serde_json::json!({"alg": "RS256", "kid": "new"}), &serde_json::json!({}));
+            crate::token::written(&serde_json::json!({"alg": "ES256", "kid": "new"}), &serde_json::json!({}));
         let token = token + ".";
         let why = || ring.verify(&Token::parse(&token).ok().unwrap()).unwrap_err();
         assert!(why().contains("jwks"), "{}", why());

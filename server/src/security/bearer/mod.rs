@@ -111,7 +111,7 @@ pub(super) fn parse(bytes: &[u8]) {
     let _keys = key::parse_set(text);
     let ours = key::parse_set(A_KEY).unwrap_or_default();
     if let Ok(token) = Token::parse(text) {
-        assert!(!ours.iter().any(|key| key.has_signed(&token)), "no input can be signed with this key");
+        assert!(!ours.keys.iter().any(|key| key.has_signed(&token)), "no input can be signed with this key");
     }
 }
 
