@@ -22,6 +22,7 @@ mod p521;
 pub mod password_encoder;
 pub mod placeholder;
 mod protocol;
+mod proxy;
 pub mod records;
 pub mod scram;
 pub mod token_signature;

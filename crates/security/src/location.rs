@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{Connector, TcpConnector};
 use ureq::{Agent, Body, http};
 
 use crate::https::TlsConnector;
 use crate::interruption::RetryingConnector;
 use crate::java_options::{JavaOptions, VARIABLE};
+use crate::proxy::Proxies;
 use crate::trust::TrustStore;
 
 /// The system property with which Kafka 4 limits the URLs.
@@ -65,7 +65,7 @@ impl Location {
             Location::File(path) => {
                 std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))
             }
-            Location::Web(url) => text(agent(trusted, timeouts).get(url).call()),
+            Location::Web(url) => Web::of_process(trusted, timeouts).get(url),
         }
     }
 
@@ -81,12 +81,14 @@ impl Location {
         timeouts: HttpTimeouts,
     ) -> Result<String, String> {
         let Location::Web(url) = self else { return Err("cannot send a request to a file URL".to_owned()) };
-        let request = agent(trusted, timeouts)
+        let web = Web::of_process(trusted, timeouts);
+        let request = web
+            .agent
             .post(url)
             .header("Authorization", authorization)
             .header("Accept", "application/json")
             .content_type("application/x-www-form-urlencoded");
-        text(request.send(form))
+        web.text(url, request.send(form))
     }
 }
 
@@ -103,21 +105,42 @@ impl Default for HttpTimeouts {
     }
 }
 
-fn text(answer: Result<http::Response<Body>, ureq::Error>) -> Result<String, String> {
-    let body = answer
-        .and_then(|answer| answer.into_body().into_with_config().limit(RESPONSE_BYTES_MAX).read_to_string());
-    body.map_err(|error| error.to_string())
+/// An HTTP client that uses the proxies of a JVM.
+struct Web {
+    agent: Agent,
+    proxies: Proxies,
 }
 
-fn agent(trusted: &TrustStore, timeouts: HttpTimeouts) -> Agent {
-    // Use no proxy: a JVM ignores the proxy environment variables, and Kafka clients connect to their brokers directly.
-    let config = Agent::config_builder()
-        .proxy(None)
-        .timeout_connect(Some(timeouts.connect))
-        .timeout_global(Some(timeouts.connect + timeouts.answer));
-    let connector =
-        ().chain(TcpConnector::default()).chain(RetryingConnector).chain(TlsConnector(trusted.clone()));
-    Agent::with_parts(config.build(), connector, DefaultResolver::default())
+impl Web {
+    fn of_process(trusted: &TrustStore, timeouts: HttpTimeouts) -> Web {
+        Web::new(Proxies(JavaOptions::of_process()), trusted, timeouts)
+    }
+
+    fn new(proxies: Proxies, trusted: &TrustStore, timeouts: HttpTimeouts) -> Web {
+        // Without this, `ureq` would take a proxy from the environment.
+        let config = Agent::config_builder()
+            .proxy(None)
+            .timeout_connect(Some(timeouts.connect))
+            .timeout_global(Some(timeouts.connect + timeouts.answer));
+        let tcp = ().chain(TcpConnector::default()).chain(RetryingConnector);
+        let connector = tcp.chain(proxies.clone()).chain(TlsConnector(trusted.clone()));
+        Web { agent: Agent::with_parts(config.build(), connector, proxies.clone()), proxies }
+    }
+
+    fn get(&self, url: &str) -> Result<String, String> {
+        self.text(url, self.agent.get(url).call())
+    }
+
+    /// The body of the response from `url`. An error names the proxy, if there is one.
+    fn text(&self, url: &str, answer: Result<http::Response<Body>, ureq::Error>) -> Result<String, String> {
+        let body = answer.and_then(|answer| {
+            answer.into_body().into_with_config().limit(RESPONSE_BYTES_MAX).read_to_string()
+        });
+        body.map_err(|error| match url.parse().ok().and_then(|url| self.proxies.select(&url).ok()?) {
+            Some(proxy) => format!("{error} (through the proxy {proxy} of {VARIABLE})"),
+            None => error.to_string(),
+        })
+    }
 }
 
 #[cfg(test)]
@@ -194,5 +217,62 @@ mod tests {
             .unwrap_err();
         assert!(refused.contains("401") && !refused.contains("secret"), "{refused}");
         assert!(asked.join().unwrap().to_lowercase().contains("\r\nauthorization: basic secret\r\n"));
+    }
+
+    /// A client whose proxy for both schemes is on this port of the loopback interface.
+    fn through(port: u16) -> Web {
+        let proxies = Proxies(JavaOptions(format!("-DproxyHost=127.0.0.1 -DproxyPort={port}")));
+        Web::new(proxies, &TrustStore::default(), HttpTimeouts::default())
+    }
+
+    fn read_head(client: &mut impl Read) -> String {
+        let (mut head, mut byte) = (String::new(), [0]);
+        while !head.ends_with("\r\n\r\n") {
+            client.read_exact(&mut byte).unwrap();
+            head.push(char::from(byte[0]));
+        }
+        head
+    }
+
+    #[test]
+    fn a_proxy_gets_the_whole_url_of_each_http_request() {
+        let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
+        let web = through(proxy.local_addr().unwrap().port());
+        let read = std::thread::spawn(move || web.get("http://login.invalid:81/keys?a=b"));
+        for (line, response) in [
+            (
+                "GET http://login.invalid:81/keys?a=b ",
+                "302 Found\r\nlocation: /new\r\ncontent-length: 0\r\n\r\n",
+            ),
+            ("GET http://login.invalid:81/new ", "200 OK\r\ncontent-length: 2\r\n\r\nhi"),
+        ] {
+            let (mut client, _) = proxy.accept().unwrap();
+            let head = read_head(&mut client);
+            assert!(head.starts_with(line), "{head}");
+            client.write_all(format!("HTTP/1.1 {response}").as_bytes()).unwrap();
+        }
+        assert_eq!(read.join().unwrap().as_deref(), Ok("hi"));
+    }
+
+    #[test]
+    fn https_goes_through_a_tunnel_and_a_refusal_names_the_proxy() {
+        let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
+        let connect = |status: &str| {
+            let web = through(proxy.local_addr().unwrap().port());
+            let read = std::thread::spawn(move || web.get("https://login.invalid/keys"));
+            let (mut client, _) = proxy.accept().unwrap();
+            assert!(read_head(&mut client).starts_with("CONNECT login.invalid:443 HTTP/1.1\r\n"));
+            client.write_all(format!("HTTP/1.1 {status}\r\n\r\n").as_bytes()).unwrap();
+            let mut first = [0];
+            let count = client.read(&mut first).unwrap();
+            drop(client);
+            (first[..count].to_vec(), read.join().unwrap().unwrap_err())
+        };
+        assert_eq!(connect("200 OK").0, [22], "the type of a TLS handshake record");
+        let (sent, error) = connect("403 Forbidden");
+        assert!(
+            sent.is_empty() && error.contains("403") && error.contains("proxy http://127.0.0.1:"),
+            "{error}"
+        );
     }
 }
