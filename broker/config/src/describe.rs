@@ -5,6 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use thalweg_engine_core::format::java_properties::looks_like_setting;
+
 use crate::broker::dynamic::is_dynamic;
 use crate::keys::all_keys;
 use crate::keys::coordinator_keys::UNSUPPORTED_COORDINATOR_KEYS;
@@ -13,7 +15,7 @@ use crate::keys::key::{Key, Kind};
 use crate::keys::listener_keys::base_key;
 use crate::keys::tiered_keys;
 use crate::keys::topic_keys::{self, HIDDEN_TOPIC_KEYS, TOPIC_KEYS};
-use crate::{BrokerConfig, GroupOverrides, TopicConfig, default_log_dir};
+use crate::{BrokerConfig, GroupOverrides, TopicConfig, default_log_dir, secrets};
 
 /// Where a value comes from (`DescribeConfigsResponse.ConfigSource`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -130,7 +132,9 @@ pub fn describe_broker_with(
         false => topic_keys::is_later(name) && is_named(name),
     };
     let is_unknown = |name: &str| config.key(name).is_none();
-    let unknown_names: BTreeSet<&str> = (config.properties.iter().map(|(name, _)| name))
+    let in_file = config.properties.iter();
+    let in_file = in_file.filter(|(name, value)| base_key(name).is_some() || looks_like_setting(name, value));
+    let unknown_names: BTreeSet<&str> = (in_file.map(|(name, _)| name))
         .chain(config.dynamic.broker.keys().chain(config.dynamic.cluster.keys()).map(String::as_str))
         .filter(|name| is_unknown(name))
         .collect();
@@ -140,7 +144,7 @@ pub fn describe_broker_with(
         .map(|key| config.kafka4_default(key.name).unwrap_or(key))
         .chain(config.control_plane_keys.iter().copied())
         .map(|key| concealed(describe_broker_key(config, key, broker_id)));
-    known.chain(unknown_names.into_iter().map(|name| unknown_key(config, name))).collect()
+    known.chain(unknown_names.into_iter().map(|name| concealed(unknown_key(config, name)))).collect()
 }
 
 /// Describes only the cluster-wide dynamic defaults.
@@ -169,7 +173,7 @@ pub fn describe_cluster_default(config: &BrokerConfig) -> Vec<Described> {
 /// Kafka, and a URL with credentials. The whole value is hidden, because a tool that writes back what it has
 /// read would store a partly masked one.
 fn concealed(mut key: Described) -> Described {
-    let is_secret = |value: &Option<String>| value.as_deref().is_some_and(has_credentials);
+    let is_secret = |value: &Option<String>| value.as_deref().is_some_and(secrets::is_in);
     if key.name == "super.users"
         || is_secret(&key.value)
         || key.synonyms.iter().any(|synonym| is_secret(&synonym.value))
@@ -178,13 +182,6 @@ fn concealed(mut key: Described) -> Described {
         key.synonyms.iter_mut().for_each(|synonym| synonym.value = None);
     }
     key
-}
-
-/// Whether a URL names a user, or has a secret in its query. A password may contain `/`, so any `@` counts.
-fn has_credentials(value: &str) -> bool {
-    let Some((_, rest)) = value.split_once("://") else { return false };
-    let query = rest.split_once('?').map(|(_, query)| query.to_ascii_lowercase()).unwrap_or_default();
-    rest.contains('@') || ["password", "secret", "token", "key"].iter().any(|word| query.contains(word))
 }
 
 /// Keys that Kafka 3.2.0 describes only if they are set: those of its unfinished tiered storage, of its own
@@ -574,5 +571,12 @@ mod tests {
         assert!(find(described.clone(), "my.key").sensitive);
         assert!(find(described.clone(), "ssl.key.password").sensitive);
         assert_eq!(find(described, "broker.id").value.as_deref(), Some("7"));
+    }
+
+    #[test]
+    fn a_url_with_credentials_is_hidden_under_a_listeners_prefix_too() {
+        let name = "listener.name.a.sasl.oauthbearer.token.endpoint.url";
+        let key = find(describe_broker(&config(&[(name, "https://al:hunter2@login.example")]), 1), name);
+        assert!(key.sensitive && !format!("{key:?}").contains("hunter2"), "{key:?}");
     }
 }

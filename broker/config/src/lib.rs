@@ -37,6 +37,7 @@ mod quota;
 mod reader;
 #[cfg(test)]
 mod reference;
+mod secrets;
 mod suspicious_values;
 mod throttle;
 pub mod tiered;

@@ -7,6 +7,7 @@ use thalweg_engine_core::format::java_properties::{self, Malformed};
 use thalweg_security::placeholder::{PlaceholderError, Providers, Resolved};
 
 use crate::keys::key::{Check, Kind};
+use crate::secrets;
 
 /// Pairs of keys that set the same thing. `log.dir` is not a synonym of `log.dirs`, which always wins.
 pub(crate) const SYNONYMS: [[&str; 2]; 2] =
@@ -19,6 +20,8 @@ pub struct Properties {
     /// The config providers that placeholders were resolved with.
     providers: Providers,
     resolved: Resolved,
+    /// The line numbers of the file's keys that messages must not quote.
+    stray_lines: BTreeMap<String, usize>,
 }
 
 /// Prints only the keys, since values include passwords.
@@ -49,7 +52,15 @@ impl Properties {
             std::fs::read(path).map_err(|source| PropertiesError::Open { path: path.to_owned(), source })?;
         let found = java_properties::decode(&bytes)
             .map_err(|source| PropertiesError::Syntax { path: path.to_owned(), source })?;
-        Ok(found.iter().map(|setting| (setting.key.as_str(), setting.value.as_str())).collect())
+        let stray = found.iter().filter(|one| !java_properties::looks_like_setting(&one.key, &one.value));
+        let stray_lines = stray.map(|one| (one.key.clone(), one.line)).collect();
+        let settings = found.iter().map(|setting| (setting.key.as_str(), setting.value.as_str()));
+        Ok(Properties { stray_lines, ..settings.collect() })
+    }
+
+    /// The line of the file that has `key`, if that does not look like a setting.
+    pub(crate) fn stray_line(&self, key: &str) -> Option<usize> {
+        self.stray_lines.get(key).copied()
     }
 
     /// Applies one `--override`.
@@ -97,9 +108,9 @@ impl Properties {
         Ok(self)
     }
 
-    /// `message` with placeholders in place of the text that providers have supplied.
+    /// `message` with placeholders in place of the text that providers have supplied, and without values that hold a secret.
     pub fn redact(&self, message: &str) -> String {
-        self.resolved.redact(message)
+        self.iter().fold(self.resolved.redact(message), |message, (_, value)| secrets::redact(message, value))
     }
 
     /// The value before its placeholders were resolved.

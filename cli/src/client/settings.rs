@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use thalweg_engine_core::format::java_properties;
 use thalweg_security::client::{self, Security, SettingError};
 use thalweg_security::placeholder::{self, Resolved};
 
@@ -155,7 +156,9 @@ impl Settings {
                 || unused::is_quiet(&[unused::COMMON, unused::CONNECTION, UNUSED], name, value) == Some(true)
         };
         let names = self.properties.iter().filter(|(name, value)| !is_used(name, value));
-        unused::warning(&names.map(|(name, _)| name.as_str()).collect::<Vec<_>>())
+        unused::warning(
+            &names.map(|(name, value)| java_properties::shown_key(name, value)).collect::<Vec<_>>(),
+        )
     }
 }
 
@@ -215,5 +218,11 @@ mod tests {
         assert!(from("request.timeout.ms=x\n").unwrap_err().to_string().contains("request.timeout.ms"));
         assert!(Settings::load(Path::new("/nowhere/x")).is_err());
         assert!(from("# C:\\users\n\nclient.id=\\users\n").unwrap_err().to_string().contains("line 3"));
+    }
+
+    #[test]
+    fn the_warning_about_unused_keys_does_not_quote_a_pasted_key() {
+        let warning = from("batch.size=1\nMIIhunter2\n").unwrap().unused_warning().unwrap();
+        assert!(warning.ends_with(": [hidden], batch.size"), "{warning}");
     }
 }

@@ -51,12 +51,14 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     })
 }
 
-/// The command line with passwords redacted. The rest of the word after `password=` is dropped, since the end
+/// The command line with passwords redacted. The rest of the word after the first secret's key is dropped, since the end
 /// of a password cannot be detected.
 fn without_passwords(words: &[String]) -> String {
-    let shown = words.iter().map(|word| match word.split_once("password=") {
-        Some((before, _)) => format!("{before}password=..."),
-        None => word.clone(),
+    const KEY_ENDS: [&str; 6] =
+        ["password=", "passphrase=", "secret=", "secret.key=", "keystore.key=", "jaas.config="];
+    let shown = words.iter().map(|word| {
+        let secret = KEY_ENDS.iter().filter_map(|end| Some(word.find(end)? + end.len())).min();
+        secret.map_or_else(|| word.clone(), |start| format!("{}...", &word[..start]))
     });
     shown.collect::<Vec<_>>().join(" ")
 }
@@ -115,5 +117,11 @@ mod tests {
             without_passwords(&words),
             "--alter --add-config SCRAM-SHA-256=[iterations=20000,password=..."
         );
+        for key in ["listener.name.a.plain.sasl.jaas.config", "listener.name.a.ssl.keystore.key"] {
+            assert_eq!(
+                without_passwords(&[format!("a=1,{key}=hunter2 password=b")]),
+                format!("a=1,{key}=...")
+            );
+        }
     }
 }

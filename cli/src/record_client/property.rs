@@ -14,6 +14,7 @@ use rdkafka::config::{ClientConfig, FromClientConfigAndContext, RDKafkaLogLevel}
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::KafkaError;
 use rdkafka::producer::{BaseProducer, Producer, ProducerContext};
+use thalweg_engine_core::format::java_properties;
 use thalweg_security::Protocol;
 use thalweg_security::client::{Security, is_key};
 use thalweg_security::placeholder::{self, Resolved};
@@ -128,8 +129,10 @@ impl Properties {
                 Some(true) => {}
                 Some(false) => names.push(name),
                 None if table.find(name).is_some() || is_key(name) || placeholder::is_key(name) => {}
-                None => warnings
-                    .push(format!("The configuration '{name}' was supplied but isn't a known config.")),
+                None => warnings.push(format!(
+                    "The configuration '{}' was supplied but isn't a known config.",
+                    java_properties::shown_key(name, value)
+                )),
             }
         }
         warnings.extend(unused::warning(&names));

@@ -10,6 +10,8 @@ pub const FORMAT: &str = "Java properties";
 const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
 /// How many characters of a key an error shows. A file of the wrong type may have a line of megabytes.
 const KEY_CHARS_SHOWN: usize = 80;
+/// The most characters between two dots of a name. The parts of a token are longer.
+const NAME_PART_CHARS_MAX: usize = 40;
 
 /// One setting of a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,6 +57,23 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<Property>, Malformed> {
         }
     }
     Ok(found)
+}
+
+/// Whether an unknown key looks like the name of a setting, and so may be shown. The syntax takes any text for a key,
+/// also a password on a line of its own, or the lines of a private key that lack their backslashes.
+pub fn looks_like_setting(key: &str, value: &str) -> bool {
+    let is_name = key.starts_with(|letter: char| letter.is_ascii_alphabetic())
+        && !key.contains(['/', '+', '@', '"', '\''])
+        && key.split('.').all(|part| part.len() <= NAME_PART_CHARS_MAX);
+    // The padding of base64 reads as a value.
+    let has_value = !value.trim().trim_matches('=').is_empty();
+    let is_typical = key.contains('.') && key.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'.');
+    is_name && (has_value || is_typical)
+}
+
+/// An unknown key as a message may show it.
+pub fn shown_key<'a>(key: &'a str, value: &str) -> &'a str {
+    if looks_like_setting(key, value) { key } else { "[hidden]" }
 }
 
 /// Decodes the bytes in the encoding of their byte-order mark, or else as ISO 8859-1.
@@ -244,6 +263,22 @@ mod tests {
         #[test]
         fn arbitrary_bytes_cause_no_panic(bytes: Vec<u8>) {
             let _ = decode(&bytes);
+        }
+    }
+
+    #[test]
+    fn stray_secrets_do_not_look_like_settings() {
+        let looks = |line: &str| {
+            let (key, value) = &read(line.as_bytes())[0];
+            looks_like_setting(key, value)
+        };
+        for line in ["log.dir s", "Log.Dirs=/a", "listners=a", "LOG_DIRS: /a", "broker.rak="] {
+            assert!(looks(line), "{line}");
+        }
+        let token = format!("eyJhbGciOiJub25lIn0.e30.{}=a", "x".repeat(43));
+        for line in ["MIIEvQIBADANBg", "abc==", "ab+c/d=e", "-----END PRIVATE KEY-----", "Pass.w0rd", &token]
+        {
+            assert!(!looks(line), "{line}");
         }
     }
 }

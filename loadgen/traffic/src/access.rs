@@ -31,9 +31,9 @@ pub struct Access {
 /// Warns of settings other than security ones. They are ignored: only options describe the load, so that a
 /// result records all of it.
 fn unused_warning(settings: &BTreeMap<String, String>) -> Option<String> {
-    let is_unused =
-        |name: &&str| !is_key(name) && !placeholder::is_key(name) && *name != "security.providers";
-    let names: Vec<&str> = settings.keys().map(String::as_str).filter(is_unused).collect();
+    let is_unused = |name: &str| !is_key(name) && !placeholder::is_key(name) && name != "security.providers";
+    let unused = settings.iter().filter(|(name, _)| is_unused(name));
+    let names: Vec<&str> = unused.map(|(name, value)| thalweg_properties::shown_key(name, value)).collect();
     (!names.is_empty())
         .then(|| format!("only security settings are read, so these have no effect: {}", names.join(", ")))
 }

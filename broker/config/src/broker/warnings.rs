@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use thalweg_engine_core::format::java_properties::looks_like_setting;
 use thalweg_security::placeholder;
 
 use super::resolve::RACK_AWARE;
@@ -26,16 +27,18 @@ fn warnings(config: &BrokerConfig) -> Vec<String> {
             || config.control_plane_key(name).is_some()
             || tiered::warnings::covers(config, name)
     };
-    let mut lines = Vec::new();
+    let (mut lines, mut stray) = (Vec::new(), Vec::new());
     let mut unsupported: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for (name, text) in properties.iter().filter(|(name, _)| !is_read_elsewhere(name)) {
         let key = listener::unprefixed_key(name).unwrap_or(name);
         match (broker_keys::find(key), unsupported_keys::find(key)) {
             (Some(key), _) => lines.extend(key.limit_warning(text)),
             (None, Some(key)) => drop(unsupported.entry(key.doc).or_default().insert(name)),
+            (None, None) if !looks_like_setting(name, text) => stray.push(properties.stray_line(name)),
             (None, None) => lines.push(format!("{}: unknown key, ignored", name.escape_debug())),
         }
     }
+    lines.extend(stray_warning(&stray));
     let named = |(effect, names): (&str, BTreeSet<&str>)| {
         limit::no_effect(&names.into_iter().collect::<Vec<_>>().join(", "), effect)
     };
@@ -51,4 +54,20 @@ fn warnings(config: &BrokerConfig) -> Vec<String> {
         format!("replica.selector.class: no effect: consumers read from the leader. {class} is not supported; use {RACK_AWARE}")
     }));
     lines
+}
+
+/// The warning about text that is no setting, given the line of each piece that is in the file. It quotes none of it.
+fn stray_warning(stray: &[Option<usize>]) -> Option<String> {
+    let numbers: BTreeSet<&usize> = stray.iter().flatten().collect();
+    let place = match Vec::from_iter(numbers.into_iter().map(usize::to_string)).as_slice() {
+        [] => "the configuration".to_owned(),
+        [one] => format!("line {one} of the file"),
+        several => format!("lines {} of the file", several.join(", ")),
+    };
+    (!stray.is_empty()).then(|| {
+        format!(
+            "Ignoring text in {place} that is not a setting. It is not shown, since it may be a secret. A value of several \
+             lines, such as a PEM key, needs a backslash at the end of each line but the last"
+        )
+    })
 }

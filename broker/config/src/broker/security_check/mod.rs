@@ -7,12 +7,13 @@
 use thalweg_security::java_options::JavaOptions;
 use thalweg_security::{Mechanism, Protocol, builtin};
 
-use crate::error::ConfigError;
+use crate::error::{ConfigError, refuse};
+use crate::keys::listener_keys::base_key;
 use crate::keys::value::{InvalidValue, items, trim};
 use crate::listener::controller_listener;
 use crate::listener::security::{OfListener, conflict};
 use crate::reader::Reader;
-use crate::{BrokerConfig, Key, Listener, Properties, broker_key};
+use crate::{BrokerConfig, Key, Listener, Properties, broker_key, secrets};
 
 const LISTENER: &str = "listener.name.";
 
@@ -73,9 +74,18 @@ fn prefixed<'a>(properties: &'a Properties, listener: &str) -> impl Iterator<Ite
     })
 }
 
-/// Checks the keys without a prefix.
+/// Checks what does not depend on the listeners.
 pub(crate) fn check_broker(properties: &Properties) -> Result<(), ConfigError> {
-    properties.iter().try_for_each(|(name, value)| check_builtin(name, name, value))
+    properties.iter().try_for_each(|(name, value)| {
+        check_no_secret(name, value)?;
+        check_builtin(name, name, value)
+    })
+}
+
+/// Refuses a secret in a value that is not treated as one, such as a path, which later errors would quote.
+fn check_no_secret(name: &str, value: &str) -> Result<(), ConfigError> {
+    let is_shown = broker_key(name).or_else(|| base_key(name)).is_some_and(|key| !key.is_sensitive());
+    secrets::misplaced(value).filter(|_| is_shown).map_or(Ok(()), |fix| refuse(name, "[hidden]", fix))
 }
 
 fn check_builtin(name: &str, key: &str, value: &str) -> Result<(), ConfigError> {
