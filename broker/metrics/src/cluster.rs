@@ -12,6 +12,7 @@ use thalweg_statistics::kafka_name;
 
 use crate::bounds::STATUS_PARTITIONS_MAX;
 use crate::findings::Reassignments;
+use crate::view::detail;
 
 /// The cluster's state for the status page.
 pub(crate) struct Cluster<'a> {
@@ -50,7 +51,7 @@ impl<'a> Listing<'a> {
     fn json(&self, image: &MetadataImage) -> Value {
         let first = self.first.iter().map(|(topic, index, partition)| {
             json!({
-                "topic": topic.name,
+                "topic": detail(image, &topic.name),
                 "partition": index,
                 "leader": partition.has_leader().then_some(partition.leader),
                 "replicas": partition.placement.replicas,
@@ -177,7 +178,7 @@ impl<'a> Cluster<'a> {
             let (topic, index) = &moving.partition;
             let state = self.image.topic(topic).and_then(|topic| topic.state(*index));
             json!({
-                "topic": topic,
+                "topic": detail(self.image, topic),
                 "partition": index,
                 "replicas": moving.replicas,
                 "adding": moving.adding,

@@ -191,7 +191,7 @@ fn logs(out: &mut Exposition, view: &View<'_>) {
 fn topics_by_name(out: &mut Exposition, view: &View<'_>) {
     let known = view.image.topics().count();
     out.gauge("thalweg_topics", "Topics in the cluster.", known);
-    let topics = topics::busiest(view, view.image.config.metrics.topics_max);
+    let topics = topics::busiest(view, view.topics_max());
     let mut each = |kind, name, help, of: fn(&topics::TopicUse<'_>) -> u64| {
         let mut family = out.family(kind, name, help);
         topics.iter().for_each(|topic| family.sample(&[("topic", &topic.topic.name)], of(topic)));

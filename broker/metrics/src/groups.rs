@@ -7,7 +7,7 @@ use thalweg_share::ShareStatistics;
 
 use crate::exposition::{Exposition, Kind};
 use crate::lag;
-use crate::view::View;
+use crate::view::{HIDDEN, View};
 
 pub(crate) fn write(out: &mut Exposition, view: &View<'_>) {
     states(out, view);
@@ -44,7 +44,7 @@ fn rebalances(out: &mut Exposition, view: &View<'_>) {
 }
 
 fn group_lag(out: &mut Exposition, view: &View<'_>) {
-    let lags = lag::of_groups(view, view.image.config.metrics.topics_max);
+    let lags = lag::of_groups(view, view.topics_max());
     let mut family = out.family(
         Kind::Gauge,
         "thalweg_group_lag_records",
@@ -53,6 +53,10 @@ fn group_lag(out: &mut Exposition, view: &View<'_>) {
     // Omit a lag with unknown partitions, because a partial sum would look like a group that is catching up.
     for lag in lags.lags.iter().filter(|lag| lag.unknown == 0) {
         family.sample(&[("group", lag.group), ("topic", lag.topic)], lag.records);
+    }
+    // An alert on the lag must still fire where names are hidden.
+    if let Some(highest) = lags.highest.filter(|_| !view.image.config.shows_details()) {
+        family.sample(&[("group", HIDDEN), ("topic", HIDDEN)], highest);
     }
     let mut family = out.family(
         Kind::Gauge,

@@ -1,6 +1,6 @@
 //! The health check behind `/healthz`: one line per problem.
 
-use crate::view::View;
+use crate::view::{View, cause};
 
 /// The current problems. Empty during startup and shutdown.
 pub(crate) fn problems(view: &View<'_>) -> Vec<String> {
@@ -11,7 +11,11 @@ pub(crate) fn problems(view: &View<'_>) -> Vec<String> {
     let stuck = overdue.map(|(shard, _)| format!("shard {shard} is not responding"));
     let directories = view.directories();
     let failed = directories.iter().filter_map(|(path, directory)| {
-        Some(format!("log directory {} is offline: {}", path.display(), directory.failure?))
+        Some(format!(
+            "log directory {} is offline: {}",
+            path.display(),
+            cause(&view.image, directory.failure?)
+        ))
     });
     stuck.chain(failed).collect()
 }

@@ -34,16 +34,19 @@ pub(crate) struct Lags<'a> {
     pub pairs: usize,
     /// The number of committed offsets whose lag is unknown, over all groups and topics.
     pub unknown: usize,
+    /// The highest lag that is wholly known, including those that `lags` omits.
+    pub highest: Option<u64>,
 }
 
 /// Computes the lag for at most `max` pairs of group and topic.
 pub(crate) fn of_groups<'a>(view: &'a View<'_>, max: usize) -> Lags<'a> {
     let mut lags: Vec<Lag<'a>> = all(view).into_values().collect();
     let (pairs, unknown) = (lags.len(), lags.iter().map(|lag| lag.unknown).sum());
+    let highest = lags.iter().filter(|lag| lag.unknown == 0).map(|lag| lag.records).max();
     lags.sort_by_key(|lag| Reverse((lag.records, lag.unknown)));
     lags.truncate(max);
     lags.sort_by_key(|lag| (lag.group, lag.topic));
-    Lags { lags, pairs, unknown }
+    Lags { lags, pairs, unknown, highest }
 }
 
 fn all<'a>(view: &'a View<'_>) -> BTreeMap<(&'a str, &'a str), Lag<'a>> {

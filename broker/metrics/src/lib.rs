@@ -8,6 +8,7 @@
 //! ```
 //! Invariants: a shard never waits for a scraper and formats nothing. The HTTP thread reads the counters, and requests
 //! a sample from a shard at most every `SAMPLE_AGE_MAX`. User-supplied names are escaped.
+//! The endpoint asks for no login, so every name of a topic, group or client passes a limit or a filter of `view`.
 //! The number of series is bounded regardless of the number of topics.
 
 #![forbid(unsafe_code)]

@@ -17,7 +17,7 @@ use crate::{etcd, health, lag, process, tiered, topics};
 /// The response to `/status.json`.
 pub(crate) fn write(view: &View<'_>) -> String {
     let traffic = view.all_traffic();
-    let lags = lag::of_groups(view, view.image.config.metrics.topics_max);
+    let lags = lag::of_groups(view, view.topics_max());
     let first_shard = view.responses.first().filter(|response| !response.is_overdue);
     let first_shard = first_shard.and_then(|response| response.sample.as_deref());
     let reassignments =
@@ -28,7 +28,7 @@ pub(crate) fn write(view: &View<'_>) -> String {
     // The first state with a problem is the page's headline. Only those of the first row fail a probe: a restart cures no other.
     let faults = [
         ("unhealthy", problems(view)),
-        ("refusing writes", Vec::from_iter(refusals.problem())),
+        ("refusing writes", Vec::from_iter(refusals.problem(&view.image))),
         ("etcd failing", etcd::faults(view)),
         ("tiered storage failing", Vec::from_iter(tiered::problem(view))),
     ];
@@ -38,6 +38,7 @@ pub(crate) fn write(view: &View<'_>) -> String {
         ("object store not claimed", Vec::from_iter(tiered::unclaimed(view))),
     ];
     let states = || faults.iter().chain(&warnings).filter(|(_, problems)| !problems.is_empty());
+    let shows_details = view.image.config.shows_details();
     let status = json!({
         "now": seconds(SystemTime::now()),
         "broker": broker(view),
@@ -45,7 +46,7 @@ pub(crate) fn write(view: &View<'_>) -> String {
         "state": states().next().map_or("healthy", |(state, _)| *state),
         "ready": view.is_serving && view.source.not_ready().is_none(),
         "complaints": Vec::from_iter(states().flat_map(|(_, problems)| problems)),
-        "refused_writes": refusals.json(),
+        "refused_writes": refusals.json(&view.image),
         "cluster": cluster.as_ref().map(Cluster::json),
         "traffic": {
             "records": traffic.appended_records,
@@ -69,7 +70,9 @@ pub(crate) fn write(view: &View<'_>) -> String {
         "unknown": lags.unknown,
         "group_topics": lags.pairs,
         "groups_left_out": view.sum(|sample| sample.groups.omitted as u64),
-        "settings": settings(view),
+        "details": shows_details,
+        "highest_lag": lags.highest,
+        "settings": if shows_details { settings(view) } else { Vec::new() },
     });
     status.to_string()
 }
@@ -120,7 +123,7 @@ fn shards(view: &View<'_>) -> Vec<Value> {
 }
 
 fn topics(view: &View<'_>) -> Vec<Value> {
-    let topics = topics::busiest(view, view.image.config.metrics.topics_max);
+    let topics = topics::busiest(view, view.topics_max());
     let topics = topics.iter().map(|topic| {
         json!({
             "name": topic.topic.name,
@@ -157,7 +160,7 @@ fn groups_without_offsets(view: &View<'_>) -> Value {
     let mut groups: Vec<_> = samples.flat_map(|sample| &sample.groups.groups).collect();
     groups.retain(|group| group.offsets.is_empty());
     groups.sort_by_key(|group| (Reverse(group.members), &group.group));
-    let listed = groups.iter().take(view.image.config.metrics.topics_max).map(|group| {
+    let listed = groups.iter().take(view.topics_max()).map(|group| {
         json!({ "group": group.group, "type": group.kind.name(), "state": group.state, "members": group.members })
     });
     json!({ "count": groups.len(), "listed": listed.collect::<Vec<_>>() })

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use thalweg_engine_core::format::metadata_record::{PartitionRecord, TopicRecord};
+use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::meter::HistogramSnapshot;
 use thalweg_metadata::{Metadata, MetadataImage};
 use thalweg_tiered::service::TopicStatistics;
@@ -114,6 +116,70 @@ fn deleted_topics_count_in_the_remote_totals_and_have_no_series() {
     let families = parse(&respond(&source, "/metrics").body);
     assert_eq!(value(&families, "thalweg_remote_copy_bytes_total", &[]), Some(123.0));
     assert_eq!(families["thalweg_topic_remote_size_bytes"].samples.len(), 1);
+}
+
+/// The responses of all paths, from a broker with `settings` whose every problem involves the name `payroll`.
+fn responses_naming_payroll(settings: &[(&str, &str)]) -> String {
+    let failure = || Some("cannot write /data/payroll-0".to_owned());
+    let topic_id = uuid::Uuid::from_u128(500);
+    let offline = PartitionRecord {
+        partition_id: 0,
+        topic_id,
+        replicas: vec![1],
+        isr: vec![1],
+        removing_replicas: Vec::new(),
+        adding_replicas: Vec::new(),
+        leader: -1,
+        leader_recovery_state: 0,
+        leader_epoch: 0,
+        partition_epoch: 0,
+        directories: Vec::new(),
+        eligible_leader_replicas: None,
+        last_known_elr: None,
+    };
+    let records = [TopicRecord { name: "payroll".into(), topic_id }.into(), offline.into()];
+    let common = [("log.dirs", "/data"), ("payroll.key", "a")];
+    let image = MetadataImage::sample(1, &[&common, settings].concat()).after(&records);
+    let directory = sample::Directory {
+        path: "/data".into(),
+        failure: failure(),
+        awaited_writes: HistogramSnapshot::default(),
+        delays: Default::default(),
+        space: None,
+    };
+    let partition = sample::Partition {
+        id: PartitionId { topic: topic_id, index: 0 },
+        size_bytes: 1,
+        high_watermark: 0,
+        is_settled_leader: false,
+        factor_during_move: None,
+    };
+    let shard = ShardMetrics::default();
+    shard.set_serving(true);
+    shard.sample_request.respond(Sample {
+        directories: vec![directory],
+        partitions: vec![partition],
+        tiered: Some(vec![TopicStatistics { last_error: failure(), ..uploads("payroll", 1, 1) }]),
+        ..Sample::default()
+    });
+    let source = source_of(image, shard);
+    ["/status.json", "/metrics", "/healthz", "/readyz"].map(|path| respond(&source, path).body).concat()
+}
+
+#[test]
+fn with_an_authorizer_problems_are_reported_without_names() {
+    let acls = ("authorizer.class.name", "kafka.security.authorizer.AclAuthorizer");
+    let hidden = responses_naming_payroll(&[acls]);
+    assert!(!hidden.contains("payroll"), "{hidden}");
+    for problem in
+        ["log directory /data is offline", "tiered storage of (hidden) is failing", "Offline partitions"]
+    {
+        assert!(hidden.contains(problem), "{problem}");
+    }
+    let shown = responses_naming_payroll(&[acls, ("metrics.details.enable", "true")]);
+    assert!(
+        shown.contains(r#"thalweg_topic_size_bytes{topic="payroll"}"#) && shown.contains("/data/payroll-0")
+    );
 }
 
 #[test]

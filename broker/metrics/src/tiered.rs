@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use thalweg_tiered::service::{TopicStatistics, UNCLAIMED};
 
 use crate::exposition::{Exposition, Kind};
-use crate::view::View;
+use crate::view::{View, cause, detail};
 
 /// A value of [`TopicStatistics`]. As Prometheus wants it, a counter's name ends in `_total`.
 struct Figure {
@@ -147,7 +147,7 @@ pub(crate) fn write(out: &mut Exposition, view: &View<'_>) {
     }
     for (name, index) in BY_TOPIC {
         let mut family = out.family(Kind::Gauge, name, FIGURES[index].help);
-        for (topic, figures) in summary.first(view.image.config.metrics.topics_max) {
+        for (topic, figures) in summary.first(view.topics_max()) {
             family.sample(&[("topic", topic)], figures.get(index));
         }
     }
@@ -160,7 +160,7 @@ pub(crate) fn write_kafka_names(out: &mut Exposition, view: &View<'_>) {
         let Some(name) = figure.kafka_name else { continue };
         let mut family = out.family(figure.kind(), name, figure.help);
         family.sample(&[], summary.all.get(index));
-        for (topic, figures) in summary.first(view.image.config.metrics.kafka_partitions_max) {
+        for (topic, figures) in summary.first(view.kafka_partitions_max()) {
             family.sample(&[("topic", topic)], figures.get(index));
         }
     }
@@ -169,11 +169,12 @@ pub(crate) fn write_kafka_names(out: &mut Exposition, view: &View<'_>) {
 /// A line for the operator, while the store cannot be read, or uploads or deletions fail.
 pub(crate) fn problem(view: &View<'_>) -> Option<String> {
     if let Some(error) = view.samples().find_map(|sample| sample.store_error.as_ref()) {
-        return Some(format!("the object store cannot be read: {error}"));
+        return Some(format!("the object store cannot be read: {}", cause(&view.image, error)));
     }
     let mut topics = view.samples().flat_map(|sample| sample.tiered.iter().flatten());
     topics.find_map(|one| {
-        Some(format!("tiered storage of {} is failing: {}", one.topic, one.last_error.as_ref()?))
+        let error = cause(&view.image, one.last_error.as_ref()?);
+        Some(format!("tiered storage of {} is failing: {error}", detail(&view.image, &one.topic)))
     })
 }
 
@@ -185,7 +186,7 @@ pub(crate) fn unclaimed(view: &View<'_>) -> Option<String> {
 /// The section of the status page.
 pub(crate) fn json(view: &View<'_>) -> Option<Value> {
     let summary = Summary::of(view)?;
-    let topics = summary.first(view.image.config.metrics.topics_max).map(|(name, topic)| {
+    let topics = summary.first(view.topics_max()).map(|(name, topic)| {
         json!({
             "name": name,
             "size": topic.values[SIZE],

@@ -19,6 +19,19 @@ use crate::sample::Sample;
 use crate::sample_request::SampleResponse;
 use crate::{ApiName, ShardMetrics};
 
+/// What stands in for a name, or for a text that may contain one, unless the broker shows details.
+pub(crate) const HIDDEN: &str = "(hidden)";
+
+/// `text`, which may name a topic, a group or a client, if the broker shows such details.
+pub(crate) fn detail<'a>(image: &MetadataImage, text: &'a str) -> &'a str {
+    if image.config.shows_details() { text } else { HIDDEN }
+}
+
+/// The cause of a failure, which may contain the path or the object key of a partition.
+pub(crate) fn cause<'a>(image: &MetadataImage, text: &'a str) -> &'a str {
+    if image.config.shows_details() { text } else { "see the broker's log" }
+}
+
 /// The shared state that a view is built from.
 pub struct Source {
     pub metadata: Arc<Metadata>,
@@ -95,6 +108,16 @@ impl Source {
 }
 
 impl View<'_> {
+    /// How many topics, and how many groups, may be listed by name.
+    pub(crate) fn topics_max(&self) -> usize {
+        if self.image.config.shows_details() { self.image.config.metrics.topics_max } else { 0 }
+    }
+
+    /// How many topics, and how many partitions, may have series under Kafka's names.
+    pub(crate) fn kafka_partitions_max(&self) -> usize {
+        if self.image.config.shows_details() { self.image.config.metrics.kafka_partitions_max } else { 0 }
+    }
+
     pub(crate) fn samples(&self) -> impl Iterator<Item = &Sample> {
         self.responses.iter().filter_map(|response| response.sample.as_deref())
     }

@@ -119,6 +119,7 @@ class Secured:
             "authorizer.class.name": "kafka.security.authorizer.AclAuthorizer",
             "super.users": f"User:{self.user}",
             "allow.everyone.if.no.acl.found": "true",
+            "metrics.details.enable": "true",
             **self.key_stores(),
             f"{own}.ssl.client.auth": "required" if self.protocol == "SSL" else "none",
         }

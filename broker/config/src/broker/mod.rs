@@ -174,6 +174,11 @@ pub struct BrokerConfig {
 }
 
 impl BrokerConfig {
+    /// Whether the metrics server, which asks for no login, shows the names of topics, groups and clients, and the settings.
+    pub fn shows_details(&self) -> bool {
+        self.metrics.shows_details(&self.listeners, self.authorizer.is_some())
+    }
+
     /// The configuration of a topic with these overrides. Topics without any share the defaults.
     ///
     /// # Errors

@@ -116,6 +116,7 @@ pub(crate) static BROKER_KEYS: &[Key] = &[
     Key::new("max.request.partition.size.limit", Kind::Int, Some("2000"), "The maximum number of partitions in a DescribeTopicPartitions response.").check(Check::Min(1)).lowered_to(DESCRIBED_PARTITIONS_MAX),
     Key::new("message.max.bytes", Kind::Int, Some("1048588"), "Default of max.message.bytes.").check(Check::Min(0)).lowered_to(BATCH_BYTES_MAX),
     Key::new("metadata.log.max.record.bytes.between.snapshots", Kind::Long, Some("20971520"), "The size of the records in the metadata log after which a new snapshot is written.").check(Check::Min(1)),
+    Key::new("metrics.details.enable", Kind::Boolean, None, "Whether metrics.listener, which asks for no login, shows the names of topics, groups and clients, and the settings. If unset, it hides them on a broker that has an authorizer, or whose listeners all require a login."),
     Key::new("metrics.kafka.names.enable", Kind::Boolean, Some("false"), "Whether /metrics also has Kafka's usual metrics, named as by the Prometheus JMX exporter and Strimzi."),
     Key::new("metrics.kafka.partitions.max", Kind::Int, Some("5000"), "How many partitions, and how many topics, get their own series under Kafka's names.").check(Check::Range(0, 100_000)),
     Key::new("metrics.listener", Kind::String, Some("127.0.0.1:9405"), "HOST:PORT of the HTTP server for the status page, /metrics (Prometheus), /healthz and /readyz. An empty host binds to all interfaces. An empty value disables the server."),

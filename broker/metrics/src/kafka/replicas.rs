@@ -51,7 +51,7 @@ pub(super) fn write(out: &mut Exposition, view: &View<'_>) {
     counts(out, view, &replicas);
     replication(out, view, &replicas);
     replicas.retain(|replica| replica.sample.status != ReplicaStatus::Offline);
-    partitions(out, replicas, view.image.config.metrics.kafka_partitions_max);
+    partitions(out, replicas, view.kafka_partitions_max());
 }
 
 fn counts(out: &mut Exposition, view: &View<'_>, replicas: &[Replica<'_>]) {

@@ -97,7 +97,7 @@ fn named_topics<'a>(view: &'a View<'_>, by_topic: HashMap<Uuid, Activity>) -> Ve
         let has_failed = requests.failed_produces + requests.failed_fetches + requests.rejected_bytes > 0;
         (Reverse((has_failed, logs.appended_bytes + requests.consumer_bytes)), *name)
     });
-    topics.truncate(view.image.config.metrics.kafka_partitions_max);
+    topics.truncate(view.kafka_partitions_max());
     topics.sort_unstable_by_key(|(name, _)| *name);
     topics
 }
