@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Starts a KRaft controller of Apache Kafka: kafka-controller-start.sh [-daemon | -format] controller.properties [FORMAT_OPTION...]
 #
-# An unformatted directory is first formatted by Kafka's kafka-storage.sh, which gets the FORMAT_OPTIONs, such as --add-scram. The
+# An unformatted directory is first formatted by Kafka's kafka-storage.sh, which gets the FORMAT_OPTIONs, such as --add-scram.
+# --add-scram-file FILE takes a value of --add-scram from each line of FILE, which keeps passwords off all command lines. The
 # cluster id is $CLUSTER_ID; a quorum of one controller gets a random one without it. With -format the script ends there.
 #
 # With -daemon the controller runs in the background and appends its output to $LOG_DIR/controller.out (default LOG_DIR: ../logs,
@@ -67,9 +68,30 @@ is_only_controller() {
   fi
 }
 
+# Prints its arguments in the syntax of a Java argument file.
+java_arguments() {
+  local words=("${@//\\/\\\\}")
+  printf '"%s"\n' "${words[@]//\"/\\\"}"
+}
+
 format() {
-  local options=("$@") id=${CLUSTER_ID:-}
-  if [ -z "$(setting controller.quorum.voters)" ] && [[ ! " $* " =~ \ (-[sNI]|--standalone|--(no-)?initial-controllers) ]]; then
+  local options=() users=() user id=${CLUSTER_ID:-} arguments
+  while [ $# -gt 0 ]; do
+    case $1 in
+      --add-scram-file=*) set -- --add-scram-file "${1#*=}" "${@:2}" ;;
+      --add-scram-file)
+        [ -r "${2:-}" ] || die "cannot read the file of --add-scram-file"
+        while read -r user || [ -n "$user" ]; do
+          user=${user%$'\r'}
+          [ -z "$user" ] || users+=(--add-scram "$user")
+        done <"$2"
+        [ ${#users[@]} -gt 0 ] || die "the file of --add-scram-file is empty"
+        shift 2
+        ;;
+      *) options+=("$1"); shift ;;
+    esac
+  done
+  if [ -z "$(setting controller.quorum.voters)" ] && [[ ! " ${options[*]} " =~ \ (-[sNI]|--standalone|--(no-)?initial-controllers) ]]; then
     # A second --standalone would found a second cluster, so it is assumed only where no other controller is named.
     is_only_controller || die "$directory is not formatted. After $config, add --standalone for the first controller of a new" \
       "cluster, or --no-initial-controllers for one that joins a running quorum"
@@ -80,9 +102,15 @@ format() {
     # Kafka never generates an id that begins with a dash.
     until [[ $id == [A-Za-z0-9]* ]]; do id=$(head -c 16 /dev/urandom | base64 | tr '+/' '-_' | tr -d =); done
   fi
+  # The tool's arguments reach Java in a private file that has no name.
+  local file
+  file=$(mktemp)
+  exec {arguments}<"$file"
+  rm "$file"
+  java_arguments kafka.tools.StorageTool format --cluster-id="$id" --config "$config" "${options[@]}" "${users[@]}" >"/dev/fd/$arguments"
   # The tool would log the whole configuration, and prints the bootstrap records with the keys of SCRAM users.
-  "${jvm[@]}" -Dthalweg.log.level=WARN kafka.tools.StorageTool format --cluster-id="$id" --config "$config" "${options[@]}" |
-    sed '/^Bootstrap metadata:/d' || die "failed to format $directory"
+  "${jvm[@]}" -Dthalweg.log.level=WARN "@/dev/fd/$arguments" | sed '/^Bootstrap metadata:/d' || die "failed to format $directory"
+  exec {arguments}<&-
 }
 
 if [ ! -f "$directory/meta.properties" ]; then

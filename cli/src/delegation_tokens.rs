@@ -13,6 +13,7 @@ use crate::admin::tokens::{self, Principal, Token};
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::options::{HELP, Parsed, Spec, VERSION, flag, long, text};
+use crate::secret_file;
 use crate::tool::Tool;
 use crate::{java, session};
 
@@ -59,6 +60,7 @@ const SPEC: Spec = Spec {
         ),
         long("expiry-time-period", "", "Milliseconds until the token expires; -1 for at once."),
         text("hmac", "", "The token's HMAC, in Base64."),
+        text("hmac-file", "file", "A file with the HMAC, which keeps it off the command line."),
         HELP,
         VERSION,
     ],
@@ -82,7 +84,7 @@ const ACTIONS: [Action; 4] = [
     Action {
         name: "create",
         required: &["max-life-time-period"],
-        excluded: &["hmac", "renew-time-period", "expiry-time-period"],
+        excluded: &["hmac", "hmac-file", "renew-time-period", "expiry-time-period"],
         run: create,
     },
     Action {
@@ -100,10 +102,30 @@ const ACTIONS: [Action; 4] = [
     Action {
         name: "describe",
         required: &[],
-        excluded: &["renew-time-period", "max-life-time-period", "hmac", "expiry-time-period"],
+        excluded: &["renew-time-period", "max-life-time-period", "hmac", "hmac-file", "expiry-time-period"],
         run: describe,
     },
 ];
+
+/// A token's secret.
+struct Hmac {
+    /// In Base64.
+    text: String,
+    /// Kafka's tool prints the HMAC. One from a file is kept out of the output too.
+    shown: String,
+}
+
+impl Hmac {
+    fn of(options: &Parsed) -> Result<Hmac, Failure> {
+        Ok(match options.value("hmac")? {
+            Some(text) => Hmac { text: text.to_owned(), shown: text.to_owned() },
+            None => Hmac {
+                text: secret_file::lines(options, "hmac-file")?.concat(),
+                shown: "[hidden]".to_owned(),
+            },
+        })
+    }
+}
 
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     let given: Vec<&Action> = ACTIONS.iter().filter(|action| options.has(action.name)).collect();
@@ -113,7 +135,9 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
         ));
     };
     options.require(&["bootstrap-server", "command-config"])?;
-    options.require(action.required)?;
+    options.exclude("hmac-file", &["hmac"])?;
+    let is_in_file = |name: &&str| *name == "hmac" && options.has("hmac-file");
+    options.require(&Vec::from_iter(action.required.iter().copied().filter(|name| !is_in_file(name))))?;
     options.exclude(action.name, action.excluded)?;
     let mut client = session::connect(options)?;
     let outcome = (action.run)(&mut client, options, out);
@@ -135,18 +159,18 @@ fn create(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Result<
 }
 
 fn renew(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
-    let hmac = options.value("hmac")?.unwrap_or_default();
+    let Hmac { text, shown } = Hmac::of(options)?;
     let period_ms: i64 = options.number("renew-time-period")?.unwrap_or(-1);
-    writeln!(out, "Calling renew token operation with hmac :{hmac} , renew-time-period :{period_ms}")?;
-    let expiry_ms = tokens::renew(client, &decoded(hmac)?, period_ms)?;
+    writeln!(out, "Calling renew token operation with hmac :{shown} , renew-time-period :{period_ms}")?;
+    let expiry_ms = tokens::renew(client, &decoded(&text)?, period_ms)?;
     Ok(writeln!(out, "Completed renew operation. New expiry date : {}", date(expiry_ms))?)
 }
 
 fn expire(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
-    let hmac = options.value("hmac")?.unwrap_or_default();
+    let Hmac { text, shown } = Hmac::of(options)?;
     let period_ms: i64 = options.number("expiry-time-period")?.unwrap_or(-1);
-    writeln!(out, "Calling expire token operation with hmac :{hmac} , expire-time-period : {period_ms}")?;
-    let expiry_ms = tokens::expire(client, &decoded(hmac)?, period_ms)?;
+    writeln!(out, "Calling expire token operation with hmac :{shown} , expire-time-period : {period_ms}")?;
+    let expiry_ms = tokens::expire(client, &decoded(&text)?, period_ms)?;
     Ok(writeln!(out, "Completed expire operation. New expiry date : {}", date(expiry_ms))?)
 }
 
@@ -226,5 +250,14 @@ mod tests {
     #[test]
     fn a_token_that_never_expires_can_be_shown() {
         assert_eq!(date(i64::MAX), i64::MAX.to_string());
+    }
+
+    #[test]
+    fn an_hmac_from_a_file_is_not_shown() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), "YQ==\n").unwrap();
+        let words = ["--hmac-file".to_owned(), file.path().display().to_string()];
+        let Hmac { text, shown } = Hmac::of(&Parsed::parse(TOOL.spec, &words).unwrap()).unwrap();
+        assert_eq!([text, shown], ["YQ==", "[hidden]"]);
     }
 }

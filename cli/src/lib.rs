@@ -60,6 +60,7 @@ pub mod producer_perf;
 pub mod reassign_partitions;
 #[cfg(feature = "librdkafka")]
 pub mod record_client;
+mod secret_file;
 pub mod session;
 #[cfg(feature = "librdkafka")]
 pub mod share_consumer;

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::io::Write;
 
+use thalweg_security::scram;
+
 use crate::failure::Failure;
 use crate::java;
 use crate::options::Parsed;
@@ -21,7 +23,8 @@ impl Changes {
         let mut changes = Changes::default();
         if let Some(path) = options.value("add-config-file")? {
             let read = java::properties(path);
-            changes.set.extend(read.map_err(|error| Failure::message(format!("{path}: {error}")))?);
+            let read = read.map_err(|error| error.to_string()).and_then(of_file);
+            changes.set.extend(read.map_err(|why| Failure::message(format!("{path}: {why}")))?);
         }
         if let Some(text) = options.value("add-config")? {
             changes.set.extend(settings(text)?);
@@ -44,6 +47,20 @@ impl Changes {
     pub fn any(&self, is: impl Fn(&str) -> bool) -> bool {
         self.set.keys().chain(&self.deleted).any(|key| is(key))
     }
+}
+
+/// The settings of a file. A SCRAM credential may have the brackets that it needs on the command line.
+fn of_file(mut settings: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, String> {
+    // A broker would store the lines of the key as the names of unknown settings, and describe them.
+    if settings.contains_key("-----END") {
+        return Err("PEM text needs a backslash at the end of each line but the last".to_owned());
+    }
+    for (_, value) in settings.iter_mut().filter(|(key, _)| scram::mechanism_of(key).is_some()) {
+        if let Some(inner) = value.trim_end().strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+            *value = inner.to_owned();
+        }
+    }
+    Ok(settings)
 }
 
 /// `k1=v1,k2=[v1,v2],k3=`: commas and equals signs within brackets belong to the value.
@@ -92,5 +109,15 @@ mod tests {
         let parsed: Vec<(&str, &str)> = parsed.iter().map(|(key, value)| (&**key, &**value)).collect();
         assert_eq!(parsed, [("a", "1"), ("b", "x=1,y"), ("c", "")]);
         assert!(settings("a").is_err() && settings("a=1=2").is_err());
+    }
+
+    #[test]
+    fn a_file_takes_a_credential_in_brackets_and_no_loose_lines_of_a_key() {
+        let read = |key: &str, value: &str| {
+            of_file([(key.to_owned(), value.to_owned())].into()).map(|all| all[key].clone())
+        };
+        assert_eq!(read("SCRAM-SHA-512", "[password=a[1]]").unwrap(), "password=a[1]");
+        assert_eq!(read("other", "[a]").unwrap(), "[a]");
+        assert!(read("-----END", "PRIVATE KEY-----").unwrap_err().contains("backslash"));
     }
 }

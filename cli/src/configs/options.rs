@@ -53,7 +53,7 @@ pub const SPEC: Spec = Spec {
             "k1=v1,k2=[v1,v2,v2],k3=v3",
             "Settings to add, as KEY=VALUE,... Put square brackets around a value that contains commas.",
         ),
-        text("add-config-file", "file", "File with properties to set."),
+        text("add-config-file", "file", "File with properties to set. Use it, or /dev/stdin, for passwords."),
         text("delete-config", "k1,k2", "Settings to remove."),
         flag("force", "Accepted for compatibility: this tool never prompts."),
         text("topic", "topic", "A topic: short for --entity-type topics --entity-name."),

@@ -154,7 +154,8 @@ fn check_scram(
     let stored =
         export.clients.iter().filter(|(other, _)| *other == entity).find_map(|(_, own)| own.get(name));
     let fix = format!(
-        "While the broker runs with its old file, run `kafka-configs.sh --alter --user {user} --add-config '{name}=[password=...]'`"
+        "While the broker runs with its old file, run `kafka-configs.sh --alter --user {user} --add-config-file FILE` \
+         with the line {name}=[password=...] in FILE"
     );
     let Some(stored) = stored.and_then(|text| Credential::parse(text)) else {
         return Err(format!("the user {user} has no {name} credential. {fix}"));

@@ -14,6 +14,7 @@ use super::quorum::MetadataDirectory;
 use super::{directory, random_id, scram, version};
 use crate::failure::Failure;
 use crate::options::Parsed;
+use crate::secret_file;
 
 /// The validated arguments of `format`.
 struct Plan {
@@ -54,7 +55,10 @@ pub(super) fn run(options: &Parsed, config: &BrokerConfig, out: &mut dyn Write) 
 
 /// Warns about controller options. Kafka accepts them for a broker too, so scripts pass the same options to all nodes.
 fn warn_of_options_without_effect(options: &Parsed, config: &BrokerConfig) {
-    for name in ["release-version", "feature", "add-scram"].into_iter().filter(|name| options.has(name)) {
+    for name in ["release-version", "feature", "add-scram", "add-scram-file"]
+        .into_iter()
+        .filter(|name| options.has(name))
+    {
         match Node::of(config) {
             Node::Broker => {
                 tell!("--{name} has no effect on a broker. Pass it when you format the controllers.")
@@ -75,11 +79,12 @@ impl Plan {
                 "--feature is not supported: a standalone broker has no feature levels. Remove it.",
             ));
         }
-        if options.has("add-scram") {
+        let in_file = secret_file::lines(options, "add-scram-file")?;
+        if options.has("add-scram") || !in_file.is_empty() {
             check_format(CONTROL_PLANES, config, FormatItem::InitialUsers).map_err(Failure::message)?;
         }
         let identity = identity(options.value("cluster-id")?.unwrap_or_default(), config)?;
-        let users = options.values("add-scram").iter().map(|argument| scram::parse(argument));
+        let users = options.values("add-scram").iter().chain(&in_file).map(|argument| scram::parse(argument));
         let users = users.collect::<Result<Vec<_>, _>>()?;
         let users = if is_broker { String::new() } else { initial_users::encode(&users) };
         Ok(Plan { metadata_directory: MetadataDirectory::of(options, config)?, identity, users })

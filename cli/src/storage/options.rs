@@ -11,6 +11,7 @@ pub const SPEC: Spec = spec(&[
     CONFIG,
     CLUSTER_ID,
     ADD_SCRAM,
+    ADD_SCRAM_FILE,
     IGNORE_FORMATTED,
     RELEASE_VERSION,
     FEATURE,
@@ -60,6 +61,12 @@ const ADD_SCRAM: Opt = text(
     "ADD_SCRAM",
     "(-S) A SCRAM user that a standalone broker's first start creates: 'SCRAM-SHA-256=[name=alice,password=secret]'. May be repeated.",
 );
+const ADD_SCRAM_FILE: Opt = text(
+    "add-scram-file",
+    "FILE",
+    "A file with a value of --add-scram on each line, which keeps passwords off the command line.",
+)
+.newer();
 const IGNORE_FORMATTED: Opt = flag("ignore-formatted", "(-g) Skip formatted directories instead of failing.");
 const RELEASE_VERSION: Opt = text(
     "release-version",

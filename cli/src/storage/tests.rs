@@ -177,6 +177,17 @@ fn every_scram_user_is_stored_privately_and_without_its_password() {
     assert_eq!(stored, [("a", 4096), ("b", 8192)]);
 }
 
+#[test]
+fn scram_users_are_read_from_a_file() {
+    let node = Node::new();
+    let users = "SCRAM-SHA-256=[name=a,password=two words]\r\n\nSCRAM-SHA-512=[name=b,password=c]\n";
+    fs::write(node.path("users"), users).unwrap();
+    node.run(KRAFT, "~/a", &format!("format -s -t {ID} --add-scram-file {}", node.path("users").display()));
+    let stored =
+        initial_users::decode(&fs::read(node.path("a").join(initial_users::FILE_NAME)).unwrap()).unwrap();
+    assert_eq!(Vec::from_iter(stored.iter().map(|user| user.name.as_str())), ["a", "b"]);
+}
+
 const ADD_USER: &str = "-S SCRAM-SHA-256=[name=a,password=hunter2]";
 
 #[test]
