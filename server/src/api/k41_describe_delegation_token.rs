@@ -17,7 +17,6 @@ use thalweg_config::Secret;
 use thalweg_metadata::delegation::{DelegationToken, token_hmac};
 
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, token};
-use crate::authorizer::{Operation, ResourceKind};
 
 pub(crate) static API: Api = Api {
     key: 41,
@@ -53,12 +52,7 @@ fn describe(
     let access = request.access(&services.authorizer);
     let image = services.metadata.image();
     let shown = image.tokens().iter().filter(|token| {
-        let may_describe = || {
-            let (id, owner) = (&token.record.token_id, &token.record.owner);
-            access.would_allow(Operation::Describe, ResourceKind::DelegationToken, id)
-                || access.is_restricted()
-                    && access.would_allow(Operation::DescribeTokens, ResourceKind::User, owner)
-        };
+        let may_describe = || access.may_describe_token(&token.record.token_id, &token.record.owner);
         token.is_shown(&principal, owners.as_ref(), may_describe)
     });
     Ok(shown.map(|token| described(token, &config.secret, request.version)).collect())

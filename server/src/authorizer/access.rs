@@ -110,6 +110,15 @@ impl Access {
         self.allows(operation, ResourceKind::Cluster, CLUSTER)
     }
 
+    /// Whether the client may see the secret of another user's delegation token, and so log in as that user. That takes an ACL or
+    /// a super user, and is the one thing that a broker without an authorizer does not allow.
+    pub(crate) fn may_describe_token(&self, id: &str, owner: &str) -> bool {
+        self.0.as_ref().is_some_and(|rules| {
+            rules.allow(Operation::Describe, ResourceKind::DelegationToken, id)
+                || rules.allow(Operation::DescribeTokens, ResourceKind::User, owner)
+        })
+    }
+
     /// Whether the client may write to any topic.
     pub(crate) fn allows_write_to_any_topic(&self) -> bool {
         self.0.as_ref().is_none_or(|rules| {
@@ -153,8 +162,11 @@ impl Policy {
                 Verdict::Allowed => true,
                 Verdict::Denied => false,
                 // Kafka 3.2 has no ACLs on users. An operator who enables this setting does not intend to let
-                // clients create tokens for each other.
-                Verdict::NoAcl => self.config.allows_without_acl && kind != ResourceKind::User,
+                // clients create or read each other's tokens.
+                Verdict::NoAcl => {
+                    self.config.allows_without_acl
+                        && ![ResourceKind::User, ResourceKind::DelegationToken].contains(&kind)
+                }
             }
     }
 }
@@ -193,6 +205,9 @@ mod tests {
         let may_pass_for =
             |access: &Access| access.would_allow(Operation::CreateTokens, ResourceKind::User, "User:root");
         assert!(may_pass_for(&access("User:root", true)) && !may_pass_for(&access("User:al", true)));
+        let sees_token = |access: &Access| access.may_describe_token("id", "User:bo");
+        assert!(sees_token(&access("User:root", false)));
+        assert!(!sees_token(&access("User:al", true)) && !sees_token(&Access(None)));
     }
 
     #[test]

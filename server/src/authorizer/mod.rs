@@ -3,8 +3,8 @@
 //! ```text
 //! principal -> Access -> Acls of the metadata image -> the handler continues, or returns an authorization error
 //! ```
-//! Invariants: without `authorizer.class.name` there are no lookups and everything is allowed. The decision ([`Acls`])
-//! is a pure function. Each handler states the permissions that its request needs.
+//! Invariants: without `authorizer.class.name` there are no lookups and everything is allowed, except reading the delegation
+//! tokens of others. The decision ([`Acls`]) is a pure function. Each handler states the permissions that its request needs.
 
 mod access;
 mod refusal;
