@@ -80,6 +80,7 @@ fn broker_config(
     let shards = shards(&reader, cores)?;
     let (broker_id, broker_id_generation, reserved_broker_id_max) = broker_id(&reader, is_kraft_node)?;
     let (listeners, inter_broker_listener) = listeners(&reader, listener_error.is_none())?;
+    security_check::check_client_auth(&properties, &listeners)?;
     let mut resolved_hosts = HashMap::new();
     let connections_per_ip_overrides = connections_per_ip_overrides(&reader, |host| {
         let addresses =

@@ -2,7 +2,8 @@
 //! read, prevents startup.
 //!
 //! A setting for a feature that is not in use, such as a listener that does not exist, restricts nothing in
-//! Kafka either and gets a warning. [`security`](crate::listener::security) interprets the values.
+//! Kafka either and gets a warning, unless it leaves a listener without a login.
+//! [`security`](crate::listener::security) interprets the values.
 
 use thalweg_security::java_options::JavaOptions;
 use thalweg_security::{Mechanism, Protocol, builtin};
@@ -13,7 +14,7 @@ use crate::keys::value::{InvalidValue, items, trim};
 use crate::listener::controller_listener;
 use crate::listener::security::{OfListener, conflict};
 use crate::reader::Reader;
-use crate::{BrokerConfig, Key, Listener, Properties, broker_key, secrets};
+use crate::{BrokerConfig, Key, Listener, Properties, broker_key, secrets, split_prefix};
 
 const LISTENER: &str = "listener.name.";
 
@@ -115,6 +116,44 @@ pub(crate) fn check_listener(properties: &Properties, listener: &str) -> Result<
         }
     }
     Ok(())
+}
+
+/// Refuses a listener's `ssl.client.auth=required` that has no effect, where clients would then get in without any login.
+pub(crate) fn check_client_auth(properties: &Properties, listeners: &[Listener]) -> Result<(), ConfigError> {
+    const KEY: &str = "ssl.client.auth";
+    let key_of = |listener: &Listener| format!("{LISTENER}{}.{KEY}", listener.name.to_lowercase());
+    let is_unset = |one: &&Listener| properties.get(&key_of(one)).or(properties.get(KEY)).is_none();
+    let open = listeners.iter().filter(|listener| listener.protocol == Protocol::Ssl).find(is_unset);
+    for (name, _) in properties.iter().filter(|(_, value)| trim(value) == "required") {
+        let Some((own, KEY)) = split_prefix(name) else { continue };
+        let fix = match (listeners.iter().find(|listener| listener.name.eq_ignore_ascii_case(own)), open) {
+            (Some(named), _) if named.protocol == Protocol::Plaintext => {
+                format!(
+                    "listener {} does not use TLS. Change its protocol to SSL, or remove the setting",
+                    named.name
+                )
+            }
+            (None, Some(open)) if !is_declared(properties, own) => format!(
+                "no such listener is opened, and listener {} accepts clients without a certificate. Add {}=required, or =none",
+                open.name,
+                key_of(open)
+            ),
+            _ => continue,
+        };
+        return Err(conflict(format!("{}=required has no effect: {fix}", name.escape_debug())));
+    }
+    Ok(())
+}
+
+/// Whether the settings give this name to a listener that may be opened elsewhere or later. A protocol's name does not count,
+/// because many files list all of those.
+fn is_declared(properties: &Properties, listener: &str) -> bool {
+    let entries =
+        ["listener.security.protocol.map", controller_listener::KEY].map(|key| properties.list(key));
+    entries.iter().flatten().any(|entry| {
+        let (name, protocol) = entry.split_once(':').unwrap_or((entry, ""));
+        name.eq_ignore_ascii_case(listener) && !name.eq_ignore_ascii_case(protocol)
+    })
 }
 
 /// A warning for each valid security setting that has less effect than it appears to.

@@ -265,7 +265,7 @@ fn a_handler_is_accepted_only_for_its_own_mechanism() {
 fn a_setting_that_does_less_than_it_appears_to_is_reported() {
     assert_eq!(resolved(&[]).unwrap().1, [""; 0]);
     for (key, value, named) in [
-        ("listener.name.c.ssl.client.auth", "required", "no such listener"),
+        ("listener.name.c.ssl.client.auth", "requested", "no such listener"),
         ("ssl.client.auth", "required", "listener.name.a.ssl.client.auth"),
         ("listener.name.b.ssl.cipher.suites", "TLS_AES_256_GCM_SHA384,TLS_OTHER", "TLS_OTHER"),
         ("sasl.enabled.mechanisms", "OAUTHBEARER,SCRAM-SHA-265", "SCRAM-SHA-265"),
@@ -273,4 +273,21 @@ fn a_setting_that_does_less_than_it_appears_to_is_reported() {
         let (_, warnings) = resolved(&[(key, value)]).unwrap();
         assert!(matches!(&warnings[..], [one] if one.contains(named)), "{warnings:?}");
     }
+}
+
+#[test]
+fn required_client_certificates_that_would_leave_a_listener_open_prevent_startup() {
+    const MAP: &str = "listener.security.protocol.map";
+    let refusal = |settings: &[(&str, &str)]| resolved(settings).err().map(|error| error.to_string());
+    let misnamed = ("listener.name.ssl.ssl.client.auth", "required");
+    let error = refusal(&[misnamed, (MAP, "A:SASL_SSL,B:SSL,SSL:SSL")]).unwrap();
+    assert!(error.contains("Add listener.name.b.ssl.client.auth=required"), "{error}");
+    assert_eq!(refusal(&[misnamed, ("listener.name.b.ssl.client.auth", "none")]), None);
+    assert_eq!(
+        refusal(&[("listener.name.c.ssl.client.auth", "required"), (MAP, "A:SASL_SSL,B:SSL,C:SSL")]),
+        None
+    );
+    let error =
+        refusal(&[("listener.name.b.ssl.client.auth", "required"), (MAP, "A:SASL_SSL,B:PLAINTEXT")]).unwrap();
+    assert!(error.contains("listener B does not use TLS"), "{error}");
 }
