@@ -78,6 +78,17 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_harmless_misplaced_setting_gets_a_warning_with_the_right_name() {
+        let (_, warnings) = resolve([("segment.bytes", "99999")].into_iter().collect(), 1).unwrap();
+        assert_eq!(
+            warnings,
+            [
+                "segment.bytes is a topic setting, and has no effect on a broker. Set log.segment.bytes instead"
+            ]
+        );
+    }
+
     /// `kafka-configs.sh` confirmed `retention.ms=-1` as a broker default, and records were still deleted after seven days.
     #[test]
     fn a_topic_setting_is_refused_as_a_dynamic_broker_setting_with_the_right_name() {

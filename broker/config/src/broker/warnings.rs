@@ -6,7 +6,7 @@ use thalweg_engine_core::format::java_properties::looks_like_setting;
 use thalweg_security::placeholder;
 
 use super::resolve::RACK_AWARE;
-use super::{security_check, tiered};
+use super::{misplaced, security_check, tiered};
 use crate::keys::{broker_keys, limit, unsupported_keys};
 use crate::{BrokerConfig, group, listener, suspicious_values};
 
@@ -35,7 +35,10 @@ fn warnings(config: &BrokerConfig) -> Vec<String> {
             (Some(key), _) => lines.extend(key.limit_warning(text)),
             (None, Some(key)) => drop(unsupported.entry(key.doc).or_default().insert(name)),
             (None, None) if !looks_like_setting(name, text) => stray.push(properties.stray_line(name)),
-            (None, None) => lines.push(format!("{}: unknown key, ignored", name.escape_debug())),
+            (None, None) => lines.push(
+                misplaced::advice(name)
+                    .unwrap_or_else(|| format!("{}: unknown key, ignored", name.escape_debug())),
+            ),
         }
     }
     lines.extend(stray_warning(&stray));
