@@ -79,12 +79,33 @@ impl RoleWorker {
     /// Each attempt adds records to the list for ever. So after a failure, the next one begins only once the store takes a small
     /// object and the segment can be read.
     async fn retry(self: &Rc<Self>, local: LocalSegment) -> Result<(), String> {
+        self.check_store_is_mounted().await?;
         self.check_store_takes_writes().await.map_err(|error| error.to_string())?;
         if self.has_read_failed.take() {
             let mut export = self.export(local).await?;
             while !export.read(READ_BYTES).await.map_err(|error| self.read_failed(&error))?.is_empty() {}
         }
         self.upload_all(&[local]).await
+    }
+
+    /// An empty directory is not the store that has the listed segments. Objects in it would vanish under the mount.
+    async fn check_store_is_mounted(&self) -> Result<(), String> {
+        let (store, list) = (self.logs.shared.objects.store(), &self.logs.list);
+        let is_blank = async || store.is_blank().await.map_err(|error| error.to_string());
+        if !is_blank().await? {
+            return Ok(());
+        }
+        // Only other partitions may have segments. A part of the list that is offline must not stop the first upload.
+        let _loaded = list.refresh_all().await;
+        match list.any_finished_segment() {
+            // The first upload may have finished meanwhile.
+            Some(segment) if is_blank().await? => Err(format!(
+                "the directory in rsm.config.storage.root is empty, although broker {} has uploaded segments of {}. Mount the \
+                 store. If its objects are lost for good, create any file in the directory",
+                segment.broker_id, segment.id.topic
+            )),
+            _ => Ok(()),
+        }
     }
 
     async fn check_store_takes_writes(&self) -> Result<(), StoreError> {
@@ -148,6 +169,7 @@ impl RoleWorker {
         let _slot = logs.copies.acquire(logs.config().copies_max).await;
         self.wait_for_quota(&Cell::default()).await;
         self.partition.counters.borrow_mut().copy_requests += 1;
+        self.check_store_is_mounted().await?;
         let mut export = self.export(local).await?;
         let segment = self.describe(&export)?;
         self.check_new(&segment)?;

@@ -60,6 +60,11 @@ pub trait Store: Send + Sync {
         0
     }
 
+    /// Whether the store is a directory without any entry, as a mount point is while nothing is mounted on it.
+    fn is_blank(&self) -> Request<bool> {
+        Box::pin(std::future::ready(Ok(false)))
+    }
+
     /// Whether deleted objects remain as old versions. Ask after a write.
     fn keeps_versions(&self) -> Request<bool> {
         Box::pin(std::future::ready(Ok(false)))

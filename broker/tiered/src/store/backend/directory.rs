@@ -4,10 +4,10 @@
 //! created: if it is missing, its disk is probably not mounted. This does not use the file store of `object_store`, which
 //! creates the root, and whose temporary files cannot be found after a crash.
 
-use std::fs::{self, File};
+use std::fs::{self, DirBuilder, File};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,11 +16,15 @@ use bytes::Bytes;
 
 use super::buffers::Buffers;
 use super::thread::{Failure, Lane};
-use super::{Lanes, bounds, check_listed, check_size, total_bytes};
+use super::{Lanes, bounds, check_listed, check_size, mounts, total_bytes};
 use crate::store::{Request, Store, Upload};
 
 /// Ends the name of a file that is being written. Deleting an object also deletes this file, which a crash may leave.
 const PARTIAL: &str = ".partial";
+
+/// Objects have records, so other users must not read them. The umask may restrict them further.
+const DIRECTORY_MODE: u32 = 0o750;
+const FILE_MODE: u32 = 0o640;
 
 /// The plugin fails in the same way, and would not find the objects under any other name.
 const NAME_TOO_LONG: &str = "a name is too long for the file system. Most allow 232 bytes for the topic's name and the \
@@ -94,6 +98,11 @@ impl Store for Directory {
             listing.keys.sort_unstable();
             Ok(listing.keys)
         })
+    }
+
+    fn is_blank(&self) -> Request<bool> {
+        let (root, lane) = (Arc::clone(&self.root), &self.lanes.writes);
+        lane.request("list *".to_owned(), 0, lane.blocking(move || root.is_blank()))
     }
 
     fn offload(&self, work: Box<dyn FnOnce() + Send>) -> Request<()> {
@@ -173,15 +182,29 @@ impl Root {
         Ok(buffers.share(content))
     }
 
+    fn check_mounted(&self) -> Result<(), Failure> {
+        let Some(point) = mounts::missing_above(&self.0) else { return Ok(()) };
+        Err(Failure::Other(format!(
+            "{} is not mounted. Mount it, or remove it from /etc/fstab",
+            point.display()
+        )))
+    }
+
+    fn is_blank(&self) -> Result<bool, Failure> {
+        self.check()?;
+        Ok(fs::read_dir(&self.0)?.next().is_none())
+    }
+
     fn create(&self, path: &Path) -> Result<File, Failure> {
+        self.check_mounted()?;
         let create = || {
             for parent in self.parents(path).into_iter().rev() {
-                match fs::create_dir(parent) {
+                match DirBuilder::new().mode(DIRECTORY_MODE).create(parent) {
                     Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
                     _ => {}
                 }
             }
-            File::create(partial(path))
+            File::options().write(true).create(true).truncate(true).mode(FILE_MODE).open(partial(path))
         };
         for _ in 0..bounds::CREATE_ATTEMPTS {
             let created = create();
@@ -197,6 +220,7 @@ impl Root {
 
     fn delete(&self, key: &str) -> Result<(), Failure> {
         let path = self.path(key)?;
+        self.check_mounted()?;
         self.found(fs::remove_file(partial(&path)))?;
         self.found(fs::remove_file(&path))?;
         if let Some(parent) = path.parent() {

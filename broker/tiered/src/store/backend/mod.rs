@@ -5,6 +5,7 @@ mod buffers;
 mod credentials;
 mod directory;
 mod http;
+mod mounts;
 mod progress;
 mod s3;
 #[cfg(test)]

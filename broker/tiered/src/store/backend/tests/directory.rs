@@ -1,4 +1,5 @@
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -55,6 +56,14 @@ fn a_root_that_has_vanished_fails_every_request_until_it_is_back() {
     fs::rename(&away, &root).unwrap();
     assert_eq!(block_on(store.get("t/0/a", 9)).unwrap(), "kept");
     block_on(store.put("t/0/c", Vec::new())).unwrap();
+}
+
+#[test]
+fn other_users_cannot_read_objects() {
+    let root = tempdir().unwrap();
+    block_on(store(root.path()).put("t/0/a", pieces(&["secret"]))).unwrap();
+    let excess = ["t", "t/0", "t/0/a"].map(|name| root.path().join(name).metadata().unwrap().mode() & 0o027);
+    assert_eq!(excess, [0; 3]);
 }
 
 #[test]
