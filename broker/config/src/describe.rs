@@ -231,7 +231,7 @@ fn describe_broker_key(config: &BrokerConfig, key: &Key, broker_id: i32) -> Desc
 fn settings<'a>(config: &'a BrokerConfig, name: &str) -> [(ConfigSource, Option<&'a str>); 3] {
     [
         (ConfigSource::DynamicBroker, config.dynamic.broker.get(name).map(String::as_str)),
-        (ConfigSource::DynamicDefaultBroker, config.dynamic.cluster.get(name).map(String::as_str)),
+        (ConfigSource::DynamicDefaultBroker, config.cluster_default(name)),
         (
             ConfigSource::StaticBroker,
             config.properties.described(name).or_else(|| config.properties.get(other_id_key(name)?)),

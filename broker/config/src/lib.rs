@@ -49,7 +49,9 @@ pub use authorizer::AuthorizerConfig;
 pub use broker::BrokerConfig;
 pub use broker::credentials::{broker_credentials, broker_token_renewal};
 pub use broker::default_log_dir::default_log_dir;
-pub use broker::dynamic::{DynamicConfig, InvalidDynamicConfig, is_dynamic};
+pub use broker::dynamic::{
+    DynamicConfig, InvalidDynamicConfig, RETENTION_LIMITS, as_minimum, is_dynamic, is_minimum,
+};
 pub use broker::group_check::InvalidGroupConfig;
 pub use broker::listener_limits::ListenerLimits;
 pub use broker::resolve::{resolve, resolve_file};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use thalweg_config::{Key, describe_topic, topic_key};
+use thalweg_config::{Key, describe_topic, is_minimum, topic_key};
 use thalweg_engine_core::format::metadata_record::{MetadataRecord, RemoveTopicRecord};
 use thalweg_lifecycle::backup::{RETENTION_KEYS, TopicDefaults};
 use thalweg_metadata::creation::{CreationFault, TopicSpec};
@@ -72,7 +72,11 @@ pub struct BrokerDefaults<'a> {
 impl BrokerDefaults<'_> {
     fn value(&self, key: &Key) -> Option<String> {
         let (stored, synonym) = (self.image.config.stored(), key.synonym?);
-        stored.broker.get(synonym).or(stored.cluster.get(synonym)).or(self.file.get(key.name)).cloned()
+        let own = self.file.get(key.name);
+        // A minimum gives way to a file that keeps more.
+        let applies =
+            |value: &&String| !is_minimum(value) || own.is_none_or(|own| limit(own) <= limit(value));
+        stored.broker.get(synonym).or(stored.cluster.get(synonym).filter(applies)).or(own).cloned()
     }
 
     /// The settings that `topic` has inherited from this broker, and would not inherit from `target`. A retention limit is left out

@@ -1,19 +1,8 @@
 //! The topic defaults that decide which records are deleted, and which of two values keeps more. Does no I/O.
 
-use thalweg_config::{BrokerConfig, DynamicConfig, Key, topic_key};
+use thalweg_config::{BrokerConfig, DynamicConfig, Key, RETENTION_LIMITS, topic_key};
 
 const POLICY: &str = "cleanup.policy";
-
-const KEYS: [&str; 8] = [
-    "retention.ms",
-    "retention.bytes",
-    "local.retention.ms",
-    "local.retention.bytes",
-    "delete.retention.ms",
-    "min.compaction.lag.ms",
-    "max.compaction.lag.ms",
-    POLICY,
-];
 
 /// A topic setting that decides which records are deleted.
 #[derive(Clone, Copy)]
@@ -25,7 +14,7 @@ pub struct RetentionKey {
 
 impl RetentionKey {
     pub fn all() -> impl Iterator<Item = RetentionKey> {
-        let keys = KEYS.into_iter().filter_map(topic_key);
+        let keys = RETENTION_LIMITS.into_iter().chain([POLICY]).filter_map(topic_key);
         keys.filter_map(|topic| Some(RetentionKey { topic, name: topic.synonym? }))
     }
 
@@ -55,7 +44,7 @@ impl RetentionKey {
     }
 
     /// Whether the file sets it, in any unit.
-    fn is_set_in(self, file: &BrokerConfig) -> bool {
+    pub fn is_set_in(self, file: &BrokerConfig) -> bool {
         let in_unit = |unit| Some(format!("{}.{unit}", self.name.strip_suffix(".ms")?));
         let mut names = ["minutes", "hours"].into_iter().filter_map(in_unit).chain([self.name.to_owned()]);
         names.any(|name| file.properties.get(&name).is_some())
@@ -87,7 +76,7 @@ mod tests {
 
     #[test]
     fn a_stored_default_that_deletes_more_than_the_file_is_reported() {
-        assert_eq!(RetentionKey::all().count(), KEYS.len());
+        assert_eq!(RetentionKey::all().count(), RETENTION_LIMITS.len() + 1);
         for (file, stored, is_reported) in [
             (("log.retention.hours", "-1"), ("log.retention.ms", "864000000"), true),
             (("log.retention.minutes", "2"), ("log.retention.ms", "60000"), true),

@@ -177,7 +177,7 @@ fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let (temporary, before) = (path.with_extension("checkpoint.part"), fs::metadata(path)?);
     let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
     fchown(&file, Some(before.uid()), Some(before.gid()))?;
-    file.set_permissions(Permissions::from_mode((before.mode() & 0o770) | 0o400))?;
+    file.set_permissions(Permissions::from_mode((before.mode() & 0o640) | 0o400))?;
     file.write_all(bytes)?;
     file.sync_all()?;
     fs::rename(&temporary, path)?;

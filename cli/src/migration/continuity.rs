@@ -59,8 +59,10 @@ pub(super) fn check_protection(export: &Export, source: &Place, target: &Place) 
     let mut keys = export.clients.iter().flat_map(|(_, settings)| settings.keys());
     let has_secrets =
         !export.acls.is_empty() || !export.tokens.is_empty() || keys.any(|key| key.starts_with("SCRAM-"));
+    // Metadata that no store has had so far must not become open to the network.
+    let severity = if matches!(source, Place::Store(_)) || target.is_local() { Advice } else { Fault };
     has_secrets.then(|| {
-        Advice(format!("anybody who can reach the target can change its ACLs and users. Set {remedy}"))
+        severity(format!("anybody who can reach the target can change its ACLs and users. Set {remedy}"))
     })
 }
 

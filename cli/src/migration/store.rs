@@ -1,6 +1,7 @@
 //! The reader and the writer of ZooKeeper and etcd. Each call has a session of its own, and a time limit.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use thalweg_config::{BrokerConfig, ClusterConfig};
@@ -38,6 +39,17 @@ impl Store {
                 let has_certificate = etcd.tls.as_ref().is_some_and(|tls| tls.keystore.is_some());
                 (etcd.login.is_none() && !has_certificate).then_some("etcd.username and etcd.password")
             }
+        }
+    }
+
+    /// Whether all its servers are on loopback addresses.
+    pub(super) fn is_local(&self) -> bool {
+        match &self.address {
+            StoreAddress::ZooKeeper(connect) => connect.is_local(),
+            StoreAddress::Etcd(etcd) => etcd.endpoints.iter().all(|(host, _)| {
+                host.eq_ignore_ascii_case("localhost")
+                    || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+            }),
         }
     }
 

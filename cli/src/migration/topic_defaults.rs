@@ -1,8 +1,9 @@
 //! Carries the defaults of topics across a migration, as dynamic settings. Does no I/O.
 //!
 //! Invariant: afterwards the defaults delete no record that the old broker kept, and none that a change in the new file keeps.
+//! The limits that the tool stores are minimums, so a file that is later changed to keep more still applies.
 
-use thalweg_config::BrokerConfig;
+use thalweg_config::{BrokerConfig, as_minimum};
 use thalweg_controller::tools::Export;
 use thalweg_startup::retention::{self, RetentionKey};
 
@@ -78,10 +79,10 @@ pub(super) fn carry(
             )));
         } else if would_lose && !is_stored {
             findings.push(Advice(format!(
-                "{name}={kept} becomes a cluster-wide default, so that no broker deletes more. It overrides the brokers' files, \
-                 so change it with `kafka-configs.sh --broker-defaults` from now on"
+                "{name}={kept} becomes a cluster-wide default, so that no broker deletes more. It overrides a file that \
+                 keeps less. To lower or remove it, use `kafka-configs.sh --broker-defaults`"
             )));
-            export.brokers.entry(String::new()).or_default().insert(name.to_owned(), kept);
+            export.brokers.entry(String::new()).or_default().insert(name.to_owned(), as_minimum(&kept));
         }
     }
     if conflicts.is_empty() {
@@ -114,7 +115,7 @@ fn is_shared(name: &str) -> bool {
 fn raise(export: &mut Export, key: RetentionKey, wanted: &str) -> Option<Finding> {
     let stored = export.brokers.values_mut().filter_map(|scope| scope.get_mut(key.name));
     let lower = stored.filter(|value| key.deletes_more(value, wanted) && !key.deletes_more(wanted, value));
-    let old = Vec::from_iter(lower.map(|value| std::mem::replace(value, wanted.to_owned())));
+    let old = Vec::from_iter(lower.map(|value| std::mem::replace(value, as_minimum(wanted))));
     (!old.is_empty()).then(|| {
         Advice(format!(
             "the dynamic setting {}={} is raised to {wanted}, as in the new file",

@@ -30,7 +30,7 @@ def without_the_page(machine: Machine) -> None:
     expected = {"<default>": {"log.retention.ms": "-1"}, "1": {}, "accounts": {"cleanup.policy": "compact"}, "orders": {}}
     expect("an unknown default retention is unlimited", found == expected, found)
     found = settings_after(machine.run(f"{SCRIPT} --config server.properties --override log.retention.hours=1000 $DATA"))
-    expect("a known one is carried", found["<default>"] == {"log.retention.ms": "3600000000"}, found)
+    expect("a known one is carried", found["<default>"] == {"log.retention.ms": "+3600000000"}, found)
     for found in (running, settings_after(machine.run(f"THALWEG=/missing {SCRIPT} $DATA"))):
         expect("topics with unreadable settings keep everything", found["accounts"] == found["orders"] == KEEP_EVERYTHING, found)
     expect("a wrong file gives no commands", "create" not in (said := machine.run(f"{SCRIPT} --config none $DATA", 1)), said)

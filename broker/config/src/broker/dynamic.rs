@@ -5,12 +5,14 @@
 //! names and types; [`crate::StoredListeners`] resolves them.
 
 mod check;
+mod minimum;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use self::check::InvalidDynamicConfig;
 use self::check::{check_change, check_names};
+pub use self::minimum::{RETENTION_LIMITS, as_minimum, is_minimum};
 use crate::broker::resolve;
 use crate::error::ConfigError;
 use crate::keys::listener_keys::{is_listener_setting, split_prefix};
@@ -200,7 +202,7 @@ impl BrokerConfig {
     }
 
     fn resolved(&self, dynamic: DynamicConfig) -> Result<BrokerConfig, InvalidDynamicConfig> {
-        let merged = self.merged(&dynamic)?;
+        let merged = self.merged(&minimum::without_exceeded(self, &dynamic)?)?;
         let config = resolve::reconfigured(self, &merged).map_err(|error| error.redacted(&merged))?;
         Ok(BrokerConfig { dynamic, effective: Arc::new(merged), ..config })
     }

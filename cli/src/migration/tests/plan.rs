@@ -49,7 +49,7 @@ fn a_migration_keeps_no_less_than_either_file() {
         ("log.retention.hours=168", "", "", ""),
         ("log.retention.hours=1 log.retention.bytes=5", "", "", ""),
         ("log.retention.hours=-1", "log.retention.hours=-1", "", "log.retention.ms=-1"),
-        ("log.retention.hours=1000", "", "", "log.retention.ms=3600000000"),
+        ("log.retention.hours=1000", "", "", "log.retention.ms=+3600000000"),
         ("log.retention.hours=240", "log.retention.hours=-1", "", "log.retention.ms=-1"),
         ("log.retention.hours=-1", "", "log.retention.ms=5", "log.retention.ms=5"),
         ("", "log.retention.hours=-1", "log.retention.ms=5", "log.retention.ms=-1"),
@@ -57,20 +57,20 @@ fn a_migration_keeps_no_less_than_either_file() {
         ("log.cleanup.policy=compact", "log.cleanup.policy=compact,delete", "", "log.cleanup.policy=compact"),
         ("log.cleanup.policy=compact,delete", "log.cleanup.policy=compact", "", "log.cleanup.policy=compact"),
         ("log.cleanup.policy=compact,delete", "", "", ""),
-        (lags, "log.cleaner.max.compaction.lag.ms=5", "", lags),
+        (lags, "log.cleaner.max.compaction.lag.ms=5", "", lags.replace('=', "=+").as_str()),
         (
             "log.cleaner.delete.retention.ms=90000000",
             "log.cleaner.delete.retention.ms=99000000",
             "",
-            "log.cleaner.delete.retention.ms=99000000",
+            "log.cleaner.delete.retention.ms=+99000000",
         ),
-        (local(9).as_str(), local(5).as_str(), "", "log.local.retention.ms=9"),
+        (local(9).as_str(), local(5).as_str(), "", "log.local.retention.ms=+9"),
         (local(5).as_str(), local(9).as_str(), "", ""),
         (
             "",
             "log.retention.hours=1 log.retention.bytes=5",
             "",
-            "log.retention.bytes=-1 log.retention.ms=604800000",
+            "log.retention.bytes=-1 log.retention.ms=+604800000",
         ),
     ] {
         let plan = plan(stored("", defaults), from, to);
@@ -80,6 +80,20 @@ fn a_migration_keeps_no_less_than_either_file() {
             "{from}; {to}"
         );
     }
+}
+
+/// The stored default went on deleting records after the user had raised the retention in the file.
+#[test]
+fn a_file_that_later_keeps_more_overrides_the_default_that_a_migration_has_stored() {
+    let export = plan(stored("", ""), "log.retention.hours=1000", ETCD).export;
+    let hours = |file| {
+        let config = crate::migration::continuity::effective(&export, &broker(file), None);
+        config.topic_defaults.log.retention_ms.map(|ms| ms / 3_600_000)
+    };
+    assert_eq!(
+        ["", "log.retention.hours=2000", "log.retention.ms=-1"].map(hours),
+        [Some(1000), Some(2000), None]
+    );
 }
 
 /// One broker's 14 days became the cluster's default, and another broker, whose file had 90 days, deleted records.
@@ -212,6 +226,22 @@ fn acls_that_deny_the_brokers_own_requests_are_a_fault() {
     );
     assert_eq!([count("", &[(allow, "127.0.0.1")]), count(open, &[(allow, "10.0.0.1")])], [0, 1]);
     assert_eq!(count("", &[(allow, "*"), (deny, "127.0.0.0/8")]), 1);
+}
+
+#[test]
+fn credentials_do_not_move_to_a_store_that_is_open_to_the_network() {
+    let user = (Entity::User(Name::Is("alice".into())), settings("SCRAM-SHA-256=x"));
+    let export = Export { clients: vec![user], ..Export::default() };
+    let is_refused = |export: &Export, store: &str| {
+        let target = Place::store(&broker(store)).unwrap().unwrap();
+        let finding = crate::migration::continuity::check_protection(export, &Place::Standalone, &target);
+        matches!(finding, Some(Finding::Fault(_)))
+    };
+    let remote = "etcd.endpoints=etcd.example:1";
+    let with_login = format!("{remote} etcd.username=a etcd.password=b");
+    let stores = [remote, "zookeeper.connect=zookeeper.example:1", &with_login, ETCD];
+    assert_eq!(stores.map(|store| is_refused(&export, store)), [true, true, false, false]);
+    assert!(!is_refused(&Export::default(), remote));
 }
 
 #[test]
