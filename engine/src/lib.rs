@@ -161,12 +161,12 @@
 //!
 //! # The directory and the broker
 //!
-//! The logs are Kafka partitions. Set a standalone Thalweg broker's `log.dirs` to the directory, also after a crash, and it serves
+//! The logs are Kafka partitions. A standalone Thalweg broker whose `log.dirs` is a backup of the directory serves
 //! each name as a topic without retention or compaction. It adds empty logs for missing partition numbers. The directory's lock
 //! admits one engine or broker at a time. `thalweg backup`, `restore`, `verify` and `recover` work while the engine is closed.
 //!
-//! **One start of a broker changes the directory for good.** From then on, the broker's metadata lists the logs, and they may hold
-//! transactions. [`Engine::backup`], [`Snapshot`] and [`Engine::delete_log`] are then refused. To keep them, give the broker a backup.
+//! With `library.adoption.enable=true`, a broker takes over the directory itself, also after a crash. From then on, its metadata lists
+//! the logs, and they may hold transactions. [`Engine::backup`], [`Snapshot`] and [`Engine::delete_log`] are then refused for good.
 //!
 //! The engine also opens the directory of a stopped standalone broker, which must be its only one. It ignores the topics'
 //! settings, and deletes or compacts only on request; the broker applies them again when it runs, also to records from the engine.

@@ -25,6 +25,7 @@ const OWN_KEYS: &[&str] = &[
     "idle.poll.us",
     "io.driver",
     "journal.bytes",
+    "library.adoption.enable",
     "metrics.details.enable",
     "metrics.kafka.names.enable",
     "metrics.kafka.partitions.max",

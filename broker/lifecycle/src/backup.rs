@@ -20,10 +20,16 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use thalweg_config::{BrokerConfig, DynamicConfig, topic_key};
+use thalweg_engine_core::checkpoint::BASE_NAME;
+use thalweg_engine_core::format::names::PartitionDirectory;
 use thalweg_engine_core::format::transaction_index::AbortedTransaction;
-use thalweg_engine_core::format::{epoch_checkpoint, topic_id};
+use thalweg_engine_core::format::{epoch_checkpoint, meta_properties, topic_id};
+use thalweg_engine_core::handover::{GUARD_NAMES, KRAFT_MARK_NAME, MULTIPLE_DIRS_MARK_NAME};
 pub use thalweg_engine_core::handover::{INCOMPLETE_NAME, MEMBER_BACKUP_MARK_NAME as MEMBER_MARK_NAME};
 use thalweg_engine_core::log::{Log, LogCut};
+use thalweg_metadata::METADATA_LOG;
+
+use crate::identity::SESSION_FILE;
 
 pub use cut::{CutHost, CutService};
 pub use exchange::serve;
@@ -126,7 +132,7 @@ impl PartitionCut {
     }
 }
 
-/// Why a broker must not start on a directory that one of the tools has written.
+/// Why a broker must not start on a directory that one of the tools or the engine library has written.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     #[error(
@@ -140,6 +146,13 @@ pub enum BackupError {
         _0.display()
     )]
     Member(PathBuf),
+    #[error(
+        "log directory {} belongs to a program that uses the engine library. Once a broker has started on it, that program cannot \
+         take backups or snapshots of it, or delete its logs. Start the broker on a backup of it. To hand the directory over for \
+         good, set library.adoption.enable=true",
+        _0.display()
+    )]
+    Library(PathBuf),
 }
 
 /// Checks a log directory before a start. `is_member`: the broker is to join a cluster.
@@ -154,4 +167,22 @@ pub fn check_startable(dir: &Path, is_member: bool) -> Result<(), BackupError> {
         return Err(BackupError::Member(dir.to_owned()));
     }
     Ok(())
+}
+
+/// Refuses a directory in which only the engine library has written logs. Its backups have no checkpoint, so they pass.
+///
+/// # Errors
+/// [`BackupError::Library`].
+pub fn check_not_of_library(dir: &Path) -> Result<(), BackupError> {
+    let has = |name: &str| dir.join(name).symlink_metadata().is_ok();
+    let of_broker =
+        [meta_properties::FILE_NAME, METADATA_LOG, MULTIPLE_DIRS_MARK_NAME, KRAFT_MARK_NAME, SESSION_FILE];
+    let has_log = || {
+        let mut entries = dir.read_dir().into_iter().flatten().flatten();
+        entries.any(|entry| PartitionDirectory::parse(&entry.file_name().to_string_lossy()).is_some())
+    };
+    match has(BASE_NAME) && !of_broker.into_iter().chain(GUARD_NAMES).any(has) && has_log() {
+        true => Err(BackupError::Library(dir.to_owned())),
+        false => Ok(()),
+    }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use thalweg_config::{BrokerConfig, StoredListeners};
 use thalweg_engine_core::io::SelectedDriver;
-use thalweg_lifecycle::backup::check_startable;
+use thalweg_lifecycle::backup::{check_not_of_library, check_startable};
 use thalweg_lifecycle::{
     BrokerContext, ControlPlaneFactory, Identity, Selector, StopRequest, identity, remote_parts, select,
 };
@@ -66,6 +66,9 @@ pub fn check(
         migration::check_standalone(start.dirs)?;
     }
     start.dirs.iter().try_for_each(|dir| check_startable(dir, control_plane.replicates()))?;
+    if !config.adopts_library_dirs {
+        start.dirs.iter().try_for_each(|dir| check_not_of_library(dir))?;
+    }
     let tiered = match config.tiered.config().map(SharedTier::open).transpose() {
         Err(reason) if control_plane.starts_without_object_store() => {
             config = config.without_tiered_storage(&reason);

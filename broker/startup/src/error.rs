@@ -63,6 +63,7 @@ impl StartupError {
             Self::ControlPlane(error) => error.event(),
             Self::Backup(BackupError::Incomplete(_)) => Some("log_dir_incomplete"),
             Self::Backup(BackupError::Member(_)) => Some("member_backup_refused"),
+            Self::Backup(BackupError::Library(_)) => Some("library_dir_refused"),
             Self::MigrationUnfinished(_) => Some("migration_unfinished"),
             Self::Migrated(_) => Some("metadata_migrated"),
             _ => None,

@@ -20,7 +20,7 @@ const RECORDS: usize = 50;
 /// A broker that checks its default retention of 7 days all the time.
 fn start(dir: &std::path::Path) -> Broker {
     let config = Config::in_directory(dir).set("num.shards", 3).set("log.retention.check.interval.ms", 1);
-    Broker::start(config).unwrap()
+    Broker::start(config.set("library.adoption.enable", true)).unwrap()
 }
 
 fn values(engine: &Engine, name: &str, partition: u32) -> Vec<String> {
@@ -103,6 +103,20 @@ fn a_broker_serves_all_records_of_a_killed_engine_and_hands_the_directory_back()
     assert_eq!(found, [expected, vec!["engine".into()], vec!["engine".into()]]);
 }
 
+/// One start of a broker ended the program's backups for good, without asking.
+#[test]
+fn a_broker_refuses_the_directory_of_a_program_and_serves_its_backup() {
+    let (dir, backups) = (tempdir().unwrap(), tempdir().unwrap());
+    let log = Engine::open(&dir, Options::default()).unwrap().log("t", 0).unwrap();
+    log.append([Record::new("engine")]).wait().unwrap();
+    drop(log);
+    assert_eq!(Broker::start(Config::in_directory(&dir)).unwrap_err().event(), Some("library_dir_refused"));
+    let copy = backups.path().join("copy");
+    Engine::open(&dir, Options::default()).unwrap().backup(&copy).unwrap();
+    let broker = Broker::start(Config::in_directory(&copy)).unwrap();
+    assert_eq!(Client::of(&broker).consume("t", 0), ["engine"]);
+}
+
 /// An adopted topic once inherited `log.cleanup.policy=compact`, and the cleaner dropped its records without keys.
 #[test]
 fn an_adopted_topic_does_not_inherit_compaction() {
@@ -111,7 +125,8 @@ fn an_adopted_topic_does_not_inherit_compaction() {
     log.append([Record::new("engine")]).wait().unwrap();
     drop(log);
     for offset in [1, 2] {
-        let broker = Broker::start(Config::in_directory(&dir).set("log.cleanup.policy", "compact")).unwrap();
+        let config = Config::in_directory(&dir).set("log.cleanup.policy", "compact");
+        let broker = Broker::start(config.set("library.adoption.enable", offset == 1)).unwrap();
         // A compacted topic would reject this record, which has no key.
         assert_eq!(Client::of(&broker).produce("t", 0, "broker"), offset);
         assert_eq!(Client::of(&broker).consume("t", 0)[0], "engine");

@@ -58,6 +58,8 @@ pub struct BrokerConfig {
     /// Why the file's listener security settings are not sufficient. If this is set, the listeners have no
     /// TLS or SASL settings, and open only if stored settings supply what is missing.
     pub listener_error: Option<ConfigError>,
+    /// `library.adoption.enable`.
+    pub adopts_library_dirs: bool,
     /// `dynamic.listener.config.enable`.
     pub applies_stored_listeners: bool,
     pub password_encoder: PasswordEncoder,

@@ -100,6 +100,7 @@ fn broker_config(
         inter_broker_listener,
         listener_limits: crate::broker::listener_limits::resolve(&properties)?,
         listener_error,
+        adopts_library_dirs: reader.flag("library.adoption.enable")?,
         applies_stored_listeners: reader.flag("dynamic.listener.config.enable")?,
         password_encoder: crate::password_encoder::resolve(&reader)?,
         cluster,
