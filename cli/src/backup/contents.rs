@@ -13,7 +13,8 @@ use super::{Result, stopped};
 
 /// Opens the partitions of the topics that `is_wanted`, and lists in `offline` what is missing or unusable. It takes no lock.
 pub(super) fn read(dir: &Path, manifest: &Manifest, is_wanted: impl Fn(&str) -> bool) -> Result<Source> {
-    let mut source = stopped::read(&LogDirs::of_backup(dir)?, &is_wanted)?;
+    let mut source =
+        stopped::read(&LogDirs::of_backup(dir)?, |topic| is_wanted(topic) && manifest.covers(topic))?;
     if !log_dir::is_used(dir)? {
         source.offline.extend(manifest.differences(dir, is_wanted)?);
     }

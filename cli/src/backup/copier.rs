@@ -1,12 +1,14 @@
 //! Copies the bytes of segments: throttled, with progress reports, and without filling the page cache.
 
-use std::io::IsTerminal;
+use std::fs::File;
+use std::io::{IsTerminal, Read};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use thalweg_engine_core::io::{AlignedBuf, PAGE_BYTES};
 
 use super::Result;
+use super::files::{Access, failed};
 use super::room::Room;
 use super::segment::SegmentWriter;
 use super::source::Segment;
@@ -69,6 +71,7 @@ impl Copier {
             let _priority = rustix::process::setpriority_process(None, LOWEST_PRIORITY);
         }
         let now = Instant::now();
+        self.copied_bytes = 0;
         (self.total_bytes, self.started, self.due, self.reported) = (total_bytes, now, now, now);
         if !self.is_quiet {
             tell!("Copying {}", size(total_bytes));
@@ -115,6 +118,21 @@ impl Copier {
             self.has_copied_damage = true;
             segment.access.write(&dir.join(DAMAGED_NAME), &[])
         })
+    }
+
+    /// Copies a whole file without checking or syncing it.
+    pub fn copy_file(&mut self, from: &Path, to: &Path) -> Result<()> {
+        let original = File::open(from).map_err(failed("open", from))?;
+        let metadata = original.metadata().map_err(failed("read", from))?;
+        let mut copy = Access::of(&metadata).writable().create(to)?;
+        loop {
+            let copied = std::io::copy(&mut (&original).take(self.buffer.len() as u64), &mut copy);
+            match copied.map_err(failed("copy", from))? {
+                0 => break,
+                bytes => self.advance(bytes),
+            }
+        }
+        metadata.modified().and_then(|time| copy.set_modified(time)).map_err(failed("write", to))
     }
 
     fn advance(&mut self, bytes: u64) {

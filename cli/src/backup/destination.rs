@@ -12,7 +12,9 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 use thalweg_engine_core::format::meta_properties::{self, MetaProperties};
 use thalweg_engine_core::handover::ENGINE_MARK_NAME;
-use thalweg_lifecycle::backup::{INCOMPLETE_NAME, MANIFEST_NAME, MEMBER_MARK_NAME, PartitionCut};
+use thalweg_lifecycle::backup::{
+    INCOMPLETE_NAME, MANIFEST_NAME, MEMBER_MARK_NAME, PartitionCut, TopicDefaults,
+};
 
 use super::backup_lock::BackupLock;
 use super::copier::Copier;
@@ -24,9 +26,10 @@ use super::partition::Plan;
 use super::room::Room;
 use super::source::{Partition, Source};
 use super::status::Status;
-use super::{Result, contents, loss};
+use super::{Result, contents, deleted, loss};
 use crate::bounds::{BACKUP_INDEX_SHARE, BACKUP_PARTITION_OVERHEAD_BYTES};
 use crate::failure::Failure;
+use crate::finding::listed;
 
 /// The end of a staging directory's name.
 pub(super) const STAGING_SUFFIX: &str = ".thalweg-partial";
@@ -55,10 +58,7 @@ impl Destination {
     pub fn open(to: &Path, source: &LogDirs, overwrites: bool) -> Result<Destination> {
         let dir = files::resolve(to)?;
         source.dirs.iter().try_for_each(|log_dir| files::check_apart(&dir, log_dir))?;
-        let beside = |suffix| {
-            dir.with_file_name(format!(".{}{suffix}", dir.file_name().unwrap_or_default().display()))
-        };
-        let (staging, retired) = (beside(STAGING_SUFFIX), beside(".thalweg-previous"));
+        let (staging, retired) = (beside(&dir, STAGING_SUFFIX), beside(&dir, ".thalweg-previous"));
         if retired.exists() && !dir.exists() {
             files::rename(&retired, &dir)?;
         }
@@ -83,6 +83,16 @@ impl Destination {
         self.previous.is_none()
     }
 
+    /// Where a [working copy](super::read_only) of the log directories goes.
+    pub fn working_copy(&self) -> PathBuf {
+        beside(&self.dir, ".thalweg-recovery")
+    }
+
+    /// The defaults of the broker's file at the previous backup. Empty if they are unknown.
+    pub fn topic_defaults(&self) -> TopicDefaults {
+        self.previous.as_ref().map(|previous| previous.manifest.topic_defaults.clone()).unwrap_or_default()
+    }
+
     /// Writes a backup of `source`, and replaces the previous backup with it. Returns whether a restore will find faults in it, which
     /// is a failure unless the copier ignores damage.
     pub fn replace(self, source: Source, copier: &mut Copier) -> Result<bool> {
@@ -90,7 +100,7 @@ impl Destination {
         self.check_no_partition_is_lost(&source, &names)?;
         self.check_no_record_is_lost(&source)?;
         let _lock = self.open_staging(&names)?;
-        let room = Room::new(&self.staging, &source)?;
+        let room = Room::new(&self.staging, &source.places())?;
         let built = self.build(source, &room, copier);
         if built.as_ref().is_err_and(|failure| room.is_shared_with_broker() || Status::NoSpace.is_of(failure))
             && let Err(failure) = files::remove(&self.staging)
@@ -104,6 +114,7 @@ impl Destination {
 
     /// Completes the backup in the staging directory. Returns whether it has faults.
     fn build(&self, mut source: Source, room: &Room, copier: &mut Copier) -> Result<bool> {
+        self.keep_deleted_topics(&source)?;
         let cuts = self.copy(std::mem::take(&mut source.partitions), room, copier)?;
         let (staging, access) = (&self.staging, self.file_access);
         if !source.is_library() {
@@ -190,10 +201,28 @@ impl Destination {
         )))
     }
 
+    /// The engine library has no topics. An update that lacks one of its logs needs `--overwrite`, as does one of a used backup.
+    fn keep_deleted_topics(&self, source: &Source) -> Result<()> {
+        let previous = self.previous.as_ref().filter(|previous| !previous.is_used && !source.is_library());
+        let Some(Previous { manifest, .. }) = previous else { return Ok(()) };
+        let topics = deleted::find(source, &self.dir, manifest)?;
+        if topics.is_empty() {
+            return Ok(());
+        }
+        let names = listed(&Vec::from_iter(&topics));
+        let kept = deleted::keep(&self.dir, manifest, topics, self.access)?;
+        tell!(
+            "Kept the last backup of deleted topics in {}: {names}. Restore them with `thalweg restore --topic`, or remove that \
+             directory to free its space.",
+            kept.display()
+        );
+        Ok(())
+    }
+
     /// Creates and locks the staging directory. If an interrupted backup is there, keeps its partitions that
     /// are in `names`.
     fn open_staging(&self, names: &HashSet<String>) -> Result<BackupLock> {
-        let parent = files::make_parents(&self.dir)?;
+        let parent = files::make_parents(&self.dir, self.access)?;
         self.access.make_dir(&self.staging).map_err(|failure| {
             if Status::NoSpace.is_of(&failure) {
                 return failure;
@@ -271,6 +300,9 @@ impl Previous {
                 "is not empty, and is no backup ({MANIFEST_NAME} is missing). Name a new directory."
             ));
         };
+        if !manifest.deleted_topics.is_empty() {
+            return refused("keeps deleted topics, and cannot be updated. Name another directory.");
+        }
         if !library::identity_of(dir)?.is_some_and(|other| log_dir::is_same_broker(identity, &other)) {
             return refused(
                 "is the backup of another broker: meta.properties differs. Name a new directory.",
@@ -293,6 +325,10 @@ impl Previous {
         }
         Ok(Some(Previous { manifest, is_used, _lock }))
     }
+}
+
+fn beside(dir: &Path, suffix: &str) -> PathBuf {
+    dir.with_file_name(format!(".{}{suffix}", dir.file_name().unwrap_or_default().display()))
 }
 
 /// Whether a broker that has run on the backup may have left a file of this name.

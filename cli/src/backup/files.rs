@@ -34,7 +34,10 @@ pub(super) fn failed<E: Into<io::Error>>(action: &str, path: &Path) -> impl FnOn
     }
 }
 
-/// The permissions and the owner of a file. Only root can copy the owner.
+/// The permissions that no copy gets, whatever its original has: any for other users, and writing for the group.
+const WITHHELD_MODE: u32 = 0o027;
+
+/// The permissions and the owner for the copy of a file. Only root can copy the owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Access {
     pub mode: u32,
@@ -44,7 +47,7 @@ pub(super) struct Access {
 
 impl Access {
     pub fn of(metadata: &Metadata) -> Access {
-        Access { mode: metadata.mode() & 0o7777, uid: metadata.uid(), gid: metadata.gid() }
+        Access { mode: metadata.mode() & 0o7777 & !WITHHELD_MODE, uid: metadata.uid(), gid: metadata.gid() }
     }
 
     pub fn at(path: &Path) -> Result<Access> {
@@ -58,7 +61,7 @@ impl Access {
 
     /// The permissions for a new file in a directory that has these permissions.
     pub fn for_files(self) -> Access {
-        Access { mode: self.mode & 0o644, ..self }
+        Access { mode: self.mode & 0o640, ..self }
     }
 
     /// With the permissions that a broker needs on a file, which a write-protected backup lacks.
@@ -161,6 +164,23 @@ pub(super) fn link(from: &Path, to: &Path) -> Result<()> {
     if fs::hard_link(from, to).is_ok() {
         return Ok(());
     }
+    copy(from, to)
+}
+
+/// Like [`link`], for a file that the tool has written. It loses the permissions that no copy gets, under all its names.
+pub(super) fn reuse(from: &Path, to: &Path) -> Result<()> {
+    link(from, to)?;
+    let mode = fs::metadata(to).map_err(failed("read", to))?.mode();
+    if mode & WITHHELD_MODE == 0
+        || fs::set_permissions(to, Permissions::from_mode(mode & !WITHHELD_MODE)).is_ok()
+    {
+        return Ok(());
+    }
+    // The file belongs to another user.
+    copy(from, to)
+}
+
+fn copy(from: &Path, to: &Path) -> Result<()> {
     let mut copy = Access::at(from)?.create(to)?;
     let copied = File::open(from).and_then(|mut file| io::copy(&mut file, &mut copy));
     copied.and_then(|_| copy.sync_all()).map_err(failed("copy", from))
@@ -183,12 +203,12 @@ pub(super) fn resolve(path: &Path) -> Result<PathBuf> {
     }
 }
 
-/// Durably creates the missing ancestors of `path`, and returns its parent.
-pub(super) fn make_parents(path: &Path) -> Result<&Path> {
+/// Durably creates the missing ancestors of `path` with `access`, and returns its parent.
+pub(super) fn make_parents(path: &Path, access: Access) -> Result<&Path> {
     let parent = path.parent().unwrap_or(path);
     if !parent.exists() {
-        let above = make_parents(parent)?;
-        fs::create_dir(parent).map_err(failed("create", parent))?;
+        let above = make_parents(parent, access)?;
+        access.writable_dir().make_dir(parent)?;
         sync_dir(above)?;
     }
     Ok(parent)

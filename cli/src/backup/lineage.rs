@@ -102,11 +102,15 @@ impl Version {
         Ok(Version { lineage: Lineage::default(), taken })
     }
 
+    pub fn is_restored_since(&self, earlier: &Version, topic: &str) -> bool {
+        self.lineage.id_of(topic) != earlier.lineage.id_of(topic)
+    }
+
     /// Whether `topic` has come from its state in `earlier` to this one without a restore of anything older. Only then is a
     /// record that it lacks one that was deleted.
     pub fn continues(&self, earlier: &Version, topic: &str) -> bool {
         let before = earlier.lineage.id_of(topic);
-        if self.lineage.id_of(topic) == before {
+        if !self.is_restored_since(earlier, topic) {
             return self.taken >= earlier.taken;
         }
         self.lineage.of(topic).is_some_and(|restore| {

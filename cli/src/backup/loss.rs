@@ -1,8 +1,8 @@
 //! Finds records of the previous backup that the broker has lost, so that an update does not destroy their only copy.
 //!
-//! Retention and `DeleteRecords` raise the log start offset, a recreated topic has another id, and compaction
-//! keeps the log end offset. None of them is a loss. Neither is a deleted or reassigned partition, but only
-//! the metadata distinguishes it from a lost one. After the restore of an older backup, which the [lineage](super::lineage)
+//! Retention and `DeleteRecords` raise the log start offset, and compaction keeps the log end offset. None of them is a loss.
+//! Neither is a deleted or recreated topic, which is [kept](super::deleted), or a reassigned partition, but only
+//! the metadata distinguishes those from a lost one. After the restore of an older backup, which the [lineage](super::lineage)
 //! shows, none of that is evidence of a deletion: the broker must then still have the backup's last batch.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -14,7 +14,7 @@ use thalweg_engine_core::format::topic_id;
 use thalweg_metadata::{METADATA_TOPIC, MetadataImage, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 
 use super::last_batch::{self, LastBatch};
-use super::manifest::{self, Manifest};
+use super::manifest::{self, Manifest, segment_sizes};
 use super::source::{self, Partition, Segment, Source};
 use super::{Result, batches, files, log_dir, partition};
 
@@ -112,11 +112,6 @@ fn missing(source: &Source, manifest: &Manifest) -> Vec<String> {
         )
     };
     missing.map(describe).collect()
-}
-
-/// The size of each segment, by base offset.
-fn segment_sizes(files: &BTreeMap<String, u64>) -> BTreeMap<i64, u64> {
-    files.iter().filter_map(|(name, bytes)| Some((manifest::segment_base(name)?, *bytes))).collect()
 }
 
 fn is_compacted(partition: &Partition, image: Option<&MetadataImage>) -> bool {

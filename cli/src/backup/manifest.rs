@@ -1,6 +1,7 @@
 //! `thalweg.backup`: marks a directory as a backup, and lists its files so that a restore notices missing and added ones.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
@@ -9,6 +10,7 @@ use thalweg_engine_core::format::names::{FileStage, SegmentFile, SegmentFileKind
 use thalweg_engine_core::format::offset_checkpoint::LOG_START_FILE_NAME;
 use thalweg_engine_core::format::{epoch_checkpoint, meta_properties, partition_metadata};
 use thalweg_lifecycle::backup::{MANIFEST_NAME, TopicDefaults};
+use thalweg_metadata::{InternalTopic, METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC};
 
 use super::files::{self, Access, failed};
 use super::lineage::{Lineage, Version};
@@ -19,7 +21,7 @@ use crate::failure::Failure;
 /// Fields that have a default were added without a new version, because earlier releases can skip them.
 const VERSION: u32 = 1;
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Manifest {
     version: u32,
     /// When the backup's consistent cut was taken, in RFC 3339 format.
@@ -36,6 +38,9 @@ pub(super) struct Manifest {
     /// The broker's log directories.
     #[serde(default)]
     pub log_dirs: Vec<String>,
+    /// Unless it is empty, the directory has only these [deleted topics](super::deleted) of its backup, and the internal ones.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub deleted_topics: BTreeSet<String>,
 }
 
 impl Manifest {
@@ -71,10 +76,40 @@ impl Manifest {
             lineage: source.version.lineage.clone(),
             topic_defaults: source.topic_defaults.clone(),
             log_dirs: source.log_dirs.iter().map(|dir| dir.to_string_lossy().into_owned()).collect(),
+            deleted_topics: BTreeSet::new(),
         };
+        manifest.store(dir, access).map(|()| manifest)
+    }
+
+    pub fn store(&self, dir: &Path, access: Access) -> Result<()> {
         let path = dir.join(MANIFEST_NAME);
-        access.write(&path, &serde_json::to_vec_pretty(&manifest).map_err(failed("write", &path))?)?;
-        Ok(manifest)
+        access.write(&path, &serde_json::to_vec_pretty(self).map_err(failed("write", &path))?)
+    }
+
+    /// The manifest of a directory that keeps only these topics of the backup.
+    pub fn of_deleted(&self, deleted_topics: BTreeSet<String>) -> Manifest {
+        let mut kept = Manifest { deleted_topics, ..self.clone() };
+        let (mut partitions, mut files) = (take(&mut kept.partitions), take(&mut kept.files));
+        partitions.retain(|name, _| kept.covers(topic_of(name)));
+        files.retain(|path, _| path.split_once('/').is_none_or(|(name, _)| partitions.contains_key(name)));
+        Manifest { partitions, files, ..kept }
+    }
+
+    /// Computes the checksums of the files beside the partitions again.
+    pub fn update_own_checksums(&mut self, dir: &Path) -> Result<()> {
+        for (name, checksum) in self.files.iter_mut().filter(|(name, _)| !name.contains('/')) {
+            *checksum = crc32fast::hash(&files::read(&dir.join(name))?.unwrap_or_default());
+        }
+        Ok(())
+    }
+
+    /// Whether the directory should have `topic`, if its metadata log lists it.
+    pub fn covers(&self, topic: &str) -> bool {
+        self.deleted_topics.is_empty() || self.deleted_topics.contains(topic) || is_internal(topic)
+    }
+
+    pub fn has_topic(&self, topic: &str) -> bool {
+        self.partitions.keys().any(|name| topic_of(name) == topic)
     }
 
     /// Reads the manifest of `dir`. None if it has none.
@@ -161,4 +196,14 @@ pub(super) fn topic_of(partition: &str) -> &str {
 pub(super) fn segment_base(name: &str) -> Option<i64> {
     let file = SegmentFile::parse(name)?;
     ((file.kind, file.stage) == (SegmentFileKind::Log, FileStage::Live)).then_some(file.base_offset)
+}
+
+/// The size of each segment, by base offset.
+pub(super) fn segment_sizes(files: &BTreeMap<String, u64>) -> BTreeMap<i64, u64> {
+    files.iter().filter_map(|(name, bytes)| Some((segment_base(name)?, *bytes))).collect()
+}
+
+/// Whether the broker itself writes the topic.
+pub(super) fn is_internal(topic: &str) -> bool {
+    [METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC].contains(&topic) || InternalTopic::named(topic).is_some()
 }

@@ -13,7 +13,7 @@
 //!
 //! Invariants: the source is never changed. A backup file is immutable once it has its final name, so backups
 //! may share files through hard links. A new backup replaces the previous one with a single rename, and only if
-//! [a restore accepts it](contents) and [no record is lost](loss).
+//! [a restore accepts it](contents) and [no record is lost](loss). [Deleted topics](deleted) are kept beside it.
 
 mod arguments;
 mod backup_lock;
@@ -22,6 +22,7 @@ pub mod claim;
 pub(crate) mod completeness;
 mod contents;
 mod copier;
+mod deleted;
 mod destination;
 mod files;
 pub(crate) mod handover;
@@ -31,7 +32,9 @@ mod lineage;
 mod log_dir;
 mod loss;
 mod manifest;
+pub(crate) mod overrides;
 mod partition;
+mod read_only;
 pub mod recover;
 pub mod restore;
 mod room;
@@ -52,6 +55,7 @@ use std::path::{Path, PathBuf};
 use thalweg_config::BrokerConfig;
 use thalweg_lifecycle::backup::topic_defaults;
 
+use crate::broker_config::{FROM_ENV, OVERRIDE};
 use crate::doctor::{self, size};
 use crate::failure::Failure;
 use crate::options::argparse::Outcome;
@@ -59,7 +63,9 @@ use crate::options::{HELP, Opt, Parsed, Spec, VERSION, flag, text};
 use crate::tool::Tool;
 use copier::Copier;
 use destination::Destination;
+use files::Access;
 use log_dir::LogDirs;
+use read_only::WorkingCopy;
 use source::Source;
 use status::Status;
 
@@ -91,6 +97,8 @@ const IGNORE_DAMAGE: Opt =
 const SPEC: Spec = Spec {
     options: &[
         CONFIG,
+        FROM_ENV,
+        OVERRIDE,
         LOG_DIRS,
         text("to", "Directory", "REQUIRED: a new or empty directory, or an earlier backup of this broker."),
         THROTTLE,
@@ -99,7 +107,7 @@ const SPEC: Spec = Spec {
             "overwrite",
             "Replace an earlier backup even if it has records that the broker lacks, or a broker has run on it.",
         ),
-        flag("quiet", "Print only errors and damage."),
+        flag("quiet", "Print only errors, damage, and the deleted topics that are kept."),
         HELP,
         VERSION,
     ],
@@ -116,13 +124,24 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     let mut copier = copier(options)?;
     let dirs = LogDirs::open(&dirs)?;
     let destination = Destination::open(&to, &dirs, options.has("overwrite"))?;
-    let mut source = if dirs.is_running { running::read(&dirs)? } else { stopped::read(&dirs, |_| true)? };
+    let create_copy = || WorkingCopy::create(destination.working_copy(), Access::at(&dirs.dirs[0])?);
+    let working_copy = read_only::needs_copy(&dirs).then(create_copy).transpose()?;
+    let mut source = match &working_copy {
+        Some(copy) => copy.read(&dirs, &mut copier)?,
+        None if dirs.is_running => running::read(&dirs)?,
+        None => stopped::read(&dirs, |_| true)?,
+    };
+    let origin = match dirs.is_running {
+        true => String::new(),
+        false => format!(", from {}, where no broker runs", dirs.dirs[0].display()),
+    };
     // The segment files are open, so the locks can be released and a broker may start again.
     drop(dirs);
     accept_offline(&source, options)?;
     if source.topic_defaults.is_empty() {
         // The user may have no access to the secrets that the file names.
-        source.topic_defaults.extend(broker_config(options).ok().flatten().iter().flat_map(topic_defaults));
+        let config = broker_config(options).ok().flatten();
+        source.topic_defaults = config.as_ref().map_or_else(|| destination.topic_defaults(), topic_defaults);
     }
     let is_quiet = options.has("quiet");
     // A scheduled job is told once that its broker has become a cluster member.
@@ -132,7 +151,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     let (count, bytes, is_partial) = (source.partitions.len(), source.bytes(), !source.offline.is_empty());
     let has_faults = destination.replace(source, &mut copier)?;
     let (total, copied, to) = (size(bytes), size(copier.copied_bytes()), to.display());
-    let summary = format!("{count} partitions with {total} in {to} ({copied} copied)");
+    let summary = format!("{count} partitions with {total} in {to} ({copied} copied){origin}");
     if is_partial || has_faults || copier.has_copied_damage() {
         return Err(Status::DamageRemains
             .because(format!("Backup written with damage: {summary}. Restore it with --ignore-damage.")));
@@ -193,8 +212,18 @@ fn named_log_dirs(options: &Parsed) -> Result<Vec<PathBuf>> {
         options.exclude("log-dirs", &["from-env", "override"])?;
         return Ok(crate::broker_config::load(options)?.config.log_dirs);
     }
-    let dirs = doctor::log_dirs(options)?.filter(|dirs| !dirs.is_empty());
-    dirs.ok_or_else(|| Failure::usage("Specify the broker's --config or its --log-dirs."))
+    let dirs = unchanged_log_dirs(options, "Add the broker's --override or --from-env, or use --log-dirs.")?;
+    dirs.filter(|dirs| !dirs.is_empty())
+        .ok_or_else(|| Failure::usage("Specify the broker's --config or its --log-dirs."))
+}
+
+/// The directories of `--log-dirs`, or those of `--config` unless its broker [overrides] them.
+fn unchanged_log_dirs(options: &Parsed, remedy: &str) -> Result<Option<Vec<PathBuf>>> {
+    let dirs = doctor::log_dirs(options)?;
+    if let Some((file, dirs)) = options.value("config")?.zip(dirs.as_ref()) {
+        overrides::check(Path::new(file), dirs, remedy)?;
+    }
+    Ok(dirs)
 }
 
 fn copier(options: &Parsed) -> Result<Copier> {

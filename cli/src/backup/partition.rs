@@ -92,7 +92,7 @@ impl Plan {
                 let path = |kind: FileKind, dir| kind.path(dir, part.base_offset);
                 PART_FILES
                     .into_iter()
-                    .try_for_each(|kind| files::link(&path(kind, &part.dir), &path(kind, &dir)))?;
+                    .try_for_each(|kind| files::reuse(&path(kind, &part.dir), &path(kind, &dir)))?;
             }
             bases.extend(parts.iter().map(|part| part.base_offset));
             let reused_bytes = parts.iter().map(|part| part.bytes).sum();
@@ -231,7 +231,7 @@ fn put(path: &Path, content: &[u8], access: Access, previous: Option<&Path>) -> 
     };
     let old = previous.zip(path.file_name()).map(|(dir, name)| dir.join(name));
     match old.filter(|old| !content.is_empty() && is_equal(old)) {
-        Some(old) => files::link(&old, path),
+        Some(old) => files::reuse(&old, path),
         None => access.write(path, content),
     }
 }

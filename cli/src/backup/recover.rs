@@ -17,7 +17,7 @@ use super::library;
 use super::log_dir::{self, Lock};
 use super::status::{self, Status};
 use super::{CONFIG, LOG_DIRS, Result};
-use crate::doctor::{self, size};
+use crate::doctor::size;
 use crate::failure::Failure;
 use crate::options::argparse::Outcome;
 use crate::options::{HELP, Parsed, Spec, VERSION, flag, text};
@@ -112,7 +112,7 @@ fn failure(error: impl std::fmt::Display) -> Failure {
 
 fn log_dirs(options: &Parsed) -> Result<Vec<PathBuf>> {
     options.exclude_each_other(&["config", "log-dirs"])?;
-    let mut dirs = doctor::log_dirs(options)?.unwrap_or_default();
+    let mut dirs = super::unchanged_log_dirs(options, "Use --log-dirs.")?.unwrap_or_default();
     dirs.extend(options.rest.iter().map(PathBuf::from));
     if dirs.is_empty() {
         return Err(Failure::usage("Name the broker's log directories, or its --config."));

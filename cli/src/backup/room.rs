@@ -8,7 +8,6 @@ use thalweg_engine_core::bounds::DISK_RESERVE_BYTES;
 
 use super::Result;
 use super::files::failed;
-use super::source::Source;
 use super::status::Status;
 use crate::bounds::{BACKUP_HEADROOM_BYTES, BACKUP_HEADROOM_SHARE};
 use crate::doctor::size;
@@ -26,14 +25,11 @@ pub(super) struct Room {
 }
 
 impl Room {
-    /// `dir` is an existing directory on the file system.
-    pub fn new(dir: &Path, source: &Source) -> Result<Room> {
+    /// `dir` is an existing directory on the file system, and `used` are paths on those of the broker.
+    pub fn new(dir: &Path, used: &[PathBuf]) -> Result<Room> {
         let device = dir.metadata().map_err(failed("read", dir))?.dev();
-        let segments = source.partitions.iter().filter_map(|partition| partition.segments.last());
-        // A partition's directory may be a link to another disk.
-        let mut used = source.log_dirs.iter().chain(segments.map(|segment| &segment.path));
         let own_pool = pool(dir);
-        let is_shared = used.any(|path| {
+        let is_shared = used.iter().any(|path| {
             path.metadata().is_ok_and(|it| it.dev() == device) || own_pool.is_some() && pool(path) == own_pool
         });
         let (total, _) = space(dir)?;

@@ -21,6 +21,7 @@ use thalweg_metadata::{METADATA_TOPIC, MetadataImage};
 use super::files::{self, Access, failed};
 use super::lineage::Version;
 use super::log_dir::LogDirs;
+use super::read_only::is_read_only;
 use super::segment_file::raise_open_files_limit;
 use super::source::{Partition, Source};
 use super::status::Status;
@@ -30,7 +31,7 @@ use crate::failure::Failure;
 
 pub(super) fn read(dirs: &LogDirs) -> Result<Source> {
     raise_open_files_limit();
-    let first = &dirs.dirs[0];
+    let first = dirs.dirs.iter().find(|dir| !is_read_only(dir)).unwrap_or(&dirs.dirs[0]);
     // Lock the directory, so that concurrent backups to different destinations use the socket one at a time.
     let dir = File::open(first).map_err(failed("open", first))?;
     dir.lock().map_err(failed("lock", first))?;
@@ -118,6 +119,12 @@ fn receive(broker: &UnixStream) -> Result<Cut> {
 /// Opens the partitions that the cut's metadata log has. The broker may have been creating or removing their logs at the cut.
 fn open_all(cut: Cut, dirs: &LogDirs) -> Result<Source> {
     let Cut { is_member, has_metadata, partitions, mut offline, lists_all_older, topic_defaults } = cut;
+    if !offline.is_empty() && dirs.dirs.iter().any(|dir| is_read_only(dir)) {
+        offline.push(
+            "all of a read-only log directory while the broker runs. Stop it, and run the tool again"
+                .to_owned(),
+        );
+    }
     offline.extend(dirs.offline.iter().cloned());
     let (log, mut cuts): (Vec<_>, Vec<_>) =
         partitions.into_iter().partition(|cut| cut.topic == METADATA_TOPIC);

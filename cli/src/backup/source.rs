@@ -41,6 +41,12 @@ impl Source {
         self.identity == super::library::IDENTITY
     }
 
+    /// A path on each file system that the broker uses. A partition's directory may be a link to another disk.
+    pub fn places(&self) -> Vec<PathBuf> {
+        let segments = self.partitions.iter().filter_map(|partition| partition.segments.last());
+        self.log_dirs.iter().chain(segments.map(|segment| &segment.path)).cloned().collect()
+    }
+
     pub fn bytes(&self) -> u64 {
         self.partitions.iter().map(Partition::bytes).sum()
     }

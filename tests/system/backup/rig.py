@@ -64,14 +64,14 @@ class Case(unittest.TestCase):
     def restore(self, server: Server, *options: object, refusal: str | None = None, status: int = 1) -> str:
         return self.tool("restore", "--log-dirs", server.directory, "--from", self.to, *options, refusal=refusal, status=status)
 
-    def background(self, *arguments: object) -> subprocess.Popen[str]:
-        """Starts `thalweg`, and returns once it has begun to copy."""
+    def background(self, *arguments: object, first: str = "Copying") -> subprocess.Popen[str]:
+        """Starts `thalweg`, and returns once it has printed a line with `first`."""
         command = [program("thalweg"), *map(str, arguments)]
         tool = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
         self.enterContext(tool)
         self.addCleanup(tool.kill)
         assert tool.stdout is not None
-        self.assertIn("Copying", tool.stdout.readline())
+        self.assertIn(first, tool.stdout.readline())
         return tool
 
     def assert_refuses_to_start(self, server: Server, event: str) -> None:

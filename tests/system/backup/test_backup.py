@@ -150,7 +150,7 @@ class Backup(Case):
         if os.geteuid() != 0:
             print("\nskipped backup-of-another-owner: changing the owner of a file needs root", flush=True)
         for path in [server.directory, *server.directory.rglob("*")]:
-            path.chmod(path.stat().st_mode & ~0o007)
+            path.chmod(path.stat().st_mode & ~0o027)
             if os.geteuid() == 0:
                 os.chown(path, 4321, 4322)
         self.backup(server)
@@ -168,6 +168,28 @@ class Backup(Case):
         locks = [(top / ".lock").stat() for top in (restored.directory, server.directory)]
         self.assertEqual(*((lock.st_mode, lock.st_uid, lock.st_gid) for lock in locks))
         self.assertEqual({mode for mode, _, _ in access(self.to)["__cluster_metadata-0"]}, {0o600, 0o700})
+
+    def test_no_copy_is_readable_by_other_users_and_an_open_backup_is_not_copied_again(self):
+        server = self.filled()
+        server.stop()
+        self.to = self.home / "backups/latest"
+
+        def open_up(top):
+            for path in [top, *top.rglob("*")]:
+                path.chmod(0o775 if path.is_dir() else 0o664)
+
+        def assert_private(top):
+            self.assertEqual([path for path in [top, *top.rglob("*")] if path.stat().st_mode & 0o027], [])
+
+        open_up(server.directory)
+        self.backup(server)
+        assert_private(self.to.parent)
+        open_up(self.to)
+        self.restore(self.server("new/whole"))
+        self.restore(self.server("new/topic"), "--topic", "orders")
+        assert_private(self.home / "new")
+        self.assertIn("Copying 0.0 KiB", self.backup(server))
+        assert_private(self.to.parent)
 
     def test_long_paths_links_and_the_socket_of_a_dead_tool_do_no_harm(self):
         server = self.filled("long" * 40)

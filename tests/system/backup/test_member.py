@@ -32,6 +32,7 @@ class Member(Case):
             self.delete(member, "first")
             self.backup(member)
             self.assertFalse((self.to / "first-0").exists())
+            self.assertIn("1 partitions of first", self.restore(self.server("salvaged"), "--topic", "first"))
         with self.subTest("a stopped member does not"):
             self.delete(member, "second")
             other.stop()

@@ -79,6 +79,28 @@ class Restore(Case):
         later, restored = self.producer_ids("*.replaced.*/other-0"), self.producer_ids("???/other-0")
         self.assertEqual([len(later), len(restored), len(later | restored)], [2, 2, 3], "no producer id is handed out twice")
 
+    def test_what_was_revoked_since_the_backup_stays_revoked_unless_the_user_asks(self):
+        read = ("--operation", "Read", "--topic", "orders")
+        self.admin("acls", "--add", "--allow-principal", "User:alice", *read)
+        self.admin("configs", "--alter", "--user", "alice", "--add-config", "SCRAM-SHA-256=[password=secret]")
+        self.backup(self.broker)
+        self.admin("acls", "--remove", "--force", "--allow-principal", "User:alice", *read)
+        self.admin("acls", "--add", "--deny-principal", "User:bob", *read)
+        self.admin("configs", "--alter", "--user", "alice", "--delete-config", "SCRAM-SHA-256")
+
+        def access():
+            self.broker.start()
+            said = self.admin("acls", "--list") + self.admin("configs", "--describe", "--entity-type", "users")
+            self.broker.stop()
+            return [word for word in ("User:alice", "User:bob", "SCRAM-SHA-256") if word in said]
+
+        self.broker.stop()
+        self.assertIn("for User:alice was removed", self.restore(self.broker, "--overwrite"))
+        self.assertEqual(access(), ["User:bob"])
+        self.restore(self.broker, "--overwrite", "--restore-access")
+        self.assertEqual(access(), ["User:alice", "SCRAM-SHA-256"])
+        self.assertIn("Repeat every revocation", self.restore(self.server("new")))
+
     def test_a_topic_comes_back_with_its_settings_and_offsets_beside_the_others(self):
         self.open_transaction()
         self.backup(self.broker)

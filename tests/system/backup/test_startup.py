@@ -7,6 +7,8 @@ from system.backup import rig
 from system.backup.rig import Case
 from system.backup.search import client
 
+KEEPS = "log.retention.hours=2000"
+
 
 class Startup(Case):
     def setUp(self) -> None:
@@ -30,7 +32,7 @@ class Startup(Case):
         self.restore(self.server("two"), refusal="Name all of them")
         self.restore(self.server("lost"), "--overwrite", refusal="Name all of them")
         self.assertEqual(rig.contents(self.home / "one"), before)
-        self.tool("restore", "--from", self.to, "--config", self.config(f"log.dirs={self.home}/one"), "--overwrite")
+        self.tool("restore", "--from", self.to, "--config", self.config(f"log.dirs={self.home}/one", KEEPS), "--overwrite")
         self.started("one", settings=self.broker.settings)
 
     def test_a_restore_for_another_broker_id_or_a_cluster_member_is_refused(self) -> None:
@@ -42,8 +44,24 @@ class Startup(Case):
         member = self.config(dirs, "cluster.mode=zookeeper", "zookeeper.connect=localhost:1")
         self.tool(*command, member, refusal="cluster member")
         self.tool(*command, self.config(dirs, "etcd.endpoints=localhost:1"), refusal="cluster member")
-        self.assertIn("retention.ms of 604800000", self.tool(*command, self.config(dirs, "broker.id=1")))
+        self.tool(*command, self.config(dirs, "broker.id=1", KEEPS))
         self.started("other", settings=self.broker.settings)
+
+    def test_a_file_that_lacks_the_retention_is_refused_and_expired_records_are_named(self) -> None:
+        command, dirs = ("restore", "--from", self.to, "--overwrite", "--config"), f"log.dirs={self.home}/other"
+        self.tool(*command, self.config(dirs), refusal="log.retention.ms=7200000000")
+        self.assertFalse((self.home / "other").exists())
+        self.assertNotIn("Retention will delete", self.tool(*command, self.config(dirs, KEEPS)))
+        self.assertIn("at its first check: a.b.", self.tool(*command, self.config(dirs, "log.retention.hours=1")))
+        self.assertIn("log.retention.ms=7200000000", self.restore(self.server("without-file")))
+
+    def test_a_topic_keeps_everything_on_another_broker_if_its_default_retention_is_unknown(self) -> None:
+        self.broker.stop()
+        self.backup(self.broker)
+        self.assertIn("retention.ms=7200000000", self.restore(self.server("updated"), "--topic", "a.b"))
+        self.to = self.home / "first-of-stopped"
+        self.backup(self.broker)
+        self.assertIn("retention.ms=-1", self.restore(self.server("unknown"), "--topic", "a.b"))
 
     def test_a_write_protected_backup_becomes_writable_data(self) -> None:
         for path in [self.to, *self.to.rglob("*")]:
@@ -68,6 +86,14 @@ class Startup(Case):
                 self.assertEqual(found, settings)
         self.broker.stop()
         self.assertNotIn("its own setting", self.restore(self.broker, "--topic", "a.b", "--overwrite"))
+
+    def test_a_restored_topic_keeps_the_retention_of_a_file_that_exceeds_a_stored_minimum(self) -> None:
+        with client.connect(self.bootstrap) as connection:
+            self.tool("configs", "--bootstrap-server", self.bootstrap, "--alter", "--broker-defaults", "--add-config",
+                      "log.retention.ms=+3600000000")
+            self.assertEqual(client.setting(connection, "a.b", "retention.ms"), "7200000000")
+        self.backup(self.broker)
+        self.assertIn("retention.ms=7200000000", self.restore(self.server("other"), "--topic", "a.b"))
 
     def test_a_topic_is_not_restored_beside_one_whose_name_collides(self) -> None:
         rig.delete(self.bootstrap, "a.b")

@@ -5,8 +5,10 @@
 //! is moved aside, and the copies are renamed into place. No broker starts while a staging directory exists.
 //! Running the same command again completes an interrupted restore, and [`--cancel`](staging) gives it up.
 
+mod access;
 pub(super) mod checkpoints;
 mod offsets;
+mod retention;
 mod staging;
 mod startup;
 mod store;
@@ -16,29 +18,31 @@ pub(super) mod transactions;
 
 use std::collections::BTreeSet;
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use thalweg_engine_core::format::{epoch_checkpoint, meta_properties};
 use thalweg_engine_core::handover::{ENGINE_MARK_NAME, MULTIPLE_DIRS_MARK_NAME};
 use thalweg_lifecycle::backup::{TopicDefaults, check_startable, topic_defaults};
-use thalweg_metadata::{InternalTopic, METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC};
+use thalweg_metadata::{METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC};
 
 use super::backup_lock::BackupLock;
 use super::copier::Copier;
 use super::files::{self, Access};
 use super::lineage::Lineage;
-use super::manifest::Manifest;
+use super::manifest::{Manifest, is_internal};
 use super::source::{Partition, Source};
 use super::{
-    CONFIG, IGNORE_DAMAGE, LOG_DIRS, Result, THROTTLE, accept_offline, broker_config, contents, copier,
-    library, log_dir, named_log_dirs, paths, status,
+    CONFIG, IGNORE_DAMAGE, LOG_DIRS, Result, THROTTLE, accept_offline, batches, broker_config, contents,
+    copier, deleted, library, log_dir, named_log_dirs, paths, status,
 };
 use crate::bounds::{RESTORE_EPOCH_CLOCK_MS, RESTORE_EPOCH_SKIP};
 use crate::broker_config::{FROM_ENV, OVERRIDE};
 use crate::failure::Failure;
+use crate::finding::listed;
 use crate::options::argparse::Outcome;
 use crate::options::{HELP, Parsed, Spec, VERSION, flag, text};
 use crate::tool::Tool;
+pub(super) use target::REPLACED_PREFIX;
 use target::Target;
 
 pub const TOOL: Tool = Tool {
@@ -66,6 +70,10 @@ const SPEC: Spec = Spec {
             "Restore only this topic, with its settings and committed offsets. May be repeated.",
         ),
         flag("overwrite", "Replace existing data. It is moved aside, not deleted."),
+        flag(
+            "restore-access",
+            "Restore the backup's ACLs, credentials and delegation tokens, instead of keeping those that the broker has.",
+        ),
         THROTTLE,
         IGNORE_DAMAGE,
         flag("cancel", "Give up an interrupted restore, so that the broker starts on the data that it had."),
@@ -108,6 +116,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     if options.has("cancel") {
         return cancel(options, out);
     }
+    options.exclude("restore-access", &["from-store", "topic"])?;
     if options.has("from-store") {
         return store::run(options, out);
     }
@@ -118,17 +127,21 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     let mut copier = copier(options)?;
     let topics: BTreeSet<String> =
         options.values("topic").iter().flat_map(|list| list.split(',')).map(str::to_owned).collect();
-    let is_internal = |name: &str| {
-        [METADATA_TOPIC, REMOTE_LOG_METADATA_TOPIC].contains(&name) || InternalTopic::named(name).is_some()
-    };
     if let Some(name) = topics.iter().find(|name| is_internal(name)) {
         return Err(Failure::message(format!(
             "{name} is an internal topic, which is restored only with everything. Omit --topic."
         )));
     }
-    let from = files::resolve(&from)?;
+    let from = locate(files::resolve(&from)?, &topics);
     let (source, manifest) =
         read_backup(&from, |name| topics.is_empty() || topics.contains(name) || is_internal(name))?;
+    if topics.is_empty() && !manifest.deleted_topics.is_empty() {
+        return Err(Failure::message(format!(
+            "{} has only deleted topics. Restore them with --topic: {}.",
+            from.display(),
+            listed(&Vec::from_iter(&manifest.deleted_topics))
+        )));
+    }
     accept_offline(&source, options)?;
     if source.is_member && topics.is_empty() {
         return Err(Failure::message(format!(
@@ -158,16 +171,23 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
         config.as_ref(),
     )?;
     let defaults = config.as_ref().map(topic_defaults).unwrap_or_default();
-    if is_whole {
+    let mut reports = retention::check(&source, &topics, config.as_ref())?;
+    let what = if is_whole {
         report_other_defaults(&source.topic_defaults, &defaults);
-    }
-    let what = match is_whole {
-        true => restore_all(source, &mut target, Access::at(&library::reference_file(&from))?, &mut copier)?,
-        false => topics::restore(source, &topics, &defaults, &mut target, &mut copier)?,
+        let changes = match options.has("restore-access") {
+            true => access::Changes::default(),
+            false => access::changes(&source, &target)?,
+        };
+        reports.extend(changes.report);
+        let identity_access = Access::at(&library::reference_file(&from))?;
+        restore_all(source, &changes.batch, &mut target, identity_access, &mut copier)?
+    } else {
+        topics::restore(source, &topics, &defaults, &mut target, &mut copier)?
     };
     for aside in target.finish()? {
         writeln!(out, "The replaced data is in {}", aside.display())?;
     }
+    reports.iter().for_each(|report| tell!("{report}"));
     tell!(
         "New records will get the offsets of any that were written after the backup. Restart the clients of the restored topics."
     );
@@ -184,6 +204,34 @@ fn cancel(options: &Parsed, out: &mut dyn Write) -> Result<()> {
         return Err(Failure::usage(format!("--cancel takes only --config or --log-dirs, not {word}.")));
     }
     staging::cancel(&log_dir::resolve_all(&named_log_dirs(options)?)?, out)
+}
+
+/// The directory from which `topics` are restored: `backup`, or the newest of its [deleted] topics if it lacks them.
+fn locate(backup: PathBuf, topics: &BTreeSet<String>) -> PathBuf {
+    let has_all = |dir: &PathBuf| {
+        Manifest::read(dir)
+            .ok()
+            .flatten()
+            .is_some_and(|manifest| topics.iter().all(|name| manifest.has_topic(name)))
+    };
+    let mut copies = topics.iter().flat_map(|name| deleted::copies_of(&backup, name));
+    match copies.find(has_all) {
+        Some(copy) if !has_all(&backup) => {
+            tell!(
+                "The backup lacks the topic, which was deleted. Restoring its last copy, from {}.",
+                copy.display()
+            );
+            copy
+        }
+        Some(copy) => {
+            tell!(
+                "A deleted topic has had the same name. To restore that one instead, use --from {}.",
+                copy.display()
+            );
+            backup
+        }
+        None => backup,
+    }
 }
 
 /// Names the defaults for retention and compaction that the broker's file has changed since the backup.
@@ -221,9 +269,11 @@ fn read_backup(from: &Path, is_wanted: impl Fn(&str) -> bool) -> Result<(Source,
     Ok((source, manifest))
 }
 
-/// Restores the whole backup. `identity_access` has the permissions of the backup's `meta.properties`.
+/// Restores the whole backup. `access_changes` is a batch for its metadata log, or empty. `identity_access` has the permissions of the
+/// backup's `meta.properties`.
 fn restore_all(
     mut source: Source,
+    access_changes: &[u8],
     target: &mut Target,
     identity_access: Access,
     copier: &mut Copier,
@@ -242,9 +292,14 @@ fn restore_all(
         }
         aborted => aborted?,
     }
+    let log = source.partitions.iter_mut().find(|partition| partition.cut.topic == METADATA_TOPIC);
+    if let Some(log) = log.filter(|_| !access_changes.is_empty()) {
+        batches::append(log, access_changes.to_vec());
+    }
     skip_epochs(&mut source.partitions);
     let (count, is_library) = (source.partitions.len(), source.is_library());
     let staged = target.stage(source.partitions, copier)?;
+    staging::store_access_changes(&target.dirs, target.access, access_changes)?;
     target.move_aside(&existing)?;
     target.move_in(&staged, |_| false)?;
     let access = identity_access.owned_like(target.access).writable();

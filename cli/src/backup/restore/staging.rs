@@ -24,6 +24,19 @@ const UNCHANGED_NAME: &str = "unchanged";
 /// A copy of [`remote_part::MARK_NAME`], whose name the staging directory takes.
 const REMOTE_MARK_COPY_NAME: &str = "remote.mark";
 
+/// The batch with the broker's [changes of access](super::access), which outlives the metadata log that it comes from.
+const ACCESS_NAME: &str = "access";
+
+/// Call it before [`begin_changes`], which makes the file's name durable.
+pub(super) fn store_access_changes(dirs: &[PathBuf], access: Access, batch: &[u8]) -> Result<()> {
+    Access { mode: 0o600, ..access }.replace(&dirs[0].join(INCOMPLETE_NAME).join(ACCESS_NAME), batch)
+}
+
+/// What an interrupted restore has stored, once it has begun to change the broker's data.
+pub(super) fn access_changes(dirs: &[PathBuf]) -> Result<Option<Vec<u8>>> {
+    if is_unchanged(dirs) { Ok(None) } else { files::read(&dirs[0].join(INCOMPLETE_NAME).join(ACCESS_NAME)) }
+}
+
 /// The arguments of the interrupted restore into `dir`.
 pub(super) fn request(dir: &Path) -> Result<Option<Vec<u8>>> {
     let staging = dir.join(INCOMPLETE_NAME);

@@ -21,7 +21,7 @@ use crate::backup::source::Partition;
 use crate::failure::Failure;
 
 /// The name prefix of a directory with replaced data, if it has to be inside the log directory.
-const REPLACED_PREFIX: &str = "thalweg.replaced.";
+pub(crate) const REPLACED_PREFIX: &str = "thalweg.replaced.";
 
 /// The content of [`thalweg_engine_core::remote_part::MARK_NAME`] after a restore.
 const REMOTE_MARK_TEXT: &str = "The restore is complete. This file keeps out releases without tiered storage, which these logs need. Do not remove it.\n";
@@ -157,7 +157,7 @@ impl Target {
     fn open_staging(&mut self) -> Result<()> {
         for dir in &self.dirs {
             if !dir.exists() {
-                let parent = files::make_parents(dir)?;
+                let parent = files::make_parents(dir, self.access)?;
                 self.access.make_dir(dir)?;
                 files::sync_dir(parent)?;
             } else if entries(dir)?.is_empty() {

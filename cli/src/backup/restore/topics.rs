@@ -34,7 +34,7 @@ const OFFSETS_PARTITIONS: usize = 50;
 pub(super) fn check_present(source: &Source, topics: &BTreeSet<String>) -> Result<()> {
     match topics.iter().find(|name| source.partitions.iter().all(|partition| partition.cut.topic != **name)) {
         Some(name) => Err(Failure::message(format!(
-            "The backup has no topic {name:?}. Its directories show the topics that it has."
+            "The backup has no topic {name:?}. Its directories show the topics that it has, and those in BACKUP.deleted the deleted ones."
         ))),
         None => Ok(()),
     }
@@ -80,17 +80,25 @@ pub(super) fn restore(
     }
     let summary =
         format!("{} partitions of {}", restored.len(), Vec::from_iter(topics.iter().cloned()).join(", "));
+    // Another broker's default retention could delete what an unknown one has kept.
+    let is_assumed = source.topic_defaults.is_empty() && !broker.is_origin;
+    let origin_defaults = match is_assumed {
+        true => ["retention.ms", "retention.bytes"].map(|key| (key.to_owned(), "-1".to_owned())).into(),
+        false => source.topic_defaults,
+    };
     for name in topics {
         let mut partitions: Vec<_> =
             restored.iter_mut().filter(|partition| partition.cut.topic == *name).collect();
         let found =
             partitions.iter().map(|partition| partition.cut.partition.unsigned_abs() as usize + 1).max();
-        let inherited = BrokerDefaults { image: &origin, file: &source.topic_defaults }
+        let inherited = BrokerDefaults { image: &origin, file: &origin_defaults }
             .inherited(name, BrokerDefaults { image: &broker.image, file: defaults });
         for (key, value) in &inherited {
-            tell!(
-                "{name} gets {key}={value} as its own setting, because it had that as the broker's default."
-            );
+            let why = match is_assumed && origin_defaults.get(key) == Some(value) {
+                true => "the backup lacks the defaults of its broker's file",
+                false => "it had that as the broker's default",
+            };
+            tell!("{name} gets {key}={value} as its own setting, because {why}.");
         }
         let count = origin.topic(name).map(|topic| topic.partitions.len()).max(found);
         let id = broker.create_topic(name, count, &origin, &inherited)?;

@@ -29,6 +29,8 @@ class Broker:
         # The values that retention may have removed, and all those that a backup may drop.
         self.expired: set[bytes] = set()
         self.deleted: set[bytes] = set()
+        # The values that a topic had when it was deleted. An update must keep them beside the backup.
+        self.dropped: set[bytes] = set()
         # The topic of each value that was written.
         self.topics: dict[bytes, str] = {}
 
@@ -51,6 +53,7 @@ class Broker:
         self.deleted = {value for value in self.deleted if only not in (None, self.topics[value])}
         self.deleted |= {value for value in deleted if only in (None, self.topics[value])}
         self.deleted -= model.values(restored) - self.expired
+        self.dropped -= model.values(restored)
         self.deleted.update(*(topic.superseded() for topic in restored.values()))
 
     def change(self) -> str:
@@ -86,7 +89,9 @@ class Broker:
 
     def delete(self, connection: wire.Connection, name: str) -> None:
         client.succeeded(wire.delete_topic(connection, name), "DeleteTopics")
-        self.deleted |= self.state.pop(name).values()
+        values = self.state.pop(name).values()
+        self.dropped |= values
+        self.deleted |= values
 
     def recreate(self, connection: wire.Connection, name: str) -> None:
         self.delete(connection, name)

@@ -159,7 +159,18 @@ class Trial:
         model.compare(f"the backup {path.name}", state, self.broker.state, self.broker.expired)
         lost = model.values(previous.state) - model.values(state) - self.broker.deleted if previous else set()
         require(not lost, f"the update of {path.name} has removed {len(lost)} records that nobody deleted")
+        for name, topic in previous.state.items() if previous else ():
+            if topic.values() & self.broker.dropped:
+                self.check_kept(path, name, topic)
         self.backups[path.name] = Backup(path, state, frozenset(self.broker.deleted), manifest_of(path))
+
+    def check_kept(self, path: Path, name: str, topic: model.Topic) -> None:
+        """The update of `path` has dropped a deleted topic, which must be beside it as the previous backup had it."""
+        copies = sorted(it.parent for it in self.home.glob(f"{path.name}.deleted/[0-9]*/{name}-0"))
+        require(copies, f"the update of {path.name} has not kept the deleted topic {name}")
+        self.must("verify", copies[-1])
+        served = self.served_from(copies[-1], "--topic", name)
+        model.compare(f"a deleted topic of {path.name}", served, {name: topic}, self.broker.expired)
 
     def some_backup(self) -> Backup | None:
         share, backups = self.dice.random(), list(self.backups.values())

@@ -1,0 +1,136 @@
+//! Keeps a broker's present ACLs, SCRAM credentials and delegation tokens across a full restore, so that nothing that was revoked
+//! since the backup is valid again. The changes are appended to the restored metadata log as one batch.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use thalweg_engine_core::format::metadata_record::{MetadataRecord, RemoveDelegationTokenRecord};
+use thalweg_metadata::acl::{Binding, acl_entry, acl_removal};
+use thalweg_metadata::{METADATA_TOPIC, MetadataImage, user_record};
+use thalweg_protocol::batch::BatchBuilder;
+
+use super::staging;
+use super::target::Target;
+use crate::backup::source::Source;
+use crate::backup::{Result, batches, lineage, log_dir, stopped};
+use crate::failure::Failure;
+use crate::finding::listed;
+
+/// What a restore appends to the metadata log, and what it tells the user about that.
+#[derive(Default)]
+pub(super) struct Changes {
+    /// Empty if there are none.
+    pub batch: Vec<u8>,
+    pub report: Option<String>,
+}
+
+/// The changes from the backup in `source` to the broker of `target`.
+pub(super) fn changes(source: &Source, target: &Target) -> Result<Changes> {
+    // The broker's own metadata log may have been moved aside already.
+    if let Some(batch) = staging::access_changes(&target.dirs)?.filter(|_| target.is_resumed) {
+        return Ok(Changes { batch, report: None });
+    }
+    let log = source.partitions.iter().find(|partition| partition.cut.topic == METADATA_TOPIC);
+    // A damaged metadata log is reported when it is copied.
+    let (Some(log), Ok(backup)) = (log, batches::metadata(log, &source.identity)) else {
+        return Ok(Changes::default());
+    };
+    let Some(present) = present_metadata(&target.dirs, source, log.cut.log_end) else {
+        let has_any = backup.acls().iter().next().is_some() || backup.users().next().is_some();
+        let report = "The ACLs, credentials and delegation tokens are those of the backup, because the log directories had no \
+                      newer ones that could be read. Repeat every revocation since the backup before clients connect.";
+        return Ok(Changes { batch: Vec::new(), report: has_any.then(|| report.to_owned()) });
+    };
+    let (names, records): (Vec<_>, Vec<_>) =
+        [acls(&backup, &present), users(&backup, &present), tokens(&backup, &present)]
+            .concat()
+            .into_iter()
+            .unzip();
+    if records.is_empty() {
+        return Ok(Changes::default());
+    }
+    let report = format!(
+        "The broker keeps its present ACLs, credentials and delegation tokens, which differ from the backup's: {}. To get those of \
+         the backup, restore again with --restore-access.",
+        listed(&names)
+    );
+    Ok(Changes { batch: encode(&records)?, report: Some(report) })
+}
+
+/// None unless the directories were shut down cleanly by the backup's broker, and that has not started afresh since.
+fn present_metadata(dirs: &[PathBuf], source: &Source, backup_end: i64) -> Option<MetadataImage> {
+    let logs = log_dir::partitions(dirs).ok()?;
+    let path = logs.get(&(METADATA_TOPIC.to_owned(), 0))?;
+    let dir = path.parent()?;
+    log_dir::check_clean(dir, "").ok()?;
+    log_dir::identity(dir).ok()?.filter(|identity| log_dir::is_same_broker(identity, &source.identity))?;
+    let log = stopped::Reader::new(dirs).ok()?.open(METADATA_TOPIC, 0, path).ok()?;
+    let is_descendant = log.cut.log_end >= backup_end || dir.join(lineage::FILE_NAME).exists();
+    batches::metadata(Some(&log), &source.identity).ok().filter(|_| is_descendant)
+}
+
+/// A record, and its description without any secret.
+type Change = (String, MetadataRecord);
+
+fn acls(backup: &MetadataImage, present: &MetadataImage) -> Vec<Change> {
+    let [old, new] = [backup, present]
+        .map(|image| BTreeMap::from_iter(image.acls().iter().map(|(id, binding)| (binding, id))));
+    let describe = |Binding { resource, entry }: &Binding, how| {
+        let (permission, operation, kind) =
+            (entry.permission.name(), entry.operation.name(), resource.kind.name());
+        format!(
+            "the ACL {permission} {operation} on {kind} {} for {} was {how}",
+            resource.name, entry.principal
+        )
+    };
+    let removed = old.iter().filter(|(binding, _)| !new.contains_key(*binding));
+    let added = new.iter().filter(|(binding, _)| !old.contains_key(*binding));
+    let added = added.map(|(binding, id)| (describe(binding, "added"), acl_entry(*id, (*binding).clone())));
+    removed.map(|(binding, id)| (describe(binding, "removed"), acl_removal(*id))).chain(added).collect()
+}
+
+fn users(backup: &MetadataImage, present: &MetadataImage) -> Vec<Change> {
+    let [old, new] = [backup, present].map(|image| {
+        BTreeMap::from_iter(
+            image.users().flat_map(|(user, all)| all.iter().map(move |(key, value)| ((user, key), value))),
+        )
+    });
+    let change = |(user, key): &(&str, &String), now: Option<&&String>| {
+        let how = if now.is_some() { "set" } else { "removed" };
+        (format!("the {key} credential of {user} was {how}"), user_record(user, key, now.copied().cloned()))
+    };
+    let names = BTreeSet::from_iter(old.keys().chain(new.keys()));
+    names
+        .into_iter()
+        .filter(|name| old.get(*name) != new.get(*name))
+        .map(|name| change(name, new.get(name)))
+        .collect()
+}
+
+fn tokens(backup: &MetadataImage, present: &MetadataImage) -> Vec<Change> {
+    let [old, new] = [backup, present].map(|image| {
+        BTreeMap::from_iter(image.tokens().iter().map(|token| (&token.record.token_id, &token.record)))
+    });
+    let removed = old.iter().filter(|(id, _)| !new.contains_key(*id)).map(|(id, token)| {
+        let removal = RemoveDelegationTokenRecord { token_id: (*id).clone() };
+        (format!("a token of {} has expired", token.owner), removal.into())
+    });
+    let changed = new.iter().filter(|(id, token)| old.get(*id) != Some(token));
+    removed
+        .chain(
+            changed.map(|(_, token)| {
+                (format!("a token of {} has changed", token.owner), (*token).clone().into())
+            }),
+        )
+        .collect()
+}
+
+fn encode(records: &[MetadataRecord]) -> Result<Vec<u8>> {
+    let (mut batch, now_ms) = (BatchBuilder::new(), jiff::Timestamp::now().as_millisecond());
+    for record in records {
+        let mut value = Vec::new();
+        record.encode(&mut value).map_err(|error| Failure::message(error.to_string()))?;
+        batch.push(now_ms, None, Some(&value), &[]);
+    }
+    Ok(batch.build())
+}
