@@ -19,6 +19,7 @@ pub(super) const ENABLE: &str = "remote.log.storage.system.enable";
 pub(super) const CACHE_CLASS: &str = "rsm.config.fetch.chunk.cache.class";
 pub(super) const CACHE_SIZE: &str = "rsm.config.fetch.chunk.cache.size";
 pub(super) const PREFETCH: &str = "rsm.config.fetch.chunk.cache.prefetch.max.size";
+const ENCRYPTS: &str = "rsm.config.encryption.enabled";
 const MEMORY_CACHE: &str = "io.aiven.kafka.tieredstorage.fetch.cache.MemoryChunkCache";
 
 impl BrokerConfig {
@@ -71,6 +72,7 @@ fn enabled(broker: &BrokerConfig, variable: Variables<'_>) -> Result<TieredStora
         return Ok(TieredStorage::Unavailable(reason));
     }
     plugin.check()?;
+    check_encryption_is_stated(&plugin)?;
     if let Some(fault) = broker.topic_defaults.tiering_default_faults().into_iter().next() {
         return Err(fault.into());
     }
@@ -107,7 +109,7 @@ fn build(reader: &Reader<'_>, plugin: &Plugin<'_>, backend: Backend) -> Result<T
         chunk_bytes: plugin.number("rsm.config.chunk.size")?.unwrap_or(1),
         compression: plugin.flag("rsm.config.compression.enabled")?,
         compression_heuristic: plugin.flag("rsm.config.compression.heuristic.enabled")?,
-        encryption: plugin.flag("rsm.config.encryption.enabled")?.then(|| encryption(plugin)).transpose()?,
+        encryption: plugin.flag(ENCRYPTS)?.then(|| encryption(plugin)).transpose()?,
         custom_metadata: custom_metadata(plugin),
         custom_metadata_bytes_max: reader.size("remote.log.metadata.custom.metadata.max.bytes")?,
         task_interval: reader.millis("remote.log.manager.task.interval.ms")?,
@@ -149,6 +151,19 @@ fn key_prefix(plugin: &Plugin<'_>, backend: &Backend) -> Result<String, ConfigEr
         return Err(plugin.invalid(KEY, &prefix.escape_debug().to_string(), fix));
     }
     Ok(prefix)
+}
+
+/// With one line forgotten or misspelt, a file that is meant to encrypt would upload plain text.
+fn check_encryption_is_stated(plugin: &Plugin<'_>) -> Result<(), ConfigError> {
+    let prefix = plugin.name("rsm.config.encryption.");
+    match plugin.names().find(|name| name.starts_with(&prefix)).filter(|_| !plugin.is_set(ENCRYPTS)) {
+        None => Ok(()),
+        Some(name) => Err(ConfigError::Conflict(format!(
+            "{} is set, but segments would be uploaded unencrypted. Set {}=true, or false if you want that",
+            name.escape_debug(),
+            plugin.name(ENCRYPTS)
+        ))),
+    }
 }
 
 fn encryption(plugin: &Plugin<'_>) -> Result<EncryptionConfig, ConfigError> {

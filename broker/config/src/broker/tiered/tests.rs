@@ -128,7 +128,7 @@ fn a_mistyped_key_and_one_that_does_not_apply_get_a_warning() {
         ("rsm.config.fetch.manifest.cache.size", "5"),
         ("rsm.config.chunk.size", "1000000000"),
     ] {
-        assert_eq!(warned(&[DIRECTORY, &[setting]]), [setting.0]);
+        assert_eq!(warned(&[DIRECTORY, &[setting, ("rsm.config.encryption.enabled", "false")]]), [setting.0]);
     }
 }
 
@@ -319,5 +319,15 @@ fn the_plugins_keys_are_sorted_and_their_defaults_valid() {
     assert!(keys.is_sorted_by(|one, next| one.name < next.name));
     for key in keys {
         assert!(key.default.is_none_or(|default| key.parse(default).is_ok()), "{}", key.name);
+    }
+}
+
+#[test]
+fn a_setting_of_encryption_is_refused_unless_the_file_says_whether_to_encrypt() {
+    for setting in [("rsm.config.encryption.key.pair.id", "a"), ("rsm.config.encryption.enable", "true")] {
+        assert!(refusal(&[DIRECTORY, &[setting]]).contains("Set rsm.config.encryption.enabled=true"));
+        assert!(
+            on(&[DIRECTORY, &[setting, ("rsm.config.encryption.enabled", "false")]]).encryption.is_none()
+        );
     }
 }
