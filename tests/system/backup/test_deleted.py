@@ -70,12 +70,14 @@ class Deleted(Case):
         (self.home / "backup.deleted/.thalweg-partial/ledger-0").mkdir(parents=True)
         for topic in ("ledger", "other"):
             rig.delete(self.bootstrap, topic)
-            tool = self.background("backup", "--log-dirs", self.broker.directory, "--to", self.to, "--throttle", "1K", first="Kept")
+            tool = self.background("backup", "--log-dirs", self.broker.directory, "--to", self.to, "--throttle", "1K",
+                                   first="Kept")
             tool.kill()
             tool.wait()
         self.backup(self.broker)
         self.assertEqual(len(self.kept()), 2)
-        self.assertEqual([self.restored(f"{topic}.restored", self.to, topic) for topic in ("ledger", "other")], [self.values] * 2)
+        for topic in ("ledger", "other"):
+            self.assertEqual(self.restored(f"{topic}.restored", self.to, topic), self.values)
 
     def test_a_broker_that_has_started_empty_replaces_nothing(self) -> None:
         self.broker.stop()

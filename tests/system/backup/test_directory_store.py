@@ -21,7 +21,8 @@ class Store(Case):
         broker.start()
         rig.create(broker.bootstrap, "new", 1, TIERED)
         rig.produce(broker.bootstrap, "new", rig.filler(50))
-        rig.wait_until(lambda: any(root.iterdir()) or "remote_upload_failed" in broker.log.read_text(encoding="utf-8"), "it tries")
+        rig.wait_until(lambda: any(root.iterdir()) or "remote_upload_failed" in broker.log.read_text(encoding="utf-8"),
+                       "it tries to upload")
         self.assertEqual(list(root.iterdir()), [])
         away.rename(root)
         rig.wait_until(lambda: list(root.glob("new-*/0/*.log")), "uploads resume")
