@@ -128,6 +128,12 @@ pub const QUERY_THREADS_MAX: usize = 4;
 /// A ring that could not start a kernel worker tries again after this long.
 pub const RING_WORKER_RETRY: Duration = Duration::from_secs(1);
 
+/// How often a ring submits a socket operation again that has ended with EAGAIN or EINTR. Then the operation fails.
+pub(crate) const SOCKET_RETRIES_MAX: u32 = 64;
+
+/// How long a shard pauses after the kernel has lacked the memory to accept any submission.
+pub(crate) const RING_SHORTAGE_PAUSE: Duration = Duration::from_millis(1);
+
 /// A thread for blocking calls exits after being idle for this long.
 pub const POOL_IDLE: Duration = Duration::from_secs(5);
 pub const POOL_STACK_BYTES: usize = 256 << 10;

@@ -100,6 +100,10 @@ impl ZeroCopyConnection {
             self.pause();
             return Ok(());
         }
+        if matches!(error.raw_os_error(), Some(libc::EAGAIN | libc::EINTR)) {
+            self.backoff_sends.set(ZERO_COPY_BACKOFF_SENDS);
+            return Ok(());
+        }
         // These errors mean a kernel without usage reports, a socket without zero-copy support, and pages
         // that cannot be pinned.
         let refusals = [libc::EINVAL, libc::EOPNOTSUPP, libc::EFAULT];

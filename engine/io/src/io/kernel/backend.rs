@@ -32,6 +32,11 @@ pub trait Backend: Sized + 'static {
     /// Submits an operation on a file or path, or returns it if a pool thread has to perform it.
     fn offer(&mut self, ready: Ready) -> Option<Ready>;
 
+    /// After `reap`, a file operation that `offer` has accepted, but that a pool thread has to retry.
+    fn take_returned(&mut self) -> Option<Ready> {
+        None
+    }
+
     /// See [`Driver::cancel`](crate::io::Driver::cancel).
     fn cancel(&mut self, id: OpId);
 

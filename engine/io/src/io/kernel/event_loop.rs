@@ -95,6 +95,9 @@ impl<B: Backend> EventLoop<B> {
     fn reap(&mut self, completions: &mut Vec<Completion>) {
         let before = completions.len();
         self.backend.reap(completions);
+        while let Some(returned) = self.backend.take_returned() {
+            self.offload.queue(returned);
+        }
         self.offload.reap(completions);
         for completion in &completions[before..] {
             self.isolation.finish(completion);

@@ -8,12 +8,13 @@
 //! descriptor number.
 
 use std::collections::VecDeque;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
 use crate::bounds::{DIRECTORY_READS_MAX, DIRECTORY_WRITES_MAX, WORKERS_PER_DIRECTORY};
-use crate::io::{Completion, FileId, Op, OpId, OpenMode, Outcome};
+use crate::io::{Buffer, Completion, FileId, Op, OpId, OpenMode, Outcome};
 
 /// A file operation that was submitted to the driver.
 pub enum Request {
@@ -90,6 +91,17 @@ pub struct Ready {
     pub is_buffered: bool,
     /// The file is in a log directory, and the driver has more than one.
     pub has_neighbours: bool,
+}
+
+impl Ready {
+    /// Ends the operation. A read hands its buffer back.
+    pub fn complete(self, result: io::Result<Outcome>) -> Completion {
+        let buffer = match self.request {
+            Request::Op(Op::Read { buf, .. }) => Buffer::Aligned(buf),
+            _ => Buffer::None,
+        };
+        Completion { id: self.id, result, buffer }
+    }
 }
 
 /// The quotas and queues of one driver's file operations, by log directory.
@@ -256,7 +268,6 @@ impl Isolation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::Buffer;
 
     fn two_directories() -> Isolation {
         let mut isolation = Isolation::new(Vec::new());

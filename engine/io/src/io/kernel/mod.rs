@@ -305,4 +305,4 @@ impl<B: Backend> Driver for KernelDriver<B> {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

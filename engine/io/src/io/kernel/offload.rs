@@ -14,7 +14,7 @@ use super::pool::{Job, Pool, lock};
 use crate::bounds::{
     BUFFERED_WRITE_THREADS_MAX, CHANGE_THREADS_MAX, CLOSE_THREADS_MAX, DEVICE_THREADS_MAX, QUERY_THREADS_MAX,
 };
-use crate::io::{Buffer, Completion, Doorbell, Op, Outcome, Query};
+use crate::io::{Completion, Doorbell, Op, Outcome, Query};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Work {
@@ -140,11 +140,7 @@ impl Offload {
         }
         for (ready, result) in lock(&self.inbox.ended).drain(..) {
             self.in_flight -= 1;
-            let buffer = match ready.request {
-                Request::Op(Op::Read { buf, .. }) => Buffer::Aligned(buf),
-                _ => Buffer::None,
-            };
-            completions.push(Completion { id: ready.id, result, buffer });
+            completions.push(ready.complete(result));
         }
     }
 }

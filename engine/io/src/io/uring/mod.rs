@@ -1,10 +1,13 @@
 //! The faster backend: one io_uring per shard thread.
 //!
 //! Entries carry the operation's id and no pointer; what they point to lives in a slot with the same index
-//! until the kernel has finished. It registers no buffers.
+//! until the kernel has finished. It registers no buffers. An entry that ends with EAGAIN or EINTR is
+//! [retried](Retry).
 
 mod ring;
 mod slot;
+#[cfg(test)]
+mod tests;
 mod worker;
 mod zero_copy;
 
@@ -17,7 +20,7 @@ use nix::libc;
 
 pub(super) use self::ring::RingMode;
 use self::ring::{Finished, Ring};
-use self::slot::{InFlight, Step};
+use self::slot::{InFlight, Retry, Slot, Step};
 use self::worker::FirstWorker;
 use self::zero_copy::ZeroCopySends;
 use super::kernel::KernelDriver;
@@ -29,7 +32,7 @@ use super::kernel::isolation::{Class, Ready, Request};
 use super::kernel::message::Message;
 use super::probe::{self, Capabilities};
 use super::{Buffer, Completion, ListenerId, Op, OpId, Outcome, Park, PinnedBuffers, SocketId};
-use crate::bounds::SEND_HEADERS_KEPT_MAX;
+use crate::bounds::{SEND_HEADERS_KEPT_MAX, SOCKET_RETRIES_MAX};
 
 /// A flag in the user data of the driver's internal entries, which belong to no operation.
 const OWN: u64 = 1 << 63;
@@ -43,10 +46,12 @@ pub type UringDriver = KernelDriver<Uring>;
 /// The io_uring backend of one driver.
 pub struct Uring {
     ring: Ring,
-    slots: Vec<Option<(OpId, InFlight)>>,
+    slots: Vec<Option<Slot>>,
     in_flight: usize,
     /// Operations that ended at submission.
     ended: Vec<Completion>,
+    /// File operations that pool threads have to retry.
+    returned: Vec<Ready>,
     #[expect(clippy::vec_box, reason = "a header must not move while the kernel may read it")]
     spare_messages: Vec<Box<Message>>,
     zero_copy: ZeroCopySends,
@@ -74,69 +79,58 @@ impl Uring {
         }
     }
 
-    /// Submits an operation to the ring. `direct` says whether the file uses O_DIRECT, or is to be opened with it.
-    fn submit_to_ring(&mut self, id: OpId, op: Op, direct: bool) {
-        match self.describe(op, direct) {
-            Ok((in_flight, entry)) => self.start(id, in_flight, entry),
-            Err((result, buffer)) => self.ended.push(Completion { id, result, buffer }),
-        }
-    }
-
-    fn start(&mut self, id: OpId, in_flight: InFlight, entry: squeue::Entry) {
-        let index = id.index();
+    fn start(&mut self, slot: Slot, entry: squeue::Entry) {
+        let (id, index) = (slot.id, slot.id.index());
         if self.slots.len() <= index {
             self.slots.resize_with(index + 1, || None);
         }
-        let before = self.slots[index].replace((id, in_flight));
+        let before = self.slots[index].replace(slot);
         assert!(before.is_none(), "two operations in flight with one index");
         self.in_flight += 1;
-        // SAFETY: the entry points only to heap memory of its InFlight, which stays in
-        // its slot until it finished.
+        // SAFETY: the entry points only to heap memory of its slot, which stays in place until it finished.
         unsafe { self.ring.push(entry.user_data(id.0)) };
     }
 
-    /// The submission queue entry for an operation, or its immediate result if it needs none.
-    fn describe(
-        &mut self,
-        op: Op,
-        direct: bool,
-    ) -> Result<(InFlight, squeue::Entry), (io::Result<Outcome>, Buffer)> {
-        let refused = |error| (Err(error), Buffer::None);
-        let nothing = (Ok(Outcome::Count(0)), Buffer::None);
+    fn start_new(&mut self, id: OpId, (in_flight, entry): (InFlight, squeue::Entry), retry: Retry) {
+        self.start(Slot { id, in_flight, retry, is_cancelled: false }, entry);
+    }
+
+    fn start_on_socket(&mut self, id: OpId, described: (InFlight, squeue::Entry)) {
+        let retry = Retry::OnRing { entry: described.1.clone(), left: SOCKET_RETRIES_MAX };
+        self.start_new(id, described, retry);
+    }
+
+    fn end_at_once(&mut self, id: OpId, result: io::Result<Outcome>) {
+        self.ended.push(Completion { id, result, buffer: Buffer::None });
+    }
+
+    /// The submission queue entry for a file operation. It points to the buffers of `ready`.
+    fn describe(ready: &mut Ready) -> io::Result<(InFlight, squeue::Entry)> {
+        let direct = !ready.is_buffered;
+        let op = match &mut ready.request {
+            Request::Op(op) => op,
+            Request::Gathered { file, offset, parts } => {
+                return Ok(slot::write_vectored(*file, *offset, parts, false));
+            }
+        };
         Ok(match op {
-            Op::Open { path, mode } => slot::open(c_path(&path).map_err(refused)?, mode, direct),
-            Op::CloseFile { file } => slot::close_file(file),
-            Op::Read { file, offset, len, buf } => slot::read(file, offset, len, buf, direct),
-            Op::Write { data, .. } if data.is_empty() => return Err(nothing),
-            Op::Write { file, offset, data, durable } => slot::write(file, offset, data, durable),
-            Op::WriteBoth { file, offset, data, durable } => slot::write_both(file, offset, data, durable),
-            Op::Sync { file } => slot::sync(file),
-            Op::WriteBack { file, offset, len } => slot::write_back(file, offset, len),
-            Op::Allocate { file, offset, len, extend } => slot::allocate(file, offset, len, extend),
-            Op::Truncate { file, len } => slot::truncate(file, len),
-            Op::Rename { from, to } => {
-                let (from, to) = (c_path(&from).map_err(refused)?, c_path(&to).map_err(refused)?);
-                slot::rename(from, to)
+            Op::Open { path, mode } => slot::open(c_path(path)?, *mode, direct),
+            Op::CloseFile { file } => slot::close_file(*file),
+            Op::Read { file, offset, len, buf } => slot::read(*file, *offset, *len, buf, direct),
+            Op::Write { file, offset, data, durable } => slot::write(*file, *offset, data, *durable),
+            Op::WriteBoth { file, offset, data, durable } => {
+                slot::write_vectored(*file, *offset, data, *durable)
             }
-            Op::Unlink { path } => slot::unlink(c_path(&path).map_err(refused)?, 0),
-            Op::MakeDir { path } => slot::make_dir(c_path(&path).map_err(refused)?),
-            Op::RemoveDir { path } => slot::unlink(c_path(&path).map_err(refused)?, libc::AT_REMOVEDIR),
-            Op::SyncDir { path } => slot::open_directory(c_path(&path).map_err(refused)?),
-            Op::Accept { listener } => slot::accept(listener.0),
-            Op::Connect { address } => {
-                let socket = blocking::outgoing(address, false).map_err(refused)?;
-                slot::connect(socket, address)
-            }
-            Op::Recv { socket, buf, max } => slot::recv(socket, buf, max),
-            Op::Send { data, .. } if data.is_empty() => return Err(nothing),
-            Op::Send { socket, data, more, record } => {
-                slot::send(socket, data, more, record, &mut self.spare_messages)
-            }
-            Op::CloseSocket { socket } => {
-                // The shutdown ends the socket's pending operations, which closing alone would not.
-                blocking::shut_down(socket.0);
-                slot::close(socket.0)
-            }
+            Op::Sync { file } => slot::sync(*file),
+            Op::WriteBack { file, offset, len } => slot::write_back(*file, *offset, *len),
+            Op::Allocate { file, offset, len, extend } => slot::allocate(*file, *offset, *len, *extend),
+            Op::Truncate { file, len } => slot::truncate(*file, *len),
+            Op::Rename { from, to } => slot::rename(c_path(from)?, c_path(to)?),
+            Op::Unlink { path } => slot::unlink(c_path(path)?, 0),
+            Op::MakeDir { path } => slot::make_dir(c_path(path)?),
+            Op::RemoveDir { path } => slot::unlink(c_path(path)?, libc::AT_REMOVEDIR),
+            Op::SyncDir { path } => slot::open_directory(c_path(path)?),
+            other => unreachable!("{other:?} is no file operation"),
         })
     }
 
@@ -175,15 +169,23 @@ impl Uring {
             return;
         }
         let id = OpId(finished.user_data);
-        let Some((known, in_flight)) = self.slots[id.index()].take() else {
+        let Some(mut slot) = self.slots[id.index()].take() else {
             unreachable!("the kernel finished an operation twice")
         };
-        debug_assert_eq!(known, id, "an entry of another generation finished");
+        debug_assert_eq!(slot.id, id, "an entry of another generation finished");
         self.in_flight -= 1;
-        self.close_own(&in_flight, finished.result);
-        match in_flight.finish(finished.result, &mut self.spare_messages) {
-            Step::Done(result, buffer) => completions.push(Completion { id, result, buffer }),
-            Step::Next(in_flight, entry) => self.start(id, in_flight, entry),
+        let is_transient = matches!(-finished.result, libc::EAGAIN | libc::EINTR) && !slot.is_cancelled;
+        if is_transient && let Retry::OnRing { entry, left: left @ 1.. } = &mut slot.retry {
+            *left -= 1;
+            let entry = entry.clone();
+            return self.start(slot, entry);
+        }
+        self.close_own(&slot.in_flight, finished.result);
+        match (slot.in_flight.finish(finished.result, &mut self.spare_messages), slot.retry) {
+            (_, Retry::OnThread(ready)) if is_transient => self.returned.push(ready),
+            (Step::Next(in_flight, entry), retry) => self.start(Slot { in_flight, retry, ..slot }, entry),
+            (Step::Done(result, _), Retry::OnThread(ready)) => completions.push(ready.complete(result)),
+            (Step::Done(result, buffer), _) => completions.push(Completion { id, result, buffer }),
         }
         self.spare_messages.truncate(SEND_HEADERS_KEPT_MAX);
     }
@@ -207,6 +209,7 @@ impl Backend for Uring {
             slots: Vec::new(),
             in_flight: 0,
             ended: Vec::new(),
+            returned: Vec::new(),
             spare_messages: Vec::new(),
             zero_copy: ZeroCopySends::default(),
             doorbell: Arc::clone(doorbell),
@@ -218,7 +221,25 @@ impl Backend for Uring {
     }
 
     fn submit(&mut self, id: OpId, op: Op) {
-        self.submit_to_ring(id, op, false);
+        match op {
+            Op::Accept { listener } => self.start_on_socket(id, slot::accept(listener.0)),
+            Op::Connect { address } => match blocking::outgoing(address, false) {
+                Ok(socket) => self.start_on_socket(id, slot::connect(socket, address)),
+                Err(error) => self.end_at_once(id, Err(error)),
+            },
+            Op::Recv { socket, buf, max } => self.start_on_socket(id, slot::recv(socket, buf, max)),
+            Op::Send { data, .. } if data.is_empty() => self.end_at_once(id, Ok(Outcome::Count(0))),
+            Op::Send { socket, data, more, record } => {
+                let described = slot::send(socket, data, more, record, &mut self.spare_messages);
+                self.start_on_socket(id, described);
+            }
+            Op::CloseSocket { socket } => {
+                // The shutdown ends the socket's pending operations, which closing alone would not.
+                blocking::shut_down(socket.0);
+                self.start_new(id, slot::close(socket.0), Retry::Never);
+            }
+            other => unreachable!("{other:?} is no socket operation"),
+        }
     }
 
     fn submit_zero_copy(&mut self, id: OpId, socket: SocketId, buffers: PinnedBuffers) {
@@ -226,36 +247,46 @@ impl Backend for Uring {
             return self.submit(id, buffers.into_plain_send(socket));
         }
         let message = self.spare_messages.pop().unwrap_or_else(Message::empty);
-        let (in_flight, entry) = self.zero_copy.start(id, socket, buffers, message);
-        self.start(id, in_flight, entry);
+        let described = self.zero_copy.start(id, socket, buffers, message);
+        // The buffers are pinned for one entry only. The caller retries with a plain send.
+        self.start_new(id, described, Retry::Never);
     }
 
     fn submit_writable(&mut self, id: OpId, socket: SocketId) {
-        let (in_flight, entry) = slot::writable(socket);
-        self.start(id, in_flight, entry);
+        self.start_on_socket(id, slot::writable(socket));
     }
 
-    fn offer(&mut self, ready: Ready) -> Option<Ready> {
+    fn offer(&mut self, mut ready: Ready) -> Option<Ready> {
         if !self.has_workers() || Uring::needs_thread(&ready, self.ring_truncates) {
             return Some(ready);
         }
-        match ready.request {
-            Request::Op(op) => self.submit_to_ring(ready.id, op, !ready.is_buffered),
-            Request::Gathered { file, offset, parts } => {
-                let (in_flight, entry) = slot::write_gathered(file, offset, parts);
-                self.start(ready.id, in_flight, entry);
-            }
+        let id = ready.id;
+        if matches!(&ready.request, Request::Op(Op::Write { data, .. }) if data.is_empty()) {
+            self.end_at_once(id, Ok(Outcome::Count(0)));
+            return None;
+        }
+        match Uring::describe(&mut ready) {
+            // Even a close that fails has released its descriptor (close(2)).
+            Ok(described) if ready.class == Class::Close => self.start_new(id, described, Retry::Never),
+            Ok(described) => self.start_new(id, described, Retry::OnThread(ready)),
+            Err(error) => self.end_at_once(id, Err(error)),
         }
         None
     }
 
+    fn take_returned(&mut self) -> Option<Ready> {
+        self.returned.pop()
+    }
+
     fn cancel(&mut self, id: OpId) {
+        if let Some(slot) = self.slots.get_mut(id.index()).and_then(Option::as_mut) {
+            slot.is_cancelled |= slot.id == id;
+        }
         let entry = opcode::AsyncCancel::new(id.0).build().user_data(IGNORED);
         // SAFETY: the entry points to nothing.
         unsafe { self.ring.push(entry) };
     }
 
-    /// A kernel before 5.15 does not support this, and keeps its own limit.
     fn allow_workers(&self, workers: u32) {
         if let Err(error) = self.ring.allow_workers(workers) {
             tracing::debug!("Failed to change the number of io_uring workers: {error}");
@@ -289,8 +320,8 @@ impl Backend for Uring {
     }
 
     fn cancel_all(&mut self) {
-        let may_end = |(_, in_flight): &&(OpId, InFlight)| !matches!(in_flight, InFlight::CloseFile);
-        let ids: Vec<OpId> = self.slots.iter().flatten().filter(may_end).map(|(id, _)| *id).collect();
+        let may_end = |slot: &&Slot| !matches!(slot.in_flight, InFlight::CloseFile);
+        let ids: Vec<OpId> = self.slots.iter().flatten().filter(may_end).map(|slot| slot.id).collect();
         ids.into_iter().for_each(|id| self.cancel(id));
         if self.doorbell_armed {
             self.cancel(OpId(DOORBELL));
@@ -298,37 +329,13 @@ impl Backend for Uring {
     }
 
     fn cancel_accepts(&mut self, listener: ListenerId) {
-        let waits = |(_, in_flight): &&(OpId, InFlight)| matches!(in_flight, InFlight::Accept { listener: on, .. } if *on == listener.0);
-        let ids: Vec<OpId> = self.slots.iter().flatten().filter(waits).map(|(id, _)| *id).collect();
+        let waits = |slot: &&Slot| matches!(slot.in_flight, InFlight::Accept { listener: on, .. } if on == listener.0);
+        let ids: Vec<OpId> = self.slots.iter().flatten().filter(waits).map(|slot| slot.id).collect();
         ids.into_iter().for_each(|id| self.cancel(id));
     }
 
     fn leak(&mut self) {
         Vec::leak(std::mem::take(&mut self.slots));
         Box::leak(std::mem::take(&mut self.rings));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::io::FileId;
-
-    #[test]
-    fn with_several_directories_buffered_writes_use_pool_threads() {
-        let needs_thread = |has_neighbours, is_buffered| {
-            let request = Request::Gathered { file: FileId(7), offset: 0, parts: Vec::new() };
-            let ready = Ready {
-                id: OpId(0),
-                request,
-                directory: 1,
-                class: Class::Write,
-                is_buffered,
-                has_neighbours,
-            };
-            Uring::needs_thread(&ready, true)
-        };
-        assert!(needs_thread(true, true));
-        assert!(!needs_thread(false, true) && !needs_thread(true, false));
     }
 }

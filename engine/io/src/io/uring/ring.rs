@@ -9,7 +9,7 @@ use io_uring::types::{SubmitArgs, Timespec};
 use io_uring::{IoUring, squeue};
 use nix::libc;
 
-use crate::bounds::{COMPLETION_ENTRIES, SUBMISSION_ENTRIES};
+use crate::bounds::{COMPLETION_ENTRIES, RING_SHORTAGE_PAUSE, SUBMISSION_ENTRIES};
 use crate::io::{Monotonic, Park};
 
 pub(super) struct Ring {
@@ -79,6 +79,8 @@ impl Ring {
     /// # Safety
     /// The memory that the entry points to stays valid and untouched until the entry has finished.
     pub(super) unsafe fn push(&mut self, entry: squeue::Entry) {
+        #[cfg(test)]
+        let entry = super::tests::inject_fault(&self.uring, entry);
         if self.backlog.is_empty() {
             // SAFETY: as promised by the caller.
             let pushed = unsafe { self.uring.submission().push(&entry) };
@@ -105,10 +107,10 @@ impl Ring {
     /// Submits everything that is queued, and waits as `park` allows for one entry to finish.
     pub(super) fn enter(&mut self, park: Park, now: impl Fn() -> Monotonic) -> io::Result<()> {
         while self.refill() {
-            match self.call(Park::Poll, &now) {
-                // The kernel accepts no more for now, so the caller reaps completions and enters again.
-                Ok(()) if !self.uring.completion().is_empty() => return Ok(()),
-                other => other?,
+            self.call(Park::Poll, &now)?;
+            // The kernel accepts no more for now, so the caller reaps completions and enters again.
+            if !self.uring.completion().is_empty() || self.uring.submission().is_full() {
+                return Ok(());
             }
         }
         self.call(park, &now)
@@ -132,6 +134,11 @@ impl Ring {
         match entered {
             Ok(_) => Ok(()),
             Err(error) => match error.raw_os_error() {
+                // The kernel lacks memory for requests, and nothing reports when it has some again.
+                Some(libc::EAGAIN) if !ready => {
+                    std::thread::sleep(RING_SHORTAGE_PAUSE);
+                    Ok(())
+                }
                 // A signal arrived, the wait timed out, or completions have to be reaped first. The next turn retries.
                 Some(libc::EINTR | libc::ETIME | libc::EBUSY | libc::EAGAIN) => Ok(()),
                 _ => Err(error),

@@ -1,8 +1,8 @@
 //! An io_uring operation in flight: its submission queue entry, and the memory that the kernel may access
 //! until it has finished.
 //!
-//! Everything that an entry points to lives on the heap and is owned by the [`InFlight`] of that entry, so
-//! the `InFlight` itself may be moved.
+//! Everything that an entry points to lives on the heap and is owned by the [`Slot`] of that entry, so the
+//! slot itself may be moved.
 
 use std::ffi::CString;
 use std::io;
@@ -19,12 +19,35 @@ use crate::bounds::{GATHERED_PARTS_MAX, TRANSFER_BYTES_MAX};
 use crate::io::kernel::file_call::{
     DIRECTORY_MODE, WRITE_BACK_FLAGS, allocate_mode, open_flags, permissions, refuses_direct,
 };
+use crate::io::kernel::isolation::Ready;
 use crate::io::kernel::message::{Message, Peer, send_flags};
-use crate::io::{AlignedBuf, Buffer, FileId, OpenMode, Outcome, RecordType, SocketId};
+use crate::io::{AlignedBuf, Buffer, FileId, OpId, OpenMode, Outcome, RecordType, SocketId};
 
 const HERE: Fd = Fd(libc::AT_FDCWD);
 /// Wait for the socket before the first try (linux/io_uring.h, Linux 5.19).
 const IORING_RECVSEND_POLL_FIRST: u16 = 1 << 0;
+
+/// An operation that the ring performs.
+pub(super) struct Slot {
+    pub id: OpId,
+    pub in_flight: InFlight,
+    pub retry: Retry,
+    /// A cancelled operation is not retried. The reactor cancels a socket's operations before it closes the
+    /// socket, so no retry meets a reused descriptor.
+    pub is_cancelled: bool,
+}
+
+/// What follows if an entry ends with EAGAIN or EINTR. Both mean that it has had no effect that a retry would
+/// duplicate. Some kernels report them even for a regular file, as btrfs in Linux 6.1 does for a direct write
+/// from memory that is not faulted in.
+pub(super) enum Retry {
+    /// A pool thread performs this file operation with a blocking call. It owns the buffers of the entry.
+    OnThread(Ready),
+    /// The entry of a socket operation is submitted again, at most `left` times.
+    OnRing { entry: squeue::Entry, left: u32 },
+    /// The caller gets the error.
+    Never,
+}
 
 /// What the kernel may read or write until the operation has finished.
 pub(super) enum InFlight {
@@ -43,18 +66,8 @@ pub(super) enum InFlight {
     SyncDirectory {
         directory: i32,
     },
-    Read {
-        buf: AlignedBuf,
-    },
-    Write {
-        _data: Bytes,
-    },
-    WriteBoth {
-        _data: [Bytes; 2],
-        _parts: Box<[libc::iovec; 2]>,
-    },
-    WriteGathered {
-        _data: Vec<Bytes>,
+    /// A read or write of a file, whose buffers belong to [`Retry::OnThread`].
+    Transfer {
         _parts: Vec<libc::iovec>,
     },
     Accept {
@@ -121,41 +134,35 @@ pub(super) fn read(
     file: FileId,
     offset: u64,
     len: usize,
-    mut buf: AlignedBuf,
+    buf: &mut AlignedBuf,
     direct: bool,
 ) -> (InFlight, squeue::Entry) {
     let len = transfer(len.min(buf.len()));
     let entry = opcode::Read::new(Fd(file.0), buf.as_mut_ptr(), len).offset(offset).build();
-    (InFlight::Read { buf }, if direct { entry } else { entry.flags(squeue::Flags::ASYNC) })
+    let entry = if direct { entry } else { entry.flags(squeue::Flags::ASYNC) };
+    (InFlight::Transfer { _parts: Vec::new() }, entry)
 }
 
-pub(super) fn write(file: FileId, offset: u64, data: Bytes, durable: bool) -> (InFlight, squeue::Entry) {
+pub(super) fn write(file: FileId, offset: u64, data: &Bytes, durable: bool) -> (InFlight, squeue::Entry) {
     let entry = opcode::Write::new(Fd(file.0), data.as_ptr(), transfer(data.len()))
         .offset(offset)
         .rw_flags(sync_flags(durable));
-    (InFlight::Write { _data: data }, entry.build())
+    (InFlight::Transfer { _parts: Vec::new() }, entry.build())
 }
 
-pub(super) fn write_both(
+pub(super) fn write_vectored(
     file: FileId,
     offset: u64,
-    data: [Bytes; 2],
+    data: &[Bytes],
     durable: bool,
 ) -> (InFlight, squeue::Entry) {
     let part =
         |bytes: &Bytes| libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
-    let parts = Box::new([part(&data[0]), part(&data[1])]);
-    let entry =
-        opcode::Writev::new(Fd(file.0), parts.as_ptr(), 2).offset(offset).rw_flags(sync_flags(durable));
-    (InFlight::WriteBoth { _data: data, _parts: parts }, entry.build())
-}
-
-pub(super) fn write_gathered(file: FileId, offset: u64, data: Vec<Bytes>) -> (InFlight, squeue::Entry) {
-    let part =
-        |bytes: &Bytes| libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
     let parts: Vec<_> = data.iter().take(GATHERED_PARTS_MAX).map(part).collect();
-    let entry = opcode::Writev::new(Fd(file.0), parts.as_ptr(), transfer(parts.len())).offset(offset).build();
-    (InFlight::WriteGathered { _data: data, _parts: parts }, entry)
+    let entry = opcode::Writev::new(Fd(file.0), parts.as_ptr(), transfer(parts.len()))
+        .offset(offset)
+        .rw_flags(sync_flags(durable));
+    (InFlight::Transfer { _parts: parts }, entry.build())
 }
 
 fn sync_flags(durable: bool) -> i32 {
@@ -230,7 +237,7 @@ pub(super) fn send(
     record: Option<RecordType>,
     spare: &mut Vec<Box<Message>>,
 ) -> (InFlight, squeue::Entry) {
-    // With MSG_WAITALL, the kernel retries a short send itself (Linux 5.19; before that, the caller does).
+    // With MSG_WAITALL, the kernel retries a short send itself (Linux 5.19).
     // Kernel TLS rejects the flag.
     let whole = if record.is_none() { libc::MSG_WAITALL } else { 0 };
     let flags = send_flags(&data, more) | whole;
@@ -265,10 +272,7 @@ impl InFlight {
             | InFlight::SyncDirectory { .. }
             | InFlight::CloseFile
             | InFlight::Plain => Step::Done(value.map(|_| Outcome::Done), Buffer::None),
-            InFlight::Read { buf } => Step::Done(value.map(count), Buffer::Aligned(buf)),
-            InFlight::Write { .. } | InFlight::WriteBoth { .. } | InFlight::WriteGathered { .. } => {
-                Step::Done(value.map(count), Buffer::None)
-            }
+            InFlight::Transfer { .. } => Step::Done(value.map(count), Buffer::None),
             InFlight::Accept { peer, .. } => {
                 let accepted = value.map(|socket| Outcome::Accepted(SocketId(socket), peer.address()));
                 Step::Done(accepted, Buffer::None)

@@ -41,21 +41,21 @@ use crate::reactor::Io;
 const LOOPBACK: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
 /// The test harness cannot skip a test at run time, and captures `eprintln!`. `scripts/check` counts these lines.
-fn report_skipped(reason: &str) {
+pub(in crate::io) fn report_skipped(reason: &str) {
     let line = format!("\nskipped {}: {reason}\n", std::thread::current().name().unwrap_or_default());
     std::io::stderr().write_all(line.as_bytes()).unwrap();
 }
 
-fn driver<B: Backend>() -> KernelDriver<B> {
+pub(in crate::io) fn driver<B: Backend>() -> KernelDriver<B> {
     KernelDriver::new(&DriverChoice::Auto.select().unwrap().probe(&[] as &[&str])).unwrap()
 }
 
-fn reactor<B: Backend>() -> Io {
+pub(in crate::io) fn reactor<B: Backend>() -> Io {
     Io::new(Rc::new(driver::<B>()))
 }
 
 /// Runs the driver until `count` operations have completed.
-fn complete(driver: &impl Driver, count: usize) -> Vec<Completion> {
+pub(in crate::io) fn complete(driver: &impl Driver, count: usize) -> Vec<Completion> {
     let mut done = Vec::new();
     while done.len() < count {
         driver.turn(Park::Forever, &mut done).unwrap();
