@@ -61,7 +61,7 @@ impl DriverChoice {
         Ok(SelectedDriver(match self {
             DriverChoice::Epoll => Selected::Epoll,
             DriverChoice::Uring => Selected::Uring(probe::ring()?),
-            DriverChoice::Auto => match probe::ring().and_then(RingSupport::unless_outdated) {
+            DriverChoice::Auto => match probe::ring() {
                 Ok(support) => Selected::Uring(support),
                 Err(error @ (StartError::NoMemory(_) | StartError::Ring(_))) => return Err(error),
                 Err(unavailable) => Selected::Fallback(unavailable.to_string()),

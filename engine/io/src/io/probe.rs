@@ -154,16 +154,6 @@ pub(super) fn ring() -> Result<RingSupport, StartError> {
 }
 
 impl RingSupport {
-    /// Rejects kernels before Linux 5.19. Receives use a flag of that version which cannot be probed, so this
-    /// checks for its cooperative mode instead.
-    pub(super) fn unless_outdated(self) -> Result<RingSupport, StartError> {
-        if self.mode == RingMode::Plain {
-            let missing = "the setup flag IORING_SETUP_COOP_TASKRUN".into();
-            return Err(StartError::TooOld { missing, release: release() });
-        }
-        Ok(self)
-    }
-
     fn notes(self) -> Vec<String> {
         let mut notes = Vec::new();
         if self.mode != RingMode::Deferred {
@@ -206,9 +196,10 @@ fn explain_refusal(error: io::Error, disabled: Option<u32>, filtered: bool) -> S
         },
         Some(libc::ENOSYS) => StartError::NoRing(release()),
         Some(libc::ENOMEM) => StartError::NoMemory(error),
-        Some(libc::EINVAL) => {
-            StartError::TooOld { missing: "a required setup flag".into(), release: release() }
-        }
+        Some(libc::EINVAL) => StartError::TooOld {
+            missing: "the setup flag IORING_SETUP_COOP_TASKRUN".into(),
+            release: release(),
+        },
         _ => StartError::Ring(error),
     }
 }
@@ -347,13 +338,6 @@ mod tests {
     use crate::io::DriverChoice;
 
     #[test]
-    fn a_ring_from_before_linux_5_19_is_outdated() {
-        let checked = |mode| RingSupport { mode, truncates: false }.unless_outdated();
-        assert!(matches!(checked(RingMode::Plain), Err(StartError::TooOld { .. })));
-        assert!(checked(RingMode::Cooperative).is_ok() && checked(RingMode::Deferred).is_ok());
-    }
-
-    #[test]
     fn the_probe_succeeds_on_this_machine_and_leaves_no_file() {
         let dir = tempfile::tempdir().unwrap();
         let found = DriverChoice::Auto.select().unwrap().probe(&[dir.path()]);
@@ -372,6 +356,7 @@ mod tests {
         assert!(refusal(libc::EPERM, None).contains("seccomp"));
         assert!(refusal(libc::ENOMEM, None).contains("ulimit -l"));
         assert!(refusal(libc::ENOSYS, None).contains("5.19"));
+        assert!(refusal(libc::EINVAL, None).contains("5.19"));
         assert!(explained(libc::ENOSYS, None, true).contains("seccomp"));
     }
 

@@ -24,19 +24,19 @@ pub(super) struct Finished {
     pub flags: u32,
 }
 
-/// How completions are delivered, best mode first. An older kernel refuses the first ones with EINVAL.
+/// How completions are delivered, best mode first. An older kernel refuses a mode with EINVAL.
+///
+/// No mode is for kernels before Linux 5.19: they reject a flag of every receive, which cannot be probed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RingMode {
     /// Completion work runs only inside the owner's own enter (Linux 6.1).
     Deferred,
     /// Completion work does not interrupt the owner (Linux 5.19).
     Cooperative,
-    /// Completion work interrupts the owner's thread whenever it arises.
-    Plain,
 }
 
 impl RingMode {
-    const ALL: [RingMode; 3] = [RingMode::Deferred, RingMode::Cooperative, RingMode::Plain];
+    const ALL: [RingMode; 2] = [RingMode::Deferred, RingMode::Cooperative];
 
     fn build(self, entries: u32, completions: u32) -> io::Result<IoUring> {
         let mut builder = IoUring::builder();
@@ -44,7 +44,6 @@ impl RingMode {
         match self {
             RingMode::Deferred => builder.setup_single_issuer().setup_defer_taskrun().setup_taskrun_flag(),
             RingMode::Cooperative => builder.setup_coop_taskrun().setup_taskrun_flag(),
-            RingMode::Plain => &mut builder,
         };
         builder.build(entries)
     }
@@ -153,8 +152,7 @@ impl Ring {
         queue.is_empty() && deferred && !queue.taskrun() && !queue.cq_overflow()
     }
 
-    /// Whether the next [`enter`](Self::enter) would find a completion. Only in [`RingMode::Plain`] do
-    /// completions reach the queue without that call.
+    /// Whether the next [`enter`](Self::enter) would find a completion.
     pub(super) fn has_work(&mut self) -> bool {
         !self.uring.completion().is_empty() || self.uring.submission().taskrun()
     }
