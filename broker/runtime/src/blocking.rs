@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, Once, PoisonError};
 use std::task::{Poll, Waker};
 use std::thread;
 
+use thalweg_engine_core::io::may_change_scheduling;
 use thalweg_engine_core::reactor::explain_thread_failure;
 
 /// Runs `work` on a new thread and waits for it without blocking the shard.
@@ -98,7 +99,8 @@ impl BlockingWorker {
         let (queue, works) = channel::<Work>();
         thread::Builder::new().name(self.name.to_owned()).spawn(move || {
             // A failure is harmless: the thread then competes with the shards.
-            let _priority = rustix::process::setpriority_process(None, LOWEST_PRIORITY);
+            let _priority =
+                may_change_scheduling().then(|| rustix::process::setpriority_process(None, LOWEST_PRIORITY));
             works.into_iter().for_each(|work| work());
         })?;
         Ok(self.queue.get_or_init(|| queue))

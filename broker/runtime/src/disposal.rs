@@ -7,6 +7,8 @@ use std::sync::mpsc::{SendError, Sender, channel};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 
+use thalweg_engine_core::io::may_change_scheduling;
+
 use crate::bounds::DISPOSAL_IDLE_MAX;
 
 /// The thread gets a tenth of a busy shard's core. With the lowest priority, it might not keep up.
@@ -38,7 +40,7 @@ fn enqueue(mut garbage: Garbage) -> Result<(), SendError<Garbage>> {
     let (sender, receiver) = channel();
     let free = move || {
         // A failure is harmless: the thread then competes with the shards.
-        let _priority = rustix::process::setpriority_process(None, NICE);
+        let _priority = may_change_scheduling().then(|| rustix::process::setpriority_process(None, NICE));
         while receiver.recv_timeout(DISPOSAL_IDLE_MAX).is_ok() {}
     };
     // A failure drops the receiver, so the send fails too.

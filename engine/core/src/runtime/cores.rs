@@ -14,6 +14,7 @@ use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
+use thalweg_engine_io::io::may_change_scheduling;
 use thalweg_engine_io::reactor::allowed_cpus;
 
 use super::Hosting;
@@ -45,6 +46,13 @@ impl Cores {
             return Cores { claimed: None, may_busy_poll: false };
         }
         if hosting == Hosting::Embedded {
+            return Cores { claimed: None, may_busy_poll: true };
+        }
+        if !may_change_scheduling() {
+            tracing::info!(
+                "A seccomp filter forbids changes of scheduling. Shard threads are not pinned. Under systemd, add \
+                 @resources to SystemCallFilter"
+            );
             return Cores { claimed: None, may_busy_poll: true };
         }
         let claimed = enough(shards, allowed.into_iter().filter_map(claim));

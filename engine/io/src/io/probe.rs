@@ -14,7 +14,7 @@ use nix::libc;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use super::uring::RingMode;
-use super::{AlignedBuf, PAGE_BYTES};
+use super::{AlignedBuf, PAGE_BYTES, seccomp};
 
 /// Probes the kernel, the resource limits and the file systems.
 pub struct Probe;
@@ -45,7 +45,7 @@ pub enum StartError {
     #[error(
         "io_uring is not permitted for this process, most likely by a container's seccomp profile. Allow \
          io_uring_setup, io_uring_enter and io_uring_register in the profile (docker: --security-opt \
-         seccomp=FILE)"
+         seccomp=FILE, systemd: SystemCallFilter=@aio)"
     )]
     Forbidden,
     #[error(
@@ -140,7 +140,12 @@ pub(super) struct RingSupport {
 }
 
 pub(super) fn ring() -> Result<RingSupport, StartError> {
-    let refused = |error| explain_refusal(error, io_uring_disabled(), is_filtered());
+    let calls = [libc::SYS_io_uring_setup, libc::SYS_io_uring_enter, libc::SYS_io_uring_register];
+    // A process that cannot start a child cannot start its shards either, and that error names the fix.
+    if seccomp::survives(&calls) == Some(false) {
+        return Err(StartError::Forbidden);
+    }
+    let refused = |error| explain_refusal(error, io_uring_disabled(), seccomp::is_filtered());
     let (ring, mode) = RingMode::best(8, 16).map_err(refused)?;
     check_features(&ring)?;
     // A seccomp profile may allow only some of the three calls.
@@ -215,12 +220,6 @@ pub(super) fn with_remedy(error: io::Error) -> io::Error {
 
 fn io_uring_disabled() -> Option<u32> {
     std::fs::read_to_string("/proc/sys/kernel/io_uring_disabled").ok()?.trim().parse().ok()
-}
-
-/// Whether a seccomp filter is active (proc(5), `Seccomp` of /proc/PID/status).
-fn is_filtered() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    status.lines().filter_map(|line| line.strip_prefix("Seccomp:")).any(|mode| mode.trim() == "2")
 }
 
 fn release() -> String {

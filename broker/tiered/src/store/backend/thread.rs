@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use nix::sched::{sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
+use thalweg_engine_core::io::may_change_scheduling;
 use thalweg_engine_core::reactor::explain_thread_failure;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Semaphore, oneshot};
@@ -75,6 +76,9 @@ impl StoreThread {
 /// Gives this thread, and so its workers, the CPUs of the process. It has inherited the single CPU of the shard that
 /// made the first request. A failure only costs speed.
 fn unpin() {
+    if !may_change_scheduling() {
+        return;
+    }
     let _result = sched_getaffinity(Pid::this()).and_then(|cpus| sched_setaffinity(Pid::from_raw(0), &cpus));
 }
 

@@ -6,10 +6,8 @@ use std::ptr;
 use std::sync::OnceLock;
 
 use nix::libc::{self, c_long};
-use nix::sys::wait::{WaitStatus, waitpid};
-use nix::unistd::{ForkResult, fork};
 
-use crate::io::FileId;
+use crate::io::{FileId, seccomp};
 
 /// The system call number of cachestat (Linux 6.5), which is the same on all architectures.
 const SYS_CACHESTAT: c_long = 451;
@@ -28,7 +26,9 @@ impl PageCache {
     pub fn probe() -> PageCache {
         static ALLOWED: OnceLock<(bool, bool)> = OnceLock::new();
         let (has_cachestat, has_mincore) = *ALLOWED.get_or_init(|| {
-            let (has_cachestat, has_mincore) = (is_survivable(SYS_CACHESTAT), is_survivable(libc::SYS_mincore));
+            // systemd's `SystemCallFilter=@system-service` has neither call.
+            let [has_cachestat, has_mincore] =
+                [SYS_CACHESTAT, libc::SYS_mincore].map(|call| seccomp::survives(&[call]) == Some(true));
             if !has_cachestat && !has_mincore {
                 tracing::warn!(
                     event = "page_cache_unknown",
@@ -85,26 +85,6 @@ fn mincore(file: FileId, start: u64, len: usize, pages: usize) -> bool {
     // SAFETY: nothing else refers to the mapping.
     unsafe { libc::munmap(address, len) };
     result == 0 && states.iter().all(|state| state & 1 == 1)
-}
-
-/// Whether the system call can be made without being killed. systemd's `SystemCallFilter=@system-service`
-/// kills a process that calls cachestat or mincore, so under a seccomp filter a child process tries first.
-fn is_survivable(call: c_long) -> bool {
-    // SAFETY: the call takes no pointers.
-    if unsafe { libc::prctl(libc::PR_GET_SECCOMP) } <= 0 {
-        return true;
-    }
-    // SAFETY: the child makes only system calls, which are safe after a fork of a process with threads.
-    match unsafe { fork() } {
-        // SAFETY: as above. The arguments are invalid, so the call changes nothing.
-        Ok(ForkResult::Child) => unsafe {
-            libc::prctl(libc::PR_SET_DUMPABLE, 0);
-            libc::syscall(call, -1, 0, 0, 0);
-            libc::_exit(0)
-        },
-        Ok(ForkResult::Parent { child }) => matches!(waitpid(child, None), Ok(WaitStatus::Exited(_, 0))),
-        Err(_) => false,
-    }
 }
 
 #[cfg(test)]

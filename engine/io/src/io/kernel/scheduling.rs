@@ -14,7 +14,7 @@ use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::{Pid, getpid};
 
 use super::contention::{Contention, CpuTimes, SchedulingMode};
-use crate::io::Monotonic;
+use crate::io::{Monotonic, may_change_scheduling};
 
 const THIS_THREAD: Pid = Pid::from_raw(0);
 
@@ -112,6 +112,9 @@ fn policy_of(scheduling_mode: SchedulingMode) -> libc::c_long {
 /// Resets a thread that a shard has started to the CPU affinity and policy of the process, instead of those
 /// inherited from the shard. Errors are ignored.
 pub(super) fn leave_shard() {
+    if !may_change_scheduling() {
+        return;
+    }
     let _ = sched_getaffinity(getpid()).and_then(|cpus| sched_setaffinity(THIS_THREAD, &cpus));
     let usual = policy_of(SchedulingMode::Pinned);
     if policy() == policy_of(SchedulingMode::Yielding) && policy_of_thread(getpid()) == usual {

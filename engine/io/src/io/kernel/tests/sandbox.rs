@@ -5,17 +5,26 @@ use std::thread;
 
 use nix::libc::{self, c_long};
 
-use crate::io::{DriverChoice, OpenMode};
+use crate::io::{DriverChoice, OpenMode, StartError};
 use crate::reactor::Io;
 
 /// Runs `test` on a thread on which each of these system calls fails with the given errno. Threads that it
 /// starts inherit that.
 fn refusing<T: Send>(calls: &[(c_long, i32)], test: impl FnOnce() -> T + Send) -> T {
+    let actions = calls.iter().map(|(call, error)| (*call, libc::SECCOMP_RET_ERRNO | *error as u32));
+    with_filter(actions, test)
+}
+
+/// Like `refusing`, with any seccomp action for each call.
+fn with_filter<T: Send>(
+    actions: impl IntoIterator<Item = (c_long, u32)>,
+    test: impl FnOnce() -> T + Send,
+) -> T {
     let step = |code: u32, skip_unless, k| libc::sock_filter { code: code as u16, jt: 0, jf: skip_unless, k };
     let mut steps = vec![step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0)];
-    for (call, error) in calls {
-        steps.push(step(libc::BPF_JMP | libc::BPF_JEQ, 1, *call as u32));
-        steps.push(step(libc::BPF_RET, 0, libc::SECCOMP_RET_ERRNO | *error as u32));
+    for (call, action) in actions {
+        steps.push(step(libc::BPF_JMP | libc::BPF_JEQ, 1, call as u32));
+        steps.push(step(libc::BPF_RET, 0, action));
     }
     steps.push(step(libc::BPF_RET, 0, libc::SECCOMP_RET_ALLOW));
     let filtered = || {
@@ -44,6 +53,25 @@ fn auto_falls_back_to_epoll_and_reports_why_io_uring_failed() {
             assert_eq!((selected.name(), selected.advice()), ("epoll", Some(&*error)));
         });
     }
+}
+
+#[test]
+fn auto_falls_back_to_epoll_under_a_filter_that_kills_for_io_uring() {
+    for call in [libc::SYS_io_uring_setup, libc::SYS_io_uring_enter, libc::SYS_io_uring_register] {
+        for action in [libc::SECCOMP_RET_KILL_PROCESS, libc::SECCOMP_RET_KILL_THREAD, libc::SECCOMP_RET_TRAP]
+        {
+            with_filter([(call, action)], || {
+                assert_eq!(DriverChoice::Auto.select().unwrap().name(), "epoll");
+                assert!(matches!(DriverChoice::Uring.select(), Err(StartError::Forbidden)));
+            });
+        }
+    }
+}
+
+#[test]
+fn a_filter_that_kills_for_another_call_does_not_change_the_driver() {
+    let select = || DriverChoice::Auto.select().unwrap().name();
+    assert_eq!(with_filter([(libc::SYS_reboot, libc::SECCOMP_RET_KILL_PROCESS)], select), select());
 }
 
 #[test]
