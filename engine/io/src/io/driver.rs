@@ -176,7 +176,7 @@ pub enum Op {
     Accept {
         listener: ListenerId,
     },
-    /// Opens a connection (TCP_NODELAY); completes with [`Outcome::Connected`].
+    /// Opens a connection (TCP_NODELAY, SO_KEEPALIVE); completes with [`Outcome::Connected`].
     Connect {
         address: SocketAddr,
     },

@@ -89,14 +89,21 @@ pub(in crate::io) fn outgoing(address: SocketAddr, is_nonblocking: bool) -> io::
     let family = if address.is_ipv6() { AddressFamily::Inet6 } else { AddressFamily::Inet };
     let mode = if is_nonblocking { SockFlag::SOCK_NONBLOCK } else { SockFlag::empty() };
     let outgoing = socket(family, SockType::Stream, SockFlag::SOCK_CLOEXEC | mode, None)?;
-    setsockopt(&outgoing, sockopt::TcpNoDelay, &true)?;
+    configure_connection(&outgoing)?;
     Ok(outgoing)
+}
+
+/// Sets the options that Kafka gives to every connection. Keepalive probes, at the intervals of
+/// `net.ipv4.tcp_keepalive_*`, keep an idle connection known to a NAT and detect a peer that has vanished.
+fn configure_connection(socket: &OwnedFd) -> nix::Result<()> {
+    setsockopt(socket, sockopt::TcpNoDelay, &true)?;
+    setsockopt(socket, sockopt::KeepAlive, &true)
 }
 
 /// Sets a listener's socket options, all of which accepted connections inherit.
 fn configure(listener: &OwnedFd, options: ListenOptions) -> io::Result<()> {
     setsockopt(listener, sockopt::ReuseAddr, &true)?;
-    setsockopt(listener, sockopt::TcpNoDelay, &true)?;
+    configure_connection(listener)?;
     if let Some(bytes) = options.send_buffer_bytes {
         setsockopt(listener, sockopt::SndBuf, &bytes)?;
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use nix::sys::signal::{SigSet, Signal};
-use nix::sys::socket::MsgFlags;
+use nix::sys::socket::{MsgFlags, getsockopt, sockopt};
 
 use super::{Backend, LOOPBACK, assert_undisturbed, complete, driver, reactor};
 use crate::io::kernel::blocking;
@@ -23,6 +23,7 @@ on_both_drivers!(
     a_dropped_connect_is_cancelled,
     a_slow_reader_gets_every_byte_of_a_large_send,
     accepted_connections_have_the_listeners_options,
+    accepted_and_outgoing_connections_are_kept_alive,
     a_dropped_receive_is_cancelled_and_consumes_no_later_bytes,
     closing_a_socket_or_listener_completes_its_pending_operations,
     a_driver_is_dropped_with_operations_in_flight,
@@ -197,10 +198,20 @@ fn accepted_connections_have_the_listeners_options<B: Backend>() {
     // SAFETY: the socket has released the descriptor, so the stream is its only owner.
     let accepted: TcpStream = unsafe { std::os::fd::FromRawFd::from_raw_fd(socket.into_id().0) };
     assert!(accepted.nodelay().unwrap());
-    use nix::sys::socket::{getsockopt, sockopt};
     // The kernel doubles the requested buffer sizes.
     assert_eq!(getsockopt(&accepted, sockopt::SndBuf).unwrap(), 80_000);
     assert_eq!(getsockopt(&accepted, sockopt::RcvBuf).unwrap(), 100_000);
+}
+
+fn accepted_and_outgoing_connections_are_kept_alive<B: Backend>() {
+    let io = reactor::<B>();
+    let (listener, address) = listen(&io);
+    let outgoing = io.block_on(io.connect(address)).unwrap().unwrap();
+    let (accepted, _) = io.block_on(io.accept(listener)).unwrap().unwrap();
+    for socket in [outgoing, accepted].map(Socket::into_id) {
+        assert!(getsockopt(&blocking::connection(socket), sockopt::KeepAlive).unwrap());
+        blocking::close(socket.0);
+    }
 }
 
 fn a_dropped_receive_is_cancelled_and_consumes_no_later_bytes<B: Backend>() {
