@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use thalweg_engine_core::io::{DriverChoice, KernelTls, SelectedDriver};
+use thalweg_engine_core::io::{DriverChoice, KernelTls, SelectedDriver, memory_limit_bytes};
 
 use super::Finding::{self, Advice, Fault, Good};
 use super::size;
@@ -96,10 +96,10 @@ fn memory() -> Vec<Finding> {
         let line = all.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?.to_owned();
         line.trim().strip_suffix(" kB")?.parse::<u64>().ok().map(|kib| kib << 10)
     };
-    let limit = read("/sys/fs/cgroup/memory.max").or(read("/sys/fs/cgroup/memory/memory.limit_in_bytes"));
-    let limit = limit.and_then(|text| text.parse::<u64>().ok());
-    let Some(total) = of_machine("MemTotal") else { return Vec::new() };
-    let usable = limit.map_or(total, |limit| limit.min(total));
+    if of_machine("MemTotal").is_none() {
+        return Vec::new();
+    }
+    let usable = memory_limit_bytes();
     let mut findings = vec![if usable < MEMORY_WANTED {
         Advice(format!(
             "{} of memory: set log.cleaner.dedupe.buffer.size (134217728) to a quarter of it or less",

@@ -5,27 +5,39 @@
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
 
-/// Describes one version of control groups: the mount point of its memory hierarchy, a parser for this
-/// process's line in /proc/self/cgroup, and a group's files for its limit, usage and statistics.
+/// Describes one version of control groups.
 struct Version {
+    /// The mount point of its memory hierarchy.
     mount: &'static str,
+    /// Parses this process's line in /proc/self/cgroup.
     own: fn(&str) -> Option<&str>,
-    files: [&'static str; 3],
-    idle: &'static str,
+    /// A group's files with limits, of which the lowest applies.
+    limits: &'static [&'static str],
+    usage: &'static str,
+    /// The fields of `memory.stat` for caches, which the kernel reclaims when memory is needed. It takes pages
+    /// from the active list too.
+    caches: &'static [&'static str],
+    /// The fields for the part of the caches that has to reach the disk first.
+    unwritten: &'static [&'static str],
 }
 
 const VERSIONS: [Version; 2] = [
     Version {
         mount: "/sys/fs/cgroup",
         own: |line| line.strip_prefix("0::/"),
-        files: ["memory.max", "memory.current", "memory.stat"],
-        idle: "inactive_file ",
+        // Above `memory.high` (systemd's MemoryHigh), the kernel throttles every allocation.
+        limits: &["memory.max", "memory.high"],
+        usage: "memory.current",
+        caches: &["inactive_file", "active_file", "slab_reclaimable"],
+        unwritten: &["file_dirty", "file_writeback"],
     },
     Version {
         mount: "/sys/fs/cgroup/memory",
         own: |line| Some(line.split_once(":memory:/")?.1),
-        files: ["memory.limit_in_bytes", "memory.usage_in_bytes", "memory.stat"],
-        idle: "total_inactive_file ",
+        limits: &["memory.limit_in_bytes"],
+        usage: "memory.usage_in_bytes",
+        caches: &["total_inactive_file", "total_active_file"],
+        unwritten: &["total_dirty", "total_writeback"],
     },
 ];
 
@@ -59,13 +71,28 @@ impl Version {
 
     /// A control group's memory limit. None if it has no limit.
     fn limit_bytes(&self, group: &Path) -> Option<u64> {
-        read_to_string(group.join(self.files[0])).ok()?.trim().parse().ok()
+        self.limits.iter().filter_map(|name| number(&group.join(name))).min()
     }
 
+    /// The memory that a control group can still allocate. None if it has no limit.
     fn available_bytes(&self, group: &Path) -> Option<u64> {
-        let [max, current, stat] = self.files.map(|name| read_to_string(group.join(name)).ok());
-        of_group(&max?, &current?, &stat?, self.idle)
+        let (limit, usage) = (self.limit_bytes(group)?, number(&group.join(self.usage))?);
+        let stat = read_to_string(group.join("memory.stat")).unwrap_or_default();
+        let sum = |names: &[&str]| -> u64 {
+            let fields = stat.lines().filter_map(|line| line.split_once(' '));
+            fields
+                .filter(|(name, _)| names.contains(name))
+                .filter_map(|(_, bytes)| bytes.parse::<u64>().ok())
+                .sum()
+        };
+        let reclaimable = sum(self.caches).saturating_sub(sum(self.unwritten));
+        Some(limit.saturating_sub(usage.saturating_sub(reclaimable)))
     }
+}
+
+/// The number in a control group's file. None if the file is missing or says `max`.
+fn number(file: &Path) -> Option<u64> {
+    read_to_string(file).ok()?.trim().parse().ok()
 }
 
 /// The value of a field of /proc/meminfo, in bytes.
@@ -74,25 +101,43 @@ fn field(meminfo: &str, name: &str) -> Option<u64> {
     kib?.parse::<u64>().ok()?.checked_mul(1024)
 }
 
-/// The memory that a control group can still allocate. None if it has no limit. Inactive file pages count as
-/// available, because the kernel can reclaim them.
-fn of_group(max: &str, current: &str, stat: &str, idle: &str) -> Option<u64> {
-    let idle = stat.lines().find_map(|line| line.strip_prefix(idle)?.trim().parse::<u64>().ok());
-    let used = current.trim().parse::<u64>().ok()?.saturating_sub(idle.unwrap_or(0));
-    Some(max.trim().parse::<u64>().ok()?.saturating_sub(used))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn meminfo_and_cgroup_files_are_parsed() {
+    fn meminfo_is_parsed() {
         assert_eq!(field("MemTotal:  8 kB\nMemAvailable:    3 kB\n", "MemAvailable:"), Some(3072));
         assert_eq!(field("MemTotal:  8 kB\n", "MemAvailable:"), None);
-        assert_eq!(of_group("1000\n", "700\n", "anon 5\ninactive_file 200\n", "inactive_file "), Some(500));
-        assert_eq!(of_group("max\n", "700\n", "", "inactive_file "), None);
-        assert_eq!(of_group("600\n", "700\n", "", "inactive_file "), Some(0));
+    }
+
+    /// The limit and the available memory of a control group with these files.
+    fn of_group(version: &Version, files: &[(&str, &str)]) -> [Option<u64>; 2] {
+        let group = tempfile::tempdir().unwrap();
+        files.iter().for_each(|(name, text)| std::fs::write(group.path().join(name), text).unwrap());
+        [version.limit_bytes(group.path()), version.available_bytes(group.path())]
+    }
+
+    #[test]
+    fn clean_page_cache_is_available_also_while_it_is_active() {
+        let stat = "anon 100\nshmem 50\nfile_dirty 30\nfile_writeback 20\ninactive_file 200\nactive_file 600\nslab_reclaimable 5\n";
+        let files = [("memory.max", "1000\n"), ("memory.current", "955\n"), ("memory.stat", stat)];
+        assert_eq!(of_group(&VERSIONS[0], &files), [Some(1000), Some(800)]);
+        let stat = "active_file 1\ntotal_dirty 30\ntotal_writeback 20\ntotal_inactive_file 200\ntotal_active_file 600\n";
+        let files =
+            [("memory.limit_in_bytes", "1000\n"), ("memory.usage_in_bytes", "950\n"), ("memory.stat", stat)];
+        assert_eq!(of_group(&VERSIONS[1], &files), [Some(1000), Some(800)]);
+    }
+
+    #[test]
+    fn the_lower_of_memory_max_and_memory_high_is_the_limit() {
+        let with = |max, high| {
+            of_group(&VERSIONS[0], &[("memory.max", max), ("memory.high", high), ("memory.current", "700\n")])
+        };
+        assert_eq!(with("max\n", "800\n"), [Some(800), Some(100)]);
+        assert_eq!(with("900\n", "1000\n"), [Some(900), Some(200)]);
+        assert_eq!(with("900\n", "600\n"), [Some(600), Some(0)]);
+        assert_eq!(with("max\n", "max\n"), [None, None]);
     }
 
     #[test]
