@@ -3,7 +3,7 @@
 //! Each shard gets its own CPU if there are enough that no other broker on this machine has claimed. A broker
 //! claims a CPU by binding an abstract Unix socket: every process in the network namespace sees it, whatever
 //! its user, and it disappears when its process ends. Brokers in separate containers do not see each other.
-//! While a shard's CPU is contended, the shard may run on those of the broker's other shards
+//! While a shard's CPU is contended, the shard may run on any CPU of the process
 //! (`io/kernel/contention.rs`).
 //!
 //! Under a cgroup CPU quota nothing is pinned: the CPUs are shared with other programs, and a thread that is
@@ -62,11 +62,10 @@ impl Cores {
         Cores { claimed, may_busy_poll: true }
     }
 
-    /// The CPUs of all shards, to which a pinned shard may move while its own is contended. None unless
-    /// several shards are pinned.
+    /// The CPUs to which a pinned shard may move while its own is contended: all that the calling thread may
+    /// use. None if shards are not pinned, or if there is no other CPU.
     pub fn shared(&self) -> Option<Vec<usize>> {
-        let claimed = self.claimed.as_ref().filter(|claimed| claimed.len() > 1)?;
-        Some(claimed.iter().map(|claim| claim.cpu).collect())
+        self.claimed.as_ref().and_then(|_| allowed_cpus().ok()).filter(|allowed| allowed.len() > 1)
     }
 
     /// The CPU that a shard is to be pinned to.
@@ -94,6 +93,15 @@ fn claim(cpu: usize) -> Option<Claim> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_single_pinned_shard_may_move_to_every_cpu_of_the_process() {
+        let allowed = allowed_cpus().unwrap();
+        let cores = |claimed| Cores { claimed, may_busy_poll: true };
+        let pinned = cores(Some(vec![Claim { cpu: allowed[0], _name: None }]));
+        assert_eq!(pinned.shared(), (allowed.len() > 1).then_some(allowed));
+        assert_eq!(cores(None).shared(), None);
+    }
 
     #[test]
     fn a_cpu_claim_is_exclusive_until_it_is_dropped() {

@@ -2,7 +2,7 @@
 //!
 //! Shards wait for each other's responses. A shard that is pinned to a busy core keeps the others idle, and
 //! one that preempts another thread for each message spends its time on context switches. So a contended
-//! shard runs on any of the shards' CPUs and lets the running thread finish first, which also yields larger
+//! shard runs on any CPU of the process and lets the running thread finish first, which also yields larger
 //! batches. That does not work next to a CPU-bound thread, which is detected by long waits.
 //!
 //! This module is pure: `scheduling` makes the system calls.
@@ -18,6 +18,10 @@ const WINDOW: Duration = Duration::from_millis(20);
 /// than 1/`WAITED_PARTS`.
 const RAN_PARTS: u32 = 4;
 const WAITED_PARTS: u32 = 8;
+
+/// A shard that shares its core with several busy threads never gets to run that long. It is unpinned if it
+/// has waited for all but 1/`STARVED_PARTS` of a window.
+const STARVED_PARTS: u32 = 3;
 
 /// Hysteresis: a shard that is already yielding stays contended down to this lower share of waiting.
 const STILL_WAITED_PARTS: u32 = 32;
@@ -39,9 +43,9 @@ pub(super) enum SchedulingMode {
     /// Pinned to its own core.
     #[default]
     Pinned,
-    /// Allowed on any of the shards' cores.
+    /// Allowed on any core of the process.
     Unpinned,
-    /// Allowed on any of the shards' cores, and without preempting the thread that runs there (SCHED_BATCH).
+    /// Allowed on any core of the process, and without preempting the thread that runs there (SCHED_BATCH).
     Yielding,
 }
 
@@ -88,7 +92,8 @@ impl Contention {
         let parts =
             if self.scheduling_mode == SchedulingMode::Yielding { STILL_WAITED_PARTS } else { WAITED_PARTS };
         let is_contended = ran * RAN_PARTS > passed && waited * parts > passed;
-        if is_contended {
+        let is_starved = passed.saturating_sub(waited) * STARVED_PARTS < passed;
+        if is_contended || is_starved {
             self.unpinned_until = now.after(REPIN_AFTER);
         }
         self.scheduling_mode = if is_contended && now >= self.backoff_until {
@@ -146,6 +151,11 @@ mod tests {
         assert_eq!(shard.window(10, 50, 50), SchedulingMode::Pinned);
         assert_eq!(shard.window(40, 30, 50), SchedulingMode::Yielding);
         assert_eq!(shard.window(95, 5, 50), SchedulingMode::Yielding);
+    }
+
+    #[test]
+    fn a_shard_that_hardly_gets_its_core_is_unpinned() {
+        assert_eq!(Shard::default().window(15, 85, 1), SchedulingMode::Unpinned);
     }
 
     #[test]
