@@ -46,7 +46,7 @@ use super::{
     Monotonic, Op, OpId, Park, PathStatus, PinnedBuffers, Query, RecordType, SharedFile, SocketId, Symlink,
     TlsKey,
 };
-use super::{PAGE_BYTES, buf, seccomp, tls};
+use super::{PAGE_BYTES, buf, slab, tls};
 
 /// One thread's driver: [`UringDriver`](super::UringDriver) or [`EpollDriver`](super::EpollDriver).
 pub struct KernelDriver<B: Backend> {
@@ -66,7 +66,7 @@ impl<B: Backend> KernelDriver<B> {
     /// As eventfd(2), and io_uring_setup(2) or epoll_create1(2); the probe has reported the usual reasons before.
     pub fn new(capabilities: &Capabilities) -> io::Result<Self> {
         let event_loop = EventLoop::new(capabilities)?;
-        if seccomp::may_change_scheduling() {
+        if slab::can_prefault() {
             buf::enable_prefault();
         }
         Ok(KernelDriver {

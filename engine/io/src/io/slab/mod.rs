@@ -19,6 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use arena::Mapping;
 use prefault::PrefaultThread;
+pub(super) use prefault::can_prefault;
 
 use super::PAGE_BYTES;
 use crate::bounds::{

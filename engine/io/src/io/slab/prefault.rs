@@ -1,7 +1,8 @@
 //! The prefault thread: backs a shard's next slabs with memory before they are needed, when its core is idle.
 //!
 //! It can be descheduled for seconds at any point, so nothing may wait for it: it takes no lock that a shard
-//! takes, and slabs are handed over by single atomic operations.
+//! takes, and slabs are handed over by single atomic operations. Where its page faults would take a lock of
+//! the whole process, it is [not used](can_prefault).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -12,6 +13,7 @@ use nix::libc;
 use super::SLAB_BYTES;
 use super::arena::Mapping;
 use crate::bounds::SLABS_AHEAD;
+use crate::io::may_change_scheduling;
 
 /// A flag in a slot's address: the shard has requested that this slab be prefaulted.
 const REQUESTED: usize = 1;
@@ -19,6 +21,20 @@ const REQUESTED: usize = 1;
 const IN_PROGRESS: usize = 2;
 
 const _: () = assert!(SLAB_BYTES > REQUESTED | IN_PROGRESS);
+
+/// Whether a thread with the lowest priority can be started, and can delay no shard.
+pub(in crate::io) fn can_prefault() -> bool {
+    let system = nix::sys::utsname::uname();
+    may_change_scheduling()
+        && system.is_ok_and(|system| has_mapping_locks(&system.release().to_string_lossy()))
+}
+
+/// Since Linux 6.4, a page fault locks only its own mapping. Before, it holds the process's mmap lock. If the
+/// thread is descheduled then, the next mmap(2) waits for it, and all page faults wait behind that call.
+fn has_mapping_locks(release: &str) -> bool {
+    let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(|number| number.parse::<u32>().ok());
+    (numbers.next().flatten(), numbers.next().flatten()) >= (Some(6), Some(4))
+}
 
 /// The slabs of one shard that are ready, or about to be.
 #[derive(Default)]
@@ -151,6 +167,16 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use super::*;
+
+    #[test]
+    fn slabs_are_prefaulted_only_since_linux_6_4() {
+        for release in ["5.15.0-91-generic", "6.1.0-18-amd64", "6.3.13", "unknown"] {
+            assert!(!has_mapping_locks(release), "{release}");
+        }
+        for release in ["6.4.0", "6.12+deb13-amd64", "7.0-rc1"] {
+            assert!(has_mapping_locks(release), "{release}");
+        }
+    }
 
     #[test]
     fn only_prefaulted_slabs_are_handed_out() {
