@@ -275,5 +275,5 @@ pub(crate) const SCRAM_ITERATIONS: std::ops::RangeInclusive<i32> = 4096..=16_384
 /// How long the shutdown of a standalone broker waits for the markers of decided transactions.
 pub(crate) const SHUTDOWN_MARKERS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How often the broker looks for a backup tool in its log directories, ms.
-pub(crate) const BACKUP_POLL_MS: u16 = 250;
+/// How often the broker looks for a backup tool in its log directories.
+pub(crate) const BACKUP_POLL_INTERVAL: Duration = Duration::from_millis(250);

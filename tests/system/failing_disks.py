@@ -4,12 +4,13 @@
 
 The other directory must keep working, and no acknowledged record may be lost. Each file system has its own loop device.
 The broker selects its I/O driver, except in the cases that end in `-epoll`.
-Requires root, e2fsprogs, xfsprogs and btrfs-progs; exits with 77 if one of them is missing.
+Requires root, FUSE, e2fsprogs, xfsprogs and btrfs-progs; exits with 77 if one of them is missing.
 """
 
 import contextlib
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
@@ -17,7 +18,8 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from system.harness.broker import HarnessError, Load, Server, answers, last_line, program
+from system.harness.broker import HarnessError, Load, Server, answers, events, last_line, program
+from system.harness.expectation import await_true
 
 SKIPPED = 77
 TOOLS = ["mkfs.ext4", "mkfs.xfs", "mkfs.btrfs", "xfs_io", "fsfreeze", "mount", "umount"]
@@ -120,6 +122,22 @@ def read_only(rig: Rig) -> None:
     rig.expect_writable("sound")
 
 
+def hung(rig: Rig) -> None:
+    """A FUSE mount that no program serves blocks the broker's search for a backup tool. SIGTERM must still be heeded."""
+    place = rig.disk / "data/thalweg.backup.socket"
+    place.mkdir()
+    with Path("/dev/fuse").open("r+b", buffering=0) as device:
+        options = f"fd={device.fileno()},rootmode=40000,user_id=0,group_id=0"
+        mount = ["mount", "--internal-only", "--no-canonicalize", "-t", "fuse", "-o", options, "hung", str(place)]
+        try:
+            subprocess.run(mount, pass_fds=[device.fileno()], check=True)
+            time.sleep(1)
+            os.kill(rig.server.pid, signal.SIGTERM)
+            await_true("it shuts down", lambda: events(rig.server.log.read_text(errors="replace"), "event=shutdown_requested"))
+        finally:
+            run("umount", "--lazy", "--no-canonicalize", place)
+
+
 def full(rig: Rig) -> None:
     """Fills the disk while a producer writes, so that commits meet it before the broker has looked at the free space."""
     filler = rig.disk / "filler"
@@ -150,6 +168,7 @@ CASES: dict[str, tuple[str, str, Callable[[Rig], None]]] = {
     "frozen-xfs": ("xfs", "os", frozen),
     "shut-down-xfs": ("xfs", "os", shut_down),
     "read-only-ext4": ("ext4", "os", read_only),
+    "hung-mount": ("xfs", "disk", hung),
     "full-btrfs": ("btrfs", "disk", full),
     "full-btrfs-os": ("btrfs", "os", full),
     "frozen-ext4-epoll": ("ext4", "disk", frozen),
@@ -177,6 +196,8 @@ def passes(name: str) -> bool:
 def missing() -> str | None:
     if os.geteuid() != 0:
         return "mounting file systems needs root"
+    if not Path("/dev/fuse").exists():
+        return "the kernel has no /dev/fuse"
     if tools := [tool for tool in TOOLS if not shutil.which(tool)]:
         return f"not installed: {', '.join(tools)}"
     for kind in ["ext4", "xfs", "btrfs"]:

@@ -57,6 +57,8 @@ use thalweg_lifecycle::Selector;
 use thalweg_lifecycle::backup::BackupRequests;
 use thalweg_startup::{Configuration, Sources, StartupError};
 
+use crate::bounds::BACKUP_POLL_INTERVAL;
+
 /// Runs the broker with these arguments (without the program name), and returns its exit code. `commit` is for `--version`.
 pub fn main(
     arguments: impl IntoIterator<Item = String>,
@@ -99,6 +101,8 @@ pub(crate) enum BrokerError {
     OfVariables { variables: String, source: Box<BrokerError> },
     #[error("cannot set up signal handling: {0}")]
     Signals(std::io::Error),
+    #[error("cannot start the thread that looks for backup tools: {0}")]
+    BackupThread(std::io::Error),
     #[error("cannot create a temporary directory: {0}. Set TMPDIR to a writable directory")]
     TemporaryDirectory(std::io::Error),
     #[error(
@@ -128,8 +132,8 @@ impl BrokerError {
 }
 
 fn run(sources: &Sources, control_planes: &[Selector]) -> Result<(), BrokerError> {
-    let backups = BackupRequests::default();
-    let stop = signal::listen(backups.clone()).map_err(BrokerError::Signals)?;
+    let stop = signal::listen().map_err(BrokerError::Signals)?;
+    let backups = BackupRequests::polled(BACKUP_POLL_INTERVAL).map_err(BrokerError::BackupThread)?;
     let configuration = Configuration::load(sources, control_planes)?;
     let lines = if sources.from_env { ReadyLines::WithKRafts } else { ReadyLines::Own };
     let readiness = Readiness { lines, ..Readiness::default() };

@@ -3,41 +3,29 @@
 //! thread dump, and that habit must not stop the server.
 //!
 //! The signals are blocked in every thread and one thread waits for them, so none interrupts a shard. They
-//! reach the first shard as a future that becomes ready. The same thread polls for backup tools, which saves
-//! a thread.
+//! reach the first shard as a future that becomes ready. That thread touches no file, so a hung mount cannot
+//! delay a shutdown request.
 
-use std::os::fd::AsFd;
-
-use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::signal::{SigSet, Signal};
-use nix::sys::signalfd::{SfdFlags, SignalFd};
 use thalweg_engine_core::reactor::explain_thread_failure;
 use thalweg_lifecycle::StopRequest;
-use thalweg_lifecycle::backup::BackupRequests;
-
-use crate::bounds::BACKUP_POLL_MS;
 
 /// Blocks the signals in the calling thread and in the threads that it starts later, and starts the thread
 /// that waits for them. Call it before any other thread is started.
 ///
 /// # Errors
 /// If pthread_sigmask(3) or pthread_create(3) fails.
-pub(super) fn listen(backups: BackupRequests) -> std::io::Result<StopRequest> {
+pub(super) fn listen() -> std::io::Result<StopRequest> {
     let mut signals = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGQUIT]);
     if !ignored(&std::fs::read_to_string("/proc/self/status")?, Signal::SIGHUP) {
         signals.add(Signal::SIGHUP);
     }
     signals.thread_block()?;
-    let pending = SignalFd::with_flags(&signals, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
     let stop = StopRequest::default();
     let requested = stop.clone();
     let started = std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
         // A second signal does not force an exit, because the shutdown is bounded in time.
-        loop {
-            let Some(signal) = next_signal(&pending) else {
-                backups.look();
-                continue;
-            };
+        while let Ok(signal) = signals.wait() {
             if signal == Signal::SIGQUIT {
                 tracing::warn!(
                     event = "sigquit_ignored",
@@ -50,12 +38,6 @@ pub(super) fn listen(backups: BackupRequests) -> std::io::Result<StopRequest> {
     });
     started.map_err(explain_thread_failure)?;
     Ok(stop)
-}
-
-/// Waits for the next signal; None if there is none within [`BACKUP_POLL_MS`].
-fn next_signal(pending: &SignalFd) -> Option<Signal> {
-    poll(&mut [PollFd::new(pending.as_fd(), PollFlags::POLLIN)], BACKUP_POLL_MS).ok()?;
-    Signal::try_from(pending.read_signal().ok()??.ssi_signo.cast_signed()).ok()
 }
 
 /// Whether the process was started with this signal ignored, by the mask `SigIgn` of proc_pid_status(5). A

@@ -6,10 +6,14 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
+use std::thread;
+use std::time::Duration;
+
+use thalweg_engine_core::reactor::explain_thread_failure;
 
 use super::SOCKET_NAME;
 
-/// Shared by the thread that [polls for](Self::look) backup tools and the task that serves them. Clones share
+/// Shared by the thread that [polls for](Self::polled) backup tools and the task that serves them. Clones share
 /// their state.
 #[derive(Clone, Default)]
 pub struct BackupRequests(Arc<Mutex<State>>);
@@ -22,6 +26,24 @@ struct State {
 }
 
 impl BackupRequests {
+    /// Starts a thread that looks for backup tools until the process exits. It does nothing else, because a
+    /// hung mount blocks it.
+    ///
+    /// # Errors
+    /// As pthread_create(3).
+    pub fn polled(interval: Duration) -> io::Result<BackupRequests> {
+        let requests = BackupRequests::default();
+        let polled = requests.clone();
+        let poll = move || {
+            loop {
+                thread::sleep(interval);
+                polled.look();
+            }
+        };
+        thread::Builder::new().name("backup-poll".to_owned()).spawn(poll).map_err(explain_thread_failure)?;
+        Ok(requests)
+    }
+
     /// Sets the log directories, once this broker has locked them.
     pub fn watch(&self, dirs: &[PathBuf]) {
         self.state().dirs = dirs.to_vec();
@@ -29,7 +51,7 @@ impl BackupRequests {
 
     /// Connects to a waiting backup tool, unless one is being served. It costs one `lstat` per log directory,
     /// and may block.
-    pub fn look(&self) {
+    fn look(&self) {
         let dirs = match &*self.state() {
             State { dirs, waker: Some(_), .. } => dirs.clone(),
             _ => return,
