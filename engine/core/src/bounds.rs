@@ -55,3 +55,10 @@ pub(crate) const BACKUP_BYTES_PER_VALIDATED_LOG: u64 = 4 << 10;
 
 /// The logs that a shard copies to a backup at a time. Their syncs overlap.
 pub(crate) const BACKUP_COPIES_MAX: usize = 4;
+
+/// How long a start waits for the writes that a killed process has left in flight. Then their log directory is offline.
+pub(crate) const LATE_WRITE_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// How often it checks such a write, and after how long it logs that it waits.
+pub(crate) const LATE_WRITE_POLL: Duration = Duration::from_millis(5);
+pub(crate) const LATE_WRITE_SILENT_WAIT: Duration = Duration::from_secs(1);

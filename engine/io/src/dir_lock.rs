@@ -2,7 +2,8 @@
 //!
 //! It is a record lock over the whole file (`fcntl(F_OFD_SETLK)`, Linux 3.15), because that conflicts with
 //! Java's `FileLock`, so Kafka and Thalweg exclude each other too. It belongs to the open file, so it also
-//! excludes other threads of this process. The kernel releases it when the process dies.
+//! excludes other threads of this process. The kernel releases it when the process dies. Direct writes
+//! can outlive that, so their files have locks of their own (`io/write_lock.rs`).
 
 use std::fs::File;
 use std::os::fd::IntoRawFd;

@@ -3,6 +3,7 @@
 
 mod cores;
 mod hosting;
+mod late_write;
 mod start_gate;
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -31,7 +32,7 @@ use thalweg_engine_storage::clean::CleanerOptions;
 pub use thalweg_engine_storage::storage::{CleanPartition, CleanStop, write_clean_stop};
 use thalweg_engine_storage::storage::{Storage, StorageSeed};
 
-use crate::bounds::{RECOVERY_WORKERS, WRITE_BEHIND_SHARE};
+use crate::bounds::{LATE_WRITE_TIMEOUT, RECOVERY_WORKERS, WRITE_BEHIND_SHARE};
 use crate::recovery::{Recovered, RecoveryMode, RecoveryOptions, RecoveryReport, recover_as};
 
 /// The engine's settings.
@@ -253,9 +254,13 @@ fn recover_all(
     mode: RunMode,
     capabilities: &Capabilities,
 ) -> Result<Recovered, StartError> {
+    let mut failed_dirs = capabilities.failed_dirs.clone();
+    let mut usable = options.dirs.clone();
+    usable.retain(|dir| failed_dirs.iter().all(|(failed, _)| failed != dir));
+    failed_dirs.extend(late_write::wait_for_all(&usable, LATE_WRITE_TIMEOUT));
     let recovery = RecoveryOptions {
         dirs: options.dirs.clone(),
-        failed_dirs: capabilities.failed_dirs.clone(),
+        failed_dirs,
         shards: options.shards,
         options: Arc::new(options.default_log_options.clone()),
         // Recovery may use the whole cache budget, because no shard has a cache yet.

@@ -22,6 +22,7 @@ mod slab;
 mod stream;
 mod tls;
 mod uring;
+mod write_lock;
 mod zero_copy;
 
 pub use crate::bounds::PAGE_BYTES;
@@ -42,5 +43,6 @@ pub use seccomp::may_change_scheduling;
 pub use shared_file::SharedFile;
 pub use tls::{KernelTls, RecordType, TlsCipher, TlsKey, TlsVersion};
 pub use uring::UringDriver;
+pub use write_lock::has_direct_writer;
 pub(crate) use zero_copy::ZeroCopyConnection;
 pub use zero_copy::{PinnedBuffers, ZeroCopyStats};

@@ -65,6 +65,8 @@ impl Directory {
 struct OpenFile {
     directory: usize,
     is_buffered: bool,
+    /// A write has ended.
+    is_written: bool,
     /// Operations that were submitted and have not ended.
     users: u32,
     /// The pending close, which waits for the file's other operations.
@@ -91,6 +93,8 @@ pub struct Ready {
     pub is_buffered: bool,
     /// The file is in a log directory, and the driver has more than one.
     pub has_neighbours: bool,
+    /// It is a direct write, and the descriptor may not have its lock yet (`write_lock`).
+    pub needs_lock: bool,
 }
 
 impl Ready {
@@ -221,9 +225,11 @@ impl Isolation {
 
     fn enqueue(&mut self, id: OpId, request: Request, ticket: Ticket) {
         *at(&mut self.tickets, id.index()) = Some(ticket);
-        let Ticket { directory, class, is_buffered, .. } = ticket;
+        let Ticket { directory, class, file, is_buffered } = ticket;
+        let needs_lock =
+            class == Class::Write && !is_buffered && file.is_some_and(|file| !self.file(file).is_written);
         let has_neighbours = directory != ELSEWHERE && self.directories.len() > 2;
-        let ready = Ready { id, request, directory, class, is_buffered, has_neighbours };
+        let ready = Ready { id, request, directory, class, is_buffered, has_neighbours, needs_lock };
         let queue = &mut self.directories[directory].queues[class as usize];
         if queue.free == 0 {
             queue.waiting.push_back(ready);
@@ -252,10 +258,12 @@ impl Isolation {
         }
         if let Ok(Outcome::File(opened)) = completion.result {
             debug_assert!(self.file(opened).users == 0, "a descriptor is reused while operations use it");
-            *self.file(opened) = OpenFile { directory, is_buffered, users: 0, close: None };
+            *self.file(opened) = OpenFile { directory, is_buffered, ..OpenFile::default() };
         }
         if let Some(file) = file {
-            self.file(file).users -= 1;
+            let open = self.file(file);
+            open.users -= 1;
+            open.is_written |= class == Class::Write;
             self.close_if_unused(file);
         }
     }

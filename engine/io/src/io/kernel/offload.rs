@@ -14,7 +14,7 @@ use super::pool::{Job, Pool, lock};
 use crate::bounds::{
     BUFFERED_WRITE_THREADS_MAX, CHANGE_THREADS_MAX, CLOSE_THREADS_MAX, DEVICE_THREADS_MAX, QUERY_THREADS_MAX,
 };
-use crate::io::{Completion, Doorbell, Op, Outcome, Query};
+use crate::io::{Completion, Doorbell, Op, Outcome, Query, write_lock};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Work {
@@ -82,6 +82,11 @@ struct CallJob {
 
 impl Job for CallJob {
     fn run(&mut self) {
+        if self.ready.needs_lock
+            && let Request::Op(Op::Write { file, .. } | Op::WriteBoth { file, .. }) = &self.ready.request
+        {
+            write_lock::take(&file_call::borrowed(*file));
+        }
         self.result = file_call::perform(&mut self.ready.request, self.ready.is_buffered);
     }
 
@@ -157,7 +162,15 @@ mod tests {
     fn a_commit_to_the_page_cache_does_not_share_threads_with_segment_flushes() {
         let work = |request| {
             let (id, class) = (OpId(0), Class::Write);
-            Work::of(&Ready { id, request, directory: 1, class, is_buffered: true, has_neighbours: false })
+            Work::of(&Ready {
+                id,
+                request,
+                directory: 1,
+                class,
+                is_buffered: true,
+                has_neighbours: false,
+                needs_lock: false,
+            })
         };
         let (file, data) = (FileId(7), Bytes::from_static(b"batch"));
         let commit = work(Request::Gathered { file, offset: 0, parts: vec![data.clone()] });

@@ -71,6 +71,8 @@ impl Uring {
     /// without any worker.
     fn needs_thread(ready: &Ready, ring_truncates: bool) -> bool {
         match ready.request {
+            // The ring has no operation for locks, and on a network file system they block.
+            _ if ready.needs_lock => true,
             // Creating a file takes several system calls, and the ring would pass it to a worker anyway.
             Request::Op(Op::Open { mode, .. }) => mode.creates(),
             Request::Op(Op::Allocate { .. }) => ready.has_neighbours,

@@ -79,6 +79,8 @@ fn every_file_operation_succeeds_after_a_transient_error() {
             let buffered = after_fault(error, io.open(&first, OpenMode::WriteBehind)).await;
             let (page_bytes, len) = (PAGE_BYTES as u64, 4 * PAGE_BYTES);
             after_fault(error, direct.allocate(0, page_bytes, true)).await;
+            // The first direct write runs on a thread.
+            direct.write_at(page(0), 0, false).await.unwrap();
             after_fault(error, direct.write_at(page(1), 0, true)).await;
             after_fault(error, direct.write_both(page(2), page(3), page_bytes, true)).await;
             after_fault(error, buffered.write_gathered(&[page(4)], 3 * page_bytes)).await;
@@ -171,8 +173,15 @@ fn the_retries_of_a_socket_operation_end_at_their_limit_and_with_a_cancellation(
 fn with_several_directories_buffered_writes_use_pool_threads() {
     let needs_thread = |has_neighbours, is_buffered| {
         let request = Request::Gathered { file: FileId(7), offset: 0, parts: Vec::new() };
-        let ready =
-            Ready { id: OpId(0), request, directory: 1, class: Class::Write, is_buffered, has_neighbours };
+        let ready = Ready {
+            id: OpId(0),
+            request,
+            directory: 1,
+            class: Class::Write,
+            is_buffered,
+            has_neighbours,
+            needs_lock: false,
+        };
         Uring::needs_thread(&ready, true)
     };
     assert!(needs_thread(true, true));

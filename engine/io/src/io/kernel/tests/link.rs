@@ -8,13 +8,41 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 
 use super::{Backend, driver, reactor, report_skipped};
-use crate::io::{Driver, OpenMode};
+use crate::io::kernel::file_call;
+use crate::io::{AlignedBuf, Driver, OpenMode, PAGE_BYTES, has_direct_writer};
 
 on_both_drivers!(
     a_symbolic_link_is_listed_as_its_target,
     recreating_a_file_does_not_affect_its_other_links_and_readers,
     an_open_that_breaks_the_lease_does_not_kill_the_process,
+    a_file_shows_its_direct_writer_until_the_last_reference_has_gone,
 );
+
+/// The duplicate descriptor stands for a write in flight, which refers to the open file in the same way.
+fn a_file_shows_its_direct_writer_until_the_last_reference_has_gone<B: Backend>() {
+    let (dir, io) = (tempfile::tempdir().unwrap(), reactor::<B>());
+    let (path, link) = (dir.path().join("a"), dir.path().join("b"));
+    let write = async {
+        let file = io.open(&path, OpenMode::DirectCreate).await.unwrap();
+        assert!(!has_direct_writer(&path));
+        file.write_at(AlignedBuf::zeroed(PAGE_BYTES).freeze(), 0, true).await.unwrap();
+        file_call::borrowed(file.id()).try_clone().unwrap()
+    };
+    let in_flight = io.block_on(write).unwrap();
+    io.shutdown();
+    drop(io);
+    assert!(has_direct_writer(&path));
+    fs::hard_link(&path, &link).unwrap();
+    assert!(!has_direct_writer(&link));
+    fs::remove_file(link).unwrap();
+    drop(in_flight);
+    // A child process of another test may share the descriptor for a moment.
+    let is_released = |_| {
+        std::thread::sleep(std::time::Duration::from_millis(1));
+        !has_direct_writer(&path)
+    };
+    assert!((0..30_000).any(is_released));
+}
 
 fn a_symbolic_link_is_listed_as_its_target<B: Backend>() {
     let (dir, driver) = (tempfile::tempdir().unwrap(), driver::<B>());
