@@ -11,7 +11,7 @@ x-broker: &broker
   depends_on: [controller]
   restart: unless-stopped
   # Time for the controlled shutdown, which moves leadership to the other brokers.
-  stop_grace_period: 1m
+  stop_grace_period: 7m
   healthcheck:
     test: [CMD, wget, -q, -O, /dev/null, "http://127.0.0.1:9405/readyz"]
     interval: 2s

@@ -192,7 +192,7 @@ spec:
       enableServiceLinks: false
       automountServiceAccountToken: false
       # Covers the preStop hook and the controlled shutdown.
-      terminationGracePeriodSeconds: 300
+      terminationGracePeriodSeconds: 600
       securityContext:
         runAsNonRoot: true
         runAsUser: 1000

@@ -39,3 +39,17 @@ const _: () = assert!(HEARTBEAT_GAP_MIN.as_millis() < POLL_INTERVAL.as_millis())
 /// How many distinct failure reasons are logged immediately while requests to the controllers keep failing.
 /// Further ones appear only in the periodic reminder.
 pub(crate) const FAILURE_REASONS_MAX: usize = 16;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn systemd_does_not_kill_a_broker_during_its_controlled_shutdown() {
+        let unit = include_str!("../../../../packaging/debian/thalweg.service");
+        let seconds = unit.lines().find_map(|line| line.strip_prefix("TimeoutStopSec=")).unwrap();
+        assert!(
+            Duration::from_secs(seconds.parse().unwrap()) > CONTROLLED_SHUTDOWN_MAX + 2 * SHUTDOWN_STEP_MAX
+        );
+    }
+}
