@@ -14,10 +14,9 @@ import sys
 import tempfile
 from pathlib import Path
 
-from system.harness.broker import ROOT, HarnessError, program
+from system.emulator import Machine, kernel
+from system.harness.broker import HarnessError
 from system.harness.keys import Keys
-from system.harness.node import installed
-from system.ktls.machine import Machine, kernel
 
 HERE = Path(__file__).resolve().parent
 LIMIT_S = {"guest.py": 300, "measure.py": 3000}
@@ -25,16 +24,7 @@ LIMIT_S = {"guest.py": 300, "measure.py": 3000}
 
 def run(script: str, home: Path) -> None:
     Keys(home / "keys", stores=False)
-    (cache,) = installed('"$client_cache"')
-    environment = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root", "LC_ALL": "C.UTF-8", "TMPDIR": "/tmp",
-                   "PYTHONPATH": str(ROOT / "tests")}
-    for variable, name in (("THALWEG_SERVER", "thalweg-server"), ("THALWEG_LOADGEN", "thalweg-loadgen")):
-        environment[variable] = str(Path(program(name)).resolve())
-    machine = Machine(kernel(Path(cache)), home, counts=script == "measure.py")
-    code, said = machine.run(["python3", HERE / script, home], environment, LIMIT_S[script])
-    print(said, end="")
-    if code:
-        raise HarnessError("failed in the virtual machine, see above")
+    Machine(kernel(), home, counts=script == "measure.py").run_script(HERE / script, [home], LIMIT_S[script])
 
 
 def main() -> int:

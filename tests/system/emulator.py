@@ -1,7 +1,7 @@
-"""A virtual machine with a Debian kernel, for features that the host's kernel may lack.
+"""A virtual machine with a Debian kernel, for features and faults that the host's kernel may lack.
 
-It is emulated and needs no hardware virtualization. It sees the host's files, and its writes are discarded. Its only network is
-its own loopback interface.
+It is emulated and needs no hardware virtualization. It sees the host's files, and its writes are discarded, except those to its
+disks. Its only network is its own loopback interface.
 """
 
 import lzma
@@ -10,21 +10,23 @@ import shlex
 import shutil
 import subprocess
 import tempfile
+import zlib
 from collections.abc import Sequence
 from pathlib import Path
 
-from system.harness.broker import HarnessError, spawn
+from system.harness.broker import ROOT, HarnessError, program, spawn
+from system.harness.node import installed
 
 MEMORY_MIB = 3072
 PACKAGE = "linux-image-amd64"
 # What the machine needs to see files, and what its kernel may load by itself. The processor's instructions for AES it does not.
-MODULES = ("arch/x86/crypto", "crypto", "drivers/virtio", "fs/9p", "fs/fscache", "fs/netfs", "fs/overlayfs", "lib/crypto",
-           "net/9p", "net/tls")
+MODULES = ("arch/x86/crypto", "crypto", "drivers/block", "drivers/virtio", "fs/9p", "fs/btrfs", "fs/fscache", "fs/netfs",
+           "fs/overlayfs", "fs/xfs", "lib", "net/9p", "net/tls")
 INIT = """#!/bin/busybox sh
 /bin/busybox --install -s /bin
 ln -s bin /sbin
 mount -t proc none /proc
-modprobe -a virtio_pci 9pnet_virtio 9p overlay aesni_intel
+modprobe -a virtio_pci virtio_blk 9pnet_virtio 9p overlay aesni_intel
 mount -t 9p -o trans=virtio,version=9p2000.L,msize=512000,cache=loose,ro files /files
 mount -t tmpfs none /written
 mkdir /written/files /written/work
@@ -42,14 +44,18 @@ poweroff -f
 def output(*command: object, cwd: Path | None = None) -> str:
     done = subprocess.run(list(map(str, command)), cwd=cwd, capture_output=True, text=True, check=False)
     if done.returncode:
-        raise HarnessError(f"{shlex.join(map(str, command))}: {done.stderr.strip()[-400:]}")
+        raise HarnessError(f"{shlex.join(map(str, command))}: {(done.stderr or done.stdout).strip()[-400:]}")
     return done.stdout
 
 
-def kernel(cache: Path) -> Path:
-    """A directory with `vmlinuz`, and with the modules as they lie in a machine. Fetched if it is not in `cache`."""
+def kernel() -> Path:
+    """A directory with `vmlinuz`, and with the modules as they lie in a machine. Its name begins with that of its package.
+
+    It is fetched if it is not in the cache.
+    """
     if platform.machine() != "x86_64":
         raise HarnessError("the virtual machine requires an x86-64 host")
+    cache = Path(installed('"$client_cache"')[0])
     try:
         return fetched(cache)
     except HarnessError:
@@ -63,7 +69,7 @@ def fetched(cache: Path) -> Path:
     package = next((word for word in depends if word.startswith("linux-image-") and word != PACKAGE), None)
     if package is None:
         raise HarnessError(f"apt-cache found no kernel for {PACKAGE}: this test requires Debian")
-    home = cache / package
+    home = cache / f"{package}-{zlib.crc32(repr(MODULES).encode()):08x}"
     if home.is_dir():
         return home
     cache.mkdir(parents=True, exist_ok=True)
@@ -86,8 +92,20 @@ def fetched(cache: Path) -> Path:
 class Machine:
     """Runs one command and ends. With `counts` its clock counts instructions, a nanosecond each, on one processor."""
 
-    def __init__(self, kernel: Path, home: Path, counts: bool = False) -> None:
-        self.kernel, self.home, self.counts = kernel, home, counts
+    def __init__(self, kernel: Path, home: Path, counts: bool = False, disks: Sequence[Path] = ()) -> None:
+        """The images in `disks` become /dev/vda, /dev/vdb and so on."""
+        self.kernel, self.home, self.counts, self.disks = kernel, home, counts, disks
+
+    def run_script(self, script: Path, arguments: Sequence[object], limit_s: float) -> None:
+        """Runs a Python script that has the harness and the programs under test, and prints its output. It must succeed."""
+        environment = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/root", "LC_ALL": "C.UTF-8", "TMPDIR": "/tmp",
+                       "PYTHONPATH": str(ROOT / "tests"), "THALWEG_DEADLINE_S": "180"}
+        for variable, name in (("THALWEG_SERVER", "thalweg-server"), ("THALWEG_LOADGEN", "thalweg-loadgen")):
+            environment[variable] = str(Path(program(name)).resolve())
+        code, said = self.run(["python3", script, *arguments], environment, limit_s)
+        print(said, end="")
+        if code:
+            raise HarnessError("failed in the virtual machine, see above")
 
     def run(self, command: Sequence[object], environment: dict[str, str], limit_s: float) -> tuple[int, str]:
         """Its code, and all that it said."""
@@ -97,11 +115,13 @@ class Machine:
         # Copies are counted by words: a processor takes many bytes at a time, and the emulator would count each.
         counting = ["-accel", "tcg", "-icount", "shift=0,sleep=off", "-smp", "1", "-cpu", "max,-erms,-fsrm"]
         quick = ["-accel", "tcg,thread=multi", "-smp", "2", "-cpu", "max"]
+        # No test cuts the machine's power, so its syncs need not reach the host's disk.
+        disks = [word for disk in self.disks for word in ("-drive", f"file={disk},format=raw,if=virtio,cache=unsafe")]
         emulator = spawn([
             "qemu-system-x86_64", *(counting if self.counts else quick), "-m", f"{MEMORY_MIB}M", "-nodefaults",
             "-no-reboot", "-display", "none", "-serial", "stdio", "-kernel", str(self.kernel / "vmlinuz"),
             "-initrd", str(self.first_files(shlex.join(words))), "-append", "console=ttyS0 quiet panic=-1",
-            "-virtfs", "local,path=/,mount_tag=files,security_model=none,readonly=on,multidevs=remap",
+            "-virtfs", "local,path=/,mount_tag=files,security_model=none,readonly=on,multidevs=remap", *disks,
         ], log)
         try:
             emulator.wait(limit_s)

@@ -1,0 +1,1 @@
+"""Tests on Debian's Linux 6.1."""
