@@ -2,10 +2,11 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
 use thalweg_engine_core::format::meta_properties::{self, FILE_NAME, MetaProperties};
+use thalweg_engine_core::io::privacy::DIRECTORY_MODE;
 
 /// The directory's `meta.properties`; None if it has none.
 ///
@@ -30,7 +31,7 @@ pub(super) fn create(dir: &Path) -> io::Result<()> {
     if !parent.exists() {
         create(parent)?;
     }
-    fs::create_dir(dir)?;
+    fs::DirBuilder::new().mode(DIRECTORY_MODE).create(dir)?;
     File::open(parent)?.sync_all()
 }
 

@@ -7,6 +7,7 @@ use thalweg_config::bounds::CLUSTER_ID_BYTES_MAX;
 use thalweg_config::{BrokerConfig, initial_users};
 use thalweg_control_planes::CONTROL_PLANES;
 use thalweg_engine_core::format::meta_properties::{self, FILE_NAME, MetaProperties, MetaVersion};
+use thalweg_engine_core::io::privacy::FILE_MODE;
 use thalweg_lifecycle::{FormatItem, check_format};
 
 use super::node::{self, Node};
@@ -104,7 +105,7 @@ impl Plan {
         };
         let directory_id = (self.identity.version == MetaVersion::KRaft).then_some(id);
         let content = meta_properties::encode(&MetaProperties { directory_id, ..self.identity.clone() });
-        directory::write_new(dir, FILE_NAME, &content, 0o666)
+        directory::write_new(dir, FILE_NAME, &content, FILE_MODE)
     }
 }
 

@@ -6,6 +6,7 @@
 
 pub mod bounds;
 mod canary;
+pub mod permissions;
 pub mod recovery;
 pub mod runtime;
 pub mod verify;

@@ -5,16 +5,16 @@
 //! excludes other threads of this process. The kernel releases it when the process dies. Direct writes
 //! can outlive that, so their files have locks of their own (`io/write_lock.rs`).
 
-use std::fs::File;
+use std::fs::{DirBuilder, File};
 use std::os::fd::IntoRawFd;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc;
 
-use crate::io::abandoned;
+use crate::io::{abandoned, privacy};
 
 const FILE_NAME: &str = ".lock";
 
@@ -106,7 +106,7 @@ fn create_dir(dir: &Path) -> Result<(), LockError> {
         .map(|parent| if parent.as_os_str().is_empty() { Path::new(".") } else { parent });
     let existing = parents.clone().position(Path::is_dir).unwrap_or(0);
     let durably = || {
-        std::fs::create_dir_all(dir)?;
+        DirBuilder::new().recursive(true).mode(privacy::DIRECTORY_MODE).create(dir)?;
         parents.take(existing + 1).try_for_each(|parent| File::open(parent)?.sync_all())
     };
     durably().map_err(|source| LockError::Directory { dir: dir.to_owned(), source })
@@ -122,6 +122,7 @@ fn lock(dir: &Path) -> Result<DirLock, LockError> {
             .write(true)
             .create(true)
             .truncate(false)
+            .mode(privacy::FILE_MODE)
             .open(&path)
             .map_err(failed)?;
         match fcntl(&file, FcntlArg::F_OFD_SETLK(&whole_file())) {

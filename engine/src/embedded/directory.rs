@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{ErrorKind, Read};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use thalweg_engine_core::error::{IoContext, IoFailure};
@@ -12,6 +13,7 @@ use thalweg_engine_core::handover::{
     METADATA_LOG_NAME, MULTIPLE_DIRS_MARK_NAME,
 };
 use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::io::privacy::FILE_MODE;
 use thalweg_engine_core::journal::sidecar::HeldId;
 use thalweg_engine_core::remote_part;
 
@@ -98,7 +100,7 @@ pub(super) fn mark_for_broker(dir: &Path) -> Result<(), IoFailure> {
     }
     let path = dir.join(ENGINE_MARK_NAME);
     let create = || {
-        File::create(&path)?.sync_all()?;
+        File::options().write(true).create(true).truncate(true).mode(FILE_MODE).open(&path)?.sync_all()?;
         File::open(dir)?.sync_all()
     };
     create().context("create", &path)

@@ -12,6 +12,7 @@ use thalweg_engine_core::error::{IoContext, IoFailure};
 use thalweg_engine_core::handover::Handover;
 use thalweg_engine_core::id::TopicPartition;
 use thalweg_engine_core::journal::FirstFile;
+use thalweg_engine_core::permissions;
 use thalweg_engine_core::recovery::snapshot::missing::{self, Listed, Missing};
 use thalweg_engine_core::runtime;
 use thalweg_engine_core::runtime::{Hosting, RunMode, ShardContext, panic_message, spawn_embedded};
@@ -293,6 +294,7 @@ fn run(dir: &Path, shared: &Arc<Shared>, ready: Sender<()>) -> Result<(), Error>
     let driver = shared.options.driver.select().map_err(|error| Error::Unusable(error.to_string()))?;
     directory::mark_for_broker(dir)?;
     dir_lock.keep_file();
+    permissions::restrict(dir);
     let own_dir = dir.to_owned();
     *lock(&shared.missing_at_open) =
         on_reactor(async move |io| missing::update(io, &own_dir).await.map_err(Error::of_snapshot))?;

@@ -40,6 +40,7 @@ mod offset_gaps;
 mod operator;
 mod options;
 mod oracle;
+mod permissions;
 mod placement;
 mod producers;
 mod races;

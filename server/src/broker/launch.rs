@@ -2,13 +2,14 @@
 //! run this, and differ only in what they pass to it.
 
 use thalweg_engine_core::dir_lock::DirLock;
+use thalweg_engine_core::permissions;
 use thalweg_engine_core::runtime::Hosting;
 use thalweg_lifecycle::backup::BackupRequests;
 use thalweg_lifecycle::{Selector, StopRequest};
 use thalweg_startup::{Configuration, Start, take_dirs, temporary_dir};
 
 use super::host::Readiness;
-use super::{BrokerError, permissions, serve};
+use super::{BrokerError, serve};
 
 /// How a broker is tied to its process.
 pub(super) struct Launch<'a> {

@@ -24,7 +24,6 @@ mod metrics_tests;
 mod output;
 mod panics;
 mod partition_memory;
-mod permissions;
 #[cfg(test)]
 mod replication_tests;
 #[cfg(test)]

@@ -1,11 +1,17 @@
-//! Which files of a log directory only their owner may read.
+//! Who may read the files of a log directory.
 //!
-//! The metadata log holds SCRAM credentials, and its records pass through the journals and spill files. Checkpoints hold the journal
-//! id. Segments of topics keep Kafka's permissions.
+//! Whoever reads a segment bypasses authentication and ACLs, so only the owner and its group have access. Some files are *private*
+//! to the owner: the metadata log holds SCRAM credentials, and its records pass through the journals and spill files. Checkpoints
+//! hold the journal id.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+
+/// The permissions of a new file, before the umask.
+pub const FILE_MODE: u32 = 0o640;
+/// The permissions of a new directory, before the umask.
+pub const DIRECTORY_MODE: u32 = 0o750;
 
 /// Whether a file or directory with this name, directly in a log directory, is private with all that it contains.
 pub fn is_private_name(name: &OsStr) -> bool {
@@ -33,7 +39,7 @@ mod tests {
 
     #[test]
     fn only_files_that_may_hold_credentials_are_private() {
-        let mode = |name: &str| mode(&Path::new("/data").join(name), 0o644);
+        let mode = |name: &str| mode(&Path::new("/data").join(name), FILE_MODE);
         for private in [
             "thalweg-journal.0.d.1",
             "thalweg-journal.0.d.1.7.torn",
@@ -47,7 +53,7 @@ mod tests {
         for shared in
             ["meta.properties", "orders-0/0.log", "thalweg-journal.a-0/0.log", "__cluster_metadata-0-1"]
         {
-            assert_eq!(mode(shared), 0o644, "{shared}");
+            assert_eq!(mode(shared), 0o640, "{shared}");
         }
     }
 }

@@ -19,8 +19,8 @@ use super::link;
 use crate::bounds::{GATHERED_PARTS_MAX, TRANSFER_BYTES_MAX};
 use crate::io::{FileId, Op, OpenMode, Outcome, privacy};
 
-const FILE_MODE: libc::mode_t = 0o644;
-pub(in crate::io) const DIRECTORY_MODE: libc::mode_t = 0o755;
+const FILE_MODE: libc::mode_t = privacy::FILE_MODE;
+pub(in crate::io) const DIRECTORY_MODE: libc::mode_t = privacy::DIRECTORY_MODE;
 
 /// For sync_file_range(2): returns when the device has taken the whole range.
 pub(in crate::io) const WRITE_BACK_FLAGS: u32 =
