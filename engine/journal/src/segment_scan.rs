@@ -19,6 +19,7 @@ use thalweg_protocol::batch::{BatchView, HEADER_BYTES, MAGIC, MAGIC_AT, PEEK_BYT
 
 use crate::bounds::JOURNAL_SCAN_BYTES;
 use crate::canary::Canary;
+use crate::disk::forbids_writing;
 
 /// Iterates over one segment's batches and checks their CRCs.
 pub struct SegmentScan {
@@ -41,7 +42,11 @@ impl SegmentScan {
     }
 
     pub async fn open_at(io: &Io, path: &Path, bytes: u64) -> Result<SegmentScan, IoFailure> {
-        let file = io.open(path, OpenMode::Direct).await.context("open", path)?;
+        let opened = match io.open(path, OpenMode::Direct).await {
+            Err(error) if forbids_writing(&error) => io.open(path, OpenMode::Buffered).await,
+            opened => opened,
+        };
+        let file = opened.context("open", path)?;
         let path = path.to_path_buf();
         Ok(SegmentScan {
             file,

@@ -26,6 +26,10 @@ pub(super) struct Disk {
     files: BTreeMap<InodeId, SimFile>,
     pub(super) names: Namespace,
     next_inode: InodeId,
+    /// The most files on all file systems together. Directories do not count.
+    files_max: Option<usize>,
+    /// No file can be opened for writing.
+    pub(super) is_read_only: bool,
     /// The file systems, by device number. The first holds everything that is not below a mount point.
     devices: Vec<Device>,
     /// The device of each file that is not on the root file system.
@@ -59,6 +63,22 @@ impl Disk {
 
     pub(super) fn set_capacity(&mut self, bytes: u64) {
         self.devices[0].capacity_pages = pages_of(bytes);
+    }
+
+    pub(super) fn set_free_inodes(&mut self, count: usize) {
+        self.files_max = Some(self.used_inodes() + count);
+    }
+
+    pub(super) fn free_inodes(&self) -> Option<u64> {
+        Some(self.files_max?.saturating_sub(self.used_inodes()) as u64)
+    }
+
+    fn used_inodes(&self) -> usize {
+        self.files.keys().filter(|inode| self.is_used(**inode)).count()
+    }
+
+    fn is_used(&self, inode: InodeId) -> bool {
+        self.open.contains_key(&inode) || self.names.hard_links(inode) > 0
     }
 
     /// Mounts a file system of `bytes` on a directory, or resizes the one that is mounted there.
@@ -192,6 +212,9 @@ impl Disk {
 
     /// Creates a file, which replaces any file or link of that name.
     fn create(&mut self, path: &Path) -> io::Result<InodeId> {
+        if self.free_inodes() == Some(0) {
+            return Err(Errno::ENOSPC.into());
+        }
         let inode = self.next_inode;
         let replaced = self.names.replace(path, inode)?;
         self.next_inode += 1;
@@ -221,7 +244,7 @@ impl Disk {
     /// Frees the space of a file that has neither a name nor a descriptor. Its contents are kept, because a
     /// power loss may restore the name.
     fn free_if_unused(&mut self, inode: InodeId) {
-        if !self.open.contains_key(&inode) && self.names.hard_links(inode) == 0 {
+        if !self.is_used(inode) {
             self.free(inode, self.file(inode).pages());
         }
     }

@@ -167,3 +167,14 @@ fn a_follower_on_a_full_disk_is_not_fenced_and_resumes_when_space_is_freed() {
     wait(&server, 7);
     assert_eq!((truncate(4).unwrap(), copy(4).unwrap()), (4, 5));
 }
+
+#[test]
+fn segments_that_are_not_open_are_read_on_a_read_only_file_system() {
+    let (world, server, [_, id]) = started(Durability::Disk);
+    server.shutdown().unwrap();
+    drop(server);
+    let world = world.process_kill();
+    let server = Server::start(&world, &two_dirs(1));
+    world.forbid_writing();
+    assert_eq!(ids(&server, id), (1..=9).collect::<Vec<_>>());
+}

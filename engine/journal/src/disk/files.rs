@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
 use std::ops::{Bound, Range};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -16,17 +17,29 @@ struct Opened {
     /// Dropped first, so that the last close is that of `buffered`, in the background.
     shared: Option<SharedFile>,
     buffered: Option<File>,
+    /// Takes the place of `buffered` if the file cannot be opened for writing.
+    read_only: Option<File>,
     direct: Option<File>,
     used: u64,
 }
 
 impl Opened {
     fn slot(&mut self, mode: OpenMode) -> &mut Option<File> {
-        if mode == OpenMode::Direct { &mut self.direct } else { &mut self.buffered }
+        match mode {
+            OpenMode::Direct | OpenMode::DirectCreate => &mut self.direct,
+            OpenMode::WriteBehind | OpenMode::BufferedCreate => &mut self.buffered,
+            OpenMode::Buffered => &mut self.read_only,
+        }
+    }
+
+    /// The file that reads through the page cache use.
+    fn readable(&self) -> Option<&File> {
+        self.buffered.as_ref().or(self.read_only.as_ref())
     }
 
     fn descriptors(&self) -> usize {
-        [self.shared.is_some(), self.buffered.is_some(), self.direct.is_some()].map(usize::from).iter().sum()
+        usize::from(self.shared.is_some())
+            + [&self.buffered, &self.read_only, &self.direct].into_iter().flatten().count()
     }
 }
 
@@ -36,6 +49,12 @@ fn evict_oldest(opened: &mut BTreeMap<PathBuf, Opened>) {
     let last = used.len() / 8;
     let (_, last, _) = used.select_nth_unstable(last);
     opened.retain(|_, entry| entry.used > *last);
+}
+
+/// Whether an open for writing has failed for a reason that does not apply to reading: a read-only file system, or a file that is
+/// write-protected or immutable.
+pub(crate) fn forbids_writing(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::ReadOnlyFilesystem | ErrorKind::PermissionDenied)
 }
 
 /// The keys that are `path`, or below it. Paths are ordered by component, so these are adjacent.
@@ -86,17 +105,31 @@ impl SegmentFiles {
         self.open_as(path, OpenMode::WriteBehind).await
     }
 
-    /// Whether the page cache has this part of the file. False also if the file is not open.
-    pub fn is_cached(&self, path: &Path, range: Range<u64>) -> bool {
-        self.lookup(path, OpenMode::WriteBehind).is_some_and(|file| file.is_cached(range))
+    /// The file at `path`, to be read through the page cache. That also works on a read-only file system.
+    ///
+    /// # Errors
+    /// As open(2), with the path.
+    pub async fn open_to_read(&self, path: &Path) -> Result<File, IoFailure> {
+        if let Some(file) = self.lookup_readable(path) {
+            return Ok(file);
+        }
+        // Where possible, readers and the flusher share one descriptor.
+        match self.open_buffered(path).await {
+            Err(failure) if forbids_writing(&failure.source) => self.open_as(path, OpenMode::Buffered).await,
+            opened => opened,
+        }
     }
 
-    /// Duplicates the descriptor of a `file` from [`open_buffered`](Self::open_buffered), for use on all
+    /// Whether the page cache has this part of the file. False also if the file is not open.
+    pub fn is_cached(&self, path: &Path, range: Range<u64>) -> bool {
+        self.lookup_readable(path).is_some_and(|file| file.is_cached(range))
+    }
+
+    /// Duplicates the descriptor of a `file` from [`open_to_read`](Self::open_to_read), for use on all
     /// shards. None if the path may name another file by now, or no descriptor is available.
     pub fn share(&self, path: &Path, file: &File) -> Option<SharedFile> {
         let mut opened = self.opened.borrow_mut();
-        let entry =
-            opened.get_mut(path).filter(|entry| entry.buffered.as_ref().map(File::id) == Some(file.id()))?;
+        let entry = opened.get_mut(path).filter(|entry| entry.readable().map(File::id) == Some(file.id()))?;
         if entry.shared.is_none() {
             entry.shared = Some(self.io.driver().share_file(file.id()).ok()?);
             self.descriptors.set(self.descriptors.get() + 1);
@@ -134,6 +167,13 @@ impl SegmentFiles {
         let entry = opened.get_mut(path)?;
         entry.used = self.tick();
         entry.slot(mode).clone()
+    }
+
+    fn lookup_readable(&self, path: &Path) -> Option<File> {
+        let mut opened = self.opened.borrow_mut();
+        let entry = opened.get_mut(path)?;
+        entry.used = self.tick();
+        entry.readable().cloned()
     }
 
     fn keep(&self, path: &Path, mode: OpenMode, file: &File) {

@@ -297,6 +297,16 @@ impl SimWorld {
         self.world.borrow_mut().disk.set_capacity(bytes);
     }
 
+    /// Makes every open for writing fail with EROFS. Files that are open stay writable.
+    pub fn forbid_writing(&self) {
+        self.world.borrow_mut().disk.is_read_only = true;
+    }
+
+    /// Lets the disk have only `count` more files than it has now.
+    pub fn set_free_inodes(&self, count: usize) {
+        self.world.borrow_mut().disk.set_free_inodes(count);
+    }
+
     /// The most bytes of disk space that one operation has freed so far. With `mount -o discard`, a device is
     /// busy in proportion to that.
     pub fn freed_bytes_max(&self) -> u64 {

@@ -124,6 +124,9 @@ impl World {
     }
 
     fn open(&mut self, driver: usize, path: std::path::PathBuf, mode: OpenMode) -> io::Result<Outcome> {
+        if self.disk.is_read_only && mode != OpenMode::Buffered {
+            return Err(Errno::EROFS.into());
+        }
         let process = self.drivers[driver].process;
         self.descriptor_opened(process)?;
         let inode = self.disk.open(&path, mode.creates()).inspect_err(|_| self.descriptor_closed(process))?;

@@ -279,7 +279,7 @@ impl ColdCache {
             && segment.volume.files.is_cached(&segment.path, range.clone());
         let cost_bytes = if is_cached { wanted / CACHED_READ_COST_SHARE } else { wanted };
         let _permit = self.throttled_permit(segment, cost_bytes).await;
-        let file = segment.volume.files.open_buffered(&segment.path).await?;
+        let file = segment.volume.files.open_to_read(&segment.path).await?;
         if is_cached && let Some(chunk) = self.copy_trusted(segment, &file, key, &range).await {
             return Ok(chunk);
         }

@@ -75,7 +75,7 @@ impl<'l> FileFetch<'l> {
             if candidate.span.next_offset != Offset::new(slice.next_offset) {
                 return None;
             }
-            let file = candidate.segment.volume.files.open_buffered(&candidate.segment.path).await.ok()?;
+            let file = candidate.segment.volume.files.open_to_read(&candidate.segment.path).await.ok()?;
             let (segment, span) = (candidate.segment.clone(), candidate.span);
             let range = self.confirm(candidate, &file)?;
             // Evict the chunks: the page cache serves other readers, and the next read reuses memory that is
@@ -117,7 +117,7 @@ impl<'l> FileFetch<'l> {
         let Self { log, request, isolation } = *self;
         Box::pin(async move {
             let Candidate { segment, prefix_end, span, .. } = &candidate;
-            let Ok(file) = segment.volume.files.open_buffered(&segment.path).await else { return Ok(None) };
+            let Ok(file) = segment.volume.files.open_to_read(&segment.path).await else { return Ok(None) };
             let read = Read::below(log, request, isolation, *prefix_end);
             if !log.state().is_in_tail(request.start()) {
                 log.cold.throttle_file_range(span.bytes as usize, read.max_delay()).await;
