@@ -44,6 +44,10 @@ use crate::bounds::{
     DISK_SPACE_TIMEOUT,
 };
 
+/// The assumed size of a file system that reports none, such as ramfs and some FUSE file systems. Only a failed write shows that it
+/// is full.
+const UNLIMITED_BYTES: u64 = 1 << 62;
+
 /// A flag that is set once any shard has seen a log directory fail. All shards share it.
 #[derive(Clone, Debug, Default)]
 pub struct FailedMark {
@@ -152,8 +156,8 @@ impl DiskSpace {
             io: io.clone(),
             dir: dir.to_path_buf(),
             delays: Delays::new(io),
-            free_bytes: Cell::new(0),
-            total_bytes: Cell::new(0),
+            free_bytes: Cell::new(UNLIMITED_BYTES),
+            total_bytes: Cell::new(UNLIMITED_BYTES),
             requested: Cell::new(None),
             refreshed: Cell::new(None),
             query: RefCell::new(None),
@@ -270,10 +274,11 @@ impl DiskSpace {
         DISK_RESERVE_BYTES.min(self.total_bytes.get() / 50)
     }
 
-    /// Free and total bytes of the file system in the last sample; None if that query failed.
+    /// Free and total bytes of the file system in the last sample; None if that query failed, or it reports no size.
     pub fn space(&self) -> Option<(u64, u64)> {
         self.update_sample();
-        (!self.is_unknown.get()).then(|| (self.free_bytes.get(), self.total_bytes.get()))
+        let is_known = !self.is_unknown.get() && self.total_bytes.get() != UNLIMITED_BYTES;
+        is_known.then(|| (self.free_bytes.get(), self.total_bytes.get()))
     }
 
     /// Whether so little is free that deletions must not be paced.
@@ -344,6 +349,8 @@ impl DiskSpace {
         let was_unknown = self.is_unknown.replace(space.is_err());
         match space {
             Ok((free, total)) => {
+                let (free, total) =
+                    if total == 0 { (UNLIMITED_BYTES, UNLIMITED_BYTES) } else { (free, total) };
                 self.free_bytes.set(free);
                 self.total_bytes.set(total);
             }
@@ -498,6 +505,18 @@ mod tests {
         assert!((spare_bytes - 8 * BATCH_BYTES..=spare_bytes + BATCH_BYTES).contains(&taken), "{taken}");
         assert!(claims < taken / BATCH_BYTES / 2, "{claims} appends wrote to the shared count");
         assert!(rooms.iter().all(|room| room.check_claim(Claim::Reserve, 1000).is_ok()));
+    }
+
+    #[test]
+    fn a_file_system_without_a_size_is_full_only_after_a_failed_write() {
+        let runner = SimRunner::new(&SimWorld::new(SimOptions { disk_bytes: 0, ..SimOptions::new(1) }), 1);
+        let room = DiskSpace::new(runner.io(0), "/".as_ref());
+        let accepted = || [Claim::Spare, Claim::Reserve].map(|claim| room.check_claim(claim, 1000).is_ok());
+        assert_eq!(accepted(), [true; 2]);
+        assert!(room.claim_spare(DISK_BYTES).is_some());
+        assert_eq!(room.space(), None);
+        room.set_full(true);
+        assert_eq!(accepted(), [false; 2]);
     }
 
     #[test]
