@@ -8,6 +8,7 @@ Requires root, FUSE, e2fsprogs, xfsprogs and btrfs-progs; exits with 77 if one o
 """
 
 import contextlib
+import itertools
 import os
 import shutil
 import signal
@@ -43,11 +44,12 @@ def unmount(disk: Path) -> None:
 
 @contextlib.contextmanager
 def mounted(work: Path, kind: str) -> Iterator[Path]:
+    """`kind` is the type of the file system, followed by options for mkfs."""
     image, disk = work / "image", work / "disk"
     disk.mkdir()
     with image.open("wb") as file:
         file.truncate(320 << 20)
-    run(f"mkfs.{kind}", "-q", image)
+    run(*f"mkfs.{kind}".split(), "-q", image)
     run("mount", "-o", "loop", image, disk)
     try:
         yield disk
@@ -138,6 +140,25 @@ def hung(rig: Rig) -> None:
             run("umount", "--lazy", "--no-canonicalize", place)
 
 
+def without_inodes(rig: Rig) -> None:
+    """Another program takes all inodes. The broker goes on with the files that it has, also after a crash."""
+    ledger = rig.work / "ledger"
+    if rig.produce("failing", "--ledger", str(ledger)).wait(DEADLINE_S) != 0:
+        raise HarnessError("the producer failed before the inodes were used up")
+    rig.server.kill()
+    rig.server.start()
+    deadline = time.monotonic() + DEADLINE_S
+    while not (rig.disk / "data/thalweg-ballast.0").exists() and time.monotonic() < deadline:
+        time.sleep(0.1)
+    with contextlib.suppress(OSError):
+        for number in itertools.count():
+            (rig.disk / f"filler-{number}").touch()
+    rig.expect_writable("failing")
+    rig.server.kill()
+    rig.server.start()
+    run(program("thalweg-loadgen"), "verify", "--ledger", ledger, "--bootstrap-server", rig.server.bootstrap)
+
+
 def full(rig: Rig) -> None:
     """Fills the disk while a producer writes, so that commits meet it before the broker has looked at the free space."""
     filler = rig.disk / "filler"
@@ -169,6 +190,7 @@ CASES: dict[str, tuple[str, str, Callable[[Rig], None]]] = {
     "shut-down-xfs": ("xfs", "os", shut_down),
     "read-only-ext4": ("ext4", "os", read_only),
     "hung-mount": ("xfs", "disk", hung),
+    "ext4-without-inodes": ("ext4 -N 128", "disk", without_inodes),
     "full-btrfs": ("btrfs", "disk", full),
     "full-btrfs-os": ("btrfs", "os", full),
     "frozen-ext4-epoll": ("ext4", "disk", frozen),

@@ -62,3 +62,6 @@ pub(crate) const LATE_WRITE_TIMEOUT: Duration = Duration::from_secs(120);
 /// How often it checks such a write, and after how long it logs that it waits.
 pub(crate) const LATE_WRITE_POLL: Duration = Duration::from_millis(5);
 pub(crate) const LATE_WRITE_SILENT_WAIT: Duration = Duration::from_secs(1);
+
+/// The free inodes that a start needs besides one for each partition: for checkpoints, journal files and their markers.
+pub(crate) const RECOVERY_SPARE_INODES: u64 = 32;

@@ -178,6 +178,9 @@ pub const DISCARD_PAUSE_MAX: Duration = Duration::from_millis(50);
 /// disk, bytes. A checkpoint of 10,000 idempotent producers takes about 1 MB.
 pub const RESERVE_FILE_BYTES: u64 = 2 << 20;
 
+/// With fewer free inodes, recovery keeps them for segments and checkpoints.
+pub const INODES_LOW: u64 = 10_000;
+
 /// How often free disk space is queried, milliseconds. The shorter interval applies below `DISK_LOW_BYTES`
 /// of free space, because a fast device fills gigabytes in a second.
 pub const DISK_SPACE_EVERY_MS: u64 = 500;

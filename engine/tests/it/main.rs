@@ -29,6 +29,7 @@ mod handover;
 mod hard_links;
 mod harness;
 mod index_memory;
+mod inodes;
 mod journal_growth;
 mod kafka_in_between;
 mod kafkas_segments;

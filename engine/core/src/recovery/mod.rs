@@ -226,17 +226,17 @@ pub async fn recover_as(
         let survey = async {
             Surveyed::of(Directory::read(io, path, options.shards, handover, &links).await?, &topic_ids).await
         };
-        directories.extend(survey.await.inspect_err(|error| report.leave_out(path, &explained(error))));
+        directories.extend(survey.await.inspect_err(|error| report.leave_out(path, &explained(io, error))));
     }
     let found: HashSet<_> = directories.iter().flat_map(Surveyed::partitions).collect();
     let taken = directories.iter().flat_map(Surveyed::externally_removed);
     let written_elsewhere = taken.map(|stored| (stored.id, stored.synced.end())).collect();
     let directories =
-        run_on_each(directories, &mut report, async |it, _| it.hold_missing(&found).await).await;
+        run_on_each(io, directories, &mut report, async |it, _| it.hold_missing(&found).await).await;
     let held = Holdings::of_all(directories.iter().map(Surveyed::holdings));
     let all = Surroundings { options, is_tiered, in_cluster, held, written_elsewhere };
     let directories =
-        run_on_each(directories, &mut report, async |it, report| it.recover(&all, report).await).await;
+        run_on_each(io, directories, &mut report, async |it, report| it.recover(&all, report).await).await;
     report.check_any_works(directories.len())?;
     check_no_partition_is_twice(&directories)?;
     recovery_points::report_losses(&directories).await;
@@ -258,7 +258,7 @@ pub async fn recover_as(
         let (volume, logs) = match directory.seal(leader_epoch, options.shards).await {
             Ok(sealed) => sealed,
             Err(error) => {
-                recovered.report.leave_out(&dir, &explained(&error));
+                recovered.report.leave_out(&dir, &explained(io, &error));
                 continue;
             }
         };
@@ -302,12 +302,12 @@ pub(crate) fn is_conflict(cause: &Corruption) -> bool {
 }
 
 /// Why a directory's recovery has failed, with the fix where it is known.
-fn explained(error: &StartError) -> String {
+fn explained(io: &Io, error: &StartError) -> String {
     match error {
         StartError::Io(failure) if failure.is_no_space() => format!(
             "{failure}. Startup needs disk space to flush the journal to segments and to write a \
-             checkpoint. No record is lost. Free some space on that disk without deleting files of this \
-             directory, and start again"
+             checkpoint. No record is lost. {}, and start again",
+            room::advice(io, failure)
         ),
         error => error.to_string(),
     }
@@ -315,6 +315,7 @@ fn explained(error: &StartError) -> String {
 
 /// Runs one step of recovery on each directory, and takes those offline on which it fails.
 async fn run_on_each<T>(
+    io: &Io,
     directories: Vec<Surveyed>,
     report: &mut RecoveryReport,
     step: impl AsyncFn(Surveyed, &mut RecoveryReport) -> Result<T, StartError>,
@@ -324,7 +325,7 @@ async fn run_on_each<T>(
         let path = directory.path().to_owned();
         match step(directory, report).await {
             Ok(next) => working.push(next),
-            Err(error) => report.leave_out(&path, &explained(&error)),
+            Err(error) => report.leave_out(&path, &explained(io, &error)),
         }
     }
     working

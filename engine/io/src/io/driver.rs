@@ -504,6 +504,12 @@ pub trait Driver {
         Box::pin(std::future::ready(self.disk_space(path)))
     }
 
+    /// How many more files the file system that holds `path` can have; None if it has no such limit, or that is unknown. Blocking: for
+    /// start and recovery only.
+    fn free_inodes(&self, _path: &Path) -> Option<u64> {
+        None
+    }
+
     /// How many files and sockets the process may have open.
     fn open_files_max(&self) -> usize;
 

@@ -15,6 +15,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use super::uring::RingMode;
 use super::{AlignedBuf, PAGE_BYTES, seccomp};
+use crate::error::is_no_space;
 
 /// Probes the kernel, the resource limits and the file systems.
 pub struct Probe;
@@ -297,12 +298,12 @@ impl DirectWrites {
             Ok(file) => file,
             Err(error) if error.raw_os_error() == Some(libc::EINVAL) => return Ok(DirectWrites::Absent),
             // A full disk can still be read from.
-            Err(error) if error.raw_os_error() == Some(libc::ENOSPC) => return Ok(DirectWrites::Pages),
+            Err(error) if is_no_space(&error) => return Ok(DirectWrites::Pages),
             Err(error) => return Err(error),
         };
         let is_taken = |bytes| match file.write_all_at(&AlignedBuf::zeroed(bytes), 0) {
             Err(error) if error.raw_os_error() == Some(libc::EINVAL) => Ok(false),
-            Err(error) if error.raw_os_error() != Some(libc::ENOSPC) => Err(error),
+            Err(error) if !is_no_space(&error) => Err(error),
             _ => Ok(true),
         };
         let mut bytes = PAGE_BYTES;
@@ -334,6 +335,7 @@ impl DirectWrites {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::error::is_no_space;
     use crate::io::DriverChoice;
 
     #[test]

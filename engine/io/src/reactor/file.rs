@@ -273,6 +273,14 @@ impl File {
         }
     }
 
+    /// Reserves space for the first `len` bytes, and grows the file over them.
+    ///
+    /// # Errors
+    /// As fallocate(2); `Unsupported` if the file system lacks it.
+    pub async fn allocate_blocks(&self, len: u64) -> io::Result<()> {
+        self.open.io.run(Op::Allocate { file: self.open.id, offset: 0, len, extend: true }).await
+    }
+
     async fn extend_to(&self, end: u64, extend: bool) -> io::Result<()> {
         if extend && self.len()? < end {
             return self.truncate(end).await;
@@ -286,7 +294,7 @@ impl File {
     /// As fallocate(2) and mmap(2); `Unsupported` if the file system lacks either.
     pub async fn map(&self, len: u64) -> io::Result<()> {
         let (file, io) = (self.open.id, &self.open.io);
-        io.run(Op::Allocate { file, offset: 0, len, extend: true }).await?;
+        self.allocate_blocks(len).await?;
         io.driver().map(file, len)
     }
 

@@ -20,6 +20,8 @@ struct Counter(AtomicU64);
 pub struct Ledger {
     claimed: Counter,
     settled: Counter,
+    /// The number of [`InodeLoan`]s.
+    inode_loans: AtomicU64,
 }
 
 impl Ledger {
@@ -29,6 +31,10 @@ impl Ledger {
 
     pub fn settled(&self) -> u64 {
         self.settled.0.load(Ordering::SeqCst)
+    }
+
+    pub fn has_inode_loans(&self) -> bool {
+        self.inode_loans.load(Ordering::SeqCst) > 0
     }
 
     pub fn claim(&self, bytes: u64) {
@@ -82,6 +88,23 @@ impl SpaceClaim {
 impl Drop for SpaceClaim {
     fn drop(&mut self) {
         self.ledger.settle(self.bytes);
+    }
+}
+
+/// Keeps all shards from creating segments while the inode of a reserve file is free. Drop it once that file exists again.
+#[must_use]
+pub struct InodeLoan(Arc<Ledger>);
+
+impl InodeLoan {
+    pub(super) fn new(ledger: &Arc<Ledger>) -> InodeLoan {
+        ledger.inode_loans.fetch_add(1, Ordering::SeqCst);
+        InodeLoan(Arc::clone(ledger))
+    }
+}
+
+impl Drop for InodeLoan {
+    fn drop(&mut self) {
+        self.0.inode_loans.fetch_sub(1, Ordering::SeqCst);
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) use ledger::{Ledger, SpaceClaim};
 pub use offline_links::OfflineLinks;
 pub use purge::{purge, purge_slowly};
 pub use reserve_file::{ReserveFile, is_reserve_file};
-use thalweg_engine_io::error::AppendError;
+use thalweg_engine_io::error::{AppendError, IoFailure};
 use thalweg_engine_io::io::{Monotonic, Query};
 use thalweg_engine_io::meter::Histogram;
 use thalweg_engine_io::reactor::Io;
@@ -414,6 +414,18 @@ impl DiskSpace {
         !self.had_space.replace(has_space) && has_space && self.is_full()
     }
 
+    /// Whether `failure` says that the disk is full although it has free space: it lacks inodes, or a quota is used up. Appends are
+    /// not rejected ahead of that, so nothing is left for the files that a deletion would usually wait for.
+    pub fn is_hidden_shortage(&self, failure: &IoFailure) -> bool {
+        failure.is_no_space() && self.spare_bytes() > 0
+    }
+
+    /// Whether a checkpoint of any shard is using the inode of a [reserve file](ReserveFile::lend_inode) on this file system. A new
+    /// segment would take that inode for good.
+    pub fn is_inode_lent(&self) -> bool {
+        self.account.ledger.has_inode_loans()
+    }
+
     /// Whether a write has found no space.
     pub fn is_full(&self) -> bool {
         self.full.get().is_some() || self.blocked_commits.get() > 0
@@ -433,7 +445,8 @@ impl DiskSpace {
         } else {
             tracing::error!(
                 event = "log_dir_full",
-                "Log directory {dir} is full. Appends are rejected until space is freed. No acknowledged record is lost"
+                "Log directory {dir} is full: it has run out of space or inodes (df -i), or exceeds a quota. Appends are \
+                 rejected until space is freed. No acknowledged record is lost"
             );
         }
     }

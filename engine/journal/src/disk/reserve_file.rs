@@ -1,17 +1,18 @@
-//! The reserve file: space that is released when a full disk has none left for a checkpoint.
-//! Without a checkpoint, not even a deletion can complete.
+//! The reserve file: space and an inode that are released when a full disk has none left for a checkpoint.
+//! Without checkpoints, the journal fills up, and then not even a deletion can complete.
 //!
 //! Each shard has one per log directory; it is allocated and holds no data. Recovery deletes it before
 //! writing anything, and it is created again once there is space.
 
 use std::cell::{Cell, RefCell};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use thalweg_engine_io::id::ShardId;
-use thalweg_engine_io::io::{OpenMode, PAGE_BYTES};
+use thalweg_engine_io::io::{AlignedBuf, OpenMode, PAGE_BYTES};
 use thalweg_engine_io::reactor::{File, Io};
 
-use super::DiskSpace;
+use super::{DiskSpace, InodeLoan};
 use crate::bounds::RESERVE_FILE_BYTES;
 
 const NAME: &str = "thalweg-ballast.";
@@ -60,12 +61,37 @@ impl ReserveFile {
         };
         let Ok(file) = file else { return };
         self.full_bytes.set(bytes);
-        match file.allocate(0, bytes, true).await {
+        match self.take_blocks(&file, bytes).await {
             Ok(()) => self.bytes.set(bytes),
             // A partial allocation would take space that checkpoints need.
             Err(_) => drop(file.truncate(self.bytes.get()).await),
         }
         self.file.replace(Some(file));
+    }
+
+    /// Without fallocate, only written blocks take space.
+    async fn take_blocks(&self, file: &File, bytes: u64) -> io::Result<()> {
+        match file.allocate_blocks(bytes).await {
+            Err(error) if error.kind() == ErrorKind::Unsupported => {
+                let from = self.bytes.get();
+                let missing = usize::try_from(bytes.saturating_sub(from)).map_err(io::Error::other)?;
+                file.write_at(AlignedBuf::zeroed(missing).freeze(), from, true).await
+            }
+            allocated => allocated,
+        }
+    }
+
+    /// Deletes the file, so that a checkpoint can be created on a file system without free inodes. That checkpoint frees the inode of
+    /// the one that it replaces, which [`allocate`](Self::allocate) takes. None if there is no file.
+    pub async fn lend_inode(&self, room: &DiskSpace) -> Option<InodeLoan> {
+        // An open file keeps its inode.
+        drop(self.file.take()?);
+        self.bytes.set(0);
+        let loan = InodeLoan::new(&room.account.ledger);
+        self.io.unlink(&*self.path).await.ok()?;
+        // The close runs in the background, and some file systems reuse an inode only once its release is committed.
+        self.io.sync_dir(&room.dir).await.ok()?;
+        Some(loan)
     }
 
     /// Releases enough space for a file of `bytes`, or all that is left. Returns whether any was released.

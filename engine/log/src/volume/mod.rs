@@ -25,6 +25,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use checkpoints::Checkpoints;
 pub(crate) use cold_reads::ColdReads;
 use core_use::CoreUse;
@@ -43,7 +44,8 @@ use thalweg_engine_io::error::{AppendError, IoFailure};
 use thalweg_engine_io::id::ShardId;
 use thalweg_engine_io::reactor::Io;
 use thalweg_engine_io::reactor::sync::{Notify, OwnedPermit, Semaphore};
-use thalweg_engine_journal::bounds::{DISK_SPACE_EVERY_MS, RESERVE_FILE_BYTES};
+use thalweg_engine_io::small_file::replace_file;
+use thalweg_engine_journal::bounds::{DISK_SPACE_EVERY_MS, INODES_LOW, RESERVE_FILE_BYTES};
 pub use thalweg_engine_journal::disk::SegmentFiles;
 use thalweg_engine_journal::disk::{
     Claim, Discarder, DiskSpace, FailedMark, OfflineLinks, ProducerActivity, ReserveFile, WriteBehind,
@@ -137,6 +139,8 @@ pub struct Volume {
     /// Tombstones of removed or moved logs that still have commits in the needed part of a journal.
     pub tombstones: RefCell<Vec<thalweg_engine_journal::journal::sidecar::Tombstone>>,
     reserve_file: ReserveFile,
+    /// Whether segments are closed without the files that can be rebuilt, because recovery may need the last inodes.
+    pub(crate) saves_inodes: Cell<bool>,
     failure: RefCell<Option<IoFailure>>,
     /// New partitions that were placed here and have no directory yet.
     pub reserved_logs: Cell<usize>,
@@ -197,7 +201,9 @@ impl Volume {
             shared_syncs: SharedSyncs::Never,
             open_segments,
         };
-        Volume::new(io, seed, ShardId(0), limits, (RECOVERY_LOGS_MAX * CHUNK_BYTES_MAX, None))
+        let volume = Volume::new(io, seed, ShardId(0), limits, (RECOVERY_LOGS_MAX * CHUNK_BYTES_MAX, None));
+        volume.saves_inodes.set(io.driver().free_inodes(volume.dir()).is_some_and(|free| free < INODES_LOW));
+        volume
     }
 
     fn new(
@@ -238,6 +244,7 @@ impl Volume {
             device,
             other_disks: OtherDisks::default(),
             reserve_file: ReserveFile::new(io, &seed.dir, shard),
+            saves_inodes: Cell::new(false),
             failure: RefCell::new(None),
             reserved_logs: Cell::new(0),
             backlog: FlushQueue::default(),
@@ -306,6 +313,25 @@ impl Volume {
             }
         }
         false
+    }
+
+    /// Replaces a checkpoint file durably, and draws on the reserves if the disk is full.
+    ///
+    /// # Errors
+    /// As [`replace_file`].
+    pub async fn replace_checkpoint(&self, path: &Path, bytes: Bytes) -> Result<(), IoFailure> {
+        let replace = || replace_file(&self.io, path, bytes.clone());
+        let mut written = replace().await;
+        while written.as_ref().is_err_and(IoFailure::is_no_space) && self.make_room(bytes.len()).await {
+            written = replace().await;
+        }
+        if written.as_ref().is_err_and(IoFailure::is_no_space)
+            && let Some(_loan) = self.reserve_file.lend_inode(self.disk_space()).await
+        {
+            written = replace().await;
+            self.allocate_reserve_file().await;
+        }
+        written
     }
 
     /// Frees the whole reserve file, for the final writes to this volume.

@@ -190,6 +190,10 @@ impl Driver for SimDriver {
         self.world.borrow().disk.space(path)
     }
 
+    fn free_inodes(&self, _path: &Path) -> Option<u64> {
+        self.world.borrow().disk.free_inodes()
+    }
+
     fn open_files_max(&self) -> usize {
         self.world.borrow().options.open_files_max
     }

@@ -14,7 +14,6 @@ use thalweg_engine_format::state::LogPosition;
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::reactor::Boxed;
-use thalweg_engine_io::small_file::replace_file;
 use thalweg_engine_journal::bounds::CHECKPOINT_EVERY_MS;
 use thalweg_engine_journal::journal::Lane;
 use thalweg_engine_journal::remote_part;
@@ -154,11 +153,7 @@ impl Storage {
                     .inspect_err(|_| volume.checkpoints.stale.set(true))?;
             }
             let path = volume.dir().join(checkpoint::running_name(self.shard.0));
-            let bytes = Bytes::from(bytes);
-            let mut written = replace_file(&self.io, &path, bytes.clone()).await;
-            while written.as_ref().is_err_and(IoFailure::is_no_space) && volume.make_room(bytes.len()).await {
-                written = replace_file(&self.io, &path, bytes.clone()).await;
-            }
+            let written = volume.replace_checkpoint(&path, Bytes::from(bytes)).await;
             written.inspect_err(|_| volume.checkpoints.stale.set(true))?;
             volume.checkpoints.closed.set(clean);
             self.in_turns(&synced, |(log, checkpointed)| log.state_mut().note_checkpointed(*checkpointed))

@@ -293,6 +293,11 @@ impl<B: Backend> Driver for KernelDriver<B> {
         blocking::disk_space(path)
     }
 
+    fn free_inodes(&self, path: &Path) -> Option<u64> {
+        let found = nix::sys::statvfs::statvfs(path).ok()?;
+        (found.files() > 0).then(|| found.files_available())
+    }
+
     fn query_space(&self, path: &Path) -> Query<(u64, u64)> {
         self.free_space.query(path)
     }

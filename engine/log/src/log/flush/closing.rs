@@ -4,16 +4,21 @@
 //! missing between the two. The remaining steps take seconds on a slow disk, so appends continue meanwhile.
 //! Until they finish, a stale index may exist that recovery would trust, so the log does not count as synced
 //! beyond that segment. Small segments are closed in groups, whose cache flushes the device merges.
+//!
+//! Retention deletes only closed segments. So if inodes or a quota run out, a segment is closed without its indexes and snapshot,
+//! which can be rebuilt.
 
 use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
+use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::state::LogPosition;
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::IoFailure;
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::reactor::sync::OwnedPermit;
+use thalweg_engine_io::small_file::unlink;
 
 use super::FlushLock;
 use super::segment_file::SegmentFile;
@@ -109,7 +114,8 @@ pub(super) fn close_in_background(log: &Rc<Log>) {
 /// not be durable, but recovery takes it as proof that the preceding index is.
 async fn close_group(log: &Rc<Log>, group: Vec<Range<Offset>>) -> Result<(), IoFailure> {
     concurrently(log, group.clone(), async |log, segment| {
-        IndexWrite::of(&log, segment.start, WriteReason::Closing).run().await
+        let write = IndexWrite::of(&log, segment.start, WriteReason::Closing);
+        if write_unless_short(&log, write.run()).await? { Ok(()) } else { write.omit().await }
     })
     .await?;
     // This also syncs the active segment's directory entry, which the next roll would otherwise wait for.
@@ -119,13 +125,21 @@ async fn close_group(log: &Rc<Log>, group: Vec<Range<Offset>>) -> Result<(), IoF
             TransactionIndexes::of(log).write(segment.clone()).await?;
         }
     }
-    concurrently(log, group.clone(), async |log, segment| write_snapshot(&log, segment.end).await).await?;
+    concurrently(log, group.clone(), async |log, segment| {
+        if write_unless_short(&log, write_snapshot(&log, segment.end)).await? {
+            return Ok(());
+        }
+        unlink(&log.io, &log.files.path_of(FileKind::Snapshot, segment.end)).await
+    })
+    .await?;
     ExactSnapshots::of(log).list_rolled(group.last().map_or(Offset::MIN, |last| last.end)).await?;
     for closed in group {
         if let Some(segment) = log.state.borrow_mut().segments.find_mut(closed.start) {
             segment.phase = Phase::Closed;
         }
-        rebuild_in_background(log, closed.start);
+        if !log.files.disk_space().is_full() {
+            rebuild_in_background(log, closed.start);
+        }
     }
     if log.state.borrow().options.compact {
         // Compaction takes only segments that a checkpoint covers, so that checkpoint must not be postponed.
@@ -133,6 +147,22 @@ async fn close_group(log: &Rc<Log>, group: Vec<Range<Offset>>) -> Result<(), IoF
     }
     log.indexer.count_open_entries(&log.state.borrow().segments);
     Ok(())
+}
+
+/// Writes a file that can be rebuilt, and returns whether it did. A tiered log needs all of them for its uploads.
+async fn write_unless_short(
+    log: &Log,
+    write: impl Future<Output = Result<(), IoFailure>>,
+) -> Result<bool, IoFailure> {
+    if log.volume().saves_inodes.get() && !log.state().is_tiered() {
+        return Ok(false);
+    }
+    match write.await {
+        Err(failure) if log.files.disk_space().is_hidden_shortage(&failure) && !log.state().is_tiered() => {
+            Ok(false)
+        }
+        written => written.map(|()| true),
+    }
 }
 
 /// Takes the free permits for closing up to `segments` segments at once. The first segment needs none, so

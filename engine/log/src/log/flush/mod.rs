@@ -76,7 +76,12 @@ impl Log {
     /// # Errors
     /// The first failed write.
     pub async fn write_out(self: &Rc<Self>, goal: Goal) -> Result<Written, IoFailure> {
-        let written = write_chunks(self, goal).await?;
+        let written = write_chunks(self, goal).await.inspect_err(|failure| {
+            // Retention can make room only by deleting closed segments.
+            if self.files.disk_space().is_hidden_shortage(failure) {
+                close_in_background(self);
+            }
+        })?;
         self.tails.reclaim(&self.volume().tails);
         close_in_background(self);
         Ok(written)

@@ -66,6 +66,9 @@ impl<'l> SegmentFile<'l> {
             return self.open_to_write(path).await;
         }
         Syncer::of(log).before_creating_segment().await?;
+        if log.files.disk_space().is_inode_lent() {
+            return Err(IoFailure::new("create", path, std::io::ErrorKind::StorageFull.into()));
+        }
         let file = log.volume().files.create(path).await?;
         let mut state = log.state.borrow_mut();
         state.unsynced.note_name();

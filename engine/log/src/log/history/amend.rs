@@ -23,7 +23,16 @@ pub async fn store_state(log: &Rc<Log>) -> Result<(), IoFailure> {
     log.wait_for_pending_change().await;
     let volume = log.volume();
     if !may_amend(log) {
-        return volume.try_state_stored().await;
+        match volume.try_state_stored().await {
+            // An amendment needs no new file or block.
+            Err(failure) if volume.disk_space().is_hidden_shortage(&failure) => {
+                log.wait_for_pending_change().await;
+                if !Rc::ptr_eq(&volume, &log.volume()) || !fits_journal(log) {
+                    return Err(failure);
+                }
+            }
+            stored => return stored,
+        }
     }
     let (amendment, truncations) = (current(log), log.state().truncations());
     let ticket = volume.journal(Lane::Durable).submit_ahead(entry_of(&amendment)).ticket;
@@ -37,6 +46,11 @@ pub async fn store_state(log: &Rc<Log>) -> Result<(), IoFailure> {
 
 /// Whether an amendment is preferred to a checkpoint now.
 pub(super) fn may_amend(log: &Log) -> bool {
+    !log.volume().disk_space().is_full() && fits_journal(log)
+}
+
+/// Whether the log can be amended, and the journal has room for that.
+fn fits_journal(log: &Log) -> bool {
     let volume = log.volume();
     let has_room = |journal: &Journal| journal.has_files() && !journal.is_nearly_full();
     log.is_open()
@@ -45,7 +59,6 @@ pub(super) fn may_amend(log: &Log) -> bool {
         // Startup checks read the metadata log, and look for remote parts, without the journal.
         && !log.id.is_metadata()
         && !log.state().is_tiered()
-        && !volume.disk_space().is_full()
         && check_room(&volume, (1, 0)).is_ok()
         && volume.journals().next().is_some_and(|durable| has_room(durable))
 }

@@ -128,6 +128,24 @@ impl<'l> IndexWrite<'l> {
         })
     }
 
+    /// Leaves a segment that is being closed without index files, also after a failed [`run`](Self::run). A reader rebuilds them.
+    pub async fn omit(&self) -> Result<(), IoFailure> {
+        let Self { log, base_offset, reason } = *self;
+        debug_assert!(log.indexer.is_locked() && reason == WriteReason::Closing);
+        if log.is_removed() {
+            return Ok(());
+        }
+        for kind in KINDS {
+            unlink(&log.io, &log.files.path_of(kind, base_offset).with_added_extension("tmp")).await?;
+        }
+        self.remove().await?;
+        if let Some(segment) = log.state.borrow_mut().segments.find_mut(base_offset) {
+            (segment.index, segment.max_timestamp) = (Index::Files, None);
+            log.indexer.note_files(base_offset, None);
+        }
+        Ok(())
+    }
+
     async fn create(&self, entries: &IndexBytes) -> Result<StoredIndex, IoFailure> {
         let Self { log, base_offset, reason } = *self;
         for (kind, content) in KINDS.into_iter().zip([&entries.offset_index, &entries.time_index]) {
