@@ -133,6 +133,7 @@ impl Settled {
         }
         if let Some(file) = self.torn_journals.first() {
             tracing::warn!(
+                event = "power_loss_detected",
                 "Log directory {}: a power loss discarded records of topics with durability=os or memory \
                  that were not synced yet. The rest of their journal is saved as {}.{}.torn and similar \
                  files, which you can delete after inspection",

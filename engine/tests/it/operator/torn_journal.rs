@@ -6,6 +6,7 @@ use thalweg_engine::canary::Canary;
 use thalweg_engine::log::Durability;
 use thalweg_protocol::batch::{HEADER_BYTES, stamp};
 
+use super::events::Events;
 use super::files::{batches_below, put, valid_prefix};
 use super::held::assert_kept;
 use super::machine::{Machine, Stop};
@@ -59,4 +60,18 @@ fn a_segment_that_follows_a_gap_is_kept() {
         assert_eq!(served(&mut machine), Some(vec![1, 2, 3, 4]));
         batches_below(&machine.world, Path::new(DIRECTORY)).contains(&valid_prefix(&torn).0[0])
     });
+}
+
+/// A kill ends a write to the page cache in its middle. Only damage ahead of a later commit shows that pages were lost.
+#[test]
+fn a_torn_last_commit_is_not_taken_for_a_power_loss() {
+    for (torn, is_power_loss) in [(5, false), (4, true)] {
+        let mut machine = machine();
+        machine.topics[0].durability = Durability::Os;
+        produce(&mut machine, &[3, 4, 5], Stop::Kill);
+        tear_in_journal(&machine, &numbered(torn, 100));
+        let events = Events::collect();
+        assert_eq!(served(&mut machine), Some((3..torn).collect()));
+        assert_eq!(events.has(&["power_loss_detected"], ""), is_power_loss);
+    }
 }

@@ -143,9 +143,10 @@ impl JournalReplay<'_, '_> {
         let faults: Vec<Option<String>> = opened.entries.iter().map(check).collect();
         let may_be_torn = *attestation == Attestation::Unattested;
         if let (Some(what), true) = (faults.iter().flatten().next(), may_be_torn) {
-            match lane {
-                Lane::Durable => self.save_torn(scan, found, bytes, what).await?,
-                Lane::Cached => self.keep_cached_journal(scan),
+            if lane == Lane::Cached && has_lost_pages(scan, found.header.id.sequence) {
+                self.keep_cached_journal(scan);
+            } else {
+                self.save_torn(scan, found, bytes, what).await?;
             }
         }
         for ((entry, range), fault) in opened.entries.iter().zip(faults) {
@@ -254,7 +255,7 @@ impl JournalReplay<'_, '_> {
         expected: u64,
         last: Option<&FoundCommit>,
     ) -> Result<(), StartError> {
-        if lane == Lane::Cached {
+        if lane == Lane::Cached && has_lost_pages(scan, expected) {
             if scan.damaged_after(expected, last).next().is_some() || scan.remnant_after(last).is_some() {
                 self.keep_cached_journal(scan);
             }
@@ -319,4 +320,10 @@ impl JournalReplay<'_, '_> {
         );
         write_file(&self.replay.dir.io, &beside, Bytes::copy_from_slice(bytes)).await
     }
+}
+
+/// Whether damage to the commit `sequence` of a cached journal shows a power loss. That lane writes one commit at a time, so the
+/// death of the process can tear only the last.
+fn has_lost_pages(scan: &Scan, sequence: u64) -> bool {
+    scan.commits.iter().any(|found| found.header.id.sequence > sequence)
 }
