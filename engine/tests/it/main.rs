@@ -17,6 +17,7 @@ mod crash_points;
 mod damaged_checkpoint;
 mod damaged_journal;
 mod damaged_segment;
+mod decompression;
 mod derived_files;
 mod direct;
 mod durability;

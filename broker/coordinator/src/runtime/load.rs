@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use thalweg_engine_core::error::ReadError;
-use thalweg_engine_core::log::{Isolation, Log, ReadRequest, decompress, first_batch};
+use thalweg_engine_core::log::{Isolation, Log, ReadRequest, decompress, decompression_permit, first_batch};
 use thalweg_engine_core::reactor::Io;
 use thalweg_protocol::batch::{BatchView, Codec};
 
@@ -119,6 +119,7 @@ async fn replay_first<S: StateMachine>(
     bytes: &mut &[u8],
 ) -> Result<u64, String> {
     let all = *bytes;
+    let _permit = decompression_permit(io, all).await;
     let (batch, stored_bytes) = first_batch(io, all).await?;
     *bytes = &all[stored_bytes..];
     let view = BatchView::parse(&batch).map_err(|error| error.to_string())?;

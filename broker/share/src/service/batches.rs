@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use thalweg_engine_core::format::transaction_index::AbortedTransaction;
-use thalweg_engine_core::log::{first_batch, is_legacy_format};
+use thalweg_engine_core::log::{decompression_permit, first_batch, is_legacy_format};
 use thalweg_engine_core::reactor::Io;
 use thalweg_protocol::batch::{
     ATTRIBUTE_CODEC_MASK, ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL, ATTRIBUTES_AT, BASE_OFFSET_AT,
@@ -53,6 +53,7 @@ impl Batches {
     pub(super) async fn resolve_compressed(&mut self, io: &Io, from: i64) {
         for index in std::mem::take(&mut self.compressed) {
             let stored = self.cut(self.position(index)..self.ends[index]).concat();
+            let _permit = decompression_permit(io, &stored).await;
             let converted = first_batch(io, &stored).await.ok();
             let first = converted.and_then(|(batch, _)| Some(BatchView::parse(&batch).ok()?.base_offset()));
             let after_previous = index.checked_sub(1).map(|previous| self.batches[previous].span.last + 1);

@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use thalweg_engine_core::error::ReadError;
-use thalweg_engine_core::log::{ReadRequest, decompress, first_batch};
+use thalweg_engine_core::log::{ReadRequest, decompress, decompression_permit, first_batch};
 use thalweg_engine_core::record::sliced::SlicedBuffer;
 use thalweg_protocol::batch::{
     BATCH_LENGTH_AT, BatchBuilder, BatchView, HEADER_BYTES, Header, LOG_OVERHEAD_BYTES, Records,
@@ -87,7 +87,7 @@ impl SharePartitions {
         let Some(topic) = settings.dead_letter_topic else { return Ok(i64::MAX) };
         let destination = self.destination(&topic, partition.key.partition).await?;
         let (contents, read_until) = match settings.dead_letter_copies_record {
-            true => self.read_contents(partition, letters).await?,
+            true => self.read_contents(partition, letters, destination.batch_bytes_max).await?,
             false => (BTreeMap::new(), i64::MAX),
         };
         let source = Source {
@@ -109,12 +109,13 @@ impl SharePartitions {
     }
 
     /// Reads the source records for a prefix of `letters`. Returns them, and the last offset covered, which
-    /// is at least the first letter's. A covered record that is not returned is missing from the log or
-    /// cannot be decoded.
+    /// is at least the first letter's. A covered record that is not returned is missing from the log, cannot be
+    /// decoded, or exceeds `record_bytes_max`.
     async fn read_contents(
         &self,
         partition: &SharePartition,
         letters: &[DeadLetters],
+        record_bytes_max: usize,
     ) -> Result<(BTreeMap<i64, Content>, i64), DeadLetterError> {
         let offset = letters[0].span.first;
         let request =
@@ -131,6 +132,7 @@ impl SharePartitions {
             return Err(DeadLetterError::NotReadable(offset));
         }
         for stored in stored_batches(&bytes) {
+            let _permit = decompression_permit(&self.io, stored).await;
             let converted = first_batch(&self.io, stored).await.inspect_err(|error| {
                 let problem =
                     format_args!("Dead letters get no copy of a batch at or after offset {offset}: {error}");
@@ -140,9 +142,14 @@ impl SharePartitions {
             else {
                 continue;
             };
-            let (first, last) = (batch.base_offset(), batch.last_offset());
+            let (first, mut last) = (batch.base_offset(), batch.last_offset());
             if letters.iter().any(|one| one.span.first <= last && first <= one.span.last) {
-                kept_bytes += self.copy_records(partition, batch, letters, &mut contents).await;
+                let copied =
+                    self.copy_records(partition, batch, letters, record_bytes_max, &mut contents).await;
+                kept_bytes += copied;
+                if copied >= DEAD_LETTER_BATCH_BYTES {
+                    last = contents.last_key_value().map_or(last, |(offset, _)| *offset);
+                }
             }
             if kept_bytes >= DEAD_LETTER_BATCH_BYTES || letters.iter().all(|one| one.span.last <= last) {
                 return Ok((contents, last));
@@ -151,12 +158,14 @@ impl SharePartitions {
         Ok((contents, next_offset - 1))
     }
 
-    /// Adds the records of `batch` that are among `letters` to `contents`, and returns their size.
+    /// Adds the records of `batch` that are among `letters` to `contents`, and returns their size. The copies outlive the
+    /// permit for decompression, so it stops once they fill a batch of dead letters.
     async fn copy_records(
         &self,
         partition: &SharePartition,
         batch: BatchView<'_>,
         letters: &[DeadLetters],
+        record_bytes_max: usize,
         contents: &mut BTreeMap<i64, Content>,
     ) -> usize {
         let Some(codec) = batch.codec().filter(|_| !batch.is_control()) else { return 0 };
@@ -172,9 +181,13 @@ impl SharePartitions {
         for record in Records::without_headers(&body, batch.count()).map_while(Result::ok) {
             let offset = batch.base_offset() + i64::from(record.offset_delta);
             let letter = letters.get(letters.partition_point(|one| one.span.last < offset));
-            if letter.is_some_and(|one| one.span.first <= offset) {
-                bytes += record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len);
+            let record_bytes = record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len);
+            if letter.is_some_and(|one| one.span.first <= offset) && record_bytes <= record_bytes_max {
+                bytes += record_bytes;
                 contents.insert(offset, (self.copy(record.key).await, self.copy(record.value).await));
+            }
+            if bytes >= DEAD_LETTER_BATCH_BYTES {
+                break;
             }
         }
         bytes

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_core::log::decompress;
+use thalweg_engine_core::log::{decompress, decompression_permit};
 use thalweg_engine_core::reactor::Io;
 use thalweg_engine_core::reactor::sync::{OneshotSender, oneshot};
 use thalweg_metadata::REMOTE_LOG_METADATA_TOPIC;
@@ -255,6 +255,7 @@ impl Cursor {
         if batch.is_control() {
             return Ok(Vec::new());
         }
+        let _permit = decompression_permit(&self.io, batch.bytes()).await;
         let inflated;
         let records = match batch.records() {
             Ok(records) => records,

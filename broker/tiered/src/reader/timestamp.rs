@@ -6,7 +6,7 @@
 use std::rc::Rc;
 
 use thalweg_engine_core::format::time_index::{TimeIndexView, TimestampOffset};
-use thalweg_engine_core::log::{Isolation, TimestampedOffset, decompress, first_batch};
+use thalweg_engine_core::log::{Isolation, TimestampedOffset, decompress, decompression_permit, first_batch};
 use thalweg_engine_core::reactor::Boxed;
 use thalweg_protocol::batch::{BatchView, Codec, Records, TimestampType};
 
@@ -121,6 +121,7 @@ impl RemoteReader {
         from: i64,
         timestamp_ms: i64,
     ) -> Result<Option<TimestampedOffset>, String> {
+        let _permit = decompression_permit(&self.io, stored).await;
         let (batch, _) = first_batch(&self.io, stored).await?;
         let batch = BatchView::parse(&batch).map_err(|error| error.to_string())?;
         let found = |offset, timestamp_ms| TimestampedOffset {

@@ -3,14 +3,30 @@
 use std::io::Read;
 
 use thalweg_engine_io::reactor::Io;
-use thalweg_protocol::batch::Codec;
+use thalweg_engine_io::reactor::sync::OwnedPermit;
+use thalweg_protocol::batch::{ATTRIBUTE_CODEC_MASK, ATTRIBUTES_AT, Codec};
+use thalweg_protocol::message_set;
 
 use super::decoder::{DecodeError, Decoder};
+use super::old_format::is_legacy_format;
 use super::sliced::SlicedBuffer;
 use crate::bounds::{DECOMPRESS_SLICE_BYTES, DECOMPRESSED_BYTES_MAX};
 
+/// Waits until the shard may decompress the first batch of `stored`, which has any format. An uncompressed batch needs no permit.
+///
+/// Keep the permit for as long as the decompressed records, and wait for no I/O meanwhile. Appends, conversions and compaction do wait,
+/// so they have limits of their own.
+pub async fn decompression_permit(io: &Io, stored: &[u8]) -> Option<OwnedPermit> {
+    // The attributes of a batch have two bytes, and the codec is in the second.
+    let codec_at = if is_legacy_format(stored) { message_set::ATTRIBUTES_AT } else { ATTRIBUTES_AT + 1 };
+    if i16::from(*stored.get(codec_at)?) & ATTRIBUTE_CODEC_MASK == 0 {
+        return None;
+    }
+    Some(io.stored_decompressions().acquire(1).await)
+}
+
 /// Decompresses `body` in slices, and yields to the shard's other tasks in between, because a small batch can
-/// expand enormously.
+/// expand enormously. For the same reason, the caller holds a [`decompression_permit`] or has another limit.
 ///
 /// # Errors
 /// A description of why the bytes are invalid, or that they exceed the size limit.

@@ -13,7 +13,7 @@ pub mod reseal;
 pub mod sliced;
 
 pub use compress::{compress, compress_batch};
-pub use decompress::decompress;
+pub use decompress::{decompress, decompression_permit};
 pub use old_format::{decompress_message_set, first_batch, is_legacy_format};
 pub use reseal::BatchHeaderBytes;
 

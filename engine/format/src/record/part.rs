@@ -11,7 +11,7 @@ use thalweg_protocol::batch::{
 
 use super::reseal::new_header;
 use super::sliced::SlicedBuffer;
-use super::{compress, decompress, first_batch};
+use super::{compress, decompress, decompression_permit, first_batch};
 
 /// The batch that covers exactly `offsets`, with those records of the first batch in `stored` that have one of them. There may be
 /// none. It has no producer, because the producer's sequence numbers would not fit it. None if it would have a part of a transaction.
@@ -21,6 +21,7 @@ use super::{compress, decompress, first_batch};
 pub async fn part_of_batch(io: &Io, stored: &[u8], offsets: Range<i64>) -> Result<Option<Vec<u8>>, String> {
     let last_offset_delta = i32::try_from(offsets.end - 1 - offsets.start)
         .map_err(|error| format!("one batch cannot cover the offsets {offsets:?}: {error}"))?;
+    let _permit = decompression_permit(io, stored).await;
     let (batch, _) = first_batch(io, stored).await?;
     let view = BatchView::parse(&batch).map_err(|error| error.to_string())?;
     let codec = view.codec().ok_or("unknown compression codec")?;

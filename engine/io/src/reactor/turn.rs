@@ -19,7 +19,10 @@ use super::stall::{StallDetector, Stalls};
 use super::sync::Semaphore;
 use super::task::{Task, TaskName, Tasks};
 use super::timer::{Elapsed, Sleep, Timers};
-use crate::bounds::{DEFERRED_PER_TURN_MAX, REVALIDATIONS_MAX, TASK_POLLS_PER_TURN_MAX, TURN_TIME_MAX};
+use crate::bounds::{
+    DEFERRED_PER_TURN_MAX, REVALIDATIONS_MAX, STORED_DECOMPRESSIONS_MAX, TASK_POLLS_PER_TURN_MAX,
+    TURN_TIME_MAX,
+};
 use crate::io::{Completion, Driver, Monotonic, Park, ZeroCopyStats};
 
 /// Handle of this shard's reactor. Cheap to clone; every clone names the same reactor.
@@ -58,6 +61,7 @@ struct Reactor {
     zero_copy: Rc<Cell<ZeroCopyStats>>,
     /// Limits the evicted file ranges that the shard's connections hold in memory as a whole.
     revalidations: Semaphore,
+    stored_decompressions: Semaphore,
     stepping: Cell<bool>,
     /// The most recent clock reading.
     last_now: Cell<Monotonic>,
@@ -90,6 +94,11 @@ impl Io {
         &self.0.revalidations
     }
 
+    /// Limits the stored batches that the shard holds decompressed.
+    pub fn stored_decompressions(&self) -> &Semaphore {
+        &self.0.stored_decompressions
+    }
+
     /// A reactor over `driver`, on the calling thread.
     pub fn new(driver: Rc<dyn Driver>) -> Io {
         Io::with_detector(driver, StallDetector::default())
@@ -112,6 +121,7 @@ impl Io {
             operations: Operations::new(),
             timers: Timers::default(),
             revalidations: Semaphore::new(REVALIDATIONS_MAX),
+            stored_decompressions: Semaphore::new(STORED_DECOMPRESSIONS_MAX),
             inboxes: RefCell::default(),
             yielded: RefCell::default(),
             deferred: Deferred::default(),

@@ -86,8 +86,8 @@ pub use thalweg_engine_format::options::{
     self, AppendOptions, CompressionLevels, Durability, LogOptions, TimestampType, Validation,
 };
 pub use thalweg_engine_format::record::{
-    BatchHeaderBytes, blocking, compress, compress_batch, decompress, decompress_message_set, first_batch,
-    is_legacy_format,
+    BatchHeaderBytes, blocking, compress, compress_batch, decompress, decompress_message_set,
+    decompression_permit, first_batch, is_legacy_format,
 };
 pub use thalweg_engine_format::state::seed::{LogSeed, SegmentSeed, Unflushed};
 pub use thalweg_engine_format::state::{

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use thalweg_engine_format::batch::BatchHeader;
-use thalweg_engine_format::record::decompress::decompress;
+use thalweg_engine_format::record::decompress::{decompress, decompression_permit};
 use thalweg_engine_format::record::old_format::first_batch;
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{Corruption, ReadError};
@@ -135,6 +135,7 @@ async fn find_in_batch(
     timestamp_ms: i64,
 ) -> Result<Option<TimestampedOffset>, ReadError> {
     let fault = |what: &str| unreadable(log, Offset::UNKNOWN, what);
+    let _permit = decompression_permit(&log.io, &batch).await;
     let (batch, _) = first_batch(&log.io, &batch).await.map_err(|what| fault(&what))?;
     let view = BatchView::parse(&batch).map_err(|error| fault(&error.to_string()))?;
     let leader_epoch = view.leader_epoch();
