@@ -32,6 +32,7 @@ use thalweg_replication::{DEBUGGING_REPLICA, DELETED_END, LogStart, ON_MISSING_D
 use thalweg_runtime::{Turns, by_shard, detached_call_on, join_all, join_in_batches, scatter};
 
 use super::k01_fetch::isolation;
+use super::read_warnings::ReadWarnings;
 use super::{Api, DataServices, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Access, Operation};
 use crate::bounds::LOOKUPS_MAX;
@@ -366,7 +367,11 @@ async fn look_up(
         // Local retention may have deleted the first match during the search.
         if !needs_store() {
             let found = found.map_err(|error| {
-                tracing::warn!(partition = %log.name(), timestamp, "Failed to look up an offset by timestamp: {error}");
+                static WARNINGS: ReadWarnings = ReadWarnings::new();
+                if let Some(suppressed) = WARNINGS.due(&error, services.io.cached_now()) {
+                    let partition = log.name();
+                    tracing::warn!(%partition, timestamp, suppressed, "Failed to look up an offset by timestamp: {error}");
+                }
                 errors::of_read(&error)
             })?;
             return Ok(Some(found.map_or(NOWHERE, QueryResult::from)));

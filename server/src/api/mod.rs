@@ -95,6 +95,7 @@ mod leader_hint;
 mod long_list;
 mod oldest;
 pub mod parse;
+mod read_warnings;
 mod refusal_report;
 mod request;
 mod segment_list;

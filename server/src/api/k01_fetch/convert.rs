@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
 use thalweg_engine_core::log::Isolation;
+use thalweg_runtime::LogLimiter;
 
 use super::entry::{Entry, converts_down, resolve};
 use super::found::{Found, Reader, Records};
@@ -70,7 +71,15 @@ async fn convert_one(
         let converted =
             conversion::down(&services.io, &batches, format, onward.fetch_offset, bytes_max).await;
         let set = converted.map_err(|what| {
-            tracing::warn!(topic = ?entry.topic, partition = entry.index, "Failed to down-convert records for a consumer that uses an old message format: {what}");
+            static WARNINGS: LogLimiter = LogLimiter::new();
+            if let Some(suppressed) = WARNINGS.due(String::new(), services.io.cached_now()) {
+                tracing::warn!(
+                    topic = ?entry.topic,
+                    partition = entry.index,
+                    suppressed,
+                    "Failed to down-convert records for a consumer that uses an old message format: {what}"
+                );
+            }
             ResponseError::CorruptMessage
         })?;
         if !set.is_empty() || !found.has_more || found.next_offset <= onward.fetch_offset {

@@ -17,8 +17,11 @@ use super::entry::{Entry, Resolved};
 use super::found::{Found, Reader, Records, RecordsRead};
 use super::remote::Tier;
 use crate::api::DataServices;
+use crate::api::read_warnings::ReadWarnings;
 use crate::bounds::{LOOKUPS_MAX, SHARED_SLICE_BYTES_MIN, SLICED_PARTITIONS_MAX};
 use crate::errors;
+
+static WARNINGS: ReadWarnings = ReadWarnings::new();
 
 /// A read request that is sent to the owning shard.
 pub(super) struct Read {
@@ -226,8 +229,11 @@ pub(super) async fn read_records(
         }
         Err(error) => {
             // The engine logs corruption, once for each place.
-            if !matches!(error, ReadError::Corrupt(_)) {
-                tracing::warn!(partition = %log.name(), offset = read.request.offset, "Error processing fetch operation: {error}");
+            if !matches!(error, ReadError::Corrupt(_))
+                && let Some(suppressed) = WARNINGS.due(&error, services.io.cached_now())
+            {
+                let (partition, offset) = (log.name(), read.request.offset);
+                tracing::warn!(%partition, offset, suppressed, "Error processing fetch operation: {error}");
             }
             Err(errors::of_read(&error))
         }
