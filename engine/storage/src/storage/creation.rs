@@ -1,5 +1,6 @@
 //! Creates a partition: chooses its log directory, and durably creates its directory there.
 
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -7,11 +8,11 @@ use std::sync::Arc;
 use nix::errno::Errno;
 use thalweg_engine_format::options::LogOptions;
 use thalweg_engine_format::state::seed::LogSeed;
-use thalweg_engine_io::error::{IoFailure, StorageError};
+use thalweg_engine_io::error::{IoContext, IoFailure, StorageError};
 use thalweg_engine_io::id::{METADATA_TOPIC_ID, PartitionId, TopicPartition};
-use thalweg_engine_io::io::OpenMode;
+use thalweg_engine_io::io::{DirEntry, OpenMode};
 use thalweg_engine_io::reactor::Boxed;
-use thalweg_engine_io::small_file::{ensure_dir, sync};
+use thalweg_engine_io::small_file::sync;
 use thalweg_engine_journal::disk::Claim;
 use thalweg_engine_log::log::Log;
 use thalweg_engine_log::volume::Volume;
@@ -86,7 +87,7 @@ impl Storage {
             let (volume, directory) = self.begun.borrow_mut().entry(id).or_insert(chosen).clone();
             let journal_prepared = volume.begin_use();
             self.forget_removed(&volume, name, id).await?;
-            ensure_dir(&self.io, &directory).await?;
+            self.make_directory(&directory, id).await?;
             mark(&self.io, &directory, &name.topic, id.topic).await?;
             sync(&self.io, volume.dir()).await?;
             journal_prepared.await?;
@@ -160,16 +161,42 @@ impl Storage {
         if shards >= dirs { shard % dirs.max(1) } else { shard * dirs / shards.max(1) }
     }
 
+    /// Creates the partition's directory, unless it exists.
+    async fn make_directory(&self, directory: &Path, id: PartitionId) -> Result<(), IoFailure> {
+        match self.io.make_dir(directory).await {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+                // The other topic may have been created meanwhile. A removal of this one must not purge its directory.
+                self.check_spelling(directory)
+                    .await
+                    .inspect_err(|_| drop(self.begun.borrow_mut().remove(&id)))
+            }
+            made => made.context("create directory", directory),
+        }
+    }
+
+    /// Checks that an existing directory has exactly this name. If the file system ignores case, it may be that of another topic.
+    async fn check_spelling(&self, directory: &Path) -> Result<(), IoFailure> {
+        let (Some(parent), Some(name)) = (directory.parent(), directory.file_name()) else { return Ok(()) };
+        let entries = self.io.list_dir(parent).await.unwrap_or_default();
+        let Some(other) = other_spelling(&entries, &name.to_string_lossy()) else { return Ok(()) };
+        let what = format!(
+            "the file system ignores case, and {other} is the directory of another topic. Leave it in place, delete the new \
+             topic, and choose a name that differs in more than case"
+        );
+        Err(IoFailure::new("create directory", directory, io::Error::new(ErrorKind::AlreadyExists, what)))
+    }
+
     /// Checks that an existing directory with the partition's name does not belong to another topic id, whose
     /// data must not be appended to.
     async fn check_free(&self, directory: &Path, id: PartitionId) -> Result<(), StorageError> {
         // Usually the directory does not exist. Check on a worker thread, because the lookup blocks while
         // sibling directories are being created.
         let found = self.io.open(directory, OpenMode::Buffered).await;
-        if found.is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
+        if found.is_err_and(|error| error.kind() == ErrorKind::NotFound) {
             return Ok(());
         }
         let Ok(mut entries) = self.io.list_dir(directory).await else { return Ok(()) };
+        self.check_spelling(directory).await?;
         // Kafka's `kafka-storage.sh format` leaves a controller's first snapshot there.
         entries.retain(|entry| id.topic != METADATA_TOPIC_ID || entry.name != BOOTSTRAP_SNAPSHOT);
         if is_unmarked(&entries)
@@ -178,5 +205,26 @@ impl Storage {
             return Ok(());
         }
         Err(StorageError::NameTaken(directory.to_path_buf()))
+    }
+}
+
+/// The entry that differs from `name` only in case, unless one has exactly that name.
+fn other_spelling<'e>(entries: &'e [DirEntry], name: &str) -> Option<&'e str> {
+    let mut names = entries.iter().map(|entry| entry.name.as_str());
+    let is_listed = names.clone().any(|listed| listed == name);
+    names.find(|listed| !is_listed && listed.eq_ignore_ascii_case(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_that_matches_only_without_case_is_that_of_another_topic() {
+        let entry = |name: &str| DirEntry { name: name.to_owned(), is_dir: true, len: 0, modified_ms: 0 };
+        let entries = ["Events-0", "events-0", "orders-0"].map(entry);
+        let found =
+            ["Orders-0", "orders-0", "events-0", "Orders-1"].map(|name| other_spelling(&entries, name));
+        assert_eq!(found, [Some("orders-0"), None, None, None]);
     }
 }
