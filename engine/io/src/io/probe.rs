@@ -335,7 +335,6 @@ impl DirectWrites {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::is_no_space;
     use crate::io::DriverChoice;
 
     #[test]
