@@ -44,7 +44,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("Broker identity", &["broker.", "node.id", "reserved.broker."]),
     ("Listeners and connections", &["advertised.", "connections.max.idle", "dynamic.listener.", "fetch.", "inter.broker.", "listener", "max.connection", "max.incremental.", "max.request.", "security.inter.", "socket."]),
     ("Threads and memory", &["cache.", "coordinator.", "idle.", "io.", "num.io.", "num.shards", "queued."]),
-    ("Storage and durability", &["cold.", "cordoned.", "durability", "journal.", "log.dir", "log.flush.", "metadata.log.", "write.behind."]),
+    ("Storage and durability", &["cold.", "cordoned.", "durability", "journal.", "library.", "log.dir", "log.flush.", "metadata.log.", "write.behind."]),
     ("Topic creation and defaults", &["auto.create.", "compression.", "default.replication.", "delete.topic.", "log.message.", "max.decompressed.", "message.", "num.partitions"]),
     ("Segments and retention", &["log.cleanup.", "log.index.", "log.preallocate", "log.retention.", "log.roll.", "log.segment."]),
     ("Tiered storage", &["follower.fetch.last.tiered.", "log.local.", "log.remote.", "remote."]),
