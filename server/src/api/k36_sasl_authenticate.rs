@@ -18,7 +18,7 @@ use super::{
     Api, AuthenticationServices, Client, Frame, Handler, HandlerFuture, Reply, Request, RequestError,
 };
 use crate::security::{
-    self, Authenticator, Denied, KeyRing, LoginFailure, Refusal, Step, TokenIdentity, scram,
+    self, Authenticator, Denied, KeyRing, LoginFailure, Refusal, Step, StoredSecret, TokenIdentity, scram,
 };
 
 pub(crate) static API: Api = Api {
@@ -151,10 +151,17 @@ impl Authenticator for OnListener<'_> {
     }
 }
 
-/// Whether the delegation token with this id exists and has not expired.
-pub(crate) fn is_valid_delegation_token(services: &AuthenticationServices, id: &str) -> bool {
-    let now_ms = services.io.wall_clock_ms();
-    services.metadata.image().tokens().get(id).is_some_and(|token| !token.is_expired(now_ms))
+/// Whether a session may still rest on this secret.
+pub(crate) fn is_valid(services: &AuthenticationServices, secret: StoredSecret<'_>) -> bool {
+    let image = services.metadata.image();
+    match secret {
+        StoredSecret::Password { mechanism, user } => {
+            image.user_settings(user).is_some_and(|settings| settings.contains_key(mechanism.name()))
+        }
+        StoredSecret::DelegationToken(id) => {
+            image.tokens().get(id).is_some_and(|token| !token.is_expired(services.io.wall_clock_ms()))
+        }
+    }
 }
 
 /// Handles a raw SASL token without Kafka framing, and responds in the same form.

@@ -97,7 +97,7 @@ pub(crate) enum DispatchError {
     Unauthenticated { name: &'static str, client_id: String },
     #[error(
         "the SASL session expired before a request of type {name} (client id {client_id:?}). The client must \
-         re-authenticate before its token expires, and within connections.max.reauth.ms"
+         re-authenticate before its token expires, and within connections.max.reauth.ms. A session also ends when its user is deleted"
     )]
     SessionExpired { name: &'static str, client_id: String },
     #[error(
@@ -181,9 +181,9 @@ pub(crate) fn start(
         let (key, version) = (api.key, peek.api_version);
         return Err(DispatchError::Api { key, version, client_id: client_id_of(&frame) });
     }
-    client.session.check_delegation_token(|id| {
-        k36_sasl_authenticate::is_valid_delegation_token(&dispatcher.handlers.authentication, id)
-    });
+    client
+        .session
+        .check_secret(|secret| k36_sasl_authenticate::is_valid(&dispatcher.handlers.authentication, secret));
     if !client.session.admits(api.key, dispatcher.io.cached_now()) {
         let (name, client_id) = (api.name, client_id_of(&frame));
         return Err(match client.session.is_established() {

@@ -17,7 +17,7 @@ pub(crate) use bearer::{Refusal, TokenIdentity, validate as validate_token};
 pub(crate) use failure::LoginFailure;
 pub(crate) use listener::ActiveListener;
 pub(crate) use pace::LoginPace;
-pub(crate) use session::{ANONYMOUS, Authenticator, Session, SessionSnapshot, Step};
+pub(crate) use session::{ANONYMOUS, Authenticator, Session, SessionSnapshot, Step, StoredSecret};
 pub(crate) use thalweg_net::token::KeyRing;
 pub(crate) use thalweg_net::{Encryption, Transport};
 pub(crate) use thalweg_security::{Denied, scram};

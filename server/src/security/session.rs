@@ -76,6 +76,17 @@ pub(crate) struct SessionSnapshot {
     delegation_token: Option<String>,
 }
 
+/// What a client has proved with SCRAM. It is in the metadata, from which an operator can remove it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StoredSecret<'a> {
+    Password {
+        mechanism: Mechanism,
+        user: &'a str,
+    },
+    /// The token's id.
+    DelegationToken(&'a str),
+}
+
 /// The result of processing one SASL token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
@@ -143,10 +154,20 @@ impl Session {
             }
     }
 
-    /// Ends the session if it rests on a delegation token whose id no longer `is_valid`, because its owner has expired it early.
-    pub(crate) fn check_delegation_token(&self, is_valid: impl FnOnce(&str) -> bool) {
-        if self.delegation_token.borrow().as_deref().is_some_and(|id| !is_valid(id))
-            && let State::Authenticated { until } = &mut *self.state.borrow_mut()
+    /// Ends the session if the stored secret that it rests on no longer `is_valid`: a delegation token was expired early, or a
+    /// user was deleted. A new password ends no session, so that it can be changed without an outage.
+    pub(crate) fn check_secret(&self, is_valid: impl FnOnce(StoredSecret<'_>) -> bool) {
+        let (Some(&mechanism @ (Mechanism::ScramSha256 | Mechanism::ScramSha512)), Some(user)) =
+            (self.mechanism.get(), self.known.get())
+        else {
+            return;
+        };
+        let token = self.delegation_token.borrow();
+        let secret = token
+            .as_deref()
+            .map_or(StoredSecret::Password { mechanism, user }, StoredSecret::DelegationToken);
+        if let State::Authenticated { until } = &mut *self.state.borrow_mut()
+            && !is_valid(secret)
         {
             *until = Some(Monotonic(0));
         }
@@ -480,16 +501,24 @@ mod tests {
     }
 
     #[test]
-    fn a_session_ends_when_its_delegation_token_is_withdrawn() {
-        let session = Session::new(true);
-        assert!(session.choose(Mechanism::Plain, false) && take(&session, b"\0al\0x", None).unwrap().is_ok());
-        let survives = |valid: &str| {
-            session.check_delegation_token(|id| id == valid);
+    fn a_session_ends_when_its_user_is_deleted_or_its_delegation_token_is_withdrawn() {
+        let survives = |mechanism, token: Option<&str>, valid: StoredSecret<'_>| {
+            let session = Session::resume(SessionSnapshot {
+                state: State::Authenticated { until: None },
+                known: Some("al".to_owned()),
+                mechanism: Some(mechanism),
+                delegation_token: token.map(str::to_owned),
+            });
+            session.check_secret(|secret| secret == valid);
             session.admits(PRODUCE, Monotonic(0))
         };
-        assert!(survives("other"), "it rests on a password");
-        session.delegation_token.replace(Some("own".to_owned()));
-        assert!(survives("own") && !survives("other"));
+        let mechanism = Mechanism::ScramSha512;
+        let (password, token) =
+            (StoredSecret::Password { mechanism, user: "al" }, StoredSecret::DelegationToken("own"));
+        assert!(survives(mechanism, None, password) && !survives(mechanism, None, token));
+        assert!(survives(mechanism, Some("own"), token) && !survives(mechanism, Some("own"), password));
+        assert!(!survives(Mechanism::ScramSha256, None, password));
+        assert!(survives(Mechanism::Plain, None, token), "its password is in the file");
     }
 
     #[test]

@@ -17,6 +17,7 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 from system.harness.broker import ROOT, HarnessError, free_port, program
@@ -300,22 +301,37 @@ def delegates(secured: Secured) -> None:
                 if (code == 0, TOPIC in said) != (is_there, is_there) or token[1] in said + secured.log():
                     raise HarnessError(f"a login with a delegation token: {said.strip()[-400:]} ({code})")
         if is_there:
-            expire_in_use(secured, listener, al, token)
+            withdraw_in_use(secured, listener, delegation.login_with(token, SCRAM[0]),
+                            lambda: delegation.expire(secured.kafka, listener, al, token))
     say("a delegation token of kafka-delegation-tokens.sh authenticates Kafka's tools and ours, and its sessions end with it")
 
 
-def expire_in_use(secured: Secured, listener: str, owner: str, token: tuple[str, str]) -> None:
-    """Expires a token while a consumer that has logged in with it keeps fetching."""
-    config = secured.settings(listener, delegation.login_with(token, SCRAM[0]))
+def ends_the_sessions_of_a_deleted_user(secured: Secured) -> None:
+    def alter(*words: str) -> None:
+        code, said = run(program("thalweg"), "configs", "--bootstrap-server", secured.address("PLAINTEXT"), "--alter", "--user", "al",
+                         *words)
+        if code:
+            raise HarnessError(f"the user could not be altered: {said.strip()[-400:]}")
+
+    alter("--add-config", f"{SCRAM[0]}=[password={SECRET}]")
+    withdraw_in_use(secured, "SASL_PLAINTEXT", login(SCRAM[0]), lambda: alter("--delete-config", SCRAM[0]))
+    say("the sessions of a user end when it is deleted")
+
+
+def withdraw_in_use(secured: Secured, listener: str, settings: str, withdraw: Callable[[], object]) -> None:
+    """Withdraws a secret while a consumer that has logged in with it keeps fetching."""
+    config = secured.settings(listener, settings)
     command = [program("thalweg"), "console-consumer", "--bootstrap-server", secured.address(listener), "--consumer.config",
                str(config), "--topic", TOPIC, "--partition", "0", "--offset", "earliest", "--timeout-ms", "120000"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as consumer:
         try:
             if not (consumer.stdout and consumer.stdout.readline()):
-                raise HarnessError("a consumer with a delegation token read no record")
+                raise HarnessError("a consumer that has logged in read no record")
             threading.Thread(target=consumer.stdout.read, daemon=True).start()
-            delegation.expire(secured.kafka, listener, owner, token)
-            eventually("the broker ends the consumer's session", lambda: "the SASL session expired" in secured.log())
+            withdraw()
+            eventually("the broker ends the consumer's session", lambda: consumer.poll() is not None)
+            if consumer.returncode == 0 or "the SASL session expired" not in secured.log():
+                raise HarnessError(f"the consumer has ended with code {consumer.returncode}, and not with its session")
         finally:
             consumer.kill()
 
@@ -404,6 +420,7 @@ def main() -> int:
         obeys_acls(secured)
         replaces_certificates(secured)
         keeps_secrets(secured)
+        ends_the_sessions_of_a_deleted_user(secured)
         certificates.check(home / "certificates")
         say("only a CA signs; version 1 and P-521 work; mapping rules do not apply to SASL logins")
         resumption.check(home / "resumption")
