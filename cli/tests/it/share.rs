@@ -156,7 +156,7 @@ fn records_that_did_not_reach_stdout_are_not_acknowledged() {
         ApiKey::ShareFetch => records(0, 1),
         _ => coordinate(port, port, api, count),
     });
-    consume(&broker, &mut FullDisk(false)).unwrap();
+    assert!(matches!(consume(&broker, &mut FullDisk(false)), Err(Failure::Output(_))));
     assert_eq!(broker.request_count(ApiKey::ShareFetch), 1);
     assert_eq!(acknowledged_at_close(&broker), []);
 }
