@@ -14,7 +14,7 @@ use nix::sys::socket::{AddressFamily, Backlog, SockFlag, SockType, UnixAddr, bin
 use nix::sys::stat::{Mode, fchmod};
 use nix::unistd::geteuid;
 use thalweg_engine_core::format::names::check_topic_name;
-use thalweg_engine_core::format::topic_id;
+use thalweg_engine_core::format::{meta_properties, topic_id};
 use thalweg_lifecycle::backup::{Cut, PartitionCut, SOCKET_NAME};
 use thalweg_metadata::{METADATA_TOPIC, MetadataImage};
 
@@ -32,9 +32,12 @@ use crate::failure::Failure;
 pub(super) fn read(dirs: &LogDirs) -> Result<Source> {
     raise_open_files_limit();
     let first = dirs.dirs.iter().find(|dir| !is_read_only(dir)).unwrap_or(&dirs.dirs[0]);
-    // Lock the directory, so that concurrent backups to different destinations use the socket one at a time.
     let dir = File::open(first).map_err(failed("open", first))?;
-    dir.lock().map_err(failed("lock", first))?;
+    // Concurrent backups to different destinations use the socket one at a time. The broker may hold a lock on the directory
+    // itself. On NFS, an exclusive lock needs a file that is open for writing.
+    let identity = first.join(meta_properties::FILE_NAME);
+    let turn = File::options().write(true).open(&identity).map_err(failed("open", &identity))?;
+    turn.lock().map_err(failed("lock", &identity))?;
     let mut cuts = 0;
     loop {
         let broker = wait_for_broker(first, &dir)?;

@@ -1,5 +1,6 @@
 """Which log directories a backup reads, and that it can read them on a disk that has turned read-only."""
 
+import fcntl
 import os
 import subprocess
 from pathlib import Path
@@ -42,6 +43,15 @@ class Source(Case):
                 self.assertEqual(rig.consume(restored.bootstrap, "orders"), [values])
                 self.assertEqual(rig.committed(restored.bootstrap, "billing", "orders"), 0)
                 broker.start()
+
+    def test_a_directory_that_is_locked_against_the_cleaner_of_tmp_is_backed_up(self) -> None:
+        broker = self.started("data")
+        rig.create(broker.bootstrap, "orders")
+        directory = os.open(broker.directory, os.O_RDONLY)
+        self.addCleanup(os.close, directory)
+        fcntl.flock(directory, fcntl.LOCK_SH)
+        self.backup(broker)
+        self.assertTrue((self.to / "orders-0").is_dir())
 
     def test_a_read_only_view_of_a_broker_that_writes_is_refused(self) -> None:
         broker = self.started("data")
