@@ -2,6 +2,8 @@
 
 import gzip
 import os
+import struct
+from concurrent.futures import ThreadPoolExecutor
 
 from system.harness import wire
 from system.harness.expectation import await_true, expect
@@ -105,6 +107,43 @@ def many_producers_send_batches_that_are_compressed_again(trial: Trial, validati
     trial.produce(wire.batch([bytes(size)], attributes=GZIP, pack=gzip.compress), range(partitions))
     expect("two at a time" in validating.limit, "the manual has another number of concurrent decompressions")
     return validating.size("up to _") + 2 * validating.factor() * size + trial.for_buffers()
+
+
+def store_compressed(trial: Trial, partitions: int, records: int) -> None:
+    """One small batch in each partition, which holds records of 1 MiB."""
+    trial.start()
+    trial.create(partitions)
+    trial.produce(wire.batch([bytes(MIB)] * records, attributes=GZIP, pack=gzip.compress), range(partitions))
+    trial.restart()
+
+
+@check("decompressing a stored batch: lookups by time in both tiers, share groups, and loading internal topics")
+def one_request_looks_up_a_time_in_many_compressed_batches(trial: Trial, decompressing: Row) -> float:
+    partitions, records = 24, 16
+    store_compressed(trial, partitions, records)
+    times = wire.array([struct.pack(">iq", partition, 1) for partition in range(partitions)])
+    reader = trial.client.ask(wire.LIST_OFFSETS, 1, struct.pack(">i", -1) + wire.array([wire.string(TOPIC) + times]))
+    [(_, found)] = reader.array(lambda r: (r.string(), r.array(lambda p: (p.i32(), p.i16(), p.i64(), p.i64()))))
+    expect([(error, offset) for _, error, _, offset in found] == [(0, 0)] * partitions, f"the lookup has returned {found}")
+    return decompressing.factor() * records * MIB + trial.for_buffers()
+
+
+@check("converting for clients before Kafka 0.11")
+def many_old_clients_fetch_the_end_of_compressed_batches(trial: Trial, converting: Row) -> float:
+    partitions, records = 24, 16
+    store_compressed(trial, partitions, records)
+
+    def fetch_last(partition: int) -> int:
+        wanted = wire.array([wire.string(TOPIC) + wire.array([struct.pack(">iqi", partition, records - 1, 2 * MIB)])])
+        reader = trial.connect().ask(wire.FETCH, 3, struct.pack(">iiii", -1, 0, 0, 2 * MIB) + wanted)
+        reader.i32()
+        [(_, [(_, _, _, messages)])] = reader.array(lambda r: (r.string(), r.array(lambda p: (p.i32(), p.i16(), p.i64(), p.bytes()))))
+        return len(messages) // MIB
+
+    with ThreadPoolExecutor(partitions) as pool:
+        expect(list(pool.map(fetch_last, range(partitions))) == [1] * partitions, "a client did not get the last record")
+    expect("two fetches at a time" in converting.limit, "the manual has another number of concurrent conversions")
+    return 2 * converting.factor() * records * MIB + partitions * MIB + trial.for_buffers()
 
 
 @check()
