@@ -589,6 +589,12 @@ mod tests {
         }
     }
 
+    #[test]
+    fn the_notes_of_the_tools_are_stored_as_broker_settings() {
+        let note = vec![edit("thalweg.rebalance.leader.rate", EditKind::Set, "1")];
+        assert_eq!(plan(&on(ConfigResource::Broker, note), &image(&[])).unwrap().len(), 1);
+    }
+
     /// Each appended value is within the size limit, but the resulting list does not fit into a record. That
     /// must fail this resource with INVALID_CONFIG, and not the whole request with a storage error.
     #[test]

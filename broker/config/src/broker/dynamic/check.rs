@@ -90,11 +90,12 @@ pub(super) fn check_names(
 }
 
 impl BrokerConfig {
-    /// Whether nothing in this broker reads a dynamic setting of this name. A plugin of a Kafka broker may.
+    /// Whether nothing in this broker reads a dynamic setting of this name. A plugin of a Kafka broker may. Names that begin with
+    /// `thalweg.` are those in which the tools keep notes, such as which throttles they have set.
     pub fn is_unknown_setting(&self, name: &str) -> bool {
         let key =
             self.key(name).or_else(|| Plugin::new(&self.properties).key(name)).or_else(|| base_key(name));
-        key.is_none() && !placeholder::is_key(name)
+        key.is_none() && !placeholder::is_key(name) && !name.starts_with("thalweg.")
     }
 }
 
