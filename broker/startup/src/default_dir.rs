@@ -10,8 +10,15 @@ use thalweg_engine_core::format::meta_properties;
 /// The default of Kafka, and of Thalweg 0.4.0 and its sample file.
 const KAFKAS_DEFAULT: &str = "/tmp/kafka-logs";
 
-/// Where a broker's data is if a release's default, README or package has chosen the place.
-const USUAL_DIRS: [&str; 3] = [KAFKAS_DEFAULT, "/tmp/thalweg", "/var/lib/thalweg/data"];
+/// Where a broker's data is if a default, a sample file, a package or a command of the manual has chosen the place, in any release.
+const USUAL_DIRS: [&str; 6] = [
+    KAFKAS_DEFAULT,
+    "/tmp/kraft-combined-logs",
+    "/tmp/thalweg",
+    "/var/lib/thalweg",
+    "/var/lib/thalweg/data",
+    "/var/tmp/records",
+];
 
 /// A file that Kafka writes in every log directory that it has run on.
 const KAFKA_CHECKPOINT: &str = "recovery-point-offset-checkpoint";
@@ -30,6 +37,11 @@ pub enum DefaultDirError {
          default without that data, add the line log.dirs={default}"
     )]
     Elsewhere { found: PathBuf, default: PathBuf },
+    #[error(
+        "log.dirs is not set, and both {found} and the default directory {default} hold a broker's data. See which has your topics, \
+         and add the line log.dirs={default} or log.dirs={found} to server.properties"
+    )]
+    Both { found: PathBuf, default: PathBuf },
     #[error(
         "log.dirs is not set, and the default directory {0} holds the data of Apache Kafka. To adopt it, read docs/migrate.md, and \
          add the line log.dirs={0} to server.properties"
@@ -86,7 +98,11 @@ fn check_among(default: &Path, usual: &[&Path], kafkas: Option<&Path>) -> Result
     let replaced = kafkas.filter(|dir| content != Content::Thalweg && Content::of(dir) != Content::Nothing);
     let is_other = |dir: &&Path| dir.canonicalize().ok() != default.canonicalize().ok();
     own.chain(replaced).find(is_other).map_or(Ok(()), |found| {
-        Err(DefaultDirError::Elsewhere { found: found.to_owned(), default: default.to_owned() })
+        let (found, default) = (found.to_owned(), default.to_owned());
+        Err(match content {
+            Content::Thalweg => DefaultDirError::Both { found, default },
+            _ => DefaultDirError::Elsewhere { found, default },
+        })
     })
 }
 
@@ -112,14 +128,15 @@ mod tests {
                 assert!(error.to_string().contains(&format!("log.dirs={} ", former.path().display())));
                 "elsewhere"
             }
+            Err(DefaultDirError::Both { .. }) => "both",
             Err(_) => "kafkas",
         }
     }
 
     #[test]
     fn data_in_a_former_default_is_never_replaced_by_an_empty_start() {
-        for default in [&[][..], FORMATTED, THALWEG] {
-            assert_eq!(verdict(default, THALWEG, false), "elsewhere");
+        for (default, refusal) in [(&[][..], "elsewhere"), (FORMATTED, "elsewhere"), (THALWEG, "both")] {
+            assert_eq!(verdict(default, THALWEG, false), refusal);
             assert_eq!(verdict(default, &[], true), "starts");
         }
     }
