@@ -1,9 +1,12 @@
 //! Loads a broker's configuration from the sources that the server has: `--config`, `--from-env` and `--override`.
 
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
-use thalweg_config::{Environment, Properties};
+use nix::unistd::geteuid;
+use thalweg_config::{Environment, Properties, default_log_dir};
 use thalweg_control_planes::CONTROL_PLANES;
+use thalweg_engine_core::format::meta_properties;
 use thalweg_startup::{Configuration, Sources};
 
 use crate::failure::Failure;
@@ -39,6 +42,23 @@ pub(crate) fn required_sources(options: &Parsed) -> Result<Sources, Failure> {
 pub(crate) fn load(options: &Parsed) -> Result<Configuration, Failure> {
     Configuration::load(&required_sources(options)?, CONTROL_PLANES)
         .map_err(|error| Failure::message(error.to_string()))
+}
+
+/// The log directories of a broker whose settings, such as those in `file`, name none.
+///
+/// # Errors
+/// If root runs the tool, and nothing shows that the broker is root's too. The default is in the home of the broker's user.
+pub(crate) fn default_log_dirs(file: Option<&Path>) -> Result<Vec<PathBuf>, Failure> {
+    let dir = default_log_dir();
+    let is_roots = |file: &Path| file.metadata().is_ok_and(|it| it.uid() == 0);
+    if !geteuid().is_root() || file.is_none_or(is_roots) && dir.join(meta_properties::FILE_NAME).exists() {
+        return Ok(vec![dir]);
+    }
+    Err(Failure::message(format!(
+        "log.dirs is not set, and its default depends on the user who runs the broker. Run this tool as that user. Or name the \
+         directory, as with --override log.dirs={} for a broker that runs as root.",
+        dir.display()
+    )))
 }
 
 /// Names the variables that `--from-env` would read, before a tool acts on `--config` without them.

@@ -210,7 +210,11 @@ fn named_log_dirs(options: &Parsed) -> Result<Vec<PathBuf>> {
     options.exclude_each_other(&["config", "log-dirs"])?;
     if has_other_sources(options) {
         options.exclude("log-dirs", &["from-env", "override"])?;
-        return Ok(crate::broker_config::load(options)?.config.log_dirs);
+        let config = crate::broker_config::load(options)?.config;
+        return match config.names_log_dirs() {
+            true => Ok(config.log_dirs),
+            false => crate::broker_config::default_log_dirs(options.value("config")?.map(Path::new)),
+        };
     }
     let dirs = unchanged_log_dirs(options, "Add the broker's --override or --from-env, or use --log-dirs.")?;
     dirs.filter(|dirs| !dirs.is_empty())

@@ -42,7 +42,7 @@ pub(crate) fn check(file: &Path, dirs: &[PathBuf], remedy: &str) -> Result<()> {
     };
     let text = |dirs: &BTreeSet<PathBuf>| java::join(dirs.iter().map(|dir| dir.display()), ",");
     Err(Failure::message(format!(
-        "{} has log.dirs={}, but {who} {}. {remedy}",
+        "With {} alone, the log directories are {}, but {who} {}. {remedy}",
         file.display(),
         text(&named),
         text(&used)

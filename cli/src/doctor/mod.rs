@@ -19,7 +19,6 @@ mod stored_listeners;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use thalweg_config::default_log_dir;
 use thalweg_config::tiered::TieredStorage;
 use thalweg_control_planes::CONTROL_PLANES;
 use thalweg_engine_core::io::DriverChoice;
@@ -133,7 +132,9 @@ fn configured_log_dirs(file: &Path) -> Result<Vec<PathBuf>, Failure> {
     settings.retain(|key, _| KEYS.contains(&key.as_str()) || placeholder::is_key(key));
     placeholder::resolve(&mut settings).map_err(|error| failed(&error))?;
     let mut values = KEYS.iter().filter_map(|key| settings.get(*key)).map(|value| value.trim());
-    Ok(values.find(|value| !value.is_empty()).map_or_else(|| vec![default_log_dir()], split))
+    values
+        .find(|value| !value.is_empty())
+        .map_or_else(|| broker_config::default_log_dirs(Some(file)), |dirs| Ok(split(dirs)))
 }
 
 /// Formats a byte count with a human-readable unit.
@@ -157,11 +158,9 @@ mod tests {
     fn log_directories_are_resolved_as_in_the_broker() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("server.properties");
-        for (text, expected) in [
-            ("log.dirs=/a, /b\nlog.dir=/c\n", &["/a", "/b"][..]),
-            ("log.dirs=\nlog.dir=/c\n", &["/c"]),
-            ("broker.id=1\n", &[default_log_dir().to_str().unwrap()]),
-        ] {
+        for (text, expected) in
+            [("log.dirs=/a, /b\nlog.dir=/c\n", &["/a", "/b"][..]), ("log.dirs=\nlog.dir=/c\n", &["/c"])]
+        {
             std::fs::write(&file, text).unwrap();
             let found = configured_log_dirs(&file).unwrap();
             assert_eq!(found, expected.iter().map(PathBuf::from).collect::<Vec<_>>());

@@ -64,6 +64,23 @@ class Source(Case):
         self.assertEqual(tool.returncode, rig.BUSY)
         self.assertFalse(self.to.exists())
 
+    def test_the_default_directory_is_used_unless_root_may_act_for_another_user(self) -> None:
+        default = self.home / ".local/share/thalweg/data"
+        broker = self.started("data")
+        rig.create(broker.bootstrap, "orders")
+        self.backup(broker)
+        file = write_properties(self.home / "server.properties", {"num.partitions": 1})
+        with mock.patch.dict(os.environ, HOME=str(self.home)):
+            restore = ("restore", "--config", file, "--from", self.to)
+            if os.geteuid() == 0:
+                self.tool(*restore, refusal="depends on the user who runs the broker")
+                self.assertFalse(default.exists())
+                self.tool(*restore, "--override", f"log.dirs={default}")
+            else:
+                self.tool(*restore)
+            self.tool("backup", "--config", file, "--to", self.home / "second")
+        self.assertTrue((self.home / "second/orders-0").is_dir())
+
     def test_the_stale_directory_of_a_file_is_refused_if_its_broker_overrides_it(self) -> None:
         self.started("stale").stop()
         port, live = free_port(), self.home / "live"
