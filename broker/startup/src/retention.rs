@@ -70,9 +70,42 @@ pub fn overridden(config: &BrokerConfig) -> Vec<String> {
     RetentionKey::all().filter(|key| key.is_set_in(&file)).filter_map(warning).collect()
 }
 
+/// A warning for each stored setting that has a topic setting's name, and suspends the deletion of records because it is meant to
+/// keep more than the broker does.
+pub fn suspended(config: &BrokerConfig) -> Vec<String> {
+    let scopes = [(&config.unusable.broker, "--broker ID"), (&config.unusable.cluster, "--broker-defaults")];
+    let stored = scopes
+        .into_iter()
+        .flat_map(|(settings, entity)| settings.iter().map(move |setting| (setting, entity)));
+    let warning = |((name, value), entity): ((&String, &String), &str)| {
+        let right = topic_key(name)?.synonym.filter(|_| config.would_keep_more(name, value))?;
+        Some(format!(
+            "Retention and compaction are suspended for the topics that do not set {name}, so the disks may fill up. The stored broker \
+             setting {name}={value} has a topic setting's name, and is meant to keep more than {right} does. To apply it, run: \
+             kafka-configs.sh --alter {entity} --delete-config {name} --add-config '{right}={value}'"
+        ))
+    };
+    stored.filter_map(warning).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stored_topic_setting_that_suspends_retention_is_reported_with_its_fix() {
+        let warnings = |value: &str| {
+            let cluster = [("retention.ms".to_owned(), value.to_owned())].into();
+            let file = thalweg_config::resolve(Default::default(), 1).unwrap().0;
+            suspended(
+                &file.with_stored_dynamic(DynamicConfig { cluster, ..DynamicConfig::default() }, |_, _| {}),
+            )
+        };
+        assert!(
+            warnings("-1")[0].ends_with("--delete-config retention.ms --add-config 'log.retention.ms=-1'")
+        );
+        assert_eq!(warnings("1000"), [""; 0]);
+    }
 
     #[test]
     fn a_stored_default_that_deletes_more_than_the_file_is_reported() {

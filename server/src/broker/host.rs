@@ -105,6 +105,9 @@ impl Host for ServerHost {
         for warning in thalweg_startup::retention::overridden(&image.config) {
             tracing::warn!(event = "retention_overridden", "{warning}");
         }
+        for warning in thalweg_startup::retention::suspended(&image.config) {
+            tracing::warn!(event = "retention_suspended", "{warning}");
+        }
         let dirs: Vec<_> = config.log_dirs.iter().map(|dir| dir.display().to_string()).collect();
         tracing::info!(
             "[KafkaServer id={}] started: cluster {}, {} shards, log.dirs {}, {partitions}, durability {}",
