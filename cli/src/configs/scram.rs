@@ -98,6 +98,9 @@ fn salted(name: &str, mechanism: i8, text: &str) -> Result<Salted, Failure> {
         None => (ITERATIONS_MIN, text),
     };
     let password = rest.strip_prefix("password=").ok_or_else(invalid)?;
+    if password.is_empty() {
+        return Err(Failure::message(format!("Password must not be empty for {name}")));
+    }
     if iterations < ITERATIONS_MIN {
         return Err(Failure::message(format!(
             "Iterations {iterations} is less than the minimum {ITERATIONS_MIN} required for {name}"
@@ -132,6 +135,9 @@ mod tests {
         assert_eq!(salted("SCRAM-SHA-512", SHA_512, "password=a").unwrap().password.len(), 64);
         assert!(
             salted("SCRAM-SHA-256", SHA_256, "iterations=1,password=a").unwrap_err().text().contains("4096")
+        );
+        assert!(
+            salted("SCRAM-SHA-256", SHA_256, "password=").unwrap_err().text().contains("must not be empty")
         );
         for wrong in ["geheim", "pasword=geheim", "iterations=many,password=geheim", "iterations=geheim"] {
             let message = salted("SCRAM-SHA-256", SHA_256, wrong).unwrap_err();

@@ -32,6 +32,7 @@ pub(super) fn parse(argument: &str) -> Result<InitialUser, Failure> {
         .clone()
         .unwrap_or_else(|| [Uuid::new_v4().into_bytes(), Uuid::new_v4().into_bytes()].concat());
     let salted = match (parts.get("password"), decoded(&parts, "saltedpassword")?) {
+        (Some(&""), _) => return Err(Failure::message("The 'password' of add-scram must not be empty")),
         (Some(password), _) => scram::salted_password(mechanism, password.as_bytes(), &salt, iterations),
         (None, Some(salted)) if given_salt.is_some() => with_digest_length(salted, mechanism)?,
         (None, Some(_)) => {

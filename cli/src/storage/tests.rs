@@ -148,6 +148,7 @@ fn unsupported_arguments_are_rejected_before_anything_is_written() {
         ("", "-s", "must set node.id"),
         (KRAFT, "-s -S PLAIN=[name=a,password=hunter2]", "mechanism must be"),
         (KRAFT, "-s -S SCRAM-SHA-256=[password=hunter2]", "You must supply 'name'"),
+        (KRAFT, "-s -S SCRAM-SHA-256=[name=a,password=]", "must not be empty"),
         (KRAFT, "-s -S SCRAM-SHA-256=[name=a,password=a,hunter2=b]", "cannot contain a comma"),
         (KRAFT, "-s -S SCRAM-SHA-256=[name=a,saltedpassword=YCE=]", "You must supply 'salt'"),
         (KRAFT, "-s -S SCRAM-SHA-256=[name=a,password=hunter2,iterations=1]", "from 4096 to 16384"),
