@@ -24,7 +24,8 @@ const ZOOKEEPER_PROTOCOL: &str = "3.2";
 pub(super) fn check(entries: &[Entry]) -> Vec<Finding> {
     let value =
         |name: &str| entries.iter().find(|entry| entry.name == name).and_then(|entry| entry.value.as_deref());
-    if value("num.shards").is_some() {
+    // Only Thalweg has a value for this key. Kafka hides that of a key which it does not know.
+    if value("journal.bytes").is_some() {
         return vec![Finding::Good("Thalweg is already running".to_owned())];
     }
     let (mut settings, hidden) = explicit(entries);
@@ -202,6 +203,14 @@ mod tests {
             .into_iter()
             .filter_map(|one| if let Finding::Fault(text) = one { Some(text) } else { None })
             .collect()
+    }
+
+    #[test]
+    fn a_running_thalweg_is_not_checked_as_a_kafka_broker() {
+        assert_eq!(
+            faults("journal.bytes=1073741824 etcd.endpoints=e:1 etcd.username=root etcd.password"),
+            [""; 0]
+        );
     }
 
     #[test]
