@@ -39,7 +39,26 @@ pub(super) struct Version {
     pub taken: Timestamp,
 }
 
+/// How a broker's directories relate to a backup, by their last full restores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Descent {
+    /// No full restore lies between them, so their metadata logs can be compared.
+    Direct,
+    /// The directories were restored from this backup, or from a later one.
+    Later,
+    /// They have parted, as a spare machine that got an earlier backup has. Either may have changes that the other lacks.
+    Parted,
+}
+
 impl Lineage {
+    pub fn descent_from(&self, backup: &Version) -> Descent {
+        match &self.all {
+            all if *all == backup.lineage.all => Descent::Direct,
+            Some(restore) if restore.taken_us >= Some(backup.taken.as_microsecond()) => Descent::Later,
+            _ => Descent::Parted,
+        }
+    }
+
     fn of(&self, topic: &str) -> Option<&Restore> {
         self.topics.get(topic).or(self.all.as_ref())
     }
@@ -133,6 +152,16 @@ mod tests {
         let continues = |backup| at(9, &Lineage::after_full_restore("r", backup)).continues(&tuesday, "t");
         assert_eq!([&monday, &tuesday, &wednesday].map(continues), [false, true, true]);
         assert!(wednesday.continues(&tuesday, "t") && !monday.continues(&tuesday, "t"));
+    }
+
+    #[test]
+    fn directories_that_were_restored_from_an_earlier_backup_have_parted_from_a_later_one() {
+        let [monday, tuesday, wednesday] = [1, 2, 3].map(|day| at(day, &Lineage::default()));
+        let restored = Lineage::after_full_restore("r", &tuesday);
+        let descents =
+            [&monday, &tuesday, &wednesday, &at(4, &restored)].map(|backup| restored.descent_from(backup));
+        assert_eq!(descents, [Descent::Later, Descent::Later, Descent::Parted, Descent::Direct]);
+        assert_eq!(Lineage::default().descent_from(&monday), Descent::Direct);
     }
 
     #[test]

@@ -108,6 +108,13 @@ impl Host for ServerHost {
         for warning in thalweg_startup::retention::suspended(&image.config) {
             tracing::warn!(event = "retention_suspended", "{warning}");
         }
+        if config.omits_authorizer() && image.acls().iter().next().is_some() {
+            tracing::warn!(
+                event = "acls_not_enforced",
+                "ACLs are stored, but authorizer.class.name is not set, so every client may do everything. Set \
+                 authorizer.class.name=kafka.security.authorizer.AclAuthorizer, or set it to an empty value if that is intended"
+            );
+        }
         let dirs: Vec<_> = config.log_dirs.iter().map(|dir| dir.display().to_string()).collect();
         tracing::info!(
             "[KafkaServer id={}] started: cluster {}, {} shards, log.dirs {}, {partitions}, durability {}",

@@ -101,6 +101,27 @@ class Restore(Case):
         self.assertEqual(access(), ["User:alice", "SCRAM-SHA-256"])
         self.assertIn("Repeat every revocation", self.restore(self.server("new")))
 
+    def test_a_spare_machine_does_not_undo_the_revocations_of_a_later_backup(self):
+        alice = ("--allow-principal", "User:alice", "--operation", "Read", "--topic", "orders")
+        self.admin("acls", "--add", *alice)
+        self.backup(self.broker)
+        spare = self.server("spare")
+        self.restore(spare)
+        self.admin("acls", "--remove", "--force", *alice)
+        self.backup(self.broker)
+        self.restore(spare, "--overwrite", refusal="either may be newer")
+        self.assertIn("for User:alice was added", self.restore(spare, "--overwrite", "--keep-access"))
+        self.assertNotIn("alice", self.restore(spare, "--overwrite", "--restore-access"))
+
+    def test_a_backup_with_acls_is_refused_for_a_file_that_omits_the_authorizer(self):
+        self.admin("acls", "--add", "--allow-principal", "User:alice", "--operation", "Read", "--topic", "orders")
+        self.backup(self.broker)
+        file = self.home / "fresh.properties"
+        file.write_text(f"log.dirs={self.home}/fresh\n")
+        self.tool("restore", "--config", file, "--from", self.to, refusal="authorizer.class.name=")
+        file.write_text(f"log.dirs={self.home}/fresh\nauthorizer.class.name=\n")
+        self.tool("restore", "--config", file, "--from", self.to)
+
     def test_a_topic_comes_back_with_its_settings_and_offsets_beside_the_others(self):
         self.open_transaction()
         self.backup(self.broker)

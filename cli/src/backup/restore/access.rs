@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use thalweg_config::BrokerConfig;
 use thalweg_engine_core::format::metadata_record::{MetadataRecord, RemoveDelegationTokenRecord};
 use thalweg_metadata::acl::{Binding, acl_entry, acl_removal};
 use thalweg_metadata::{METADATA_TOPIC, MetadataImage, user_record};
@@ -11,8 +12,9 @@ use thalweg_protocol::batch::BatchBuilder;
 
 use super::staging;
 use super::target::Target;
+use crate::backup::lineage::{Descent, Version};
 use crate::backup::source::Source;
-use crate::backup::{Result, batches, lineage, log_dir, stopped};
+use crate::backup::{Result, batches, log_dir, stopped};
 use crate::failure::Failure;
 use crate::finding::listed;
 
@@ -24,8 +26,31 @@ pub(super) struct Changes {
     pub report: Option<String>,
 }
 
-/// The changes from the backup in `source` to the broker of `target`.
-pub(super) fn changes(source: &Source, target: &Target) -> Result<Changes> {
+/// Refuses a backup with ACLs for a broker that would not enforce them, unless its configuration says that it has no authorizer.
+pub(super) fn check_authorizer(source: &Source, config: &BrokerConfig) -> Result<()> {
+    let log = source.partitions.iter().find(|partition| partition.cut.topic == METADATA_TOPIC);
+    // A damaged metadata log is reported when it is copied.
+    let has_acls =
+        || batches::metadata(log, &source.identity).is_ok_and(|image| image.acls().iter().next().is_some());
+    if !config.omits_authorizer() || !has_acls() {
+        return Ok(());
+    }
+    Err(Failure::message(
+        "The backup has ACLs, and the broker's configuration has no authorizer, so every client could read every topic. Restore \
+         with the file of the broker that was backed up. To serve the records without ACLs, add the line authorizer.class.name=",
+    ))
+}
+
+/// The changes from the backup in `source`, which has this `version`, to the broker of `target`.
+///
+/// # Errors
+/// If they differ, either may be the newer, and the user has not said that the broker's are.
+pub(super) fn changes(
+    source: &Source,
+    version: &Version,
+    target: &Target,
+    is_target_newer: bool,
+) -> Result<Changes> {
     // The broker's own metadata log may have been moved aside already.
     if let Some(batch) = staging::access_changes(&target.dirs)?.filter(|_| target.is_resumed) {
         return Ok(Changes { batch, report: None });
@@ -35,7 +60,13 @@ pub(super) fn changes(source: &Source, target: &Target) -> Result<Changes> {
     let (Some(log), Ok(backup)) = (log, batches::metadata(log, &source.identity)) else {
         return Ok(Changes::default());
     };
-    let Some(present) = present_metadata(&target.dirs, source, log.cut.log_end) else {
+    let descent = match is_target_newer {
+        true => Descent::Later,
+        false => Version::read(&target.dirs)
+            .map_or(Descent::Parted, |present| present.lineage.descent_from(version)),
+    };
+    let least_end = if descent == Descent::Direct { log.cut.log_end } else { 0 };
+    let Some(present) = present_metadata(&target.dirs, source, least_end) else {
         let has_any = backup.acls().iter().next().is_some() || backup.users().next().is_some();
         let report = "The ACLs, credentials and delegation tokens are those of the backup, because the log directories had no \
                       newer ones that could be read. Repeat every revocation since the backup before clients connect.";
@@ -49,6 +80,14 @@ pub(super) fn changes(source: &Source, target: &Target) -> Result<Changes> {
     if records.is_empty() {
         return Ok(Changes::default());
     }
+    if descent == Descent::Parted {
+        return Err(Failure::message(format!(
+            "The ACLs, credentials or delegation tokens in the log directories differ from the backup's, and either may be newer, \
+             because the directories were restored from another backup. Seen from this backup: {}. On a spare machine, add \
+             --restore-access to get those of the backup. If these directories have served since the backup, add --keep-access.",
+            listed(&names)
+        )));
+    }
     let report = format!(
         "The broker keeps its present ACLs, credentials and delegation tokens, which differ from the backup's: {}. To get those of \
          the backup, restore again with --restore-access.",
@@ -57,16 +96,15 @@ pub(super) fn changes(source: &Source, target: &Target) -> Result<Changes> {
     Ok(Changes { batch: encode(&records)?, report: Some(report) })
 }
 
-/// None unless the directories were shut down cleanly by the backup's broker, and that has not started afresh since.
-fn present_metadata(dirs: &[PathBuf], source: &Source, backup_end: i64) -> Option<MetadataImage> {
+/// None unless the directories were shut down cleanly by the backup's broker, and their metadata log reaches `least_end`.
+fn present_metadata(dirs: &[PathBuf], source: &Source, least_end: i64) -> Option<MetadataImage> {
     let logs = log_dir::partitions(dirs).ok()?;
     let path = logs.get(&(METADATA_TOPIC.to_owned(), 0))?;
     let dir = path.parent()?;
     log_dir::check_clean(dir, "").ok()?;
     log_dir::identity(dir).ok()?.filter(|identity| log_dir::is_same_broker(identity, &source.identity))?;
     let log = stopped::Reader::new(dirs).ok()?.open(METADATA_TOPIC, 0, path).ok()?;
-    let is_descendant = log.cut.log_end >= backup_end || dir.join(lineage::FILE_NAME).exists();
-    batches::metadata(Some(&log), &source.identity).ok().filter(|_| is_descendant)
+    batches::metadata(Some(&log), &source.identity).ok().filter(|_| log.cut.log_end >= least_end)
 }
 
 /// A record, and its description without any secret.

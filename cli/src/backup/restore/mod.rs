@@ -74,6 +74,10 @@ const SPEC: Spec = Spec {
             "restore-access",
             "Restore the backup's ACLs, credentials and delegation tokens, instead of keeping those that the broker has.",
         ),
+        flag(
+            "keep-access",
+            "Keep those that the broker has, where the tool cannot tell whether they are newer than the backup's.",
+        ),
         THROTTLE,
         IGNORE_DAMAGE,
         flag("cancel", "Give up an interrupted restore, so that the broker starts on the data that it had."),
@@ -116,7 +120,8 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     if options.has("cancel") {
         return cancel(options, out);
     }
-    options.exclude("restore-access", &["from-store", "topic"])?;
+    options.exclude("restore-access", &["from-store", "topic", "keep-access"])?;
+    options.exclude("keep-access", &["from-store", "topic"])?;
     if options.has("from-store") {
         return store::run(options, out);
     }
@@ -173,10 +178,11 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
     let defaults = config.as_ref().map(topic_defaults).unwrap_or_default();
     let mut reports = retention::check(&source, &topics, config.as_ref())?;
     let what = if is_whole {
+        config.as_ref().map_or(Ok(()), |config| access::check_authorizer(&source, config))?;
         report_other_defaults(&source.topic_defaults, &defaults);
         let changes = match options.has("restore-access") {
             true => access::Changes::default(),
-            false => access::changes(&source, &target)?,
+            false => access::changes(&source, &manifest.version(), &target, options.has("keep-access"))?,
         };
         reports.extend(changes.report);
         let identity_access = Access::at(&library::reference_file(&from))?;
