@@ -172,11 +172,8 @@ impl Mode {
             (_, None) if !zookeeper.is_local() || starts_listening(zookeeper, limit) => {
                 member("zookeeper.connect is set")
             }
-            (_, None) if !is_new => match config.cluster.connection_timeout {
-                Some(_) => Err(ModeError::ZooKeeperAbsent(limit)),
-                None => member("log.dirs may belong to the cluster at zookeeper.connect"),
-            },
             (_, None) if config.authorizer.is_some() => Err(ModeError::Authorizer(limit)),
+            (_, None) if !is_new => Err(ModeError::ZooKeeperAbsent(limit)),
             (_, None) => {
                 tracing::warn!(
                     event = "standalone_fallback",
@@ -279,7 +276,7 @@ mod tests {
     fn a_directory_with_a_cluster_id_never_turns_standalone_by_a_timeout() {
         let (kafkas, timeout) = (["meta.properties"], ("zookeeper.connection.timeout.ms", "18000"));
         assert!(mode(&[LOCAL, timeout], &kafkas, false).starts_with("refused: ZooKeeperAbsent"));
-        assert!(mode(&[LOCAL], &kafkas, false).starts_with("member: "));
+        assert!(mode(&[LOCAL], &kafkas, false).starts_with("refused: ZooKeeperAbsent"));
         assert!(mode(&[LOCAL, timeout], &kafkas, true).starts_with("member: "));
         assert!(mode(&[LOCAL, timeout, STANDALONE], &kafkas, false).starts_with("standalone: "));
         assert!(mode(&[LOCAL, timeout], &[], false).starts_with("standalone: "));
