@@ -102,7 +102,10 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     let (old, new) = (sources("from")?, sources(if options.has("to") { "to" } else { "from" })?);
     let from = place::settings(&old)?;
     if let Some(file) = old.file.as_ref().filter(|_| !old.from_env && old.overrides.is_empty()) {
-        crate::backup::overrides::check(file, &from.log_dirs, "Add the broker's --override or --from-env.")?;
+        // Kafka also locks the directory of its metadata log.
+        let metadata_dir = from.properties.get("metadata.log.dir").map(|dir| dir.trim().into());
+        let dirs = Vec::from_iter(from.log_dirs.iter().cloned().chain(metadata_dir));
+        crate::backup::overrides::check(file, &dirs, "Add the broker's --override or --from-env.")?;
     }
     let (to, advice) = new_settings::load(&old, &new, options.values("to-override"))?;
     finding::report(&advice, out)?;
