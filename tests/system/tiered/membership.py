@@ -1,7 +1,6 @@
 """Brokers join and leave a tiered cluster on etcd or ZooKeeper. The list of segments has its default settings."""
 
 import json
-import re
 import shlex
 import shutil
 import subprocess
@@ -55,17 +54,16 @@ def replicate(stage: Stage, cluster: RoutedCluster) -> None:
     cluster.await_view("a copy has begun", DEADLINE_S, lambda found: len(found.partitions[0].replicas) == 3, topic="plain")
     slow.kill()
     tool(cluster, "replicate", "An earlier run has not finished")
-    advice = tool(cluster, "replicate --execute", "default.replication.factor=3")
-    stage.say(advice[advice.index("Every partition"):].strip())
+    advice = tool(cluster, "replicate --execute", "Every partition has at least 3 replicas")
+    expect("default.replication.factor" not in advice and "min.insync" not in advice, f"the defaults need a change: {advice}")
     view = cluster.await_view("all partitions have three replicas", DEADLINE_S, lambda found: all(
         len(one.in_sync) == 3 and one.leader == one.order[0] for one in found.partitions))
     leaders = Counter(one.leader for one in view.partitions)
     expect(len(leaders) == 3 and max(leaders.values()) - min(leaders.values()) <= 1, f"the leaders are uneven: {leaders}")
     await_true(f"the controller raises the minimum ISR of {LIST}",
                lambda: "min.insync.replicas=2" in tool(cluster, f"configs --describe --topic {LIST}"))
-    for line in re.findall(r"^    thalweg (.*)", advice, re.MULTILINE):
-        tool(cluster, line)
-    await_true("the advice has worked", lambda: "min.insync" not in tool(cluster, "replicate", "No moves are needed"))
+    tool(cluster, "configs --describe --all --topic plain", "min.insync.replicas=2")
+    tool(cluster, "replicate", "No moves are needed")
     for entities in ("topics", "brokers"):
         expect("throttled" not in tool(cluster, f"configs --describe --entity-type {entities}"), f"{entities} are throttled")
 
