@@ -85,7 +85,12 @@ impl Config {
 
     /// The properties with the log directory, and that directory if it is temporary.
     fn resolve(self) -> Result<(Properties, Option<TempDir>), BrokerError> {
+        const ADOPTION: &str = "library.adoption.enable";
         let Config { mut properties, directory } = self;
+        // A program that starts a broker on a directory of its engine has chosen to hand it over.
+        if properties.get(ADOPTION).is_none() {
+            properties.set(ADOPTION.to_owned(), "true".to_owned());
+        }
         let is_named = ["log.dirs", "log.dir"].iter().any(|key| properties.get(key).is_some());
         let (dir, temporary) = match directory {
             Directory::At(dir) if !is_named => (dir, None),

@@ -20,7 +20,7 @@ const RECORDS: usize = 50;
 /// A broker that checks its default retention of 7 days all the time.
 fn start(dir: &std::path::Path) -> Broker {
     let config = Config::in_directory(dir).set("num.shards", 3).set("log.retention.check.interval.ms", 1);
-    Broker::start(config.set("library.adoption.enable", true)).unwrap()
+    Broker::start(config).unwrap()
 }
 
 fn values(engine: &Engine, name: &str, partition: u32) -> Vec<String> {
@@ -110,10 +110,14 @@ fn a_broker_refuses_the_directory_of_a_program_and_serves_its_backup() {
     let log = Engine::open(&dir, Options::default()).unwrap().log("t", 0).unwrap();
     log.append([Record::new("engine")]).wait().unwrap();
     drop(log);
-    assert_eq!(Broker::start(Config::in_directory(&dir)).unwrap_err().event(), Some("library_dir_refused"));
+    // As in `thalweg-server`, whose default it is.
+    let without_adoption = |dir: &std::path::Path| {
+        Broker::start(Config::in_directory(dir).set("library.adoption.enable", false))
+    };
+    assert_eq!(without_adoption(dir.path()).unwrap_err().event(), Some("library_dir_refused"));
     let copy = backups.path().join("copy");
     Engine::open(&dir, Options::default()).unwrap().backup(&copy).unwrap();
-    let broker = Broker::start(Config::in_directory(&copy)).unwrap();
+    let broker = without_adoption(&copy).unwrap();
     assert_eq!(Client::of(&broker).consume("t", 0), ["engine"]);
 }
 
