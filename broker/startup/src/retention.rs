@@ -79,10 +79,17 @@ pub fn suspended(config: &BrokerConfig) -> Vec<String> {
         .flat_map(|(settings, entity)| settings.iter().map(move |setting| (setting, entity)));
     let warning = |((name, value), entity): ((&String, &String), &str)| {
         let right = topic_key(name)?.synonym.filter(|_| config.would_keep_more(name, value))?;
+        let fix = match name.as_str() {
+            // Compaction would delete records that retention keeps.
+            POLICY => format!("Set {name} for each topic that is meant to have it, and then run:"),
+            _ => "To apply it, run:".to_owned(),
+        };
+        let replacement =
+            if name == POLICY { String::new() } else { format!(" --add-config '{right}={value}'") };
         Some(format!(
-            "Retention and compaction are suspended for the topics that do not set {name}, so the disks may fill up. The stored broker \
-             setting {name}={value} has a topic setting's name, and is meant to keep more than {right} does. To apply it, run: \
-             kafka-configs.sh --alter {entity} --delete-config {name} --add-config '{right}={value}'"
+            "The deletion of old records is suspended for the topics that do not set {name}, so the disks may fill up. The stored \
+             broker setting {name}={value} has a topic setting's name, and is meant to keep records that {right} does not. {fix} \
+             kafka-configs.sh --alter {entity} --delete-config {name}{replacement}"
         ))
     };
     stored.filter_map(warning).collect()
@@ -94,17 +101,22 @@ mod tests {
 
     #[test]
     fn a_stored_topic_setting_that_suspends_retention_is_reported_with_its_fix() {
-        let warnings = |value: &str| {
-            let cluster = [("retention.ms".to_owned(), value.to_owned())].into();
+        let warnings = |name: &str, value: &str| {
+            let cluster = [(name.to_owned(), value.to_owned())].into();
             let file = thalweg_config::resolve(Default::default(), 1).unwrap().0;
             suspended(
                 &file.with_stored_dynamic(DynamicConfig { cluster, ..DynamicConfig::default() }, |_, _| {}),
             )
         };
         assert!(
-            warnings("-1")[0].ends_with("--delete-config retention.ms --add-config 'log.retention.ms=-1'")
+            warnings("retention.ms", "-1")[0]
+                .ends_with("--delete-config retention.ms --add-config 'log.retention.ms=-1'")
         );
-        assert_eq!(warnings("1000"), [""; 0]);
+        assert_eq!(warnings("retention.ms", "1000"), [""; 0]);
+        assert!(
+            warnings(POLICY, "compact")[0].ends_with("--delete-config cleanup.policy"),
+            "it must not compact every topic"
+        );
     }
 
     #[test]

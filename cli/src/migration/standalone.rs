@@ -33,6 +33,8 @@ pub(super) fn export(stored: &StoredBroker, file: &BrokerConfig) -> (Export, Vec
     let config = file.with_stored_dynamic(image.config.stored(), |name, _| {
         findings.push(Advice(format!("the dynamic broker setting {name} is invalid, and is not copied")));
     });
+    // A suspension would become a setting of each topic.
+    findings.extend(thalweg_startup::retention::suspended(&config).into_iter().map(Finding::Fault));
     let dynamic = config.dynamic.clone();
     let mut export = Export {
         cluster_id: stored.cluster_id.clone(),

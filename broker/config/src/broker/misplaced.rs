@@ -24,10 +24,13 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), ConfigError> {
     let ignored = config.properties.iter().find(|(name, text)| config.would_keep_more(name, text));
     let Some((name, text)) = ignored else { return Ok(()) };
     let synonym = topic_keys::find(name).and_then(|key| key.synonym).unwrap_or(name);
+    let fix = match name {
+        // As the default of all topics, compaction would delete records that retention keeps.
+        "cleanup.policy" => "Remove it, and set it for each topic that is meant to have it".to_owned(),
+        _ => format!("Replace it with the line {synonym}={}, or remove it", text.trim()),
+    };
     Err(ConfigError::Conflict(format!(
-        "{name} is a topic setting, and has no effect on a broker, which would delete records that it is meant to keep. Replace it \
-         with the line {synonym}={}, or remove it",
-        text.trim()
+        "{name} is a topic setting, and has no effect on a broker, which would delete records that it is meant to keep. {fix}"
     )))
 }
 
@@ -64,7 +67,7 @@ mod tests {
             refusal(settings).unwrap().split(' ').find(|word| word.contains('=')).map(str::to_owned)
         };
         assert_eq!(line(&[("retention.ms", "-1")]).unwrap(), "log.retention.ms=-1,");
-        assert_eq!(line(&[("cleanup.policy", "compact")]).unwrap(), "log.cleanup.policy=compact,");
+        assert!(refusal(&[("cleanup.policy", "compact")]).unwrap().contains("for each topic"));
         assert_eq!(
             line(&[("retention.bytes", "9"), ("log.retention.bytes", "8")]).unwrap(),
             "log.retention.bytes=9,"

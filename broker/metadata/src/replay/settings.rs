@@ -43,15 +43,26 @@ pub fn resolve<'a>(
     let is_unusable = |(key, broker_key): &(&str, &str)| {
         let lacks_default = own.contains_key(*broker_key)
             || (cluster.contains_key(*broker_key) && !broker.dynamic.broker.contains_key(*broker_key));
-        // Kafka, and an earlier version, confirm a topic setting's name as a broker setting.
-        let is_misplaced =
-            own.get(*key).or(cluster.get(*key)).is_some_and(|text| broker.would_keep_more(key, text));
-        config.unusable.contains_key(*key)
-            || ((lacks_default || is_misplaced) && !config.overrides.contains_key(*key))
+        config.unusable.contains_key(*key) || (lacks_default && !config.overrides.contains_key(*key))
     };
     if DELETION_KEYS.iter().any(is_unusable) {
         let log = Arc::make_mut(&mut Arc::make_mut(&mut config).log);
         (log.compact, log.retention_ms, log.retention_bytes) = (false, None, None);
+    }
+    // Kafka, and release 0.4.0, confirm a topic setting's name as a broker setting. Only what it concerns is suspended.
+    for (key, _) in DELETION_KEYS {
+        let misplaced = own.get(key).or(cluster.get(key)).filter(|_| !config.overrides.contains_key(key));
+        if misplaced.is_some_and(|text| broker.would_keep_more(key, text)) {
+            let log = Arc::make_mut(&mut Arc::make_mut(&mut config).log);
+            match key {
+                "retention.ms" => log.retention_ms = None,
+                "retention.bytes" => log.retention_bytes = None,
+                "cleanup.policy" => {
+                    (log.compact, log.retention_ms, log.retention_bytes) = (false, None, None)
+                }
+                _ => log.compact = false,
+            }
+        }
     }
     tiering::restrict(name, &mut config);
     config

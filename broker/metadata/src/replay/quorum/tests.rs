@@ -191,6 +191,8 @@ fn a_setting_that_cannot_be_used_never_lets_a_default_delete_records() {
     }
     assert_eq!(deletes(&[setting(4, "", "retention.ms", Some("-1"))]), [false, false]);
     assert_eq!(deletes(&[setting(4, "", "retention.ms", Some("1000"))]), [true, true]);
+    let compacted = setting(2, "t", "cleanup.policy", Some("compact"));
+    assert_eq!(deletes(&[compacted, setting(4, "", "retention.ms", Some("-1"))]), [true, false]);
     let bad_default = || setting(4, "", "log.retention.ms", Some("P30D"));
     assert_eq!(deletes(&[bad_default()]), [false, false]);
     assert_eq!(deletes(&[setting(4, "1", "log.cleanup.policy", Some(""))]), [false, false]);
