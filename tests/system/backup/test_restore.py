@@ -1,6 +1,7 @@
 """What a restore puts back, what it keeps, and what it refuses."""
 
 import logging
+import shutil
 
 from confluent_kafka import KafkaException, Producer
 
@@ -112,6 +113,22 @@ class Restore(Case):
         self.restore(spare, "--overwrite", refusal="either may be newer")
         self.assertIn("for User:alice was added", self.restore(spare, "--overwrite", "--keep-access"))
         self.assertNotIn("alice", self.restore(spare, "--overwrite", "--restore-access"))
+
+    def test_a_plain_copy_that_has_run_does_not_undo_the_revocations_of_a_later_backup(self):
+        alice = ("--allow-principal", "User:alice", "--operation", "Read", "--topic", "orders")
+        self.admin("acls", "--add", *alice)
+        self.broker.stop()
+        for name in ("one", "two"):
+            shutil.copytree(self.home / name, self.home / f"spare-{name}")
+        self.broker.start()
+        self.admin("acls", "--remove", "--force", *alice)
+        self.backup(self.broker)
+        spare = self.started("spare-one", "spare-two")
+        rig.create(spare.bootstrap, "drill", 8)
+        spare.stop()
+        self.restore(spare, "--overwrite", refusal="either may be newer")
+        self.broker.kill()
+        self.restore(self.broker, "--overwrite", "--keep-access", refusal="after a clean shutdown")
 
     def test_a_backup_with_acls_is_refused_for_a_file_that_omits_the_authorizer(self):
         self.admin("acls", "--add", "--allow-principal", "User:alice", "--operation", "Read", "--topic", "orders")

@@ -13,7 +13,7 @@ use thalweg_protocol::batch::BatchBuilder;
 use super::staging;
 use super::target::Target;
 use crate::backup::lineage::{Descent, Version};
-use crate::backup::source::Source;
+use crate::backup::source::{Partition, Source};
 use crate::backup::{Result, batches, log_dir, stopped};
 use crate::failure::Failure;
 use crate::finding::listed;
@@ -60,13 +60,24 @@ pub(super) fn changes(
     let (Some(log), Ok(backup)) = (log, batches::metadata(log, &source.identity)) else {
         return Ok(Changes::default());
     };
-    let descent = match is_target_newer {
-        true => Descent::Later,
-        false => Version::read(&target.dirs)
-            .map_or(Descent::Parted, |present| present.lineage.descent_from(version)),
+    let present = present_log(&target.dirs, source);
+    let present = present.and_then(|log| Some((batches::metadata(Some(&log), &source.identity).ok()?, log)));
+    let descent = match Version::read(&target.dirs).map(|present| present.lineage.descent_from(version)) {
+        _ if is_target_newer => Descent::Later,
+        // A plain copy of the directories has the same lineage.
+        Ok(Descent::Direct) if present.as_ref().is_some_and(|(_, own)| has_parted(own, log)) => {
+            Descent::Parted
+        }
+        descent => descent.unwrap_or(Descent::Parted),
     };
-    let least_end = if descent == Descent::Direct { log.cut.log_end } else { 0 };
-    let Some(present) = present_metadata(&target.dirs, source, least_end) else {
+    let is_older = |own: &Partition| descent == Descent::Direct && own.cut.log_end < log.cut.log_end;
+    let Some((present, _)) = present.filter(|(_, own)| !is_older(own)) else {
+        if is_target_newer {
+            return Err(Failure::message(
+                "--keep-access needs the log directories of the backup's broker after a clean shutdown. Start that broker and stop \
+                 it. If it cannot start, restore without that option, and repeat every revocation since the backup.",
+            ));
+        }
         let has_any = backup.acls().iter().next().is_some() || backup.users().next().is_some();
         let report = "The ACLs, credentials and delegation tokens are those of the backup, because the log directories had no \
                       newer ones that could be read. Repeat every revocation since the backup before clients connect.";
@@ -83,7 +94,7 @@ pub(super) fn changes(
     if descent == Descent::Parted {
         return Err(Failure::message(format!(
             "The ACLs, credentials or delegation tokens in the log directories differ from the backup's, and either may be newer, \
-             because the directories were restored from another backup. Seen from this backup: {}. On a spare machine, add \
+             because the directories have had changes of their own. Seen from this backup: {}. On a spare machine, add \
              --restore-access to get those of the backup. If these directories have served since the backup, add --keep-access.",
             listed(&names)
         )));
@@ -96,15 +107,27 @@ pub(super) fn changes(
     Ok(Changes { batch: encode(&records)?, report: Some(report) })
 }
 
-/// None unless the directories were shut down cleanly by the backup's broker, and their metadata log reaches `least_end`.
-fn present_metadata(dirs: &[PathBuf], source: &Source, least_end: i64) -> Option<MetadataImage> {
+/// Whether the metadata log `own` reaches as far as the backup's, but does not have its last batch.
+fn has_parted(own: &Partition, backup: &Partition) -> bool {
+    let last_of_backup = |log| {
+        let mut crc = None;
+        let read = batches::for_each(log, |batch| {
+            crc = crc.or((batch.last_offset() + 1 == backup.cut.log_end).then(|| batch.computed_crc()));
+            Ok(())
+        });
+        read.ok().and(crc)
+    };
+    own.cut.log_end >= backup.cut.log_end && last_of_backup(own) != last_of_backup(backup)
+}
+
+/// The metadata log of the directories. None unless they were shut down cleanly by the backup's broker.
+fn present_log(dirs: &[PathBuf], source: &Source) -> Option<Partition> {
     let logs = log_dir::partitions(dirs).ok()?;
     let path = logs.get(&(METADATA_TOPIC.to_owned(), 0))?;
     let dir = path.parent()?;
     log_dir::check_clean(dir, "").ok()?;
     log_dir::identity(dir).ok()?.filter(|identity| log_dir::is_same_broker(identity, &source.identity))?;
-    let log = stopped::Reader::new(dirs).ok()?.open(METADATA_TOPIC, 0, path).ok()?;
-    batches::metadata(Some(&log), &source.identity).ok().filter(|_| log.cut.log_end >= least_end)
+    stopped::Reader::new(dirs).ok()?.open(METADATA_TOPIC, 0, path).ok()
 }
 
 /// A record, and its description without any secret.
