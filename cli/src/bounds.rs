@@ -118,3 +118,7 @@ pub const RESTORE_EPOCH_SKIP: i32 = 1000;
 
 /// The time in which the leader epoch of a restore grows by one. Epochs last for centuries at this rate.
 pub const RESTORE_EPOCH_CLOCK_MS: i64 = 30_000;
+
+/// How long a consumer may take to commit and leave its group, as in Java, and how long after a fatal error.
+pub const CONSUMER_CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
+pub const FAILED_CONSUMER_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);

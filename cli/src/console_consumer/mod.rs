@@ -25,6 +25,7 @@ use thalweg_engine_core::format::names::check_topic_name;
 
 use self::formatter::{FormatError, Formatter, Incoming, RecordTimestamp};
 use self::options::{From, Settings, Source};
+use crate::bounds::{CONSUMER_CLOSE_TIMEOUT, FAILED_CONSUMER_CLOSE_TIMEOUT};
 use crate::failure::Failure;
 use crate::options::Parsed;
 use crate::record_client::beginning::Beginning;
@@ -260,7 +261,15 @@ impl Console {
             }
         };
         let Console { consumer, records, settings, .. } = self;
-        drop(consumer);
+        let timeout =
+            if matches!(end, End::Failed) { FAILED_CONSUMER_CLOSE_TIMEOUT } else { CONSUMER_CLOSE_TIMEOUT };
+        let is_closed = consumer::close(consumer, timeout);
+        if !is_closed {
+            tell!(
+                "The consumer did not close within {timeout:?}. Its last offsets may not be committed, so records may be read again."
+            );
+        }
+        let end = if !is_closed && matches!(end, End::Enough | End::TimedOut) { End::Failed } else { end };
         end.report(LOGGER, records, settings.systest_events, out)
     }
 }

@@ -17,6 +17,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext, Rebalance};
 use rdkafka::error::KafkaError;
 
 use self::report::{Progress, Reporter};
+use crate::bounds::{CONSUMER_CLOSE_TIMEOUT, FAILED_CONSUMER_CLOSE_TIMEOUT};
 use crate::failure::Failure;
 use crate::options::Parsed;
 use crate::record_client::consumer::{self, PollBatch, PollError};
@@ -64,13 +65,17 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     let consumer = config.consumer(context)?;
     let client_id = config.given.get("client.id").unwrap_or_default();
     let mut test = Test::new(options, consumer, &config, signals, reporter, client_id)?;
-    test.run(out)?;
-    if options.has("print-metrics") {
+    let outcome = test.run(out);
+    if outcome.is_ok() && options.has("print-metrics") {
         let metrics = &test.consumer.context().metrics;
         metrics.renew(|wait| drop(test.consumer.poll(wait)));
         metrics.print(Side::Consumer, client_id, out)?;
     }
-    test.signals.exit_code().map_or(Ok(()), |code| Err(Failure::Reported(code)))
+    let signal = test.signals.exit_code();
+    let timeout = if outcome.is_ok() { CONSUMER_CLOSE_TIMEOUT } else { FAILED_CONSUMER_CLOSE_TIMEOUT };
+    consumer::close(test.consumer, timeout);
+    outcome?;
+    signal.map_or(Ok(()), |code| Err(Failure::Reported(code)))
 }
 
 /// The time spent in rebalances, each measured from the revocation of partitions to the next assignment.

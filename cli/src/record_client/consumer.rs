@@ -1,5 +1,6 @@
 //! Maps the Java consumer's configuration to librdkafka, and classifies consumer errors for the tools.
 
+use std::sync::mpsc;
 use std::time::Duration;
 
 use rdkafka::consumer::{BaseConsumer, ConsumerContext};
@@ -14,6 +15,17 @@ use super::property::{Properties, Translated, construction_failure};
 use super::{assignor, group_protocol, relay};
 use crate::client::unused::{self, Unused};
 use crate::failure::Failure;
+
+/// Commits the stored offsets and leaves the group. librdkafka waits for that without a limit, also if it cannot log in. Returns
+/// whether it has finished within `timeout`.
+pub fn close<C: ConsumerContext + 'static>(consumer: BaseConsumer<C>, timeout: Duration) -> bool {
+    let (done, is_done) = mpsc::channel();
+    std::thread::spawn(move || {
+        drop(consumer);
+        done.send(())
+    });
+    is_done.recv_timeout(timeout).is_ok()
+}
 
 /// The keys of the Java consumer.
 pub const TABLE: Table = Table {

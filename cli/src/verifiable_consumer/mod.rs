@@ -4,7 +4,7 @@
 mod options;
 
 use std::io::Write;
-use std::sync::{Mutex, PoisonError, mpsc};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use rdkafka::client::ClientContext;
@@ -227,10 +227,7 @@ impl Verifiable {
         }
         self.print_events(out)?;
         let Verifiable { consumer, mut signals, close_timeout, .. } = self;
-        // librdkafka's own close has no timeout. The channel disconnects when the consumer is gone.
-        let (closing, closed) = mpsc::channel::<()>();
-        std::thread::spawn(move || drop((consumer, closing)));
-        let _closed_or_late = closed.recv_timeout(close_timeout.saturating_sub(began.elapsed()));
+        consumer::close(consumer, close_timeout.saturating_sub(began.elapsed()));
         writeln!(out, "{}", bare_line("shutdown_complete"))?;
         signals.exit_code().or(failed.map(|_| 1)).map_or(Ok(()), |code| Err(Failure::Reported(code)))
     }

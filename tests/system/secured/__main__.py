@@ -322,7 +322,7 @@ def withdraw_in_use(secured: Secured, listener: str, settings: str, withdraw: Ca
     """Withdraws a secret while a consumer that has logged in with it keeps fetching."""
     config = secured.settings(listener, settings)
     command = [program("thalweg"), "console-consumer", "--bootstrap-server", secured.address(listener), "--consumer.config",
-               str(config), "--topic", TOPIC, "--partition", "0", "--offset", "earliest", "--timeout-ms", "120000"]
+               str(config), "--topic", TOPIC, "--from-beginning", "--timeout-ms", "120000"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as consumer:
         try:
             if not (consumer.stdout and consumer.stdout.readline()):
