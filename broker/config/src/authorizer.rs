@@ -63,13 +63,6 @@ pub(crate) fn resolve(reader: &Reader<'_>) -> Result<Option<Arc<AuthorizerConfig
     Ok(Some(Arc::new(AuthorizerConfig { super_users, allows_without_acl })))
 }
 
-impl crate::BrokerConfig {
-    /// Whether the settings say nothing of an authorizer. An empty `authorizer.class.name` says that there is to be none.
-    pub fn omits_authorizer(&self) -> bool {
-        self.properties.get("authorizer.class.name").is_none()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

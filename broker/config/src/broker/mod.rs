@@ -176,6 +176,11 @@ pub struct BrokerConfig {
 }
 
 impl BrokerConfig {
+    /// Whether the settings say nothing of an authorizer. An empty `authorizer.class.name` says that there is to be none.
+    pub fn omits_authorizer(&self) -> bool {
+        self.properties.get("authorizer.class.name").is_none()
+    }
+
     /// Whether the metrics server, which asks for no login, shows the names of topics, groups and clients, and the settings.
     pub fn shows_details(&self) -> bool {
         self.metrics.shows_details(&self.listeners, self.authorizer.is_some())
