@@ -137,7 +137,8 @@ def many_old_clients_fetch_the_end_of_compressed_batches(trial: Trial, convertin
         wanted = wire.array([wire.string(TOPIC) + wire.array([struct.pack(">iqi", partition, records - 1, 2 * MIB)])])
         reader = trial.connect().ask(wire.FETCH, 3, struct.pack(">iiii", -1, 0, 0, 2 * MIB) + wanted)
         reader.i32()
-        [(_, [(_, _, _, messages)])] = reader.array(lambda r: (r.string(), r.array(lambda p: (p.i32(), p.i16(), p.i64(), p.bytes()))))
+        [(_, answers)] = reader.array(lambda r: (r.string(), r.array(lambda p: (p.i32(), p.i16(), p.i64(), p.bytes()))))
+        [(_, _, _, messages)] = answers
         return len(messages) // MIB
 
     with ThreadPoolExecutor(partitions) as pool:

@@ -308,8 +308,8 @@ def delegates(secured: Secured) -> None:
 
 def ends_the_sessions_of_a_deleted_user(secured: Secured) -> None:
     def alter(*words: str) -> None:
-        code, said = run(program("thalweg"), "configs", "--bootstrap-server", secured.address("PLAINTEXT"), "--alter", "--user", "al",
-                         *words)
+        address = secured.address("PLAINTEXT")
+        code, said = run(program("thalweg"), "configs", "--bootstrap-server", address, "--alter", "--user", "al", *words)
         if code:
             raise HarnessError(f"the user could not be altered: {said.strip()[-400:]}")
 
