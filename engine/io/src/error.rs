@@ -44,6 +44,25 @@ impl IoFailure {
     pub fn is_shortage(&self) -> bool {
         self.is_no_space() || is_out_of_descriptors(&self.source)
     }
+
+    /// What the operator does before a restart, if this failure has fenced a log directory. It begins a sentence.
+    pub fn remedy(&self) -> &'static str {
+        if self.source.get_ref().is_some_and(|source| source.is::<TakenAway>()) {
+            "Put the files back, or configure their new location,"
+        } else {
+            "Repair the disk"
+        }
+    }
+}
+
+#[derive(Debug, Error)]
+#[error("another program has deleted or moved the file while its log directory was in use")]
+struct TakenAway;
+
+/// The error for a file that another program has deleted or moved. Its kind is not `NotFound`, which callers take for the result of
+/// the engine's own deletions.
+pub fn taken_away() -> io::Error {
+    io::Error::other(TakenAway)
 }
 
 /// Turns the error of a system call into an [`IoFailure`].
@@ -148,7 +167,7 @@ pub enum AppendError {
     Io(#[from] IoFailure),
     /// A write or sync failed before: nothing more is acknowledged on this directory
     /// until the server restarts.
-    #[error("log directory {} rejects writes after an I/O error: {cause}. Repair the disk and restart the broker", dir.display())]
+    #[error("log directory {} rejects writes after an I/O error: {cause}. {} and restart the broker", dir.display(), cause.remedy())]
     Fenced { dir: PathBuf, cause: IoFailure },
     #[error(transparent)]
     Corrupt(#[from] Corruption),

@@ -52,6 +52,8 @@ pub(super) struct Namespace {
     next_seq: u64,
     last_dir: DirId,
     targets: Vec<PathBuf>,
+    /// The files that have ever lost a name. Only their links have to be counted to know whether one is left.
+    displaced: BTreeSet<InodeId>,
 }
 
 fn fail<T>(errno: Errno) -> io::Result<T> {
@@ -157,6 +159,8 @@ impl Namespace {
     }
 
     fn record(&mut self, change: Change) {
+        let displaced = change.places().map(|place| self.get(place).and_then(Node::inode));
+        self.displaced.extend(displaced.into_iter().flatten());
         change.apply(&mut self.live);
         self.pending.push((self.next_seq, change));
         self.next_seq += 1;
@@ -248,6 +252,10 @@ impl Namespace {
     /// The number of a file's hard links in the live tree.
     pub(super) fn hard_links(&self, inode: InodeId) -> u64 {
         names_below(&self.live, ROOT, inode)
+    }
+
+    pub(super) fn is_unlinked(&self, inode: InodeId) -> bool {
+        self.displaced.contains(&inode) && self.hard_links(inode) == 0
     }
 
     /// The names in a directory, in order.

@@ -68,7 +68,8 @@ pub enum Error {
     Io(#[from] IoFailure),
     /// A write or sync has failed, so the engine acknowledges nothing more. Reads still work.
     #[error(
-        "the engine rejects writes after an I/O error: {0}. Repair the disk and open the directory again"
+        "the engine rejects writes after an I/O error: {0}. {remedy} and open the directory again",
+        remedy = .0.remedy()
     )]
     Fenced(IoFailure),
     /// A log is damaged. Its files are kept, and other logs are not affected.

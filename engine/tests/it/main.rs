@@ -63,6 +63,7 @@ mod shortage;
 mod shutdown;
 mod spill;
 mod stalls;
+mod taken_away;
 mod tiering;
 mod topic_ids;
 mod transactions;

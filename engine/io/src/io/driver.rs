@@ -466,6 +466,11 @@ pub trait Driver {
         Err(io::ErrorKind::Unsupported.into())
     }
 
+    /// Whether the file's last name has been removed. False if that is unknown. It is cheap enough for every commit.
+    fn is_unlinked(&self, file: FileId) -> bool {
+        self.file_users(file).is_ok_and(|users| users.hard_links == 0)
+    }
+
     /// Size of a file in bytes. Blocking, but it only reads the inode.
     ///
     /// # Errors

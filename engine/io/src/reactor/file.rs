@@ -12,7 +12,7 @@ use bytes::{Buf, Bytes};
 use super::op::unexpected;
 use super::sync::Semaphore;
 use super::turn::Io;
-use crate::error::is_out_of_descriptors;
+use crate::error::{is_out_of_descriptors, taken_away};
 use crate::io::{AlignedBuf, Buffer, DirEntry, FileId, FileUsers, Op, OpenMode, Outcome, PAGE_BYTES};
 
 /// How long [`Io::sync_dir`] waits before it retries when the process is out of file descriptors.
@@ -333,6 +333,14 @@ impl File {
     /// As fstat(2).
     pub fn users(&self) -> io::Result<FileUsers> {
         self.open.io.driver().file_users(self.open.id)
+    }
+
+    /// Checks that the file still has a name. Writes to a file without one succeed, and are lost when it is closed.
+    ///
+    /// # Errors
+    /// [`taken_away`].
+    pub fn check_linked(&self) -> io::Result<()> {
+        if self.open.io.driver().is_unlinked(self.open.id) { Err(taken_away()) } else { Ok(()) }
     }
 
     /// Whether the file is empty.

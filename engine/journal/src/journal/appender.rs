@@ -263,9 +263,9 @@ impl Journal {
         if self.failure.borrow_mut().replace(failure.clone()).is_none() {
             tracing::error!(
                 event = "journal_failed",
-                "Log directory {} rejects writes after a journal I/O error: {failure}. Repair the disk and \
-                 restart the broker",
-                self.dir().display()
+                "Log directory {} rejects writes after a journal I/O error: {failure}. {} and restart the broker",
+                self.dir().display(),
+                failure.remedy()
             );
         }
     }

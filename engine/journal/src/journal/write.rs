@@ -55,14 +55,16 @@ impl Encoded {
     /// even to overwrite. A retry writes the whole commit, so nothing depends on what the failed write left.
     ///
     /// # Errors
-    /// As write(2). ENOSPC only if the journal closes or is fenced meanwhile.
+    /// As write(2). ENOSPC only if the journal closes or is fenced meanwhile. It also fails if another program has
+    /// unlinked the file, because no recovery would find the commit. The journal itself unlinks only files without needed commits.
     pub async fn write(self, journal: Rc<Journal>, slot: Slot) -> io::Result<()> {
         match self.write_once(&journal, &slot).await {
             Err(error) if is_no_space(&error) => {
-                Box::pin(self.write_when_there_is_room(&journal, &slot, error)).await
+                Box::pin(self.write_when_there_is_room(&journal, &slot, error)).await?;
             }
-            outcome => outcome,
+            outcome => outcome?,
         }
+        slot.file.check_linked()
     }
 
     async fn write_once(&self, journal: &Journal, slot: &Slot) -> io::Result<()> {

@@ -1,8 +1,8 @@
 //! A volume is a shard's part of one log directory: its journals, its open files, the disk's free space, and
 //! its failure state.
 //!
-//! A failed sync fences the volume: no append to it is acknowledged after that, but reads continue. Other
-//! volumes of the shard are not affected.
+//! A failed sync fences the volume, and so does a file that another program has taken away: no append to it is
+//! acknowledged after that, but reads continue. Other volumes of the shard are not affected.
 
 mod checkpoint_pace;
 mod checkpoints;
@@ -40,7 +40,8 @@ use other_disks::OtherDisks;
 use shared_sync::SharedSync;
 use sharing::SharedSyncPolicy;
 pub use sharing::SharedSyncs;
-use thalweg_engine_io::error::{AppendError, IoFailure};
+use thalweg_engine_format::checkpoint::BASE_NAME;
+use thalweg_engine_io::error::{AppendError, IoFailure, taken_away};
 use thalweg_engine_io::id::ShardId;
 use thalweg_engine_io::reactor::Io;
 use thalweg_engine_io::reactor::sync::{Notify, OwnedPermit, Semaphore};
@@ -292,8 +293,9 @@ impl Volume {
         if self.failure.borrow().is_none() {
             tracing::error!(
                 event = "volume_failed",
-                "Log directory {} rejects writes after an I/O error: {failure}. Repair the disk and restart the broker",
-                self.dir().display()
+                "Log directory {} rejects writes after an I/O error: {failure}. {} and restart the broker",
+                self.dir().display(),
+                failure.remedy()
             );
         }
         for journal in self.journals() {
@@ -346,10 +348,18 @@ impl Volume {
         self.reserve_file.allocate(self.disk_space(), bytes).await;
     }
 
-    /// Whether the log directory itself was removed, so that writes go to unlinked files.
+    /// Whether another program has moved or removed the log directory or its contents. Within a file system, a move unlinks nothing,
+    /// so this looks for the base checkpoint, which is in place from recovery on.
     pub async fn is_gone(&self) -> bool {
-        let looked = self.io.disk_space(self.dir()).await;
+        let looked = self.io.disk_space(&self.dir().join(BASE_NAME)).await;
         looked.is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
+    }
+
+    /// Fences the volume if it [is gone](Self::is_gone).
+    pub async fn fence_if_gone(&self) {
+        if self.is_gone().await {
+            self.fence(IoFailure::new("find", self.dir().join(BASE_NAME), taken_away()));
+        }
     }
 
     /// Whether new partitions may be placed here. That ends once any shard has seen the directory fail,

@@ -165,6 +165,12 @@ impl Driver for SimDriver {
         Ok(world.disk.users(handle.inode))
     }
 
+    fn is_unlinked(&self, file: FileId) -> bool {
+        let world = self.world.borrow();
+        let handle = world.drivers[self.index].files.get(&file.0);
+        handle.is_some_and(|handle| world.disk.names.is_unlinked(handle.inode))
+    }
+
     fn file_len(&self, file: FileId) -> io::Result<u64> {
         let world = self.world.borrow();
         let handle = world.drivers[self.index].files.get(&file.0).ok_or(Errno::EBADF)?;

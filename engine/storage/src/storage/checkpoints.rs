@@ -89,7 +89,7 @@ impl Storage {
             let now = self.io.now();
             failing_since = is_failing.then(|| failing_since.unwrap_or(now));
             let is_lasting = failing_since.is_some_and(|since| now.since(since) >= CHECKPOINT_FAILING_MAX);
-            if is_lasting || is_failing && failure.is_read_only() || volume.is_gone().await {
+            if is_lasting || is_failing && failure.is_read_only() {
                 volume.fence(failure.clone());
             }
             if !is_written {
@@ -143,6 +143,8 @@ impl Storage {
             // List the logs again: one that was created meanwhile has commits that must not be released.
             let (bytes, needed, synced) = self.snapshot(volume, &self.logs_of(volume), clean).await;
             volume.note_checkpoint_size(bytes.len());
+            // A checkpoint that is not beside the journal's files must not free them.
+            volume.fence_if_gone().await;
             if let Some(failure) = volume.failure() {
                 // After a failed sync the state of the segments is unknown, so the journal must keep its copy.
                 return Err(failure);

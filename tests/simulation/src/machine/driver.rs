@@ -142,6 +142,10 @@ impl Driver for HostDriver {
         self.disk.file_users(file)
     }
 
+    fn is_unlinked(&self, file: FileId) -> bool {
+        self.disk.is_unlinked(file)
+    }
+
     fn file_len(&self, file: FileId) -> io::Result<u64> {
         self.disk.file_len(file)
     }

@@ -8,6 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use nix::libc::{self, c_int};
+use rustix::fs::{AtFlags, StatxFlags, statx};
 
 use crate::io::{FileUsers, PathStatus, Symlink};
 
@@ -40,6 +41,16 @@ pub(super) fn file_users(file: &File) -> io::Result<FileUsers> {
     let metadata = file.metadata()?;
     let is_open_elsewhere = if metadata.is_file() { is_open_elsewhere(file) } else { None };
     Ok(FileUsers { hard_links: metadata.nlink(), is_open_elsewhere })
+}
+
+/// Asks for the cached link count only. fstat(2) may wait for the server of a network file system. It also reads the timestamps,
+/// after which Linux 6.13 and later update the inode with the next write.
+pub(super) fn is_unlinked(file: &File) -> bool {
+    match statx(file, c"", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::NLINK) {
+        Ok(status) => status.stx_mask & StatxFlags::NLINK.bits() != 0 && status.stx_nlink == 0,
+        // A seccomp filter may forbid statx(2).
+        Err(_) => nix::sys::stat::fstat(file).is_ok_and(|status| status.st_nlink == 0),
+    }
 }
 
 /// The kernel grants a write lease only to the sole descriptor of a file (fcntl(2)). The lease is released at once.

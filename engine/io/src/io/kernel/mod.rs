@@ -276,6 +276,10 @@ impl<B: Backend> Driver for KernelDriver<B> {
         link::file_users(&file_call::borrowed(file))
     }
 
+    fn is_unlinked(&self, file: FileId) -> bool {
+        link::is_unlinked(&file_call::borrowed(file))
+    }
+
     fn file_len(&self, file: FileId) -> io::Result<u64> {
         blocking::file_len(file)
     }

@@ -168,10 +168,20 @@ impl Flush<'_> {
         let piece_bytes = if is_commit { usize::MAX } else { log.volume().write_bytes_max() };
         let began = log.io.now();
         write.perform(&file, route, piece_bytes).await.context("write", &path)?;
+        self.check_linked(&file, &path)?;
         if !is_commit {
             log.volume().sharing.note_background_flush(bytes as u64, began, log.io.now());
         }
         Ok(route)
+    }
+
+    /// Fences the volume if the segment that was just written has no name, so that the write is not acknowledged and the journal keeps
+    /// its records. Only another program can have done that, because the engine needs the flush lock to delete or replace a segment.
+    /// A retry would be unsafe: a copy of the file that is put back may lack earlier writes.
+    fn check_linked(&self, file: &File, path: &Path) -> Result<(), IoFailure> {
+        file.check_linked()
+            .context("write", path)
+            .inspect_err(|failure| self.log.volume().fence(failure.clone()))
     }
 
     /// Chooses between the page cache and direct I/O. Falls back to direct I/O if the file cannot be opened
@@ -208,6 +218,7 @@ impl Flush<'_> {
             .write_both(write.pages(), write.last_page.clone(), position, false)
             .await
             .context("write", path)?;
+        self.check_linked(&open.file, path)?;
         log.volume().write_behind.add(open, path, position, room, log.io.now());
         Ok(())
     }

@@ -16,7 +16,20 @@ on_both_drivers!(
     recreating_a_file_does_not_affect_its_other_links_and_readers,
     an_open_that_breaks_the_lease_does_not_kill_the_process,
     a_file_shows_its_direct_writer_until_the_last_reference_has_gone,
+    a_file_is_linked_until_its_last_name_is_removed,
 );
+
+fn a_file_is_linked_until_its_last_name_is_removed<B: Backend>() {
+    let (dir, io) = (tempfile::tempdir().unwrap(), reactor::<B>());
+    let [first, second, third] = ["a", "b", "c"].map(|name| dir.path().join(name));
+    let file = io.block_on(io.open(&first, OpenMode::DirectCreate)).unwrap().unwrap();
+    fs::hard_link(&first, &second).unwrap();
+    fs::remove_file(first).unwrap();
+    fs::rename(second, &third).unwrap();
+    file.check_linked().unwrap();
+    fs::remove_file(third).unwrap();
+    assert!(file.check_linked().is_err());
+}
 
 /// The duplicate descriptor stands for a write in flight, which refers to the open file in the same way.
 fn a_file_shows_its_direct_writer_until_the_last_reference_has_gone<B: Backend>() {
