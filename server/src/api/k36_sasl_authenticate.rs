@@ -117,8 +117,8 @@ struct OnListener<'a> {
 }
 
 impl Authenticator for OnListener<'_> {
-    fn credential(&self, mechanism: Mechanism, user: &str) -> Option<scram::Credential> {
-        scram::Credential::parse(self.image.user_settings(user)?.get(mechanism.name())?)
+    fn credential(&self, mechanism: Mechanism, user: &str) -> Option<&str> {
+        self.image.user_settings(user)?.get(mechanism.name()).map(String::as_str)
     }
 
     fn delegated(&self, mechanism: Mechanism, id: &str) -> Option<(scram::Credential, TokenIdentity)> {
@@ -155,8 +155,9 @@ impl Authenticator for OnListener<'_> {
 pub(crate) fn is_valid(services: &AuthenticationServices, secret: StoredSecret<'_>) -> bool {
     let image = services.metadata.image();
     match secret {
-        StoredSecret::Password { mechanism, user } => {
-            image.user_settings(user).is_some_and(|settings| settings.contains_key(mechanism.name()))
+        StoredSecret::Password { mechanism, user, credential } => {
+            let stored = image.user_settings(user).and_then(|settings| settings.get(mechanism.name()));
+            stored.is_some_and(|stored| stored == credential)
         }
         StoredSecret::DelegationToken(id) => {
             image.tokens().get(id).is_some_and(|token| !token.is_expired(services.io.wall_clock_ms()))

@@ -97,7 +97,8 @@ pub(crate) enum DispatchError {
     Unauthenticated { name: &'static str, client_id: String },
     #[error(
         "the SASL session expired before a request of type {name} (client id {client_id:?}). The client must \
-         re-authenticate before its token expires, and within connections.max.reauth.ms. A session also ends when its user is deleted"
+         re-authenticate before its token expires, and within connections.max.reauth.ms. A session also ends when its user is \
+         deleted or gets a new password"
     )]
     SessionExpired { name: &'static str, client_id: String },
     #[error(

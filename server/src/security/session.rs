@@ -35,6 +35,8 @@ pub(crate) struct Session {
     certified: OnceCell<User>,
     /// The id of the delegation token that the client authenticated with.
     delegation_token: RefCell<Option<String>>,
+    /// The stored SCRAM credential that the client's password was checked against.
+    credential: RefCell<String>,
     who: OnceCell<Rc<Requester>>,
 }
 
@@ -74,14 +76,17 @@ pub(crate) struct SessionSnapshot {
     known: Option<User>,
     mechanism: Option<Mechanism>,
     delegation_token: Option<String>,
+    credential: String,
 }
 
-/// What a client has proved with SCRAM. It is in the metadata, from which an operator can remove it.
+/// What a client has proved with SCRAM. It is in the metadata, where an operator can remove or replace it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StoredSecret<'a> {
     Password {
         mechanism: Mechanism,
         user: &'a str,
+        /// As it was stored at the login.
+        credential: &'a str,
     },
     /// The token's id.
     DelegationToken(&'a str),
@@ -97,8 +102,8 @@ pub(crate) enum Step {
 
 /// The source of the credentials that clients are checked against.
 pub(crate) trait Authenticator {
-    /// A user's stored SCRAM credential.
-    fn credential(&self, mechanism: Mechanism, user: &str) -> Option<Credential>;
+    /// A user's SCRAM credential, as it is stored.
+    fn credential(&self, mechanism: Mechanism, user: &str) -> Option<&str>;
     /// The SCRAM credential of the delegation token with this id, and the token's owner.
     fn delegated(&self, mechanism: Mechanism, id: &str) -> Option<(Credential, TokenIdentity)>;
     /// Validates the first message of OAUTHBEARER.
@@ -124,6 +129,7 @@ impl Session {
             known: self.known.get().cloned(),
             mechanism: self.mechanism.get().copied(),
             delegation_token: self.delegation_token.take(),
+            credential: self.credential.take(),
         }
     }
 
@@ -137,6 +143,7 @@ impl Session {
             known,
             mechanism,
             delegation_token,
+            credential: RefCell::new(snapshot.credential),
             ..Session::default()
         }
     }
@@ -155,17 +162,17 @@ impl Session {
     }
 
     /// Ends the session if the stored secret that it rests on no longer `is_valid`: a delegation token was expired early, or a
-    /// user was deleted. A new password ends no session, so that it can be changed without an outage.
+    /// credential was deleted or replaced. The two cannot be told apart: a broker that watches a store may never see a deletion that
+    /// a new password follows at once.
     pub(crate) fn check_secret(&self, is_valid: impl FnOnce(StoredSecret<'_>) -> bool) {
         let (Some(&mechanism @ (Mechanism::ScramSha256 | Mechanism::ScramSha512)), Some(user)) =
             (self.mechanism.get(), self.known.get())
         else {
             return;
         };
-        let token = self.delegation_token.borrow();
-        let secret = token
-            .as_deref()
-            .map_or(StoredSecret::Password { mechanism, user }, StoredSecret::DelegationToken);
+        let (token, credential) = (self.delegation_token.borrow(), self.credential.borrow());
+        let password = StoredSecret::Password { mechanism, user, credential: &credential };
+        let secret = token.as_deref().map_or(password, StoredSecret::DelegationToken);
         if let State::Authenticated { until } = &mut *self.state.borrow_mut()
             && !is_valid(secret)
         {
@@ -275,7 +282,9 @@ impl Session {
                 let mut delegated = None;
                 let begun = Exchange::begin(mechanism, token, |user| {
                     if !Exchange::is_by_token(token) {
-                        return authenticator.credential(mechanism, user);
+                        let stored = authenticator.credential(mechanism, user)?;
+                        self.credential.replace(stored.to_owned());
+                        return Credential::parse(stored);
                     }
                     let (credential, owner) = authenticator.delegated(mechanism, user)?;
                     delegated = Some(owner);
@@ -320,6 +329,12 @@ impl Session {
             State::Open => self.certified.get().cloned(),
             _ => None,
         }
+    }
+
+    /// Whether the client needs this SCRAM credential to log in again. A delegation token needs those of its owner.
+    pub(crate) fn rests_on(&self, mechanism: Mechanism, user: &str) -> bool {
+        self.known.get().is_some_and(|known| known == user)
+            && (self.is_delegated() || self.mechanism.get() == Some(&mechanism))
     }
 
     /// Whether the client authenticated with a delegation token.
@@ -376,6 +391,7 @@ mod tests {
     use super::*;
     use thalweg_config::Secret;
 
+    const STORED: &str = "salt=AQ==,stored_key=Ag==,server_key=Aw==,iterations=4096";
     const PRODUCE: i16 = 0;
     const API_VERSIONS: i16 = 18;
     const HERE: IpAddr = IpAddr::V6(Ipv6Addr::LOCALHOST);
@@ -397,8 +413,8 @@ mod tests {
     struct Tokens;
 
     impl Authenticator for Tokens {
-        fn credential(&self, _mechanism: Mechanism, _user: &str) -> Option<Credential> {
-            None
+        fn credential(&self, _mechanism: Mechanism, _user: &str) -> Option<&str> {
+            Some(STORED)
         }
 
         fn delegated(&self, _mechanism: Mechanism, _id: &str) -> Option<(Credential, TokenIdentity)> {
@@ -508,17 +524,26 @@ mod tests {
                 known: Some("al".to_owned()),
                 mechanism: Some(mechanism),
                 delegation_token: token.map(str::to_owned),
+                credential: STORED.to_owned(),
             });
             session.check_secret(|secret| secret == valid);
             session.admits(PRODUCE, Monotonic(0))
         };
         let mechanism = Mechanism::ScramSha512;
-        let (password, token) =
-            (StoredSecret::Password { mechanism, user: "al" }, StoredSecret::DelegationToken("own"));
+        let password = StoredSecret::Password { mechanism, user: "al", credential: STORED };
+        let token = StoredSecret::DelegationToken("own");
         assert!(survives(mechanism, None, password) && !survives(mechanism, None, token));
         assert!(survives(mechanism, Some("own"), token) && !survives(mechanism, Some("own"), password));
         assert!(!survives(Mechanism::ScramSha256, None, password));
         assert!(survives(Mechanism::Plain, None, token), "its password is in the file");
+    }
+
+    #[test]
+    fn a_session_remembers_the_credential_that_its_login_began_with() {
+        let session = Session::new(true);
+        assert!(session.choose(Mechanism::ScramSha512, false));
+        assert!(take(&session, b"n,,n=al,r=nonce", None).unwrap().is_ok());
+        assert_eq!(Session::resume(session.hand_over()).credential.take(), STORED);
     }
 
     #[test]
