@@ -99,6 +99,12 @@ impl Tokens {
         self.0.get(id)
     }
 
+    /// The token whose HMAC is `shown`.
+    pub fn find(&self, secret: &Secret, shown: &[u8]) -> Option<&DelegationToken> {
+        self.iter()
+            .find(|token| thalweg_security::is_same(&token_hmac(secret, &token.record.token_id), shown))
+    }
+
     pub fn iter(&self) -> impl Iterator<Item = &DelegationToken> {
         self.0.values()
     }
@@ -176,10 +182,7 @@ pub fn change_expiry(
     change: ExpiryChange,
     now_ms: i64,
 ) -> Result<(MetadataRecord, i64), TokenError> {
-    let is_it = |token: &&DelegationToken| {
-        thalweg_security::is_same(&token_hmac(&config.secret, &token.record.token_id), shown)
-    };
-    let token = tokens.iter().find(is_it).ok_or(TokenError::NotFound)?;
+    let token = tokens.find(&config.secret, shown).ok_or(TokenError::NotFound)?;
     if !token.is_for(principal) {
         return Err(TokenError::OwnerMismatch);
     }

@@ -25,6 +25,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     let turned = token::change(
         &services,
         &request,
+        request.caller().principal,
         requested.hmac.clone(),
         ExpiryChange::Renew(requested.renew_period_ms),
     )

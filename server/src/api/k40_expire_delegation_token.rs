@@ -1,6 +1,6 @@
 //! ExpireDelegationToken (key 40), versions 0 to 2: expires a delegation token, immediately or after a delay.
 //!
-//! The owner and the renewers may expire it by presenting its HMAC. Versions 0 and 1 have the same encoding.
+//! The owner, the renewers and, unlike in Kafka, super users may expire it by presenting its HMAC. Versions 0 and 1 have the same encoding.
 
 use std::rc::Rc;
 
@@ -21,10 +21,11 @@ pub(crate) static API: Api = Api {
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let version = request.version.max(1);
-    let requested: ExpireDelegationTokenRequest = request.decode_as(version)?;
+    let requested = decode(&request)?;
     let turned = token::change(
         &services,
         &request,
+        acting_principal(&services, &request, &requested.hmac),
         requested.hmac.clone(),
         ExpiryChange::Expire(requested.expiry_time_period_ms),
     )
@@ -33,4 +34,18 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         .with_error_code(turned.as_ref().err().map_or(0, ResponseError::code))
         .with_expiry_timestamp_ms(turned.unwrap_or(-1));
     request.reply_as(&response, version, API.is_flexible(request.version))
+}
+
+pub(crate) fn decode(request: &Request) -> Result<ExpireDelegationTokenRequest, RequestError> {
+    request.decode_as(request.version.max(1))
+}
+
+/// The principal in whose name the token with the HMAC `shown` is expired. A super user acts as its owner, because a KRaft
+/// controller admits only the owner and the renewers.
+pub(crate) fn acting_principal(services: &AdminServices, request: &Request, shown: &[u8]) -> String {
+    let image = services.metadata.image();
+    let config =
+        services.config.delegation.as_ref().filter(|_| request.access(&services.authorizer).is_super_user());
+    let token = config.and_then(|config| image.tokens().find(&config.secret, shown));
+    token.map_or_else(|| request.caller().principal, |token| token.record.owner.clone())
 }

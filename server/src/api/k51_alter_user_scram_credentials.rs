@@ -2,6 +2,9 @@
 //!
 //! The client sends passwords salted and hashed. Validation and error messages follow Kafka 3.2.0 (`ZkAdminManager`).
 //! Each user's changes are applied atomically and have one result.
+//!
+//! Unlike in Kafka, a client cannot delete the credential that it has logged in with, and a user's delegation tokens are removed
+//! with its last credential.
 
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
@@ -17,13 +20,14 @@ use kafka_protocol::messages::alter_user_scram_credentials_response::{
 use kafka_protocol::protocol::StrBytes;
 use thalweg_config::Mechanism;
 use thalweg_metadata::MetadataImage;
+use thalweg_metadata::delegation::{self, TokenError};
 use thalweg_runtime::occupancy::Occupancy;
 
-use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError, token};
 use crate::authorizer::Operation;
 use crate::bounds::{SCRAM_ITERATIONS, SCRAM_SALT_BYTES_MAX};
 use crate::errors;
-use crate::security::scram::{Credential, mechanism_of_type};
+use crate::security::scram::{Credential, mechanism_of, mechanism_of_type};
 
 pub(crate) static API: Api = Api {
     key: 51,
@@ -43,12 +47,16 @@ type Change = (Mechanism, Option<Credential>);
 type Validated = Result<Change, Refusal>;
 
 /// All changes of each user, in the order of the request.
-type Plan<'a> = Vec<(&'a StrBytes, Result<Vec<Change>, Refusal>)>;
+type Plan<'a> = Vec<Planned<'a>>;
+
+type Planned<'a> = (&'a StrBytes, Result<Vec<Change>, Refusal>);
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let requested: AlterUserScramCredentialsRequest = request.decode()?;
     let plan = if !request.access(&services.authorizer).allows_cluster(Operation::Alter) {
         refuse_all(&requested, (ResponseError::ClusterAuthorizationFailed, "Cluster authorization failed."))
+    } else if let Err(refusal) = check_own_login(&request, &requested) {
+        refuse_all(&requested, refusal)
     } else if services.control_plane.is_controller() {
         plan(&requested, &services.metadata.image())
     } else {
@@ -66,12 +74,25 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
                 })
             })
             .collect();
+        let deleted = deleted_principals(users, &services.metadata.image());
         let stored =
             if settings.is_empty() { Ok(()) } else { services.control_plane.set_users(settings).await };
+        let stored = match stored {
+            Ok(()) => remove_tokens(&services, deleted).await.map_err(|error| {
+                let message = format!(
+                    "The credentials were changed, but the delegation tokens of deleted users remain: {error}. Expire them with \
+                     kafka-delegation-tokens.sh"
+                );
+                (token::code(&error), message)
+            }),
+            Err(error) => Err((error.code(), error.to_string())),
+        };
         results.extend(users.iter().map(|(user, changes)| {
             let (code, message) = match (changes, &stored) {
                 (Err((error, message)), _) => (error.code(), Some(StrBytes::from_static_str(message))),
-                (Ok(_), Err(error)) => (error.code().code(), Some(StrBytes::from_string(error.to_string()))),
+                (Ok(_), Err((error, message))) => {
+                    (error.code(), Some(StrBytes::from_string(message.clone())))
+                }
                 (Ok(_), Ok(())) => (errors::NONE, None),
             };
             AlterUserScramCredentialsResult::default()
@@ -81,6 +102,50 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         }));
     }
     request.reply(&AlterUserScramCredentialsResponse::default().with_results(results))
+}
+
+/// Whoever deletes a credential must remain able to set one, so that no request locks the last administrator out.
+///
+/// # Errors
+/// If the request deletes the credential that its client has logged in with.
+pub(crate) fn check_own_login(
+    request: &Request,
+    requested: &AlterUserScramCredentialsRequest,
+) -> Result<(), Refusal> {
+    let is_own = |deletion: &ScramCredentialDeletion| {
+        mechanism_of_type(deletion.mechanism)
+            .is_some_and(|mechanism| request.client.session.rests_on(mechanism, &deletion.name))
+    };
+    if requested.deletions.iter().any(is_own) {
+        return Err((
+            ResponseError::PolicyViolation,
+            "A client cannot delete the credential that it has logged in with, because that would lock it out. To revoke the \
+             password, set a new one, which also ends its sessions. To delete the user, log in as another one",
+        ));
+    }
+    Ok(())
+}
+
+/// The principals of the users that are left without a credential.
+fn deleted_principals(users: &[Planned<'_>], image: &MetadataImage) -> HashSet<String> {
+    let is_deleted = |(user, changes): &&Planned<'_>| {
+        let (Ok(changes), Some(stored)) = (changes, image.user_settings(user)) else { return false };
+        // The plan has verified that each deletion names another stored credential.
+        changes.iter().all(|(_, credential)| credential.is_none())
+            && changes.len() == stored.keys().filter_map(|name| mechanism_of(name)).count()
+    };
+    users.iter().filter(is_deleted).map(|(user, _)| format!("User:{}", user.as_str())).collect()
+}
+
+async fn remove_tokens(services: &AdminServices, owners: HashSet<String>) -> Result<(), TokenError> {
+    if owners.is_empty() || services.config.delegation.is_none() {
+        return Ok(());
+    }
+    let removing = services.control_plane.change_tokens(move |tokens| {
+        let owned = tokens.iter().filter(|token| owners.contains(&token.record.owner));
+        Ok((owned.map(|token| delegation::removal(&token.record.token_id)).collect(), ()))
+    });
+    removing.await
 }
 
 fn refuse_all(requested: &AlterUserScramCredentialsRequest, refusal: Refusal) -> Plan<'_> {
@@ -203,6 +268,19 @@ mod tests {
             .into_iter()
             .map(|(_, planned)| planned.err().map(|(error, _)| error))
             .collect()
+    }
+
+    #[test]
+    fn a_user_is_deleted_with_its_last_credential() {
+        let (sha256, sha512) = (Mechanism::ScramSha256, Mechanism::ScramSha512);
+        let stored =
+            [sha256, sha512].map(|it| thalweg_metadata::user_record("al", it.name(), Some("x".to_owned())));
+        let (image, al) = (MetadataImage::sample(1, &[]).after(&stored), StrBytes::from_static_str("al"));
+        let deleted = |changes| Vec::from_iter(deleted_principals(&[(&al, Ok(changes))], &image));
+        let new = Credential::new(sha512, vec![1], b"salted", 4096);
+        assert_eq!(deleted(vec![(sha256, None), (sha512, None)]), ["User:al"]);
+        assert!(deleted(vec![(sha256, None)]).is_empty());
+        assert!(deleted(vec![(sha256, None), (sha512, Some(new))]).is_empty());
     }
 
     #[test]

@@ -52,18 +52,18 @@ pub(super) fn parts(principal: &str) -> (StrBytes, StrBytes) {
     (StrBytes::from_string(kind.to_owned()), StrBytes::from_string(name.to_owned()))
 }
 
-/// Renews or expires a token, and returns its new expiry time.
+/// Renews or expires a token in the name of `principal`, and returns its new expiry time.
 ///
 /// # Errors
 /// Kafka's error code.
 pub(super) async fn change(
     services: &Rc<AdminServices>,
     request: &Request,
+    principal: String,
     shown: Bytes,
     wanted: ExpiryChange,
 ) -> Result<i64, ResponseError> {
-    let (principal, _) = requester(services, request)?;
-    let requester_name = principal.clone();
+    let (requester_name, _) = requester(services, request)?;
     let (config, now_ms) = (services.config.delegation.clone(), services.io.wall_clock_ms());
     let config = config.ok_or(ResponseError::DelegationTokenAuthDisabled)?;
     let changing = services.control_plane.change_tokens(move |tokens| {

@@ -78,6 +78,11 @@ impl Access {
         self.0.is_some()
     }
 
+    /// Whether `super.users` names the client. Without an authorizer, it names nobody.
+    pub(crate) fn is_super_user(&self) -> bool {
+        self.0.as_ref().is_some_and(Rules::is_super_user)
+    }
+
     /// Whether the operation is allowed on the named resource. A denial is logged.
     pub(crate) fn allows(&self, operation: Operation, kind: ResourceKind, name: &str) -> bool {
         let Some(rules) = &self.0 else { return true };

@@ -16,7 +16,7 @@ use super::refusal::{self, Refusal};
 use super::{list_protection, throttle_time};
 use crate::api::{
     AdminServices, Frame, Reply, Request, RequestError, k19_create_topics, k20_delete_topics,
-    k38_create_delegation_token, token,
+    k38_create_delegation_token, k40_expire_delegation_token, k51_alter_user_scram_credentials, token,
 };
 
 pub(super) async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
@@ -34,6 +34,12 @@ pub(super) async fn handle(services: Rc<AdminServices>, request: Request) -> Res
     }
     if request.api.key == k20_delete_topics::API.key
         && let Err((error, message)) = k20_delete_topics::check_enabled(&services, request.version)
+    {
+        return refusal::respond(&request, &Refusal { error, message: Some(message.into()) });
+    }
+    if request.api.key == k51_alter_user_scram_credentials::API.key
+        && let Err((error, message)) =
+            k51_alter_user_scram_credentials::check_own_login(&request, &request.decode()?)
     {
         return refusal::respond(&request, &Refusal { error, message: Some(message.into()) });
     }
@@ -85,7 +91,12 @@ async fn exchange(
             };
         }
     }
-    let response = forwarding.forward(request.caller(), request.frame.clone()).await;
+    let mut caller = request.caller();
+    if request.api.key == k40_expire_delegation_token::API.key {
+        let shown = k40_expire_delegation_token::decode(request)?.hmac;
+        caller.principal = k40_expire_delegation_token::acting_principal(services, request, &shown);
+    }
+    let response = forwarding.forward(caller, request.frame.clone()).await;
     Ok(response.and_then(|response| framed(&response, request.correlation_id)))
 }
 
