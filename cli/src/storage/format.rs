@@ -36,7 +36,8 @@ pub(super) fn run(options: &Parsed, config: &BrokerConfig, out: &mut dyn Write) 
         plan.users.clear();
         writeln!(
             out,
-            "Skipping --add-scram, since a log directory is already formatted. Add users with kafka-configs.sh."
+            "Skipping --add-scram, since a log directory is already formatted. Add users with kafka-configs.sh, or without a \
+             login with kafka-storage.sh set-scram."
         )?;
     }
     if empty.is_empty() {

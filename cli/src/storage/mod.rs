@@ -1,7 +1,7 @@
 //! `kafka-storage.sh`, as in Kafka 4.4.0: generates a cluster id, and formats and describes log directories.
 //!
 //! A broker of a KRaft cluster needs formatted directories. Any other formats them itself, and uses this tool only to choose the cluster
-//! id or a first SCRAM user. It never replaces or deletes a broker's files. Deliberately omitted: the bootstrap metadata of a
+//! id or to set a SCRAM password. It never replaces or deletes a broker's files. Deliberately omitted: the bootstrap metadata of a
 //! controller, `version-mapping` and `feature-dependencies`.
 
 mod directory;
@@ -11,6 +11,7 @@ mod node;
 mod options;
 mod quorum;
 mod scram;
+mod set_scram;
 #[cfg(test)]
 mod tests;
 mod version;
@@ -42,6 +43,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     match options.rest.first().map(String::as_str) {
         Some("random-uuid") => Ok(writeln!(out, "{}", topic_id::format(random_id()))?),
         Some("format") => format::run(options, &config(options)?, out),
+        Some("set-scram") => set_scram::run(options, &config(options)?, out),
         Some("info") => info::run(&config(options)?, out),
         other => panic!("the command line was read, and {other:?} is no command"),
     }

@@ -42,6 +42,16 @@ pub const COMMANDS: Commands = Commands {
             spec: SPEC,
         },
         Command {
+            name: "set-scram",
+            summary: "Set SCRAM passwords at the next start of a standalone broker, without a login.",
+            program: Program {
+                name: "kafka-storage set-scram",
+                required: &["config", "add-scram-file"],
+                ..Program::PLAIN
+            },
+            spec: spec(&[CONFIG, ADD_SCRAM_FILE]),
+        },
+        Command {
             name: "random-uuid",
             summary: "Print a random UUID.",
             program: Program { name: "kafka-storage random-uuid", ..Program::PLAIN },

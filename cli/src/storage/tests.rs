@@ -189,6 +189,22 @@ fn scram_users_are_read_from_a_file() {
     assert_eq!(Vec::from_iter(stored.iter().map(|user| user.name.as_str())), ["a", "b"]);
 }
 
+#[test]
+fn set_scram_leaves_credentials_only_for_a_formatted_standalone_broker() {
+    let node = Node::new();
+    fs::write(node.path("users"), "SCRAM-SHA-512=[name=admin,password=new]").unwrap();
+    let line = format!("set-scram --add-scram-file {}", node.path("users").display());
+    let set = |settings: &str| node.run(settings, "~/a,~/b", &line);
+    assert!(set(KRAFT).starts_with("! Log directory ~/a is not formatted") && !node.path("a").exists());
+    node.run(KRAFT, "~/a,~/b", "format -s -t mine");
+    assert!(set(BROKER).starts_with("! set-scram is only for a standalone broker"));
+    assert!(set("zookeeper.connect=localhost:2181\n").contains("kafka-configs.sh --zookeeper"));
+    assert_eq!(set(KRAFT), "Wrote ~/a/thalweg.users. Restart the broker to apply the credentials.\n");
+    let stored = initial_users::decode(&fs::read(node.path("a/thalweg.users")).unwrap()).unwrap();
+    assert_eq!(Vec::from_iter(stored.iter().map(|user| user.name.as_str())), ["admin"]);
+    assert!(set(KRAFT).starts_with("! ~/a/thalweg.users holds credentials"));
+}
+
 const ADD_USER: &str = "-S SCRAM-SHA-256=[name=a,password=hunter2]";
 
 #[test]
