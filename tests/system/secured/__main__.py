@@ -24,7 +24,7 @@ from system.harness.broker import ROOT, HarnessError, free_port, program
 from system.harness.keys import STORE, Keys, run
 from system.harness.node import Standalone, installed, java
 from system.harness.shell import eventually
-from system.secured import certificates, configuration, delegation, reconfiguration, resumption, tokens
+from system.secured import certificates, configuration, delegation, reconfiguration, resumption, revocation, tokens
 from system.secured.issuer import Issuer
 
 SUPER_USERS = ("User:ANONYMOUS", "User:al", "User:CN=client")
@@ -421,6 +421,8 @@ def main() -> int:
         replaces_certificates(secured)
         keeps_secrets(secured)
         ends_the_sessions_of_a_deleted_user(secured)
+        revocation.check(home / "revocation")
+        say("a new password ends the old one's sessions, tokens end with their owner, and the super user is never locked out")
         certificates.check(home / "certificates")
         say("only a CA signs; version 1 and P-521 work; mapping rules do not apply to SASL logins")
         resumption.check(home / "resumption")
