@@ -26,7 +26,8 @@ ADMIN = login("admin", "first")
 def expect(result: tuple[int, str], part: str = "", *, fails: bool = False) -> str:
     code, said = result
     if bool(code) != fails or part not in said:
-        raise HarnessError(f"expected {'a failure' if fails else 'success'} with {part!r}, got code {code}: {said.strip()[-600:]}")
+        wanted = "a failure" if fails else "success"
+        raise HarnessError(f"expected {wanted} with {part!r}, got code {code}: {said.strip()[-600:]}")
     return said
 
 
