@@ -102,6 +102,22 @@ class Restore(Case):
         self.assertEqual(access(), ["User:alice", "SCRAM-SHA-256"])
         self.assertIn("Repeat every revocation", self.restore(self.server("new")))
 
+    def test_a_restore_after_a_crash_revives_no_password_unless_the_user_asks(self) -> None:
+        self.admin("configs", "--alter", "--user", "alice", "--add-config", "SCRAM-SHA-256=[password=secret]")
+        self.backup(self.broker)
+        self.admin("configs", "--alter", "--user", "alice", "--delete-config", "SCRAM-SHA-256")
+        self.broker.kill()
+        before = self.data()
+        self.restore(self.broker, "--overwrite", refusal="--restore-access")
+        self.assertEqual(self.data(), before)
+        self.broker.start()
+        self.broker.stop()
+        self.assertIn("credential of alice was removed", self.restore(self.broker, "--overwrite"))
+        (log,) = self.home.glob("???/__cluster_metadata-0")
+        shutil.rmtree(log)
+        self.restore(self.broker, "--overwrite", refusal="--restore-access")
+        self.restore(self.broker, "--overwrite", "--restore-access")
+
     def test_a_spare_machine_does_not_undo_the_revocations_of_a_later_backup(self):
         alice = ("--allow-principal", "User:alice", "--operation", "Read", "--topic", "orders")
         self.admin("acls", "--add", *alice)

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use thalweg_config::BrokerConfig;
 use thalweg_engine_core::format::metadata_record::{MetadataRecord, RemoveDelegationTokenRecord};
 use thalweg_metadata::acl::{Binding, acl_entry, acl_removal};
-use thalweg_metadata::{METADATA_TOPIC, MetadataImage, user_record};
+use thalweg_metadata::{METADATA_LOG, METADATA_TOPIC, MetadataImage, user_record};
 use thalweg_protocol::batch::BatchBuilder;
 
 use super::staging;
@@ -44,11 +44,13 @@ pub(super) fn check_authorizer(source: &Source, config: &BrokerConfig) -> Result
 /// The changes from the backup in `source`, which has this `version`, to the broker of `target`.
 ///
 /// # Errors
-/// If they differ, either may be the newer, and the user has not said that the broker's are.
+/// If they differ, either may be the newer, and the user has not said that the broker's are. Also if the broker's may be newer, but
+/// cannot be read.
 pub(super) fn changes(
     source: &Source,
     version: &Version,
     target: &Target,
+    config: Option<&BrokerConfig>,
     is_target_newer: bool,
 ) -> Result<Changes> {
     // The broker's own metadata log may have been moved aside already.
@@ -71,14 +73,25 @@ pub(super) fn changes(
         descent => descent.unwrap_or(Descent::Parted),
     };
     let is_older = |own: &Partition| descent == Descent::Direct && own.cut.log_end < log.cut.log_end;
+    let is_unreadable = present.is_none() && has_served(&target.dirs, source);
     let Some((present, _)) = present.filter(|(_, own)| !is_older(own)) else {
         if is_target_newer {
             return Err(Failure::message(
                 "--keep-access needs the log directories of the backup's broker after a clean shutdown. Start that broker and stop \
-                 it. If it cannot start, restore without that option, and repeat every revocation since the backup.",
+                 it. If it cannot start, restore with --restore-access instead, and repeat every revocation since the backup.",
             ));
         }
-        let has_any = backup.acls().iter().next().is_some() || backup.users().next().is_some();
+        let has_any = backup.acls().iter().next().is_some()
+            || backup.users().next().is_some()
+            || backup.tokens().iter().next().is_some();
+        if is_unreadable && (has_any || config.is_some_and(|config| config.authorizer.is_some())) {
+            return Err(Failure::message(
+                "The broker's present ACLs, credentials and delegation tokens cannot be read, because it was not shut down cleanly, \
+                 or its metadata log is damaged or missing. Those of the backup could undo a revocation, so nothing was changed. To \
+                 keep the present ones, start the broker, stop it, and repeat the restore. If it cannot start, add \
+                 --restore-access, and repeat every revocation since the backup before clients connect.",
+            ));
+        }
         let report = "The ACLs, credentials and delegation tokens are those of the backup, because the log directories had no \
                       newer ones that could be read. Repeat every revocation since the backup before clients connect.";
         return Ok(Changes { batch: Vec::new(), report: has_any.then(|| report.to_owned()) });
@@ -105,6 +118,16 @@ pub(super) fn changes(
         listed(&names)
     );
     Ok(Changes { batch: encode(&records)?, report: Some(report) })
+}
+
+/// Whether the backup's broker may have run on the directories. An interrupted restore may have moved the evidence aside.
+fn has_served(dirs: &[PathBuf], source: &Source) -> bool {
+    let may_be_own = |dir: &PathBuf| {
+        let identity = log_dir::identity(dir).ok().flatten();
+        identity.is_none_or(|identity| log_dir::is_same_broker(&identity, &source.identity))
+    };
+    let is_used = |dir: &PathBuf| dir.join(METADATA_LOG).exists() || log_dir::is_used(dir).unwrap_or(true);
+    !staging::is_unchanged(dirs) || dirs.iter().any(|dir| is_used(dir) && may_be_own(dir))
 }
 
 /// Whether the metadata log `own` reaches as far as the backup's, but does not have its last batch.

@@ -182,7 +182,13 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
         report_other_defaults(&source.topic_defaults, &defaults);
         let changes = match options.has("restore-access") {
             true => access::Changes::default(),
-            false => access::changes(&source, &manifest.version(), &target, options.has("keep-access"))?,
+            false => access::changes(
+                &source,
+                &manifest.version(),
+                &target,
+                config.as_ref(),
+                options.has("keep-access"),
+            )?,
         };
         reports.extend(changes.report);
         let identity_access = Access::at(&library::reference_file(&from))?;
