@@ -26,7 +26,7 @@ pub(super) struct Lineage {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Restore {
     id: String,
-    /// When the restored backup was taken, in microseconds since 1970. None if it is another broker's.
+    /// When the restored backup was taken, in microseconds since 1970. None if it is another broker's, or a deleted topic's.
     taken_us: Option<i64>,
     /// The id of the last restore before that backup.
     parent: Option<String>,
@@ -78,7 +78,7 @@ impl Lineage {
         Lineage { all: Some(after(backup.lineage.all.as_ref())), topics: topics.collect() }
     }
 
-    /// Notes the restore `id` of one topic. `backup` is None if it is another broker's.
+    /// Notes the restore `id` of one topic. `backup` is None if it is another broker's, or a deleted topic's.
     pub fn note_topic_restore(&mut self, id: &str, topic: &str, backup: Option<&Version>) {
         let restore = Restore {
             id: id.to_owned(),
@@ -123,6 +123,12 @@ impl Version {
 
     pub fn is_restored_since(&self, earlier: &Version, topic: &str) -> bool {
         self.lineage.id_of(topic) != earlier.lineage.id_of(topic)
+    }
+
+    /// Whether a restore since `earlier` has put another topic in the place of `topic`, and not an older state of it.
+    pub fn is_replaced_since(&self, earlier: &Version, topic: &str) -> bool {
+        self.is_restored_since(earlier, topic)
+            && self.lineage.of(topic).is_some_and(|restore| restore.taken_us.is_none())
     }
 
     /// Whether `topic` has come from its state in `earlier` to this one without a restore of anything older. Only then is a

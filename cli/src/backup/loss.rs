@@ -3,7 +3,8 @@
 //! Retention and `DeleteRecords` raise the log start offset, and compaction keeps the log end offset. None of them is a loss.
 //! Neither is a deleted or recreated topic, which is [kept](super::deleted), or a reassigned partition, but only
 //! the metadata distinguishes those from a lost one. After the restore of an older backup, which the [lineage](super::lineage)
-//! shows, none of that is evidence of a deletion: the broker must then still have the backup's last batch.
+//! shows, none of that is evidence of a deletion: the broker must then still have the backup's last batch. A topic that a
+//! restore has replaced with another one of the same name is kept like a deleted one.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::Path;
@@ -16,7 +17,7 @@ use thalweg_metadata::{METADATA_TOPIC, MetadataImage, OFFSETS_TOPIC, TRANSACTION
 use super::last_batch::{self, LastBatch};
 use super::manifest::{self, Manifest, segment_sizes};
 use super::source::{self, Partition, Segment, Source};
-use super::{Result, batches, files, log_dir, partition};
+use super::{Result, batches, deleted, files, log_dir, partition};
 
 /// One message for each partition in which `source` lacks records that the backup in `dir` has.
 pub(super) fn find(source: &Source, dir: &Path, manifest: &Manifest) -> Result<Vec<String>> {
@@ -27,7 +28,11 @@ pub(super) fn find(source: &Source, dir: &Path, manifest: &Manifest) -> Result<V
         source.partitions.iter().map(|it| (it.cut.name(), it)).collect();
     let version = manifest.version();
     let mut losses = if source.has_metadata { Vec::new() } else { missing(source, manifest) };
-    for (name, files) in &manifest.partitions {
+    let mut replaced = deleted::find(source, dir, manifest)?;
+    replaced.retain(|topic| source.version.is_replaced_since(&version, topic));
+    for (name, files) in
+        manifest.partitions.iter().filter(|(name, _)| !replaced.contains(manifest::topic_of(name)))
+    {
         let (partition, dir, sizes) = (by_name.get(name).copied(), dir.join(name), segment_sizes(files));
         let mut loss = partition.map_or(Ok(None), |it| in_same_topic(it, &dir, &sizes, image.as_ref()))?;
         if loss.is_none() && !source.version.continues(&version, manifest::topic_of(name)) {

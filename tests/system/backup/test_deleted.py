@@ -55,6 +55,21 @@ class Deleted(Case):
         found = [self.restored(f"restored{number}", path) for number, path in enumerate([*self.kept(), self.to])]
         self.assertEqual(found, [self.values, [b"second"], [b"third"]])
 
+    def create_again(self) -> None:
+        rig.delete(self.bootstrap, "ledger")
+        rig.create(self.bootstrap, "ledger")
+        rig.produce(self.bootstrap, "ledger", [b"second"])
+        self.backup(self.broker)
+
+    def test_updates_go_on_after_a_deleted_topic_has_replaced_its_successor(self) -> None:
+        self.create_again()
+        self.broker.stop()
+        self.tool("restore", "--from", self.kept()[0], "--log-dirs", self.broker.directory, "--topic", "ledger", "--overwrite")
+        self.assertIn("ledger", self.backup(self.broker, "--quiet"))
+        self.assertEqual(self.backup(self.broker, "--quiet"), "")
+        self.assertEqual(self.restored("successor", self.kept()[1]), [b"second"])
+        self.assertEqual(self.restored("original", self.to), self.values)
+
     def test_an_empty_topic_and_one_that_was_restored_are_not_kept(self) -> None:
         rig.create(self.bootstrap, "empty")
         self.backup(self.broker)

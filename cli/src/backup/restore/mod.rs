@@ -194,7 +194,14 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
         let identity_access = Access::at(&library::reference_file(&from))?;
         restore_all(source, &changes.batch, &mut target, identity_access, &mut copier)?
     } else {
-        topics::restore(source, &topics, &defaults, &mut target, &mut copier)?
+        topics::restore(
+            source,
+            !manifest.deleted_topics.is_empty(),
+            &topics,
+            &defaults,
+            &mut target,
+            &mut copier,
+        )?
     };
     for aside in target.finish()? {
         writeln!(out, "The replaced data is in {}", aside.display())?;

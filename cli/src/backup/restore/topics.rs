@@ -41,8 +41,10 @@ pub(super) fn check_present(source: &Source, topics: &BTreeSet<String>) -> Resul
 }
 
 /// Restores the topics, and returns a description for the summary. `defaults` are those of the target's configuration.
+/// `are_deleted` says that `source` is a copy of [deleted](crate::backup::deleted) topics.
 pub(super) fn restore(
     source: Source,
+    are_deleted: bool,
     topics: &BTreeSet<String>,
     defaults: &TopicDefaults,
     target: &mut Target,
@@ -58,7 +60,7 @@ pub(super) fn restore(
         Failure::message(format!("{why}. Delete that topic first, or restore to another broker."))
     })?;
     let mut lineage = Version::read(&target.dirs)?.lineage;
-    let own = Some(&source.version).filter(|_| broker.is_origin);
+    let own = Some(&source.version).filter(|_| broker.is_origin && !are_deleted);
     let restore_id = new_restore_id();
     topics.iter().for_each(|name| lineage.note_topic_restore(&restore_id, name, own));
     let old_ids: HashSet<Uuid> =
