@@ -70,6 +70,14 @@ class Deleted(Case):
         self.assertEqual(self.restored("successor", self.kept()[1]), [b"second"])
         self.assertEqual(self.restored("original", self.to), self.values)
 
+    def test_a_restore_names_every_other_copy_of_the_topic(self) -> None:
+        self.create_again()
+        self.create_again()
+        rig.delete(self.bootstrap, "ledger")
+        self.backup(self.broker)
+        said = self.restore(self.server("restored"), "--topic", "ledger")
+        self.assertEqual([f"use --from {path}." in said for path in self.kept()], [True, True, False])
+
     def test_an_empty_topic_and_one_that_was_restored_are_not_kept(self) -> None:
         rig.create(self.bootstrap, "empty")
         self.backup(self.broker)

@@ -226,6 +226,7 @@ fn cancel(options: &Parsed, out: &mut dyn Write) -> Result<()> {
 }
 
 /// The directory from which `topics` are restored: `backup`, or the newest of its [deleted] topics if it lacks them.
+/// It names every other copy.
 fn locate(backup: PathBuf, topics: &BTreeSet<String>) -> PathBuf {
     let has_all = |dir: &PathBuf| {
         Manifest::read(dir)
@@ -233,24 +234,22 @@ fn locate(backup: PathBuf, topics: &BTreeSet<String>) -> PathBuf {
             .flatten()
             .is_some_and(|manifest| topics.iter().all(|name| manifest.has_topic(name)))
     };
-    let mut copies = topics.iter().flat_map(|name| deleted::copies_of(&backup, name));
-    match copies.find(has_all) {
-        Some(copy) if !has_all(&backup) => {
+    let newest = topics.iter().flat_map(|name| deleted::copies_of(&backup, name)).find(has_all);
+    let chosen = newest.filter(|_| !has_all(&backup)).inspect(|copy| {
+        tell!(
+            "The backup lacks the topic, which was deleted. Restoring its last copy, from {}.",
+            copy.display()
+        );
+    });
+    for name in topics {
+        for copy in deleted::copies_of(&backup, name).iter().filter(|copy| chosen.as_ref() != Some(copy)) {
             tell!(
-                "The backup lacks the topic, which was deleted. Restoring its last copy, from {}.",
+                "A deleted topic has also had the name {name}. To restore that one instead, use --from {}.",
                 copy.display()
             );
-            copy
         }
-        Some(copy) => {
-            tell!(
-                "A deleted topic has had the same name. To restore that one instead, use --from {}.",
-                copy.display()
-            );
-            backup
-        }
-        None => backup,
     }
+    chosen.unwrap_or(backup)
 }
 
 /// Names the defaults for retention and compaction that the broker's file has changed since the backup.
