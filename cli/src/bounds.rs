@@ -122,3 +122,9 @@ pub const RESTORE_EPOCH_CLOCK_MS: i64 = 30_000;
 /// How long a consumer may take to commit and leave its group, as in Java, and how long after a fatal error.
 pub const CONSUMER_CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 pub const FAILED_CONSUMER_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a consumer with a shorter `--timeout-ms` waits for its partitions. It exceeds `group.initial.rebalance.delay.ms`.
+pub const CONSUMER_JOIN_WAIT: Duration = Duration::from_secs(10);
+/// How long a consumer that has timed out waits for a broker's response, and then for a last fetch.
+pub const CONSUMER_PROBE_WAIT: Duration = Duration::from_secs(5);
+pub const CONSUMER_FETCH_WAIT: Duration = Duration::from_millis(500);

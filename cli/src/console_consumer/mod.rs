@@ -6,8 +6,8 @@
 //! ```
 //! An offset is stored, and so may be committed, only after its record has been flushed to stdout. At the
 //! end, the stored offsets are committed if the group commits at all. Like Kafka's tool, it prints the record
-//! count on stderr. It exits with 0, also after `--timeout-ms` or when stdout is closed; with 1 if the consumer fails or a
-//! record could not be written; and with 128 plus the signal number after Ctrl-C.
+//! count on stderr. It exits with 0, also after `--timeout-ms` or when stdout is closed; with 1 if the consumer fails, times
+//! out while it [cannot read](crate::record_client::idle), or cannot write a record; and with 128 plus the signal number after Ctrl-C.
 
 mod deserializer;
 pub(crate) mod formatter;
@@ -30,6 +30,7 @@ use crate::failure::Failure;
 use crate::options::Parsed;
 use crate::record_client::beginning::Beginning;
 use crate::record_client::consumer::{self, PollError};
+use crate::record_client::idle::IdleTimeout;
 use crate::record_client::log::{self, Level};
 use crate::record_client::signal::Signals;
 use crate::record_client::subscription::Subscription;
@@ -74,6 +75,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
         subscription,
         formatter,
         signals,
+        timeout: settings.timeout_ms.map(Duration::from_millis).map(IdleTimeout::new),
         settings,
         records: 0,
         unwritten: 0,
@@ -119,6 +121,7 @@ struct Console {
     subscription: Subscription,
     formatter: Formatter,
     signals: Signals,
+    timeout: Option<IdleTimeout>,
     settings: Settings,
     client_id: String,
     records: u64,
@@ -173,7 +176,7 @@ impl Console {
                 None if self.unwritten > 0 => self.write_out(out),
                 None => {
                     pause = WAIT;
-                    self.idle(waiting_since, &mut pause)
+                    self.idle(waiting_since)
                 }
             };
             if let Some(end) = end {
@@ -184,28 +187,26 @@ impl Console {
     }
 
     /// Runs when no record is available: settles the positions, refreshes the subscription and checks `--timeout-ms`.
-    fn idle(&mut self, since: Instant, pause: &mut Duration) -> Option<End> {
+    fn idle(&mut self, since: Instant) -> Option<End> {
         self.consumer.context().settle(&self.consumer);
         if let Err(error) = self.subscription.refresh(&self.consumer)
             && let Some(end) = self.handle_error(&error)
         {
             return Some(end);
         }
-        let end = self.check_timeout(since);
-        if let Some(limit) = self.settings.timeout_ms.map(Duration::from_millis) {
-            *pause = WAIT.min(limit.saturating_sub(since.elapsed()) + Duration::from_millis(1));
-        }
-        end
+        self.check_timeout(since)
     }
 
     /// Ends consumption if no record has arrived for `--timeout-ms`.
-    fn check_timeout(&self, since: Instant) -> Option<End> {
-        let limit = self.settings.timeout_ms.map(Duration::from_millis)?;
-        if since.elapsed() <= limit {
-            return None;
-        }
-        self.log_error(&exception::timeout().to_string());
-        Some(End::TimedOut)
+    fn check_timeout(&mut self, since: Instant) -> Option<End> {
+        let (why, end) =
+            match self.timeout.as_mut()?.has_passed(&self.consumer, &mut self.subscription, since) {
+                Ok(false) => return None,
+                Ok(true) => (exception::timeout().to_string(), End::TimedOut),
+                Err(why) => (why, End::Failed),
+            };
+        self.log_error(&why);
+        Some(end)
     }
 
     /// Flushes stdout, and then stores the offsets of the flushed records for the next commit.

@@ -11,6 +11,7 @@ use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use self::options::Settings;
+use crate::bounds::CONSUMER_JOIN_WAIT;
 use crate::console_consumer::formatter::{FormatError, Incoming};
 use crate::console_consumer::{End, TERMINATING, UNKNOWN_ERROR, WAIT};
 use crate::failure::Failure;
@@ -30,6 +31,8 @@ pub const TOOL: Tool = Tool {
 };
 
 const LOGGER: &str = "org.apache.kafka.tools.consumer.ConsoleShareConsumer";
+const NOT_READING: &str = "The consumer has no partitions, or cannot fetch from their leaders, so records may be unread. Check \
+                           --bootstrap-server, the security settings, and the broker's log.";
 
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     let settings = Settings::of(options, out)?;
@@ -72,8 +75,13 @@ impl Console {
             if self.records > records_before {
                 last_record = Instant::now();
             } else if timeout.is_some_and(|timeout| last_record.elapsed() > timeout) {
-                log::write_caught(Level::Error, LOGGER, TERMINATING, exception::timeout());
-                return End::TimedOut;
+                if self.consumer.is_reading() {
+                    log::write_caught(Level::Error, LOGGER, TERMINATING, exception::timeout());
+                    return End::TimedOut;
+                }
+                if last_record.elapsed() > CONSUMER_JOIN_WAIT {
+                    return failed(NOT_READING);
+                }
             }
         }
         End::Enough

@@ -23,9 +23,9 @@ use crate::options::Parsed;
 use crate::record_client::consumer::{self, PollBatch, PollError};
 use crate::record_client::log::{self, Level};
 use crate::record_client::metrics::{self, Metrics, Side};
-use crate::record_client::property;
 use crate::record_client::signal::Signals;
 use crate::record_client::subscription::Subscription;
+use crate::record_client::{idle, property};
 use crate::tool::Tool;
 
 pub const TOOL: Tool = Tool {
@@ -181,6 +181,9 @@ impl<'a> Test<'a> {
         let read = self.consume(out)?;
         let elapsed = started.elapsed();
         if read.records < self.records_wanted {
+            if self.signals.exit_code().is_none() {
+                idle::probe(&self.consumer, &mut self.subscription).map_err(Failure::message)?;
+            }
             writeln!(
                 out,
                 "WARNING: Exiting before consuming the expected number of messages: timeout ({} ms) exceeded. You can \

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use rdkafka::client::ClientContext;
@@ -72,12 +72,27 @@ pub struct Beginning {
     commits: bool,
     /// The partitions that librdkafka may have moved to their end. It does not tell to which offset.
     unsettled: Mutex<BTreeSet<(String, i32)>>,
+    assigned_at: Mutex<Option<Instant>>,
 }
 
 impl Beginning {
     pub fn of(config: &Translated) -> Beginning {
         let reset = Reset::of(config).unwrap_or(Reset::None);
-        Beginning { reset, commits: config.is("enable.auto.commit"), unsettled: Mutex::default() }
+        Beginning {
+            reset,
+            commits: config.is("enable.auto.commit"),
+            unsettled: Mutex::default(),
+            assigned_at: Mutex::default(),
+        }
+    }
+
+    /// When the consumer got its assignment, which may be empty. None while it waits for one.
+    pub fn assigned_at(&self) -> Option<Instant> {
+        *self.assigned_at.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn set_assigned(&self, is_assigned: bool) {
+        *self.assigned_at.lock().unwrap_or_else(PoisonError::into_inner) = is_assigned.then(Instant::now);
     }
 
     /// Stores the positions for the next commit, which also pass transaction markers. The caller has printed all records that it has
@@ -156,11 +171,16 @@ impl Beginning {
         event: RDKafkaRespErr,
         partitions: &mut TopicPartitionList,
     ) {
+        // A cooperative member keeps its other partitions.
+        let stays_assigned = event == RDKafkaRespErr::RD_KAFKA_RESP_ERR__ASSIGN_PARTITIONS
+            || matches!(consumer.rebalance_protocol(), RebalanceProtocol::Cooperative)
+                && !consumer.assignment_lost();
         let done = match (event, consumer.rebalance_protocol()) {
             (RDKafkaRespErr::RD_KAFKA_RESP_ERR__ASSIGN_PARTITIONS, _) => self.begin(consumer, partitions),
             (_, RebalanceProtocol::Cooperative) => consumer.incremental_unassign(partitions),
             _ => consumer.unassign(),
         };
+        self.set_assigned(stays_assigned);
         if let Err(error) = done {
             log::write(Level::Warn, "librdkafka", format!("{error} [REBALANCE]"));
         }
@@ -204,6 +224,7 @@ impl Beginning {
             let found = self.or_left_to_librdkafka(self.find(consumer, &positions));
             copy_offsets(&mut positions, &found)?;
         }
+        self.set_assigned(true);
         consumer.assign(&positions)
     }
 

@@ -13,6 +13,7 @@ pub mod consumer;
 pub mod exception;
 pub mod group_protocol;
 pub mod header;
+pub mod idle;
 #[cfg(test)]
 mod kafka_values;
 pub mod key;

@@ -6,6 +6,7 @@
 
 use std::time::{Duration, Instant};
 
+use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::KafkaError;
 use regex::Regex;
@@ -71,6 +72,30 @@ impl Subscription {
             // Ignore the result, which shows up in the subscription.
             drop(consumer.fetch_metadata(Some(&self.name), LIST_WAIT));
         }
+    }
+
+    /// The partitions that the topics have now. The next [`Subscription::refresh`] is due at once.
+    ///
+    /// # Errors
+    /// If no broker responds within `wait`.
+    pub fn partitions<C: ConsumerContext>(
+        &mut self,
+        consumer: &BaseConsumer<C>,
+        wait: Duration,
+    ) -> Result<TopicPartitionList, KafkaError> {
+        let metadata = consumer.fetch_metadata(self.pattern.is_none().then_some(self.name.as_str()), wait)?;
+        let mut found = TopicPartitionList::new();
+        for topic in metadata.topics() {
+            if self.pattern.as_ref().is_none_or(|pattern| pattern.takes(topic.name())) {
+                for partition in topic.partitions() {
+                    found.add_partition(topic.name(), partition.id());
+                }
+            }
+        }
+        if let Some(pattern) = &mut self.pattern {
+            pattern.due = Instant::now();
+        }
+        Ok(found)
     }
 
     /// Lists the topics if a refresh is due, and subscribes again if the matching ones have changed.

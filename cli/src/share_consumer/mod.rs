@@ -51,6 +51,8 @@ pub struct ShareConsumer {
     /// The assigned partitions of each leader.
     leaders: BTreeMap<Address, Vec<Partition>>,
     metadata_due: Instant,
+    /// Whether the last lookup has shown that the topic does not exist.
+    is_topic_missing: bool,
     sessions: BTreeMap<Address, Session>,
     /// The warnings that were logged within [`WARNING_INTERVAL`], and when.
     warned: BTreeMap<String, Instant>,
@@ -71,6 +73,7 @@ impl ShareConsumer {
             membership: Membership::new(),
             leaders: BTreeMap::new(),
             metadata_due: Instant::now(),
+            is_topic_missing: false,
             sessions: BTreeMap::new(),
             warned: BTreeMap::new(),
         })
@@ -94,6 +97,18 @@ impl ShareConsumer {
             self.tolerate_from_leader(received)?;
         }
         Ok(deliveries)
+    }
+
+    /// Whether a poll without records means that there are none: the last fetch of each assigned partition has succeeded, or the
+    /// topic does not exist. A share group assigns at least one partition to every member.
+    pub fn is_reading(&self) -> bool {
+        let has_fetched = |leader| self.sessions.get(leader).is_some_and(Session::has_fetched);
+        self.is_topic_missing
+            || !self.leaders.is_empty() && self.knows_all_leaders() && self.leaders.keys().all(has_fetched)
+    }
+
+    fn knows_all_leaders(&self) -> bool {
+        self.leaders.values().map(Vec::len).sum::<usize>() == self.membership.assignment().len()
     }
 
     /// Queues the acknowledgements of a delivery for the next request to its leader.
@@ -131,10 +146,12 @@ impl ShareConsumer {
         let request = MetadataRequest::default()
             .with_topics(Some(vec![MetadataRequestTopic::default().with_name(Some(topic_name(&self.topic)))]))
             .with_allow_auto_topic_creation(self.config.creates_topics);
+        self.is_topic_missing = false;
         let metadata = self.client.call(&Target::Any, |_| request.clone())?;
         self.leaders.clear();
         let Some(topic) = metadata.topics.first() else { return Ok(()) };
         if let Some(error) = KafkaError::of(topic.error_code, None) {
+            self.is_topic_missing = error.code == ResponseError::UnknownTopicOrPartition;
             return Err(ClientError::Refused(about_topic(error, &self.topic)));
         }
         for partition in &topic.partitions {
@@ -144,7 +161,7 @@ impl ShareConsumer {
                 self.leaders.entry(Address::of_broker(&leader.host, leader.port)?).or_default().push(id);
             }
         }
-        if self.leaders.values().map(Vec::len).sum::<usize>() == self.membership.assignment().len() {
+        if self.knows_all_leaders() {
             self.metadata_due = Instant::now() + self.config.metadata_age.max(self.config.backoff());
         }
         Ok(())

@@ -33,6 +33,8 @@ pub struct Session {
     partitions: BTreeSet<Partition>,
     queued: Acknowledgements,
     in_flight: Option<InFlight>,
+    /// Whether the last fetch has succeeded for all partitions.
+    has_fetched: bool,
     /// No fetch is sent before this time.
     retry_at: Instant,
 }
@@ -53,12 +55,17 @@ impl Session {
             partitions: BTreeSet::new(),
             queued: Acknowledgements::new(),
             in_flight: None,
+            has_fetched: false,
             retry_at: Instant::now(),
         }
     }
 
     pub fn is_fetching(&self) -> bool {
         self.in_flight.is_some()
+    }
+
+    pub fn has_fetched(&self) -> bool {
+        self.has_fetched
     }
 
     pub fn is_overdue(&self) -> bool {
@@ -143,6 +150,7 @@ impl Session {
                 }
             }
         }
+        self.has_fetched = outcome.is_ok();
         outcome
     }
 

@@ -9,6 +9,8 @@ mod output;
 mod restore;
 #[cfg(feature = "librdkafka")]
 mod share;
+#[cfg(feature = "librdkafka")]
+mod timeout;
 mod verify;
 
 use std::time::Duration;
