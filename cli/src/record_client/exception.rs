@@ -148,6 +148,14 @@ pub fn topic_unknown(topic: &str, waited_ms: u128) -> Exception {
     )
 }
 
+/// The exception for a record whose wait was ended early, as by a signal.
+pub fn interrupted(awaited: &str) -> Exception {
+    Exception::new(
+        "org.apache.kafka.common.errors.InterruptException",
+        format!("The tool was stopped while it waited for {awaited}."),
+    )
+}
+
 pub fn buffer_exhausted(waited_ms: u128) -> Exception {
     Exception::new(
         "org.apache.kafka.clients.producer.BufferExhaustedException",

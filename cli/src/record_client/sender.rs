@@ -128,7 +128,10 @@ impl<C: ProducerContext + Clone + 'static> Sender<C> {
                 Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), back)) => back,
                 Err((error, back)) => return Err((exception::of(&error), back.delivery_opaque)),
             };
-            if Instant::now() >= deadline || stop() {
+            if stop() {
+                return Err((exception::interrupted("room in its buffer"), base.delivery_opaque));
+            }
+            if Instant::now() >= deadline {
                 return Err((exception::buffer_exhausted(self.block.as_millis()), base.delivery_opaque));
             }
             self.producer.poll(Duration::from_millis(10));
@@ -174,7 +177,10 @@ impl<C: ProducerContext + Clone + 'static> Sender<C> {
                 (_, Some(code)) => self.warn_of_metadata(code),
                 _ => {}
             }
-            if Instant::now() >= deadline || stop() {
+            if stop() {
+                return Err(exception::interrupted(&format!("the metadata of topic {}", self.topic)));
+            }
+            if Instant::now() >= deadline {
                 return Err(exception::topic_unknown(&self.topic, self.block.as_millis()));
             }
             self.producer.poll(Duration::from_millis(100));
@@ -266,6 +272,17 @@ fn headers(record: &Outgoing) -> Option<rdkafka::message::OwnedHeaders> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stopped_wait_is_not_reported_as_a_timeout() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut properties = crate::record_client::Properties::new();
+        properties.set("bootstrap.servers", silent.local_addr().unwrap().to_string());
+        let config = crate::record_client::producer::configure(properties).unwrap();
+        let mut sender = Sender::new(&config, "t", rdkafka::producer::DefaultProducerContext).unwrap();
+        let said = sender.await_metadata(&mut || true).unwrap_err().to_string();
+        assert!(said.ends_with("stopped while it waited for the metadata of topic t."), "{said}");
+    }
 
     #[test]
     fn record_size_estimates_match_java() {
