@@ -24,6 +24,8 @@ pub(crate) async fn run(shared: Rc<Shared>) {
         let Err(failure) = serve(&shared, &member).await else {
             return shared.fail_waiting(StoreError::Closed);
         };
+        // The errors inside a stream have not passed the gateway's check.
+        let failure = failure.for_login(shared.endpoints.config.login.is_some());
         tracing::warn!(
             event = "etcd_disconnected",
             "Lost the connection to etcd at {}: {failure}. Reconnecting.",

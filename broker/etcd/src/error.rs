@@ -9,6 +9,9 @@ use crate::bounds::MESSAGE_CHARS_MAX;
 /// etcd's error for a request without a token.
 const NO_USER: &str = "user name is empty";
 
+const CHECK_PERMISSIONS: &str =
+    "Check etcd.prefix, and that etcd.username may read and write the keys below it";
+
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     /// The member is unusable for now. A write may have been applied, or may still be.
@@ -88,6 +91,17 @@ impl Failure {
         if let Failure::Refused(why) = self { Some(why) } else { None }
     }
 
+    /// Corrects the advice for a broker without a login. With client certificates, etcd takes the common name of its own gateway's
+    /// certificate for the user, and so reports a missing permission instead of a missing user.
+    pub(crate) fn for_login(self, has_login: bool) -> Failure {
+        match self {
+            Failure::Refused(why) if !has_login => Failure::Refused(
+                why.replace(CHECK_PERMISSIONS, "etcd requires a login. Set etcd.username and etcd.password"),
+            ),
+            other => other,
+        }
+    }
+
     /// Explains a new connection that brought no HTTP response. A port that expects TLS, or serves only gRPC, just closes it.
     pub(crate) fn of_first_request(self, has_tls: bool) -> Failure {
         let Failure::Unavailable(why) = self else { return self };
@@ -118,10 +132,7 @@ impl Failure {
         let refusals = [
             ("authentication failed", "Check etcd.username and etcd.password"),
             (NO_USER, "Set etcd.username and etcd.password"),
-            (
-                "permission denied",
-                "Check etcd.prefix, and that etcd.username may read and write the keys below it",
-            ),
+            ("permission denied", CHECK_PERMISSIONS),
             (
                 "CommonName",
                 "etcd has users, so the certificate in etcd.ssl.keystore.location must have no common name",
@@ -167,4 +178,20 @@ impl Failure {
 /// A server's text, fit for one log line.
 fn printable(text: &str) -> String {
     text.trim().chars().take(MESSAGE_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_denied_broker_without_a_login_is_told_to_set_one() {
+        let said =
+            |has_login| Failure::of_message("etcdserver: permission denied").for_login(has_login).to_string();
+        assert!(
+            said(false).ends_with("Set etcd.username and etcd.password")
+                && !said(false).contains("etcd.prefix")
+        );
+        assert!(said(true).ends_with(CHECK_PERMISSIONS));
+    }
 }

@@ -149,7 +149,7 @@ impl<'a> Gateway<'a> {
             return Ok(stream);
         }
         let response = self.finish(stream);
-        Err(self.failure_of(&response))
+        Err(self.failure_of(&response).for_login(self.endpoints.config.login.is_some()))
     }
 
     fn failure_of(&self, Response { status, body, .. }: &Response) -> Failure {
