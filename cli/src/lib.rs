@@ -49,6 +49,7 @@ pub mod groups;
 pub mod java;
 pub mod json_file;
 pub mod leader_election;
+mod log_dir_override;
 pub mod log_dirs;
 mod member_disks;
 pub mod metadata_quorum;

@@ -1,6 +1,6 @@
 //! Checks a start without making one. It takes no lock, so it works beside a running broker and keeps none from starting.
 
-use thalweg_config::{Listener, StoredListeners};
+use thalweg_config::{DynamicConfig, Listener, StoredListeners};
 use thalweg_lifecycle::{Selector, StopRequest};
 
 use crate::check::{Checked, Start, check};
@@ -17,6 +17,8 @@ pub struct DryRun {
     pub is_member: bool,
     /// The listeners that it would open, or an error in the file that the settings in its cluster may override.
     pub listeners: Result<Vec<Listener>, LoadError>,
+    /// Its dynamic settings, as far as they can be read without recovery. None if its cluster holds them.
+    pub stored: Option<DynamicConfig>,
 }
 
 /// Runs [`check`], and loads the listeners with their stored settings, which a broker does after recovery. `stop` ends the
@@ -35,7 +37,9 @@ pub fn dry_run(
         let checked = check(start, |_, _| {})?;
         let is_member = checked.control_plane.replicates();
         let settings = |setup: Setup| setup.listeners.iter().map(|one| one.settings.clone()).collect();
-        Ok(DryRun { is_running, is_member, listeners: with_stored_settings(checked)?.map(settings) })
+        let stored = checked.control_plane.preview_settings(&checked.context)?;
+        let listeners = with_stored_settings(checked, stored.as_ref())?.map(settings);
+        Ok(DryRun { is_running, is_member, listeners, stored })
     };
     match run() {
         // The running broker may have replaced a file while it was read, so a refusal must repeat.
@@ -44,13 +48,16 @@ pub fn dry_run(
     }
 }
 
-fn with_stored_settings(checked: Checked) -> Result<Result<Setup, LoadError>, StartupError> {
+fn with_stored_settings(
+    checked: Checked,
+    stored: Option<&DynamicConfig>,
+) -> Result<Result<Setup, LoadError>, StartupError> {
     let Checked { context, control_plane, listeners, .. } = checked;
     let applies = context.config.applies_stored_listeners;
-    let Some(stored) = control_plane.preview_settings(&context)?.filter(|_| applies) else {
+    let Some(stored) = stored.filter(|_| applies) else {
         return Ok(listeners);
     };
-    let stored = StoredListeners::of(&context.config, &stored);
+    let stored = StoredListeners::of(&context.config, stored);
     Ok(Ok(match stored.is_empty() {
         true => listeners?,
         false => Setup::build(&context.config, stored, control_plane.replicates(), listeners.as_ref().ok())?,

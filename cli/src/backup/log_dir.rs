@@ -26,8 +26,7 @@ use super::files::{self, Access, failed};
 use super::status::Status;
 use super::{Result, library};
 use crate::failure::Failure;
-
-pub(super) const LOCK_NAME: &str = ".lock";
+pub(super) use crate::log_dir_override::LOCK_NAME;
 
 /// A tool locks only this many bytes. That conflicts with a broker's lock on the whole file, and can be told from it.
 const TOOL_LOCK_BYTES: libc::off_t = 1;

@@ -32,7 +32,6 @@ mod lineage;
 mod log_dir;
 mod loss;
 mod manifest;
-pub(crate) mod overrides;
 mod partition;
 mod read_only;
 pub mod recover;
@@ -221,11 +220,11 @@ fn named_log_dirs(options: &Parsed) -> Result<Vec<PathBuf>> {
         .ok_or_else(|| Failure::usage("Specify the broker's --config or its --log-dirs."))
 }
 
-/// The directories of `--log-dirs`, or those of `--config` unless its broker [overrides] them.
+/// The directories of `--log-dirs`, or those of `--config` unless its broker [overrides](crate::log_dir_override) them.
 fn unchanged_log_dirs(options: &Parsed, remedy: &str) -> Result<Option<Vec<PathBuf>>> {
     let dirs = doctor::log_dirs(options)?;
     if let Some((file, dirs)) = options.value("config")?.zip(dirs.as_ref()) {
-        overrides::check(Path::new(file), dirs, remedy)?;
+        crate::log_dir_override::check(Path::new(file), dirs, remedy)?;
     }
     Ok(dirs)
 }

@@ -19,6 +19,7 @@ mod stored_listeners;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use thalweg_config::BrokerConfig;
 use thalweg_config::tiered::TieredStorage;
 use thalweg_control_planes::CONTROL_PLANES;
 use thalweg_engine_core::io::DriverChoice;
@@ -29,7 +30,7 @@ use crate::failure::Failure;
 pub use crate::finding::Finding;
 use crate::options::{HELP, Parsed, Spec, VERSION, text};
 use crate::tool::Tool;
-use crate::{broker_config, finding, session};
+use crate::{broker_config, finding, log_dir_override, session};
 pub(crate) use store::describe as describe_store;
 
 pub const TOOL: Tool = Tool {
@@ -92,6 +93,7 @@ fn check_broker(sources: &Sources) -> Vec<Finding> {
     };
     let config = &configuration.config;
     let (mut findings, is_unusable) = config.cluster.etcd_in_use().map(etcd::check).unwrap_or_default();
+    findings.extend(check_log_dirs_in_use(sources, config));
     findings.extend(start::check(&configuration, !is_unusable));
     findings.extend(check_machine(config.io_driver, &config.log_dirs));
     if config.kernel_tls {
@@ -101,6 +103,21 @@ fn check_broker(sources: &Sources) -> Vec<Finding> {
         findings.extend(store::check(config));
     }
     findings
+}
+
+/// The other checks say nothing about the data of a broker that overrides the log directories of its file.
+fn check_log_dirs_in_use(sources: &Sources, config: &BrokerConfig) -> Option<Finding> {
+    let names_dirs =
+        sources.from_env || sources.overrides.iter().any(|it| it.trim_start().starts_with("log.dir"));
+    let file = sources.file.as_ref().filter(|_| !names_dirs)?;
+    // Kafka also locks the directory of its metadata log.
+    let metadata_dir = config.properties.get("metadata.log.dir").map(|dir| dir.trim().into());
+    let dirs = Vec::from_iter(config.log_dirs.iter().cloned().chain(metadata_dir));
+    let remedy = "A start with that file alone would not serve that data. Set log.dirs in the file, or add the broker's --override \
+                  or --from-env";
+    log_dir_override::check(file, &dirs, remedy)
+        .err()
+        .map(|failure| Finding::Fault(failure.text().to_string()))
 }
 
 fn check_machine(driver: DriverChoice, dirs: &[PathBuf]) -> Vec<Finding> {

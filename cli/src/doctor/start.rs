@@ -7,7 +7,7 @@ use std::thread;
 use thalweg_config::Listener;
 use thalweg_control_planes::CONTROL_PLANES;
 use thalweg_lifecycle::StopRequest;
-use thalweg_startup::{Configuration, DryRun, dry_run};
+use thalweg_startup::{Configuration, DryRun, dry_run, retention};
 
 use super::Finding::{self, Advice, Fault, Good, Unknown};
 use super::{certificates, etcd, stored_listeners};
@@ -43,7 +43,12 @@ pub(super) fn check(configuration: &Configuration, asks_cluster: bool) -> Vec<Fi
     let runs_on_etcd =
         config.cluster.etcd_in_use().is_some() && outcome.as_ref().is_ok_and(|start| start.is_running);
     let has_asked_as_member = outcome.as_ref().is_ok_and(|start| start.is_member) && !stop.is_requested();
-    let applied = if has_asked_as_member { stored_listeners::apply(config) } else { Ok(None) };
+    let mut stored = outcome.as_ref().ok().and_then(|start| start.stored.clone());
+    let applied = match has_asked_as_member.then(|| stored_listeners::read(config)) {
+        Some(Ok(settings)) => stored_listeners::apply(config, stored.insert(settings)),
+        Some(Err(error)) => Err(Unknown(format!("the stored listener settings were not checked: {error}"))),
+        None => Ok(None),
+    };
     let mut findings = match outcome {
         Ok(_) if matches!(applied, Err(Fault(_))) => Vec::new(),
         Ok(start) => accepted(&start),
@@ -56,6 +61,11 @@ pub(super) fn check(configuration: &Configuration, asks_cluster: bool) -> Vec<Fi
         Ok(applied) => certificates::of_listeners(applied.as_ref().unwrap_or(config)),
         Err(finding) => vec![finding],
     });
+    if let Some(stored) = stored {
+        findings.extend(
+            retention::suspended(&config.with_stored_dynamic(stored, |_, _| {})).into_iter().map(Advice),
+        );
+    }
     if has_asked_as_member {
         match member_disks::warnings(config) {
             Ok(warnings) => findings.extend(warnings.into_iter().map(Advice)),

@@ -6,15 +6,14 @@ use thalweg_engine_core::io::DriverChoice;
 use thalweg_lifecycle::{FatalError, with_reactor};
 use thalweg_startup::Setup;
 
-use super::Finding::{self, Unknown};
+use super::Finding;
 use super::start::refusal;
 use crate::bounds::DOCTOR_CLUSTER_WAIT;
 use crate::member_disks::member;
 
 /// The configuration with which the listeners would start. None if nothing overrides the file.
-pub(super) fn apply(file: &BrokerConfig) -> Result<Option<BrokerConfig>, Finding> {
-    let unread = |error| Unknown(format!("the stored listener settings were not checked: {error}"));
-    let stored = StoredListeners::of(file, &read(file).map_err(unread)?);
+pub(super) fn apply(file: &BrokerConfig, stored: &DynamicConfig) -> Result<Option<BrokerConfig>, Finding> {
+    let stored = StoredListeners::of(file, stored);
     if stored.is_empty() || !file.applies_stored_listeners {
         return Ok(None);
     }
@@ -29,7 +28,8 @@ pub(super) fn apply(file: &BrokerConfig) -> Result<Option<BrokerConfig>, Finding
     Ok(Some(config))
 }
 
-fn read(file: &BrokerConfig) -> Result<DynamicConfig, FatalError> {
+/// All settings that the store has for the broker.
+pub(super) fn read(file: &BrokerConfig) -> Result<DynamicConfig, FatalError> {
     let Some((address, identity)) = member(file)? else { return Ok(DynamicConfig::default()) };
     with_reactor(DriverChoice::Epoll, async |io| {
         let read = async {

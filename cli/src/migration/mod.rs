@@ -105,7 +105,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
         // Kafka also locks the directory of its metadata log.
         let metadata_dir = from.properties.get("metadata.log.dir").map(|dir| dir.trim().into());
         let dirs = Vec::from_iter(from.log_dirs.iter().cloned().chain(metadata_dir));
-        crate::backup::overrides::check(file, &dirs, "Add the broker's --override or --from-env.")?;
+        crate::log_dir_override::check(file, &dirs, "Add the broker's --override or --from-env.")?;
     }
     let (to, advice) = new_settings::load(&old, &new, options.values("to-override"))?;
     finding::report(&advice, out)?;

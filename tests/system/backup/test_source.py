@@ -92,6 +92,8 @@ class Source(Case):
         with broker.running():
             rig.create(f"127.0.0.1:{port}", "orders")
             self.tool(*command, refusal=str(live))
+            self.tool("doctor", "--config", file, refusal=str(live))
+            self.tool("doctor", "--config", file, *override)
             self.tool(*command, *override)
             self.assertTrue((self.to / "orders-0").is_dir())
             self.tool("restore", "--config", file, "--from", self.to, "--overwrite", refusal=str(live))

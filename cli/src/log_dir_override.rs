@@ -7,16 +7,19 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use super::log_dir::{self, LOCK_NAME};
-use super::{Result, files};
+use thalweg_engine_core::format::meta_properties;
+
 use crate::failure::Failure;
 use crate::java;
+
+/// The file that a broker locks in each log directory.
+pub(crate) const LOCK_NAME: &str = ".lock";
 
 /// The variables that set the log directories, in the order of precedence.
 const VARIABLES: [&str; 2] = ["KAFKA_LOG_DIRS", "KAFKA_LOG_DIR"];
 
 /// `dirs` are the log directories that `file` names. `remedy` says how the tool can be given others.
-pub(crate) fn check(file: &Path, dirs: &[PathBuf], remedy: &str) -> Result<()> {
+pub(crate) fn check(file: &Path, dirs: &[PathBuf], remedy: &str) -> Result<(), Failure> {
     let (named, brokers) = (resolved(dirs.iter().cloned()), running_with(file));
     // A broker holds no lock in a directory that has failed.
     if brokers.iter().any(|(_, used)| used.is_subset(&named)) {
@@ -50,11 +53,11 @@ pub(crate) fn check(file: &Path, dirs: &[PathBuf], remedy: &str) -> Result<()> {
 }
 
 fn resolved(dirs: impl Iterator<Item = PathBuf>) -> BTreeSet<PathBuf> {
-    dirs.map(|dir| files::resolve(&dir).unwrap_or(dir)).collect()
+    dirs.map(|dir| dir.canonicalize().or_else(|_missing| std::path::absolute(&dir)).unwrap_or(dir)).collect()
 }
 
 fn is_log_dir(dir: &Path) -> bool {
-    log_dir::identity(dir).is_ok_and(|identity| identity.is_some())
+    dir.join(meta_properties::FILE_NAME).is_file()
 }
 
 /// The id and the log directories of each broker that has `file` on its command line. Only root sees those of other users.
@@ -78,7 +81,10 @@ fn running_with(file: &Path) -> Vec<(String, BTreeSet<PathBuf>)> {
         let is_tool = std::fs::read(process.join("comm")).ok() == own_name;
         (!dirs.is_empty() && !is_tool).then_some((id, dirs))
     };
-    let ids =
-        files::list(processes).unwrap_or_default().into_iter().filter(|name| name.parse::<u32>().is_ok());
-    ids.filter_map(broker).collect()
+    let names = processes
+        .read_dir()
+        .into_iter()
+        .flatten()
+        .filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+    names.filter(|name| name.parse::<u32>().is_ok()).filter_map(broker).collect()
 }
