@@ -113,8 +113,8 @@ class Restore(Case):
         self.broker.start()
         self.broker.stop()
         self.assertIn("credential of alice was removed", self.restore(self.broker, "--overwrite"))
-        (log,) = self.home.glob("???/__cluster_metadata-0")
-        shutil.rmtree(log)
+        segment = min(self.home.glob("???/__cluster_metadata-0/*.log"))
+        segment.write_bytes(segment.read_bytes()[:-6] + b"damage")
         self.restore(self.broker, "--overwrite", refusal="--restore-access")
         self.restore(self.broker, "--overwrite", "--restore-access")
 
