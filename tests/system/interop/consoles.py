@@ -392,6 +392,19 @@ def consumer_fails(bootstrap: str) -> str:
     return name
 
 
+def unassigned(bootstrap: str) -> str:
+    """A timeout is a failure while the group waits for a member that was killed, and assigns nothing."""
+    name = topic(bootstrap)
+    write(bootstrap, name, "first\n")
+    words = ("--group", f"group-{name}", "--from-beginning")
+    member = thalweg("console-consumer", "--bootstrap-server", bootstrap, "--topic", name, *words)
+    expect("what the first member has read", member.stdout.readline(), "first\n")
+    member.kill()
+    member.wait()
+    expect("the result without an assignment", run(bootstrap, name, "console-consumer", *words, "--timeout-ms", "200"), (1, ""))
+    return name
+
+
 def perf_options(records: int, size: int) -> tuple[str, ...]:
     return "--num-records", str(records), "--record-size", str(size), "--throughput", "-1"
 
@@ -442,11 +455,11 @@ def start(_):
 CHECKS = {check.__name__.replace("_", "-"): check
           for check in (start, prompt, no_prompt_in_a_pipe, producer_interrupted, consumer_interrupted, consumer_terminated, closed_pipe,
                         committed, nothing_read, before_its_topic, group, reset_at_start, reset_while_running, behind_a_marker,
-                        unprinted_records, header_in_latin_1, consumer_fails, small_batches, refused_records)}
+                        unprinted_records, header_in_latin_1, consumer_fails, unassigned, small_batches, refused_records)}
 
 
 GROUP_CHECKS = {"committed", "nothing-read", "before-its-topic", "group", "reset-at-start", "reset-while-running", "behind-a-marker",
-                "unprinted-records"}
+                "unprinted-records", "unassigned"}
 
 
 def has_groups(bootstrap):
