@@ -90,6 +90,12 @@ pub enum ClusterError {
          zookeeper.ssl.client.enable=true with zookeeper.ssl.keystore.location"
     )]
     Unknown,
+    #[error(
+        "the cluster has ACLs, but authorizer.class.name is not set, so every client of this broker could do everything. Add the line \
+         authorizer.class.name=kafka.security.authorizer.AclAuthorizer, and super.users as on the other brokers. To serve clients \
+         without the ACLs, add the line authorizer.class.name="
+    )]
+    NoAuthorizer,
     #[error("invalid TLS settings for ZooKeeper (zookeeper.ssl.*): {0}")]
     Tls(#[from] SettingError),
     #[error("invalid TLS settings for etcd (etcd.ssl.*): {0}")]
@@ -105,6 +111,7 @@ impl ClusterError {
             Self::OtherCluster { .. } | Self::UnwantedCluster { .. } => Some("cluster_id_mismatch"),
             Self::NoCluster { .. } => Some("cluster_id_missing"),
             Self::IdUsed { .. } => Some("broker_id_used"),
+            Self::NoAuthorizer => Some("secured_data_refused"),
             Self::Staged => Some("migration_unfinished"),
             Self::Retired { .. } => Some("metadata_migrated"),
             _ => None,

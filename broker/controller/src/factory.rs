@@ -4,13 +4,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_config::{BrokerConfig, is_listener_setting};
+use thalweg_engine_core::reactor::Io;
 use thalweg_engine_core::recovery::preview;
 use thalweg_lifecycle::{BrokerContext, ControlPlaneFactory, FatalError, Lifecycle, with_reactor};
 use thalweg_runtime::Shard;
 use thalweg_runtime::budget::MemoryBudget;
 
 use crate::address::StoreAddress;
-use crate::cluster::SessionStore;
+use crate::cluster::{JoinOptions, SessionStore};
+use crate::error::ClusterError;
 use crate::plane::{Ensemble, ZooKeeperPlane};
 
 /// Runs the preflight checks, and builds the ZooKeeper control plane on each shard.
@@ -54,9 +56,11 @@ impl ControlPlaneFactory for ZooKeeperFactory {
         let (options, config) = (self.0.join_options(context)?, &context.config);
         with_reactor(context.config.io_driver, async |io| {
             preview::check_no_duplicates(io, &context.identity.dirs).await?;
-            let checked =
-                context.stop.unless_requested(options.check(io, &config.cluster, &addresses(config))).await;
-            Ok(checked.unwrap_or(Ok(()))?)
+            let check = async {
+                options.check(io, &config.cluster, &addresses(config)).await?;
+                check_authorizer(io, &options, config).await
+            };
+            Ok(context.stop.unless_requested(check).await.unwrap_or(Ok(()))?)
         })
     }
 
@@ -68,6 +72,25 @@ impl ControlPlaneFactory for ZooKeeperFactory {
     ) -> Rc<dyn Lifecycle> {
         Rc::new(ZooKeeperPlane::new(shard, context, &self.0, budget))
     }
+}
+
+/// Refuses a member of an etcd cluster that would ignore its ACLs by omission. A ZooKeeper may have ACLs that its Kafka brokers
+/// ignore too, and their files must start, so there it is a warning.
+async fn check_authorizer(io: &Io, options: &JoinOptions, config: &BrokerConfig) -> Result<(), ClusterError> {
+    if !config.omits_authorizer() {
+        return Ok(());
+    }
+    let is_etcd = matches!(options.address, StoreAddress::Etcd(_));
+    match options.has_acls(io, &config.cluster).await {
+        Ok(false) => {}
+        Ok(true) if is_etcd => return Err(ClusterError::NoAuthorizer),
+        Err(error) if is_etcd => return Err(error),
+        Ok(true) => tracing::warn!(event = "acls_not_enforced", "{}", ClusterError::NoAuthorizer),
+        Err(error) => tracing::warn!(
+            "Failed to check whether ZooKeeper has ACLs that this broker would ignore: {error}"
+        ),
+    }
+    Ok(())
 }
 
 /// The advertised addresses, except those with an ephemeral port that is not bound yet.

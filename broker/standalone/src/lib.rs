@@ -26,6 +26,7 @@ pub mod offline;
 mod plane;
 mod preflight;
 mod producer_id;
+mod protection;
 mod source;
 mod start;
 pub mod testing;

@@ -14,6 +14,7 @@ use thalweg_metadata::MetadataImage;
 
 use crate::adoption::{DirectoryState, FoundLog, reconcile};
 use crate::election::elect_all;
+use crate::protection;
 use crate::source::{SourceError, replay_preview};
 use crate::start::{MetadataStartError, check_unidentified_dirs, missing_log};
 
@@ -46,7 +47,7 @@ pub(crate) async fn settings(
 /// Checks the metadata log in `directory`. `empty`: an image without topics.
 ///
 /// # Errors
-/// If the log is damaged, or a partition is missing that may be on a disk that is not mounted.
+/// If the log is damaged, its [`protection`] would not apply, or a partition is missing that may be on a disk that is not mounted.
 pub(crate) async fn check(
     io: &Io,
     directory: &Path,
@@ -54,15 +55,19 @@ pub(crate) async fn check(
     dirs: LogDirs<'_>,
 ) -> Result<(), MetadataStartError> {
     let LogDirs { usable, unidentified_dirs, foreign_start_ms } = dirs;
-    let depth = if unidentified_dirs.is_empty() { PreviewDepth::Segments } else { PreviewDepth::Journal };
+    let needs_all = !unidentified_dirs.is_empty() || protection::applies(&empty.config);
+    let depth = if needs_all { PreviewDepth::Journal } else { PreviewDepth::Segments };
     let Some(log) =
         preview::log(io, directory, METADATA_PARTITION, depth).await.map_err(SourceError::Corrupt)?
     else {
         return Ok(());
     };
     let mut builder = replay_preview(&log, directory, empty)?.builder;
-    if unidentified_dirs.is_empty() || !log.is_complete {
+    if !needs_all || !log.is_complete {
         return Ok(());
+    }
+    if unidentified_dirs.is_empty() {
+        return Ok(protection::check(&builder.finish().0)?);
     }
     let shards = builder.image().config.shards;
     let as_log = |FoundPartition { id, topic, directory }| FoundLog {

@@ -22,6 +22,7 @@ use crate::controller::{Controller, Shards, Source};
 use crate::election::{self, elect, elect_all};
 use crate::initial_users::{self, InitialUsersError};
 use crate::logs::{LogService, MeshShards};
+use crate::protection::UnprotectedError;
 use crate::source::{EmbeddedLog, SourceError};
 
 pub(crate) type EmbeddedController = Controller<EmbeddedLog, MeshShards>;
@@ -45,6 +46,8 @@ pub enum MetadataStartError {
     Unidentified { dir: PathBuf, missing: String },
     #[error(transparent)]
     Users(#[from] InitialUsersError),
+    #[error(transparent)]
+    Unprotected(#[from] UnprotectedError),
     #[error("shard {} stopped while the broker was starting", .0.0)]
     Shard(ShardId),
 }
@@ -53,6 +56,7 @@ impl MetadataStartError {
     /// The event code of the log line that reports this error, if it has one.
     pub fn event(&self) -> Option<&'static str> {
         match self {
+            Self::Unprotected(_) => Some("secured_data_refused"),
             Self::Source(SourceError::Corrupt(_) | SourceError::Damaged { .. }) => {
                 Some("metadata_log_corrupt")
             }

@@ -117,6 +117,15 @@ pub(super) fn compare(
     );
     let fault = |(_, what, why)| Fault(format!("the new file must keep {what}, or {why}"));
     let mut findings = Vec::from_iter(needed.into_iter().filter(|(is_lost, ..)| *is_lost).map(fault));
+    let would_not_join =
+        !export.acls.is_empty() && to.omits_authorizer() && to.cluster.etcd_in_use().is_some();
+    if would_not_join && from.authorizer.is_none() {
+        findings.push(Fault(
+            "the metadata has ACLs, so the new file must set authorizer.class.name, or the broker would not join its etcd cluster. \
+             To go on without enforcing them, add the line authorizer.class.name="
+                .to_owned(),
+        ));
+    }
     findings.extend(opened_controller_listeners(from, to));
     let stalled = export.topics.iter().filter(|topic| is_writable(topic, &old) && !is_writable(topic, &new));
     let stalled = Vec::from_iter(stalled.map(|topic| &topic.name));

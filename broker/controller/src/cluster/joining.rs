@@ -11,6 +11,7 @@ use thalweg_net::Connector;
 use thalweg_node_store::{Credentials, Event, Op, Session, StoreError};
 use thalweg_security::digest_md5::Login;
 
+use super::acls::all_acls;
 use super::configs::{self, Settings};
 use super::session_store::SessionStore;
 use crate::address::StoreAddress;
@@ -69,6 +70,17 @@ impl JoinOptions {
         let found = zk.with_retries(|zk| zk.get(&path, false)).await;
         close(io, &zk).await;
         configs::parse(&path, &found?.unwrap_or_default().0)
+    }
+
+    /// Whether the cluster has any ACL, read in a separate session.
+    ///
+    /// # Errors
+    /// As [`check`](Self::check), or if an ACL cannot be read.
+    pub async fn has_acls(&self, io: &Io, config: &ClusterConfig) -> Result<bool, ClusterError> {
+        let zk = self.connect_read_only(io, config).await?;
+        let found = all_acls(&zk).await;
+        close(io, &zk).await;
+        Ok(!found?.is_empty())
     }
 
     /// Opens a new session with the cluster's ZooKeeper. `left_behind` is a previous process's session, which

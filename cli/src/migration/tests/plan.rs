@@ -372,6 +372,21 @@ fn a_store_gets_a_password_only_encoded_with_the_new_secret() {
 }
 
 #[test]
+fn acls_move_to_etcd_only_with_a_file_that_decides_on_an_authorizer() {
+    let count = |more: &str| {
+        let resource =
+            Resource { kind: ResourceKind::Group, pattern: PatternKind::Literal, name: "g".into() };
+        let (operation, permission) = (Operation::Read, Permission::Deny);
+        let entry = Entry { principal: "User:a".into(), host: "*".into(), operation, permission };
+        let export = Export { acls: vec![Binding { resource, entry }], ..Export::default() };
+        let to = broker(&format!("{ETCD} {more}"));
+        let findings = crate::migration::continuity::compare(&export, &broker(""), &to, None, false);
+        faults(&findings).len()
+    };
+    assert_eq!([count(""), count("authorizer.class.name=")], [1, 0]);
+}
+
+#[test]
 fn an_acl_whose_name_is_no_node_moves_to_etcd_and_is_refused_for_zookeeper() {
     let fits = |store: &str, name: &str| {
         let store = store_address(&broker(store)).unwrap().unwrap().kind();
