@@ -1,10 +1,11 @@
 //! Refuses a start on the default log directory if the broker's data may be somewhere else, or if that directory has Kafka's data.
+//! It also refuses an empty start on a named directory after a move of the data that has gone wrong.
 //!
 //! It only lists directories. Data is never moved or adopted on a guess: the user names the directory.
 
 use std::path::{Path, PathBuf};
 
-use thalweg_config::BrokerConfig;
+use thalweg_config::{BrokerConfig, default_log_dir};
 use thalweg_engine_core::format::meta_properties;
 
 /// The default of Kafka, and of Thalweg 0.4.0 and its sample file.
@@ -32,9 +33,9 @@ pub enum DefaultDirError {
     )]
     NoHome,
     #[error(
-        "log.dirs is not set, and {found} holds a broker's data, which is not in the default directory {default}. To serve that data, \
-         add the line log.dirs={found} to server.properties, or move the directory to the default while no broker runs. To use the \
-         default without that data, add the line log.dirs={default}"
+        "log.dirs is not set, and {found} holds a broker's data, and is not the default directory {default}. To serve that data, \
+         add the line log.dirs={found} to server.properties, or move the directory as \"The data directory\" in \
+         docs/operate.md shows. To use the default without that data, add the line log.dirs={default}"
     )]
     Elsewhere { found: PathBuf, default: PathBuf },
     #[error(
@@ -47,6 +48,11 @@ pub enum DefaultDirError {
          add the line log.dirs={0} to server.properties"
     )]
     Kafkas(PathBuf),
+    #[error(
+        "log.dirs names {named}, which has no data, while {found} holds a broker's data. If you have moved it there, replace that \
+         line with log.dirs={found}. To start without that data, name another directory"
+    )]
+    Moved { found: PathBuf, named: PathBuf },
 }
 
 /// Which program has last been given a directory.
@@ -78,11 +84,43 @@ impl Content {
 
 pub(crate) fn check(config: &BrokerConfig) -> Result<(), DefaultDirError> {
     if config.names_log_dirs() {
-        return Ok(());
+        return match &config.log_dirs[..] {
+            [named] => check_named(named, &default_log_dir()),
+            _ => Ok(()),
+        };
     }
     let may_replace_kafka = config.is_kraft_node || config.properties.get("zookeeper.connect").is_some();
     let kafkas = may_replace_kafka.then_some(Path::new(KAFKAS_DEFAULT));
     check_among(&config.log_dirs[0], &USUAL_DIRS.map(Path::new), kafkas)
+}
+
+/// The usual directories from which an upgrade moves the data.
+fn temporary_dirs() -> impl Iterator<Item = &'static Path> {
+    USUAL_DIRS.into_iter().map(Path::new).filter(|dir| !dir.starts_with("/var/lib"))
+}
+
+/// Where `mv` puts each of those if its target `dir` exists.
+fn moved_into(dir: &Path) -> impl Iterator<Item = PathBuf> {
+    temporary_dirs().filter_map(Path::file_name).map(move |name| dir.join(name))
+}
+
+/// Where the data ends up if `mv` is aimed at the default directory or its parent, and misses.
+fn near(default: &Path) -> impl Iterator<Item = PathBuf> {
+    let parent = default.parent().into_iter();
+    moved_into(default).chain(parent.flat_map(|parent| moved_into(parent).chain([parent.to_owned()])))
+}
+
+/// A directory that has been formatted is meant to be new.
+fn check_named(named: &Path, default: &Path) -> Result<(), DefaultDirError> {
+    if Content::of(named) != Content::Nothing {
+        return Ok(());
+    }
+    let mut places = Vec::from_iter(moved_into(named));
+    if temporary_dirs().any(|former| former == named) {
+        places.extend(near(default).chain([default.to_owned()]));
+    }
+    let found = places.into_iter().find(|dir| Content::of(dir) == Content::Thalweg);
+    found.map_or(Ok(()), |found| Err(DefaultDirError::Moved { found, named: named.to_owned() }))
 }
 
 /// `kafkas` is where Kafka would have kept its data with the same file, if that file can be Kafka's.
@@ -94,7 +132,9 @@ fn check_among(default: &Path, usual: &[&Path], kafkas: Option<&Path>) -> Result
     if content == Content::Kafka {
         return Err(DefaultDirError::Kafkas(default.to_owned()));
     }
-    let own = usual.iter().copied().filter(|dir| Content::of(dir) == Content::Thalweg);
+    let near = Vec::from_iter(near(default));
+    let places = usual.iter().copied().chain(near.iter().map(PathBuf::as_path));
+    let own = places.filter(|dir| Content::of(dir) == Content::Thalweg);
     let replaced = kafkas.filter(|dir| content != Content::Thalweg && Content::of(dir) != Content::Nothing);
     let is_other = |dir: &&Path| dir.canonicalize().ok() != default.canonicalize().ok();
     own.chain(replaced).find(is_other).map_or(Ok(()), |found| {
@@ -114,15 +154,25 @@ mod tests {
     const KAFKA: &[&str] = &["meta.properties", KAFKA_CHECKPOINT];
     const FORMATTED: &[&str] = &["meta.properties"];
 
+    fn fill(dir: &Path, files: &[&str]) {
+        std::fs::create_dir_all(dir).unwrap();
+        files.iter().for_each(|name| std::fs::write(dir.join(name), "").unwrap());
+    }
+
     fn directory(files: &[&str]) -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
-        files.iter().for_each(|name| std::fs::write(dir.path().join(name), "").unwrap());
+        fill(dir.path(), files);
         dir
     }
 
     fn verdict(default: &[&str], former: &[&str], may_replace_kafka: bool) -> &'static str {
-        let (default, former) = (directory(default), directory(former));
-        match check_among(default.path(), &[former.path()], may_replace_kafka.then_some(former.path())) {
+        let (home, former) = (directory(&[]), directory(former));
+        fill(&home.path().join("data"), default);
+        match check_among(
+            &home.path().join("data"),
+            &[former.path()],
+            may_replace_kafka.then_some(former.path()),
+        ) {
             Ok(()) => "starts",
             Err(error @ DefaultDirError::Elsewhere { .. }) => {
                 assert!(error.to_string().contains(&format!("log.dirs={} ", former.path().display())));
@@ -156,10 +206,43 @@ mod tests {
 
     #[test]
     fn a_former_default_may_be_a_link_to_the_default() {
-        let (default, other) = (directory(THALWEG), directory(&[]));
-        let link = other.path().join("link");
-        std::os::unix::fs::symlink(default.path(), &link).unwrap();
-        assert_eq!(check_among(default.path(), &[&link], Some(&link)), Ok(()));
+        let home = directory(&[]);
+        let [default, link] = ["data", "link"].map(|name| home.path().join(name));
+        fill(&default, THALWEG);
+        std::os::unix::fs::symlink(&default, &link).unwrap();
+        assert_eq!(check_among(&default, &[&link], Some(&link)), Ok(()));
+    }
+
+    #[test]
+    fn data_that_was_moved_into_or_beside_the_default_is_found() {
+        for place in ["thalweg/data/kafka-logs", "thalweg/kafka-logs", "thalweg"] {
+            let home = directory(&[]);
+            let [default, found] = ["thalweg/data", place].map(|name| home.path().join(name));
+            fill(&found, THALWEG);
+            assert_eq!(check_among(&default, &[], None), Err(DefaultDirError::Elsewhere { found, default }));
+        }
+    }
+
+    #[test]
+    fn data_that_was_moved_into_a_named_directory_is_found() {
+        let (root, default) = (directory(&[]), Path::new("/nonexistent/data"));
+        let (named, found) = (root.path().to_owned(), root.path().join("kafka-logs"));
+        fill(&found, THALWEG);
+        assert_eq!(check_named(root.path(), default), Err(DefaultDirError::Moved { found, named }));
+        fill(root.path(), FORMATTED);
+        assert_eq!(check_named(root.path(), default), Ok(()));
+    }
+
+    #[test]
+    fn a_line_that_names_the_old_place_of_moved_data_is_refused() {
+        let home = directory(&[]);
+        let default = home.path().join("data");
+        let named = temporary_dirs().find(|dir| !dir.exists()).unwrap();
+        assert_eq!(check_named(named, &default), Ok(()));
+        fill(&default, THALWEG);
+        assert_eq!(check_named(&home.path().join("other"), &default), Ok(()));
+        let moved = DefaultDirError::Moved { found: default.clone(), named: named.to_owned() };
+        assert_eq!(check_named(named, &default), Err(moved));
     }
 
     #[test]
