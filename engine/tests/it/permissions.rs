@@ -28,6 +28,22 @@ fn other_users_cannot_read_what_the_engine_creates() {
 }
 
 #[test]
+fn other_users_cannot_list_a_log_directory_that_existed_before() {
+    for (before, after) in [(0o755, 0o750), (0o1777, 0o777)] {
+        let dir = tempfile::tempdir().unwrap();
+        fs::set_permissions(&dir, Permissions::from_mode(before)).unwrap();
+        let engine = Engine::open(dir.path(), Options::default()).unwrap();
+        engine.log("events", 0).unwrap().append([Record::new("a")]).wait().unwrap();
+        engine.close().unwrap();
+        assert_eq!(mode(dir.path()), after);
+        // As an earlier version has left it.
+        fs::set_permissions(&dir, Permissions::from_mode(before)).unwrap();
+        thalweg_engine_core::permissions::restrict(dir.path());
+        assert_eq!(mode(dir.path()), after);
+    }
+}
+
+#[test]
 fn existing_records_and_credentials_are_restricted_and_nothing_else() {
     let root = tempfile::tempdir().unwrap();
     let modes = [
