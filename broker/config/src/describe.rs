@@ -134,8 +134,11 @@ pub fn describe_broker_with(
     let is_unknown = |name: &str| config.key(name).is_none();
     let in_file = config.properties.iter();
     let in_file = in_file.filter(|(name, value)| base_key(name).is_some() || looks_like_setting(name, value));
+    let unusable_names = config.unusable.broker.keys().chain(config.unusable.cluster.keys());
+    let misplaced_names = unusable_names.map(String::as_str).filter(|name| topic_keys::find(name).is_some());
     let unknown_names: BTreeSet<&str> = (in_file.map(|(name, _)| name))
         .chain(config.dynamic.broker.keys().chain(config.dynamic.cluster.keys()).map(String::as_str))
+        .chain(misplaced_names)
         .filter(|name| is_unknown(name))
         .collect();
     let known = all_keys()
@@ -150,7 +153,7 @@ pub fn describe_broker_with(
 /// Describes only the cluster-wide dynamic defaults.
 pub fn describe_cluster_default(config: &BrokerConfig) -> Vec<Described> {
     let describe = |(name, value): (&String, &String)| {
-        let key = config.key(name).or_else(|| base_key(name));
+        let key = config.key(name).or_else(|| base_key(name)).or_else(|| topic_keys::find(name));
         let sensitive = key.is_none_or(Key::is_sensitive);
         let value = key.map_or_else(String::new, |key| canonical(key, value));
         let value = (!sensitive).then_some(value);
@@ -254,9 +257,36 @@ fn set_value<'a>(config: &'a BrokerConfig, name: &str) -> Option<&'a str> {
 
 /// An unknown key may hold a secret, so its value is hidden.
 fn unknown_key(config: &BrokerConfig, name: &str) -> Described {
+    if let Some(described) = misplaced_topic_key(config, name) {
+        return described;
+    }
     let set = settings(config, name).into_iter().filter(|(_, value)| value.is_some());
     let described = hidden(name, set.map(|(source, _)| source));
     base_key(name).map_or(described, |key| of_listener(config, name, key))
+}
+
+/// A stored broker setting that has a topic setting's name. It may suspend retention, and tools delete only what is described.
+fn misplaced_topic_key(config: &BrokerConfig, name: &str) -> Option<Described> {
+    let key = topic_keys::find(name)?;
+    let stored = [
+        (ConfigSource::DynamicBroker, config.unusable.broker.get(name)),
+        (ConfigSource::DynamicDefaultBroker, config.unusable.cluster.get(name)),
+    ];
+    let synonyms =
+        stored.into_iter().filter_map(|(source, value)| Some(synonym(key, value?.clone(), source)));
+    let synonyms = Vec::from_iter(synonyms);
+    let Synonym { name, value, source } = synonyms.first()?.clone();
+    let kind = key.kind.code();
+    Some(Described {
+        name,
+        value,
+        source,
+        read_only: false,
+        sensitive: false,
+        synonyms,
+        kind,
+        documentation: None,
+    })
 }
 
 /// A key with a listener's prefix has the type of `key`, and that key as its synonym.
@@ -495,6 +525,17 @@ mod tests {
         assert_eq!((key.value.as_deref(), key.source), (Some("x"), ConfigSource::Topic));
         let gone = find(described, "gone");
         assert_eq!((gone.value, gone.source, gone.sensitive), (None, ConfigSource::Topic, true));
+    }
+
+    #[test]
+    fn a_stored_broker_setting_with_a_topic_settings_name_is_shown() {
+        let set = |value: &str| [("retention.ms".to_owned(), value.to_owned())].into();
+        let stored = DynamicConfig { broker: set("-1"), cluster: set("5") };
+        let broker = config(&[]).with_stored_dynamic(stored, |_, _| {});
+        let key = find(describe_broker(&broker, 0), "retention.ms");
+        assert_eq!((key.value.as_deref(), key.source), (Some("-1"), ConfigSource::DynamicBroker));
+        assert_eq!(shown(&key)[1], ("retention.ms", "5", ConfigSource::DynamicDefaultBroker));
+        assert_eq!(find(describe_cluster_default(&broker), "retention.ms").value.as_deref(), Some("5"));
     }
 
     #[test]

@@ -51,14 +51,15 @@ impl RetentionKey {
     }
 }
 
-/// A warning for each setting of the broker's file that would keep records which a dynamic setting deletes.
-pub fn overridden(config: &BrokerConfig) -> Vec<String> {
+/// A warning for each setting of the broker's file that would keep records which a dynamic setting deletes. `broker` is the id
+/// to which the broker's own dynamic settings belong, if it has any.
+pub fn overridden(config: &BrokerConfig, broker: Option<i32>) -> Vec<String> {
     let Ok(file) = config.with_dynamic(DynamicConfig::default()) else { return Vec::new() };
     let warning = |key: RetentionKey| {
         let (name, applied, wanted) = (key.name, key.value(config), key.value(&file));
-        let (scope, entity) = match config.dynamic.broker.contains_key(name) {
-            true => ("this broker's dynamic setting", "--broker ID"),
-            false => ("the cluster-wide default", "--broker-defaults"),
+        let (scope, entity) = match broker.filter(|_| config.dynamic.broker.contains_key(name)) {
+            Some(id) => ("this broker's dynamic setting", format!("--broker {id}")),
+            None => ("the cluster-wide default", "--broker-defaults".to_owned()),
         };
         key.deletes_more(&applied, &wanted).then(|| {
             format!(
@@ -72,8 +73,9 @@ pub fn overridden(config: &BrokerConfig) -> Vec<String> {
 
 /// A warning for each stored setting that has a topic setting's name, and suspends the deletion of records because it is meant to
 /// keep more than the broker does.
-pub fn suspended(config: &BrokerConfig) -> Vec<String> {
-    let scopes = [(&config.unusable.broker, "--broker ID"), (&config.unusable.cluster, "--broker-defaults")];
+pub fn suspended(config: &BrokerConfig, broker_id: i32) -> Vec<String> {
+    let own = format!("--broker {broker_id}");
+    let scopes = [(&config.unusable.broker, own.as_str()), (&config.unusable.cluster, "--broker-defaults")];
     let stored = scopes
         .into_iter()
         .flat_map(|(settings, entity)| settings.iter().map(move |setting| (setting, entity)));
@@ -102,15 +104,16 @@ mod tests {
     #[test]
     fn a_stored_topic_setting_that_suspends_retention_is_reported_with_its_fix() {
         let warnings = |name: &str, value: &str| {
-            let cluster = [(name.to_owned(), value.to_owned())].into();
+            let broker = [(name.to_owned(), value.to_owned())].into();
             let file = thalweg_config::resolve(Default::default(), 1).unwrap().0;
             suspended(
-                &file.with_stored_dynamic(DynamicConfig { cluster, ..DynamicConfig::default() }, |_, _| {}),
+                &file.with_stored_dynamic(DynamicConfig { broker, ..DynamicConfig::default() }, |_, _| {}),
+                7,
             )
         };
         assert!(
             warnings("retention.ms", "-1")[0]
-                .ends_with("--delete-config retention.ms --add-config 'log.retention.ms=-1'")
+                .ends_with("--broker 7 --delete-config retention.ms --add-config 'log.retention.ms=-1'")
         );
         assert_eq!(warnings("retention.ms", "1000"), [""; 0]);
         assert!(
@@ -135,7 +138,7 @@ mod tests {
             let config = thalweg_config::resolve([file].into_iter().collect(), 1).unwrap().0;
             let cluster = [(stored.0.to_owned(), stored.1.to_owned())].into();
             let config = config.with_dynamic(DynamicConfig { cluster, ..DynamicConfig::default() }).unwrap();
-            assert_eq!(overridden(&config).len(), usize::from(is_reported), "{file:?}; {stored:?}");
+            assert_eq!(overridden(&config, Some(7)).len(), usize::from(is_reported), "{file:?}; {stored:?}");
         }
     }
 }

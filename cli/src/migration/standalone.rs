@@ -34,7 +34,9 @@ pub(super) fn export(stored: &StoredBroker, file: &BrokerConfig) -> (Export, Vec
         findings.push(Advice(format!("the dynamic broker setting {name} is invalid, and is not copied")));
     });
     // A suspension would become a setting of each topic.
-    findings.extend(thalweg_startup::retention::suspended(&config).into_iter().map(Finding::Fault));
+    findings.extend(
+        thalweg_startup::retention::suspended(&config, image.broker.id).into_iter().map(Finding::Fault),
+    );
     let dynamic = config.dynamic.clone();
     let mut export = Export {
         cluster_id: stored.cluster_id.clone(),

@@ -86,7 +86,8 @@ pub(super) fn carry(
         }
     }
     if conflicts.is_empty() {
-        findings.extend(retention::overridden(&effective(export, to, broker)).into_iter().map(Advice));
+        findings
+            .extend(retention::overridden(&effective(export, to, broker), broker).into_iter().map(Advice));
     }
     export.brokers.entry(String::new()).or_default();
     [findings, conflicts].concat()

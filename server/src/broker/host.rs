@@ -102,10 +102,10 @@ impl Host for ServerHost {
         let (image, config) = (self.services.metadata.image(), &self.services.config);
         let listeners = self.listeners.take().inspect(Started::announce);
         self.services.metrics.set_serving(true);
-        for warning in thalweg_startup::retention::overridden(&image.config) {
+        for warning in thalweg_startup::retention::overridden(&image.config, Some(image.broker.id)) {
             tracing::warn!(event = "retention_overridden", "{warning}");
         }
-        for warning in thalweg_startup::retention::suspended(&image.config) {
+        for warning in thalweg_startup::retention::suspended(&image.config, image.broker.id) {
             tracing::warn!(event = "retention_suspended", "{warning}");
         }
         if config.omits_authorizer() && image.acls().iter().next().is_some() {
