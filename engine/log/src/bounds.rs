@@ -6,8 +6,8 @@ use thalweg_engine_io::bounds::{DIRECTORY_WRITES_MAX, PAGE_BYTES, ZERO_COPY_RESP
 use thalweg_engine_journal::bounds::{BATCH_BYTES_MAX, CHECKPOINT_EVERY_MS};
 const _: () = assert!(ZERO_COPY_RESPONSE_BYTES_MAX <= LARGE_BATCH_BYTES);
 
-/// An embedded engine frees the deleted records of a log's newest segment from this size on, if the log is empty or the disk is full.
-/// Less is not worth the syncs.
+/// The deleted records of a log's newest segment are freed from this size on if the log is empty, and by an embedded engine also if the
+/// disk is full. Less is not worth the syncs.
 pub const DRAINED_SEGMENT_BYTES_MIN: u64 = 64 << 10;
 
 /// Otherwise it frees them from this size on. In either case they are at least this multiple of the remaining records.

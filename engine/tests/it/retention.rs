@@ -2,9 +2,13 @@
 
 use std::time::Duration;
 
-use thalweg_engine::io::sim::{Fault, OpKind};
+use nix::errno::Errno;
+use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimWorld};
 use thalweg_engine::log::{Isolation, LogOptions, Origin};
+use thalweg_engine::runtime::EngineOptions;
 
+use crate::faults::{append, create, ids, numbered};
+use crate::harness::{Server, engine_options};
 use crate::replica::{Batch, Replica, idempotent, keeping, marker, transactional};
 
 const HOUR_MS: i64 = 3_600_000;
@@ -153,4 +157,54 @@ fn a_recovery_keeps_the_segments_that_were_rolled_since_the_checkpoint() {
     let replica = Replica::start(world, keeping());
     // The active segment had no file yet.
     assert_eq!((&replica.log.state().segment_bases()[..], replica.log.end()), (&bases[..9], stored));
+}
+
+/// DeleteRecords never freed the active segment, and a lower `retention.ms` did so only at the second check. Neither could
+/// close it on a disk without a free block, least of all with records that only the journal had.
+#[test]
+fn one_check_frees_an_active_segment_whose_records_are_deleted_or_expired_even_on_a_full_disk() {
+    let options = EngineOptions { retention_check_interval: Duration::from_secs(60), ..engine_options(1) };
+    let large = || LogOptions { segment_bytes: 1 << 30, ..keeping() };
+    for case in 0..8 {
+        let [expires, is_full, is_flushed] = [1, 2, 4].map(|bit| case & bit != 0);
+        let world = SimWorld::new(SimOptions { disk_bytes: 1 << 30, ..SimOptions::new(case) });
+        let server = Server::start(&world, &options);
+        let wait = |seconds| server.runner.run_for(Duration::from_secs(seconds)).unwrap();
+        let id = create(&server, 1);
+        server.set_options(id, large());
+        (1..=600).for_each(|number| assert!(append(&server, id, numbered(number, 50_000)).is_ok()));
+        wait(10);
+        let log = server.log(id).unwrap();
+        let no_space = Fault::error(Errno::ENOSPC).path("00000000000000000000.log").on(OpKind::Write);
+        let unwritable = (is_full && !is_flushed).then(|| world.inject(no_space));
+        append(&server, id, idempotent(1, 0).bytes().into()).unwrap();
+        let io = server.runner.io(0);
+        if is_full {
+            let (free, total) = io.driver().disk_space("/data".as_ref()).unwrap();
+            world.set_disk_bytes(total - free);
+            wait(1);
+            assert!(append(&server, id, numbered(601, 50_000)).is_err(), "case {case}");
+        }
+        let epoch = log.last_epoch();
+        if expires {
+            server.set_options(id, LogOptions { retention_ms: Some(1), ..large() });
+        } else {
+            let log = server.log(id).unwrap();
+            server.run(id, async move { log.delete_records_durably(-1, None).await }).unwrap().unwrap();
+        }
+        wait(70);
+        let files = io.driver().list_dir(&log.directory()).unwrap();
+        assert!(!files.iter().any(|file| file.name.starts_with("00000000000000000000.log")), "case {case}");
+        assert_eq!((log.log_start(), log.end(), log.last_epoch()), (601, 601, epoch), "case {case}");
+        unwritable.into_iter().for_each(|fault| world.remove_fault(fault));
+        server.set_options(id, large());
+        assert!(
+            append(&server, id, idempotent(1, 5).bytes().into()).is_err(),
+            "case {case}: a gap is accepted"
+        );
+        append(&server, id, numbered(602, 50_000)).unwrap();
+        let world = world.power_loss();
+        drop(server);
+        assert_eq!(ids(&Server::start(&world, &options), id), [602], "case {case}");
+    }
 }

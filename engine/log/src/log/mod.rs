@@ -56,7 +56,7 @@ pub use files::cutover::cut_over;
 pub use files::deletion::unlink_all;
 pub use files::remove::{close_permanently, remove_log};
 pub use files::replace::{CleanedSegment, Replacement, create_cleaned, discard_cleaned, replace_segments};
-pub use files::retention::{apply_retention, newest_timestamp};
+pub use files::retention::{apply_retention, finish_retention, newest_timestamp};
 pub use files::throttle::Throttle;
 pub use files::{Files, relocation};
 pub use flush::shutdown::flush_for_shutdown;

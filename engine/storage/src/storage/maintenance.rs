@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use thalweg_engine_io::io::trim_recycled;
 use thalweg_engine_journal::disk::purge_slowly;
-use thalweg_engine_log::log::{Written, apply_retention};
+use thalweg_engine_log::log::{Written, apply_retention, finish_retention};
 use thalweg_engine_log::volume::Volume;
 
 use super::Storage;
@@ -87,14 +87,29 @@ impl Storage {
         while !self.closing.get() {
             self.io.sleep(self.retention_check_interval).await;
             let logs = self.logs_of(&volume);
+            let mut unfinished = Vec::new();
             for log in logs.iter().take_while(|_| !self.closing.get()) {
                 let active = log.state().active_base();
-                let has_changed = apply_retention(log).await > 0 || log.state().active_base() != active;
-                match self.retention_pause(&volume, logs.len()).filter(|_| has_changed) {
-                    Some(pause) => self.io.sleep(pause).await,
-                    None => self.io.yield_in_background().await,
+                let deleted = apply_retention(log).await;
+                let has_rolled = log.state().active_base() != active;
+                if has_rolled || log.is_failing() {
+                    unfinished.push(log);
                 }
+                self.pace_retention(&volume, logs.len(), has_rolled || deleted > 0).await;
             }
+            // A round of its own, so that the rolled segments of many logs are closed concurrently meanwhile.
+            for log in unfinished.into_iter().take_while(|_| !self.closing.get()) {
+                let deleted = finish_retention(log).await;
+                self.pace_retention(&volume, logs.len(), deleted > 0).await;
+            }
+        }
+    }
+
+    /// Lets other tasks run after the retention of one of the volume's `logs`.
+    async fn pace_retention(&self, volume: &Volume, logs: usize, has_changed: bool) {
+        match self.retention_pause(volume, logs).filter(|_| has_changed) {
+            Some(pause) => self.io.sleep(pause).await,
+            None => self.io.yield_in_background().await,
         }
     }
 }

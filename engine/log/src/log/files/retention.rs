@@ -1,5 +1,4 @@
 //! Chooses the oldest segments for [deletion](super::deletion): by age, by size, and below the log start offset.
-
 //!
 //! A tiered log applies its local limits instead, to uploaded segments only, and keeps its log start offset.
 
@@ -13,12 +12,14 @@ use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::ReadError;
 use thalweg_engine_io::reactor::Boxed;
 
-use super::deletion::{Deletion, DeletionReason, Fate, drop_segments};
+use super::deletion::{Deletion, DeletionReason, Fate, advance_start, drop_segments};
+use crate::bounds::DRAINED_SEGMENT_BYTES_MIN;
 use crate::canary::Canary;
 use crate::log::flush::segment_file::SegmentFile;
+use crate::log::history::rewind::discard_deleted_records;
 use crate::log::index::search::max_timestamp;
 use crate::log::tier::prepare_local_start;
-use crate::log::{Log, LogState, Phase};
+use crate::log::{Goal, Log, LogState, Phase};
 
 /// The limits that retention applies to the segments on disk.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -31,14 +32,33 @@ struct Limits {
 /// `producer.id.expiration.ms`. Returns the number of deleted segments.
 pub fn apply_retention(log: &Rc<Log>) -> Boxed<'_, usize> {
     Box::pin(async move {
-        if log.state().unflushed_cause().is_some()
-            || !(log.has_topic_options() || Canary::RetentionWithDefaults.is_active())
-        {
+        if !has_retention(log) {
             return 0;
         }
         let written = WriteTimes::of(log);
         RetentionCheck { log, written: &written }.run().await
     })
+}
+
+/// Deletes what [`apply_retention`] has left because it was not closed yet, such as the segment that it has rolled. Returns the number
+/// of deleted segments.
+pub fn finish_retention(log: &Rc<Log>) -> Boxed<'_, usize> {
+    Box::pin(async move {
+        if !has_retention(log) || log.corruption().is_some() {
+            return 0;
+        }
+        // The background flush reports a failure.
+        let lacks_space = log.flush(Goal::Committed).await.is_err_and(|failure| failure.is_no_space());
+        let written = WriteTimes::of(log);
+        let check = RetentionCheck { log, written: &written };
+        let closed = check.drop_closed().await;
+        closed + if lacks_space { check.discard_unclosed().await } else { 0 }
+    })
+}
+
+fn has_retention(log: &Log) -> bool {
+    log.state().unflushed_cause().is_none()
+        && (log.has_topic_options() || Canary::RetentionWithDefaults.is_active())
 }
 
 /// The greatest timestamp of a segment, or the time of its last write if its records have none.
@@ -58,8 +78,20 @@ struct RetentionCheck<'l> {
 impl RetentionCheck<'_> {
     /// Returns the number of deleted segments.
     async fn run(&self) -> usize {
-        let log = self.log;
         self.roll_if_expired().await;
+        self.drop_closed().await
+    }
+
+    /// Deletes the closed segments that are due, and returns their number.
+    async fn drop_closed(&self) -> usize {
+        let log = self.log;
+        // DeleteRecords leaves segments below the log start offset if they were not closed yet.
+        let below = log.with_state(|state| state.below(state.local_start()));
+        drop_segments(log, below, Fate::Deleted) + self.drop_expired().await
+    }
+
+    async fn drop_expired(&self) -> usize {
+        let log = self.log;
         let now_ms = log.io.wall_clock_ms();
         let by_age = {
             let state = &mut *log.state.borrow_mut();
@@ -80,7 +112,7 @@ impl RetentionCheck<'_> {
             let state = log.state.borrow();
             let bases = || state.segments.iter().rev().map(|segment| segment.base());
             candidates.retain(|(base, _)| !log.replica.keeps_for_epoch(*base, bases(), state.end()));
-            // DeleteRecords leaves segments below the log start offset if they were not closed yet.
+            // Further segments may have been closed during the lookups.
             let below = state.below(state.local_start());
             let fate =
                 if below.is_empty() && state.tiering().is_some() { Fate::Remote } else { Fate::Deleted };
@@ -90,6 +122,49 @@ impl RetentionCheck<'_> {
             Fate::Deleted => drop_segments(log, gone, fate),
             Fate::Remote => self.drop_uploaded(gone).await,
         }
+    }
+
+    /// Empties a log on a full disk if all its records are deleted or have expired. Closing its segments first would need space.
+    /// Returns their number.
+    async fn discard_unclosed(&self) -> usize {
+        let log = self.log;
+        // Neither a truncation nor a backup may hold up the retention of other logs.
+        if log.appender.is_locked() || !log.files.may_delete() {
+            return 0;
+        }
+        let lock = log.appender.lock().await;
+        let end = log.offsets().end();
+        let mut bases: Vec<Offset> = log.state.borrow().segments.iter().map(|it| it.base()).collect();
+        // Without a roll, the log has records that are kept.
+        if bases.pop() != Some(end) || bases.is_empty() {
+            return 0;
+        }
+        if log.offsets().log_start() < end && log.with_state(LogState::limits).bytes != Some(0) {
+            for base in &bases {
+                if !self.is_expired(self.segment_newest_ms(*base).await) {
+                    return 0;
+                }
+            }
+        }
+        let is_kept =
+            log.state().is_tiered() || log.replica.keeps_for_epoch(bases[0], std::iter::empty(), end);
+        // This fails if some records are above the high watermark.
+        if is_kept || advance_start(log, end).await.is_err() {
+            return 0;
+        }
+        if let Err(error) = discard_deleted_records(log, &lock).await {
+            if log.is_open() {
+                tracing::warn!("Failed to free the disk space of {}: {error}. Retrying", log.name);
+            }
+            return 0;
+        }
+        tracing::info!(
+            event = "segments_deleted",
+            "Deleting segments of {}: {} segments below offset {end}, whose records are deleted or have expired",
+            log.name,
+            bases.len()
+        );
+        bases.len()
     }
 
     /// Removes uploaded segments from the disk, once the log no longer depends on them.
@@ -179,8 +254,8 @@ impl RetentionCheck<'_> {
         written.newest_ms(base, max.filter(|max| !self.is_ignored(max.timestamp))).await
     }
 
-    /// Rolls the active segment if all its records have expired or `retention.bytes` is 0, so that it can be
-    /// deleted too, as Kafka does.
+    /// Rolls the active segment if all its records have expired or are deleted, or if `retention.bytes` is 0, so that
+    /// it can be deleted too.
     async fn roll_if_expired(&self) {
         let log = self.log;
         let active_of = |state: &LogState| (state.active().base(), state.active().bytes, log.files.content());
@@ -192,8 +267,11 @@ impl RetentionCheck<'_> {
         if bytes == 0 || active_of(state) != active || state.offsets.end() != state.offsets.committed() {
             return;
         }
+        let is_drained = state.log_start() == state.end()
+            && bytes >= DRAINED_SEGMENT_BYTES_MIN
+            && !log.replica.keeps_for_epoch(base_offset, std::iter::empty(), state.end());
         // A truncation shortens the file of the active segment.
-        if !state.history.is_truncating() && (is_old || state.limits().bytes == Some(0)) {
+        if !state.history.is_truncating() && (is_old || is_drained || state.limits().bytes == Some(0)) {
             state.roll(log.io.random());
             drop(guard);
             log.enqueue();

@@ -1,4 +1,4 @@
-//! Frees the space of deleted records in the active segment. Kafka keeps them until that segment is rolled, and so does the broker.
+//! Frees the space of deleted records in the active segment. A broker leaves that to retention, which waits until the log is empty.
 //! A library's log may never fill its segment, and thousands of them would keep a disk full.
 //!
 //! An empty log rolls, and deletes the segment. Otherwise the remaining records are [carried](super::carry) to a new one, which

@@ -23,6 +23,8 @@ pub(super) struct Predecessor {
     pub remote_start: Option<Offset>,
     pub epochs: EpochHistory,
     pub state: ProducerState,
+    /// Whether those records were this log's own. It then keeps its epochs, to which a change of role may add meanwhile.
+    pub is_own: bool,
 }
 
 /// Truncates the log to `end`, which is in its remote part. The snapshot at the local start is all that is
@@ -35,8 +37,13 @@ pub(super) async fn truncate_into_remote(
     let state = ExactSnapshots::of(log).state_in(log.offsets().local_start(), end).await?;
     let mut epochs = log.epoch_history();
     epochs.truncate_from_end(end.get());
-    restart_at(log, lock, end, Predecessor { remote_start: Some(log.offsets().log_start()), epochs, state })
-        .await
+    restart_at(
+        log,
+        lock,
+        end,
+        Predecessor { remote_start: Some(log.offsets().log_start()), epochs, state, is_own: false },
+    )
+    .await
 }
 
 pub(super) async fn restart_at(
@@ -81,5 +88,5 @@ pub(super) fn validated(
     epochs.truncate_from_end(next_offset.get());
     epochs.truncate_from_start(log_start.get());
     let state = ProducerState::received(producer_snapshot, next_offset, now_ms)?;
-    Ok(Predecessor { remote_start: Some(log_start), epochs, state })
+    Ok(Predecessor { remote_start: Some(log_start), epochs, state, is_own: false })
 }

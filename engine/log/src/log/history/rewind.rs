@@ -8,12 +8,14 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use thalweg_engine_format::record::part::part_of_batch;
+use thalweg_engine_format::state::LogPosition;
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{AppendError, Rejection};
 use thalweg_engine_journal::bounds::BATCH_BYTES_MAX;
 use thalweg_protocol::batch::BatchBuilder;
 
 use super::boundary::position_of;
+use super::restart::Predecessor;
 use super::truncation::{Remainder, Truncation, append_error};
 use crate::log::history::truncation::flush_all_appends;
 use crate::log::producers::rebuild::rebuild_producers;
@@ -38,7 +40,7 @@ impl From<AppendError> for RewindError {
 pub async fn rewind_to(log: &Rc<Log>, lock: &AppendLock, end: Offset) -> Result<(), RewindError> {
     let _pin = log.pin_segments().await;
     if end == log.offsets().log_start() && end < log.offsets().end() {
-        return Ok(remove_all_records(log, lock, end).await?);
+        return Ok(remove_all_records(log, lock, end, Predecessor::default).await?);
     }
     match plan_rewind(log, lock, end).await? {
         Some(truncation) => Ok(truncation.run().await?),
@@ -49,7 +51,19 @@ pub async fn rewind_to(log: &Rc<Log>, lock: &AppendLock, end: Offset) -> Result<
 /// Durably removes all records. The next one gets `offset`.
 pub async fn reset_to(log: &Rc<Log>, lock: &AppendLock, offset: Offset) -> Result<(), AppendError> {
     let _pin = log.pin_segments().await;
-    remove_all_records(log, lock, offset).await
+    remove_all_records(log, lock, offset, Predecessor::default).await
+}
+
+/// Removes the segments of a log whose records are all deleted, even if they cannot be flushed. Unlike [`reset_to`], it keeps the
+/// leader epochs and the producer state.
+pub(crate) async fn discard_deleted_records(log: &Rc<Log>, lock: &AppendLock) -> Result<(), AppendError> {
+    let _pin = log.pin_segments().await;
+    assert_eq!(log.log_start(), log.end(), "{} has records that are not deleted", log.name);
+    let own = || {
+        let state = log.state.borrow().producers.uncharged_copy().into_state();
+        Predecessor { remote_start: None, epochs: log.epoch_history(), state, is_own: true }
+    };
+    remove_all_records(log, lock, log.offsets().end(), own).await
 }
 
 /// Prepares the truncation after which the log ends at `end`. None if it does so already. The caller holds the pin.
@@ -93,13 +107,16 @@ async fn remove_all_records(
     log: &Rc<Log>,
     lock: &AppendLock,
     next_offset: Offset,
+    predecessor: impl FnOnce() -> Predecessor,
 ) -> Result<(), AppendError> {
     let is_committed = || log.with_state(|state| state.offsets.committed() == state.offsets.end());
     match flush_all_appends(log, lock).await {
         Err(AppendError::Io(failure)) if failure.is_no_space() && is_committed() => log.wait_direct().await,
         flushed => flushed?,
     }
-    Truncation::of_all(log, lock, next_offset).run().await?;
+    Truncation::to(log, lock, LogPosition::start_of(next_offset), Remainder::Nothing(predecessor()))
+        .run()
+        .await?;
     if log.flusher.forget_failure() {
         // The next write shows whether the disk is still full.
         log.files.disk_space().set_full(false);

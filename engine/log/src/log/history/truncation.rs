@@ -266,9 +266,11 @@ impl LogState {
     /// Resets the state to an empty log at `at`. Returns the base offsets of all previous segment files.
     fn truncate_fully(&mut self, at: LogPosition, predecessor: Predecessor) -> Vec<Offset> {
         let gone = self.segments.restart(Segment::new(at.segment, &self.options, 0));
-        let Predecessor { remote_start, epochs, state } = predecessor;
+        let Predecessor { remote_start, epochs, state, is_own } = predecessor;
         self.offsets.restart(remote_start.unwrap_or(at.end()), at);
-        self.epochs = epochs;
+        if !is_own {
+            self.epochs = epochs;
+        }
         self.producers.replace(state);
         self.finish_truncation(at, gone)
     }
