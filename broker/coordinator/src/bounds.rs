@@ -26,7 +26,8 @@ pub(crate) const LOAD_READ_BYTES: usize = 1 << 20;
 
 const _: () = assert!(BATCH_BYTES <= LOAD_READ_BYTES);
 
-/// The first backoff after a failed read or marker. It doubles up to [`LOAD_BACKOFF_MAX`] or [`MARKER_BACKOFF_MAX`].
+/// The first backoff after a failed read or marker. It doubles up to [`LOAD_BACKOFF_MAX`] or [`MARKER_BACKOFF_MAX`]. A write that
+/// the disk refuses fails after this time.
 pub(crate) const RETRY_BACKOFF_MIN: Duration = Duration::from_millis(100);
 pub const LOAD_BACKOFF_MAX: Duration = Duration::from_secs(30);
 pub(crate) const MARKER_BACKOFF_MAX: Duration = Duration::from_secs(1);

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use thalweg_config::BrokerConfig;
 use thalweg_engine_core::clean::CleanerOptions;
+use thalweg_engine_core::error::StorageError;
 use thalweg_engine_core::id::{PartitionId, ShardId, TopicPartition};
 use thalweg_engine_core::io::Monotonic;
 use thalweg_engine_core::log::LogOptions;
@@ -16,11 +17,14 @@ use thalweg_engine_core::reactor::sync::Semaphore;
 use thalweg_lifecycle::bounds::LOG_CHANGES_MAX;
 use thalweg_lifecycle::{BrokerContext, Host, reconfigure_logs};
 use thalweg_metadata::{Metadata, Topic, log_options};
-use thalweg_runtime::{EventLoop, InTurns, Shard, call_on};
+use thalweg_runtime::{EventLoop, InTurns, LogLimiter, Shard, call_on};
 use uuid::Uuid;
 
 use crate::bounds::LOG_TASKS_MAX;
 use crate::controller::Shards;
+
+/// On a full disk, every retry would log a line for each partition.
+static FULL_DISK: LogLimiter = LogLimiter::new();
 
 /// Creates and removes the logs of one shard.
 pub(crate) struct LogService {
@@ -149,12 +153,16 @@ async fn create_here(
         let (storage, options, slots) =
             (Rc::clone(&shard.storage), Arc::clone(&options), Rc::clone(&shard.log_changes));
         let name = TopicPartition { topic: topic.clone(), partition: id.index };
+        let now = shard.io.cached_now();
         shard.io.spawn("create a log", async move {
             let _slot = slots.acquire(1).await;
             match storage.create(&name, id, options).await {
                 Ok(log) => Some((id, log.leader_epoch())),
                 Err(error) => {
-                    tracing::error!(event = "log_creation_failed", partition = %name, %error, "Failed to create the log of a partition. It has no leader until a retry succeeds.");
+                    let is_full = matches!(&error, StorageError::Io(failure) if failure.is_no_space());
+                    if !is_full || FULL_DISK.due("log creation".to_owned(), now).is_some() {
+                        tracing::error!(event = "log_creation_failed", partition = %name, %error, "Failed to create the log of a partition. It has no leader until a retry succeeds.");
+                    }
                     None
                 }
             }

@@ -1,9 +1,12 @@
 //! The records that consumer groups store, and their state after a crash, a failed write or compaction.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use thalweg_engine_core::log::LogOptions;
 use thalweg_engine_sim::Prng;
+use tracing_subscriber::Registry;
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
 use super::member::{Consumer, Record, SESSION_OVER, key_type, nobody};
 use super::*;
@@ -179,4 +182,35 @@ fn a_classic_group_that_was_stored_later_replaces_a_consumer_group_for_good() {
     let rig = Rig::with_topic(&world, &[]);
     assert_eq!(rig.listed("g"), Some((Kind::Classic, "Empty")));
     assert_eq!(Vec::from_iter(compacted(rig.records("g"), "g").iter().map(key_type)), [2]);
+}
+
+/// Counts the lines that the coordinators log at level ERROR.
+struct ErrorLines(Arc<AtomicUsize>);
+
+impl<S: tracing::Subscriber> Layer<S> for ErrorLines {
+    fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
+        let line = event.metadata();
+        if *line.level() == tracing::Level::ERROR && line.target().starts_with("thalweg_coordinator") {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
+/// One consumer that retried without a backoff made the broker log 500 errors a second.
+#[test]
+fn a_client_that_retries_on_a_full_disk_is_slowed_down_and_causes_one_error_line() {
+    let lines = Arc::new(AtomicUsize::new(0));
+    let _logger = tracing::subscriber::set_default(Registry::default().with(ErrorLines(Arc::clone(&lines))));
+    let world = world();
+    let rig = Rig::with_topic(&world, &[]);
+    rig.commit_as("g", nobody(), 0).unwrap();
+    rig.wait(Duration::from_secs(10));
+    world.set_disk_bytes(1 << 20);
+    rig.wait(Duration::from_secs(2));
+    let began = rig.runner.io(0).now();
+    for _ in 0..20 {
+        assert_eq!(rig.commit_as("g", nobody(), 0), Err(GroupError::NotCoordinator));
+    }
+    assert!(rig.runner.io(0).now().since(began) >= Duration::from_secs(2));
+    assert_eq!(lines.load(Ordering::Relaxed), 1);
 }

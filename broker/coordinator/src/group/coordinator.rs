@@ -326,7 +326,10 @@ impl GroupCoordinator {
             let outcome = event(group, self.clock(), &mut actions);
             self.state.member_bytes.replace_part(held, group.held_bytes());
             self.count_rebalances(Kind::Classic, u64::from(group.generation() != generation));
-            log_changes(slot, group, phase, &actions);
+            log_removals(slot, &actions);
+            if group.phase() != phase && self.may_log(partition, "group state") {
+                log_phase(slot, group, phase);
+            }
             outcome
         };
         self.execute(partition, slot, actions);
@@ -358,8 +361,8 @@ impl GroupCoordinator {
     }
 }
 
-/// Logs the information that explains a rebalance to an operator: the members that timed out, and the new state.
-fn log_changes(slot: &Slot, group: &classic::Group, before: Phase, actions: &[Action]) {
+/// Logs the members that timed out, which explains a rebalance to an operator.
+fn log_removals(slot: &Slot, actions: &[Action]) {
     let mut removed = actions.iter().filter_map(|action| match action {
         Action::TimedOut(member, timeout) => Some((member, timeout)),
         _ => None,
@@ -372,9 +375,10 @@ fn log_changes(slot: &Slot, group: &classic::Group, before: Phase, actions: &[Ac
     if more > 0 {
         tracing::info!(group = slot.name, more, "More members have failed at the same time and are removed");
     }
-    if group.phase() != before {
-        let (before, after) = (before.name(), group.phase().name());
-        let (generation, members) = (group.generation(), group.member_count());
-        tracing::info!(group = slot.name, generation, members, "Group state changed: {before} -> {after}");
-    }
+}
+
+fn log_phase(slot: &Slot, group: &classic::Group, before: Phase) {
+    let (before, after) = (before.name(), group.phase().name());
+    let (generation, members) = (group.generation(), group.member_count());
+    tracing::info!(group = slot.name, generation, members, "Group state changed: {before} -> {after}");
 }

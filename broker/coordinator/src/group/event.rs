@@ -174,7 +174,11 @@ impl GroupCoordinator {
         slot.conversions.set(slot.conversions.get() + u64::from(group.kind() != before.kind));
         self.state.member_bytes.replace_part(before.held_bytes, group.held_bytes());
         self.state.timers.set(slot, group.due());
-        log_changes(&slot.name, &group, before, &out.notices);
+        let has_news =
+            !out.notices.is_empty() || (group.kind(), group.state_name()) != (before.kind, before.state);
+        if has_news && self.may_log(partition, "group state") {
+            log_changes(&slot.name, &group, before, &out.notices);
+        }
         drop(group);
         if !out.records.is_empty() {
             slot.changed_ms.set(self.io.wall_clock_ms());

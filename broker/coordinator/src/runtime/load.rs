@@ -25,7 +25,9 @@ pub(super) async fn reload<S: StateMachine>(runtime: &Rc<CoordinatorRuntime<S>>,
         return;
     }
     let (id, contents) = (failed.id, S::CONTENTS);
-    tracing::warn!(partition = %failed.log.name(), "Reloading {contents} from the log, because a write has failed");
+    if let Some(suppressed) = runtime.failure_due("reload") {
+        tracing::warn!(partition = %failed.log.name(), suppressed, "Reloading {contents} from the log, because a write has failed");
+    }
     runtime.partitions.borrow_mut().remove(&id);
     let _loading = runtime.partition(id);
     S::unload(runtime, vec![failed]).await;
@@ -42,7 +44,9 @@ async fn load<S: StateMachine>(runtime: Rc<CoordinatorRuntime<S>>, partition: Rc
             }
             partition.load_state.set(LoadState::Ready);
             let took = runtime.io.now().since(started);
-            tracing::info!(partition = %partition.log.name(), "Finished loading {contents} in {took:?}: {summary}");
+            if runtime.may_log(&partition, "load") {
+                tracing::info!(partition = %partition.log.name(), "Finished loading {contents} in {took:?}: {summary}");
+            }
         }
         Err(cause) => {
             partition.load_state.set(LoadState::Failed);

@@ -25,7 +25,7 @@ use thalweg_metadata::{ControlPlane, InternalTopic, Metadata};
 use thalweg_protocol::batch::BatchView;
 use thalweg_replication::ReplicaManager;
 use thalweg_runtime::budget::MemoryBudget;
-use thalweg_runtime::{Shard, call_on};
+use thalweg_runtime::{LogLimiter, Shard, call_on};
 
 pub(crate) use partition::{LoadState, Partition, StoreError, TransactionalWriter};
 pub(crate) use record_set::RecordSet;
@@ -117,6 +117,8 @@ pub struct CoordinatorRuntime<S: StateMachine> {
     pub(crate) control_plane: Rc<dyn ControlPlane>,
     pub(crate) budget: Arc<MemoryBudget>,
     pub(crate) state: S,
+    /// Limits the lines about failed writes, which every retry of a client would repeat.
+    failures: LogLimiter,
     partitions: RefCell<HashMap<PartitionId, Rc<Partition<S>>>>,
 }
 
@@ -141,6 +143,7 @@ impl<S: StateMachine> CoordinatorRuntime<S> {
             control_plane,
             budget,
             state,
+            failures: LogLimiter::new(),
             partitions,
         };
         let runtime = shard.register(runtime);
@@ -189,6 +192,16 @@ impl<S: StateMachine> CoordinatorRuntime<S> {
             stale.map(|(_, partition)| partition).inspect(|partition| partition.abandon()).collect()
         };
         S::unload(self, removed).await;
+    }
+
+    /// The number of suppressed lines, if a line about this `kind` of failure may be logged now.
+    pub(crate) fn failure_due(&self, kind: &str) -> Option<u32> {
+        self.failures.due(kind.to_owned(), self.io.cached_now())
+    }
+
+    /// Whether a routine line of this `kind` may be logged now. On a full disk, each retry of a client would repeat it.
+    pub(crate) fn may_log(&self, partition: &Partition<S>, kind: &str) -> bool {
+        partition.log.has_disk_space() || self.failure_due(kind).is_some()
     }
 
     /// The partition that `key` hashes to. None until FindCoordinator has created the internal topic.

@@ -15,7 +15,7 @@ use thalweg_engine_core::record::compress_batch;
 use thalweg_protocol::batch::{BatchBuilder, Codec, HEADER_BYTES};
 
 use super::{CoordinatorRuntime, RecordSet, StateMachine, load};
-use crate::bounds::{BATCH_BYTES, COMPRESSED_RECORD_SET_BYTES_MAX, DEFERRED_LINGER_MAX};
+use crate::bounds::{BATCH_BYTES, COMPRESSED_RECORD_SET_BYTES_MAX, DEFERRED_LINGER_MAX, RETRY_BACKOFF_MIN};
 use crate::producer::Producer;
 
 /// The state of a partition's load.
@@ -253,11 +253,14 @@ impl<S: StateMachine> Partition<S> {
         if S::CHECKS_MIN_ISR
             && let Err((in_sync, minimum)) = runtime.replicas.check_min_isr(self.id)
         {
-            tracing::warn!(
-                partition = %self.log.name(),
-                "Failed to write {contents}: the ISR has {in_sync} replicas, fewer than min.insync.replicas={minimum}. Bring the \
-                 other replicas back."
-            );
+            if let Some(suppressed) = runtime.failure_due("min ISR") {
+                tracing::warn!(
+                    partition = %self.log.name(),
+                    suppressed,
+                    "Failed to write {contents}: the ISR has {in_sync} replicas, fewer than min.insync.replicas={minimum}. Bring the \
+                     other replicas back."
+                );
+            }
             return Err(StoreError::Storage);
         }
         let origin = writer.map_or(Origin::Producer(None), |writer| Origin::Group(writer.guard));
@@ -265,15 +268,31 @@ impl<S: StateMachine> Partition<S> {
         options.must_fit_segment = self.must_fit_segment;
         let batch = self.encode(&runtime.io, records).await?;
         let appended = self.log.append_with(origin, Bytes::from(batch), &options).await;
-        let appended = appended.map_err(|ProduceError { error, .. }| {
-            tracing::error!(event = "coordinator_write_failed", partition = %self.log.name(), "Failed to write {contents}: {error}");
-            StoreError::from(&error)
-        })?;
+        let appended = match appended {
+            Ok(appended) => appended,
+            Err(ProduceError { error, .. }) => return Err(self.append_failed(runtime, &error).await),
+        };
         if let Err(error) = runtime.replicas.wait_for_followers(self.id, appended.last_offset).await {
-            tracing::warn!(partition = %self.log.name(), "Failed to replicate {contents} to the in-sync replicas: {error}");
+            if let Some(suppressed) = runtime.failure_due("replication") {
+                tracing::warn!(partition = %self.log.name(), suppressed, "Failed to replicate {contents} to the in-sync replicas: {error}");
+            }
             return Err(StoreError::Storage);
         }
         Ok(appended.base_offset)
+    }
+
+    /// Reports a failed append. A failure of the disk is held back for a moment, because some clients join their group again
+    /// without a backoff.
+    async fn append_failed(&self, runtime: &CoordinatorRuntime<S>, error: &AppendError) -> StoreError {
+        let failure = StoreError::from(error);
+        if let Some(suppressed) = runtime.failure_due(&failure.to_string()) {
+            tracing::error!(event = "coordinator_write_failed", partition = %self.log.name(), suppressed, "Failed to write {}: {error}", S::CONTENTS);
+        }
+        // Only the last batch waits, so that the delays of a long queue do not add up.
+        if failure == StoreError::Storage && self.queue.borrow().is_empty() {
+            runtime.io.sleep(RETRY_BACKOFF_MIN).await;
+        }
+        failure
     }
 
     /// The batch in the topic's codec. One that only fits uncompressed stays so, because its writer has relied on that size.

@@ -95,7 +95,9 @@ async fn write_one(transactions: Rc<TransactionCoordinator>, write: Write) -> Re
     };
     let appended = appended.inspect_err(|error| {
         let producer_id = marker.producer_id;
-        tracing::warn!(partition = %log.name(), "Failed to write the transaction marker of producer {producer_id}: {error}");
+        if let Some(suppressed) = transactions.failure_due("marker") {
+            tracing::warn!(partition = %log.name(), suppressed, "Failed to write the transaction marker of producer {producer_id}: {error}");
+        }
     })?;
     transactions
         .replicas

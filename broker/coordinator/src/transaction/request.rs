@@ -35,7 +35,13 @@ pub(super) async fn on_owner<R: Send + 'static, Fut: Future<Output = Result<R>> 
 
 async fn allocate_producer_id(transactions: &TransactionCoordinator) -> Result<i64> {
     transactions.control_plane.next_producer_id().await.map_err(|error| {
-        tracing::error!(event = "producer_id_allocation_failed", "Failed to allocate a producer id: {error}");
+        if let Some(suppressed) = transactions.failure_due("producer id") {
+            tracing::error!(
+                event = "producer_id_allocation_failed",
+                suppressed,
+                "Failed to allocate a producer id: {error}"
+            );
+        }
         TransactionError::NotAvailable
     })
 }
