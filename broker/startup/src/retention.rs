@@ -73,7 +73,7 @@ pub fn overridden(config: &BrokerConfig, broker: Option<i32>) -> Vec<String> {
 
 /// A warning for each stored setting that has a topic setting's name, and suspends the deletion of records because it is meant to
 /// keep more than the broker does.
-pub fn suspended(config: &BrokerConfig, broker_id: i32) -> Vec<String> {
+pub fn suspended(config: &BrokerConfig, broker_id: impl std::fmt::Display) -> Vec<String> {
     let own = format!("--broker {broker_id}");
     let scopes = [(&config.unusable.broker, own.as_str()), (&config.unusable.cluster, "--broker-defaults")];
     let stored = scopes

@@ -62,9 +62,9 @@ pub(super) fn check(configuration: &Configuration, asks_cluster: bool) -> Vec<Fi
         Err(finding) => vec![finding],
     });
     if let Some(stored) = stored {
-        findings.extend(
-            retention::suspended(&config.with_stored_dynamic(stored, |_, _| {})).into_iter().map(Advice),
-        );
+        let broker = config.broker_id.map_or("ID".to_owned(), |id| id.to_string());
+        let config = config.with_stored_dynamic(stored, |_, _| {});
+        findings.extend(retention::suspended(&config, broker).into_iter().map(Advice));
     }
     if has_asked_as_member {
         match member_disks::warnings(config) {
