@@ -4,10 +4,10 @@ use std::hint::black_box;
 
 use bytes::Bytes;
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
-use thalweg_engine::format::index::{OffsetIndexAppender, OffsetIndexView, OffsetPosition};
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::{AlignedBuf, PAGE_BYTES};
-use thalweg_engine::journal::commit::{self, CommitId, CommitLink, Entry};
+use thalweg_engine_core::format::index::{OffsetIndexAppender, OffsetIndexView, OffsetPosition};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::io::{AlignedBuf, PAGE_BYTES};
+use thalweg_engine_core::journal::commit::{self, CommitId, CommitLink, Entry};
 use thalweg_protocol::batch::{BatchBuilder, stamp};
 use uuid::Uuid;
 

@@ -6,7 +6,7 @@
 //! ```
 //! The format has enough for a replay, so that the baselines write the minimum that any journal must.
 
-use thalweg_engine::io::{AlignedBuf, PAGE_BYTES};
+use thalweg_engine_core::io::{AlignedBuf, PAGE_BYTES};
 
 use crate::wire::FRAME_BYTES_MAX;
 

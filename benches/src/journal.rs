@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::{FallocateFlags, fallocate};
 use nix::libc;
-use thalweg_engine::io::AlignedBuf;
+use thalweg_engine_core::io::AlignedBuf;
 
 use crate::{directory, report};
 

@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use nix::time::{ClockId, clock_gettime};
-use thalweg_engine::io::{DriverChoice, ListenOptions, SocketId};
-use thalweg_engine::reactor::{Io, Socket, allowed_cpus, spawn_shard};
+use thalweg_engine_core::io::{DriverChoice, ListenOptions, SocketId};
+use thalweg_engine_core::reactor::{Io, Socket, allowed_cpus, spawn_shard};
 
 fn reactor() -> Io {
     Io::new(DriverChoice::Auto.open().unwrap_or_else(|error| panic!("{error}")))
@@ -41,7 +41,7 @@ async fn echo(socket: Socket, request_bytes: usize, served: Rc<Cell<u64>>) {
     }
 }
 
-async fn send_requests(io: Io, socket: Socket, request: Bytes, until: thalweg_engine::io::Monotonic) {
+async fn send_requests(io: Io, socket: Socket, request: Bytes, until: thalweg_engine_core::io::Monotonic) {
     let mut buf = BytesMut::with_capacity(64 << 10);
     while io.now() < until {
         if socket.send_all(vec![request.clone()], false).await.is_err() {

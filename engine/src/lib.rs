@@ -156,8 +156,8 @@
 //!
 //! # Features
 //!
-//! Two are on by default: `zstd` reads what a broker has stored with that codec, and `sim` has the broker's simulated disk. The
-//! library's own logs need neither. With `default-features = false`, it builds without a C compiler.
+//! `zstd` is on by default, and reads what a broker has stored with that codec. The library's own logs do not need it. With
+//! `default-features = false`, the library builds without a C compiler.
 //!
 //! # The directory and the broker
 //!
@@ -176,26 +176,8 @@
 
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
-pub mod bounds;
-#[doc(hidden)]
-pub mod canary;
 #[warn(missing_docs)]
 mod embedded;
-
-// The broker's building blocks, at their released paths. They run on the engine's single-threaded reactor, and leave locking,
-// startup and maintenance to their caller. ARCHITECTURE.md describes them.
-#[doc(hidden)]
-pub use thalweg_engine_core::{
-    checkpoint, clean, dir_lock, disk, error, format, handover, id, journal, log, meter, reactor, recovery,
-    relocation, remote_part, runtime, small_file, storage, verify, volume,
-};
-#[doc(hidden)]
-pub mod io {
-    pub use thalweg_engine_core::io::*;
-    #[cfg(feature = "sim")]
-    pub use thalweg_engine_sim as sim;
-}
 
 #[doc(no_inline)]
 pub use bytes::Bytes;
@@ -204,6 +186,6 @@ pub use embedded::{
     StoredRecord,
 };
 #[doc(inline)]
-pub use error::{Corruption, IoFailure};
+pub use thalweg_engine_core::error::{Corruption, IoFailure};
 #[doc(inline)]
-pub use io::DriverChoice;
+pub use thalweg_engine_core::io::DriverChoice;

@@ -190,7 +190,7 @@ fn an_engine_crate_uses_only_lower_ones_and_only_the_lowest_is_unsafe() {
             (stack[level], sources(&package).into_iter().map(|it| it.code).collect::<String>());
         let uses = |other: &&str| code.contains(&format!("thalweg_engine_{other}"));
         assert_eq!(stack[level..].iter().copied().find(uses), None, "{name}");
-        assert_eq!(uses(&"sim"), name == "engine", "the simulated driver in {name}");
+        assert!(!uses(&"sim"), "the simulated driver in {name}");
         assert_eq!(code.contains("#![forbid(unsafe_code)]"), level > 0, "{name}");
     }
 }

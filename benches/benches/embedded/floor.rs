@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use thalweg_benches::journal::{self, Cursor};
-use thalweg_engine::io::{AlignedBuf, PAGE_BYTES};
+use thalweg_engine_core::io::{AlignedBuf, PAGE_BYTES};
 use thalweg_protocol::checksum::crc32c;
 
 use crate::{Case, Logs, RECORD_BYTES, WINDOW};

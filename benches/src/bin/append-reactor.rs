@@ -15,8 +15,8 @@ use thalweg_benches::append::Appender;
 use thalweg_benches::group::GROUP_BYTES;
 use thalweg_benches::options::Options;
 use thalweg_benches::{journal, report, wire};
-use thalweg_engine::io::{AlignedBuf, ListenOptions, ListenerId, OpenMode, Probe, UringDriver};
-use thalweg_engine::reactor::{File, Io, Socket};
+use thalweg_engine_core::io::{AlignedBuf, ListenOptions, ListenerId, OpenMode, Probe, UringDriver};
+use thalweg_engine_core::reactor::{File, Io, Socket};
 
 const BACKLOG: i32 = 1024;
 /// The minimum free buffer space for one receive.

@@ -9,10 +9,10 @@ use std::process::Command;
 use bytes::Bytes;
 use tempfile::TempDir;
 use thalweg_config::tiered::TieredConfig;
-use thalweg_engine::format::snapshot::{self, ProducerEntry};
-use thalweg_engine::format::{epoch_checkpoint, partition_metadata, topic_id, transaction_index};
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::log::{EpochStart, SegmentIndexes};
+use thalweg_engine_core::format::snapshot::{self, ProducerEntry};
+use thalweg_engine_core::format::{epoch_checkpoint, partition_metadata, topic_id, transaction_index};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::log::{EpochStart, SegmentIndexes};
 use thalweg_lifecycle::backup::{INCOMPLETE_NAME, MANIFEST_NAME, UNCLAIMED_NAME, check_startable};
 use thalweg_tiered::layout::{Objects, Source};
 use thalweg_tiered::segment::{RemoteSegment, SegmentId, SegmentState};
@@ -269,6 +269,6 @@ fn each_restored_directory_is_marked_until_the_store_is_claimed_and_a_backup_is_
     fs::write(&manifest, "").unwrap();
     assert!(!claims() && marks() == [true; 2]);
     // A broker has run on it.
-    fs::write(home.path("more").join(thalweg_engine::checkpoint::BASE_NAME), "").unwrap();
+    fs::write(home.path("more").join(thalweg_engine_core::checkpoint::BASE_NAME), "").unwrap();
     assert!(claims() && marks() == [false; 2] && !manifest.exists() && claims());
 }

@@ -7,7 +7,6 @@
 pub mod batch;
 pub mod bounds;
 pub mod checkpoint;
-mod deprecated;
 pub mod format;
 pub mod options;
 pub mod record;

@@ -4,7 +4,6 @@
 
 pub mod bounds;
 pub mod canary;
-mod deprecated;
 pub mod dir_lock;
 pub mod error;
 pub mod id;

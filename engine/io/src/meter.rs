@@ -87,9 +87,6 @@ impl AddAssign for HistogramSnapshot {
     }
 }
 
-#[deprecated(since = "0.2.0", note = "renamed to `HistogramSnapshot`")]
-pub type Durations = HistogramSnapshot;
-
 #[cfg(test)]
 mod tests {
     use super::*;

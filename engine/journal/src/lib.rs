@@ -6,7 +6,6 @@
 
 pub mod bounds;
 mod canary;
-mod deprecated;
 pub mod disk;
 pub mod handover;
 pub mod journal;

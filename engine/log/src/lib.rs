@@ -6,6 +6,5 @@
 
 pub mod bounds;
 mod canary;
-mod deprecated;
 pub mod log;
 pub mod volume;

@@ -16,7 +16,6 @@
 
 mod canary;
 mod clock;
-mod deprecated;
 mod directory;
 mod disk;
 mod fault;

@@ -198,7 +198,7 @@ impl Shard {
 
     async fn remove(&self, id: PartitionId) -> Result<(), Error> {
         let paused = match self.storage.log(id) {
-            Some(log) => Some((log.pause_appends().await, log)),
+            Some(log) => Some((log.lock_appends().await, log)),
             None => None,
         };
         let _removal = self.backups.begin_removal([id]).await;

@@ -7,6 +7,5 @@
 pub mod bounds;
 mod canary;
 pub mod clean;
-mod deprecated;
 pub mod partition_mark;
 pub mod storage;

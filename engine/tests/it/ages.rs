@@ -1,9 +1,9 @@
 //! A segment's age comes from its record timestamps, because restarts and copies change the modification
 //! times of its files.
 
-use thalweg_engine::canary::Canary;
-use thalweg_engine::io::sim::{DiskImage, SimOptions, SimWorld};
-use thalweg_engine::log::LogOptions;
+use crate::canary::Canary;
+use thalweg_engine_sim::{DiskImage, SimOptions, SimWorld};
+use thalweg_engine_core::log::LogOptions;
 
 use crate::derived_files::{Stop, indexed, is_kind};
 use crate::replica::{Batch, Replica};

@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 
 use bytes::Bytes;
-use thalweg_engine::io::sim::Prng;
+use thalweg_engine_sim::Prng;
 use thalweg_protocol::batch::{
     ATTRIBUTES_AT, BatchBuilder, BatchView, Codec, MAGIC_AT, NO_TIMESTAMP, Records, TimestampType,
 };

@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use nix::errno::Errno;
-use thalweg_engine::bounds::SEGMENT_CLOSINGS_MAX;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimWorld};
-use thalweg_engine::journal::Lane;
-use thalweg_engine::log::{Durability, LogOptions};
+use thalweg_engine_core::bounds::SEGMENT_CLOSINGS_MAX;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
+use thalweg_engine_core::journal::Lane;
+use thalweg_engine_core::log::{Durability, LogOptions};
 
 use crate::batch;
 use crate::faults::{append, create, ids, keep_appending, numbered};

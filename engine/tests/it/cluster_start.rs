@@ -3,14 +3,14 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine::format::offset_checkpoint::{
+use thalweg_engine_core::format::offset_checkpoint::{
     HIGH_WATERMARK_FILE_NAME, PartitionOffset, RECOVERY_POINT_FILE_NAME, decode, encode,
 };
-use thalweg_engine::format::partition_metadata;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{SimOptions, SimWorld};
-use thalweg_engine::log::LogOptions;
-use thalweg_engine::runtime::{EngineOptions, write_clean_stop};
+use thalweg_engine_core::format::partition_metadata;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_sim::{SimOptions, SimWorld};
+use thalweg_engine_core::log::LogOptions;
+use thalweg_engine_core::runtime::{EngineOptions, write_clean_stop};
 use thalweg_protocol::batch::BatchBuilder;
 
 use crate::faults::{append, create, partition};

@@ -4,16 +4,16 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine::bounds::{
+use thalweg_engine_core::bounds::{
     CACHED_READ_COST_SHARE, COLD_CACHE_FIRST_BYTES, COLD_CHUNK_BYTES, COLD_READ_SLOW, COLD_READS_IDLE_AFTER,
     COLD_READS_MAX, LARGE_BATCH_BYTES, LARGE_BATCHES_BYTES_MAX,
 };
-use thalweg_engine::error::ReadError;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimWorld};
-use thalweg_engine::log::{Isolation, LogOptions, ReadRequest};
-use thalweg_engine::reactor::Task;
-use thalweg_engine::runtime::EngineOptions;
+use thalweg_engine_core::error::ReadError;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
+use thalweg_engine_core::log::{Isolation, LogOptions, ReadRequest};
+use thalweg_engine_core::reactor::Task;
+use thalweg_engine_core::runtime::EngineOptions;
 use thalweg_protocol::batch::BatchView;
 
 use crate::faults::{append, create, numbered};

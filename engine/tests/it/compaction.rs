@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use thalweg_engine::clean::CleanerOptions;
-use thalweg_engine::error::ReadError;
-use thalweg_engine::id::{PartitionId, TopicPartition};
-use thalweg_engine::io::sim::{CrashPoint, Prng, RunError, SimOptions, SimWorld};
-use thalweg_engine::log::{LogOptions, ReadRequest};
-use thalweg_engine::runtime::EngineOptions;
+use thalweg_engine_core::clean::CleanerOptions;
+use thalweg_engine_core::error::ReadError;
+use thalweg_engine_core::id::{PartitionId, TopicPartition};
+use thalweg_engine_sim::{CrashPoint, Prng, RunError, SimOptions, SimWorld};
+use thalweg_engine_core::log::{LogOptions, ReadRequest};
+use thalweg_engine_core::runtime::EngineOptions;
 use thalweg_protocol::batch::{BatchBuilder, BatchView, Records};
 use uuid::Uuid;
 
@@ -273,7 +273,7 @@ fn replaced_segments_free_their_disk_space_in_small_steps() {
     let left = machine.server.read_all(ID).unwrap().unwrap().len();
     assert!(left < 50, "nothing was compacted");
     let freed = machine.world.freed_bytes_max();
-    assert!(freed <= thalweg_engine::bounds::DISCARD_STEP_BYTES, "{freed} bytes at once");
+    assert!(freed <= thalweg_engine_core::bounds::DISCARD_STEP_BYTES, "{freed} bytes at once");
 }
 
 /// Appends while the cleaner runs, until the machine crashes.

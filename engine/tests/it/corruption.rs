@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
-use thalweg_engine::error::ReadError;
-use thalweg_engine::id::{PartitionId, TopicPartition};
-use thalweg_engine::io::sim::{DiskImage, SimOptions, SimWorld};
-use thalweg_engine::log::{LogOptions, ReadRequest};
-use thalweg_engine::runtime::EngineOptions;
+use thalweg_engine_core::error::ReadError;
+use thalweg_engine_core::id::{PartitionId, TopicPartition};
+use thalweg_engine_sim::{DiskImage, SimOptions, SimWorld};
+use thalweg_engine_core::log::{LogOptions, ReadRequest};
+use thalweg_engine_core::runtime::EngineOptions;
 use thalweg_protocol::batch::{ATTRIBUTES_AT, BatchView};
 use uuid::Uuid;
 

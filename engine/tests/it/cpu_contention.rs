@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use thalweg_engine::io::sim::{SimOptions, SimWorld};
-use thalweg_engine::journal::Lane;
+use thalweg_engine_sim::{SimOptions, SimWorld};
+use thalweg_engine_core::journal::Lane;
 
 use crate::faults::{append, create, ids, numbered};
 use crate::harness::{Server, engine_options};

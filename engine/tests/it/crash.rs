@@ -7,10 +7,10 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use thalweg_engine::io::sim::{CrashPoint, DiskImage, Prng, RunError, SimOptions, SimWorld};
-use thalweg_engine::log::Durability;
-use thalweg_engine::runtime::EngineOptions;
-use thalweg_engine::volume::SharedSyncs;
+use thalweg_engine_sim::{CrashPoint, DiskImage, Prng, RunError, SimOptions, SimWorld};
+use thalweg_engine_core::log::Durability;
+use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_core::volume::SharedSyncs;
 
 use crate::harness::{LIMIT, Server, StartFailure, engine_options};
 use crate::oracle::{Known, Oracle, Survival};

@@ -5,9 +5,9 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::Duration;
 
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{CrashPoint, Prng, SimOptions, SimWorld};
-use thalweg_engine::log::{Durability, LogOptions};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_sim::{CrashPoint, Prng, SimOptions, SimWorld};
+use thalweg_engine_core::log::{Durability, LogOptions};
 
 use crate::faults::{append, create, ids, numbered, partition};
 use crate::harness::{Server, engine_options, small_options};

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use thalweg_engine::io::sim::{SimOptions, SimWorld};
+use thalweg_engine_sim::{SimOptions, SimWorld};
 
 use crate::faults::{append, create, ids, numbered};
 use crate::harness::{Server, engine_options};

@@ -5,10 +5,10 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 
-use thalweg_engine::canary::Canary;
-use thalweg_engine::error::{AppendError, ReadError};
-use thalweg_engine::io::sim::{DiskImage, Fault, OpKind, Prng, SimOptions, SimWorld};
-use thalweg_engine::log::LogOptions;
+use crate::canary::Canary;
+use thalweg_engine_core::error::{AppendError, ReadError};
+use thalweg_engine_sim::{DiskImage, Fault, OpKind, Prng, SimOptions, SimWorld};
+use thalweg_engine_core::log::LogOptions;
 use thalweg_protocol::batch::BatchBuilder;
 
 use crate::derived_files::{Stop, is_kind, start_on};

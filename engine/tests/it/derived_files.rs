@@ -5,10 +5,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
 use nix::errno::Errno;
-use thalweg_engine::canary::Canary;
-use thalweg_engine::format::transaction_index::{self, AbortedTransaction};
-use thalweg_engine::io::sim::{DiskImage, Fault, OpKind, Prng, SimOptions, SimWorld};
-use thalweg_engine::log::{LogOptions, ProducedBatch};
+use crate::canary::Canary;
+use thalweg_engine_core::format::transaction_index::{self, AbortedTransaction};
+use thalweg_engine_sim::{DiskImage, Fault, OpKind, Prng, SimOptions, SimWorld};
+use thalweg_engine_core::log::{LogOptions, ProducedBatch};
 use thalweg_protocol::batch::{BatchBuilder, BatchView};
 
 use crate::replica::{Batch, NOW_MS, Replica, idempotent, keeping, marker, transactional};

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use thalweg_engine::id::{PartitionId, TopicPartition};
-use thalweg_engine::io::sim::{CrashPoint, Fault, OpKind, Prng, RunError, SimOptions, SimWorld};
-use thalweg_engine::log::{Durability, Log, LogOptions};
-use thalweg_engine::reactor::Io;
-use thalweg_engine::runtime::EngineOptions;
+use thalweg_engine_core::id::{PartitionId, TopicPartition};
+use thalweg_engine_sim::{CrashPoint, Fault, OpKind, Prng, RunError, SimOptions, SimWorld};
+use thalweg_engine_core::log::{Durability, Log, LogOptions};
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::runtime::EngineOptions;
 use thalweg_protocol::batch::BatchView;
 use uuid::Uuid;
 
@@ -55,7 +55,7 @@ async fn produce(io: Io, log: Rc<Log>, known: Rc<Known>, mut prng: Prng) {
 }
 
 /// Switches the durability back and forth.
-async fn administer(io: Io, server: Rc<thalweg_engine::storage::Storage>, known: Rc<Known>, mut prng: Prng) {
+async fn administer(io: Io, server: Rc<thalweg_engine_core::storage::Storage>, known: Rc<Known>, mut prng: Prng) {
     loop {
         io.sleep(Duration::from_micros(prng.between(2_000, 40_000))).await;
         server.set_options(ID, options(Durability::Disk)).await.unwrap();

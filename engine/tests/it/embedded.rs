@@ -11,7 +11,7 @@ use std::task::{Context, Wake, Waker};
 use std::time::{Duration, Instant};
 
 use tempfile::tempdir;
-use thalweg_engine::io::DriverChoice;
+use thalweg_engine_core::io::DriverChoice;
 use thalweg_engine::{Engine, Error, Header, LogHandle, Options, Pending, Record, Retention, StoredRecord};
 
 /// Set in a child process to the directory that it uses.

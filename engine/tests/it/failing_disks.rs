@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use nix::errno::Errno;
-use thalweg_engine::error::{AppendError, ReadError};
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimWorld};
-use thalweg_engine::log::{LogOptions, ReadRequest};
-use thalweg_engine::runtime::EngineOptions;
+use thalweg_engine_core::error::{AppendError, ReadError};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
+use thalweg_engine_core::log::{LogOptions, ReadRequest};
+use thalweg_engine_core::runtime::EngineOptions;
 
 use crate::faults::{append, create, ids, ids_of, numbered, partition};
 use crate::harness::{Server, StartFailure, engine_options, small_options};
@@ -235,7 +235,7 @@ fn running_out_of_file_descriptors_gives_a_clear_error_and_is_recoverable() {
     });
     world.set_open_files_max(0);
     let storage = server.storage_of(id).clone();
-    let name = thalweg_engine::id::TopicPartition { topic: "more".into(), partition: 0 };
+    let name = thalweg_engine_core::id::TopicPartition { topic: "more".into(), partition: 0 };
     let more = PartitionId { topic: uuid::Uuid::from_u128(99), index: 0 };
     let options = crate::harness::small_options().into();
     let made = server.run(more, async move { storage.create(&name, more, options).await.map(drop) }).unwrap();
@@ -345,7 +345,7 @@ fn live_through(kind: OpKind, fault: Fault) {
     let mut acked = Vec::new();
     let mut next = 0;
     let (id, name) =
-        (partition(1), thalweg_engine::id::TopicPartition { topic: "topic1".into(), partition: 0 });
+        (partition(1), thalweg_engine_core::id::TopicPartition { topic: "topic1".into(), partition: 0 });
     for _ in 0..2 {
         // Retry a failed start, as an operator would.
         let started = Server::try_start(&world, &options).or_else(|_| Server::try_start(&world, &options));

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use nix::errno::Errno;
-use thalweg_engine::disk::Claim;
-use thalweg_engine::error::AppendError;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimWorld};
-use thalweg_engine::log::{Durability, LogOptions};
-use thalweg_engine::runtime::EngineOptions;
+use thalweg_engine_core::disk::Claim;
+use thalweg_engine_core::error::AppendError;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
+use thalweg_engine_core::log::{Durability, LogOptions};
+use thalweg_engine_core::runtime::EngineOptions;
 use thalweg_protocol::batch::stamp;
 
 use crate::failing_disks::two_dirs;
@@ -93,7 +93,7 @@ fn reads_that_hang_in_one_directory_do_not_block_reads_in_another() {
     for offset in [0, 3, 6] {
         let log = server.log(hung).unwrap();
         let request =
-            thalweg_engine::log::ReadRequest { offset, max_bytes: 1, at_least_one: true, once: false };
+            thalweg_engine_core::log::ReadRequest { offset, max_bytes: 1, at_least_one: true, once: false };
         server.runner.io(0).spawn("read", async move { drop(log.read(request).await) }).detach();
     }
     wait(&server, 1);

@@ -5,10 +5,10 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use nix::errno::Errno;
-use thalweg_engine::error::AppendError;
-use thalweg_engine::id::{PartitionId, TopicPartition};
-use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimWorld};
-use thalweg_engine::log::Appended;
+use thalweg_engine_core::error::AppendError;
+use thalweg_engine_core::id::{PartitionId, TopicPartition};
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
+use thalweg_engine_core::log::Appended;
 use uuid::Uuid;
 
 use crate::batch;

@@ -3,8 +3,8 @@
 
 use std::ops::Range;
 
-use thalweg_engine::error::{AppendError, Rejection};
-use thalweg_engine::log::LogOptions;
+use thalweg_engine_core::error::{AppendError, Rejection};
+use thalweg_engine_core::log::LogOptions;
 use thalweg_protocol::batch::BatchBuilder;
 
 use crate::batch::old;

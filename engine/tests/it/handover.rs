@@ -6,17 +6,17 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use nix::errno::Errno;
-use thalweg_engine::format::clean_shutdown::{self, FILE_NAME as MARKER};
-use thalweg_engine::format::names::PartitionDirectory;
-use thalweg_engine::format::{partition_metadata, topic_id};
-use thalweg_engine::handover::{
+use thalweg_engine_core::format::clean_shutdown::{self, FILE_NAME as MARKER};
+use thalweg_engine_core::format::names::PartitionDirectory;
+use thalweg_engine_core::format::{partition_metadata, topic_id};
+use thalweg_engine_core::handover::{
     GUARD_NAME, Handover, KRAFT_MARK_NAME, forget_previous_broker_epoch, previous_broker_epoch,
 };
-use thalweg_engine::id::{METADATA_TOPIC_ID, PartitionId, TopicPartition};
-use thalweg_engine::io::Driver;
-use thalweg_engine::io::sim::{CrashPoint, Fault, OpKind, SimOptions, SimRunner, SimWorld};
-use thalweg_engine::reactor::Io;
-use thalweg_engine::runtime::{EngineOptions, write_clean_stop};
+use thalweg_engine_core::id::{METADATA_TOPIC_ID, PartitionId, TopicPartition};
+use thalweg_engine_core::io::Driver;
+use thalweg_engine_sim::{CrashPoint, Fault, OpKind, SimOptions, SimRunner, SimWorld};
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::runtime::{EngineOptions, write_clean_stop};
 use thalweg_protocol::batch::stamp;
 
 use crate::faults::{append, create, ids, numbered, partition};

@@ -3,12 +3,12 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine::canary::Canary;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{CrashPoint, DiskImage, SimOptions, SimRunner, SimWorld};
-use thalweg_engine::log::{Durability, LogOptions};
-use thalweg_engine::runtime::EngineOptions;
-use thalweg_engine::small_file::write_file;
+use crate::canary::Canary;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_sim::{CrashPoint, DiskImage, SimOptions, SimRunner, SimWorld};
+use thalweg_engine_core::log::{Durability, LogOptions};
+use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_core::small_file::write_file;
 
 use crate::faults::{append, create, ids, numbered, partition};
 use crate::harness::{Server, engine_options, small_options};
@@ -229,5 +229,5 @@ fn a_segment_that_only_the_broker_has_read_is_still_freed_in_steps() {
     let storage = Rc::clone(server.storage_of(id));
     server.run(id, async move { storage.remove(id).await }).unwrap().unwrap();
     server.runner.run_for(Duration::from_secs(20)).unwrap();
-    assert_eq!(world.freed_bytes_max(), thalweg_engine::bounds::DISCARD_STEP_BYTES);
+    assert_eq!(world.freed_bytes_max(), thalweg_engine_core::bounds::DISCARD_STEP_BYTES);
 }

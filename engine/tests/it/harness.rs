@@ -5,16 +5,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thalweg_engine::clean::CleanerOptions;
-use thalweg_engine::error::StartError;
-use thalweg_engine::handover::Handover;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{RunError, SimRunner, SimWorld};
-use thalweg_engine::log::{Log, LogOptions, ReadRequest};
-use thalweg_engine::recovery::{RecoveryMode, RecoveryOptions, RecoveryReport, recover_as};
-use thalweg_engine::runtime::{EngineOptions, seeds};
-use thalweg_engine::storage::Storage;
-use thalweg_engine::volume::SharedSyncs;
+use thalweg_engine_core::clean::CleanerOptions;
+use thalweg_engine_core::error::StartError;
+use thalweg_engine_core::handover::Handover;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_sim::{RunError, SimRunner, SimWorld};
+use thalweg_engine_core::log::{Log, LogOptions, ReadRequest};
+use thalweg_engine_core::recovery::{RecoveryMode, RecoveryOptions, RecoveryReport, recover_as};
+use thalweg_engine_core::runtime::{EngineOptions, seeds};
+use thalweg_engine_core::storage::Storage;
+use thalweg_engine_core::volume::SharedSyncs;
 
 use crate::batch;
 

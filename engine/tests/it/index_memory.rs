@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{Prng, SimOptions, SimWorld};
-use thalweg_engine::log::{Durability, LogOptions};
-use thalweg_engine::runtime::EngineOptions;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_sim::{Prng, SimOptions, SimWorld};
+use thalweg_engine_core::log::{Durability, LogOptions};
+use thalweg_engine_core::runtime::EngineOptions;
 use thalweg_protocol::batch::BatchView;
 
 use crate::faults::{append, create};

@@ -4,10 +4,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use nix::errno::Errno;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimWorld};
-use thalweg_engine::log::LogOptions;
-use thalweg_engine::runtime::EngineOptions;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
+use thalweg_engine_core::log::LogOptions;
+use thalweg_engine_core::runtime::EngineOptions;
 
 use crate::faults::{append, create, ids, numbered};
 use crate::harness::{Server, StartFailure, engine_options, small_options};

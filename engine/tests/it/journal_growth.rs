@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{SimOptions, SimWorld};
-use thalweg_engine::log::LogOptions;
-use thalweg_engine::runtime::EngineOptions;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_sim::{SimOptions, SimWorld};
+use thalweg_engine_core::log::LogOptions;
+use thalweg_engine_core::runtime::EngineOptions;
 use thalweg_protocol::batch::BatchBuilder;
 
 use crate::faults::{append, create, numbered};

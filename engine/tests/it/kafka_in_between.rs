@@ -1,9 +1,9 @@
 //! Kafka runs on a directory between two Thalweg starts. Thalweg must accept whatever it rolled, compacted or deleted.
 
-use thalweg_engine::format::offset_checkpoint::{PartitionOffset, RECOVERY_POINT_FILE_NAME, encode};
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
-use thalweg_engine::log::{Durability, LogOptions};
+use thalweg_engine_core::format::offset_checkpoint::{PartitionOffset, RECOVERY_POINT_FILE_NAME, encode};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
+use thalweg_engine_core::log::{Durability, LogOptions};
 use thalweg_protocol::batch::{BatchView, stamp};
 
 use crate::faults::{append, create, ids, numbered};
@@ -103,7 +103,7 @@ fn a_partition_removed_by_thalweg_and_recreated_by_kafka_is_served() {
     drop(server);
     let world = world.process_kill();
     world.make_dirs("/data/topic1-0").unwrap();
-    let metadata = thalweg_engine::format::partition_metadata::encode(id.topic);
+    let metadata = thalweg_engine_core::format::partition_metadata::encode(id.topic);
     world.put_file("/data/topic1-0/partition.metadata", &metadata).unwrap();
     put_segment(&world, &[1, 2, 3, 4, 5, 6, 7, 8, 9, 10], 0);
     check(&world, id, (1..=10).collect());

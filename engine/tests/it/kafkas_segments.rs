@@ -6,11 +6,11 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use thalweg_engine::format::partition_metadata;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{SimOptions, SimWorld};
-use thalweg_engine::log::{LogOptions, ReadRequest, TimestampedOffset, decompress, first_batch};
-use thalweg_engine::runtime::EngineOptions;
+use thalweg_engine_core::format::partition_metadata;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_sim::{SimOptions, SimWorld};
+use thalweg_engine_core::log::{LogOptions, ReadRequest, TimestampedOffset, decompress, first_batch};
+use thalweg_engine_core::runtime::EngineOptions;
 use thalweg_protocol::batch::{BatchBuilder, BatchView, Codec, NO_TIMESTAMP, Records, TimestampType};
 use thalweg_protocol::message_set::{Message, push_message};
 

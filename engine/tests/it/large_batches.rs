@@ -1,10 +1,10 @@
 //! Very large batches: those that Kafka has stored, and the largest that can be appended.
 
 use bytes::Bytes;
-use thalweg_engine::bounds::{BATCH_BYTES_MAX, LARGE_BATCH_BYTES};
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::SimWorld;
-use thalweg_engine::log::LogOptions;
+use thalweg_engine_core::bounds::{BATCH_BYTES_MAX, LARGE_BATCH_BYTES};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_sim::SimWorld;
+use thalweg_engine_core::log::LogOptions;
 use thalweg_protocol::batch::{BatchBuilder, stamp};
 
 use crate::faults::{append, ids, numbered};

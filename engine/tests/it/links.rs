@@ -5,12 +5,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use nix::errno::Errno;
-use thalweg_engine::canary::Canary;
-use thalweg_engine::error::AppendError;
-use thalweg_engine::id::TopicPartition;
-use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimWorld};
-use thalweg_engine::log::LogOptions;
-use thalweg_engine::runtime::EngineOptions;
+use crate::canary::Canary;
+use thalweg_engine_core::error::AppendError;
+use thalweg_engine_core::id::TopicPartition;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
+use thalweg_engine_core::log::LogOptions;
+use thalweg_engine_core::runtime::EngineOptions;
 
 use crate::faults::{append, create, ids, numbered, partition};
 use crate::hard_links::{append_all, catches, files_below, stop};

@@ -6,6 +6,7 @@
 mod ages;
 mod allocation;
 mod batch;
+mod canary;
 mod closing;
 mod cluster_start;
 mod cold_readers;

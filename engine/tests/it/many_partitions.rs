@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use nix::errno::Errno;
-use thalweg_engine::bounds::SEGMENT_BACKLOG_BYTES;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimWorld};
-use thalweg_engine::log::{AppendOptions, Durability, Log, LogOptions, Origin, TimestampType};
-use thalweg_engine::runtime::EngineOptions;
+use thalweg_engine_core::bounds::SEGMENT_BACKLOG_BYTES;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
+use thalweg_engine_core::log::{AppendOptions, Durability, Log, LogOptions, Origin, TimestampType};
+use thalweg_engine_core::runtime::EngineOptions;
 
 use crate::failing_disks::two_dirs;
 use crate::faults::{create, ids, numbered};

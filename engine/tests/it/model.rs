@@ -1,10 +1,10 @@
 //! Applies random operations to one log and to a plain list of batches, and checks that all results match.
 
 use bytes::Bytes;
-use thalweg_engine::error::ReadError;
-use thalweg_engine::id::{PartitionId, TopicPartition};
-use thalweg_engine::io::sim::{Prng, SimOptions, SimWorld};
-use thalweg_engine::log::ReadRequest;
+use thalweg_engine_core::error::ReadError;
+use thalweg_engine_core::id::{PartitionId, TopicPartition};
+use thalweg_engine_sim::{Prng, SimOptions, SimWorld};
+use thalweg_engine_core::log::ReadRequest;
 use thalweg_protocol::batch::{BatchView, Records};
 use uuid::Uuid;
 

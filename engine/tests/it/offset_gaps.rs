@@ -1,8 +1,8 @@
 //! Gaps that compaction leaves in a long-lived log, wider than the 31 bits of offset that a segment's indexes have.
 
 use nix::errno::Errno;
-use thalweg_engine::io::sim::{CrashPoint, Fault, OpKind};
-use thalweg_engine::log::{Durability, LogOptions};
+use thalweg_engine_sim::{CrashPoint, Fault, OpKind};
+use thalweg_engine_core::log::{Durability, LogOptions};
 
 use crate::replica::{Batch, NOW_MS, Replica, keeping};
 

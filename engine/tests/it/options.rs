@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use thalweg_engine::error::{AppendError, ReadError, Rejection};
-use thalweg_engine::id::{PartitionId, TopicPartition};
-use thalweg_engine::io::sim::{SimOptions, SimWorld};
-use thalweg_engine::log::{
+use thalweg_engine_core::error::{AppendError, ReadError, Rejection};
+use thalweg_engine_core::id::{PartitionId, TopicPartition};
+use thalweg_engine_sim::{SimOptions, SimWorld};
+use thalweg_engine_core::log::{
     AppendOptions, Appended, Durability, LogOptions, Origin, ReadRequest, TimestampType,
 };
 use thalweg_protocol::batch::{

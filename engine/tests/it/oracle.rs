@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use thalweg_engine::id::{PartitionId, TopicPartition};
-use thalweg_engine::io::sim::RunError;
-use thalweg_engine::log::LogOptions;
+use thalweg_engine_core::id::{PartitionId, TopicPartition};
+use thalweg_engine_sim::RunError;
+use thalweg_engine_core::log::LogOptions;
 use thalweg_protocol::batch::BatchView;
 
 use crate::batch::{BatchId, id_of, unstamped};

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine::id::{PartitionId, TopicPartition};
-use thalweg_engine::io::sim::{SimOptions, SimWorld};
-use thalweg_engine::runtime::EngineOptions;
+use thalweg_engine_core::id::{PartitionId, TopicPartition};
+use thalweg_engine_sim::{SimOptions, SimWorld};
+use thalweg_engine_core::runtime::EngineOptions;
 
 use crate::faults::partition;
 use crate::harness::{Server, engine_options, small_options};

@@ -2,9 +2,9 @@
 //! and after a restart.
 
 use nix::errno::Errno;
-use thalweg_engine::error::Rejection;
-use thalweg_engine::io::sim::{Fault, OpKind};
-use thalweg_engine::log::LogOptions;
+use thalweg_engine_core::error::Rejection;
+use thalweg_engine_sim::{Fault, OpKind};
+use thalweg_engine_core::log::LogOptions;
 use thalweg_protocol::batch::{
     BATCH_LENGTH_AT, BatchBuilder, BatchView, CRC_AT, HEADER_BYTES, LOG_OVERHEAD_BYTES,
 };

@@ -3,9 +3,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine::error::ReadError;
-use thalweg_engine::io::sim::{Fault, OpKind};
-use thalweg_engine::log::{Durability, Isolation, Log, LogOptions};
+use thalweg_engine_core::error::ReadError;
+use thalweg_engine_sim::{Fault, OpKind};
+use thalweg_engine_core::log::{Durability, Isolation, Log, LogOptions};
 
 use crate::replica::{Batch, NOW_MS, Replica, keeping, one_batch};
 

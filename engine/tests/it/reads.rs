@@ -1,6 +1,6 @@
 //! Reads and timestamp lookups find the same batches in memory as in segments.
 
-use thalweg_engine::log::{Isolation, LogOptions, ReadRequest};
+use thalweg_engine_core::log::{Isolation, LogOptions, ReadRequest};
 use thalweg_protocol::batch::BatchBuilder;
 
 use crate::replica::{Batch, NOW_MS, Replica, keeping, marker, one_batch, transactional};

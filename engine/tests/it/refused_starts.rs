@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use nix::errno::Errno;
-use thalweg_engine::error::Corruption;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::Driver;
-use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimRunner, SimWorld};
-use thalweg_engine::recovery::preview::{self, PreviewDepth};
-use thalweg_engine::runtime::EngineOptions;
+use thalweg_engine_core::error::Corruption;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::io::Driver;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimRunner, SimWorld};
+use thalweg_engine_core::recovery::preview::{self, PreviewDepth};
+use thalweg_engine_core::runtime::EngineOptions;
 
 use crate::faults::{append, create, ids, ids_of, numbered};
 use crate::harness::{LIMIT, Server, StartFailure, engine_options};

@@ -5,12 +5,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use nix::errno::Errno;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::Driver;
-use thalweg_engine::io::sim::{CrashPoint, Fault, OpKind, Prng, RunError, SimOptions, SimWorld};
-use thalweg_engine::log::{Durability, Log, ReadRequest};
-use thalweg_engine::reactor::Io;
-use thalweg_engine::storage::Storage;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::io::Driver;
+use thalweg_engine_sim::{CrashPoint, Fault, OpKind, Prng, RunError, SimOptions, SimWorld};
+use thalweg_engine_core::log::{Durability, Log, ReadRequest};
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::storage::Storage;
 use thalweg_protocol::batch::BatchView;
 
 use crate::failing_disks::two_dirs;
@@ -275,7 +275,7 @@ fn a_log_does_not_move_to_where_a_deleted_topic_left_its_directory() {
     let before = log.volume().dir().to_path_buf();
     let remains = format!("{other}/topic1-0");
     world.make_dirs(&remains).unwrap();
-    let metadata = thalweg_engine::format::partition_metadata::encode(uuid::Uuid::from_u128(77));
+    let metadata = thalweg_engine_core::format::partition_metadata::encode(uuid::Uuid::from_u128(77));
     world.put_file(format!("{remains}/partition.metadata"), &metadata).unwrap();
     ask(&server, id);
     server.runner.run_until(LIMIT, || log.relocation().is_none()).unwrap();

@@ -3,10 +3,10 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine::error::{AppendError, Rejection};
-use thalweg_engine::io::sim::{SimOptions, SimWorld};
-use thalweg_engine::log::{Isolation, Log, LogOptions, Origin, ReadRequest, TransactionMarker};
-use thalweg_engine::runtime::EngineOptions;
+use thalweg_engine_core::error::{AppendError, Rejection};
+use thalweg_engine_sim::{SimOptions, SimWorld};
+use thalweg_engine_core::log::{Isolation, Log, LogOptions, Origin, ReadRequest, TransactionMarker};
+use thalweg_engine_core::runtime::EngineOptions;
 use thalweg_protocol::batch::{BatchBuilder, stamp};
 
 use crate::batch::measure;

@@ -6,10 +6,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use thalweg_engine::error::AppendError;
-use thalweg_engine::io::sim::{CrashPoint, Prng, RunError, SimOptions, SimWorld};
-use thalweg_engine::log::{Durability, Isolation, Log, LogOptions, ReadRequest};
-use thalweg_engine::runtime::EngineOptions;
+use thalweg_engine_core::error::AppendError;
+use thalweg_engine_sim::{CrashPoint, Prng, RunError, SimOptions, SimWorld};
+use thalweg_engine_core::log::{Durability, Isolation, Log, LogOptions, ReadRequest};
+use thalweg_engine_core::runtime::EngineOptions;
 use thalweg_protocol::batch::{BatchView, stamp};
 
 use crate::batch::{self, Sequenced};

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use nix::errno::Errno;
-use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimWorld};
-use thalweg_engine::log::{Isolation, LogOptions, Origin};
-use thalweg_engine::runtime::EngineOptions;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
+use thalweg_engine_core::log::{Isolation, LogOptions, Origin};
+use thalweg_engine_core::runtime::EngineOptions;
 
 use crate::faults::{append, create, ids, numbered};
 use crate::harness::{Server, engine_options};

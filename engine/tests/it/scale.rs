@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use thalweg_engine::bounds::PRODUCER_STATE_BYTES;
-use thalweg_engine::error::AppendError;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{SimOptions, SimWorld};
-use thalweg_engine::log::{Durability, LogOptions, ProducerBudget};
-use thalweg_engine::runtime::EngineOptions;
+use thalweg_engine_core::bounds::PRODUCER_STATE_BYTES;
+use thalweg_engine_core::error::AppendError;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_sim::{SimOptions, SimWorld};
+use thalweg_engine_core::log::{Durability, LogOptions, ProducerBudget};
+use thalweg_engine_core::runtime::EngineOptions;
 
 use crate::faults::{append, create, ids, numbered};
 use crate::harness::{Server, engine_options};

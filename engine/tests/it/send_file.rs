@@ -4,17 +4,17 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine::bounds::{COLD_CHUNK_BYTES, READER_SILENT_AFTER, SPAN_LIFETIME};
-use thalweg_engine::canary::Canary;
-use thalweg_engine::error::ReadError;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{Prng, SimClient, SimOptions, SimWorld};
-use thalweg_engine::io::{AlignedBuf, ListenOptions, OpenMode};
-use thalweg_engine::log::{
+use thalweg_engine_core::bounds::{COLD_CHUNK_BYTES, READER_SILENT_AFTER, SPAN_LIFETIME};
+use crate::canary::Canary;
+use thalweg_engine_core::error::ReadError;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_sim::{Prng, SimClient, SimOptions, SimWorld};
+use thalweg_engine_core::io::{AlignedBuf, ListenOptions, OpenMode};
+use thalweg_engine_core::log::{
     ColdTotals, Durability, FileRange, Isolation, Log, LogOptions, LogSlice, ReadRequest,
 };
-use thalweg_engine::reactor::Task;
-use thalweg_engine::runtime::EngineOptions;
+use thalweg_engine_core::reactor::Task;
+use thalweg_engine_core::runtime::EngineOptions;
 use thalweg_protocol::batch::BatchBuilder;
 
 use crate::faults::{append, create};

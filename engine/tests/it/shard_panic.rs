@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use nix::libc::SIGABRT;
-use thalweg_engine::id::{PartitionId, ShardId, TopicPartition};
-use thalweg_engine::log::ReadRequest;
-use thalweg_engine::runtime::{EngineOptions, ShardContext, run};
+use thalweg_engine_core::id::{PartitionId, ShardId, TopicPartition};
+use thalweg_engine_core::log::ReadRequest;
+use thalweg_engine_core::runtime::{EngineOptions, ShardContext, run};
 use uuid::Uuid;
 
 use crate::batch;

@@ -4,14 +4,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use nix::errno::Errno;
-use thalweg_engine::bounds::{
+use thalweg_engine_core::bounds::{
     JOURNAL_FIRST_FILE_BYTES, JOURNAL_SMALL_FILE_BYTES, RESERVE_FILE_BYTES, RESERVE_FILE_UNUSED_BYTES,
 };
-use thalweg_engine::id::{PartitionId, TopicPartition};
-use thalweg_engine::io::Driver;
-use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimWorld};
-use thalweg_engine::log::LogOptions;
-use thalweg_engine::runtime::EngineOptions;
+use thalweg_engine_core::id::{PartitionId, TopicPartition};
+use thalweg_engine_core::io::Driver;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
+use thalweg_engine_core::log::LogOptions;
+use thalweg_engine_core::runtime::EngineOptions;
 
 use crate::faults::{append, create, ids, numbered, partition};
 use crate::harness::{Server, engine_options, small_options};

@@ -5,12 +5,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use nix::errno::Errno;
-use thalweg_engine::error::AppendError;
-use thalweg_engine::id::{PartitionId, TopicPartition};
-use thalweg_engine::io::Driver;
-use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimWorld};
-use thalweg_engine::log::LogOptions;
-use thalweg_engine::runtime::EngineOptions;
+use thalweg_engine_core::error::AppendError;
+use thalweg_engine_core::id::{PartitionId, TopicPartition};
+use thalweg_engine_core::io::Driver;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
+use thalweg_engine_core::log::LogOptions;
+use thalweg_engine_core::runtime::EngineOptions;
 use thalweg_protocol::batch::BatchBuilder;
 
 use crate::faults::{append, create, ids, numbered, partition};

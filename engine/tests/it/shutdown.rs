@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use nix::errno::Errno;
-use thalweg_engine::format::index::OffsetIndexView;
-use thalweg_engine::format::time_index::TimeIndexView;
-use thalweg_engine::io::sim::{DiskImage, Fault, OpKind, SimOptions, SimWorld};
-use thalweg_engine::log::LogOptions;
+use thalweg_engine_core::format::index::OffsetIndexView;
+use thalweg_engine_core::format::time_index::TimeIndexView;
+use thalweg_engine_sim::{DiskImage, Fault, OpKind, SimOptions, SimWorld};
+use thalweg_engine_core::log::LogOptions;
 use thalweg_protocol::batch::BatchView;
 
 use crate::derived_files::{Stop, indexed, is_kind, start_on};

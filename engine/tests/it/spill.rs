@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nix::errno::Errno;
-use thalweg_engine::error::AppendError;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{CrashPoint, Fault, FaultId, OpKind, Prng, RunError, SimOptions, SimWorld};
-use thalweg_engine::log::{Appended, LogOptions};
-use thalweg_engine::runtime::EngineOptions;
+use thalweg_engine_core::error::AppendError;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_sim::{CrashPoint, Fault, FaultId, OpKind, Prng, RunError, SimOptions, SimWorld};
+use thalweg_engine_core::log::{Appended, LogOptions};
+use thalweg_engine_core::runtime::EngineOptions;
 use thalweg_protocol::batch::stamp;
 
 use crate::batch;

@@ -4,12 +4,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use nix::errno::Errno;
-use thalweg_engine::disk::DelayCause;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{Fault, OpKind, Prng, SimOptions, SimWorld};
-use thalweg_engine::log::{Durability, LogOptions};
-use thalweg_engine::runtime::EngineOptions;
-use thalweg_engine::volume::SharedSyncs;
+use thalweg_engine_core::disk::DelayCause;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_sim::{Fault, OpKind, Prng, SimOptions, SimWorld};
+use thalweg_engine_core::log::{Durability, LogOptions};
+use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_core::volume::SharedSyncs;
 
 use crate::faults::{append, create, ids, keep_appending, numbered};
 use crate::harness::{Server, engine_options, small_options};

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{SimOptions, SimWorld};
-use thalweg_engine::journal::Lane;
-use thalweg_engine::log::{Durability, LogOptions};
-use thalweg_engine::runtime::EngineOptions;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_sim::{SimOptions, SimWorld};
+use thalweg_engine_core::journal::Lane;
+use thalweg_engine_core::log::{Durability, LogOptions};
+use thalweg_engine_core::runtime::EngineOptions;
 use thalweg_engine::volume::SharedSyncs;
 
 use crate::faults::{append, create, ids, numbered};

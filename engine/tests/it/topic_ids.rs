@@ -4,11 +4,11 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use thalweg_engine::format::{partition_metadata, topic_id};
-use thalweg_engine::id::{PartitionId, TopicPartition};
-use thalweg_engine::io::Driver;
-use thalweg_engine::io::sim::{SimOptions, SimWorld};
-use thalweg_engine::runtime::EngineOptions;
+use thalweg_engine_core::format::{partition_metadata, topic_id};
+use thalweg_engine_core::id::{PartitionId, TopicPartition};
+use thalweg_engine_core::io::Driver;
+use thalweg_engine_sim::{SimOptions, SimWorld};
+use thalweg_engine_core::runtime::EngineOptions;
 use thalweg_protocol::batch::stamp;
 use uuid::Uuid;
 

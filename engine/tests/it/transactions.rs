@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use thalweg_engine::error::{AppendError, Rejection};
-use thalweg_engine::id::{PartitionId, TopicPartition};
-use thalweg_engine::io::sim::{Prng, SimOptions, SimWorld};
-use thalweg_engine::log::{Appended, Isolation, LogOptions, Origin, ReadRequest, TransactionMarker};
+use thalweg_engine_core::error::{AppendError, Rejection};
+use thalweg_engine_core::id::{PartitionId, TopicPartition};
+use thalweg_engine_sim::{Prng, SimOptions, SimWorld};
+use thalweg_engine_core::log::{Appended, Isolation, LogOptions, Origin, ReadRequest, TransactionMarker};
 use thalweg_protocol::batch::{BatchBuilder, BatchView};
 use uuid::Uuid;
 

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use nix::errno::Errno;
-use thalweg_engine::error::{AppendError, Rejection};
-use thalweg_engine::format::transaction_index::{self, AbortedTransaction};
-use thalweg_engine::io::sim::{CrashPoint, Fault, OpKind, Prng, SimOptions, SimWorld};
-use thalweg_engine::log::{Durability, LogOptions};
+use thalweg_engine_core::error::{AppendError, Rejection};
+use thalweg_engine_core::format::transaction_index::{self, AbortedTransaction};
+use thalweg_engine_sim::{CrashPoint, Fault, OpKind, Prng, SimOptions, SimWorld};
+use thalweg_engine_core::log::{Durability, LogOptions};
 
 use crate::replica::{Batch, NOW_MS, Replica, idempotent, keeping, marker, transactional};
 use crate::seeds;

@@ -7,10 +7,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thalweg_engine::bounds::DECOMPRESSED_BYTES_MAX;
-use thalweg_engine::id::{PartitionId, TopicPartition};
-use thalweg_engine::io::sim::{SimOptions, SimWorld};
-use thalweg_engine::log::{AppendOptions, Log, LogOptions, Origin, ReadRequest, Validation, blocking};
+use thalweg_engine_core::bounds::DECOMPRESSED_BYTES_MAX;
+use thalweg_engine_core::id::{PartitionId, TopicPartition};
+use thalweg_engine_sim::{SimOptions, SimWorld};
+use thalweg_engine_core::log::{AppendOptions, Log, LogOptions, Origin, ReadRequest, Validation, blocking};
 use thalweg_protocol::batch::{
     ATTRIBUTES_AT, BATCH_LENGTH_AT, BatchBuilder, BatchView, CRC_AT, Codec, HEADER_BYTES, LOG_OVERHEAD_BYTES,
     MAX_TIMESTAMP_AT, Records, renumber_record,

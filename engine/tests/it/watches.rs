@@ -3,7 +3,7 @@
 use std::pin::pin;
 use std::task::{Context, Waker};
 
-use thalweg_engine::log::{Isolation, LogWatch, WatchSet};
+use thalweg_engine_core::log::{Isolation, LogWatch, WatchSet};
 
 use crate::replica::{Batch, Replica, marker, transactional};
 

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use thalweg_engine::error::{AppendError, ReadError};
-use thalweg_engine::id::{PartitionId, TopicPartition};
-use thalweg_engine::io::sim::Prng;
-use thalweg_engine::log::{Durability, Log, LogOptions, LogSlice, ReadRequest};
-use thalweg_engine::reactor::{Io, Task};
-use thalweg_engine::storage::Storage;
+use thalweg_engine_core::error::{AppendError, ReadError};
+use thalweg_engine_core::id::{PartitionId, TopicPartition};
+use thalweg_engine_sim::Prng;
+use thalweg_engine_core::log::{Durability, Log, LogOptions, LogSlice, ReadRequest};
+use thalweg_engine_core::reactor::{Io, Task};
+use thalweg_engine_core::storage::Storage;
 use uuid::Uuid;
 
 use crate::batch::{self, BatchId, Sequenced};

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use nix::errno::Errno;
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{Fault, OpKind, Prng, SimOptions, SimWorld};
-use thalweg_engine::log::{Durability, LogOptions};
-use thalweg_engine::runtime::EngineOptions;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_sim::{Fault, OpKind, Prng, SimOptions, SimWorld};
+use thalweg_engine_core::log::{Durability, LogOptions};
+use thalweg_engine_core::runtime::EngineOptions;
 use thalweg_protocol::batch::stamp;
 
 use crate::faults::{append, create, create_named, ids, keep_appending, numbered};

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nix::errno::Errno;
-use thalweg_engine::bounds::LARGE_BATCH_BYTES;
-use thalweg_engine::io::sim::{SimClient, SimOptions, SimRunner, SimWorld, ZeroCopyMode};
-use thalweg_engine::io::{AlignedBuf, ListenOptions, ZeroCopyStats};
+use thalweg_engine_core::bounds::LARGE_BATCH_BYTES;
+use thalweg_engine_sim::{SimClient, SimOptions, SimRunner, SimWorld, ZeroCopyMode};
+use thalweg_engine_core::io::{AlignedBuf, ListenOptions, ZeroCopyStats};
 
 use crate::harness::LIMIT;
 use crate::seeds;

@@ -20,7 +20,7 @@ use thalweg_engine_core::handover::Handover;
 use thalweg_engine_core::io::SelectedDriver;
 use thalweg_engine_core::runtime::{self, EngineOptions, Hosting, RunMode};
 use thalweg_engine_core::volume::SharedSyncs;
-use thalweg_lifecycle::backup::{self, BackupError, BackupRequests};
+use thalweg_lifecycle::backup::{self, BackupRequests};
 use thalweg_lifecycle::{BrokerContext, ControlPlaneFactory, FatalError, Identity, StopRequest};
 use thalweg_metadata::CONTROLLER_SHARD;
 use thalweg_metrics::{MetricsListener, ShardMetrics, Source};
@@ -49,9 +49,6 @@ pub enum ServeError {
     ControlPlane(#[from] FatalError),
     #[error(transparent)]
     Listeners(#[from] listener::StartError),
-    /// Never returned: the checks before recovery refuse such a directory. The variant is part of the released API.
-    #[error(transparent)]
-    Backup(#[from] BackupError),
     #[error("cannot set up tiered storage: {0}")]
     TieredStorage(String),
     /// The shutdown was not clean. Acknowledged records are in the journal, and will be recovered.

@@ -9,9 +9,9 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use kafka_protocol::error::ResponseError::NotController;
 use kafka_protocol::messages::{ApiKey, FetchRequest};
-use thalweg_engine::io::{ListenOptions, Monotonic};
-use thalweg_engine::reactor::sync::Notify;
-use thalweg_engine::reactor::{Io, Socket};
+use thalweg_engine_core::io::{ListenOptions, Monotonic};
+use thalweg_engine_core::reactor::sync::Notify;
+use thalweg_engine_core::reactor::{Io, Socket};
 use thalweg_messages::metadata::Record;
 
 use crate::dispatch;

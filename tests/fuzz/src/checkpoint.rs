@@ -1,6 +1,6 @@
 //! Fuzzes checkpoint files: decoding never panics, and whatever decodes survives a round trip.
 
-use thalweg_engine::checkpoint::{decode, encode};
+use thalweg_engine_core::checkpoint::{decode, encode};
 
 pub fn run(bytes: &[u8]) {
     let _ = decode(bytes);

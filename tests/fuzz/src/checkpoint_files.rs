@@ -1,8 +1,8 @@
 //! Parses the input as each text file of a log directory, and as file names. Whatever decodes must survive a
 //! round trip.
 
-use thalweg_engine::format::names::{PartitionDirectory, SegmentFile, check_topic_name};
-use thalweg_engine::format::{
+use thalweg_engine_core::format::names::{PartitionDirectory, SegmentFile, check_topic_name};
+use thalweg_engine_core::format::{
     epoch_checkpoint, meta_properties, offset_checkpoint, partition_metadata, topic_id,
 };
 

@@ -1,6 +1,6 @@
 //! Fuzzes journal pages: decoding always terminates, and any commit that decodes is complete.
 
-use thalweg_engine::journal::commit::{HEADER_BYTES, check_payload, decode_header, decode_table};
+use thalweg_engine_core::journal::commit::{HEADER_BYTES, check_payload, decode_header, decode_table};
 use uuid::Uuid;
 
 const JOURNAL: Uuid = Uuid::from_u128(7);

@@ -1,7 +1,7 @@
 //! Decompresses the input as the body of a produced batch, with each codec. A stream that is stored as it is must give the same
 //! bytes when it is read later.
 
-use thalweg_engine::log::blocking::{decompress, decompress_produced};
+use thalweg_engine_core::log::blocking::{decompress, decompress_produced};
 use thalweg_protocol::batch::Codec;
 
 const BYTES_MAX: usize = 4 << 20;

@@ -1,8 +1,8 @@
 //! Parses the input as a segment's offset and time index: no lookup panics, and a valid index encodes to the
 //! same bytes.
 
-use thalweg_engine::format::index::{OffsetIndexAppender, OffsetIndexView};
-use thalweg_engine::format::time_index::{TimeIndexAppender, TimeIndexView};
+use thalweg_engine_core::format::index::{OffsetIndexAppender, OffsetIndexView};
+use thalweg_engine_core::format::time_index::{TimeIndexAppender, TimeIndexView};
 
 pub fn run(data: &[u8]) {
     let Some(input) = crate::parts::<(i64, i64, &[u8])>(data) else { return };

@@ -1,7 +1,7 @@
 //! Parses the input as a properties file: each setting must parse to the same value after it is written as
 //! Java would write it.
 
-use thalweg_engine::format::java_properties::{decode, escape};
+use thalweg_engine_core::format::java_properties::{decode, escape};
 
 pub fn run(bytes: &[u8]) {
     for property in decode(bytes).unwrap_or_default() {

@@ -1,7 +1,7 @@
 //! Parses the input as a metadata record, also with a valid frame header. Whatever decodes must survive a
 //! round trip in the lowest version that can express it.
 
-use thalweg_engine::format::metadata_record::{EncodeError, MetadataRecord};
+use thalweg_engine_core::format::metadata_record::{EncodeError, MetadataRecord};
 
 pub fn run(data: &[u8]) {
     let Some(input) = crate::parts::<(u8, u8, &[u8])>(data) else { return };

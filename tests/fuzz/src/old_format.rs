@@ -4,8 +4,8 @@
 use std::io::Write;
 use std::time::Duration;
 
-use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
-use thalweg_engine::log::first_batch;
+use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
+use thalweg_engine_core::log::first_batch;
 use thalweg_protocol::batch::{BatchView, Codec, TimestampType};
 use thalweg_protocol::message_set::{Message, push_message};
 

@@ -7,10 +7,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thalweg_engine::format::partition_metadata;
-use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
-use thalweg_engine::log::LogOptions;
-use thalweg_engine::recovery::{RecoveryOptions, recover};
+use thalweg_engine_core::format::partition_metadata;
+use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
+use thalweg_engine_core::log::LogOptions;
+use thalweg_engine_core::recovery::{RecoveryOptions, recover};
 use uuid::Uuid;
 
 pub fn run(data: &[u8]) {

@@ -1,8 +1,8 @@
 //! Parses the input as a producer snapshot, also with the CRC fixed, and as a transaction index. Whatever
 //! decodes must encode to the same bytes.
 
-use thalweg_engine::format::snapshot::{decode, encode};
-use thalweg_engine::format::transaction_index;
+use thalweg_engine_core::format::snapshot::{decode, encode};
+use thalweg_engine_core::format::transaction_index;
 
 pub fn run(bytes: &[u8]) {
     round_trip(bytes);

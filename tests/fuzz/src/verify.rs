@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use thalweg_engine::verify::log_dirs;
+use thalweg_engine_core::verify::log_dirs;
 use thalweg_protocol::batch::BatchBuilder;
 
 pub fn run(data: &[u8]) {

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use thalweg_controller::testing::{SessionStore, SimulatedZooKeeper};
 use thalweg_controller_model::{EtcdSnapshot, SimulatedEtcd, SimulatedQuorum};
-use thalweg_engine::io::sim::{Prng, SimOptions, SimWorld};
-use thalweg_engine::io::{Driver, Monotonic};
-use thalweg_engine::log::{Isolation, Log};
-use thalweg_engine::reactor::Io;
+use thalweg_engine_sim::{Prng, SimOptions, SimWorld};
+use thalweg_engine_core::io::{Driver, Monotonic};
+use thalweg_engine_core::log::{Isolation, Log};
+use thalweg_engine_core::reactor::Io;
 
 use crate::check;
 use crate::control::{Control, Nodes, Observer};

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-pub use thalweg_engine::id::TopicPartition as Partition;
-use thalweg_engine::io::Monotonic;
+pub use thalweg_engine_core::id::TopicPartition as Partition;
+use thalweg_engine_core::io::Monotonic;
 use uuid::Uuid;
 
 use crate::client::{Isolation, Read};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use thalweg_controller::testing::Op;
 use thalweg_controller::testing::node::{self, ControllerNode, StateNode, path};
-use thalweg_engine::io::sim::{Fault, OpKind};
+use thalweg_engine_sim::{Fault, OpKind};
 
 use crate::cluster::Cluster;
 use crate::history::Partition;

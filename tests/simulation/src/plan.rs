@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use thalweg_controller_model::Settings as QuorumSettings;
-use thalweg_engine::io::sim::{Delay, Prng, SimOptions};
+use thalweg_engine_sim::{Delay, Prng, SimOptions};
 
 use crate::fault::Fault;
 use crate::machine::Host;

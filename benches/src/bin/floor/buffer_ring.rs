@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use io_uring::Submitter;
 use io_uring::types::BufRingEntry;
 use thalweg_benches::inbox::Inbox;
-use thalweg_engine::io::AlignedBuf;
+use thalweg_engine_core::io::AlignedBuf;
 
 /// The id by which a receive selects this ring.
 pub const GROUP: u16 = 0;

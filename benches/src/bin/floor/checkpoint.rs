@@ -13,7 +13,7 @@ use std::path::Path;
 
 use nix::libc;
 use thalweg_benches::report;
-use thalweg_engine::io::{AlignedBuf, PAGE_BYTES};
+use thalweg_engine_core::io::{AlignedBuf, PAGE_BYTES};
 
 use crate::ring::{Finished, Purpose, Ring, Source};
 use crate::segment::Segments;

@@ -11,7 +11,7 @@ use thalweg_benches::group::{GROUP_BYTES, Group, Pages};
 use thalweg_benches::options::Options;
 use thalweg_benches::wire::Produce;
 use thalweg_benches::{journal, report};
-use thalweg_engine::io::AlignedBuf;
+use thalweg_engine_core::io::AlignedBuf;
 
 use crate::checkpoint::Checkpoint;
 use crate::ring::{Finished, Purpose, Ring, Source};

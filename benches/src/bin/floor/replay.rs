@@ -17,7 +17,7 @@ use nix::libc;
 use nix::time::ClockId;
 use thalweg_benches::directory;
 use thalweg_benches::options::{self, Options};
-use thalweg_engine::io::AlignedBuf;
+use thalweg_engine_core::io::AlignedBuf;
 use thalweg_protocol::checksum::crc32c;
 
 const CHUNK_BYTES: usize = 1 << 20;

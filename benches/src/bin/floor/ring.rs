@@ -8,7 +8,7 @@ use std::os::fd::RawFd;
 use io_uring::{CompletionQueue, IoUring, SubmissionQueue, Submitter, cqueue, opcode, squeue, types};
 use nix::libc;
 use thalweg_benches::inbox::Inbox;
-use thalweg_engine::io::AlignedBuf;
+use thalweg_engine_core::io::AlignedBuf;
 
 use crate::buffer_ring::{self, BufferRing};
 use crate::technique::Techniques;

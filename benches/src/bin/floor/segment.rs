@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 use slab::Slab;
 use thalweg_benches::report;
-use thalweg_engine::io::AlignedBuf;
+use thalweg_engine_core::io::AlignedBuf;
 
 use crate::ring::{Finished, Purpose, Ring, Source};
 

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use thalweg_engine_core::error::AppendError;
 use thalweg_engine_core::id::{METADATA_TOPIC_ID, PartitionId};
-use thalweg_engine_core::log::Log;
+use thalweg_engine_core::log::{AppendLock, Log};
 use thalweg_engine_core::reactor::sync::OwnedPermit;
 use thalweg_metadata::{InternalTopic, Metadata, MetadataImage, Pending, REMOTE_LOG_METADATA_TOPIC};
 use thalweg_runtime::{Shard, join_in_batches, on_all_shards};
@@ -44,7 +44,7 @@ pub struct CutService {
     host: Box<dyn CutHost>,
     metadata: Arc<Metadata>,
     pins: RefCell<HashMap<PartitionId, OwnedPermit>>,
-    pauses: RefCell<Vec<OwnedPermit>>,
+    pauses: RefCell<Option<(OwnedPermit, Option<AppendLock>)>>,
     cuts: RefCell<Vec<UnflushedCut>>,
 }
 
@@ -95,7 +95,7 @@ pub(super) async fn take(service: &Rc<CutService>, is_member: bool) -> Result<Cu
     // Pin the segments before pausing anything, since pinning may wait for a disk.
     on_all_shards(service, |there| async move { there.pin_all().await }).await;
     let cut = cut_all(service, is_member).await;
-    on_all_shards(service, |there| async move { there.pauses.borrow_mut().clear() }).await;
+    on_all_shards(service, |there| async move { drop(there.pauses.take()) }).await;
     cut?;
     let with_logs = on_all_shards(service, |there| async move { there.cut_partitions() }).await;
     let parts = on_all_shards(service, |there| async move { there.flush().await }).await;
@@ -199,11 +199,12 @@ impl CutService {
     /// Pauses transaction completion and the metadata log. Returns false on a timeout.
     async fn pause(&self) -> bool {
         let pause = async {
-            let mut permits = vec![self.host.pause_completions().await];
-            if let Some(metadata) = self.storage.log(PartitionId { topic: METADATA_TOPIC_ID, index: 0 }) {
-                permits.push(metadata.pause_appends().await);
-            }
-            self.pauses.replace(permits);
+            let completions = self.host.pause_completions().await;
+            let appends = match self.storage.log(PartitionId { topic: METADATA_TOPIC_ID, index: 0 }) {
+                Some(metadata) => Some(metadata.lock_appends().await),
+                None => None,
+            };
+            self.pauses.replace(Some((completions, appends)));
         };
         self.io.timeout(BACKUP_PAUSE_TIMEOUT, pause).await.is_ok()
     }

@@ -90,7 +90,9 @@ pub struct RecoveryOptions {
 #[derive(Clone, Copy, Debug)]
 pub struct RecoveryMode {
     pub handover: Handover,
-    /// See [`recover_tiered`].
+    /// Whether the broker has tiered storage. In a directory that Kafka wrote, a log start offset below the first segment then starts
+    /// the log's [remote part](thalweg_engine_log::log::Log::is_remote). After a crash, that offset may be outdated, and so may give a
+    /// remote part to a log that is not tiered. Thalweg's own checkpoints keep a remote part in any case.
     pub is_tiered: bool,
     /// Whether the logs may have replicas on other brokers.
     pub in_cluster: bool,
@@ -169,20 +171,6 @@ pub async fn recover_with(
     handover: Handover,
 ) -> Result<Recovered, StartError> {
     recover_as(io, options, RecoveryMode { handover, is_tiered: false, in_cluster: false }).await
-}
-
-/// As [`recover_with`], for a broker with tiered storage. In a directory that Kafka wrote, a log start offset below the first
-/// segment then starts the log's [remote part](thalweg_engine_log::log::Log::is_remote). After a crash, that offset may be outdated, and
-/// so may give a remote part to a log that is not tiered. Thalweg's own checkpoints keep a remote part in any case.
-///
-/// # Errors
-/// As [`recover`].
-pub async fn recover_tiered(
-    io: &Io,
-    options: &RecoveryOptions,
-    handover: Handover,
-) -> Result<Recovered, StartError> {
-    recover_as(io, options, RecoveryMode { handover, is_tiered: true, in_cluster: false }).await
 }
 
 /// As [`recover`], for any kind of program.

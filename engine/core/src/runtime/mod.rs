@@ -29,7 +29,7 @@ use thalweg_engine_journal::handover::Handover;
 use thalweg_engine_journal::journal::FirstFile;
 use thalweg_engine_log::volume::SharedSyncs;
 use thalweg_engine_storage::clean::CleanerOptions;
-pub use thalweg_engine_storage::storage::{CleanPartition, CleanStop, write_clean_stop};
+pub use thalweg_engine_storage::storage::{CleanStop, write_clean_stop};
 use thalweg_engine_storage::storage::{Storage, StorageSeed};
 
 use crate::bounds::{LATE_WRITE_TIMEOUT, RECOVERY_WORKERS, WRITE_BEHIND_SHARE};
@@ -143,7 +143,7 @@ pub fn run_as<C: 'static>(
 pub struct RunMode {
     pub hosting: Hosting,
     pub handover: Handover,
-    /// Whether the program has tiered storage: see [`recover_tiered`](crate::recovery::recover_tiered).
+    /// Whether the program has tiered storage: see [`RecoveryMode`](crate::recovery::RecoveryMode).
     pub is_tiered: bool,
     /// How a shard creates its first journal file.
     pub first_file: FirstFile,

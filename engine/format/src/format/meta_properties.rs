@@ -114,11 +114,6 @@ pub fn has_date_comment(bytes: &[u8]) -> bool {
     bytes.split(|byte| matches!(byte, b'\n' | b'\r')).any(|line| line.len() > 1 && line.starts_with(b"#"))
 }
 
-#[deprecated(since = "0.2.0", note = "renamed to `has_date_comment`")]
-pub fn is_dated(bytes: &[u8]) -> bool {
-    has_date_comment(bytes)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

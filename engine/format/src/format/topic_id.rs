@@ -66,16 +66,6 @@ pub fn is_random(id: Uuid) -> bool {
     id.as_u128() < RESERVED_IDS || id.get_version_num() == 4 && id.get_variant() == Variant::RFC4122
 }
 
-#[deprecated(since = "0.2.0", note = "renamed to `is_random`")]
-pub fn is_drawn(id: Uuid) -> bool {
-    is_random(id)
-}
-
-#[deprecated(since = "0.2.0", note = "renamed to `from_name`")]
-pub fn of_name(topic: &str) -> Uuid {
-    from_name(topic)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -310,9 +310,6 @@ pub fn sequence_after(sequence: i32, delta: i32) -> i32 {
     i32::try_from(wrapped).unwrap_or(-1)
 }
 
-#[deprecated(since = "0.2.0", note = "renamed to `ProducerSequence`")]
-pub type ProducerClaim = ProducerSequence;
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -461,9 +461,6 @@ impl DiskSpace {
     }
 }
 
-#[deprecated(since = "0.2.0", note = "renamed to `DiskSpace`")]
-pub type DiskRoom = DiskSpace;
-
 #[cfg(test)]
 mod tests {
     use std::future::{pending, ready};

@@ -449,14 +449,6 @@ pub fn decode_amendment(entry: &EntryHeader, payload: &[u8]) -> Result<Amendment
     Ok(amendment)
 }
 
-#[deprecated(since = "0.2.0", note = "renamed to `is_remnant`")]
-pub fn is_ruin(page: &[u8], journal: Uuid) -> bool {
-    is_remnant(page, journal)
-}
-
-#[deprecated(since = "0.2.0", note = "renamed to `CommitLink`")]
-pub type Follows = CommitLink;
-
 #[cfg(test)]
 mod tests {
     use thalweg_protocol::batch::{BatchBuilder, stamp};

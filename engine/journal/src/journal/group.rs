@@ -19,7 +19,6 @@ pub trait CommitObserver {
     fn committed(self: Rc<Self>, end_offset: i64, bytes: usize);
 
     /// Starts loading the memory that [`committed`](Self::committed) will touch.
-    #[doc(hidden)]
     fn prefetch_commit(&self, _depth: Depth) {}
 
     /// The observer's entry is delayed, so requests that wait for it may get an error. It may still be committed later.

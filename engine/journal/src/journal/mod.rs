@@ -33,18 +33,3 @@ pub use appender::{FirstFile, Journal, JournalSettings, Submitted};
 pub use commit::CommitId;
 pub use file::{JournalFileId, Lane};
 pub use group::{CommitObserver, CommitTicket};
-
-#[deprecated(since = "0.2.0", note = "renamed to `spill`")]
-pub mod rest {
-    #[deprecated(since = "0.2.0", note = "renamed to `SpillFileId`")]
-    pub type RestId = crate::journal::spill::SpillFileId;
-
-    #[deprecated(since = "0.2.0", note = "renamed to `SpillWriter`")]
-    pub type RestWriter = crate::journal::spill::SpillWriter;
-
-    #[deprecated(since = "0.2.0", note = "renamed to `SpillReader`")]
-    pub type RestReader = crate::journal::spill::SpillReader;
-
-    #[deprecated(since = "0.2.0", note = "renamed to `SpillBatches`")]
-    pub type RestPart = crate::journal::spill::SpillBatches;
-}

@@ -478,6 +478,3 @@ impl Window {
         Ok(&self.bytes[at..at + len])
     }
 }
-
-#[deprecated(since = "0.2.0", note = "renamed to `ValidCommits`")]
-pub type SoundCommits<'s> = ValidCommits<'s>;

@@ -20,7 +20,6 @@
 mod append;
 mod cold;
 mod commit;
-mod deprecated;
 mod files;
 mod flush;
 mod history;
@@ -48,8 +47,6 @@ pub use append::traffic::Traffic;
 pub use cold::{ColdCache, ColdTotals};
 pub use commit::spill::{resume_after_spill, spill_in_recovery, spill_unflushed};
 pub use commit::tombstone::leave_tombstone;
-#[doc(hidden)]
-pub use deprecated::*;
 pub use files::backup::{CommittedCut, LogCut};
 pub use files::compact::SegmentInfo;
 pub use files::cutover::cut_over;

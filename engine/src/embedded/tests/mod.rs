@@ -191,7 +191,7 @@ fn threads_whose_appends_share_a_group_wait_only_for_their_own() {
     let machine = Machine::new(1);
     let (paused, free) = (machine.log("paused"), machine.log("free"));
     let log = machine.storage.log(paused.id).unwrap();
-    let pause = machine.runner.run(0, LIMIT, async move { log.pause_appends().await }).unwrap();
+    let pause = machine.runner.run(0, LIMIT, async move { log.lock_appends().await }).unwrap();
     let [first, second, third, fourth] = [&paused, &free, &paused, &free].map(|log| {
         let append = log.append([Record::new("a")]);
         std::thread::spawn(move || append.wait().unwrap())

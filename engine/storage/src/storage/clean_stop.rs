@@ -24,7 +24,7 @@ use crate::partition_mark::mark_with_id;
 
 /// A partition's offsets at a clean shutdown.
 #[derive(Clone, Debug)]
-pub struct CleanPartition {
+struct CleanPartition {
     pub dir: PathBuf,
     pub name: TopicPartition,
     pub log_start: i64,

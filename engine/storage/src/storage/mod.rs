@@ -24,7 +24,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use clean_stop::{CleanPartition, CleanStop, write_clean_stop};
+pub use clean_stop::{CleanStop, write_clean_stop};
 use compaction::CleanerRun;
 use table::LogTable;
 use thalweg_engine_format::options::LogOptions;

@@ -7,7 +7,7 @@ use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_log::log::flush_for_shutdown;
 use thalweg_engine_log::volume::Volume;
 
-use super::{CleanPartition, CleanStop, Storage};
+use super::{CleanStop, Storage};
 use crate::bounds::SHUTDOWN_LOGS_MAX;
 
 impl Storage {
@@ -54,11 +54,6 @@ impl Storage {
             journal.mark_unneeded().await;
         }
         Ok(())
-    }
-
-    /// The final state of the partitions. None unless `shutdown` has succeeded.
-    pub fn clean_partitions(&self) -> Option<Vec<CleanPartition>> {
-        self.clean.get().then(|| self.logs().iter().map(|log| CleanPartition::of(log)).collect())
     }
 
     /// The shard's part of the files of a clean shutdown, for

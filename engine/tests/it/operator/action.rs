@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use thalweg_engine::io::PAGE_BYTES;
-use thalweg_engine::io::sim::{Prng, SimWorld};
+use thalweg_engine_core::io::PAGE_BYTES;
+use thalweg_engine_sim::{Prng, SimWorld};
 
 use super::files::{Batch, Copy, base_offset, entries, exists, files, name_of, put, segments, valid_prefix};
 use super::kafka;

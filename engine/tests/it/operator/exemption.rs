@@ -1,8 +1,8 @@
 //! Where the search does not apply a requirement. `docs/format.md` states each case, in "Files that an operator
 //! has changed".
 
-use thalweg_engine::handover::Handover;
-use thalweg_engine::log::Durability;
+use thalweg_engine_core::handover::Handover;
+use thalweg_engine_core::log::Durability;
 
 use super::action::Action;
 use super::files::Batch;

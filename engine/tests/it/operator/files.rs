@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use thalweg_engine::io::Driver;
-use thalweg_engine::io::sim::SimWorld;
+use thalweg_engine_core::io::Driver;
+use thalweg_engine_sim::SimWorld;
 use thalweg_protocol::batch::BatchView;
 
 /// A stored batch. Its CRC identifies it within a test, barring a collision.

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use thalweg_engine::canary::Canary;
-use thalweg_engine::recovery::resolve::{Change, inspect, keep_directory};
+use crate::canary::Canary;
+use thalweg_engine_core::recovery::resolve::{Change, inspect, keep_directory};
 use thalweg_protocol::batch::HEADER_BYTES;
 
 use super::events::Events;

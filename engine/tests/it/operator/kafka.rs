@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use thalweg_engine::format::names::{DirectoryStage, PartitionDirectory};
-use thalweg_engine::format::offset_checkpoint::{PartitionOffset, RECOVERY_POINT_FILE_NAME, encode};
-use thalweg_engine::handover::{GUARD_NAME, Handover, PLAIN_GUARD_NAME};
-use thalweg_engine::io::sim::{Prng, SimWorld};
+use thalweg_engine_core::format::names::{DirectoryStage, PartitionDirectory};
+use thalweg_engine_core::format::offset_checkpoint::{PartitionOffset, RECOVERY_POINT_FILE_NAME, encode};
+use thalweg_engine_core::handover::{GUARD_NAME, Handover, PLAIN_GUARD_NAME};
+use thalweg_engine_sim::{Prng, SimWorld};
 use thalweg_protocol::batch::stamp;
 
 use super::files::{base_offset, entries, name_of, put, segments, valid_prefix};

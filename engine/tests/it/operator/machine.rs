@@ -6,12 +6,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thalweg_engine::handover::Handover;
-use thalweg_engine::id::{PartitionId, TopicPartition};
-use thalweg_engine::io::sim::{Prng, SimOptions, SimRunner, SimWorld};
-use thalweg_engine::log::{Durability, Log, LogOptions, Origin, ReadRequest, TransactionMarker};
-use thalweg_engine::reactor::Io;
-use thalweg_engine::runtime::{EngineOptions, write_clean_stop};
+use thalweg_engine_core::handover::Handover;
+use thalweg_engine_core::id::{PartitionId, TopicPartition};
+use thalweg_engine_sim::{Prng, SimOptions, SimRunner, SimWorld};
+use thalweg_engine_core::log::{Durability, Log, LogOptions, Origin, ReadRequest, TransactionMarker};
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::runtime::{EngineOptions, write_clean_stop};
 use thalweg_protocol::batch::BatchBuilder;
 use uuid::Uuid;
 

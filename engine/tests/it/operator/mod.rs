@@ -15,7 +15,7 @@ mod rules;
 mod search;
 mod torn_journal;
 
-use thalweg_engine::canary::Canary;
+use crate::canary::Canary;
 
 use crate::seeds;
 use action::Action;

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::Prng;
-use thalweg_engine::log::Durability;
-use thalweg_engine::recovery::resolve::{accept_journal_loss, inspect, keep_directory, keep_journal};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_sim::Prng;
+use thalweg_engine_core::log::Durability;
+use thalweg_engine_core::recovery::resolve::{accept_journal_loss, inspect, keep_directory, keep_journal};
 
 use super::files::batches_below;
 use super::machine::{Machine, Stop, Topic};
@@ -52,7 +52,7 @@ pub fn recover_all(machine: &mut Machine, round: &Round, prng: &mut Prng) -> Ser
 /// Randomly keeps either the directory or the journal of each offline partition. Returns the offset up to
 /// which each must then be served.
 async fn recover(
-    io: &thalweg_engine::reactor::Io,
+    io: &thalweg_engine_core::reactor::Io,
     dirs: &[PathBuf],
     topics: &[Topic],
     mut prng: Prng,

@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::rc::Rc;
 
-use thalweg_engine::checkpoint;
-use thalweg_engine::format::offset_checkpoint::RECOVERY_POINT_FILE_NAME;
-use thalweg_engine::handover::Handover;
+use thalweg_engine_core::checkpoint;
+use thalweg_engine_core::format::offset_checkpoint::RECOVERY_POINT_FILE_NAME;
+use thalweg_engine_core::handover::Handover;
 
 use super::events::Events;
 use super::files::{exists, put};

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::Prng;
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_sim::Prng;
 
 use super::action::Action;
 use super::events::Events;

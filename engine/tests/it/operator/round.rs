@@ -5,11 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use thalweg_engine::checkpoint::{self, PartitionCheckpoint};
-use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::Prng;
-use thalweg_engine::journal::{JournalFileId, Lane};
-use thalweg_engine::log::Durability;
+use thalweg_engine_core::checkpoint::{self, PartitionCheckpoint};
+use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_sim::Prng;
+use thalweg_engine_core::journal::{JournalFileId, Lane};
+use thalweg_engine_core::log::Durability;
 
 use super::action::{Action, Operator};
 use super::events::Events;
@@ -114,7 +114,7 @@ impl Round {
             .iter_mut()
             .for_each(|(id, offset)| *offset = restored.get(id).copied().unwrap_or(0).min(*offset));
         let is_of_other_topic = |topic: &&Topic| {
-            let own = thalweg_engine::format::partition_metadata::encode(topic.id.topic);
+            let own = thalweg_engine_core::format::partition_metadata::encode(topic.id.topic);
             let files = machine
                 .options
                 .dirs

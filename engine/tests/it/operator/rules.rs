@@ -3,13 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use thalweg_engine::error::StorageError;
-use thalweg_engine::format::topic_id;
-use thalweg_engine::handover::{Handover, PLAIN_GUARD_NAME};
-use thalweg_engine::id::{METADATA_TOPIC_ID, PartitionId, TopicPartition};
-use thalweg_engine::io::sim::{CrashPoint, SimOptions, SimWorld};
-use thalweg_engine::log::Durability;
-use thalweg_engine::recovery::resolve::{accept_journal_loss, inspect, keep_directory, keep_journal};
+use thalweg_engine_core::error::StorageError;
+use thalweg_engine_core::format::topic_id;
+use thalweg_engine_core::handover::{Handover, PLAIN_GUARD_NAME};
+use thalweg_engine_core::id::{METADATA_TOPIC_ID, PartitionId, TopicPartition};
+use thalweg_engine_sim::{CrashPoint, SimOptions, SimWorld};
+use thalweg_engine_core::log::Durability;
+use thalweg_engine_core::recovery::resolve::{accept_journal_loss, inspect, keep_directory, keep_journal};
 use thalweg_protocol::batch::stamp;
 
 use super::events::Events;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use thalweg_engine::io::sim::Prng;
+use thalweg_engine_sim::Prng;
 
 use super::action::Action;
 use super::events::Events;
@@ -69,7 +69,7 @@ fn copy(machine: &mut Machine, server: &mut Server, is_whole: bool, prng: &mut P
         return Copy::of(&machine.world, &machine.options.dirs, is_whole);
     }
     let stopped = Server {
-        runner: thalweg_engine::io::sim::SimRunner::new(&machine.world, 1),
+        runner: thalweg_engine_sim::SimRunner::new(&machine.world, 1),
         storages: Vec::new(),
         report: Default::default(),
     };

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use thalweg_engine::canary::Canary;
-use thalweg_engine::log::Durability;
+use crate::canary::Canary;
+use thalweg_engine_core::log::Durability;
 use thalweg_protocol::batch::{HEADER_BYTES, stamp};
 
 use super::events::Events;

@@ -3,8 +3,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine::io::sim::CrashPoint;
-use thalweg_engine::log::Durability;
+use thalweg_engine_sim::CrashPoint;
+use thalweg_engine_core::log::Durability;
 
 use super::*;
 use crate::seeds;

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use thalweg_engine::error::ReadError;
-use thalweg_engine::format::transaction_index;
-use thalweg_engine::io::sim::{Fault, OpKind};
-use thalweg_engine::log::{Durability, EpochStart, LocalSegment};
+use thalweg_engine_core::error::ReadError;
+use thalweg_engine_core::format::transaction_index;
+use thalweg_engine_sim::{Fault, OpKind};
+use thalweg_engine_core::log::{Durability, EpochStart, LocalSegment};
 
 use super::*;
 use crate::replica::NOW_MS;

@@ -4,9 +4,10 @@ use std::fs;
 use std::ops::Range;
 use std::path::Path;
 
-use thalweg_engine::format::offset_checkpoint::{self, LOG_START_FILE_NAME, PartitionOffset};
-use thalweg_engine::format::partition_metadata;
-use thalweg_engine::{Engine, Error, Options, remote_part};
+use thalweg_engine_core::format::offset_checkpoint::{self, LOG_START_FILE_NAME, PartitionOffset};
+use thalweg_engine_core::format::partition_metadata;
+use thalweg_engine::{Engine, Error, Options};
+use thalweg_engine_core::remote_part;
 
 use super::*;
 use crate::verify::Exported;

@@ -6,11 +6,11 @@ mod files;
 mod restart;
 mod retention;
 
-use thalweg_engine::format::{epoch_checkpoint, snapshot};
-use thalweg_engine::handover::Handover;
-use thalweg_engine::io::sim::{SimOptions, SimWorld};
-use thalweg_engine::log::{LogOptions, SegmentIndexes, Tiering};
-use thalweg_engine::runtime::EngineOptions;
+use thalweg_engine_core::format::{epoch_checkpoint, snapshot};
+use thalweg_engine_core::handover::Handover;
+use thalweg_engine_sim::{SimOptions, SimWorld};
+use thalweg_engine_core::log::{LogOptions, SegmentIndexes, Tiering};
+use thalweg_engine_core::runtime::EngineOptions;
 
 use crate::faults::{create, partition};
 use crate::harness::{Server, engine_options};

@@ -1,6 +1,6 @@
 //! A follower's truncations next to a remote part, and its restart after one.
 
-use thalweg_engine::error::{AppendError, Rejection};
+use thalweg_engine_core::error::{AppendError, Rejection};
 
 use super::*;
 
@@ -63,7 +63,7 @@ fn invalid_offsets_or_files_leave_the_log_unchanged() {
         ((0, 10), vec![0xff; 9], snapshot()),
         ((0, 10), epochs(), flipped),
         ((0, 10), epochs(), snapshot_at(15)),
-        ((0, 10), epochs(), vec![0; thalweg_engine::bounds::RECEIVED_STATE_BYTES_MAX + 1]),
+        ((0, 10), epochs(), vec![0; thalweg_engine_core::bounds::RECEIVED_STATE_BYTES_MAX + 1]),
     ];
     let before = replica.world.read_file(file(10, "snapshot"));
     for (case, (starts, epochs, snapshot)) in cases.into_iter().enumerate() {

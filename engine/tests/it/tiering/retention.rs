@@ -2,10 +2,10 @@
 
 use std::rc::Rc;
 
-use thalweg_engine::error::ReadError;
-use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimWorld};
-use thalweg_engine::log::{LogOptions, Tiering};
-use thalweg_engine::runtime::EngineOptions;
+use thalweg_engine_core::error::ReadError;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
+use thalweg_engine_core::log::{LogOptions, Tiering};
+use thalweg_engine_core::runtime::EngineOptions;
 
 use super::*;
 use crate::replica::{NOW_MS, one_batch};

@@ -1,6 +1,6 @@
 //! Random steps, which reach combinations of fencing, reassignments, directories and ELR that no script has.
 
-use thalweg_engine::io::sim::Prng;
+use thalweg_engine_sim::Prng;
 
 use super::broker::{Exit, LOST};
 use super::driver::Driver;

@@ -5,7 +5,7 @@ use std::ops::RangeBounds;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use thalweg_engine::io::Monotonic;
+use thalweg_engine_core::io::Monotonic;
 
 use super::keyspace::{KeyValue, Keyspace, Lease, Space};
 use super::request::{Compare, Operation, Range, Relation, Request, Target, Txn, Watch};

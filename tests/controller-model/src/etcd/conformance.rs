@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::io::sim::Prng;
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_sim::Prng;
 
 use super::keyspace::Keyspace;
 use super::request::{Request, Watch};

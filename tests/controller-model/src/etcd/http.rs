@@ -1,7 +1,7 @@
 //! The server's end of an HTTP/1.1 connection. Each function returns `None` when the connection has ended.
 
 use bytes::BytesMut;
-use thalweg_engine::reactor::Socket;
+use thalweg_engine_core::reactor::Socket;
 
 const RECEIVE_BYTES: usize = 16 << 10;
 

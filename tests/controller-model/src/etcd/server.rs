@@ -5,9 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine::io::ListenOptions;
-use thalweg_engine::reactor::Io;
-use thalweg_engine::reactor::sync::Notify;
+use thalweg_engine_core::io::ListenOptions;
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::reactor::sync::Notify;
 use thalweg_runtime::first_of;
 
 use super::api::{Error, NO_LEADER, TIMED_OUT};

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use thalweg_engine::log::Log;
+use thalweg_engine_core::log::Log;
 
 use crate::cluster::Cluster;
 use crate::control::State;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::log::Log;
+use thalweg_engine_core::log::Log;
 use thalweg_metadata::REMOTE_LOG_METADATA_TOPIC;
 use thalweg_protocol::batch::BatchView;
 use thalweg_tiered::list::record::{self, Record};

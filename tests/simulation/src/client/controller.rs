@@ -2,7 +2,7 @@
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::RequestHeader;
-use thalweg_engine::log::Log;
+use thalweg_engine_core::log::Log;
 use thalweg_protocol::control::{
     LeaderAndIsrPartition, LeaderAndIsrRequest, LeaderAndIsrTopic, Request, UpdateMetadataPartition,
     UpdateMetadataRequest, UpdateMetadataTopic,

@@ -21,7 +21,7 @@ use kafka_protocol::messages::{
     ApiVersionsRequest, MetadataRequest, MetadataResponse, RequestHeader, ResponseHeader, TopicName,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
-use thalweg_engine::reactor::Socket;
+use thalweg_engine_core::reactor::Socket;
 
 pub use admin::Resource;
 pub use group::{Identity, JOIN_EPOCH, LEAVE_EPOCH, Topic};

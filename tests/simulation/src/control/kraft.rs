@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use thalweg_controller_model::SimulatedQuorum;
-use thalweg_engine::format::metadata_record::PartitionRecord;
+use thalweg_engine_core::format::metadata_record::PartitionRecord;
 use uuid::Uuid;
 
 use super::observer::{Revision, State, View};

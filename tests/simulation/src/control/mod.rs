@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use thalweg_controller::testing::SimulatedZooKeeper;
 use thalweg_controller_model::{SimulatedEtcd, SimulatedQuorum};
-use thalweg_engine::io::sim::SimWorld;
+use thalweg_engine_sim::SimWorld;
 
 pub use self::nodes::Nodes;
 pub use self::observer::{Observer, State};

@@ -12,8 +12,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use nix::errno::Errno;
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::io::sim::{Fault as DiskFault, OpKind};
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_sim::{Fault as DiskFault, OpKind};
 
 pub use self::stale_elr::clear_stale_elr;
 use crate::client::Client;

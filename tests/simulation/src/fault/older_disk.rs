@@ -1,7 +1,7 @@
 //! A broker's whole disk goes back to a snapshot.
 
 use serde_json::Value;
-use thalweg_engine::io::sim::SimWorld;
+use thalweg_engine_sim::SimWorld;
 
 use super::Schedule;
 use crate::cluster::Cluster;

@@ -10,8 +10,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use thalweg_engine::io::sim::SimDriver;
-use thalweg_engine::io::{
+use thalweg_engine_sim::SimDriver;
+use thalweg_engine_core::io::{
     Buffer, Completion, DirEntry, Doorbell, Driver, FileId, FileUsers, ListenOptions, ListenerId, Monotonic,
     Op, OpId, Outcome, Park, PathStatus, Query, SharedFile, SocketId, Symlink,
 };

@@ -4,9 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine::io::sim::SimWorld;
-use thalweg_engine::io::{Monotonic, Park};
-use thalweg_engine::reactor::Io;
+use thalweg_engine_sim::SimWorld;
+use thalweg_engine_core::io::{Monotonic, Park};
+use thalweg_engine_core::reactor::Io;
 
 use super::driver::{EPOCH_MS, HostDriver};
 use super::network::{Host, Network, Port};
@@ -32,7 +32,7 @@ pub struct Process {
 impl Process {
     pub fn start(network: &Rc<RefCell<Network>>, host: Host, disk: SimWorld) -> Process {
         let now = network.borrow().now();
-        let disk_wall_ms = thalweg_engine::io::Driver::wall_clock_ms(&*disk.driver());
+        let disk_wall_ms = thalweg_engine_core::io::Driver::wall_clock_ms(&*disk.driver());
         disk.step_wall_clock(EPOCH_MS + (now.0 / 1_000_000) as i64 - disk_wall_ms);
         Process {
             host,

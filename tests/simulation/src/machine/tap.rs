@@ -49,7 +49,7 @@ mod tests {
     };
     use kafka_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
     use kafka_protocol::protocol::Encodable;
-    use thalweg_engine::io::ListenOptions;
+    use thalweg_engine_core::io::ListenOptions;
 
     use super::*;
     use crate::client::Client;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::io::Driver;
+use thalweg_engine_core::io::Driver;
 use thalweg_protocol::batch::BatchView;
 
 use super::Stage;

@@ -1,8 +1,8 @@
 //! Disks that are replaced, damaged or full.
 
 use nix::errno::Errno;
-use thalweg_engine::io::Driver;
-use thalweg_engine::io::sim::{Fault, OpKind};
+use thalweg_engine_core::io::Driver;
+use thalweg_engine_sim::{Fault, OpKind};
 
 use super::Stage;
 use crate::check;

@@ -7,8 +7,8 @@ use nix::errno::Errno;
 use thalweg_controller::testing::Op;
 use thalweg_controller::testing::node::path;
 use thalweg_coordinator::partition_of;
-use thalweg_engine::io::Driver;
-use thalweg_engine::io::sim::{Fault, OpKind};
+use thalweg_engine_core::io::Driver;
+use thalweg_engine_sim::{Fault, OpKind};
 use thalweg_metadata::OFFSETS_TOPIC;
 
 use super::Stage;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::rc::Rc;
 
-use thalweg_engine::io::Driver;
+use thalweg_engine_core::io::Driver;
 
 use super::Stage;
 use crate::check;

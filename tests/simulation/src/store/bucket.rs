@@ -6,9 +6,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use serde_json::Value;
-use thalweg_engine::format::topic_id;
-use thalweg_engine::io::sim::Prng;
-use thalweg_engine::log::Log;
+use thalweg_engine_core::format::topic_id;
+use thalweg_engine_sim::Prng;
+use thalweg_engine_core::log::Log;
 use thalweg_tiered::store::StoreError;
 use uuid::Uuid;
 

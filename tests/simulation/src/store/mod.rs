@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::io::sim::Prng;
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_sim::Prng;
 use thalweg_tiered::store::{Store, StoreError};
 
 pub use self::bucket::Bucket;

@@ -8,8 +8,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::reactor::Task;
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::reactor::Task;
 
 use super::eventually;
 use super::producer::watch_leader;

@@ -12,7 +12,7 @@ mod transaction;
 use std::cell::Cell;
 use std::rc::Rc;
 
-use thalweg_engine::reactor::Task;
+use thalweg_engine_core::reactor::Task;
 
 pub use consumer_group::ConsumerGroup;
 pub use share_group::ShareGroup;

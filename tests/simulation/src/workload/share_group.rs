@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::io::Monotonic;
-use thalweg_engine::reactor::Task;
+use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::reactor::Task;
 
 use super::eventually;
 use super::producer::watch_leader;

@@ -25,13 +25,8 @@ pub(crate) struct Appender {
 }
 
 /// The proof that nobody else appends to the log that it was taken from, or truncates it.
-pub struct AppendLock(OwnedPermit);
-
-impl AppendLock {
-    /// For the released `Log::pause_appends`.
-    pub(crate) fn into_permit(self) -> OwnedPermit {
-        self.0
-    }
+pub struct AppendLock {
+    _permit: OwnedPermit,
 }
 
 impl Appender {
@@ -41,11 +36,11 @@ impl Appender {
     }
 
     pub async fn lock(&self) -> AppendLock {
-        AppendLock(self.lock.acquire(1).await)
+        AppendLock { _permit: self.lock.acquire(1).await }
     }
 
     pub fn try_lock(&self) -> Option<AppendLock> {
-        self.lock.try_acquire(1).map(AppendLock)
+        self.lock.try_acquire(1).map(|_permit| AppendLock { _permit })
     }
 
     /// Joins the queues of all locks in one poll. So all logs agree on the order of two calls, which rules out a deadlock. The
@@ -55,12 +50,12 @@ impl Appender {
         for appender in appenders {
             let mut lock = appender.lock.acquire(1);
             match poll_fn(|context| Poll::Ready(Pin::new(&mut lock).poll(context))).await {
-                Poll::Ready(permit) => held.push(AppendLock(permit)),
+                Poll::Ready(_permit) => held.push(AppendLock { _permit }),
                 Poll::Pending => queued.push(lock),
             }
         }
         for lock in queued {
-            held.push(AppendLock(lock.await));
+            held.push(AppendLock { _permit: lock.await });
         }
         held
     }

@@ -330,7 +330,7 @@ impl Log {
 
     /// Waits until the appends that have begun are committed. A full disk does not end the wait, because they have their space.
     pub async fn wait_for_appends(&self) -> Result<(), AppendError> {
-        drop(self.pause_appends().await);
+        drop(self.lock_appends().await);
         let (end, truncations) = (self.end(), self.state().truncations());
         loop {
             let progress = self.progress.next_change();

@@ -59,12 +59,7 @@ impl Log {
         self.files.pin().await
     }
 
-    /// Makes appends wait until the permit is dropped.
-    pub async fn pause_appends(&self) -> OwnedPermit {
-        self.lock_appends().await.into_permit()
-    }
-
-    /// As [`pause_appends`](Self::pause_appends), for a caller that goes on to truncate the log.
+    /// Makes appends and truncations wait until the lock is dropped.
     pub async fn lock_appends(&self) -> AppendLock {
         self.appender.lock().await
     }

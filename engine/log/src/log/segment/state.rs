@@ -129,7 +129,7 @@ impl Segment {
         self.started.get_or_insert(now);
         if let Index::Memory { indexer, bytes, .. } = &mut self.index {
             let position = u32::try_from(self.bytes).unwrap_or(u32::MAX);
-            // The caller rolls before the index is full or out of range (`must_roll`). A missing entry would
+            // The caller rolls before the index is full or out of range (`roll_need`). A missing entry would
             // only make a lookup scan more.
             let _ = indexer.append(BatchSpan { last_offset, max_timestamp: timestamp_ms, position }, bytes);
         }
@@ -139,20 +139,7 @@ impl Segment {
         self.bytes += total as u64;
     }
 
-    /// Whether a batch of `total` bytes that ends at `last_offset` needs a new segment
-    /// (Kafka's `LogSegment.shouldRoll`).
-    pub fn must_roll(
-        &self,
-        options: &LogOptions,
-        total: usize,
-        last_offset: i64,
-        timestamp_ms: i64,
-        now: Monotonic,
-    ) -> bool {
-        self.roll_need(options, total, last_offset, timestamp_ms, now) >= RollNeed::Due
-    }
-
-    /// How urgently such a batch needs a new segment.
+    /// How urgently a batch of `total` bytes that ends at `last_offset` needs a new segment (Kafka's `LogSegment.shouldRoll`).
     pub(crate) fn roll_need(
         &self,
         options: &LogOptions,
@@ -231,13 +218,13 @@ mod tests {
     fn a_segment_rolls_by_size_time_and_offset_range() {
         let mut segment = Segment::new(5, &options(), 0);
         let now = Monotonic(0);
-        assert!(!segment.must_roll(&options(), 5000, 5, 0, now), "an empty segment takes any batch");
+        assert_eq!(segment.roll_need(&options(), 5000, 5, 0, now), RollNeed::None, "an empty segment takes any batch");
         segment.record_append(600, 5, 1_000, now);
-        assert!(!segment.must_roll(&options(), 400, 6, 1_100, now));
-        assert!(segment.must_roll(&options(), 401, 6, 1_100, now), "size");
-        assert!(segment.must_roll(&options(), 10, 6, 1_101, now), "time of the records");
-        assert!(segment.must_roll(&options(), 10, 6, -1, Monotonic(101_000_000)), "time of the broker");
-        assert!(segment.must_roll(&options(), 10, 5 + i64::from(i32::MAX) + 1, 1_000, now), "offset range");
+        assert_eq!(segment.roll_need(&options(), 400, 6, 1_100, now), RollNeed::Soon);
+        assert_eq!(segment.roll_need(&options(), 401, 6, 1_100, now), RollNeed::Now, "size");
+        assert_eq!(segment.roll_need(&options(), 10, 6, 1_101, now), RollNeed::Due, "time of the records");
+        assert_eq!(segment.roll_need(&options(), 10, 6, -1, Monotonic(101_000_000)), RollNeed::Due, "time of the broker");
+        assert_eq!(segment.roll_need(&options(), 10, 5 + i64::from(i32::MAX) + 1, 1_000, now), RollNeed::Now, "offset range");
     }
 
     #[test]
