@@ -37,7 +37,7 @@ fn journal_commit(criterion: &mut Criterion) {
         group.throughput(Throughput::Bytes(payload as u64));
         group.bench_with_input(BenchmarkId::from_parameter(name), &entries, |bench, entries| {
             let id = CommitId { generation: 3, sequence: 8 };
-            let follows = CommitLink { id, previous_crc: 11, attests: 7 };
+            let follows = CommitLink { id, previous_crc: 11, durable_sequence: 7 };
             bench.iter(|| commit::encode(&mut target, journal, black_box(follows), black_box(entries)));
         });
     }

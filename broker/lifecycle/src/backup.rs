@@ -113,7 +113,7 @@ impl PartitionCut {
             log_start: cut.log_start,
             remote_start: cut.remote_start,
             log_end: cut.log_end,
-            cleaned: cut.cleaned,
+            cleaned: cut.first_dirty_offset,
             segments: cut.segments.iter().map(|segment| (segment.base_offset, segment.bytes)).collect(),
             epochs: epoch_checkpoint::encode(&cut.epochs),
             aborted: cut.aborted.iter().map(PartitionCut::aborted_entry).collect(),

@@ -110,7 +110,7 @@ async fn mark_incomplete<S: Sharded>(service: &Rc<S>) -> Result<(), FatalError> 
 async fn log_ends<S: Sharded>(service: &Rc<S>) -> LogEnds {
     let ends = on_all_shards(service, |there: Rc<S>| async move {
         let logs = there.storage.logs().into_iter().filter(|log| log.id().topic != METADATA_TOPIC_ID);
-        logs.map(|log| (log.name().to_string(), log.end())).collect::<Vec<_>>()
+        logs.map(|log| (log.name().to_string(), log.end().get())).collect::<Vec<_>>()
     });
     ends.await.into_iter().flatten().collect()
 }

@@ -236,7 +236,7 @@ fn directories(out: &mut Exposition, view: &View<'_>) {
         "thalweg_disk_write_duration_seconds",
         "Latency of the disk writes that acknowledgements wait for, until the data is on stable storage.",
     );
-    all.iter().for_each(|(path, dir)| writes.histogram(&[("directory", path)], &dir.awaited_writes));
+    all.iter().for_each(|(path, dir)| writes.histogram(&[("directory", path)], &dir.write_latency));
     let mut by_cause = |name, help, value: fn((u64, Duration)) -> f64| {
         let mut family = out.family(Kind::Counter, name, help);
         for (path, dir) in &all {

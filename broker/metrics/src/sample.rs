@@ -72,7 +72,7 @@ pub(crate) struct Directory {
     pub path: PathBuf,
     /// Why the directory accepts no more records, if it has failed.
     pub failure: Option<String>,
-    pub awaited_writes: HistogramSnapshot,
+    pub write_latency: HistogramSnapshot,
     pub delays: DelayTotals,
     /// Free and total bytes at the last measurement.
     pub space: Option<(u64, u64)>,

@@ -108,7 +108,7 @@ fn requests(view: &View<'_>) -> Vec<Value> {
 fn directories(view: &View<'_>) -> Vec<Value> {
     let directories = view.directories().into_iter().map(|(path, directory)| {
         let (free, size) = directory.space.unwrap_or_default();
-        let writes = directory.awaited_writes.buckets;
+        let writes = directory.write_latency.buckets;
         json!({ "path": path.display().to_string(), "free": free, "size": size, "writes": writes })
     });
     directories.collect()

@@ -19,7 +19,7 @@ fn a_directory_that_failed_or_did_not_open_is_named() {
     let directory = |path: &str, failure: Option<&str>| sample::Directory {
         path: path.into(),
         failure: failure.map(str::to_owned),
-        awaited_writes: HistogramSnapshot::default(),
+        write_latency: HistogramSnapshot::default(),
         delays: Default::default(),
         space: None,
     };
@@ -143,7 +143,7 @@ fn responses_naming_payroll(settings: &[(&str, &str)]) -> String {
     let directory = sample::Directory {
         path: "/data".into(),
         failure: failure(),
-        awaited_writes: HistogramSnapshot::default(),
+        write_latency: HistogramSnapshot::default(),
         delays: Default::default(),
         space: None,
     };

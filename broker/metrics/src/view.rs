@@ -65,7 +65,7 @@ pub(crate) struct ApiRequests {
 #[derive(Default)]
 pub(crate) struct Directory<'a> {
     pub failure: Option<&'a str>,
-    pub awaited_writes: HistogramSnapshot,
+    pub write_latency: HistogramSnapshot,
     pub delays: DelayTotals,
     /// Free and total bytes, as a shard last measured them.
     pub space: Option<(u64, u64)>,
@@ -163,7 +163,7 @@ impl View<'_> {
                 };
                 directory.failure = directory.failure.or(failure);
                 directory.space = directory.space.or(part.and_then(|part| part.space));
-                directory.awaited_writes += part.map(|part| part.awaited_writes).unwrap_or_default();
+                directory.write_latency += part.map(|part| part.write_latency).unwrap_or_default();
                 directory.delays += part.map(|part| part.delays).unwrap_or_default();
             }
         }

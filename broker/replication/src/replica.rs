@@ -8,6 +8,7 @@ use thalweg_engine_core::id::{ByPartition, PartitionId, TopicPartition};
 use thalweg_engine_core::io::Monotonic;
 use thalweg_engine_core::log::Log;
 use thalweg_engine_core::reactor::sync::{Notify, Semaphore};
+use thalweg_engine_core::unit::Offset;
 
 use crate::early::EarlyReplication;
 use crate::leadership::{Assignment, Leadership};
@@ -91,7 +92,7 @@ impl Replica {
         now: Monotonic,
         lag_max: Duration,
     ) {
-        let end = self.log.end();
+        let end = self.log.end().get();
         self.early.note_leadership(assignment.leader_epoch);
         self.alert_fetchers();
         let mut role = self.role.borrow_mut();
@@ -103,15 +104,15 @@ impl Replica {
             }
         }
         if let Role::Leader(leadership) = &mut *role {
-            leadership.require_start(self.log.log_start());
+            leadership.require_start(self.log.log_start().get());
         }
     }
 
     pub(crate) fn become_follower(&self, leader: i32, leader_epoch: i32) {
         self.log.set_external_high_watermark(true);
         // Records below the high watermark are on every possible leader, so only later ones can diverge.
-        let high_watermark = self.log.high_watermark();
-        let is_unverified = self.log.last_epoch() < 0 && high_watermark < self.log.end();
+        let high_watermark = self.log.high_watermark().get();
+        let is_unverified = self.log.last_epoch() < 0 && high_watermark < self.log.end().get();
         self.unverified_from.set(is_unverified.then_some(high_watermark));
         self.is_new_follower.set(true);
         self.agrees_with_leader.set(false);
@@ -134,7 +135,7 @@ impl Replica {
         let role = self.role.borrow();
         let Role::Leader(leadership) = &*role else { return };
         self.log.set_external_high_watermark(leadership.waits_for_followers(now));
-        self.log.set_replicated(leadership.high_watermark(self.log.end(), now));
+        self.log.set_replicated(Offset::new(leadership.high_watermark(self.log.end().get(), now)));
         self.log.allow_early_replication(self.early.is_allowed(leadership.assignment()));
     }
 

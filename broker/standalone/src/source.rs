@@ -17,6 +17,7 @@ use thalweg_engine_core::log::{Durability, Log, LogOptions, ReadRequest};
 use thalweg_engine_core::reactor::Io;
 use thalweg_engine_core::recovery::preview::LogPreview;
 use thalweg_engine_core::storage::Storage;
+use thalweg_engine_core::unit::Offset;
 use thalweg_metadata::{ChangeError, METADATA_TOPIC, MetadataImage, snapshot};
 use thalweg_protocol::batch::{BatchHeaderWalker, WalkStop};
 
@@ -78,7 +79,7 @@ impl EmbeddedLog {
     }
 
     pub(crate) fn high_watermark(&self) -> i64 {
-        self.log.high_watermark()
+        self.log.high_watermark().get()
     }
 
     /// Replays all records onto the empty image `empty`.
@@ -86,11 +87,11 @@ impl EmbeddedLog {
         if let Some(corruption) = self.log.corruption() {
             return Err(SourceError::Corrupt(corruption));
         }
-        let log_start = self.log.log_start();
+        let log_start = self.log.log_start().get();
         let mut reader = Reader::new(empty);
         let mut offset = log_start;
         self.grown_bytes.set(0);
-        while offset < self.log.high_watermark() {
+        while offset < self.log.high_watermark().get() {
             let request =
                 ReadRequest { offset, max_bytes: METADATA_READ_BYTES, at_least_one: true, once: true };
             let slice =
@@ -133,7 +134,11 @@ impl EmbeddedLog {
             start = start.or(Some(appended.base_offset));
         }
         let Some(start) = start else { return Ok(()) };
-        self.log.delete_records(start).await.map_err(|error| error.to_string())?;
+        self.log
+            .delete_records(Offset::new(start))
+            .await
+            .map(Offset::get)
+            .map_err(|error| error.to_string())?;
         let kept = self.log.volume().try_checkpointed().await;
         kept.map_err(|error| error.to_string())
     }

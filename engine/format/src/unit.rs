@@ -1,5 +1,5 @@
-//! The three kinds of number by which logs and journals count. Released interfaces and stored formats have bare integers,
-//! and convert at their edge: a released struct has a method, such as `base` or `end`, that returns its field as an [`Offset`].
+//! The three kinds of number by which logs and journals count. The wire protocol and stored formats have bare integers,
+//! and convert at their edge: a stored struct has a method, such as `base` or `end`, that returns its field as an [`Offset`].
 
 use std::fmt;
 use std::ops::{Add, Range, Sub};

@@ -81,9 +81,7 @@ pub fn find(dir: &Path, was_tiered: bool) -> Option<PathBuf> {
         // Thalweg runs behind a guard and stops with a marker.
         None => !is_guarded,
         Some([]) => false,
-        Some(bytes) => {
-            !is_guarded && clean_shutdown::decode(bytes).is_some_and(|it| it.is_written_by_kafka())
-        }
+        Some(bytes) => !is_guarded && clean_shutdown::decode(bytes).is_some_and(|it| it.is_written_by_kafka),
     };
     let is_current = marker.is_some() || was_tiered;
     let in_kafkas = (has_kafka_run && is_current).then(|| in_kafkas_files(dir)).flatten();

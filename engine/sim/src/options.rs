@@ -76,8 +76,8 @@ pub struct SimOptions {
     pub early_landing: f64,
     /// Files can be mapped: see `Driver::map`.
     pub maps_files: bool,
-    /// Whether the shards' cores count as contended: see `Driver::is_crowded`.
-    pub is_crowded: bool,
+    /// Whether the shards' cores count as contended: see `Driver::is_cpu_contended`.
+    pub is_cpu_contended: bool,
     /// A power loss may leave a mixture of old and new bytes inside one 512-byte sector.
     pub tear_within_sectors: bool,
     /// Canary: syncs and durable writes are acknowledged but not done. A crash test must fail with it.
@@ -109,7 +109,7 @@ impl SimOptions {
             connection_drop: 0.0,
             early_landing: 0.3,
             maps_files: true,
-            is_crowded: false,
+            is_cpu_contended: false,
             tear_within_sectors: false,
             lie_about_sync: false,
             keep_trace: false,
@@ -133,13 +133,8 @@ impl SimOptions {
             short_socket_io: prng.pick(&[0.0, 0.2, 0.7]),
             early_landing: prng.pick(&[0.0, 0.3, 1.0]),
             maps_files: prng.chance(0.8),
-            is_crowded: prng.chance(0.3),
+            is_cpu_contended: prng.chance(0.3),
             ..SimOptions::new(seed)
         }
-    }
-
-    /// Returns [`is_crowded`](Self::is_crowded), a field that keeps its released name.
-    pub fn is_cpu_contended(&self) -> bool {
-        self.is_crowded
     }
 }

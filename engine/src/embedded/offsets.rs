@@ -85,5 +85,5 @@ impl KnownOffsets {
 }
 
 fn offsets_of(log: &Log) -> Range<u64> {
-    log.log_start().cast_unsigned()..log.high_watermark().cast_unsigned()
+    log.log_start().get().cast_unsigned()..log.high_watermark().get().cast_unsigned()
 }

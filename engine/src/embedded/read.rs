@@ -33,14 +33,14 @@ pub(super) async fn read(log: &Rc<Log>, offset: u64, max_bytes: usize) -> Result
         if slice.total_bytes == 0 {
             // Compaction may have removed the last records.
             reader.next = from.max(Offset::new(slice.next_offset));
-            if from >= Offset::new(log.last_stable_offset()) {
+            if from >= log.last_stable_offset() {
                 check_no_open_transaction(log)?;
             }
             break;
         }
         // Copy the batches, so that a record which the caller keeps does not hold a chunk of the cache.
         let stored = Bytes::from(slice.bytes.concat());
-        let decoded = reader.decode(stored, &log.aborted_in(from.get()..slice.next_offset)).await;
+        let decoded = reader.decode(stored, &log.aborted_in(from..Offset::new(slice.next_offset))).await;
         match decoded {
             // Return the records before an invalid batch. The next read reports the error.
             _ if !reader.records.is_empty() => break,
@@ -64,8 +64,8 @@ pub(super) fn unsigned(offset: Offset) -> u64 {
 
 /// Fails if a transaction is open. Nothing in this process can end it, so records after its start never become readable.
 pub(super) fn check_no_open_transaction(log: &Log) -> Result<(), Error> {
-    match log.last_stable_offset() {
-        stable if stable < log.high_watermark() => Err(Error::OpenTransaction(stable.cast_unsigned())),
+    match log.last_stable_offset().get() {
+        stable if stable < log.high_watermark().get() => Err(Error::OpenTransaction(stable.cast_unsigned())),
         _ => Ok(()),
     }
 }

@@ -21,6 +21,7 @@ use thalweg_engine_core::recovery::snapshot::missing::{self, Listed};
 use thalweg_engine_core::recovery::snapshot::{BackupTarget, CopiedLog, PinnedLogs, SnapshotError};
 use thalweg_engine_core::runtime::ShardContext;
 use thalweg_engine_core::storage::Storage;
+use thalweg_engine_core::unit::Offset;
 
 use super::backup::Backups;
 use super::catalog::Catalog;
@@ -350,13 +351,13 @@ impl Shard {
     async fn wait_past(&self, id: PartitionId, offset: i64) -> Result<u64, Error> {
         loop {
             let log = self.readable_log(id).await?;
-            if log.last_stable_offset() > offset {
-                return Ok(log.high_watermark().cast_unsigned());
+            if log.last_stable_offset().get() > offset {
+                return Ok(log.high_watermark().get().cast_unsigned());
             }
             check_no_open_transaction(&log)?;
             // A fenced directory gets no more records, and does not notify its logs.
             self.check_not_fenced()?;
-            let appended = log.wait_past(offset, Isolation::Committed);
+            let appended = log.wait_past(Offset::new(offset), Isolation::Committed);
             let _elapsed = self.io.timeout(EMBEDDED_FAILURE_CHECK_INTERVAL, appended).await;
         }
     }

@@ -194,7 +194,7 @@ impl Snapshot {
             io,
             records: Vec::new(),
             next: signed(offset),
-            compacted_below: log.cleaned,
+            compacted_below: log.first_dirty_offset,
             bytes_left: usize::MAX,
         };
         // It runs ahead of the reader across a gap, which only the next batch can explain.

@@ -15,6 +15,7 @@ use thalweg_engine_core::log::{
     AppendOptions, AtomicError, AtomicPart, AtomicWrite, Log, NewEnd, Origin, Removal, RewindError, reset_to,
     rewind_to,
 };
+use thalweg_engine_core::unit::Offset;
 
 use super::Error;
 use super::parts::Part;
@@ -164,7 +165,8 @@ impl Shard {
     pub async fn delete_before(&self, id: PartitionId, offset: u64) -> Result<(), Error> {
         let log = self.log(id)?;
         self.check_not_fenced()?;
-        let deleted = log.delete_records_durably(signed(offset).get(), Some(log.lock_appends().await)).await;
+        let deleted =
+            log.delete_records_durably(signed(offset), Some(log.lock_appends().await)).await.map(Offset::get);
         deleted.map(drop).map_err(|error| match error {
             ReadError::Io(failure) => self.error_of_removal(failure.into()),
             error => error_at(offset, error),

@@ -2,8 +2,8 @@
 //! times of its files.
 
 use crate::canary::Canary;
-use thalweg_engine_sim::{DiskImage, SimOptions, SimWorld};
 use thalweg_engine_core::log::LogOptions;
+use thalweg_engine_sim::{DiskImage, SimOptions, SimWorld};
 
 use crate::derived_files::{Stop, indexed, is_kind};
 use crate::replica::{Batch, Replica};
@@ -29,7 +29,7 @@ fn log_start_after_retention(image: &DiskImage, files_age: i64) -> i64 {
     replica.log.begin_epoch(2, false);
     replica.commit();
     replica.wait(20);
-    replica.log.log_start()
+    replica.log.log_start().get()
 }
 
 #[test]
@@ -81,6 +81,6 @@ fn a_shutdown_does_not_renew_the_age_of_records_without_timestamps() {
         replica.log.begin_epoch(2, false);
         replica.commit();
         replica.wait(20);
-        assert_eq!(replica.log.log_start(), log_start);
+        assert_eq!(replica.log.log_start().get(), log_start);
     }
 }

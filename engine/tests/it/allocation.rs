@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_engine_core::log::LogOptions;
 use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_sim::{SimOptions, SimWorld};
 
 use crate::faults::{append, create, numbered};
 use crate::harness::{Server, engine_options, small_options};

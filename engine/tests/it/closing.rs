@@ -6,9 +6,9 @@ use std::time::Duration;
 use nix::errno::Errno;
 use thalweg_engine_core::bounds::SEGMENT_CLOSINGS_MAX;
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 use thalweg_engine_core::journal::Lane;
 use thalweg_engine_core::log::{Durability, LogOptions};
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 
 use crate::batch;
 use crate::faults::{append, create, ids, keep_appending, numbered};
@@ -111,7 +111,7 @@ fn a_checkpoint_ends_although_segments_are_rolled_faster_than_closed() {
 fn bytes_appended_during_a_checkpoint(seed: u64) -> u64 {
     // With faster appends, the segments that are pending at the start of the checkpoint would already exceed
     // the test's limit.
-    let world = SimWorld::new(SimOptions { seed, is_crowded: false, ..SimOptions::varied(0) });
+    let world = SimWorld::new(SimOptions { seed, is_cpu_contended: false, ..SimOptions::varied(0) });
     let server = Server::start(&world, &engine_options(1));
     let logs = [1, 2, 3].map(|topic| create(&server, topic));
     logs.iter().for_each(|id| drop(keep_appending(&server, *id, 20_000)));

@@ -8,9 +8,10 @@ use thalweg_engine_core::format::offset_checkpoint::{
 };
 use thalweg_engine_core::format::partition_metadata;
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_engine_core::log::LogOptions;
 use thalweg_engine_core::runtime::{EngineOptions, write_clean_stop};
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_protocol::batch::BatchBuilder;
 
 use crate::faults::{append, create, partition};
@@ -45,7 +46,7 @@ fn stopped(high_watermark: i64) -> (SimWorld, PartitionId) {
     for _ in 0..BATCHES {
         append(&server, id, batch(0).into()).unwrap();
     }
-    log.advance_high_watermark(high_watermark);
+    log.advance_high_watermark(Offset::new(high_watermark));
     server.shutdown().unwrap();
     let (io, shards) = (server.runner.io(0).clone(), [server.storages[0].clean_shutdown_state().unwrap()]);
     server.run(id, async move { write_clean_stop(&io, &shards).await }).unwrap().unwrap();
@@ -99,7 +100,7 @@ fn a_clean_shutdown_stores_the_high_watermark_for_kafka() {
     assert_eq!(stored(&world, HIGH_WATERMARK_FILE_NAME), 5);
     assert_eq!(stored(&world, RECOVERY_POINT_FILE_NAME), BATCHES);
     let server = Server::start(&world, &member(keeping()));
-    assert_eq!(server.log(id).unwrap().high_watermark(), 5);
+    assert_eq!(server.log(id).unwrap().high_watermark().get(), 5);
 }
 
 fn put_offset(world: &SimWorld, file_name: &str, offset: i64) {
@@ -116,7 +117,7 @@ fn a_directory_written_by_kafka_starts_with_its_checkpointed_high_watermark() {
         world.put_file(segment(0), &[0, 1, 2].map(batch).concat()).unwrap();
         put_offset(&world, HIGH_WATERMARK_FILE_NAME, stored);
         let server = Server::start(&world, &EngineOptions { in_cluster, ..member(keeping()) });
-        assert_eq!(server.log(id).unwrap().high_watermark(), expected);
+        assert_eq!(server.log(id).unwrap().high_watermark().get(), expected);
     }
 }
 
@@ -127,5 +128,5 @@ fn the_high_watermark_that_kafka_stored_between_two_starts_is_used() {
     put_offset(&world, RECOVERY_POINT_FILE_NAME, BATCHES + 2);
     put_offset(&world, HIGH_WATERMARK_FILE_NAME, BATCHES + 1);
     let server = Server::start(&world, &member(keeping()));
-    assert_eq!(server.log(id).unwrap().high_watermark(), BATCHES + 1);
+    assert_eq!(server.log(id).unwrap().high_watermark().get(), BATCHES + 1);
 }

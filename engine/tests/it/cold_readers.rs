@@ -10,10 +10,10 @@ use thalweg_engine_core::bounds::{
 };
 use thalweg_engine_core::error::ReadError;
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 use thalweg_engine_core::log::{Isolation, LogOptions, ReadRequest};
 use thalweg_engine_core::reactor::Task;
 use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 use thalweg_protocol::batch::BatchView;
 
 use crate::faults::{append, create, numbered};

@@ -10,9 +10,9 @@ use std::time::Duration;
 use thalweg_engine_core::clean::CleanerOptions;
 use thalweg_engine_core::error::ReadError;
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
-use thalweg_engine_sim::{CrashPoint, Prng, RunError, SimOptions, SimWorld};
 use thalweg_engine_core::log::{LogOptions, ReadRequest};
 use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_sim::{CrashPoint, Prng, RunError, SimOptions, SimWorld};
 use thalweg_protocol::batch::{BatchBuilder, BatchView, Records};
 use uuid::Uuid;
 
@@ -188,9 +188,9 @@ impl Machine {
         self.world = world;
         self.server = Server::start(&self.world, &self.engine);
         assert!(
-            self.server.report.offline_partitions().is_empty(),
+            self.server.report.offline_partitions.is_empty(),
             "{:?}",
-            self.server.report.offline_partitions()
+            self.server.report.offline_partitions
         );
         let options = Arc::new(self.options.clone());
         let storage = Rc::clone(self.server.storage_of(ID));
@@ -323,7 +323,7 @@ fn power_loss_at_every_sync_boundary_of_a_compaction_loses_nothing() {
 /// Checks the log after a crash. Unacknowledged records may be present too.
 fn check_after_crash(machine: &mut Machine) {
     machine.check(true).unwrap();
-    machine.end = machine.server.log(ID).unwrap().end();
+    machine.end = machine.server.log(ID).unwrap().end().get();
     let found = machine.read().unwrap();
     machine.sent.extend(found);
     machine.crashes += 1;

@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 
 use thalweg_engine_core::error::ReadError;
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
-use thalweg_engine_sim::{DiskImage, SimOptions, SimWorld};
 use thalweg_engine_core::log::{LogOptions, ReadRequest};
 use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_sim::{DiskImage, SimOptions, SimWorld};
 use thalweg_protocol::batch::{ATTRIBUTES_AT, BatchView};
 use uuid::Uuid;
 
@@ -129,7 +129,7 @@ impl Flip<'_> {
         for (id, acked) in &self.stopped.acked {
             let is_refused =
                 |(name, _): &(TopicPartition, _)| server.log(*id).is_some_and(|log| log.name() == name);
-            if server.report.offline_partitions().iter().any(is_refused) {
+            if server.report.offline_partitions.iter().any(is_refused) {
                 continue;
             }
             if self.path.extension().is_some_and(|kind| kind == "log" || kind == "index") {
@@ -177,7 +177,7 @@ impl Flip<'_> {
 fn read_each_offset(server: &Server, id: PartitionId, acked: Batches) -> Result<(), String> {
     let log = server.log(id).ok_or("there is no such partition")?;
     let reads = server.run(id, async move {
-        for offset in 0..log.high_watermark() {
+        for offset in 0..log.high_watermark().get() {
             let expected = acked.range(..=offset).next_back().map(|(_, batch)| batch);
             match log.read(ReadRequest { offset, max_bytes: 1, at_least_one: true, once: false }).await {
                 Ok(slice) if Some(&slice.bytes.concat()) == expected => (),

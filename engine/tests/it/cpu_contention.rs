@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_engine_core::journal::Lane;
+use thalweg_engine_sim::{SimOptions, SimWorld};
 
 use crate::faults::{append, create, ids, numbered};
 use crate::harness::{Server, engine_options};
@@ -11,7 +11,7 @@ use crate::harness::{Server, engine_options};
 /// Counts the commits for `appends` appends, one per reactor turn. They must survive a power loss right after
 /// their acknowledgement.
 fn commits(appends: u64, is_cpu_contended: bool) -> u64 {
-    let world = SimWorld::new(SimOptions { is_crowded: is_cpu_contended, slow: 0.0, ..SimOptions::new(1) });
+    let world = SimWorld::new(SimOptions { is_cpu_contended, slow: 0.0, ..SimOptions::new(1) });
     let server = Server::start(&world, &engine_options(1));
     let id = create(&server, 1);
     append(&server, id, numbered(0, 100)).unwrap();

@@ -7,10 +7,10 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use thalweg_engine_sim::{CrashPoint, DiskImage, Prng, RunError, SimOptions, SimWorld};
 use thalweg_engine_core::log::Durability;
 use thalweg_engine_core::runtime::EngineOptions;
 use thalweg_engine_core::volume::SharedSyncs;
+use thalweg_engine_sim::{CrashPoint, DiskImage, Prng, RunError, SimOptions, SimWorld};
 
 use crate::harness::{LIMIT, Server, StartFailure, engine_options};
 use crate::oracle::{Known, Oracle, Survival};
@@ -143,7 +143,7 @@ impl CrashRun {
             }
             Err(StartFailure::Refused(error)) => panic!("no start: {error}"),
         };
-        self.reported = self.corrupts_checkpoint && !server.report.offline_partitions().is_empty();
+        self.reported = self.corrupts_checkpoint && !server.report.offline_partitions.is_empty();
         if self.reported {
             return Ok(server);
         }

@@ -4,8 +4,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine_sim::{CrashPoint, Prng, RunError, SimOptions, SimWorld};
 use thalweg_engine_core::log::Durability;
+use thalweg_engine_sim::{CrashPoint, Prng, RunError, SimOptions, SimWorld};
 
 use crate::harness::{Server, StartFailure, engine_options};
 use crate::oracle::{Oracle, Survival};

@@ -6,8 +6,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_sim::{CrashPoint, Prng, SimOptions, SimWorld};
 use thalweg_engine_core::log::{Durability, LogOptions};
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{CrashPoint, Prng, SimOptions, SimWorld};
 
 use crate::faults::{append, create, ids, numbered, partition};
 use crate::harness::{Server, engine_options, small_options};
@@ -41,9 +42,9 @@ fn a_corrupt_checkpoint_loses_no_records_after_the_journal_wrapped_around() {
         damage(&world, name);
         let server = Server::start(&world, &engine_options(1));
         assert!(
-            server.report.offline_partitions().is_empty(),
+            server.report.offline_partitions.is_empty(),
             "{name}: {:?}",
-            server.report.offline_partitions()
+            server.report.offline_partitions
         );
         assert_eq!(ids(&server, id), all, "{name}");
         assert_eq!(ids(&server, idle), [1], "{name}");
@@ -64,7 +65,10 @@ fn a_corrupt_checkpoint_loses_no_records_after_segments_were_deleted() {
         append_all(&server, id, 6..=40, 30_000);
         let log = server.log(id).unwrap();
         server.runner.run_for(Duration::from_secs(6)).unwrap();
-        server.run(id, async move { log.delete_records(20).await }).unwrap().unwrap();
+        server
+            .run(id, async move { log.delete_records(Offset::new(20)).await.map(Offset::get) })
+            .unwrap()
+            .unwrap();
         server.runner.run_for(Duration::from_secs(6)).unwrap();
         append_all(&server, id, 41..=45, 30_000);
         drop(server);
@@ -72,9 +76,9 @@ fn a_corrupt_checkpoint_loses_no_records_after_segments_were_deleted() {
         damage(&world, name);
         let server = Server::start(&world, &engine_options(1));
         assert!(
-            server.report.offline_partitions().is_empty(),
+            server.report.offline_partitions.is_empty(),
             "{name}: {:?}",
-            server.report.offline_partitions()
+            server.report.offline_partitions
         );
         let found = ids(&server, id);
         assert!(found.ends_with(&(21..=45).collect::<Vec<_>>()), "{name}: {found:?}");
@@ -93,11 +97,7 @@ fn segment_data_lost_in_a_power_loss_is_replayed_from_the_journal() {
         for life in 1..=3 {
             let server = Server::start(&world, &engine_options(1));
             let id = if life == 1 { create(&server, 1) } else { partition(1) };
-            assert!(
-                server.report.offline_partitions().is_empty(),
-                "{:?}",
-                server.report.offline_partitions()
-            );
+            assert!(server.report.offline_partitions.is_empty(), "{:?}", server.report.offline_partitions);
             assert_eq!(ids(&server, id), (1..=end).collect::<Vec<_>>());
             let more = prng.between(2, 12);
             append_all(&server, id, end + 1..=end + more, 30_000);
@@ -126,7 +126,7 @@ fn a_corrupt_base_checkpoint_of_an_idle_server_loses_no_records() {
     let world = world.power_loss();
     damage(&world, "thalweg-checkpoint");
     let server = Server::start(&world, &engine_options(1));
-    assert!(server.report.offline_partitions().is_empty(), "{:?}", server.report.offline_partitions());
+    assert!(server.report.offline_partitions.is_empty(), "{:?}", server.report.offline_partitions);
     assert_eq!(ids(&server, id), all);
 }
 
@@ -156,7 +156,7 @@ fn an_interrupted_recovery_does_not_duplicate_the_records_of_a_segment() {
             let _ = world.corrupt("/data/thalweg-checkpoint.0", 20, 1);
         }
         let server = Server::start(&world, &engine_options(1));
-        assert!(server.report.offline_partitions().is_empty(), "{:?}", server.report.offline_partitions());
+        assert!(server.report.offline_partitions.is_empty(), "{:?}", server.report.offline_partitions);
         assert_eq!(ids(&server, id), (1..=60).collect::<Vec<_>>());
     });
 }

@@ -45,9 +45,9 @@ fn a_flipped_bit_in_a_commit_header_loses_no_records() {
         disk.corrupt(&journal, commit + byte, 1 << (case % 8)).unwrap();
         let server = Server::start(&disk, &engine_options(1));
         assert!(
-            server.report.offline_partitions().is_empty(),
+            server.report.offline_partitions.is_empty(),
             "byte {byte} at {commit}: {:?}",
-            server.report.offline_partitions()
+            server.report.offline_partitions
         );
         for (id, last) in partitions.iter().zip([4, 4, 6]) {
             assert_eq!(ids(&server, *id), (1..=last).collect::<Vec<_>>(), "byte {byte} at {commit}");

@@ -7,8 +7,9 @@ use std::path::PathBuf;
 
 use crate::canary::Canary;
 use thalweg_engine_core::error::{AppendError, ReadError};
-use thalweg_engine_sim::{DiskImage, Fault, OpKind, Prng, SimOptions, SimWorld};
 use thalweg_engine_core::log::LogOptions;
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{DiskImage, Fault, OpKind, Prng, SimOptions, SimWorld};
 use thalweg_protocol::batch::BatchBuilder;
 
 use crate::derived_files::{Stop, is_kind, start_on};
@@ -156,7 +157,12 @@ fn a_wrong_base_offset_fails_only_its_own_batch() {
             let expected = Some(batch(offset)).filter(|_| offset != lost);
             assert_eq!(read(&replica, offset).ok(), expected, "at {offset}, where {lost} claims {claimed}");
         }
-        assert_eq!(replica.run(async move |log| log.next_readable_offset(lost).await).unwrap(), lost + 1);
+        assert_eq!(
+            replica
+                .run(async move |log| log.next_readable_offset(Offset::new(lost)).await.map(Offset::get))
+                .unwrap(),
+            lost + 1
+        );
     }
 }
 
@@ -192,9 +198,13 @@ fn a_deleted_or_shortened_segment_is_reported_unless_compaction_or_kafka_may_hav
         change(&mut image);
         let (replica, offset) = (start_on(&image, LogOptions { compact, ..options() }), PER_SEGMENT + 10);
         assert_eq!(read(&replica, offset).unwrap(), batch(2 * PER_SEGMENT));
-        assert_eq!(replica.log.skipped_records(offset).is_some(), is_reported, "{stop:?}, compact {compact}");
         assert_eq!(
-            [PER_SEGMENT - 1, 2 * PER_SEGMENT].map(|intact| replica.log.skipped_records(intact)),
+            replica.log.skipped_records(Offset::new(offset)).is_some(),
+            is_reported,
+            "{stop:?}, compact {compact}"
+        );
+        assert_eq!(
+            [PER_SEGMENT - 1, 2 * PER_SEGMENT].map(|intact| replica.log.skipped_records(Offset::new(intact))),
             [None, None]
         );
     }
@@ -214,7 +224,7 @@ fn a_missing_segment_is_reported_in_a_log_that_has_also_lost_its_tail() {
         for start in ["first", "second"] {
             drop(read(&replica, PER_SEGMENT));
             assert!(
-                replica.log.skipped_records(PER_SEGMENT).is_some(),
+                replica.log.skipped_records(Offset::new(PER_SEGMENT)).is_some(),
                 "{stop:?}, {kept} bytes, {start} start"
             );
             replica = start_on(&stop.image_of(replica), options());
@@ -230,7 +240,7 @@ fn the_records_of_a_log_whose_segments_are_all_emptied_are_reported_as_missing()
     replica.try_copy(batch(2 * PER_SEGMENT)).unwrap();
     replica.commit();
     read(&replica, 0).unwrap();
-    assert!(replica.log.skipped_records(0).is_some());
+    assert!(replica.log.skipped_records(Offset::ZERO).is_some());
 }
 
 /// The replica only warned, led, and made the others truncate.
@@ -256,9 +266,9 @@ fn copied_gaps_are_no_missing_segments() {
     let replica = Replica::new(options());
     replica.try_copy((0..END).flat_map(|number| batch(3 * number)).collect()).unwrap();
     let replica = start_on(&Stop::Clean.image_of(replica), options());
-    for offset in 0..replica.log.end() {
+    for offset in 0..replica.log.end().get() {
         read(&replica, offset).unwrap();
-        assert_eq!(replica.log.skipped_records(offset), None);
+        assert_eq!(replica.log.skipped_records(Offset::new(offset)), None);
     }
 }
 
@@ -286,11 +296,11 @@ fn check_emptied_first_segment(stop: Stop) {
     image.get_mut(&segment(0)).unwrap().clear();
     let replica = start_on(&image, LogOptions { retention_ms: Some(u64::MAX / 4), ..options() });
     replica.wait(30);
-    assert_eq!(replica.log.log_start(), 0);
+    assert_eq!(replica.log.log_start().get(), 0);
     let retention_bytes = Some(u64::from(options().segment_bytes));
     replica.server.set_options(replica.log.id(), LogOptions { retention_bytes, ..options() });
     replica.wait(30);
-    assert_eq!(replica.log.log_start(), 2 * PER_SEGMENT);
+    assert_eq!(replica.log.log_start().get(), 2 * PER_SEGMENT);
 }
 
 /// A leader refused every write with an I/O error, and did not hand over.
@@ -329,6 +339,6 @@ fn a_replica_starts_if_the_disk_has_no_room_to_mark_it_as_corrupt() {
     let world = SimWorld::load_image(SimOptions::new(2), &without_abort_marker()).unwrap();
     world.inject(Fault::error(nix::errno::Errno::ENOSPC).on(OpKind::Open).path("thalweg-corrupt"));
     let replica = Replica::start(world, keeping());
-    assert_eq!(replica.log.end(), 16);
+    assert_eq!(replica.log.end().get(), 16);
     assert_eq!(replica.server.storages[0].corrupt_offsets(replica.log.id()), []);
 }

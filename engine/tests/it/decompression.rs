@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_engine_core::log::{Isolation, compress_batch};
+use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_protocol::batch::Codec;
 
 use crate::faults::{append, create, numbered};

@@ -4,11 +4,12 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
-use nix::errno::Errno;
 use crate::canary::Canary;
+use nix::errno::Errno;
 use thalweg_engine_core::format::transaction_index::{self, AbortedTransaction};
-use thalweg_engine_sim::{DiskImage, Fault, OpKind, Prng, SimOptions, SimWorld};
 use thalweg_engine_core::log::{LogOptions, ProducedBatch};
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{DiskImage, Fault, OpKind, Prng, SimOptions, SimWorld};
 use thalweg_protocol::batch::{BatchBuilder, BatchView};
 
 use crate::replica::{Batch, NOW_MS, Replica, idempotent, keeping, marker, transactional};
@@ -79,16 +80,16 @@ impl DerivedResults {
         let untimed = |batch: &ProducedBatch| ProducedBatch { timestamp_ms: 0, ..*batch };
         let producers = log.active_producers();
         DerivedResults {
-            aborted: log.aborted_in(0..i64::MAX),
-            last_stable: log.last_stable_offset(),
+            aborted: log.aborted_in(Offset::range(0..i64::MAX)),
+            last_stable: log.last_stable_offset().get(),
             producers: producers
                 .iter()
                 .map(|p| (p.producer_id, p.epoch, p.batches.back().map(untimed)))
                 .collect(),
-            epochs: (0..log.end()).map(|offset| log.epoch_of(offset)).collect(),
+            epochs: (0..log.end().get()).map(|offset| log.epoch_of(Offset::new(offset))).collect(),
             offsets_by_time: replica.run(async |log| {
                 let mut found = Vec::new();
-                for delta_ms in (0..log.end() + 10).step_by(3) {
+                for delta_ms in (0..log.end().get() + 10).step_by(3) {
                     found
                         .push(log.offset_for_timestamp(NOW_MS + delta_ms).await.unwrap().map(|at| at.offset));
                 }
@@ -203,7 +204,7 @@ fn an_ordinary_start_reads_no_closed_segment() {
             world.inject(Fault::error(Errno::EIO).on(OpKind::Read).path(&format!("{base_offset:020}.log")));
         }
         let replica = Replica::start(world, keeping());
-        assert_eq!(replica.log.aborted_in(0..30).len(), 2, "{stop:?}");
+        assert_eq!(replica.log.aborted_in(Offset::range(0..30)).len(), 2, "{stop:?}");
     }
 }
 
@@ -218,7 +219,7 @@ fn the_checkpoint_shows_a_deleted_transaction_index_after_its_producer_has_expir
         assert_eq!(replica.log.active_producers(), []);
         let mut image = stop.image_of(replica);
         image.retain(|path, _| !is_kind(path, ".txnindex"));
-        assert_eq!(start_on(&image, keeping()).log.aborted_in(0..12).len(), 1, "{stop:?}");
+        assert_eq!(start_on(&image, keeping()).log.aborted_in(Offset::range(0..12)).len(), 1, "{stop:?}");
     }
 }
 

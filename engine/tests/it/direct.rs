@@ -5,11 +5,11 @@ use std::time::Duration;
 use nix::errno::Errno;
 use thalweg_engine_core::error::AppendError;
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_sim::{Fault, OpKind, Prng, SimOptions, SimWorld};
 use thalweg_engine_core::journal::Lane;
 use thalweg_engine_core::log::LogOptions;
 use thalweg_engine_core::runtime::EngineOptions;
 use thalweg_engine_core::volume::SharedSyncs;
+use thalweg_engine_sim::{Fault, OpKind, Prng, SimOptions, SimWorld};
 
 use crate::faults::{append, create, ids, keep_appending, numbered};
 use crate::harness::{Server, engine_options, small_options};

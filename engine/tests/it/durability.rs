@@ -11,10 +11,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
-use thalweg_engine_sim::{CrashPoint, Fault, OpKind, Prng, RunError, SimOptions, SimWorld};
 use thalweg_engine_core::log::{Durability, Log, LogOptions};
 use thalweg_engine_core::reactor::Io;
 use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{CrashPoint, Fault, OpKind, Prng, RunError, SimOptions, SimWorld};
 use thalweg_protocol::batch::BatchView;
 use uuid::Uuid;
 
@@ -55,7 +56,12 @@ async fn produce(io: Io, log: Rc<Log>, known: Rc<Known>, mut prng: Prng) {
 }
 
 /// Switches the durability back and forth.
-async fn administer(io: Io, server: Rc<thalweg_engine_core::storage::Storage>, known: Rc<Known>, mut prng: Prng) {
+async fn administer(
+    io: Io,
+    server: Rc<thalweg_engine_core::storage::Storage>,
+    known: Rc<Known>,
+    mut prng: Prng,
+) {
     loop {
         io.sleep(Duration::from_micros(prng.between(2_000, 40_000))).await;
         server.set_options(ID, options(Durability::Disk)).await.unwrap();
@@ -91,7 +97,7 @@ fn change_and_crash(seed: u64) -> usize {
     let default_log_options = (*options(Durability::Os)).clone();
     let server =
         Server::start(&world.power_loss(), &EngineOptions { default_log_options, ..engine_options(1) });
-    assert!(server.report.offline_partitions().is_empty(), "{:?}", server.report.offline_partitions());
+    assert!(server.report.offline_partitions.is_empty(), "{:?}", server.report.offline_partitions);
     let found: BTreeMap<i64, BatchId> =
         server.read_all(ID).unwrap().unwrap().iter().map(|batch| identify(batch)).collect();
     for (offset, id) in &*known.promised.borrow() {
@@ -128,14 +134,17 @@ fn delete_and_lose(seed: u64) -> bool {
         faults::append(&server, id, faults::numbered(number, 1_000)).unwrap();
     }
     let log = server.log(id).unwrap();
-    let log_start = server.run(id, async move { log.delete_records(-1).await }).unwrap().unwrap();
+    let log_start = server
+        .run(id, async move { log.delete_records(Offset::new(-1)).await.map(Offset::get) })
+        .unwrap()
+        .unwrap();
     world.remove_fault(fault);
     server.runner.run_for(Duration::from_millis(prng.between(1_500, 3_000))).unwrap();
     drop(server);
 
     let world = world.power_loss();
     let server = Server::start(&world, &engine_options(1));
-    let was_cut = server.log(id).unwrap().end() < log_start;
+    let was_cut = server.log(id).unwrap().end().get() < log_start;
     let acked: Vec<_> = (11..=13).collect();
     for number in &acked {
         faults::append(&server, id, faults::numbered(*number, 1_000)).unwrap();

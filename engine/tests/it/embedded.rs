@@ -11,8 +11,8 @@ use std::task::{Context, Wake, Waker};
 use std::time::{Duration, Instant};
 
 use tempfile::tempdir;
-use thalweg_engine_core::io::DriverChoice;
 use thalweg_engine::{Engine, Error, Header, LogHandle, Options, Pending, Record, Retention, StoredRecord};
+use thalweg_engine_core::io::DriverChoice;
 
 /// Set in a child process to the directory that it uses.
 const CHILD_DIRECTORY: &str = "THALWEG_TEST_EMBEDDED";

@@ -6,9 +6,10 @@ use nix::errno::Errno;
 use thalweg_engine_core::disk::Claim;
 use thalweg_engine_core::error::AppendError;
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 use thalweg_engine_core::log::{Durability, LogOptions};
 use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 use thalweg_protocol::batch::stamp;
 
 use crate::failing_disks::two_dirs;
@@ -39,7 +40,7 @@ fn is_fenced(server: &Server, id: PartitionId) -> bool {
 /// Whether the partition's disk has free space, by the check before a leadership handover and by the check for writes.
 fn has_room(server: &Server, id: PartitionId) -> [bool; 2] {
     let volume = server.log(id).unwrap().volume();
-    [volume.disk_space().check().is_ok(), volume.check_writable(Claim::Spare, 0).is_ok()]
+    [volume.disk_space.check().is_ok(), volume.check_writable(Claim::Spare, 0).is_ok()]
 }
 
 #[test]
@@ -137,7 +138,7 @@ fn freed_disk_space_is_noticed_without_an_append() {
 fn a_disk_does_not_count_as_full_for_ever_when_no_write_is_left_to_retry() {
     let (_world, server, [_, id]) = started(Durability::Disk);
     wait(&server, 10);
-    server.log(id).unwrap().volume().disk_space().set_full(true);
+    server.log(id).unwrap().volume().disk_space.set_full(true);
     assert_eq!(has_room(&server, id), [false; 2]);
     wait(&server, 20);
     assert_eq!(has_room(&server, id), [true; 2]);
@@ -151,11 +152,11 @@ fn a_follower_on_a_full_disk_is_not_fenced_and_resumes_when_space_is_freed() {
     let copy = |offset: i64| {
         let (log, mut batch) = (server.log(id).unwrap(), numbered(offset.unsigned_abs(), 20_000).to_vec());
         stamp(&mut batch, offset, 0);
-        server.run(id, async move { log.append_as_follower(batch.into()).await }).unwrap()
+        server.run(id, async move { log.append_as_follower(batch.into()).await.map(Offset::get) }).unwrap()
     };
     let truncate = |end: i64| {
         let log = server.log(id).unwrap();
-        server.run(id, async move { log.truncate_to(end).await }).unwrap()
+        server.run(id, async move { log.truncate_to(Offset::new(end)).await.map(Offset::get) }).unwrap()
     };
     (0..8).for_each(|offset| assert!(copy(offset).is_ok()));
     world.set_disk_bytes(1 << 20);

@@ -7,8 +7,9 @@ use bytes::Bytes;
 use nix::errno::Errno;
 use thalweg_engine_core::error::AppendError;
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
-use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 use thalweg_engine_core::log::Appended;
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 use uuid::Uuid;
 
 use crate::batch;
@@ -122,7 +123,10 @@ fn an_unwritable_log_does_not_block_other_logs() {
     }
     let log = server.log(sound).unwrap();
     let directory = log.directory().to_path_buf();
-    server.run(sound, async move { log.delete_records(40).await }).unwrap().unwrap();
+    server
+        .run(sound, async move { log.delete_records(Offset::new(40)).await.map(Offset::get) })
+        .unwrap()
+        .unwrap();
     server.runner.run_for(std::time::Duration::from_secs(20)).unwrap();
     let names = server.runner.io(0).driver().list_dir(&directory).unwrap();
     let segments = names.iter().filter(|entry| entry.name.ends_with(".log")).count();

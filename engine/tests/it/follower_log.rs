@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use thalweg_engine_core::error::{AppendError, Rejection};
 use thalweg_engine_core::log::LogOptions;
+use thalweg_engine_core::unit::Offset;
 use thalweg_protocol::batch::BatchBuilder;
 
 use crate::batch::old;
@@ -50,10 +51,10 @@ fn a_partial_batch_at_the_end_of_a_response_is_left_for_the_next_fetch() {
 #[test]
 fn an_empty_log_accepts_a_first_batch_that_begins_below_its_log_start_offset() {
     let follower = Replica::new(keeping());
-    follower.run(async |log| log.truncate_fully_and_start_at(5).await).unwrap();
+    follower.run(async |log| log.truncate_fully_and_start_at(Offset::new(5)).await).unwrap();
     assert_eq!(follower.try_copy(batch(0..2)).unwrap(), 5, "it lies wholly below");
     assert_eq!(follower.try_copy(batch(4..7)).unwrap(), 7);
-    assert_eq!((follower.log.log_start(), follower.stored()), (4, vec![batch(4..7)]));
+    assert_eq!((follower.log.log_start().get(), follower.stored()), (4, vec![batch(4..7)]));
 }
 
 #[test]
@@ -61,9 +62,9 @@ fn retention_deletes_no_segment_with_records_at_or_above_the_high_watermark() {
     let follower = Replica::new(LogOptions { retention_bytes: Some(1), ..keeping() });
     follower.try_copy((0..12).flat_map(|offset| batch(offset..offset + 1)).collect()).unwrap();
     for (high_watermark, log_start) in [(0, 0), (5, 3), (6, 6)] {
-        follower.log.advance_high_watermark(high_watermark);
+        follower.log.advance_high_watermark(Offset::new(high_watermark));
         follower.wait(10);
-        assert_eq!(follower.log.log_start(), log_start, "high watermark {high_watermark}");
+        assert_eq!(follower.log.log_start().get(), log_start, "high watermark {high_watermark}");
     }
 }
 
@@ -72,7 +73,7 @@ fn retention_deletes_no_segment_with_records_at_or_above_the_high_watermark() {
 fn compaction_stops_at_the_high_watermark() {
     let follower = Replica::new(LogOptions { compact: true, ..keeping() });
     follower.try_copy((0..24).flat_map(|offset| batch(offset..offset + 1)).collect()).unwrap();
-    follower.log.advance_high_watermark(7);
+    follower.log.advance_high_watermark(Offset::new(7));
     follower.wait(30);
     let batches = follower.stored();
     assert!(!batches.contains(&batch(0..1)), "nothing was compacted");
@@ -86,7 +87,7 @@ fn a_response_with_decreasing_offsets_is_refused_entirely() {
     let follower = Replica::new(keeping());
     let refused = follower.try_copy([0, 1, 66, 3, 4].map(|offset| Batch::Plain.at(offset, 1)).concat());
     assert!(matches!(refused, Err(AppendError::Rejected(Rejection::Unreadable { .. }))), "{refused:?}");
-    assert_eq!(follower.log.end(), 0);
+    assert_eq!(follower.log.end().get(), 0);
 }
 
 /// Such a message has no leader epoch, so the preceding epoch cannot prove that the log matches the next leader's.
@@ -99,6 +100,6 @@ fn a_message_of_an_old_format_clears_the_leader_epochs() {
     assert_eq!(follower.log.last_epoch(), -1);
     follower.try_copy(Batch::Plain.at(2, 4)).unwrap();
     let follower = follower.restart();
-    assert_eq!([0, 1, 2].map(|offset| follower.log.epoch_of(offset)), [-1, -1, 4]);
+    assert_eq!([0, 1, 2].map(|offset| follower.log.epoch_of(Offset::new(offset))), [-1, -1, 4]);
     assert_eq!(follower.stored().len(), 3);
 }

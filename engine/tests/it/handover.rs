@@ -14,9 +14,9 @@ use thalweg_engine_core::handover::{
 };
 use thalweg_engine_core::id::{METADATA_TOPIC_ID, PartitionId, TopicPartition};
 use thalweg_engine_core::io::Driver;
-use thalweg_engine_sim::{CrashPoint, Fault, OpKind, SimOptions, SimRunner, SimWorld};
 use thalweg_engine_core::reactor::Io;
 use thalweg_engine_core::runtime::{EngineOptions, write_clean_stop};
+use thalweg_engine_sim::{CrashPoint, Fault, OpKind, SimOptions, SimRunner, SimWorld};
 use thalweg_protocol::batch::stamp;
 
 use crate::faults::{append, create, ids, numbered, partition};

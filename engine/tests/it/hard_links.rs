@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use crate::canary::Canary;
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_sim::{CrashPoint, DiskImage, SimOptions, SimRunner, SimWorld};
 use thalweg_engine_core::log::{Durability, LogOptions};
 use thalweg_engine_core::runtime::EngineOptions;
 use thalweg_engine_core::small_file::write_file;
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{CrashPoint, DiskImage, SimOptions, SimRunner, SimWorld};
 
 use crate::faults::{append, create, ids, numbered, partition};
 use crate::harness::{Server, engine_options, small_options};
@@ -193,7 +194,10 @@ fn removed_records_stay_in_a_segment_that_is_linked_or_open() {
                 0 => server.set_options(id, LogOptions { retention_bytes: Some(1), ..options }),
                 1 => server.run(id, async move { storage.remove(id).await }).unwrap().unwrap(),
                 _ => {
-                    server.run(id, async move { log.truncate_to(2).await }).unwrap().unwrap();
+                    server
+                        .run(id, async move { log.truncate_to(Offset::new(2)).await.map(Offset::get) })
+                        .unwrap()
+                        .unwrap();
                     append_all(&server, id, [9], 1_000);
                     assert_eq!(ids(&server, id), [1, 2, 9]);
                 }
@@ -225,7 +229,7 @@ fn a_segment_that_only_the_broker_has_read_is_still_freed_in_steps() {
     assert_eq!(ids(&server, id).len(), 30);
     server.set_options(id, LogOptions { retention_bytes: Some(4 << 20), ..options });
     server.runner.run_for(Duration::from_secs(20)).unwrap();
-    assert!(server.log(id).unwrap().log_start() > 0);
+    assert!(server.log(id).unwrap().log_start().get() > 0);
     let storage = Rc::clone(server.storage_of(id));
     server.run(id, async move { storage.remove(id).await }).unwrap().unwrap();
     server.runner.run_for(Duration::from_secs(20)).unwrap();

@@ -9,12 +9,12 @@ use thalweg_engine_core::clean::CleanerOptions;
 use thalweg_engine_core::error::StartError;
 use thalweg_engine_core::handover::Handover;
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_sim::{RunError, SimRunner, SimWorld};
 use thalweg_engine_core::log::{Log, LogOptions, ReadRequest};
 use thalweg_engine_core::recovery::{RecoveryMode, RecoveryOptions, RecoveryReport, recover_as};
 use thalweg_engine_core::runtime::{EngineOptions, seeds};
 use thalweg_engine_core::storage::Storage;
 use thalweg_engine_core::volume::SharedSyncs;
+use thalweg_engine_sim::{RunError, SimRunner, SimWorld};
 
 use crate::batch;
 
@@ -180,11 +180,16 @@ impl Server {
     /// Reads all batches of the log, up to the first read error.
     pub fn read_all(&self, id: PartitionId) -> Result<Result<Vec<Vec<u8>>, String>, RunError> {
         let Some(log) = self.log(id) else { return Ok(Err("there is no such partition".into())) };
-        tracing::debug!("reading {} from {} to {}", log.name(), log.log_start(), log.high_watermark());
+        tracing::debug!(
+            "reading {} from {} to {}",
+            log.name(),
+            log.log_start().get(),
+            log.high_watermark().get()
+        );
         self.run(id, async move {
             let mut batches = Vec::new();
-            let mut offset = log.log_start();
-            while offset < log.high_watermark() {
+            let mut offset = log.log_start().get();
+            while offset < log.high_watermark().get() {
                 let request = ReadRequest { offset, max_bytes: 256 << 10, at_least_one: true, once: false };
                 let slice = log.read(request).await.map_err(|error| error.to_string())?;
                 assert!(slice.next_offset > offset, "a read at {offset} does not move on");

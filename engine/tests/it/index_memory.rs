@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_sim::{Prng, SimOptions, SimWorld};
 use thalweg_engine_core::log::{Durability, LogOptions};
 use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_sim::{Prng, SimOptions, SimWorld};
 use thalweg_protocol::batch::BatchView;
 
 use crate::faults::{append, create};

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 use thalweg_engine_core::log::LogOptions;
 use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 
 use crate::faults::{append, create, ids, numbered};
 use crate::harness::{Server, StartFailure, engine_options, small_options};

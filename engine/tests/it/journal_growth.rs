@@ -4,9 +4,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_engine_core::log::LogOptions;
 use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_protocol::batch::BatchBuilder;
 
 use crate::faults::{append, create, numbered};
@@ -38,7 +38,7 @@ fn a_journal_grows_by_doubling() {
 
 /// Appends until the log has received `mib` MiB in total.
 fn fill(server: &Server, id: PartitionId, mib: u64) {
-    for number in server.log(id).unwrap().end() as u64 + 1..=(mib << 20) / 50_000 {
+    for number in server.log(id).unwrap().end().get() as u64 + 1..=(mib << 20) / 50_000 {
         append(server, id, numbered(number, 50_000)).unwrap();
     }
     server.runner.run_for(Duration::from_millis(700)).unwrap();
@@ -73,5 +73,5 @@ fn commits_do_not_wait_for_zero_filling_and_are_durable_without_it() {
     let is_write = |line: &&String| line.contains("thalweg-journal.0.d.1") && line.contains("durable=false");
     assert_eq!(world.trace().iter().filter(is_write).count(), 1, "only the header");
     drop(server);
-    assert_eq!(Server::start(&world.power_loss(), &options).log(id).unwrap().end(), 1);
+    assert_eq!(Server::start(&world.power_loss(), &options).log(id).unwrap().end().get(), 1);
 }

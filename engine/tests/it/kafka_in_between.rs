@@ -2,8 +2,8 @@
 
 use thalweg_engine_core::format::offset_checkpoint::{PartitionOffset, RECOVERY_POINT_FILE_NAME, encode};
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
 use thalweg_engine_core::log::{Durability, LogOptions};
+use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
 use thalweg_protocol::batch::{BatchView, stamp};
 
 use crate::faults::{append, create, ids, numbered};
@@ -55,7 +55,7 @@ pub fn put_recovery_point(world: &SimWorld, offset: i64) {
 
 fn check(world: &SimWorld, id: PartitionId, mut expected: Vec<u64>) {
     let server = Server::start(world, &engine_options(1));
-    assert!(server.report.offline_partitions().is_empty(), "{:?}", server.report.offline_partitions());
+    assert!(server.report.offline_partitions.is_empty(), "{:?}", server.report.offline_partitions);
     assert_eq!(ids(&server, id), expected);
     assert_eq!(append(&server, id, numbered(11, 100)).unwrap().base_offset, 10);
     expected.push(11);

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use thalweg_engine_core::format::partition_metadata;
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_engine_core::log::{LogOptions, ReadRequest, TimestampedOffset, decompress, first_batch};
 use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_protocol::batch::{BatchBuilder, BatchView, Codec, NO_TIMESTAMP, Records, TimestampType};
 use thalweg_protocol::message_set::{Message, push_message};
 
@@ -85,7 +86,7 @@ fn stored_from(server: &Server, id: PartitionId, offset: i64, max_bytes: usize) 
     let log = server.log(id).unwrap();
     let read = async move {
         let (mut bytes, mut offset) = (Vec::new(), offset);
-        while offset < log.high_watermark() {
+        while offset < log.high_watermark().get() {
             let request = ReadRequest { offset, max_bytes, at_least_one: true, once: false };
             let slice = log.read(request).await.map_err(|error| error.to_string())?;
             bytes.extend(slice.bytes.concat());
@@ -154,7 +155,13 @@ fn timestamp_lookups_find_records_in_old_formats() {
 
     // Delete up to the middle of a compressed message. The message stays, but lookups do not find its deleted records.
     let log = server.log(id).unwrap();
-    assert_eq!(server.run(id, async move { log.delete_records(7).await }).unwrap().unwrap(), 7);
+    assert_eq!(
+        server
+            .run(id, async move { log.delete_records(Offset::new(7)).await.map(Offset::get) })
+            .unwrap()
+            .unwrap(),
+        7
+    );
     assert_eq!(at(0), found(7, -1));
     assert!(last.ends_with(&stored_from(&server, id, 7, 1).unwrap()));
 }
@@ -242,7 +249,7 @@ fn batches_with_decreasing_leader_epochs_are_served() {
             let server = Server::start(&world, &engine_options(1));
             assert_eq!(stored_from(&server, id, 0, 1000).unwrap(), all);
             let log = server.log(id).unwrap();
-            assert_eq!([50, 150, 350].map(|offset| log.epoch_of(offset)), [0, 3, 5]);
+            assert_eq!([50, 150, 350].map(|offset| log.epoch_of(Offset::new(offset))), [0, 3, 5]);
             assert_eq!(append(&server, id, numbered(1, 100)).unwrap().base_offset, 400);
             drop((log, server));
             let server = Server::start(&world.power_loss(), &engine_options(1));
@@ -276,7 +283,7 @@ fn a_log_with_corruption_that_no_crash_explains_is_refused_and_left_unchanged() 
         let bytes = [&batch(0, 0, 2)[..], behind].concat();
         let (world, id) = left_by_kafka(&[(0, &bytes)], cleanly);
         let server = Server::start(&world, &engine_options(1));
-        assert_eq!(server.report.offline_partitions().len(), 1);
+        assert_eq!(server.report.offline_partitions.len(), 1);
         assert!(append(&server, id, numbered(1, 100)).is_err());
         server.shutdown().unwrap();
         drop(server);
@@ -294,7 +301,7 @@ fn one_corrupt_batch_does_not_lose_the_other_batches() {
         let error = stored_from(&server, id, 2, 1000).unwrap_err();
         assert!(error.contains("is corrupt at byte"), "{error}");
         assert_eq!(stored_from(&server, id, 4, 1000).unwrap(), behind);
-        assert_eq!(server.log(id).unwrap().end(), if behind.is_empty() { 4 } else { 6 });
+        assert_eq!(server.log(id).unwrap().end().get(), if behind.is_empty() { 4 } else { 6 });
     }
 }
 
@@ -342,5 +349,5 @@ fn a_partition_without_segments_begins_at_its_stored_log_start_offset() {
     let server = Server::start(&world, &engine_options(1));
     assert_eq!(append(&server, id, numbered(1, 10)).unwrap().base_offset, 500);
     let log = Server::start(&world.power_loss(), &engine_options(1)).log(id).unwrap();
-    assert_eq!((log.log_start(), log.end()), (500, 501));
+    assert_eq!((log.log_start().get(), log.end().get()), (500, 501));
 }

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use thalweg_engine_core::bounds::{BATCH_BYTES_MAX, LARGE_BATCH_BYTES};
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_sim::SimWorld;
 use thalweg_engine_core::log::LogOptions;
+use thalweg_engine_sim::SimWorld;
 use thalweg_protocol::batch::{BatchBuilder, stamp};
 
 use crate::faults::{append, ids, numbered};

@@ -4,13 +4,13 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use nix::errno::Errno;
 use crate::canary::Canary;
+use nix::errno::Errno;
 use thalweg_engine_core::error::AppendError;
 use thalweg_engine_core::id::TopicPartition;
-use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 use thalweg_engine_core::log::LogOptions;
 use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 
 use crate::faults::{append, create, ids, numbered, partition};
 use crate::hard_links::{append_all, catches, files_below, stop};

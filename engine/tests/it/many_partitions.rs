@@ -6,9 +6,10 @@ use std::time::Duration;
 use nix::errno::Errno;
 use thalweg_engine_core::bounds::SEGMENT_BACKLOG_BYTES;
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 use thalweg_engine_core::log::{AppendOptions, Durability, Log, LogOptions, Origin, TimestampType};
 use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 
 use crate::failing_disks::two_dirs;
 use crate::faults::{create, ids, numbered};
@@ -152,7 +153,7 @@ fn only_a_task_that_needs_synced_logs_makes_a_checkpoint_sync_them_all() {
     let log = keyed.server.log(id).unwrap();
     let volume = log.volume();
     let deletion = async move {
-        log.delete_records(50).await.unwrap();
+        log.delete_records(Offset::new(50)).await.unwrap();
         log.volume().try_state_stored().await.unwrap();
     };
     keyed.server.run(id, deletion).unwrap();
@@ -187,13 +188,13 @@ fn a_replica_recovers_a_high_watermark_beyond_its_synced_records() {
     let logs = keyed.server.storages[0].logs();
     logs.iter().for_each(|log| log.begin_epoch(1, true));
     keyed.produce(7);
-    logs.iter().for_each(|log| log.advance_high_watermark(69));
+    logs.iter().for_each(|log| log.advance_high_watermark(Offset::new(69)));
     let volume = logs[0].volume();
     keyed.server.run(logs[0].id(), async move { volume.try_state_stored().await }).unwrap().unwrap();
     let restarted = Server::start(&keyed.world.fork(2).power_loss(), &keyed.options);
     assert!(restarted.report.replayed_batches > PARTITIONS as _);
     for id in &keyed.partitions {
-        assert_eq!(restarted.log(*id).unwrap().high_watermark(), 69, "{id}");
+        assert_eq!(restarted.log(*id).unwrap().high_watermark().get(), 69, "{id}");
     }
 }
 
@@ -214,7 +215,7 @@ fn a_log_that_returns_to_a_directory_does_not_get_its_truncated_records_back() {
             }
             assert_eq!(log.volume().dir() == home.dir(), is_back);
             if !is_back {
-                log.truncate_to(65).await.unwrap();
+                log.truncate_to(Offset::new(65)).await.unwrap();
             }
         }
     };
@@ -244,9 +245,9 @@ fn the_appends_of_a_request_share_a_commit_and_are_durable_when_it_is_reported()
             let append = log.begin_append(Origin::Producer(None), numbered(0, 100), &AppendOptions::DEFAULT);
             begun.push(append.await.unwrap());
         }
-        assert!(logs.iter().all(|log| (log.high_watermark(), log.end()) == (0, 1)));
+        assert!(logs.iter().all(|log| (log.high_watermark().get(), log.end().get()) == (0, 1)));
         begun.remove(0).committed().await.unwrap();
-        assert!(logs.iter().all(|log| log.high_watermark() == 1));
+        assert!(logs.iter().all(|log| log.high_watermark().get() == 1));
     };
     keyed.server.run(keyed.partitions[0], request).unwrap();
     keyed.sent = PARTITIONS;
@@ -308,10 +309,10 @@ fn logs_that_come_due_together_roll_and_expire_in_turn() {
     assert_eq!(count(&keyed, |log| log.state().segment_bases().len() > 1), PARTITIONS);
     set(&keyed, LogOptions { retention_bytes: Some(1), segment_ms: u64::MAX, ..by_age });
     keyed.produce(4);
-    let expired = count(&keyed, |log| log.log_start() > 0);
+    let expired = count(&keyed, |log| log.log_start().get() > 0);
     assert!((25..=105).contains(&expired), "{expired} logs lost a segment in 4 s");
     keyed.produce(12);
-    assert_eq!(count(&keyed, |log| log.log_start() > 0), PARTITIONS);
+    assert_eq!(count(&keyed, |log| log.log_start().get() > 0), PARTITIONS);
 }
 
 #[test]
@@ -340,13 +341,13 @@ fn a_log_that_is_removed_during_a_paced_retention_pass_stays_removed() {
     keyed.partitions.iter().for_each(|id| keyed.server.set_options(*id, expiring.clone()));
     keyed.produce(4);
     let storage = keyed.server.storages[0].clone();
-    let waiting = storage.logs().into_iter().rfind(|log| log.log_start() == 0).unwrap();
-    assert!(storage.logs().iter().any(|log| log.log_start() > 0), "no pass has begun");
+    let waiting = storage.logs().into_iter().rfind(|log| log.log_start().get() == 0).unwrap();
+    assert!(storage.logs().iter().any(|log| log.log_start().get() > 0), "no pass has begun");
     let id = waiting.id();
     keyed.server.run(id, async move { storage.remove(id).await }).unwrap().unwrap();
     keyed.server.runner.run_for(Duration::from_secs(60)).unwrap();
     let logs = keyed.server.storages[0].logs();
-    assert_eq!(logs.iter().filter(|log| log.log_start() > 0).count(), PARTITIONS - 1);
+    assert_eq!(logs.iter().filter(|log| log.log_start().get() > 0).count(), PARTITIONS - 1);
     keyed.server.shutdown().unwrap();
     let restarted = Server::start(&keyed.world.process_kill(), &keyed.options);
     assert!(restarted.log(id).is_none());

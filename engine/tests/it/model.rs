@@ -3,8 +3,9 @@
 use bytes::Bytes;
 use thalweg_engine_core::error::ReadError;
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
-use thalweg_engine_sim::{Prng, SimOptions, SimWorld};
 use thalweg_engine_core::log::ReadRequest;
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{Prng, SimOptions, SimWorld};
 use thalweg_protocol::batch::{BatchView, Records};
 use uuid::Uuid;
 
@@ -53,7 +54,10 @@ impl Model {
             _ => self.restart(),
         }
         let log = self.server.log(ID).unwrap();
-        assert_eq!((log.log_start(), log.high_watermark(), log.end()), (self.log_start, self.end, self.end));
+        assert_eq!(
+            (log.log_start().get(), log.high_watermark().get(), log.end().get()),
+            (self.log_start, self.end, self.end)
+        );
     }
 
     fn append(&mut self) {
@@ -152,7 +156,11 @@ impl Model {
         let before = self.prng.between(self.log_start as u64, self.end as u64) as i64;
         let before = if self.prng.chance(0.7) { (self.log_start + before) / 2 } else { before };
         let log = self.server.log(ID).unwrap();
-        let start = self.server.run(ID, async move { log.delete_records(before).await }).unwrap().unwrap();
+        let start = self
+            .server
+            .run(ID, async move { log.delete_records(Offset::new(before)).await.map(Offset::get) })
+            .unwrap()
+            .unwrap();
         assert_eq!(start, before);
         self.log_start = before;
         self.checkpoint();

@@ -1,8 +1,9 @@
 //! Gaps that compaction leaves in a long-lived log, wider than the 31 bits of offset that a segment's indexes have.
 
 use nix::errno::Errno;
-use thalweg_engine_sim::{CrashPoint, Fault, OpKind};
 use thalweg_engine_core::log::{Durability, LogOptions};
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{CrashPoint, Fault, OpKind};
 
 use crate::replica::{Batch, NOW_MS, Replica, keeping};
 
@@ -55,8 +56,10 @@ fn a_power_loss_while_a_wide_gap_is_crossed_loses_nothing() {
         replica.try_copy(all[0].clone()).unwrap();
         replica.world.crash_at(CrashPoint::OpIssued(replica.world.ops_issued() + ops));
         let (log, response) = (replica.log.clone(), all[1].clone().into());
-        let is_done =
-            replica.server.run(log.id(), async move { log.append_as_follower(response).await }).is_ok();
+        let is_done = replica
+            .server
+            .run(log.id(), async move { log.append_as_follower(response).await.map(Offset::get) })
+            .is_ok();
         let replica = replica.restart();
         if !is_done {
             replica.try_copy(all[1].clone()).unwrap();

@@ -7,10 +7,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use thalweg_engine_core::error::{AppendError, ReadError, Rejection};
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
-use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_engine_core::log::{
     AppendOptions, Appended, Durability, LogOptions, Origin, ReadRequest, TimestampType,
 };
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_protocol::batch::{
     BatchBuilder, BatchView, CRC_AT, Codec, MAX_TIMESTAMP_AT, TimestampType as StampedBy,
 };
@@ -202,7 +203,7 @@ fn a_timestamp_lookup_skips_deleted_records_of_a_batch() {
     topic.try_append(batch::build(1, 10, 10, NOW_MS, None)).unwrap();
     let log = topic.server.log(ID).unwrap();
     let work = async move {
-        log.delete_records(5).await.unwrap();
+        log.delete_records(Offset::new(5)).await.unwrap();
         log.offset_for_timestamp(1).await.unwrap().map(|found| found.offset)
     };
     assert_eq!(topic.server.run(ID, work).unwrap(), Some(5));
@@ -222,12 +223,12 @@ fn retention_by_time_deletes_whole_segments_and_their_offsets_are_out_of_range()
     }
     assert_eq!(topic.segments(), [0, 1, 2, 3]);
     topic.rest(27_000);
-    assert_eq!(topic.server.log(ID).unwrap().log_start(), 1);
+    assert_eq!(topic.server.log(ID).unwrap().log_start().get(), 1);
     assert!(matches!(topic.read(0), Err(ReadError::OutOfRange { log_start: 1, .. })));
     assert!(topic.read(1).is_ok());
     topic.rest(60_000);
     // All segments have expired. The active one was rolled and deleted too, which leaves an empty segment.
-    assert_eq!(topic.server.log(ID).unwrap().log_start(), 4);
+    assert_eq!(topic.server.log(ID).unwrap().log_start().get(), 4);
     topic.rest(20_000);
     assert_eq!(topic.files(".deleted"), []);
     topic.append(10, topic.now_ms());
@@ -243,7 +244,7 @@ fn deleted_files_stay_for_file_delete_delay_ms() {
     topic.rest(6_000);
     topic.set(LogOptions { retention_bytes: Some(8_000), file_delete_delay_ms: 60_000, ..plain() });
     topic.rest(8_000);
-    assert_eq!(topic.server.log(ID).unwrap().log_start(), 2);
+    assert_eq!(topic.server.log(ID).unwrap().log_start().get(), 2);
     let deleted = topic.files(".log.deleted").len();
     assert_eq!(deleted, 2);
     topic.rest(70_000);
@@ -337,7 +338,7 @@ fn flush_settings_make_acknowledgements_durable() {
         topic.append(10, NOW_MS);
         let world = topic.server.runner.world().power_loss();
         let server = Server::start(&world, &engine_options(1));
-        assert_eq!(server.log(ID).unwrap().end(), 2);
+        assert_eq!(server.log(ID).unwrap().end().get(), 2);
     }
 }
 
@@ -380,7 +381,7 @@ fn records_without_a_timestamp_expire_by_the_age_of_their_file() {
     let world = topic.server.runner.world().power_loss();
     let server = Server::start(&world, &engine_options(1));
     let log = server.log(ID).unwrap();
-    assert_eq!((log.log_start(), log.end()), (6, 6));
+    assert_eq!((log.log_start().get(), log.end().get()), (6, 6));
 }
 
 /// While a topic is being written, its newest record is nearly always uncommitted.

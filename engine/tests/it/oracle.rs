@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
-use thalweg_engine_sim::RunError;
 use thalweg_engine_core::log::LogOptions;
+use thalweg_engine_sim::RunError;
 use thalweg_protocol::batch::BatchView;
 
 use crate::batch::{BatchId, id_of, unstamped};
@@ -143,9 +143,9 @@ impl Oracle {
     /// If the server has broken a guarantee.
     pub fn check(&mut self, server: &Server, survival: impl Fn(&Known) -> Survival) -> Result<(), RunError> {
         assert!(
-            server.report.offline_partitions().is_empty(),
+            server.report.offline_partitions.is_empty(),
             "refused: {:?}",
-            server.report.offline_partitions()
+            server.report.offline_partitions
         );
         assert!(server.report.failed_dirs.is_empty(), "failed: {:?}", server.report.failed_dirs);
         for (id, known) in &mut self.partitions {
@@ -163,7 +163,7 @@ impl Oracle {
                 (Stage::Creating | Stage::Removing | Stage::Live, Some(_)) => known.stage = Stage::Live,
             }
             let found = server.read_all(*id)?.unwrap_or_else(|error| panic!("{}: {error}", known.name));
-            let log_start = log.map_or(0, |log| log.log_start());
+            let log_start = log.map_or(0, |log| log.log_start().get());
             let survival = if goes { Survival::Prefix } else { survival(known) };
             known.check_content(&found, log_start, survival);
         }

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
-use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_sim::{SimOptions, SimWorld};
 
 use crate::faults::partition;
 use crate::harness::{Server, engine_options, small_options};

@@ -3,8 +3,9 @@
 
 use nix::errno::Errno;
 use thalweg_engine_core::error::Rejection;
-use thalweg_engine_sim::{Fault, OpKind};
 use thalweg_engine_core::log::LogOptions;
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{Fault, OpKind};
 use thalweg_protocol::batch::{
     BATCH_LENGTH_AT, BatchBuilder, BatchView, CRC_AT, HEADER_BYTES, LOG_OVERHEAD_BYTES,
 };
@@ -87,7 +88,10 @@ fn an_abort_is_not_lost_with_a_transaction_index_that_cannot_be_written() {
     replica.world.clear_faults();
     let replica = replica.restart().restart();
     replica.commit();
-    assert_eq!((replica.log.last_stable_offset(), replica.log.aborted_in(0..1).len()), (8, 1));
+    assert_eq!(
+        (replica.log.last_stable_offset().get(), replica.log.aborted_in(Offset::range(0..1)).len()),
+        (8, 1)
+    );
 }
 
 #[test]

@@ -4,8 +4,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use thalweg_engine_core::error::ReadError;
-use thalweg_engine_sim::{Fault, OpKind};
 use thalweg_engine_core::log::{Durability, Isolation, Log, LogOptions};
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{Fault, OpKind};
 
 use crate::replica::{Batch, NOW_MS, Replica, keeping, one_batch};
 
@@ -39,7 +40,7 @@ fn overtake<T: 'static>(
 #[test]
 fn records_deleted_during_a_read_committed_fetch_are_not_returned() {
     let read = async |log: Rc<Log>| log.read_isolated(one_batch(0), Isolation::Committed).await;
-    let read = overtake(read, async |log| assert!(log.delete_records(2).await.is_ok()));
+    let read = overtake(read, async |log| assert!(log.delete_records(Offset::new(2)).await.is_ok()));
     assert!(matches!(read, Err(ReadError::OutOfRange { log_start: 2, .. })), "{read:?}");
 }
 
@@ -47,7 +48,7 @@ fn records_deleted_during_a_read_committed_fetch_are_not_returned() {
 #[test]
 fn a_read_whose_segment_is_deleted_meanwhile_is_out_of_range() {
     let read = async |log: Rc<Log>| log.read(one_batch(0)).await;
-    let read = overtake(read, async |log| assert!(log.delete_records(7).await.is_ok()));
+    let read = overtake(read, async |log| assert!(log.delete_records(Offset::new(7)).await.is_ok()));
     assert!(matches!(read, Err(ReadError::OutOfRange { log_start: 7, .. })), "{read:?}");
 }
 
@@ -55,7 +56,7 @@ fn a_read_whose_segment_is_deleted_meanwhile_is_out_of_range() {
 #[test]
 fn a_read_that_races_with_a_full_truncation_is_out_of_range() {
     let read = async |log: Rc<Log>| log.read(one_batch(0)).await;
-    let read = overtake(read, async |log| log.truncate_fully_and_start_at(23).await.unwrap());
+    let read = overtake(read, async |log| log.truncate_fully_and_start_at(Offset::new(23)).await.unwrap());
     assert!(matches!(read, Err(ReadError::OutOfRange { log_start: 23, .. })), "{read:?}");
 }
 
@@ -63,7 +64,8 @@ fn a_read_that_races_with_a_full_truncation_is_out_of_range() {
 fn a_timestamp_lookup_that_races_with_a_deletion_finds_the_first_remaining_record() {
     for log_start in [2, 7] {
         let lookup = async |log: Rc<Log>| log.offset_for_timestamp(NOW_MS).await;
-        let delete = async move |log: Rc<Log>| assert!(log.delete_records(log_start).await.is_ok());
+        let delete =
+            async move |log: Rc<Log>| assert!(log.delete_records(Offset::new(log_start)).await.is_ok());
         assert_eq!(overtake(lookup, delete).unwrap().unwrap().offset, log_start);
     }
 }
@@ -83,7 +85,7 @@ fn a_retention_check_that_races_with_a_truncation_deletes_nothing() {
         replica.copy(&vec![Batch::Timed(replica.server.runner.io(0).wall_clock_ms()); new_records]);
         replica.commit();
         replica.wait(30);
-        assert_eq!((replica.log.log_start(), replica.stored().len()), (0, 2 + new_records));
+        assert_eq!((replica.log.log_start().get(), replica.stored().len()), (0, 2 + new_records));
     }
 }
 

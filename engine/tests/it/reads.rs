@@ -1,6 +1,7 @@
 //! Reads and timestamp lookups find the same batches in memory as in segments.
 
 use thalweg_engine_core::log::{Isolation, LogOptions, ReadRequest};
+use thalweg_engine_core::unit::Offset;
 use thalweg_protocol::batch::BatchBuilder;
 
 use crate::replica::{Batch, NOW_MS, Replica, keeping, marker, one_batch, transactional};
@@ -25,7 +26,7 @@ fn each_isolation_level_reads_exactly_the_batches_below_its_offset_bound() {
         for (high_watermark, last_stable) in
             [(0, 0), (2, 2), (5, 3), (8, 3), (9, 6), (10, 6), (11, 11), (12, 12)]
         {
-            replica.log.advance_high_watermark(high_watermark);
+            replica.log.advance_high_watermark(Offset::new(high_watermark));
             let bounds = [
                 (Isolation::Committed, last_stable),
                 (Isolation::Uncommitted, high_watermark),

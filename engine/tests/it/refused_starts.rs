@@ -6,9 +6,10 @@ use nix::errno::Errno;
 use thalweg_engine_core::error::Corruption;
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::io::Driver;
-use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimRunner, SimWorld};
 use thalweg_engine_core::recovery::preview::{self, PreviewDepth};
 use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimRunner, SimWorld};
 
 use crate::faults::{append, create, ids, ids_of, numbered};
 use crate::harness::{LIMIT, Server, StartFailure, engine_options};
@@ -109,7 +110,10 @@ fn a_preview_finds_damage_only_above_the_log_start() {
 
     let server = Server::start(&world, &engine_options(1));
     let log = server.log(id).unwrap();
-    server.run(id, async move { log.delete_records(1).await }).unwrap().unwrap();
+    server
+        .run(id, async move { log.delete_records(Offset::new(1)).await.map(Offset::get) })
+        .unwrap()
+        .unwrap();
     server.shutdown().unwrap();
     drop(server);
     let world = world.power_loss();

@@ -7,10 +7,10 @@ use std::time::Duration;
 use nix::errno::Errno;
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::io::Driver;
-use thalweg_engine_sim::{CrashPoint, Fault, OpKind, Prng, RunError, SimOptions, SimWorld};
 use thalweg_engine_core::log::{Durability, Log, ReadRequest};
 use thalweg_engine_core::reactor::Io;
 use thalweg_engine_core::storage::Storage;
+use thalweg_engine_sim::{CrashPoint, Fault, OpKind, Prng, RunError, SimOptions, SimWorld};
 use thalweg_protocol::batch::BatchView;
 
 use crate::failing_disks::two_dirs;
@@ -90,7 +90,7 @@ fn power_loss_at_every_sync_boundary_of_a_move_loses_nothing() {
 /// Reads a log from its start to its end, again and again; every offset must be there each time.
 async fn read_without_gaps(io: Io, log: Rc<Log>, rounds: Rc<Cell<u64>>) {
     loop {
-        let (mut offset, end) = (0, log.high_watermark());
+        let (mut offset, end) = (0, log.high_watermark().get());
         while offset < end {
             let read =
                 log.read(ReadRequest { offset, max_bytes: 30_000, at_least_one: true, once: false }).await;

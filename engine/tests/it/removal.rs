@@ -7,8 +7,8 @@ use nix::errno::Errno;
 use thalweg_engine_core::error::StorageError;
 use thalweg_engine_core::handover::PLAIN_GUARD_NAME;
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 use thalweg_engine_core::log::{Durability, LogOptions};
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 
 use crate::faults::{append, create, ids, numbered};
 use crate::harness::{Server, engine_options, small_options};

@@ -4,9 +4,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use thalweg_engine_core::error::{AppendError, Rejection};
-use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_engine_core::log::{Isolation, Log, LogOptions, Origin, ReadRequest, TransactionMarker};
 use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_protocol::batch::{BatchBuilder, stamp};
 
 use crate::batch::measure;
@@ -109,12 +110,13 @@ impl Replica {
 
     /// Appends a fetch response. Returns the log end offset.
     pub fn try_copy(&self, response: Vec<u8>) -> Result<i64, AppendError> {
-        self.run(async |log| log.append_as_follower(response.into()).await)
+        self.run(async |log| log.append_as_follower(response.into()).await.map(Offset::get))
     }
 
     /// Appends batches as a follower of a leader with epoch 1.
     pub fn copy(&self, batches: &[Batch]) {
-        let stamped = batches.iter().zip(self.log.end()..).flat_map(|(batch, offset)| batch.at(offset, 1));
+        let stamped =
+            batches.iter().zip(self.log.end().get()..).flat_map(|(batch, offset)| batch.at(offset, 1));
         self.try_copy(stamped.collect()).unwrap();
     }
 
@@ -124,11 +126,18 @@ impl Replica {
     }
 
     pub fn truncate(&self, end: i64) {
-        assert_eq!(self.run(async move |log| log.truncate_to(end).await).unwrap(), end);
+        assert_eq!(
+            self.run(async move |log| log.truncate_to(Offset::new(end)).await.map(Offset::get)).unwrap(),
+            end
+        );
     }
 
     pub fn delete_records(&self, before: i64) {
-        assert_eq!(self.run(async move |log| log.delete_records(before).await).unwrap(), before);
+        assert_eq!(
+            self.run(async move |log| log.delete_records(Offset::new(before)).await.map(Offset::get))
+                .unwrap(),
+            before
+        );
     }
 
     /// Appends a producer's batch as the next leader, and returns its offset.

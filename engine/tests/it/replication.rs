@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use thalweg_engine_core::error::AppendError;
-use thalweg_engine_sim::{CrashPoint, Prng, RunError, SimOptions, SimWorld};
 use thalweg_engine_core::log::{Durability, Isolation, Log, LogOptions, ReadRequest};
 use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{CrashPoint, Prng, RunError, SimOptions, SimWorld};
 use thalweg_protocol::batch::{BatchView, stamp};
 
 use crate::batch::{self, Sequenced};
@@ -92,8 +93,8 @@ impl Model {
 }
 
 pub async fn all_of(log: &Rc<Log>) -> Vec<Vec<u8>> {
-    let (mut batches, mut offset) = (Vec::new(), log.log_start());
-    while offset < log.committed() {
+    let (mut batches, mut offset) = (Vec::new(), log.log_start().get());
+    while offset < log.committed().get() {
         let request = ReadRequest { offset, max_bytes: 256 << 10, at_least_one: true, once: false };
         let slice = log.read_isolated(request, Isolation::Replica).await.unwrap();
         assert!(slice.next_offset > offset, "a read at {offset} does not move on");
@@ -112,14 +113,15 @@ fn holds(stored: &[Vec<u8>], batches: &[Bytes], acked_end: i64) -> bool {
 /// Without leader epochs, a follower trusts its log below the high watermark, and compares the rest with the
 /// leader's batches.
 async fn compare(log: &Rc<Log>, theirs: &[Bytes]) {
-    let mut doubted_from = Some(log.high_watermark());
+    let mut doubted_from = Some(log.high_watermark().get());
     for response in theirs.chunks(3) {
         let Some(from) = doubted_from else { return };
-        doubted_from = log.truncate_at_divergence(from, &response.concat()).await.unwrap();
+        doubted_from =
+            log.truncate_at_divergence(Offset::new(from), &response.concat()).await.unwrap().map(Offset::get);
     }
     // The leader has no records from this offset on.
     if let Some(end) = doubted_from {
-        log.truncate_to(end).await.unwrap();
+        log.truncate_to(Offset::new(end)).await.unwrap();
     }
 }
 
@@ -136,12 +138,13 @@ async fn rejoin(log: &Rc<Log>, model: &Rc<RefCell<Model>>, durability: Durabilit
             is_now || model.before.as_ref().is_some_and(was),
             "{} batches up to {} are neither what the leader has up to {} nor what it had",
             stored.len(),
-            log.end(),
+            log.end().get(),
             model.acked_end
         );
         // Offsets below the log start are invisible. If the leader's log begins with a gap, the log start
         // lies after that gap.
-        let (seen, leader_high_watermark) = (log.high_watermark(), model.high_watermark.max(log.log_start()));
+        let (seen, leader_high_watermark) =
+            (log.high_watermark().get(), model.high_watermark.max(log.log_start().get()));
         assert!(
             seen <= leader_high_watermark,
             "consumers see what is below {seen}, and were told of {leader_high_watermark}"
@@ -153,9 +156,9 @@ async fn rejoin(log: &Rc<Log>, model: &Rc<RefCell<Model>>, durability: Durabilit
         Some(model.borrow()).filter(|model| model.old_share == 1.0).map(|model| model.batches.clone());
     if let Some(theirs) = theirs {
         compare(log, &theirs).await;
-        assert_eq!(log.end(), agrees, "the copy goes on where it is another log than its leader's");
+        assert_eq!(log.end().get(), agrees, "the copy goes on where it is another log than its leader's");
     }
-    log.truncate_to(agrees).await.unwrap();
+    log.truncate_to(Offset::new(agrees)).await.unwrap();
     let rest = {
         let mut model = model.borrow_mut();
         model.before = None;
@@ -163,7 +166,7 @@ async fn rejoin(log: &Rc<Log>, model: &Rc<RefCell<Model>>, durability: Durabilit
         let from = model.batches.partition_point(|batch| end_of(std::slice::from_ref(batch)) <= agrees);
         model.batches[from..].concat()
     };
-    let end = log.append_as_follower(rest.into()).await.unwrap();
+    let end = log.append_as_follower(rest.into()).await.unwrap().get();
     model.borrow_mut().acked_end = end;
 }
 
@@ -171,17 +174,17 @@ async fn follow(log: Rc<Log>, model: Rc<RefCell<Model>>, mut prng: Prng, steps: 
     for _ in 0..steps {
         if prng.chance(0.2) {
             let end = model.borrow_mut().change_leader(&mut prng);
-            assert_eq!(log.truncate_to(end).await.unwrap(), end);
+            assert_eq!(log.truncate_to(Offset::new(end)).await.unwrap().get(), end);
             model.borrow_mut().before = None;
         }
         let response = model.borrow_mut().grow(&mut prng);
-        let end = log.append_as_follower(response).await.unwrap();
+        let end = log.append_as_follower(response).await.unwrap().get();
         model.borrow_mut().acked_end = end;
         if prng.chance(0.5) {
             let leader_high_watermark = i64::try_from(prng.between(0, u64::try_from(end).unwrap())).unwrap();
             let mut model = model.borrow_mut();
             model.high_watermark = model.high_watermark.max(leader_high_watermark);
-            log.advance_high_watermark(leader_high_watermark);
+            log.advance_high_watermark(Offset::new(leader_high_watermark));
         }
     }
 }
@@ -199,7 +202,7 @@ fn crash_and_rejoin(seed: u64, durability: Durability, old_share: f64) {
         if life == 0 {
             create(&server, 1);
         }
-        assert_eq!(server.report.offline_partitions(), [], "life {life}");
+        assert_eq!(server.report.offline_partitions, [], "life {life}");
         let log = server.log(id).unwrap();
         server.set_options(id, LogOptions { durability, ..small_options() });
         let (follower, known) = (Rc::clone(&log), Rc::clone(&model));
@@ -280,11 +283,15 @@ fn a_power_loss_after_an_interrupted_truncation_restores_no_truncated_records() 
             server.run(id, async move { rejoin(&follower, &known, Durability::Os, true).await }).unwrap();
             let response = model.borrow_mut().grow(&mut prng);
             let follower = Rc::clone(&log);
-            server.run(id, async move { follower.append_as_follower(response).await }).unwrap().unwrap();
+            server
+                .run(id, async move { follower.append_as_follower(response).await.map(Offset::get) })
+                .unwrap()
+                .unwrap();
             if life == 0 {
                 let end = model.borrow_mut().change_leader(&mut prng);
                 world.crash_at(CrashPoint::OpIssued(world.ops_issued() + ops));
-                let _ = server.run(id, async move { log.truncate_to(end).await });
+                let _ =
+                    server.run(id, async move { log.truncate_to(Offset::new(end)).await.map(Offset::get) });
             }
             drop(server);
             world = if life == 0 { world.process_kill() } else { world.power_loss() };
@@ -321,7 +328,11 @@ fn a_log_that_is_truncated_in_a_gap_ends_with_its_last_batch() {
         let (follower, all) = (Rc::clone(&log), batches.concat());
         let ends = server.run(id, async move {
             follower.append_as_follower(all.into()).await.unwrap();
-            (follower.truncate_to(cut).await.unwrap(), follower.end(), all_of(&follower).await.len())
+            (
+                follower.truncate_to(Offset::new(cut)).await.unwrap().get(),
+                follower.end().get(),
+                all_of(&follower).await.len(),
+            )
         });
         assert_eq!(ends.unwrap(), (end, end, left), "cut at {cut}");
     }
@@ -342,17 +353,23 @@ fn a_follower_restarts_its_log_at_the_leaders_log_start_offset() {
     let follower = Rc::clone(&log);
     let end = server.run(id, async move {
         follower.append_as_follower(first).await.unwrap();
-        follower.truncate_fully_and_start_at(leaders_start + 1_000).await.unwrap();
-        assert_eq!((follower.log_start(), follower.end()), (leaders_start + 1_000, leaders_start + 1_000));
-        follower.truncate_fully_and_start_at(leaders_start).await.unwrap();
-        follower.append_as_follower(second).await.unwrap()
+        follower.truncate_fully_and_start_at(Offset::new(leaders_start + 1_000)).await.unwrap();
+        assert_eq!(
+            (follower.log_start().get(), follower.end().get()),
+            (leaders_start + 1_000, leaders_start + 1_000)
+        );
+        follower.truncate_fully_and_start_at(Offset::new(leaders_start)).await.unwrap();
+        follower.append_as_follower(second).await.unwrap().get()
     });
     let end = end.unwrap();
     let world = world.power_loss();
     drop(server);
     let server = Server::start(&world, &options);
     let log = server.log(id).unwrap();
-    assert_eq!((log.log_start(), log.end(), log.high_watermark()), (leaders_start, end, leaders_start));
+    assert_eq!(
+        (log.log_start().get(), log.end().get(), log.high_watermark().get()),
+        (leaders_start, end, leaders_start)
+    );
 }
 
 /// A batch that was in flight when another broker became the leader would get the wrong leader epoch.
@@ -370,7 +387,7 @@ fn only_the_leader_accepts_producer_appends() {
     assert_eq!(append(&server, id, numbered(2, 10)).unwrap().base_offset, 0);
     log.begin_epoch(5, false);
     assert!(matches!(append(&server, id, numbered(3, 10)), Err(AppendError::Following)));
-    assert_eq!((log.end(), log.last_epoch()), (1, 4));
+    assert_eq!((log.end().get(), log.last_epoch()), (1, 4));
 }
 
 /// Without it, no leader could tell the replica that its deleted offsets have other records after an unclean election.
@@ -384,5 +401,5 @@ fn a_replica_whose_records_are_all_deleted_keeps_their_epoch_through_a_restart()
     replica.wait(30);
     let replica = replica.restart();
     replica.log.begin_epoch(5, false);
-    assert_eq!((replica.log.log_start(), replica.log.last_epoch()), (3, 1));
+    assert_eq!((replica.log.log_start().get(), replica.log.last_epoch()), (3, 1));
 }

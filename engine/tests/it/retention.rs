@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use nix::errno::Errno;
-use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 use thalweg_engine_core::log::{Isolation, LogOptions, Origin};
 use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 
 use crate::faults::{append, create, ids, numbered};
 use crate::harness::{Server, engine_options};
@@ -42,10 +43,10 @@ fn the_oldest_segments_are_deleted_by_size_by_age_and_below_the_log_start() {
         replica.delete_records(deleted);
         replica.wait(8);
         let left: Vec<i64> = [0, 5, 10].into_iter().filter(|base| base + 5 > log_start).collect();
-        assert_eq!((replica.files(".log"), replica.log.log_start()), (left, log_start), "case {case}");
+        assert_eq!((replica.files(".log"), replica.log.log_start().get()), (left, log_start), "case {case}");
         let replica = Replica::start(replica.world.power_loss(), keeping());
         assert_eq!(
-            (replica.log.log_start(), replica.produce(Batch::Plain)),
+            (replica.log.log_start().get(), replica.produce(Batch::Plain)),
             (log_start, Ok(15)),
             "case {case}"
         );
@@ -64,9 +65,15 @@ fn leader_epochs_begin_no_earlier_than_the_log() {
     replica.server.set_options(replica.log.id(), LogOptions { retention_bytes: Some(bytes), ..keeping() });
     replica.wait(8);
     let ends = |replica: &Replica| [0, 1, 2].map(|epoch| replica.log.end_offset_for_epoch(epoch).end_offset);
-    assert_eq!((ends(&replica), replica.log.epoch_of(4), replica.log.epoch_of(5)), ([5, 7, 12], -1, 1));
+    assert_eq!(
+        (ends(&replica), replica.log.epoch_of(Offset::new(4)), replica.log.epoch_of(Offset::new(5))),
+        ([5, 7, 12], -1, 1)
+    );
     replica.delete_records(12);
-    assert_eq!((ends(&replica), replica.log.epoch_of(11), replica.log.last_epoch()), ([12, 12, 12], -1, 2));
+    assert_eq!(
+        (ends(&replica), replica.log.epoch_of(Offset::new(11)), replica.log.last_epoch()),
+        ([12, 12, 12], -1, 2)
+    );
 }
 
 #[test]
@@ -92,14 +99,17 @@ fn the_last_stable_offset_follows_the_log_start_into_an_open_transaction() {
     for log_start in [3, 7] {
         replica.commit();
         replica.delete_records(log_start);
-        assert_eq!(replica.log.last_stable_offset(), log_start);
+        assert_eq!(replica.log.last_stable_offset().get(), log_start);
         replica.wait(8);
         replica = replica.restart();
-        assert_eq!(replica.log.last_stable_offset(), log_start);
+        assert_eq!(replica.log.last_stable_offset().get(), log_start);
     }
     replica.copy(&[marker(1, false)]);
     replica.commit();
-    assert_eq!((replica.log.last_stable_offset(), replica.log.aborted_in(7..8).len()), (13, 1));
+    assert_eq!(
+        (replica.log.last_stable_offset().get(), replica.log.aborted_in(Offset::range(7..8)).len()),
+        (13, 1)
+    );
 }
 
 /// An empty log has no epoch after a restart, so its broker could lead in that epoch again.
@@ -113,11 +123,11 @@ fn retention_keeps_the_last_batch_until_a_restarted_replica_has_a_role() {
         replica.server.set_options(replica.log.id(), LogOptions { retention_bytes: Some(0), ..keeping() });
         replica.commit();
         replica.wait(8);
-        assert_eq!((replica.log.log_start(), replica.log.last_epoch()), (10, 1));
+        assert_eq!((replica.log.log_start().get(), replica.log.last_epoch()), (10, 1));
     }
     replica.log.begin_epoch(2, false);
     replica.wait(8);
-    assert_eq!(replica.log.log_start(), 12);
+    assert_eq!(replica.log.log_start().get(), 12);
 }
 
 #[test]
@@ -136,12 +146,15 @@ fn retention_keeps_the_last_committed_batch_while_the_next_is_replicated_early()
     });
     replica.wait(1);
     replica.world.remove_fault(fault);
-    replica.log.advance_high_watermark(1);
+    replica.log.advance_high_watermark(Offset::new(1));
     replica.wait(8);
     let log = &replica.log;
-    assert_eq!((log.log_start(), log.committed(), log.visible_end(Isolation::Replica)), (0, 1, 2));
+    assert_eq!(
+        (log.log_start().get(), log.committed().get(), log.visible_end(Isolation::Replica).get()),
+        (0, 1, 2)
+    );
     replica.wait(30);
-    assert_eq!((log.log_start(), log.committed()), (1, 2));
+    assert_eq!((log.log_start().get(), log.committed().get()), (1, 2));
 }
 
 /// A recovery does not know the topic's `segment.bytes`. It merged eleven segments into one, which retention then kept.
@@ -150,13 +163,13 @@ fn a_recovery_keeps_the_segments_that_were_rolled_since_the_checkpoint() {
     let replica = Replica::new(keeping());
     replica.copy(&[Batch::Plain; 50]);
     replica.server.runner.run_for(Duration::from_millis(500)).unwrap();
-    let (bases, stored) = (replica.log.state().segment_bases(), replica.log.end());
+    let (bases, stored) = (replica.log.state().segment_bases(), replica.log.end().get());
     assert_eq!(bases.len(), 10);
     let world = replica.world.process_kill();
     drop(replica);
     let replica = Replica::start(world, keeping());
     // The active segment had no file yet.
-    assert_eq!((&replica.log.state().segment_bases()[..], replica.log.end()), (&bases[..9], stored));
+    assert_eq!((&replica.log.state().segment_bases()[..], replica.log.end().get()), (&bases[..9], stored));
 }
 
 /// DeleteRecords never freed the active segment, and a lower `retention.ms` did so only at the second check. Neither could
@@ -190,12 +203,19 @@ fn one_check_frees_an_active_segment_whose_records_are_deleted_or_expired_even_o
             server.set_options(id, LogOptions { retention_ms: Some(1), ..large() });
         } else {
             let log = server.log(id).unwrap();
-            server.run(id, async move { log.delete_records_durably(-1, None).await }).unwrap().unwrap();
+            server
+                .run(id, async move { log.delete_records_durably(Offset::UNKNOWN, None).await })
+                .unwrap()
+                .unwrap();
         }
         wait(70);
         let files = io.driver().list_dir(&log.directory()).unwrap();
         assert!(!files.iter().any(|file| file.name.starts_with("00000000000000000000.log")), "case {case}");
-        assert_eq!((log.log_start(), log.end(), log.last_epoch()), (601, 601, epoch), "case {case}");
+        assert_eq!(
+            (log.log_start().get(), log.end().get(), log.last_epoch()),
+            (601, 601, epoch),
+            "case {case}"
+        );
         unwritable.into_iter().for_each(|fault| world.remove_fault(fault));
         server.set_options(id, large());
         assert!(

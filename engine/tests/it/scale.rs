@@ -5,9 +5,10 @@ use std::time::Duration;
 use thalweg_engine_core::bounds::PRODUCER_STATE_BYTES;
 use thalweg_engine_core::error::AppendError;
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_engine_core::log::{Durability, LogOptions, ProducerBudget};
 use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{SimOptions, SimWorld};
 
 use crate::faults::{append, create, ids, numbered};
 use crate::harness::{Server, engine_options};
@@ -152,9 +153,12 @@ fn deleted_records_do_not_wait_for_a_postponed_checkpoint() {
     let server = with_past_producers(&world);
     let log = server.storages[0].logs().remove(0);
     let id = log.id();
-    server.run(id, async move { log.delete_records(5).await }).unwrap().unwrap();
+    server
+        .run(id, async move { log.delete_records(Offset::new(5)).await.map(Offset::get) })
+        .unwrap()
+        .unwrap();
     wait(&server, 6);
-    assert_eq!(server.log(id).unwrap().durable_log_start(), 5);
+    assert_eq!(server.log(id).unwrap().durable_log_start().get(), 5);
 }
 
 #[test]

@@ -4,17 +4,18 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine_core::bounds::{COLD_CHUNK_BYTES, READER_SILENT_AFTER, SPAN_LIFETIME};
 use crate::canary::Canary;
+use thalweg_engine_core::bounds::{COLD_CHUNK_BYTES, READER_SILENT_AFTER, SPAN_LIFETIME};
 use thalweg_engine_core::error::ReadError;
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_sim::{Prng, SimClient, SimOptions, SimWorld};
 use thalweg_engine_core::io::{AlignedBuf, ListenOptions, OpenMode};
 use thalweg_engine_core::log::{
     ColdTotals, Durability, FileRange, Isolation, Log, LogOptions, LogSlice, ReadRequest,
 };
 use thalweg_engine_core::reactor::Task;
 use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{Prng, SimClient, SimOptions, SimWorld};
 use thalweg_protocol::batch::BatchBuilder;
 
 use crate::faults::{append, create};
@@ -53,7 +54,7 @@ impl Rig {
         let server = Server::start(&world, &options);
         let rig = Rig { id: create(&server, 1), server, options };
         rig.server.set_options(rig.id, rig.options.default_log_options.clone());
-        rig.log().note_fetch(0);
+        rig.log().note_fetch(Offset::ZERO);
         rig.server.runner.run_for(2 * READER_SILENT_AFTER).unwrap();
         rig.append(b'a');
         rig
@@ -132,7 +133,7 @@ impl Rig {
     /// The bytes that a consumer receives from `offset` until the end of the log or the first error.
     fn consume(&self, mut offset: i64) -> (Vec<u8>, Option<ReadError>) {
         let mut received = Vec::new();
-        while offset < self.log().high_watermark() {
+        while offset < self.log().high_watermark().get() {
             let (slice, range) = match self.fetch(offset, Isolation::Uncommitted) {
                 Ok(fetched) => fetched,
                 Err(error) => return (received, Some(error)),
@@ -300,7 +301,7 @@ fn records_above_the_high_watermark_are_not_sent_from_their_file() {
     let rig = Rig::usual();
     rig.log().set_external_high_watermark(true);
     rig.append(b'b');
-    assert_eq!(rig.log().high_watermark(), BATCHES);
+    assert_eq!(rig.log().high_watermark().get(), BATCHES);
     let (slice, range) = rig.fetch(BATCHES, Isolation::Replica).unwrap();
     assert!(slice.total_bytes > FETCH_BYTES / 2 && range.is_none());
     assert!(rig.fetch(BATCHES - 20, Isolation::Replica).unwrap().0.next_offset <= BATCHES);
@@ -339,10 +340,10 @@ fn change_while_sending(seed: u64, change: Change, send_buffer_bytes: usize) {
     let changing = async move {
         match change {
             Change::Eviction => (),
-            Change::Retention => drop(log.delete_records(BATCHES).await.unwrap()),
+            Change::Retention => drop(log.delete_records(Offset::new(BATCHES)).await.unwrap().get()),
             Change::Removal => storage.remove(log.id()).await.unwrap(),
-            Change::Truncation => drop(log.truncate_to(end).await.unwrap()),
-            Change::FullTruncation => log.truncate_fully_and_start_at(0).await.unwrap(),
+            Change::Truncation => drop(log.truncate_to(Offset::new(end)).await.unwrap().get()),
+            Change::FullTruncation => log.truncate_fully_and_start_at(Offset::ZERO).await.unwrap(),
             Change::Compaction => {
                 let options = LogOptions { compact: true, min_cleanable_dirty_ratio: 0.1, ..log_options() };
                 storage.set_options(log.id(), options.into()).await.unwrap();

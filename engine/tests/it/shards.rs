@@ -9,9 +9,9 @@ use thalweg_engine_core::bounds::{
 };
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
 use thalweg_engine_core::io::Driver;
-use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 use thalweg_engine_core::log::LogOptions;
 use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 
 use crate::faults::{append, create, ids, numbered, partition};
 use crate::harness::{Server, engine_options, small_options};

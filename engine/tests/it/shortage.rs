@@ -8,9 +8,10 @@ use nix::errno::Errno;
 use thalweg_engine_core::error::AppendError;
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
 use thalweg_engine_core::io::Driver;
-use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 use thalweg_engine_core::log::LogOptions;
 use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 use thalweg_protocol::batch::BatchBuilder;
 
 use crate::faults::{append, create, ids, numbered, partition};
@@ -123,7 +124,10 @@ fn records_can_be_deleted_on_a_disk_that_others_filled() {
         names.iter().filter(|entry| entry.name.ends_with(".log")).count()
     };
     let before = segments();
-    server.run(id, async move { log.delete_records(250).await }).unwrap().unwrap();
+    server
+        .run(id, async move { log.delete_records(Offset::new(250)).await.map(Offset::get) })
+        .unwrap()
+        .unwrap();
     server.runner.run_for(Duration::from_secs(3)).unwrap();
     append(&server, id, numbered(301, 50_000)).unwrap();
     assert!(segments() < before / 2, "{} of {before} segments are left", segments());

@@ -5,8 +5,8 @@ use std::time::Duration;
 use nix::errno::Errno;
 use thalweg_engine_core::format::index::OffsetIndexView;
 use thalweg_engine_core::format::time_index::TimeIndexView;
-use thalweg_engine_sim::{DiskImage, Fault, OpKind, SimOptions, SimWorld};
 use thalweg_engine_core::log::LogOptions;
+use thalweg_engine_sim::{DiskImage, Fault, OpKind, SimOptions, SimWorld};
 use thalweg_protocol::batch::BatchView;
 
 use crate::derived_files::{Stop, indexed, is_kind, start_on};
@@ -91,5 +91,5 @@ fn a_log_without_records_keeps_its_end_offset_in_a_segment_name() {
     replica.log.begin_epoch(2, false);
     replica.commit();
     assert_eq!(replica.files(".log"), [0_i64; 0]);
-    assert_eq!(start_on(&Stop::KafkaClean.image_of(replica), indexed()).log.end(), 5);
+    assert_eq!(start_on(&Stop::KafkaClean.image_of(replica), indexed()).log.end().get(), 5);
 }

@@ -10,9 +10,10 @@ use bytes::Bytes;
 use nix::errno::Errno;
 use thalweg_engine_core::error::AppendError;
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_sim::{CrashPoint, Fault, FaultId, OpKind, Prng, RunError, SimOptions, SimWorld};
 use thalweg_engine_core::log::{Appended, LogOptions};
 use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{CrashPoint, Fault, FaultId, OpKind, Prng, RunError, SimOptions, SimWorld};
 use thalweg_protocol::batch::stamp;
 
 use crate::batch;
@@ -66,7 +67,7 @@ fn an_unwritable_log_is_spilled_and_frees_the_journal_for_other_logs() {
         let server = Server::start(&ends(&world), &engine_options(1));
         assert_eq!(ids(&server, failing), expected);
         assert_eq!(ids(&server, sound), (1..=120).collect::<Vec<u64>>());
-        assert_eq!(server.log(failing).unwrap().epoch_of(19), epoch);
+        assert_eq!(server.log(failing).unwrap().epoch_of(Offset::new(19)), epoch);
         assert_eq!(spill_files(&server), [""; 0], "the segments have it");
         append(&server, failing, numbered(21, 100)).unwrap();
     }
@@ -90,7 +91,10 @@ fn a_follower_log_with_offset_gaps_is_spilled_too() {
     copies.push(batch::old(10, 1, 40, 1_000).to_vec());
     let (log, all) = (server.log(failing).unwrap(), copies.concat());
     assert_eq!(
-        server.run(failing, async move { log.append_as_follower(all.into()).await }).unwrap().unwrap(),
+        server
+            .run(failing, async move { log.append_as_follower(all.into()).await.map(Offset::get) })
+            .unwrap()
+            .unwrap(),
         41
     );
     server.log(sound).unwrap().begin_epoch(4, true);
@@ -102,7 +106,7 @@ fn a_follower_log_with_offset_gaps_is_spilled_too() {
     world.remove_fault(fault);
     let server = Server::start(&world.power_loss(), &options);
     let log = server.log(failing).unwrap();
-    assert_eq!(log.end(), 41);
+    assert_eq!(log.end().get(), 41);
     assert!(server.run(failing, async move { all_of(&log).await }).unwrap() == copies);
 }
 
@@ -164,8 +168,8 @@ fn corruption_in_a_spill_file_is_detected() {
     let world = world.power_loss();
     world.corrupt(&path, 300_000, 1).unwrap();
     let server = Server::start(&world, &engine_options(1));
-    assert_eq!(server.report.offline_partitions().len(), 1);
-    assert_eq!(server.report.offline_partitions()[0].1.path, path);
+    assert_eq!(server.report.offline_partitions.len(), 1);
+    assert_eq!(server.report.offline_partitions[0].1.path, path);
     assert!(server.log(failing).unwrap().corruption().is_some());
     assert_eq!(ids(&server, sound).len(), 120);
     assert_eq!(spill_files(&server), [format!("{}.refused", path.file_name().unwrap().display())]);
@@ -270,7 +274,7 @@ fn send(server: &Server, id: PartitionId, sent: &mut Sent, sizes: &[usize]) -> R
 fn check_after(world: &SimWorld, partitions: &[(PartitionId, Sent)]) {
     world.clear_faults();
     let server = Server::start(world, &engine_options(1));
-    assert!(server.report.offline_partitions().is_empty(), "{:?}", server.report.offline_partitions());
+    assert!(server.report.offline_partitions.is_empty(), "{:?}", server.report.offline_partitions);
     for (id, sent) in partitions {
         let found = server.read_all(*id).unwrap().unwrap();
         sent.check(&ids_of(&found));

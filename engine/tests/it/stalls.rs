@@ -6,10 +6,10 @@ use std::time::Duration;
 use nix::errno::Errno;
 use thalweg_engine_core::disk::DelayCause;
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_sim::{Fault, OpKind, Prng, SimOptions, SimWorld};
 use thalweg_engine_core::log::{Durability, LogOptions};
 use thalweg_engine_core::runtime::EngineOptions;
 use thalweg_engine_core::volume::SharedSyncs;
+use thalweg_engine_sim::{Fault, OpKind, Prng, SimOptions, SimWorld};
 
 use crate::faults::{append, create, ids, keep_appending, numbered};
 use crate::harness::{Server, engine_options, small_options};
@@ -86,7 +86,7 @@ fn a_slow_commit_is_recorded_with_what_it_waited_for() {
     let waited = |log_options, stalled: &str, batches| {
         let world = SimWorld::new(SimOptions::new(1));
         let (server, id) = started(&world, log_options);
-        let totals = || server.log(id).unwrap().volume().disk_space().delays().totals();
+        let totals = || server.log(id).unwrap().volume().disk_space.delays().totals();
         world.inject(Fault::stall(STALL / 100).on(OpKind::Write).path(stalled));
         fill(&server, id, 11..=10 + batches);
         DelayCause::ALL.into_iter().filter(|cause| totals().of(*cause).1 > STALL / 200).collect::<Vec<_>>()
@@ -155,7 +155,7 @@ fn a_crash_around_a_disk_stall_keeps_the_guarantees_of_os_durability() {
                 server.runner.run_for(Duration::from_secs(1)).unwrap();
             }
         }
-        let log_start = server.log(id).unwrap().log_start() as u64;
+        let log_start = server.log(id).unwrap().log_start().get() as u64;
         drop(server);
         let is_kill = prng.chance(0.5);
         let world = if is_kill { world.process_kill() } else { world.power_loss() };
@@ -177,7 +177,7 @@ fn retention_does_not_make_appends_wait_for_a_checkpoint() {
     let (begun, last) = (world.now(), 4 * USUAL_BATCHES);
     fill(&server, id, 11..=60);
     server.runner.run_for(Duration::from_secs(2)).unwrap();
-    assert!(server.log(id).unwrap().log_start() > 20);
+    assert!(server.log(id).unwrap().log_start().get() > 20);
     fill(&server, id, 61..=last);
     assert!(world.now().since(begun) < STALL, "appends waited for the checkpoint");
     let retained = ids(&server, id);

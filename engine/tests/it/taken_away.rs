@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_engine_core::journal::Lane;
 use thalweg_engine_core::log::{Durability, LogOptions};
 use thalweg_engine_core::runtime::EngineOptions;
-use thalweg_engine::volume::SharedSyncs;
+use thalweg_engine_core::volume::SharedSyncs;
+use thalweg_engine_sim::{SimOptions, SimWorld};
 
 use crate::faults::{append, create, ids, numbered};
 use crate::harness::{Server, engine_options};

@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use thalweg_engine_core::format::{partition_metadata, topic_id};
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
 use thalweg_engine_core::io::Driver;
-use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_protocol::batch::stamp;
 use uuid::Uuid;
 
@@ -85,14 +86,14 @@ fn deleted_records_stay_deleted_on_a_new_replica_of_a_topic_without_an_id() {
     let follow = async move {
         let name = TopicPartition { topic: "old".into(), partition: 0 };
         let log = storage.create(&name, id, small_options().into()).await.unwrap();
-        log.truncate_fully_and_start_at(100).await.unwrap();
+        log.truncate_fully_and_start_at(Offset::new(100)).await.unwrap();
         for offset in 100..103 {
             let mut batch = numbered(offset as u64, 100).to_vec();
             stamp(&mut batch, offset, 0);
             log.append_as_follower(batch.into()).await.unwrap();
         }
-        log.advance_high_watermark(103);
-        log.delete_records(102).await.unwrap();
+        log.advance_high_watermark(Offset::new(103));
+        log.delete_records(Offset::new(102)).await.unwrap();
     };
     server.run(id, follow).unwrap();
     server.shutdown().unwrap();
@@ -103,7 +104,7 @@ fn deleted_records_stay_deleted_on_a_new_replica_of_a_topic_without_an_id() {
     world.put_file(&mark, b"").unwrap();
     let server = Server::start(&world, &options);
     let log = server.log(id).unwrap();
-    assert_eq!((log.log_start(), log.end()), (102, 103));
+    assert_eq!((log.log_start().get(), log.end().get()), (102, 103));
 }
 
 /// Kafka writes a topic's new id to its partitions one at a time, and may stop in between.

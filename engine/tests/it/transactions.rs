@@ -9,8 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use thalweg_engine_core::error::{AppendError, Rejection};
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
-use thalweg_engine_sim::{Prng, SimOptions, SimWorld};
 use thalweg_engine_core::log::{Appended, Isolation, LogOptions, Origin, ReadRequest, TransactionMarker};
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{Prng, SimOptions, SimWorld};
 use thalweg_protocol::batch::{BatchBuilder, BatchView};
 use uuid::Uuid;
 
@@ -64,11 +65,11 @@ fn committed(server: &Server, from: i64, max_bytes: usize) -> Vec<u64> {
     let log = server.log(ID).unwrap();
     let read = async move {
         let (mut numbers, mut offset) = (Vec::new(), from);
-        while offset < log.last_stable_offset() {
+        while offset < log.last_stable_offset().get() {
             let request = ReadRequest { offset, max_bytes, at_least_one: true, once: false };
             let slice = log.read_isolated(request, Isolation::Committed).await.unwrap();
             assert!(slice.next_offset > offset && slice.next_offset <= slice.last_stable);
-            let mut aborted = log.aborted_in(offset..slice.next_offset);
+            let mut aborted = log.aborted_in(Offset::range(offset..slice.next_offset));
             aborted.sort_by_key(|aborted| std::cmp::Reverse(aborted.first_offset));
             let mut aborting = HashSet::new();
             for batch in split(&slice.bytes.concat()) {
@@ -138,14 +139,19 @@ impl Model {
 
     fn check(&self, server: &Server, prng: &mut Prng) {
         let log = server.log(ID).unwrap();
-        let stable = self.open.values().map(|(_, first)| *first).min().unwrap_or(log.high_watermark());
-        assert_eq!(log.last_stable_offset(), stable);
+        let stable = self.open.values().map(|(_, first)| *first).min().unwrap_or(log.high_watermark().get());
+        assert_eq!(log.last_stable_offset().get(), stable);
         let from = if prng.below(2) == 0 { 0 } else { prng.below(stable as u64 + 1) as i64 };
         let visible = self.batches.range(from..stable.max(from)).map(|(_, batch)| *batch);
         let visible = visible.filter(|(_, of)| of.is_none_or(|of| !self.aborted.contains(&of)));
         let expected: Vec<u64> = visible.map(|(number, _)| number).collect();
         let read = committed(server, from, prng.pick(&[1, 500, 3_000, 1 << 20]) as usize);
-        assert_eq!(read, expected, "from {from} to {stable}, aborted: {:?}", log.aborted_in(0..i64::MAX));
+        assert_eq!(
+            read,
+            expected,
+            "from {from} to {stable}, aborted: {:?}",
+            log.aborted_in(Offset::range(0..i64::MAX))
+        );
     }
 }
 
@@ -197,12 +203,16 @@ fn a_transaction_begins_only_with_a_verification_guard_and_a_late_batch_is_rejec
     append(&server, batch(1, b"k", Some((5, 0, 1))), false).unwrap();
     let log = server.log(ID).unwrap();
     assert_eq!(
-        (log.open_transaction_offset(5), log.last_stable_offset(), log.high_watermark()),
+        (
+            log.open_transaction_offset(5).map(Offset::get),
+            log.last_stable_offset().get(),
+            log.high_watermark().get()
+        ),
         (Some(0), 0, 2)
     );
 
     end(&server, 5, 0, true).unwrap();
-    assert_eq!((log.open_transaction_offset(5), log.last_stable_offset()), (None, 3));
+    assert_eq!((log.open_transaction_offset(5).map(Offset::get), log.last_stable_offset().get()), (None, 3));
     let pass = log.verification_guard(5);
     end(&server, 5, 0, false).unwrap();
     let late = batch(2, b"k", Some((5, 0, 2)));

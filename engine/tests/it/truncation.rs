@@ -7,8 +7,9 @@ use std::rc::Rc;
 use nix::errno::Errno;
 use thalweg_engine_core::error::{AppendError, Rejection};
 use thalweg_engine_core::format::transaction_index::{self, AbortedTransaction};
-use thalweg_engine_sim::{CrashPoint, Fault, OpKind, Prng, SimOptions, SimWorld};
 use thalweg_engine_core::log::{Durability, LogOptions};
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{CrashPoint, Fault, OpKind, Prng, SimOptions, SimWorld};
 
 use crate::replica::{Batch, NOW_MS, Replica, idempotent, keeping, marker, transactional};
 use crate::seeds;
@@ -22,12 +23,14 @@ impl Replica {
         let last_batches = producers.iter().filter_map(|entry| {
             entry.batches.back().map(|last| (entry.producer_id, (last.last_sequence, last.last_offset)))
         });
-        let aborted = log.aborted_in(0..i64::MAX).into_iter();
+        let aborted = log.aborted_in(Offset::range(0..i64::MAX)).into_iter();
         State {
             last_batches: last_batches.collect(),
-            open: (0..PRODUCERS).filter_map(|id| Some((id, log.open_transaction_offset(id)?))).collect(),
+            open: (0..PRODUCERS)
+                .filter_map(|id| Some((id, log.open_transaction_offset(id).map(Offset::get)?)))
+                .collect(),
             aborted: aborted.map(|one| (one.producer_id, one.first_offset, one.last_offset)).collect(),
-            last_stable: log.last_stable_offset(),
+            last_stable: log.last_stable_offset().get(),
         }
     }
 }
@@ -196,14 +199,14 @@ fn a_producer_whose_new_epoch_is_truncated_begins_it_again() {
     let bumped = Batch::Idempotent { id: 1, epoch: 1, sequence: 0 };
     let follower = Replica::with(&[idempotent(1, 0), bumped, Batch::Plain]);
     follower.truncate(1);
-    assert_eq!((follower.produce(bumped).unwrap(), follower.log.end()), (1, 2));
+    assert_eq!((follower.produce(bumped).unwrap(), follower.log.end().get()), (1, 2));
 }
 
 #[test]
 fn a_full_truncation_clears_the_producer_and_transaction_state() {
     let follower =
         Replica::with(&[idempotent(1, 0), transactional(2, 0), marker(2, false), transactional(4, 0)]);
-    follower.run(async |log| log.truncate_fully_and_start_at(9).await).unwrap();
+    follower.run(async |log| log.truncate_fully_and_start_at(Offset::new(9)).await).unwrap();
     let empty = || State { last_stable: 9, ..State::default() };
     assert_eq!((follower.state(), follower.log.last_epoch()), (empty(), -1));
     assert_eq!(follower.restart().state(), empty());
@@ -214,13 +217,13 @@ fn a_truncation_lowers_the_high_watermark_and_drops_later_epochs() {
     let follower = Replica::with(&[Batch::Plain; 3]);
     follower.produce(Batch::Plain).unwrap();
     let log = &follower.log;
-    log.advance_high_watermark(4);
+    log.advance_high_watermark(Offset::new(4));
     log.begin_epoch(3, false);
-    assert_eq!((log.high_watermark(), log.last_epoch()), (4, 2));
+    assert_eq!((log.high_watermark().get(), log.last_epoch()), (4, 2));
     follower.truncate(2);
-    assert_eq!((log.high_watermark(), log.last_epoch()), (2, 1));
+    assert_eq!((log.high_watermark().get(), log.last_epoch()), (2, 1));
     let log = follower.restart().log;
-    assert_eq!((log.end(), log.last_epoch()), (2, 1));
+    assert_eq!((log.end().get(), log.last_epoch()), (2, 1));
 }
 
 /// The checkpoint records the new log end before the indexes are truncated.
@@ -232,7 +235,11 @@ fn a_crash_during_a_truncation_leaves_no_abort_behind() {
         let follower = Replica::with(&batches);
         follower.world.crash_at(CrashPoint::OpIssued(follower.world.ops_issued() + ops));
         let log = follower.log.clone();
-        if follower.server.run(log.id(), async move { log.truncate_to(2).await }).is_ok() {
+        if follower
+            .server
+            .run(log.id(), async move { log.truncate_to(Offset::new(2)).await.map(Offset::get) })
+            .is_ok()
+        {
             break;
         }
         let follower = follower.restart();
@@ -249,7 +256,12 @@ fn a_truncation_removes_bytes_and_segments_and_the_last_remaining_segment_is_reu
     for (target, end, segments) in
         [(13, 12, &[0, 5, 10][..]), (12, 12, &[0, 5, 10]), (7, 7, &[0, 5]), (0, 0, &[0])]
     {
-        assert_eq!(follower.run(async move |log| log.truncate_to(target).await).unwrap(), end);
+        assert_eq!(
+            follower
+                .run(async move |log| log.truncate_to(Offset::new(target)).await.map(Offset::get))
+                .unwrap(),
+            end
+        );
         assert_eq!(
             (follower.log.size_bytes(), &follower.files(".log")[..]),
             (end as u64 * batch_bytes, segments)
@@ -266,7 +278,7 @@ fn a_truncation_below_the_log_start_begins_the_log_there() {
     follower.delete_records(7);
     follower.truncate(3);
     let log = &follower.log;
-    assert_eq!((log.log_start(), log.high_watermark(), log.size_bytes()), (3, 3, 0));
+    assert_eq!((log.log_start().get(), log.high_watermark().get(), log.size_bytes()), (3, 3, 0));
     follower.copy(&[Batch::Plain]);
     assert_eq!(follower.restart().stored(), [Batch::Plain.at(3, 1)]);
 }
@@ -277,8 +289,8 @@ fn a_truncation_at_or_above_the_log_end_drops_an_epoch_without_records() {
     for (epoch, target) in [(4, 2), (6, 3)] {
         follower.log.begin_epoch(epoch, true);
         assert_eq!(follower.log.last_epoch(), epoch);
-        follower.run(async move |log| log.truncate_to(target).await).unwrap();
-        assert_eq!((follower.log.last_epoch(), follower.log.end()), (1, 2));
+        follower.run(async move |log| log.truncate_to(Offset::new(target)).await.map(Offset::get)).unwrap();
+        assert_eq!((follower.log.last_epoch(), follower.log.end().get()), (1, 2));
     }
 }
 
@@ -299,7 +311,7 @@ fn removing_a_log_whose_truncation_waits_for_space_does_not_fence_its_directory(
     follower.world.inject(Fault::error(Errno::ENOSPC).on(OpKind::Truncate).path(".log"));
     let (log, outcome) = (Rc::clone(&follower.log), Rc::new(Cell::new(None)));
     let result = Rc::clone(&outcome);
-    let truncation = async move { result.set(Some(log.truncate_to(1).await)) };
+    let truncation = async move { result.set(Some(log.truncate_to(Offset::new(1)).await.map(Offset::get))) };
     follower.server.runner.io(0).spawn("truncation", truncation).detach();
     follower.wait(5);
 
@@ -315,10 +327,11 @@ fn new_options_do_not_wait_for_a_truncation_that_a_full_disk_blocks() {
     let follower = Replica::new(keeping());
     follower.world.set_disk_bytes(1 << 20);
     // As after a failed flush. The truncation then needs a checkpoint.
-    follower.log.volume().disk_space().set_full(true);
+    follower.log.volume().disk_space.set_full(true);
     let (log, is_truncated) = (Rc::clone(&follower.log), Rc::new(Cell::new(false)));
     let outcome = Rc::clone(&is_truncated);
-    let truncation = async move { outcome.set(log.truncate_fully_and_start_at(9).await.is_ok()) };
+    let truncation =
+        async move { outcome.set(log.truncate_fully_and_start_at(Offset::new(9)).await.is_ok()) };
     follower.server.runner.io(0).spawn("truncation", truncation).detach();
     follower.wait(5);
 
@@ -328,7 +341,7 @@ fn new_options_do_not_wait_for_a_truncation_that_a_full_disk_blocks() {
     follower.world.set_disk_bytes(1 << 40);
     follower.wait(5);
     assert!(is_truncated.get());
-    follower.log.volume().disk_space().set_full(false);
+    follower.log.volume().disk_space.set_full(false);
     follower.copy(&[Batch::Plain]);
-    assert_eq!(follower.log.end(), 10);
+    assert_eq!(follower.log.end().get(), 10);
 }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use thalweg_engine_core::bounds::DECOMPRESSED_BYTES_MAX;
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
-use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_engine_core::log::{AppendOptions, Log, LogOptions, Origin, ReadRequest, Validation, blocking};
+use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_protocol::batch::{
     ATTRIBUTES_AT, BATCH_LENGTH_AT, BatchBuilder, BatchView, CRC_AT, Codec, HEADER_BYTES, LOG_OVERHEAD_BYTES,
     MAX_TIMESTAMP_AT, Records, renumber_record,
@@ -135,7 +135,7 @@ fn a_wrong_count_a_malformed_record_and_an_incomplete_stream_are_refused() {
                 assert!(refusal.starts_with("failed to decode the records"), "{codec:?}: {refusal}");
             }
         }
-        assert_eq!(log.high_watermark(), 0);
+        assert_eq!(log.high_watermark().get(), 0);
     });
 }
 

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_sim::{CrashPoint, Prng, SimOptions, SimWorld};
 use thalweg_engine_core::log::{LogOptions, Origin, TransactionMarker};
 use thalweg_engine_core::runtime::{EngineOptions, write_clean_stop};
 use thalweg_engine_core::verify::{Finding, Severity, log_dirs};
+use thalweg_engine_sim::{CrashPoint, Prng, SimOptions, SimWorld};
 use thalweg_protocol::batch::BatchBuilder;
 
 use crate::faults::{append, create, numbered};

@@ -8,10 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use thalweg_engine_core::error::{AppendError, ReadError};
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
-use thalweg_engine_sim::Prng;
 use thalweg_engine_core::log::{Durability, Log, LogOptions, LogSlice, ReadRequest};
 use thalweg_engine_core::reactor::{Io, Task};
 use thalweg_engine_core::storage::Storage;
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::Prng;
 use uuid::Uuid;
 
 use crate::batch::{self, BatchId, Sequenced};
@@ -233,14 +234,14 @@ impl Clients {
         log: &Rc<Log>,
         prng: &mut Prng,
     ) {
-        let (start, end) = (log.log_start(), log.high_watermark());
+        let (start, end) = (log.log_start().get(), log.high_watermark().get());
         let before = start + prng.below((end - start).unsigned_abs()) as i64;
         let asked = self.oracle.borrow_mut().known(id).deletion_asked.max(before);
         self.oracle.borrow_mut().known(id).deletion_asked = asked;
         let (storage, log) = (Rc::clone(storage), Rc::clone(log));
         let has_many_logs = self.mix.has_many_logs();
         let deletion = async move {
-            let reached = log.delete_records(before).await.unwrap();
+            let reached = log.delete_records(Offset::new(before)).await.unwrap().get();
             match has_many_logs {
                 true => log.volume().try_state_stored().await.unwrap(),
                 false => checkpoint(storage, log).await,
@@ -336,7 +337,7 @@ impl Clients {
     /// One reader: it repeatedly reads from a random offset to the end of the log.
     async fn consume(self, id: PartitionId, log: Rc<Log>, mut prng: Prng) {
         let io = self.shard(id).io.clone();
-        let mut offset = log.log_start();
+        let mut offset = log.log_start().get();
         while !self.stopping.get() {
             let max_bytes = usize::try_from(prng.pick(&[1, 4_000, 70_000, 1 << 20])).unwrap();
             let read = log.read(ReadRequest { offset, max_bytes, at_least_one: true, once: false }).await;
@@ -344,8 +345,8 @@ impl Clients {
                 Some(next) => offset = next,
                 None => return,
             }
-            if prng.chance(0.1) || offset > log.high_watermark() {
-                let (start, end) = (log.log_start(), log.high_watermark());
+            if prng.chance(0.1) || offset > log.high_watermark().get() {
+                let (start, end) = (log.log_start().get(), log.high_watermark().get());
                 offset = start + prng.below((end - start + 1).unsigned_abs()) as i64;
             }
             io.sleep(Duration::from_micros(prng.below(20_000) * self.mix.slowness())).await;
@@ -372,7 +373,7 @@ impl Clients {
                 Some(slice.next_offset)
             }
             Err(_) if matches!(known.stage, Stage::Removing | Stage::Removed) => None,
-            Err(_) if offset < known.deletion_asked => Some(log.log_start()),
+            Err(_) if offset < known.deletion_asked => Some(log.log_start().get()),
             Err(error) => panic!("{}: read at {offset}: {error}", known.name),
         }
     }

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_sim::{Fault, OpKind, Prng, SimOptions, SimWorld};
 use thalweg_engine_core::log::{Durability, LogOptions};
 use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_sim::{Fault, OpKind, Prng, SimOptions, SimWorld};
 use thalweg_protocol::batch::stamp;
 
 use crate::faults::{append, create, create_named, ids, keep_appending, numbered};

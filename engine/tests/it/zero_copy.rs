@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use nix::errno::Errno;
 use thalweg_engine_core::bounds::LARGE_BATCH_BYTES;
-use thalweg_engine_sim::{SimClient, SimOptions, SimRunner, SimWorld, ZeroCopyMode};
 use thalweg_engine_core::io::{AlignedBuf, ListenOptions, ZeroCopyStats};
+use thalweg_engine_sim::{SimClient, SimOptions, SimRunner, SimWorld, ZeroCopyMode};
 
 use crate::harness::LIMIT;
 use crate::seeds;

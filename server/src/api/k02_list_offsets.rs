@@ -24,6 +24,7 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_engine_core::id::{PartitionId, ShardId};
 use thalweg_engine_core::io::Monotonic;
 use thalweg_engine_core::log::{Isolation, Log, TimestampedOffset};
+use thalweg_engine_core::unit::Offset;
 use thalweg_messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use thalweg_messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use thalweg_messages::{ListOffsetsRequest, ListOffsetsResponse};
@@ -307,7 +308,8 @@ async fn run_query(services: &DataServices, query: Query, deadline: Option<Monot
         && !Canary::LatestOffsetGoesBack.is_active();
     // At the log end there is no record yet, so report the epoch that the next one will have.
     let at = |offset| {
-        let leader_epoch = if offset == log.end() { log.leader_epoch() } else { log.epoch_of(offset) };
+        let leader_epoch =
+            if offset == log.end().get() { log.leader_epoch() } else { log.epoch_of(Offset::new(offset)) };
         QueryResult { offset, timestamp: -1, leader_epoch }
     };
     let found = match query.timestamp {
@@ -315,31 +317,35 @@ async fn run_query(services: &DataServices, query: Query, deadline: Option<Monot
         LATEST => {
             let leader_epoch = if is_led { log.leader_epoch() } else { log.last_epoch() };
             return Ok(Some(QueryResult {
-                offset: log.visible_end(query.isolation),
+                offset: log.visible_end(query.isolation).get(),
                 timestamp: -1,
                 leader_epoch,
             }));
         }
-        EARLIEST => return Ok(Some(at(log.log_start()))),
+        EARLIEST => return Ok(Some(at(log.log_start().get()))),
         DELETED_END => {
             let LogStart { offset, leader_epoch } = services.replicas.deleted_end(&log);
             return Ok(Some(QueryResult { offset, timestamp: DELETED_END, leader_epoch }));
         }
-        EARLIEST_LOCAL => return Ok(Some(at(log.local_start()))),
+        EARLIEST_LOCAL => return Ok(Some(at(log.local_start().get()))),
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
             let image = services.metadata.image();
             if !image.topic_by_id(query.partition.topic).is_some_and(|topic| topic.config.tiering.enabled) {
                 return Ok(Some(NOWHERE));
             }
-            upload_boundary(query.timestamp, log.log_start()..log.local_start(), log.uploaded_end())
-                .map_or(NOWHERE, at)
+            upload_boundary(
+                query.timestamp,
+                log.log_start().get()..log.local_start().get(),
+                log.uploaded_end().map(Offset::get),
+            )
+            .map_or(NOWHERE, at)
         }
         _ => match look_up(services, &log, &query, deadline).await? {
             Some(found) => found,
             None => return Ok(None),
         },
     };
-    match (0..log.visible_end(query.isolation)).contains(&found.offset) {
+    match (0..log.visible_end(query.isolation).get()).contains(&found.offset) {
         true => Ok(Some(found)),
         false if is_catching_up => Err(ResponseError::OffsetNotAvailable),
         false => Ok(Some(NOWHERE)),

@@ -18,6 +18,7 @@ use kafka_protocol::messages::delete_records_response::{
 use thalweg_engine_core::error::ReadError;
 use thalweg_engine_core::id::{PartitionId, ShardId};
 use thalweg_engine_core::reactor::sync::oneshot;
+use thalweg_engine_core::unit::Offset;
 use thalweg_metadata::{MetadataImage, tiering};
 use thalweg_replication::{LogStart, ReplicationWait, WaitCondition};
 use thalweg_runtime::{Turns, detached_call_on, scatter};
@@ -171,7 +172,7 @@ async fn delete_all(services: Rc<DataServices>, queries: Vec<Query>) -> Vec<Dele
 async fn delete(services: &DataServices, id: PartitionId, before: i64) -> Deleted {
     let log = services.replicas.leader_log(id)?;
     let leader_epoch = log.leader_epoch();
-    let start = log.delete_records_durably(before, None).await.map_err(|error| match error {
+    let start = log.delete_records_durably(Offset::new(before), None).await.map(Offset::get).map_err(|error| match error {
         ReadError::Io(error) => {
             tracing::error!(event = "delete_records_failed", %error, "DeleteRecords failed: cannot persist the new log start offset of {}", log.name());
             ResponseError::KafkaStorageError

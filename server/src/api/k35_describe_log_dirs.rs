@@ -93,7 +93,7 @@ async fn inspect(services: &DataServices, wanted: &Wanted) -> Vec<(PathBuf, Foun
     for volume in services.storage.volumes() {
         let found = Found {
             failed: volume.failure().is_some(),
-            space: volume.disk_space().space(),
+            space: volume.disk_space.space(),
             partitions: Vec::new(),
         };
         dirs.insert(volume.dir().to_path_buf(), found);
@@ -113,7 +113,7 @@ async fn inspect(services: &DataServices, wanted: &Wanted) -> Vec<(PathBuf, Foun
         };
         report(log.volume().dir(), log.size_bytes(), 0, false);
         if let Some(future) = log.relocation() {
-            report(future.dir(), future.size_bytes(), (log.end() - future.end()).max(0), true);
+            report(future.dir(), future.size_bytes(), (log.end().get() - future.end()).max(0), true);
         }
     };
     services.storage.logs().into_iter().for_each_in_turns(&services.io, add).await;

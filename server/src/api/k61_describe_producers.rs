@@ -14,6 +14,7 @@ use kafka_protocol::messages::{DescribeProducersRequest, ProducerId};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine_core::id::{PartitionId, ShardId};
 use thalweg_engine_core::log::ProducerEntry;
+use thalweg_engine_core::unit::Offset;
 use thalweg_metadata::check_topic_name;
 use thalweg_runtime::{InTurns, Turns, scatter};
 
@@ -80,7 +81,7 @@ async fn inspect_all(services: Rc<DataServices>, queries: Vec<PartitionId>) -> V
         // A follower has the producer state too, and may be queried with `--broker-id`.
         let log = services.storage.log(id).map_or_else(|| services.replicas.leader_log(id), Ok)?;
         let with_transaction = |producer: ProducerEntry| {
-            let open = log.open_transaction_offset(producer.producer_id);
+            let open = log.open_transaction_offset(producer.producer_id).map(Offset::get);
             (producer, open)
         };
         Ok(log.active_producers().into_iter().map(with_transaction).collect())

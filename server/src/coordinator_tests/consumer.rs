@@ -59,7 +59,7 @@ fn a_burst_of_deferred_joins_is_stored_in_one_batch() {
         let first_batch = ReadRequest { offset: 0, max_bytes: 1, at_least_one: true, once: true };
         assert_eq!(
             log.read_isolated(first_batch, Isolation::Replica).await.unwrap().next_offset,
-            log.committed()
+            log.committed().get()
         );
     });
 }

@@ -226,9 +226,9 @@ fn many_offsets_are_fetched_and_deleted_in_parts() {
 /// Deletes the group, and returns the number of records that its log has got meanwhile.
 async fn records_during_deletion(shard: &ShardServices) -> usize {
     let log = testing::log_of(&shard.groups, "g").unwrap();
-    let before = log.end();
+    let before = log.end().get();
     assert_eq!(delete(&shard.groups, vec![text("g")]).await, [Ok(())]);
-    usize::try_from(log.end() - before).unwrap()
+    usize::try_from(log.end().get() - before).unwrap()
 }
 
 #[test]
@@ -253,19 +253,22 @@ fn the_offsets_of_many_deleted_topics_get_tombstones_also_if_one_is_committed_me
             let offsets = names().map(|name| (text(&name), 0, committed(""))).collect();
             commit(&shard.groups, text("g"), nobody.clone(), offsets, 9).await.unwrap();
             let log = testing::log_of(&shard.groups, "g").unwrap();
-            let (before, groups, deleted) = (log.end(), Rc::clone(&shard.groups), names().collect());
+            let (before, groups, deleted) = (log.end().get(), Rc::clone(&shard.groups), names().collect());
             let deletion = shard.io.spawn("deletion", async move { topics_deleted(&groups, deleted).await });
             if has_late_commit {
                 shard.io.yield_now().await;
                 shard.io.yield_now().await;
-                assert_eq!(log.end(), before);
+                assert_eq!(log.end().get(), before);
                 // Its topic is among those that are already encoded.
                 commit(&shard.groups, text("g"), nobody, vec![(text("a0000"), 1, committed(""))], 9)
                     .await
                     .unwrap();
             }
             deletion.await;
-            assert_eq!(usize::try_from(log.end() - before), Ok(OFFSETS + 2 * usize::from(has_late_commit)));
+            assert_eq!(
+                usize::try_from(log.end().get() - before),
+                Ok(OFFSETS + 2 * usize::from(has_late_commit))
+            );
         });
     }
 }

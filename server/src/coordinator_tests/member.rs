@@ -142,8 +142,8 @@ impl Rig {
     pub(super) fn records(&self, group: &'static str) -> Vec<Record> {
         let log = testing::log_of(&self.shard.groups, group).unwrap();
         let mut records = self.run(async move |_| {
-            let (mut records, mut offset) = (Vec::new(), log.log_start());
-            while offset < log.committed() {
+            let (mut records, mut offset) = (Vec::new(), log.log_start().get());
+            while offset < log.committed().get() {
                 let request = ReadRequest { offset, max_bytes: 1, at_least_one: true, once: true };
                 let slice = log.read_isolated(request, Isolation::Replica).await.unwrap();
                 let bytes = slice.bytes.concat();

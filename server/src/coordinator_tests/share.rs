@@ -132,12 +132,12 @@ fn idle_partitions_hold_the_log_start_until_they_get_a_new_snapshot() {
     let rig = joined(&world);
     (1..=20).for_each(|offset| rig.accept(offset).unwrap());
     rig.wait(Duration::from_secs(20));
-    assert_eq!(rig.state_log().log_start(), 0);
+    assert_eq!(rig.state_log().log_start().get(), 0);
     rig.wait(Duration::from_secs(120));
-    let (first, end) = (rig.state_log().log_start(), rig.state_log().end());
+    let (first, end) = (rig.state_log().log_start().get(), rig.state_log().end().get());
     assert_eq!(end - first, 4, "one snapshot of each partition is left");
     rig.wait(Duration::from_secs(300));
-    assert_eq!(rig.state_log().end(), end, "an idle coordinator writes nothing more");
+    assert_eq!(rig.state_log().end().get(), end, "an idle coordinator writes nothing more");
     rig.stop();
     let rig = start(&world);
     assert_eq!([0, 3].map(|index| rig.share_batches(index)), [Ok(vec![accepted(1, 20)]), Ok(Vec::new())]);
@@ -199,7 +199,7 @@ fn a_deletion_waits_for_an_initialization_in_flight() {
     rig.share_beat(-1).unwrap();
     assert!(
         rig.shard.metadata.image().topic(SHARE_STATE_TOPIC).is_none()
-            || rig.state_log().high_watermark() == 0
+            || rig.state_log().high_watermark().get() == 0
     );
     world.remove_fault(stall);
     assert_eq!(rig.run(async |shard| delete(&shard.groups, vec![text("g")]).await), [Ok(())]);

@@ -11,6 +11,7 @@ use thalweg_coordinator::transaction::{
 };
 use thalweg_engine_core::error::AppendError;
 use thalweg_engine_core::log::{Appended, Log, Origin, VerificationGuard};
+use thalweg_engine_core::unit::Offset;
 use thalweg_engine_sim::{Fault, SimOptions, SimWorld};
 use thalweg_metadata::{TopicRef, TopicSpec};
 use thalweg_protocol::batch::BatchBuilder;
@@ -194,7 +195,7 @@ fn a_transaction_ends_on_a_full_disk() {
         filling.set_disk_bytes(1 << 20);
         end(&shard.transactions, ID, producer, true, false).await.unwrap();
         shard.io.sleep(Duration::from_secs(1)).await;
-        assert_eq!(log(&shard).open_transaction_offset(producer.id), None);
+        assert_eq!(log(&shard).open_transaction_offset(producer.id).map(Offset::get), None);
         assert!(write(&shard, producer, sequence, b"next").await.is_err(), "there is room again");
     });
 }
@@ -211,7 +212,7 @@ fn a_marker_lost_in_a_power_loss_is_written_again() {
             shard.io.sleep(Duration::from_secs(120)).await;
             end(&shard.transactions, ID, producer, true, false).await.unwrap();
             shard.io.sleep(Duration::from_millis(200)).await;
-            assert_eq!(log(&shard).open_transaction_offset(producer.id), None);
+            assert_eq!(log(&shard).open_transaction_offset(producer.id).map(Offset::get), None);
             producer
         });
         let world = world.power_loss();
@@ -219,10 +220,10 @@ fn a_marker_lost_in_a_power_loss_is_written_again() {
         let rig = Rig::start(&world);
         let (before, after) = rig.run(async move |shard| {
             let log = log(&shard);
-            let before = log.open_transaction_offset(producer.id);
+            let before = log.open_transaction_offset(producer.id).map(Offset::get);
             shard.transactions.start();
             shard.io.sleep(Duration::from_secs(5)).await;
-            (before, log.open_transaction_offset(producer.id))
+            (before, log.open_transaction_offset(producer.id).map(Offset::get))
         });
         lost += usize::from(before.is_some());
         assert_eq!(after, None, "seed {seed}");

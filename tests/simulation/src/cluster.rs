@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use thalweg_controller::testing::{SessionStore, SimulatedZooKeeper};
 use thalweg_controller_model::{EtcdSnapshot, SimulatedEtcd, SimulatedQuorum};
-use thalweg_engine_sim::{Prng, SimOptions, SimWorld};
 use thalweg_engine_core::io::{Driver, Monotonic};
 use thalweg_engine_core::log::{Isolation, Log};
 use thalweg_engine_core::reactor::Io;
+use thalweg_engine_sim::{Prng, SimOptions, SimWorld};
 
 use crate::check;
 use crate::control::{Control, Nodes, Observer};
@@ -365,11 +365,12 @@ impl Cluster {
     /// The number of partitions in which a follower has fetched batches that `leader` has not committed.
     pub fn partitions_replicated_early(&self, leader: i32) -> usize {
         let is_fetched_early = |log: &Rc<Log>| {
-            let early = log.committed() + 1..=log.visible_end(Isolation::Replica);
+            let early = log.committed().get() + 1..=log.visible_end(Isolation::Replica).get();
             let mut copies =
                 self.brokers().filter(|id| *id != leader).filter_map(|id| self.log(id, log.name()));
             !early.is_empty()
-                && copies.any(|copy| copy.last_epoch() == log.last_epoch() && early.contains(&copy.end()))
+                && copies
+                    .any(|copy| copy.last_epoch() == log.last_epoch() && early.contains(&copy.end().get()))
         };
         self.logs(leader).into_iter().filter(is_fetched_early).count()
     }

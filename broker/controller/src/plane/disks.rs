@@ -223,7 +223,9 @@ impl Disks {
                 && self.replicas.has_all_replicas().await;
             let digests = on_all_shards(&self.member, |there: Rc<ClusterMember>| async move {
                 let logs = there.storage.logs();
-                logs.iter().flat_map(|log| [log.log_start(), log.committed()]).fold(0, i64::wrapping_add)
+                logs.iter()
+                    .flat_map(|log| [log.log_start().get(), log.committed().get()])
+                    .fold(0, i64::wrapping_add)
             });
             let digests = Some(digests.await);
             if self.replicas.membership().is_some_and(|membership| membership.is_stopping()) {

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use thalweg_engine_core::error::ReadError;
 use thalweg_engine_core::log::{Isolation, Log, ReadRequest, decompress, decompression_permit, first_batch};
 use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::unit::Offset;
 use thalweg_protocol::batch::{BatchView, Codec};
 
 use super::{CoordinatorRuntime, LoadState, Partition, StateMachine};
@@ -37,7 +38,7 @@ async fn load<S: StateMachine>(runtime: Rc<CoordinatorRuntime<S>>, partition: Rc
     let (started, contents) = (runtime.io.now(), S::CONTENTS);
     match replay(&runtime, &partition.log).await {
         Ok(replay) => {
-            partition.loaded_end.set(partition.log.end());
+            partition.loaded_end.set(partition.log.end().get());
             let summary = S::install(&runtime, &partition, replay).await;
             if partition.has_failed() {
                 return;
@@ -68,18 +69,18 @@ async fn replay<S: StateMachine>(
     let mut replay = S::Replay::default();
     let mut records = 0;
     let mut backoff = RETRY_BACKOFF_MIN;
-    let mut offset = log.log_start();
+    let mut offset = log.log_start().get();
     // Replay up to the log end: a new leader must also see records above the high watermark, and those that
     // it was still appending as a follower.
-    let end = log.end();
+    let end = log.end().get();
     if !log.wait_for_early_batches().await {
         return Err(
             "the log was closed, or its directory has failed, before its last batches were committed"
                 .to_owned(),
         );
     }
-    while offset < end.max(log.committed()) {
-        log.wait_past(offset, Isolation::Replica).await;
+    while offset < end.max(log.committed().get()) {
+        log.wait_past(Offset::new(offset), Isolation::Replica).await;
         let request = ReadRequest { offset, max_bytes: LOAD_READ_BYTES, at_least_one: true, once: true };
         let slice = match log.read_isolated(request, Isolation::Replica).await {
             Ok(slice) => slice,

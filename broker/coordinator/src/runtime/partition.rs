@@ -131,7 +131,7 @@ impl<S: StateMachine> Partition<S> {
 
     /// Whether the load has replayed records that a failover could still lose. A barrier waits for them.
     pub(crate) fn has_unreplicated_load(&self) -> bool {
-        self.log.high_watermark() < self.loaded_end.get()
+        self.log.high_watermark().get() < self.loaded_end.get()
     }
 
     pub(crate) fn is_ready(&self) -> bool {

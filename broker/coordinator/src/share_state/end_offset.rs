@@ -59,7 +59,7 @@ impl ShareCoordinator {
     async fn local_end_offsets(self: &Rc<Self>, queries: &[Query]) -> Vec<EndOffset> {
         let requests = queries.iter().map(|query| (self.owning_shard(query.id), query.id)).collect();
         let offsets = scatter(self, requests, |owner, ids: Vec<PartitionId>| async move {
-            ids.into_iter().map(|id| Ok(owner.replicas.leader_log(id)?.high_watermark())).collect()
+            ids.into_iter().map(|id| Ok(owner.replicas.leader_log(id)?.high_watermark().get())).collect()
         });
         offsets
             .await

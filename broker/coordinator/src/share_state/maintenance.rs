@@ -2,6 +2,7 @@
 //! deleted topics.
 
 use std::rc::Rc;
+use thalweg_engine_core::unit::Offset;
 
 use super::coordinator::{ShareCoordinator, SharePartition};
 use super::key::ShareKey;
@@ -70,10 +71,10 @@ impl ShareCoordinator {
     async fn prune_partition(&self, partition: &Rc<SharePartition>) {
         let (log, offset) = (&partition.log, partition.state.retention.borrow().first_needed_offset());
         // A load also replays records that are not replicated yet. They make older records redundant only once they are.
-        if offset <= log.log_start() || partition.has_unreplicated_load() || partition.has_failed() {
+        if offset <= log.log_start().get() || partition.has_unreplicated_load() || partition.has_failed() {
             return;
         }
-        match log.delete_records(offset).await {
+        match log.delete_records(Offset::new(offset)).await.map(Offset::get) {
             Ok(start) => tracing::debug!(partition = %log.name(), "Pruned share state below offset {start}"),
             Err(error) => {
                 tracing::warn!(partition = %log.name(), "Failed to prune share state below offset {offset}: {error}");

@@ -13,6 +13,7 @@ use std::rc::{Rc, Weak};
 
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::log::Isolation;
+use thalweg_engine_core::unit::Offset;
 use thalweg_runtime::{call_on, detached_call_on, scatter};
 
 use super::coordinator::{ShareCoordinator, SharePartition};
@@ -27,14 +28,15 @@ impl ShareCoordinator {
     /// for the records that this queues.
     pub(super) async fn truncate_to_logs(self: &Rc<Self>, partition: &Rc<SharePartition>) {
         // Truncate only state from before startup: a reload after a failed write also finds state from the current run.
-        let is_from_earlier_run = partition.log.end_at_open() == Some(partition.log.end());
+        let is_from_earlier_run =
+            partition.log.end_at_open().map(Offset::get) == Some(partition.log.end().get());
         if self.replicas.membership().is_some() || !is_from_earlier_run {
             return;
         }
         let keys = partition.state.states.borrow().keys();
         let requests = keys.iter().map(log_id).map(|id| (self.owning_shard(id), id)).collect();
         let ends = scatter(self, requests, |owner, ids: Vec<PartitionId>| async move {
-            ids.into_iter().map(|id| owner.storage.log(id)?.end_at_open()).collect()
+            ids.into_iter().map(|id| owner.storage.log(id)?.end_at_open().map(Offset::get)).collect()
         });
         for (key, end) in keys.into_iter().zip(ends.await) {
             match end.flatten() {
@@ -57,7 +59,7 @@ impl ShareCoordinator {
         let id = log_id(&key);
         let appended = detached_call_on(&self, self.owning_shard(id), move |owner| async move {
             if let Some(log) = owner.storage.log(id) {
-                log.wait_past(0, Isolation::Uncommitted).await;
+                log.wait_past(Offset::ZERO, Isolation::Uncommitted).await;
             }
         });
         if let (Ok(()), Some(partition)) = (appended.await, partition.upgrade()) {
@@ -73,7 +75,7 @@ impl ShareCoordinator {
             return;
         }
         let has_records = call_on(self, self.owning_shard(id), move |owner| async move {
-            owner.storage.log(id).is_some_and(|log| log.end() > 0)
+            owner.storage.log(id).is_some_and(|log| log.end().get() > 0)
         });
         if has_records.await.unwrap_or(false)
             && self.is_current(partition)

@@ -20,6 +20,7 @@ use thalweg_engine_core::error::AppendError;
 use thalweg_engine_core::id::{METADATA_TOPIC_ID, PartitionId};
 use thalweg_engine_core::log::{AppendLock, Log};
 use thalweg_engine_core::reactor::sync::OwnedPermit;
+use thalweg_engine_core::unit::Offset;
 use thalweg_metadata::{InternalTopic, Metadata, MetadataImage, Pending, REMOTE_LOG_METADATA_TOPIC};
 use thalweg_runtime::{Shard, join_in_batches, on_all_shards};
 
@@ -234,7 +235,7 @@ impl CutService {
         let flushes = self.cuts.take().into_iter().map(|(log, cut)| async move {
             let flushed = match cut {
                 // If a partition was removed, the tool finds its directory missing and requests another cut.
-                Ok(cut) => match log.flush_to(cut.log_end).await {
+                Ok(cut) => match log.flush_to(Offset::new(cut.log_end)).await {
                     Ok(()) | Err(AppendError::Removed) => Ok(cut),
                     Err(error) => Err(error),
                 },

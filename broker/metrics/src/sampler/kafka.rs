@@ -25,9 +25,9 @@ impl ReplicaSample {
             status: replicas.status(log),
             size_bytes: log.size_bytes(),
             segments: log.segment_count(),
-            start_offset: log.log_start(),
-            end_offset: log.end(),
-            unstable: log.high_watermark() - log.last_stable_offset(),
+            start_offset: log.log_start().get(),
+            end_offset: log.end().get(),
+            unstable: log.high_watermark().get() - log.last_stable_offset().get(),
         }
     }
 }

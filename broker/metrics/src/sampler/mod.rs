@@ -113,7 +113,7 @@ fn partition(log: &Log, replicas: &ReplicaManager) -> Partition {
         ReplicaStatus::Leader(leader) if leader.is_reassigning => Some(leader.replication_factor),
         _ => None,
     };
-    let (size_bytes, high_watermark) = (log.size_bytes(), log.high_watermark());
+    let (size_bytes, high_watermark) = (log.size_bytes(), log.high_watermark().get());
     Partition { id, size_bytes, high_watermark, is_settled_leader, factor_during_move }
 }
 
@@ -129,9 +129,9 @@ fn directories(sampler: &Sampler) -> Vec<Directory> {
     let directory = |volume: &Rc<Volume>| Directory {
         path: volume.dir().to_path_buf(),
         failure: volume.failure().map(|failure| failure.to_string()),
-        awaited_writes: volume.disk_space().write_latency().read(),
-        delays: volume.disk_space().delays().totals(),
-        space: volume.disk_space().space(),
+        write_latency: volume.disk_space.write_latency.read(),
+        delays: volume.disk_space.delays().totals(),
+        space: volume.disk_space.space(),
     };
     sampler.shard.storage.volumes().iter().map(directory).collect()
 }

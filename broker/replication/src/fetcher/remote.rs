@@ -10,6 +10,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::OffsetForLeaderEpochResponse;
 use thalweg_engine_core::error::AppendError;
 use thalweg_engine_core::log::Log;
+use thalweg_engine_core::unit::Offset;
 use thalweg_net::Peer;
 use thalweg_runtime::first_of;
 
@@ -44,9 +45,9 @@ pub(super) async fn truncate(log: &Rc<Log>, end: i64) -> Result<(), AppendError>
     if log.uploaded_end().is_some() {
         log.set_uploaded_end(log.log_start());
     }
-    match log.is_remote(end) {
+    match log.is_remote(Offset::new(end)) {
         true => log.truncate_fully_and_start_at(log.log_start()).await,
-        false => log.truncate_to(end).await.map(drop),
+        false => log.truncate_to(Offset::new(end)).await.map(drop),
     }
 }
 
@@ -106,7 +107,10 @@ async fn install(fetch: &PartitionFetch, restart: Restart) -> Result<(), String>
     }
     replica.agrees_with_leader.set(false);
     let (epochs, snapshot) = (&state.leader_epochs, &state.producer_snapshot);
-    let restarted = replica.log.restart_after_remote(log_start, next_offset, epochs, snapshot).await;
+    let restarted = replica
+        .log
+        .restart_after_remote(Offset::new(log_start), Offset::new(next_offset), epochs, snapshot)
+        .await;
     restarted.map_err(|error| error.to_string())?;
     replica.unverified_from.set(None);
     Ok(())
@@ -277,7 +281,7 @@ mod tests {
             let name = TopicPartition { topic: "t".to_owned(), partition: 0 };
             let id = PartitionId { topic: Uuid::from_u128(7), index: 0 };
             let log = storage.create(&name, id, Arc::default()).await.unwrap();
-            log.restart_after_remote(2, 10, b"0\n1\n0 0\n", b"").await.unwrap();
+            log.restart_after_remote(Offset::new(2), Offset::new(10), b"0\n1\n0 0\n", b"").await.unwrap();
             test(log).await;
         };
         runner.run(0, LIMIT, run).unwrap();
@@ -288,16 +292,16 @@ mod tests {
     fn a_truncation_between_the_two_starts_restarts_the_log_at_its_log_start() {
         with_remote_part(async |log| {
             truncate(&log, 6).await.unwrap();
-            assert_eq!((log.log_start(), log.end()), (2, 2));
+            assert_eq!((log.log_start().get(), log.end().get()), (2, 2));
         });
     }
 
     #[test]
     fn local_retention_stops_before_a_truncation_first_waits() {
         with_remote_part(async |log| {
-            log.set_uploaded_end(10);
+            log.set_uploaded_end(Offset::new(10));
             let _maybe_pending = poll_once(truncate(&log, 10));
-            assert_eq!(log.uploaded_end(), Some(2));
+            assert_eq!(log.uploaded_end().map(Offset::get), Some(2));
         });
     }
 }

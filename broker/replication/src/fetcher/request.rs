@@ -60,7 +60,7 @@ impl PartialEq for PartitionFetch {
 
 impl PartitionFetch {
     pub(super) fn new(replica: Rc<Replica>, leader_epoch: i32) -> PartitionFetch {
-        let (position, log_start) = (position(&replica), replica.log.durable_log_start());
+        let (position, log_start) = (position(&replica), replica.log.durable_log_start().get());
         PartitionFetch { replica, leader_epoch, position, log_start }
     }
 
@@ -76,7 +76,7 @@ impl PartitionFetch {
 }
 
 fn position(replica: &Replica) -> (i64, i32) {
-    let end = replica.log.committed();
+    let end = replica.log.committed().get();
     (replica.unverified_from.get().map_or(end, |from| from.min(end)), replica.log.last_epoch())
 }
 

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use thalweg_engine_core::error::AppendError;
+use thalweg_engine_core::unit::Offset;
 
 use super::request::PartitionFetch;
 use super::{Context, remote};
@@ -60,9 +61,10 @@ pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: Parti
         let local = EpochEnd { epoch: local.epoch, end_offset: local.end_offset };
         replica.agrees_with_leader.set(false);
         // Rare steps are boxed: this future is moved for every partition of every response.
-        Box::pin(truncate(fetch, truncation_offset(leader, local, log.end()), data.log_start_offset)).await
+        Box::pin(truncate(fetch, truncation_offset(leader, local, log.end().get()), data.log_start_offset))
+            .await
     } else if is_unverifiable {
-        Box::pin(truncate(fetch, log.end(), data.log_start_offset)).await
+        Box::pin(truncate(fetch, log.end().get(), data.log_start_offset)).await
     } else {
         append(replica, data.records.unwrap_or_default(), data.log_start_offset).await
     };
@@ -75,13 +77,13 @@ pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: Parti
         return Next::BackOff;
     }
     replica.is_append_failing.set(false);
-    replica.lag.set((data.high_watermark - log.end()).max(0));
+    replica.lag.set((data.high_watermark - log.end().get()).max(0));
     if diverges || is_unverifiable {
         // Fetch again: further truncations may be needed until the log is a prefix of the leader's.
         return Next::Continue;
     }
     follow_offsets(context, replica, offsets).await;
-    if data.high_watermark == log.end() {
+    if data.high_watermark == log.end().get() {
         log.note_epoch_if_emptied(fetch.leader_epoch);
     }
     if replica.unverified_from.get().is_none() && !replica.agrees_with_leader.replace(true) {
@@ -93,9 +95,9 @@ pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: Parti
 /// Takes over the leader's log start offset and high watermark, as far as this log has the records.
 async fn follow_offsets(context: &Context, replica: &Rc<Replica>, leader: Range<i64>) {
     let (log, verified_end) = (&replica.log, replica.unverified_from.get().unwrap_or(i64::MAX));
-    log.advance_high_watermark(leader.end.min(verified_end));
-    if leader.start > log.log_start() {
-        let _ = Box::pin(log.delete_records(leader.start.min(log.high_watermark()))).await;
+    log.advance_high_watermark(Offset::new(leader.end.min(verified_end)));
+    if leader.start > log.log_start().get() {
+        let _ = Box::pin(log.delete_records(Offset::new(leader.start.min(log.high_watermark().get())))).await;
     }
     persist_log_start(context, replica, leader.start);
 }
@@ -105,7 +107,7 @@ async fn follow_offsets(context: &Context, replica: &Rc<Replica>, leader: Range<
 fn ends_unverifiably(fetch: &PartitionFetch, leader_start: i64) -> bool {
     let (replica, log) = (&fetch.replica, &fetch.replica.log);
     !replica.agrees_with_leader.get()
-        && log.end() <= leader_start
+        && log.end().get() <= leader_start
         && log.high_watermark() < log.end()
         && log.last_epoch() < fetch.leader_epoch
 }
@@ -116,7 +118,7 @@ async fn truncate(fetch: &PartitionFetch, end: i64, leader_start: i64) -> Result
     let replica = &fetch.replica;
     remote::truncate(&replica.log, end).await?;
     if ends_unverifiably(fetch, leader_start) {
-        replica.log.truncate_fully_and_start_at(leader_start).await?;
+        replica.log.truncate_fully_and_start_at(Offset::new(leader_start)).await?;
         replica.unverified_from.set(None);
     }
     Ok(())
@@ -141,15 +143,15 @@ async fn append(replica: &Replica, batches: Bytes, leader_start: i64) -> Result<
     // there, all of its records are deleted, so it restarts at the batch's base offset.
     let base_offset = batches.first_chunk().map(|bytes| i64::from_be_bytes(*bytes));
     if let Some(base_offset) = base_offset.filter(|base| *base < leader_start)
-        && log.end() == leader_start
-        && log.log_start() < leader_start
+        && log.end().get() == leader_start
+        && log.log_start().get() < leader_start
         && replica.unverified_from.get().is_none()
     {
-        Box::pin(log.truncate_fully_and_start_at(base_offset)).await?;
+        Box::pin(log.truncate_fully_and_start_at(Offset::new(base_offset))).await?;
     }
     if let Some(from) = replica.unverified_from.get() {
-        let unverified_from = Box::pin(log.truncate_at_divergence(from, &batches)).await?;
-        replica.unverified_from.set(unverified_from);
+        let unverified_from = Box::pin(log.truncate_at_divergence(Offset::new(from), &batches)).await?;
+        replica.unverified_from.set(unverified_from.map(Offset::get));
         if unverified_from.is_some() {
             return Ok(());
         }
@@ -160,7 +162,7 @@ async fn append(replica: &Replica, batches: Bytes, leader_start: i64) -> Result<
 /// Checkpoints the log start offset in the background. The leader acknowledges DeleteRecords based on the log
 /// start offsets that followers report, so they report only an offset that survives a restart.
 fn persist_log_start(context: &Context, replica: &Rc<Replica>, leader_start: i64) {
-    let is_durable = replica.log.durable_log_start() >= replica.log.log_start().min(leader_start);
+    let is_durable = replica.log.durable_log_start().get() >= replica.log.log_start().get().min(leader_start);
     if is_durable || replica.is_persisting_start.replace(true) {
         return;
     }

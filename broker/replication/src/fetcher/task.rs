@@ -53,13 +53,13 @@ pub(super) async fn run(context: Rc<Context>, fetcher: Rc<Fetcher>, class: Class
             }
             continue;
         }
-        let ends_before = (class == Class::Lagging).then(|| sum(&session, |replica| replica.log.end()));
+        let ends_before = (class == Class::Lagging).then(|| sum(&session, |replica| replica.log.end().get()));
         let is_reused = peer.is_some();
         match fetch(&context, &fetcher, &mut peer, &mut session, &mut selection, class).await {
             Ok(()) => {
                 fetcher.report_success(class);
                 if let Some(ends_before) = ends_before {
-                    let copied = sum(&session, |replica| replica.log.end()) - ends_before;
+                    let copied = sum(&session, |replica| replica.log.end().get()) - ends_before;
                     let lag = sum(&session, |replica| replica.lag.get());
                     let finished = io.now();
                     io.sleep(pace.pause(copied, lag, finished.since(now), finished)).await;

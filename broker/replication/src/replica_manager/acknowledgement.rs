@@ -11,6 +11,7 @@ use kafka_protocol::error::ResponseError;
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::io::Monotonic;
 use thalweg_engine_core::log::Isolation;
+use thalweg_engine_core::unit::Offset;
 use thalweg_runtime::{by_shard, detached_call_on, first_of, join_in_batches, join_independent};
 
 use super::ReplicaManager;
@@ -171,8 +172,8 @@ impl ReplicaManager {
                 WaitCondition::Replicated { last_offset, .. } => {
                     let mut is_closed = false;
                     let replicated = async {
-                        replica.log.wait_past(last_offset, Isolation::Uncommitted).await;
-                        is_closed = replica.log.high_watermark() <= last_offset;
+                        replica.log.wait_past(Offset::new(last_offset), Isolation::Uncommitted).await;
+                        is_closed = replica.log.high_watermark().get() <= last_offset;
                     };
                     first_of(replicated, changed).await;
                     // On a closed log every wait returns at once, so this loop would spin and block the shard.
@@ -200,7 +201,7 @@ impl ReplicaManager {
                     assignment.isr.len() >= in_sync_min || self.is_enough_while_growing(replica, assignment);
                 let outcome =
                     if is_enough { Ok(()) } else { Err(ResponseError::NotEnoughReplicasAfterAppend) };
-                (replica.log.high_watermark() > last_offset).then_some(outcome)
+                (replica.log.high_watermark().get() > last_offset).then_some(outcome)
             }
             WaitCondition::DeletedBelow(offset) => {
                 leadership.require_start(offset);

@@ -9,6 +9,7 @@ use std::rc::Rc;
 use thalweg_engine_core::error::{Corruption, ReadError};
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::log::{Isolation, Log, LogSlice, ReadRequest};
+use thalweg_engine_core::unit::Offset;
 use thalweg_protocol::batch::BatchView;
 
 use super::ReplicaManager;
@@ -50,7 +51,7 @@ impl ReplicaManager {
     /// If the read has skipped records that another replica may have.
     #[inline]
     pub fn check_nothing_skipped(&self, log: &Log, offset: i64) -> Result<(), ReadError> {
-        match log.skipped_records(offset) {
+        match log.skipped_records(Offset::new(offset)) {
             Some(corruption) if self.has_other_replicas(log.id()) => Err(corruption.into()),
             _ => Ok(()),
         }
@@ -102,7 +103,7 @@ impl ReplicaManager {
     pub(super) fn damage_of(&self, id: PartitionId) -> Option<String> {
         let damage = self.damage.borrow();
         let is_deleted =
-            |offset| self.storage.log(id).is_some_and(|log| (0..log.local_start()).contains(&offset));
+            |offset| self.storage.log(id).is_some_and(|log| (0..log.local_start().get()).contains(&offset));
         damage.get(&id).filter(|it| !is_deleted(it.offset)).map(|it| it.description.clone())
     }
 
@@ -138,14 +139,14 @@ async fn passage(log: &Rc<Log>, offset: i64, holders: &[i32]) -> Result<i64, Str
     }
     let unsearchable =
         |error| format!("Restart this broker, which cannot find the next intact batch: {error}");
-    let next = log.next_readable_offset(offset).await.map_err(unsearchable)?;
+    let next = log.next_readable_offset(Offset::new(offset)).await.map(Offset::get).map_err(unsearchable)?;
     let following = read_batch(log, next).await;
     // Without its marker, a transaction would stay open, or share the outcome of its producer's next one.
     // The log forgets producers that have expired, which only their batches and aborts still show.
     if log.state().has_transactions()
         || is_transactional(&read_batch(log, offset - 1).await)
         || is_transactional(&following)
-        || !log.aborted_in(offset..log.end()).is_empty()
+        || !log.aborted_in(Offset::range(offset..log.end().get())).is_empty()
     {
         return Err("A transaction marker may be lost. Replace the segment, or delete the records up to the next readable offset".to_owned());
     }

@@ -271,7 +271,7 @@ pub(super) fn replicas_to_resign(replicas: &ReplicaManager) -> Vec<PartitionId> 
 /// Whether a replica's response to LeaderAndIsr would now differ from the one that the controller may have received.
 pub(super) fn has_changed(replicas: &ReplicaManager) -> bool {
     let broker_id = replicas.metadata.image().broker.id;
-    let has_room = |volume: &Rc<Volume>| volume.disk_space().check().is_ok();
+    let has_room = |volume: &Rc<Volume>| volume.disk_space.check().is_ok();
     let can_create =
         replicas.storage.volumes().iter().any(|volume| volume.takes_new_logs() && has_room(volume));
     let is_different = |(id, offline): (&PartitionId, &Offline)| {

@@ -41,7 +41,12 @@ impl ReplicaManager {
                 return Err(ResponseError::NotLeaderOrFollower);
             }
             isr::forget_departed(self, leadership);
-            if !leadership.record_fetch(follower, held.end, replica.log.committed(), self.io.cached_now()) {
+            if !leadership.record_fetch(
+                follower,
+                held.end,
+                replica.log.committed().get(),
+                self.io.cached_now(),
+            ) {
                 return Err(ResponseError::NotLeaderOrFollower);
             }
             if leadership.record_log_start(follower, held.start) {

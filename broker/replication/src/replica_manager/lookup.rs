@@ -36,7 +36,7 @@ impl ReplicaManager {
             return false;
         };
         let has_left = |leadership: &Leadership| {
-            let lag = leadership.lag(other, replica.log.end(), self.io.cached_now());
+            let lag = leadership.lag(other, replica.log.end().get(), self.io.cached_now());
             leadership.assignment().isr.contains(&other)
                 && lag.is_some_and(|(_, since)| since >= REPLACED_LEADER_SILENCE)
         };
@@ -110,7 +110,9 @@ impl ReplicaManager {
     /// Whether this broker leads the partition and its high watermark may still be below the previous leader's (KIP-207).
     pub fn is_catching_up(&self, id: PartitionId) -> bool {
         let Some(replica) = self.table.get(id) else { return false };
-        replica.as_leader(Leadership::epoch_start).is_some_and(|start| replica.log.high_watermark() < start)
+        replica
+            .as_leader(Leadership::epoch_start)
+            .is_some_and(|start| replica.log.high_watermark().get() < start)
     }
 
     /// Whether a request with this `replica_id` counts as a replica's. A standalone broker has no other replicas.

@@ -123,7 +123,7 @@ async fn run_recovery_round(
         let deleted = now.replicas.iter().filter_map(|broker| bounds_of(*broker)?.deleted);
         let deleted = deleted.max_by_key(|deleted| deleted.offset);
         let start_of = |broker| match broker == broker_id {
-            true => replicas.storage.log(id).map(|log| log.log_start()),
+            true => replicas.storage.log(id).map(|log| log.log_start().get()),
             false => bounds_of(broker).map(|bounds: LogBounds| bounds.start),
         };
         let passes_on_start =
@@ -241,7 +241,7 @@ fn verify(
     reported: &mut BTreeSet<(PartitionId, WaitReason)>,
 ) -> RecoveryAction {
     let (own, own_end) =
-        (replicas.broker_id(), replicas.storage.log(id).map(|log| (log.last_epoch(), log.end())));
+        (replicas.broker_id(), replicas.storage.log(id).map(|log| (log.last_epoch(), log.end().get())));
     match Verification::of(own, now, |broker| if broker == own { own_end } else { end_of(broker) }) {
         Verification::MostComplete => RecoveryAction::Create,
         Verification::Behind => RecoveryAction::Wait,
@@ -317,7 +317,7 @@ fn all_ends(
         && image.topic_by_id(id.topic).is_some_and(|topic| topic.config.allows_unclean_election);
     let others = now.replicas.iter().filter(|broker| **broker != image.broker.id);
     let ends = others.map(|broker| end_of(*broker).map(|end| (*broker, end)).ok_or(*broker));
-    let own = replicas.storage.log(id).map(|log| Ok((image.broker.id, (log.last_epoch(), log.end()))));
+    let own = replicas.storage.log(id).map(|log| Ok((image.broker.id, (log.last_epoch(), log.end().get()))));
     ends.filter(|end| end.is_ok() || !may_lose).chain(own).collect()
 }
 

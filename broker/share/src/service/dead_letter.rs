@@ -11,6 +11,7 @@ use bytes::Bytes;
 use thalweg_engine_core::error::ReadError;
 use thalweg_engine_core::log::{ReadRequest, decompress, decompression_permit, first_batch};
 use thalweg_engine_core::record::sliced::SlicedBuffer;
+use thalweg_engine_core::unit::Offset;
 use thalweg_protocol::batch::{
     BATCH_LENGTH_AT, BatchBuilder, BatchView, HEADER_BYTES, Header, LOG_OVERHEAD_BYTES, Records,
 };
@@ -121,9 +122,11 @@ impl SharePartitions {
         let request =
             ReadRequest { offset, max_bytes: DEAD_LETTER_BATCH_BYTES, at_least_one: true, once: false };
         let (pieces, next_offset) = match partition.log.read(request).await {
-            Err(_) if partition.log.is_remote(offset) => self.read_remote(&partition.log, &request).await?,
+            Err(_) if partition.log.is_remote(Offset::new(offset)) => {
+                self.read_remote(&partition.log, &request).await?
+            }
             Err(ReadError::OutOfRange { .. }) => {
-                return Ok((BTreeMap::new(), offset.max(partition.log.log_start() - 1)));
+                return Ok((BTreeMap::new(), offset.max(partition.log.log_start().get() - 1)));
             }
             read => read.map(|slice| (slice.bytes, slice.next_offset))?,
         };

@@ -8,6 +8,7 @@ use thalweg_config::OffsetReset;
 use thalweg_coordinator::share_state::{StateError, StateUpdate, StoredState};
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::log::Isolation;
+use thalweg_engine_core::unit::Offset;
 use thalweg_runtime::first_of;
 
 use super::SharePartitions;
@@ -84,7 +85,7 @@ impl SharePartitions {
         partition.state_epoch.set(stored.state_epoch);
         partition.stored_start.set(stored.start_offset);
         let start = match stored.start_offset {
-            0.. if Canary::InFlightRecordsSkipped.is_active() => partition.log.high_watermark(),
+            0.. if Canary::InFlightRecordsSkipped.is_active() => partition.log.high_watermark().get(),
             0.. => stored.start_offset,
             _ => self.choose_start(partition).await?,
         };
@@ -98,11 +99,12 @@ impl SharePartitions {
     /// so if such a log has state, this waits for that append. Until then there is nothing to deliver.
     async fn read_state(&self, partition: &SharePartition) -> Result<StoredState, StateError> {
         let read = || self.share_state.read(&partition.key, partition.leader_epoch);
-        let may_be_truncated = self.replicas.membership().is_none() && partition.log.end() == 0;
+        let may_be_truncated = self.replicas.membership().is_none() && partition.log.end().get() == 0;
         let stored = read().await?;
         if may_be_truncated && (stored.start_offset > 0 || !stored.batches.is_empty()) {
-            first_of(partition.log.wait_past(0, Isolation::Uncommitted), partition.closed.wait()).await;
-            if partition.log.end() > 0 {
+            first_of(partition.log.wait_past(Offset::ZERO, Isolation::Uncommitted), partition.closed.wait())
+                .await;
+            if partition.log.end().get() > 0 {
                 return read().await;
             }
             // The share partition or its log was closed. The stale state must not be served, or reported as
@@ -131,7 +133,7 @@ impl SharePartitions {
     }
 
     fn warn_if_beyond_log(&self, partition: &SharePartition, end: i64) {
-        let log_end = partition.log.end();
+        let log_end = partition.log.end().get();
         if end > log_end {
             let problem = format_args!(
                 "The share group has state up to offset {end}, but the log ends at {log_end}. New records below that offset may \
@@ -145,9 +147,9 @@ impl SharePartitions {
     /// before anything is delivered: otherwise the next leader would choose a later one, and skip the records
     /// in between.
     async fn choose_start(&self, partition: &SharePartition) -> Result<i64, Failure> {
-        let (log, end) = (&partition.log, partition.log.high_watermark());
+        let (log, end) = (&partition.log, partition.log.high_watermark().get());
         let start_offset = match self.settings(&partition.group).offset_reset {
-            OffsetReset::Earliest => return Ok(log.log_start()),
+            OffsetReset::Earliest => return Ok(log.log_start().get()),
             OffsetReset::Latest => end,
             OffsetReset::ByDuration(age) => {
                 let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);

@@ -10,6 +10,7 @@ use thalweg_engine_core::error::ReadError;
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::log::{Isolation, ReadRequest};
 use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::unit::Offset;
 
 use super::SharePartitions;
 use super::batches::Batches;
@@ -83,9 +84,11 @@ impl SharePartitions {
         let partition = self.open(&probe.session, id, probe.is_first)?;
         let rules @ (_, isolation) = self.rules(&partition.group);
         let offer = partition.offer(&rules);
-        let remote = offer.map(|offer| offer.offset).filter(|offset| partition.log.is_remote(*offset));
+        let remote =
+            offer.map(|offer| offer.offset).filter(|offset| partition.log.is_remote(Offset::new(*offset)));
         let local = offer.filter(|_| remote.is_none());
-        let bytes = local.and_then(|offer| partition.log.readable_bytes(offer.offset, isolation));
+        let bytes =
+            local.and_then(|offer| partition.log.readable_bytes(Offset::new(offer.offset), isolation));
         if let Some(fetch) = probe.waiter {
             self.add_waiter(&partition, fetch, offer, isolation);
             if bytes.is_some_and(|bytes| bytes < probe.bytes_min) {
@@ -159,7 +162,7 @@ impl SharePartitions {
         let last = partition.if_active(|window| window.last_offset_needed(from, budget.demand, &rules));
         let wanted = Span { first: from, last: last.unwrap_or(from) };
         let read = match read(&self.io, partition, wanted, isolation, budget).await {
-            _ if partition.log.is_remote(from) => {
+            _ if partition.log.is_remote(Offset::new(from)) => {
                 match self.take_remote(partition, wanted, isolation, budget).await {
                     Some(read) => read,
                     None => return Ok(None),
@@ -190,7 +193,8 @@ impl SharePartitions {
     fn read_failed(&self, partition: &SharePartition, offset: i64, error: &ReadError) -> Taken {
         if let ReadError::OutOfRange { .. } = error {
             // Only the start of both tiers says that records are gone.
-            let has_moved = partition.if_active(|window| window.move_log_start(partition.log.log_start()));
+            let has_moved =
+                partition.if_active(|window| window.move_log_start(partition.log.log_start().get()));
             return Ok((has_moved == Some(true)).then(Delivery::default));
         }
         self.warn("share_fetch_failed", partition, format_args!("Error processing fetch operation: {error}"));
@@ -238,7 +242,7 @@ async fn read(
             break;
         }
         let aborted = if isolation == Isolation::Committed {
-            log.aborted_in(offset..slice.next_offset)
+            log.aborted_in(Offset::range(offset..slice.next_offset))
         } else {
             Vec::new()
         };

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use thalweg_engine_core::id::ShardId;
 use thalweg_engine_core::log::Isolation;
 use thalweg_engine_core::reactor::sync::Notify;
+use thalweg_engine_core::unit::Offset;
 use thalweg_runtime::{call_on, first_of};
 
 use super::SharePartitions;
@@ -73,7 +74,7 @@ impl SharePartition {
     }
 
     pub(super) fn offer(&self, (rules, isolation): &(Rules, Isolation)) -> Option<Offer> {
-        let end = self.log.visible_end(*isolation);
+        let end = self.log.visible_end(*isolation).get();
         self.next_offset(rules).filter(|offset| *offset < end).map(|offset| Offer { offset, end })
     }
 
@@ -107,7 +108,7 @@ impl SharePartitions {
             None => waiters.push_back(Waiter { fetch, declined, is_woken: false }),
         }
         if partition.watched.replace(Some(isolation)) != Some(isolation) {
-            let seen = partition.log.visible_end(isolation);
+            let seen = partition.log.visible_end(isolation).get();
             self.io
                 .spawn("share log watch", Rc::clone(self).watch(Rc::clone(partition), isolation, seen))
                 .detach();
@@ -150,8 +151,8 @@ impl SharePartitions {
         let log = &partition.log;
         while partition.watched.get() == Some(isolation) && self.check_leadership(&partition) {
             let role = log.role();
-            first_of(log.wait_past_in(role, seen, isolation), partition.closed.wait()).await;
-            let before = std::mem::replace(&mut seen, log.visible_end(isolation));
+            first_of(log.wait_past_in(role, Offset::new(seen), isolation), partition.closed.wait()).await;
+            let before = std::mem::replace(&mut seen, log.visible_end(isolation).get());
             if partition.closed.is_set() || seen <= before && role == log.role() {
                 // The share partition or its log was closed. The sweep handles a closed log.
                 return;

@@ -100,11 +100,11 @@ impl LocalLeader {
 
 impl Leader for LocalLeader {
     fn log_start(&self) -> Response<'_, i64> {
-        Box::pin(async { self.check_leadership().map(|()| self.log.log_start()) })
+        Box::pin(async { self.check_leadership().map(|()| self.log.log_start().get()) })
     }
 
     fn high_watermark(&self) -> Response<'_, i64> {
-        Box::pin(async { self.check_leadership().map(|()| self.log.high_watermark()) })
+        Box::pin(async { self.check_leadership().map(|()| self.log.high_watermark().get()) })
     }
 
     fn read(&self, offset: i64) -> Response<'_, Option<Bytes>> {

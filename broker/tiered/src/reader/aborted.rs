@@ -9,6 +9,7 @@ use std::ops::Range;
 
 use thalweg_engine_core::format::transaction_index::{self, AbortedTransaction};
 use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::unit::Offset;
 use thalweg_protocol::batch::BatchView;
 
 use super::bounds::{TURN_ENTRIES, TURN_SEGMENTS};
@@ -111,8 +112,8 @@ impl RemoteReader {
             if without_aborts.contains(&from) {
                 from = without_aborts.end;
             }
-            if from >= view.log.local_start() {
-                let local = view.log.aborted_in(offsets.clone());
+            if from >= view.log.local_start().get() {
+                let local = view.log.aborted_in(Offset::range(offsets.clone()));
                 found.extend(local.into_iter().filter(|entry| entry.last_offset >= from));
                 break;
             }

@@ -25,7 +25,7 @@ impl RemoteReader {
         let mut reach = (position + left * AHEAD_MANIFEST_REACH).saturating_sub(opened.size());
         left = self.blocks_ahead(opened, position, left);
         for _ in 0..AHEAD_SEGMENTS_MAX {
-            let is_wanted = left.max(reach) > 0 && end < view.log.local_start();
+            let is_wanted = left.max(reach) > 0 && end < view.log.local_start().get();
             let Some(next) = is_wanted.then(|| view.find(end)).flatten() else { return };
             let opened = self.downloads.open(&next.segment).ahead();
             if let Some(opened) = &opened

@@ -74,7 +74,7 @@ impl RemoteReader {
         isolation: Isolation,
     ) -> Result<RemoteRecords, Progress> {
         let job = self.job(log, request, isolation).ok_or(NOT_STARTED)?;
-        let end_offset = job.log.visible_end(isolation);
+        let end_offset = job.log.visible_end(isolation).get();
         let cut =
             |prepared: &Prepared| prepared.cut(self, request.max_bytes, request.at_least_one, end_offset);
         let taken = job.prepared.borrow().as_ref().map(cut).ok_or_else(|| self.progress(&job))?;
@@ -96,7 +96,7 @@ impl RemoteReader {
         });
         if is_sequential
             && self.prefetch_bytes > 0
-            && next.offset < log.local_start().min(log.visible_end(taken.isolation))
+            && next.offset < log.local_start().get().min(log.visible_end(taken.isolation).get())
             && !self.is_contended()
         {
             self.job(log, &ReadRequest { max_bytes: taken.bytes_max, ..next }, taken.isolation);
@@ -130,7 +130,7 @@ impl RemoteReader {
         isolation: Isolation,
     ) -> Result<RemoteRecords, RemoteError> {
         let key = key(log.id(), request.offset, isolation);
-        while request.offset >= log.log_start() {
+        while request.offset >= log.log_start().get() {
             let progress = match self.take(log, request, isolation) {
                 Ok(records) => return Ok(records),
                 Err(progress) => progress,
@@ -194,7 +194,8 @@ impl RemoteReader {
     }
 
     async fn run(&self, job: &Job) {
-        while !self.is_abandoned(job) && job.role == job.log.role() && job.offset >= job.log.log_start() {
+        while !self.is_abandoned(job) && job.role == job.log.role() && job.offset >= job.log.log_start().get()
+        {
             if job.prepared.borrow().is_none() {
                 let delay = self.quota.delay(self.io.wall_clock_ms()).min(RETRY_INTERVAL);
                 if !delay.is_zero() {
@@ -213,7 +214,7 @@ impl RemoteReader {
     async fn attempt(&self, job: &Job) {
         let outcome = self.prepare(job).await;
         // Retention may have deleted the segment during the read. The next probe reports the new log start.
-        let is_deleted = job.offset < job.log.log_start();
+        let is_deleted = job.offset < job.log.log_start().get();
         match outcome {
             Ok(prepared) => {
                 if let Some(prepared) = &prepared {

@@ -6,6 +6,7 @@ use thalweg_engine_core::error::ReadError;
 use thalweg_engine_core::format::transaction_index::AbortedTransaction;
 use thalweg_engine_core::log::{Isolation, ReadRequest};
 use thalweg_engine_core::reactor::sync::OwnedPermit;
+use thalweg_engine_core::unit::Offset;
 
 use super::aborted::Witnessed;
 use super::block::{Block, parts};
@@ -64,7 +65,7 @@ impl RemoteReader {
         let (view, mut offset) = (View::new(self, &job.log), job.offset);
         let cursor = self.cursors.find(job.log.id(), job.role, offset);
         // Compaction may have removed the end of a segment, or all of it.
-        while offset < job.log.local_start() {
+        while offset < job.log.local_start().get() {
             let located = view.locate(offset).await?;
             let opened = self.downloads.open(&located.segment).get().await?;
             let anchor = cursor.as_ref().and_then(|cursor| cursor.anchor(opened.segment.id.uuid, offset));
@@ -84,7 +85,7 @@ impl RemoteReader {
             };
             // A lagging replica may lack the marker of a remote transaction. What the search for aborted transactions cannot
             // know must not be served when it becomes visible later.
-            let visible_end = job.log.visible_end(job.isolation);
+            let visible_end = job.log.visible_end(job.isolation).get();
             if first.last_offset >= visible_end {
                 return Ok(None);
             }
@@ -192,13 +193,13 @@ impl RemoteReader {
         let request = ReadRequest { offset, max_bytes: 0, at_least_one: true, once: false };
         let slice = match job.log.read_isolated(request, job.isolation).await {
             // The batch has left the disk meanwhile, and so have its aborted transactions.
-            _ if offset < job.log.local_start() => return Ok(None),
+            _ if offset < job.log.local_start().get() => return Ok(None),
             Ok(slice) if slice.total_bytes > 0 => slice,
             Ok(_) | Err(ReadError::OutOfRange { .. }) => return Ok(None),
             Err(error) => return Err(error.into()),
         };
         let aborted = match job.isolation {
-            Isolation::Committed => job.log.aborted_in(offset..slice.next_offset),
+            Isolation::Committed => job.log.aborted_in(Offset::range(offset..slice.next_offset)),
             Isolation::Uncommitted | Isolation::Replica => Vec::new(),
         };
         let blocks = vec![Rc::new(Block::new(0, slice.bytes.concat().into()))];

@@ -33,10 +33,10 @@ impl RemoteReader {
         Box::pin(async move {
             let (view, mut from, mut visited) = (View::new(self, log), 0, 0);
             loop {
-                from = from.max(log.log_start());
-                if from >= log.local_start() {
+                from = from.max(log.log_start().get());
+                if from >= log.local_start().get() {
                     let found = log.look_up_timestamp(Some(timestamp_ms), isolation).await;
-                    if from >= log.local_start() {
+                    if from >= log.local_start().get() {
                         return Ok(found?);
                     }
                     continue;
@@ -46,11 +46,13 @@ impl RemoteReader {
                     Ok((self.search(&view, &located, from, timestamp_ms).await?, located.end))
                 };
                 match searched.await {
-                    Ok((Some(found), _)) if found.offset >= log.log_start() => {
-                        return Ok(Some(found).filter(|found| found.offset < log.visible_end(isolation)));
+                    Ok((Some(found), _)) if found.offset >= log.log_start().get() => {
+                        return Ok(
+                            Some(found).filter(|found| found.offset < log.visible_end(isolation).get())
+                        );
                     }
                     Ok((None, end)) => from = end,
-                    Err(error) if from >= log.log_start() => {
+                    Err(error) if from >= log.log_start().get() => {
                         self.report(log, from, &error);
                         return Err(error);
                     }

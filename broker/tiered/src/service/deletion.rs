@@ -46,11 +46,11 @@ impl RoleWorker {
     /// Waits until neither a restart nor an election can bring back the records below `offset`, as DeleteRecords does.
     pub(super) async fn wait_for_log_start(&self, offset: i64) -> Result<(), String> {
         let Partition { id, log, .. } = &*self.partition;
-        if log.durable_log_start() < offset {
+        if log.durable_log_start().get() < offset {
             let stored = log.volume().try_state_stored().await;
             stored.map_err(|error| format!("cannot store the log start offset: {error}"))?;
         }
-        if log.durable_log_start() < offset {
+        if log.durable_log_start().get() < offset {
             return Err(format!("the log start offset {offset} is not stored yet"));
         }
         let until = WaitCondition::DeletedBelow(offset);

@@ -10,6 +10,7 @@ use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::io::Monotonic;
 use thalweg_engine_core::log::{LocalSegment, Log};
 use thalweg_engine_core::reactor::sync::Notify;
+use thalweg_engine_core::unit::Offset;
 use uuid::Uuid;
 
 use super::pacing::Backoff;
@@ -131,12 +132,12 @@ impl RoleWorker {
             return Ok(Vec::new());
         }
         let (remote, history) = (self.remote()?, log.epoch_history());
-        let listed = remote.uploaded_end(log.log_start(), log.local_start(), &history);
+        let listed = remote.uploaded_end(log.log_start().get(), log.local_start().get(), &history);
         // Beyond its high watermark, a follower cannot tell whether a segment belongs to its leader's history.
-        let mut end = listed.map_or(log.log_start(), |end| end.min(log.high_watermark()));
+        let mut end = listed.map_or(log.log_start().get(), |end| end.min(log.high_watermark().get()));
         let (known, mut unconfirmed) = (confirmed.take(), Vec::new());
-        let covering = remote.covering(log.local_start().max(log.log_start()), &history);
-        for (offset, segment) in covering.take_while(|(offset, _)| *offset < log.high_watermark()) {
+        let covering = remote.covering(log.local_start().get().max(log.log_start().get()), &history);
+        for (offset, segment) in covering.take_while(|(offset, _)| *offset < log.high_watermark().get()) {
             if known.contains(&segment.id.uuid) {
                 confirmed.borrow_mut().insert(segment.id.uuid);
             } else {
@@ -144,7 +145,7 @@ impl RoleWorker {
                 unconfirmed.push(Arc::clone(segment));
             }
         }
-        log.set_uploaded_end(end);
+        log.set_uploaded_end(Offset::new(end));
         Ok(unconfirmed)
     }
 
@@ -160,9 +161,9 @@ impl RoleWorker {
         let remote = listed.clone().unwrap_or_default();
         let view = LogView {
             now_ms: self.logs.io.wall_clock_ms(),
-            log_start: log.log_start(),
-            local_start: log.local_start(),
-            high_watermark: log.high_watermark(),
+            log_start: log.log_start().get(),
+            local_start: log.local_start().get(),
+            high_watermark: log.high_watermark().get(),
             history: &history,
             local: &local,
             remote: &remote,
@@ -176,7 +177,7 @@ impl RoleWorker {
 
     fn note_backlog(&self, local: &[LocalSegment], is_due: impl Fn(&LocalSegment) -> bool) {
         let (log, mut status) = (&self.partition.log, self.partition.status.borrow_mut());
-        let uploaded_end = log.uploaded_end().unwrap_or(log.log_start());
+        let uploaded_end = log.uploaded_end().map(Offset::get).unwrap_or(log.log_start().get());
         let since = |segment: &LocalSegment| {
             let known =
                 status.waiting.binary_search_by_key(&segment.base_offset, |(known, _)| known.base_offset);

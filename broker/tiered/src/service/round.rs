@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_engine_core::reactor::Task;
+use thalweg_engine_core::unit::Offset;
 use thalweg_metadata::REMOTE_LOG_METADATA_TOPIC;
 
 use super::bounds::ROUND_FAILURES_QUIET;
@@ -83,7 +84,7 @@ impl RoleWorker {
     /// Reports that the list lacks the records below `local_start`, if there are any.
     fn report_unlisted(&self, local_start: i64) {
         let log = &self.partition.log;
-        if log.log_start() < local_start
+        if log.log_start().get() < local_start
             && self.logs.may_log("remote_segments_unlisted", &self.partition.topic)
         {
             tracing::error!(
@@ -92,7 +93,7 @@ impl RoleWorker {
                  remote segments, so they cannot be read. That topic may have been deleted or lost. No object is deleted because \
                  of this. `thalweg restore --from-store` recovers the records from the store into a new log directory.",
                 log.name(),
-                log.log_start(),
+                log.log_start().get(),
                 local_start - 1
             );
         }
@@ -100,8 +101,8 @@ impl RoleWorker {
 
     async fn raise_log_start(&self, offset: i64) -> Result<(), String> {
         let log = &self.partition.log;
-        if offset > log.log_start() {
-            let moved = log.delete_records(offset).await;
+        if offset > log.log_start().get() {
+            let moved = log.delete_records(Offset::new(offset)).await.map(Offset::get);
             moved.map_err(|error| format!("cannot move the log start offset to {offset}: {error}"))?;
         }
         Ok(())
@@ -143,7 +144,7 @@ impl Rounds {
     async fn tiered(&mut self) -> Result<(), String> {
         let worker = Rc::clone(&self.worker);
         let (logs, Partition { id, log, failed, status, .. }) = (&worker.logs, &*worker.partition);
-        let local_start = log.local_start();
+        let local_start = log.local_start().get();
         if !logs.has_list_topic() {
             worker.report_unlisted(local_start);
             if log.uploaded_end().is_some() {
@@ -192,7 +193,7 @@ impl Rounds {
         if logs.replicas.is_catching_up(*id) {
             return Ok(());
         }
-        if let Some(start) = retention.new_log_start.filter(|start| *start > log.log_start()) {
+        if let Some(start) = retention.new_log_start.filter(|start| *start > log.log_start().get()) {
             worker.raise_log_start(start).await?;
             tracing::info!(
                 event = "remote_retention",
@@ -209,7 +210,7 @@ impl Rounds {
         let worker = Rc::clone(&self.worker);
         let log = &worker.partition.log;
         log.set_tiering(None);
-        worker.raise_log_start(log.local_start()).await?;
+        worker.raise_log_start(log.local_start().get()).await?;
         if !worker.role.leads || !worker.logs.has_list_topic() {
             return Ok(Next::Never);
         }
@@ -233,7 +234,7 @@ impl Rounds {
     /// Records "deletion started" for the segments that reach the log start, and returns that. It is part of the round, so that
     /// no round with tiering on counts them as uploaded while they are being deleted.
     async fn withdraw_local_copies(&mut self) -> Result<i64, String> {
-        let (start, remote) = (self.worker.partition.log.log_start(), self.worker.remote()?);
+        let (start, remote) = (self.worker.partition.log.log_start().get(), self.worker.remote()?);
         let listed = remote.iter().filter(|segment| segment.state < SegmentState::DeleteStarted);
         for segment in listed.filter(|segment| segment.end_offset >= start) {
             self.worker.wait_for_log_start(start).await?;
@@ -259,7 +260,7 @@ impl Rounds {
     async fn untiered(&mut self) -> Result<Next, String> {
         let worker = &self.worker;
         let log = &worker.partition.log;
-        let (log_start, local_start) = (log.log_start(), log.local_start());
+        let (log_start, local_start) = (log.log_start().get(), log.local_start().get());
         if log_start == local_start {
             return Ok(Next::Never);
         }
@@ -305,7 +306,8 @@ impl Rounds {
         if segments.is_empty() {
             status.deletion_error = None;
         } else if worker.logs.ownership.is_owner() && is_idle(self.deletions.as_ref()) {
-            let deletions = Rc::clone(worker).delete_expired(segments, worker.partition.log.log_start());
+            let deletions =
+                Rc::clone(worker).delete_expired(segments, worker.partition.log.log_start().get());
             self.deletions = Some(worker.logs.io.spawn("remote segment deletions", deletions));
         }
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::unit::Offset;
 use uuid::Uuid;
 
 use super::RemoteLogs;
@@ -60,7 +61,7 @@ impl TopicStatistics {
 
     fn add_partition(&mut self, partition: &Partition, now: Monotonic) {
         let (log, status) = (&partition.log, partition.status.borrow());
-        let done = log.uploaded_end().unwrap_or(0).max(log.log_start());
+        let done = log.uploaded_end().map(Offset::get).unwrap_or(0).max(log.log_start().get());
         for (segment, since) in status.waiting.iter().filter(|(segment, _)| segment.next_offset > done) {
             self.copy_lag_bytes += segment.bytes;
             self.copy_lag_segments += 1;

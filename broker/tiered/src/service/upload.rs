@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use thalweg_engine_core::error::ReadError;
 use thalweg_engine_core::log::{LocalSegment, SegmentExport};
+use thalweg_engine_core::unit::Offset;
 use uuid::Uuid;
 
 use super::bounds::{PIPELINE_BYTES, PIPELINE_SEGMENTS, READ_BYTES, UPLOAD_STALL};
@@ -152,7 +153,11 @@ impl RoleWorker {
     }
 
     async fn export(&self, local: LocalSegment) -> Result<SegmentExport, String> {
-        self.partition.log.export_segment(local.base_offset).await.map_err(|error| self.read_failed(&error))
+        self.partition
+            .log
+            .export_segment(Offset::new(local.base_offset))
+            .await
+            .map_err(|error| self.read_failed(&error))
     }
 
     fn read_failed(&self, error: &ReadError) -> String {

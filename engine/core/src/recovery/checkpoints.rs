@@ -31,7 +31,7 @@ pub(super) struct Stored {
 impl Stored {
     /// An entry without an identity: from a checkpoint before version 8, or of a partition that has just been moved.
     pub fn without_identity(checkpoint: PartitionCheckpoint) -> Stored {
-        let is_truncating = checkpoint.truncated_below() != [0, 0];
+        let is_truncating = checkpoint.truncated_below != [0, 0];
         Stored { checkpoint, identity: LogIdentity { is_truncating, ..LogIdentity::default() } }
     }
 
@@ -150,7 +150,7 @@ impl Checkpoints {
             // A running checkpoint has an anchor only if the log was flushed in that run, so fall back to the base's.
             Entry::Occupied(running) => {
                 let running = running.into_mut();
-                if (running.synced, running.moves, running.truncated_below())
+                if (running.synced, running.moves, running.truncated_below)
                     == (base.synced, base.moves, [0, 0])
                 {
                     running.identity.anchor = running.identity.anchor.or(base.identity.anchor);

@@ -166,7 +166,7 @@ struct Walk {
 
 impl Claim {
     pub fn new(stored: &Stored, batches: Batches, trust: Trust) -> Claim {
-        let (synced, log_start, leads) = (stored.synced, stored.log_start, stored.may_exceed_journal());
+        let (synced, log_start, leads) = (stored.synced, stored.log_start, stored.may_exceed_journal);
         Claim {
             synced,
             log_start: Offset::new(log_start),

@@ -122,7 +122,7 @@ impl Findings {
     /// Records that the log has lost its tail since this checkpoint.
     pub fn note_lost_tail(&mut self, stored: &PartitionCheckpoint) {
         (self.epochs_before_loss, self.was_replica) =
-            (Some(stored.epochs.clone()), stored.high_watermark().is_some());
+            (Some(stored.epochs.clone()), stored.high_watermark.is_some());
     }
 
     pub fn is_adopted(&self) -> bool {
@@ -249,7 +249,7 @@ pub(super) async fn rebuild(logs: &mut Logs, writeback: &mut Writeback) -> Resul
 /// Marks a replica whose scan has missed records. It might serve aborted records before any read gets as far as the damage.
 async fn rescan_and_mark(log: Rc<Log>, rescan: Rescan, was_replica: bool) -> Result<(), IoFailure> {
     let Some(offset) = rescan.run(&log).await? else { return Ok(()) };
-    if was_replica || log.to_seed().high_watermark().is_some() {
+    if was_replica || log.to_seed().high_watermark.is_some() {
         let name = Corrupt { partition: log.id(), offset }.file_name();
         // The new base checkpoint syncs the directory.
         match write_file(log.io(), &log.volume().dir().join(name), Bytes::new()).await {

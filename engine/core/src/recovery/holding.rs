@@ -213,7 +213,7 @@ impl Holdings {
                 "Recovered {} up to offset {}. Discarding the batches from offset {offset}, because they follow an incomplete \
                  write. Their offsets will be assigned again. They are saved in {}",
                 log.name(),
-                log.end(),
+                log.end().get(),
                 held.path().display()
             );
         }
@@ -236,8 +236,9 @@ impl Holdings {
                     generation: dir.past.generation,
                     is_aside: hold.is_aside,
                 };
-                // Reset `cut_below`, whose commit sequences do not apply to a later journal.
-                let checkpoint = PartitionCheckpoint { cut_below: [0, 0], ..hold.stored.checkpoint.clone() };
+                // Reset `truncated_below`, whose commit sequences do not apply to a later journal.
+                let checkpoint =
+                    PartitionCheckpoint { truncated_below: [0, 0], ..hold.stored.checkpoint.clone() };
                 let stored = (&checkpoint, &hold.stored.identity);
                 writers.insert(
                     id.partition,
@@ -371,7 +372,7 @@ pub(super) async fn remove_applied_files(io: &Io, logs: &Logs, applied: &[Applie
             "Recovered {} up to offset {}. Its later records in {} follow a gap and are not served. Their offsets will be \
                  assigned again",
             log.name(),
-            log.end(),
+            log.end().get(),
             aside.path().display()
         );
     }

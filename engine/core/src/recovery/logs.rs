@@ -218,6 +218,6 @@ impl OpenLog {
     }
 
     pub fn to_seed(&self) -> LogSeed {
-        LogSeed { corruption: self.offline.clone(), left_out: self.unflushed.clone(), ..self.log.to_seed() }
+        LogSeed { corruption: self.offline.clone(), unflushed: self.unflushed.clone(), ..self.log.to_seed() }
     }
 }

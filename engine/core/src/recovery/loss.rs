@@ -47,11 +47,8 @@ impl Losses {
             warn_of_missing(dir, &stored.name, stored.synced.end());
         }
         // Mark replicas as rewound: a restored directory may be an older copy, which no later checkpoint would reveal.
-        let replicas: Vec<_> = missing
-            .iter()
-            .filter(|stored| stored.high_watermark().is_some())
-            .map(|stored| stored.id)
-            .collect();
+        let replicas: Vec<_> =
+            missing.iter().filter(|stored| stored.high_watermark.is_some()).map(|stored| stored.id).collect();
         self.has_any |= !missing.is_empty();
         self.note_rewound(dir, &replicas).await
     }
@@ -74,7 +71,7 @@ impl Losses {
                  directory. {CONSEQUENCE}",
                 log.name(),
                 log.directory().display(),
-                log.end()
+                log.end().get()
             );
         }
         self.note_rewound(dir, &older).await

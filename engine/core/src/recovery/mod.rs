@@ -109,7 +109,7 @@ pub struct RecoveryReport {
     /// Journal batches of partitions that no longer exist.
     pub dropped_batches: u64,
     /// Partitions that are not served, and why.
-    pub refused: Vec<(TopicPartition, Corruption)>,
+    pub offline_partitions: Vec<(TopicPartition, Corruption)>,
     /// Directories that could not be used, and why.
     pub failed_dirs: Vec<(PathBuf, String)>,
 }
@@ -131,11 +131,6 @@ impl RecoveryReport {
         let what = |(dir, what): &(PathBuf, String)| format!("{}: {what}", dir.display());
         let what = self.failed_dirs.iter().map(what).collect::<Vec<_>>().join("; ");
         Err(StartError::Unsupported(format!("all log directories have failed: {what}")))
-    }
-
-    /// Returns [`refused`](Self::refused), a field that keeps its released name.
-    pub fn offline_partitions(&self) -> &[(TopicPartition, Corruption)] {
-        &self.refused
     }
 }
 
@@ -252,7 +247,7 @@ pub async fn recover_as(
         };
         for log in &logs {
             if let (Some(name), Some(corruption)) = (&log.name, &log.corruption) {
-                recovered.report.refused.push((name.clone(), corruption.clone()));
+                recovered.report.offline_partitions.push((name.clone(), corruption.clone()));
             }
         }
         recovered.volumes.push(volume);

@@ -132,7 +132,7 @@ async fn read_log(
     preview.is_complete = match depth {
         _ if is_spilled => false,
         _ if checkpoints.clean => true,
-        PreviewDepth::Journal if !stored.may_exceed_journal() => {
+        PreviewDepth::Journal if !stored.may_exceed_journal => {
             let needed = checkpoints.needed.get(&id.owning_shard(base.shards));
             let needed = needed.map_or(1, |needed| needed[Lane::Durable.index()]);
             preview.read_journal(io, dir, &entries, base, id, needed.max(1)).await?

@@ -69,7 +69,7 @@ impl Plan {
         let is_journaled = stored.start() < first && self.journal_start == Some(stored.synced.end());
         let needs_segments =
             is_unexplained || self.journal_start.is_some_and(|start| start > stored.synced.end());
-        (stored.may_exceed_journal() && first > stored.synced.base() && needs_segments && !is_journaled)
+        (stored.may_exceed_journal && first > stored.synced.base() && needs_segments && !is_journaled)
             .then_some(first)
     }
 
@@ -210,8 +210,7 @@ async fn consider(
     in_cluster: bool,
 ) -> Result<(), IoFailure> {
     // The checkpoint has no high watermark for a new replica, or for the only ISR member.
-    let is_replica =
-        in_cluster || plan.stored.as_ref().is_some_and(|stored| stored.high_watermark().is_some());
+    let is_replica = in_cluster || plan.stored.as_ref().is_some_and(|stored| stored.high_watermark.is_some());
     // A power loss leaves segments ahead of a cached journal too. A replica may then have fetched the records before
     // the held ones again, from a leader that no longer has those.
     let may_have_refetched = is_replica && plan.trust == Trust::Unclean && dir.past.may_have_holes();
@@ -244,7 +243,7 @@ async fn consider(
     // An amendment may have made the held file's entry the later one.
     let is_later = |it: &&Stored| it.synced.end() >= stored.synced.end() && it.log_start >= stored.log_start;
     let latest =
-        latest.filter(is_later).filter(|it| it.truncated_below() == [0, 0] && !stored.identity.is_truncating);
+        latest.filter(is_later).filter(|it| it.truncated_below == [0, 0] && !stored.identity.is_truncating);
     let stored = latest.cloned().unwrap_or(stored);
     let claim = Claim::new(&stored, batches, Trust::Unclean);
     let mut comparison = partition.segments(&dir.io).compare(&claim).await?;

@@ -37,7 +37,7 @@ pub(super) async fn report_losses(directories: &[Settled]) {
                         event = "offsets_reused",
                         "Partition {name}: serving {}, whose log end offset is {}. Its recovery point was {point}. {CONSEQUENCE}",
                         log.directory().display(),
-                        log.end()
+                        log.end().get()
                     );
                     if dir.past.last_use.has_clean_mark {
                         mark_rewound(dir, log).await;

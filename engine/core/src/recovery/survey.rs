@@ -135,7 +135,7 @@ pub(super) struct Floor {
 impl Floor {
     /// The floor of a log with this checkpoint entry.
     pub fn of(stored: &PartitionCheckpoint) -> Floor {
-        Floor { offset: stored.synced.end(), sequences: stored.truncated_below().map(Sequence::new) }
+        Floor { offset: stored.synced.end(), sequences: stored.truncated_below.map(Sequence::new) }
     }
 
     pub fn admits(&self, entry: &EntryHeader, lane: Lane, sequence: Sequence) -> bool {

@@ -60,7 +60,7 @@ async fn discard_if_stale(
     marker: Option<&[u8]>,
 ) -> Result<(), IoFailure> {
     let is_own_marker =
-        |bytes| clean_shutdown::decode(bytes).is_some_and(|marker| !marker.is_written_by_kafka());
+        |bytes| clean_shutdown::decode(bytes).is_some_and(|marker| !marker.is_written_by_kafka);
     // An empty marker is from a run under ZooKeeper, for which recovery compares each log with its checkpoint.
     if !has(entries, BASE_NAME) || marker.is_some_and(|bytes| bytes.is_empty() || is_own_marker(bytes)) {
         return Ok(());

@@ -191,7 +191,7 @@ pub fn run_mode<C: 'static>(
     for ((shard, end), gate) in (0..options.shards).zip(MeshEnd::for_shards(options.shards)).zip(gates) {
         let (shared, driver, capabilities) = (Arc::clone(&shared), driver.clone(), capabilities.clone());
         let (isolate, allow_cpus) = (options.dirs.clone(), cores.shared());
-        let driver_options = DriverOptions { isolate, allow_cpus, lingering: linger, allow_workers: None };
+        let driver_options = DriverOptions { isolate, allow_cpus, busy_poll: linger, allow_workers: None };
         let driver = move || driver.open(&capabilities, &driver_options);
         let (sender, receiver) = mpsc::channel();
         threads.senders.push(sender);
@@ -308,7 +308,7 @@ fn report(report: &RecoveryReport, leader_epoch: i32) {
         );
     }
     for (name, corruption) in
-        report.offline_partitions().iter().filter(|(_, cause)| !crate::recovery::is_conflict(cause))
+        report.offline_partitions.iter().filter(|(_, cause)| !crate::recovery::is_conflict(cause))
     {
         tracing::error!(event = "partition_corrupt", "Partition {name} is offline: {corruption}");
     }

@@ -78,7 +78,7 @@ impl Found {
             if id.generation != base.generation || id.sequence < needed {
                 continue;
             }
-            self.attested = self.attested.max(commit.header.durable_sequence());
+            self.attested = self.attested.max(commit.header.durable_sequence);
             let is_broken = commit.entries.iter().any(|(entry, _)| entry.is_amendment())
                 && commit.is_broken_atomic(&mut source)?;
             for (entry, range) in commit.entries.iter().filter(|(entry, _)| entry.is_amendment()) {

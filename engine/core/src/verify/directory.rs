@@ -156,7 +156,7 @@ fn traces(dir: &Path, names: &BTreeSet<String>, report: &mut Report<'_>) -> Trac
     let has_date_comment = decoded.is_some_and(|it| it.version == MetaVersion::ZooKeeper)
         && meta.is_some_and(|it| meta_properties::has_date_comment(&it));
     let is_kafkas_marker =
-        marker.as_deref().and_then(clean_shutdown::decode).is_some_and(|marker| marker.is_written_by_kafka());
+        marker.as_deref().and_then(clean_shutdown::decode).is_some_and(|marker| marker.is_written_by_kafka);
     // A KRaft broker leaves its guard or its marker, and only Kafka removes the marker.
     let has_lost_marker = names.contains(KRAFT_MARK_NAME) && marker.is_none();
     let is_guarded = GUARD_NAMES.iter().any(|name| names.contains(*name));

@@ -139,7 +139,7 @@ impl<'a> Journals<'a> {
             (Shutdown::Crash, None) => 1,
             _ => u64::MAX,
         };
-        let durable = commits.iter().map(|(header, ..)| header.durable_sequence());
+        let durable = commits.iter().map(|(header, ..)| header.durable_sequence);
         let attested = if lane == Lane::Durable { durable.max().unwrap_or(0) } else { 0 };
         if !checkpoints.is_damaged {
             check_chain(&commits, needed, attested, files, report);
@@ -210,7 +210,7 @@ impl<'a> Journals<'a> {
         for placed @ (entry, range) in &commit.entries {
             let stored = self.stored.get(&entry.partition);
             // A truncation or removal makes a partition's earlier entries obsolete.
-            let floors = [stored.map(|it| it.truncated_below()), self.removed.get(&entry.partition).copied()];
+            let floors = [stored.map(|it| it.truncated_below), self.removed.get(&entry.partition).copied()];
             if let Some(lane) = lane
                 && floors.iter().flatten().any(|below| commit.header.id.sequence < below[lane.index()])
             {

@@ -225,7 +225,7 @@ impl<'a> Partition<'a> {
 
     fn compaction(&self) -> Compaction {
         let is_compacted = COMPACTED_TOPICS.contains(&self.name.topic.as_str())
-            || self.stored.as_ref().is_some_and(|stored| stored.cleaned > 0)
+            || self.stored.as_ref().is_some_and(|stored| stored.first_dirty_offset > 0)
             || self.dir.offsets.is_compacted(&self.name) == Some(true)
             || self.files.iter().any(|file| matches!(file.stage, FileStage::Cleaned | FileStage::Swap));
         match (is_compacted, self.dir.offsets.is_compacted(&self.name)) {

@@ -63,7 +63,7 @@ impl Amendment {
             }
             Ordering::Equal => {
                 // The log may bypass the journal on the strength of that checkpoint.
-                self.partition.leads |= stored.leads;
+                self.partition.may_exceed_journal |= stored.may_exceed_journal;
                 self.start_at(Offset::new(stored.first_offset()));
             }
             Ordering::Greater => (),
@@ -75,7 +75,7 @@ impl Amendment {
 impl PartitionCheckpoint {
     /// Rises when the log is moved, truncated or created again. Only then can an offset get another record or position.
     pub fn history(&self) -> (u32, u64) {
-        (self.moves, self.truncated_below()[Lane::Durable.index()])
+        (self.moves, self.truncated_below[Lane::Durable.index()])
     }
 
     /// The log start offset, on disk or in remote storage.
@@ -108,7 +108,7 @@ mod tests {
         let partition = PartitionCheckpoint {
             log_start,
             synced: LogPosition { segment: 0, position: 100 * synced as u64, offset: synced },
-            cut_below: [truncated_below, 0],
+            truncated_below: [truncated_below, 0],
             ..PartitionCheckpoint::empty(id, TopicPartition { topic: "orders".into(), partition: 4 })
         };
         Amendment { partition, identity: LogIdentity::default() }
@@ -135,9 +135,9 @@ mod tests {
     #[test]
     fn only_a_truncation_ends_the_scan_for_records_that_bypassed_the_journal() {
         let mut stored = entry(0, 0, 40);
-        stored.partition.leads = true;
-        assert!(amended(stored.clone(), entry(0, 9, 60)).partition.may_exceed_journal());
-        assert!(!amended(stored, entry(7, 0, 20)).partition.may_exceed_journal());
+        stored.partition.may_exceed_journal = true;
+        assert!(amended(stored.clone(), entry(0, 9, 60)).partition.may_exceed_journal);
+        assert!(!amended(stored, entry(7, 0, 20)).partition.may_exceed_journal);
     }
 
     #[test]

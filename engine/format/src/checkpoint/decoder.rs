@@ -121,11 +121,11 @@ fn decode_partition(reader: &mut Reader<'_>, version: u16) -> Result<PartitionCh
     let mut partition = PartitionCheckpoint::empty(id, name);
     partition.log_start = reader.i64()?;
     partition.synced = LogPosition { segment: reader.i64()?, position: reader.u64()?, offset: reader.i64()? };
-    partition.cleaned = if version >= 2 { reader.i64()? } else { 0 };
+    partition.first_dirty_offset = if version >= 2 { reader.i64()? } else { 0 };
     partition.moves = if version >= 3 { reader.u32()? } else { 0 };
     // Older versions do not distinguish Kafka's records from Thalweg's.
     let exact_from = if version >= 4 { reader.i64()? } else { partition.synced.offset };
-    partition.leads = version >= 5 && reader.array::<1>()?[0] != 0;
+    partition.may_exceed_journal = version >= 5 && reader.array::<1>()?[0] != 0;
     let mut starts = Vec::new();
     for _ in 0..reader.u32()? {
         starts.push(EpochStart { epoch: reader.i32()?, start_offset: reader.i64()? });
@@ -149,8 +149,8 @@ fn decode_partition(reader: &mut Reader<'_>, version: u16) -> Result<PartitionCh
         }
     }
     if version >= 7 {
-        partition.told = Some(reader.i64()?).filter(|offset| *offset != NO_HIGH_WATERMARK);
-        partition.cut_below = [reader.u64()?, reader.u64()?];
+        partition.high_watermark = Some(reader.i64()?).filter(|offset| *offset != NO_HIGH_WATERMARK);
+        partition.truncated_below = [reader.u64()?, reader.u64()?];
     }
     Ok(partition)
 }

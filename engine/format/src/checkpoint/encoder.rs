@@ -95,10 +95,10 @@ fn encode_partition(out: &mut Vec<u8>, partition: &PartitionCheckpoint) {
     out.extend_from_slice(&partition.synced.segment.to_le_bytes());
     out.extend_from_slice(&partition.synced.position.to_le_bytes());
     out.extend_from_slice(&partition.synced.offset.to_le_bytes());
-    out.extend_from_slice(&partition.cleaned.to_le_bytes());
+    out.extend_from_slice(&partition.first_dirty_offset.to_le_bytes());
     out.extend_from_slice(&partition.moves.to_le_bytes());
     out.extend_from_slice(&partition.epochs.exact_from().to_le_bytes());
-    out.push(u8::from(partition.may_exceed_journal()));
+    out.push(u8::from(partition.may_exceed_journal));
     put_count(out, partition.epochs.starts().len());
     for start in partition.epochs.starts() {
         out.extend_from_slice(&start.epoch.to_le_bytes());
@@ -109,8 +109,8 @@ fn encode_partition(out: &mut Vec<u8>, partition: &PartitionCheckpoint) {
         encode_producer(out, producer);
     }
     encode_transactions(out, partition);
-    out.extend_from_slice(&partition.high_watermark().unwrap_or(NO_HIGH_WATERMARK).to_le_bytes());
-    partition.truncated_below().iter().for_each(|below| out.extend_from_slice(&below.to_le_bytes()));
+    out.extend_from_slice(&partition.high_watermark.unwrap_or(NO_HIGH_WATERMARK).to_le_bytes());
+    partition.truncated_below.iter().for_each(|below| out.extend_from_slice(&below.to_le_bytes()));
 }
 
 fn encode_identity(out: &mut Vec<u8>, identity: &LogIdentity) {

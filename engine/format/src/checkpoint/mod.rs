@@ -24,7 +24,7 @@ use crate::state::{Anchor, EpochHistory, LogPosition, OpenTransaction, ProducerE
 
 const MAGIC: u64 = u64::from_le_bytes(*b"THWCHKPT");
 /// Version 2 added `cleaned`, 3 `moves`, 4 the offset from which epochs are exact, 5 `leads`, 6 transactions,
-/// 7 `told` and `cut_below`, and 8 the `LogIdentity`. All older versions can be read.
+/// 7 `high_watermark` and `truncated_below`, and 8 the `LogIdentity`. All older versions can be read.
 const VERSION: u16 = 8;
 /// Version 9 appends the log start offsets of the logs with a remote part. It is written only if there are any.
 const VERSION_REMOTE: u16 = 9;
@@ -78,13 +78,13 @@ pub struct PartitionCheckpoint {
     /// All records before this position are in synced segments.
     pub synced: LogPosition,
     /// The log is compacted below this offset.
-    pub cleaned: i64,
+    pub first_dirty_offset: i64,
     /// How often the log was moved to another log directory. If it returns to a directory, this distinguishes
     /// its new checkpoint entries from those of its earlier stay.
     pub moves: u32,
     /// The segments may have records after `synced` that are in no journal, so recovery has to scan them.
     /// Data in the page cache survives a process crash.
-    pub leads: bool,
+    pub may_exceed_journal: bool,
     /// The leader epochs. Like the producer state, they may be ahead of `synced`; replay onto them is idempotent.
     pub epochs: EpochHistory,
     pub producers: Vec<ProducerEntry>,
@@ -93,10 +93,10 @@ pub struct PartitionCheckpoint {
     /// Transactions that were aborted before `synced` and are in no transaction index yet.
     pub aborted: Vec<AbortedTransaction>,
     /// The last high watermark of a replicated partition. It may be stale.
-    pub told: Option<i64>,
+    pub high_watermark: Option<i64>,
     /// By lane: the log's batches in this generation's commits below this sequence were truncated, and must
     /// not be replayed.
-    pub cut_below: [u64; 2],
+    pub truncated_below: [u64; 2],
 }
 
 impl PartitionCheckpoint {
@@ -112,15 +112,15 @@ impl PartitionCheckpoint {
             name,
             log_start: 0,
             synced: LogPosition::start_of(Offset::ZERO),
-            cleaned: 0,
+            first_dirty_offset: 0,
             moves: 0,
-            leads: false,
+            may_exceed_journal: false,
             epochs: EpochHistory::default(),
             producers: Vec::new(),
             open: Vec::new(),
             aborted: Vec::new(),
-            told: None,
-            cut_below: [0, 0],
+            high_watermark: None,
+            truncated_below: [0, 0],
         }
     }
 
@@ -132,21 +132,6 @@ impl PartitionCheckpoint {
     /// The producer state in the form that the log uses.
     pub fn producers(&self) -> Producers {
         Producers::from_entries(self.producers.iter().cloned())
-    }
-
-    /// Returns [`told`](Self::told), a field that keeps its released name.
-    pub fn high_watermark(&self) -> Option<i64> {
-        self.told
-    }
-
-    /// Returns [`cut_below`](Self::cut_below), a field that keeps its released name.
-    pub fn truncated_below(&self) -> [u64; 2] {
-        self.cut_below
-    }
-
-    /// Returns [`leads`](Self::leads), a field that keeps its released name.
-    pub fn may_exceed_journal(&self) -> bool {
-        self.leads
     }
 }
 
@@ -176,9 +161,9 @@ mod tests {
                 name: TopicPartition { topic: "orders".into(), partition: 4 },
                 log_start: 10,
                 synced: LogPosition { segment: 10, position: 500, offset: 15 },
-                cleaned: 12,
+                first_dirty_offset: 12,
                 moves: 77,
-                leads: true,
+                may_exceed_journal: true,
                 epochs: EpochHistory::from_starts([EpochStart { epoch: 1, start_offset: 10 }])
                     .with_exact_from(13),
                 producers: vec![ProducerEntry {
@@ -195,8 +180,8 @@ mod tests {
                     last_offset: 13,
                     last_stable_offset: 11,
                 }],
-                told: Some(17),
-                cut_below: [3, 0],
+                high_watermark: Some(17),
+                truncated_below: [3, 0],
             }],
         }
     }
@@ -247,7 +232,7 @@ mod tests {
         for version in 1_u16..=6 {
             let mut expected = checkpoint();
             let partition = &mut expected.partitions[0];
-            (partition.told, partition.cut_below) = (None, [0, 0]);
+            (partition.high_watermark, partition.truncated_below) = (None, [0, 0]);
             if version < 6 {
                 (partition.open, partition.aborted, partition.producers[0].marker) = (vec![], vec![], None);
             }
@@ -261,7 +246,7 @@ mod tests {
             let crc = crc32c::crc32c(&old[PREFIX_BYTES..]);
             old[8..PREFIX_BYTES].copy_from_slice(&crc.to_le_bytes());
             let partition = &mut expected.partitions[0];
-            partition.leads = version >= 5;
+            partition.may_exceed_journal = version >= 5;
             if version < 4 {
                 partition.epochs = partition.epochs.clone().with_exact_from(15);
             }
@@ -269,7 +254,7 @@ mod tests {
                 partition.moves = 0;
             }
             if version < 2 {
-                partition.cleaned = 0;
+                partition.first_dirty_offset = 0;
             }
             assert_eq!(decode(&old).unwrap(), expected);
         }

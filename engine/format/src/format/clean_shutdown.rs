@@ -17,15 +17,10 @@ const WRITER: &str = "\"thalweg\"";
 pub struct CleanShutdown {
     pub broker_epoch: i64,
     /// Whether Kafka wrote the marker, and not Thalweg.
-    pub is_kafkas: bool,
+    pub is_written_by_kafka: bool,
 }
 
-impl CleanShutdown {
-    /// Returns [`is_kafkas`](Self::is_kafkas), a field that keeps its released name.
-    pub fn is_written_by_kafka(&self) -> bool {
-        self.is_kafkas
-    }
-}
+impl CleanShutdown {}
 
 /// Encodes Thalweg's marker.
 pub fn encode(broker_epoch: i64) -> Vec<u8> {
@@ -40,7 +35,7 @@ pub fn decode(bytes: &[u8]) -> Option<CleanShutdown> {
         pairs.find(|(key, _)| key.trim() == name).map(|(_, value)| value.trim())
     };
     let broker_epoch = value("\"brokerEpoch\"")?.parse().ok()?;
-    Some(CleanShutdown { broker_epoch, is_kafkas: value("\"writer\"") != Some(WRITER) })
+    Some(CleanShutdown { broker_epoch, is_written_by_kafka: value("\"writer\"") != Some(WRITER) })
 }
 
 #[cfg(test)]
@@ -50,7 +45,7 @@ mod tests {
 
     #[test]
     fn reads_what_kafka_wrote() {
-        let expected = Some(CleanShutdown { broker_epoch: 29, is_kafkas: true });
+        let expected = Some(CleanShutdown { broker_epoch: 29, is_written_by_kafka: true });
         assert_eq!(decode(br#"{"version":0,"brokerEpoch":29}"#), expected);
         assert_eq!(decode(b"{ \"brokerEpoch\" : 29, \"version\" : 0 }\r\n"), expected);
     }
@@ -65,7 +60,7 @@ mod tests {
     proptest! {
         #[test]
         fn round_trip(broker_epoch: i64) {
-            prop_assert_eq!(decode(&encode(broker_epoch)), Some(CleanShutdown { broker_epoch, is_kafkas: false }));
+            prop_assert_eq!(decode(&encode(broker_epoch)), Some(CleanShutdown { broker_epoch, is_written_by_kafka: false }));
         }
 
         #[test]

@@ -42,16 +42,16 @@ pub struct LogSeed {
     /// Whether the last segment's index files are complete, as they are after a clean shutdown.
     pub indexed: bool,
     /// The first dirty offset: the log is compacted below it.
-    pub cleaned: i64,
+    pub first_dirty_offset: i64,
     /// How often the log was moved to another log directory.
     pub moves: u32,
     pub transactions: Transactions,
     /// Why the partition must not be served.
     pub corruption: Option<Corruption>,
     /// Set if recovery could not write all records to the segments.
-    pub left_out: Option<Unflushed>,
+    pub unflushed: Option<Unflushed>,
     /// The last known high watermark of a replicated log. None if the high watermark depends on this log alone.
-    pub told: Option<i64>,
+    pub high_watermark: Option<i64>,
 }
 
 impl LogSeed {
@@ -69,16 +69,6 @@ impl LogSeed {
     #[inline]
     pub fn end(&self) -> Offset {
         Offset::new(self.end_offset)
-    }
-
-    /// Returns [`told`](Self::told), a field that keeps its released name.
-    pub fn high_watermark(&self) -> Option<i64> {
-        self.told
-    }
-
-    /// Returns [`cleaned`](Self::cleaned), a field that keeps its released name.
-    pub fn first_dirty_offset(&self) -> i64 {
-        self.cleaned
     }
 }
 

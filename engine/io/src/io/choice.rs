@@ -39,7 +39,7 @@ pub struct DriverOptions {
     pub isolate: Vec<PathBuf>,
     pub allow_workers: Option<u32>,
     pub allow_cpus: Option<Vec<usize>>,
-    pub lingering: Duration,
+    pub busy_poll: Duration,
 }
 
 impl DriverChoice {
@@ -131,11 +131,6 @@ impl DriverOptions {
         if let Some(cpus) = &self.allow_cpus {
             driver.allow_cpus(cpus);
         }
-        Rc::new(driver.with_busy_poll(self.busy_poll()))
-    }
-
-    /// Returns [`lingering`](Self::lingering), a field that keeps its released name.
-    pub fn busy_poll(&self) -> Duration {
-        self.lingering
+        Rc::new(driver.with_busy_poll(self.busy_poll))
     }
 }

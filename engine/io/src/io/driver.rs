@@ -371,7 +371,7 @@ pub trait Driver {
     }
 
     /// Whether this thread's CPU is contended by other threads that run only briefly.
-    fn is_crowded(&self) -> bool;
+    fn is_cpu_contended(&self) -> bool;
 
     /// Lets other runnable threads on this CPU run first.
     fn yield_cpu(&self);

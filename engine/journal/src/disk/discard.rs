@@ -31,17 +31,17 @@ use crate::disk::DiskSpace;
 #[derive(Clone)]
 pub struct Discarder {
     io: Io,
-    room: Rc<DiskSpace>,
+    space: Rc<DiskSpace>,
     lock: Rc<Semaphore>,
     /// When a step last saw new appends, and the total bytes appended at that time.
     last_append: Rc<Cell<(Monotonic, u64)>>,
 }
 
 impl Discarder {
-    pub fn new(io: &Io, room: &Rc<DiskSpace>) -> Discarder {
+    pub fn new(io: &Io, space: &Rc<DiskSpace>) -> Discarder {
         Discarder {
             io: io.clone(),
-            room: Rc::clone(room),
+            space: Rc::clone(space),
             lock: Rc::new(Semaphore::new(1)),
             last_append: Rc::default(),
         }
@@ -98,10 +98,10 @@ impl Discarder {
 
     /// The pause and the step size after a step that started at `began`.
     fn pace_after(&self, began: Monotonic) -> Pace {
-        if self.room.needs_space_urgently() {
+        if self.space.needs_space_urgently() {
             return Pace::URGENT;
         }
-        let (now, appended_bytes) = (self.io.now(), self.room.appended_bytes());
+        let (now, appended_bytes) = (self.io.now(), self.space.appended_bytes());
         let (then, bytes_then) = self.last_append.get();
         if appended_bytes > bytes_then {
             self.last_append.set((now, appended_bytes));

@@ -131,7 +131,7 @@ pub struct DiskSpace {
     /// Whether more than the reserve was free at the last call of `has_regained_space`.
     had_space: Cell<bool>,
     /// Latency of the writes that an acknowledgement waits for.
-    pub awaited_writes: Histogram,
+    pub write_latency: Histogram,
     delays: Delays,
 }
 
@@ -169,7 +169,7 @@ impl DiskSpace {
             blocked_commits: Cell::new(0),
             short: Cell::new(false),
             had_space: Cell::new(true),
-            awaited_writes: Histogram::default(),
+            write_latency: Histogram::default(),
         }
     }
 
@@ -365,7 +365,7 @@ impl DiskSpace {
     pub async fn timed_write<T>(&self, write: impl Future<Output = T>) -> T {
         let began = self.io.now();
         let output = self.delays.write(write).await;
-        self.write_latency().observe(self.io.now().since(began));
+        self.write_latency.observe(self.io.now().since(began));
         output
     }
 
@@ -453,11 +453,6 @@ impl DiskSpace {
 
     pub fn unwritten_bytes(&self) -> u64 {
         self.account.unwritten()
-    }
-
-    /// Returns [`awaited_writes`](Self::awaited_writes), a field that keeps its released name.
-    pub fn write_latency(&self) -> &Histogram {
-        &self.awaited_writes
     }
 }
 

@@ -34,17 +34,12 @@ pub struct JournalSettings {
     /// Notified when half of the journal is in use or, in the cached lane, when a commit waits for space.
     pub checkpoint_wanted: Notify,
     /// The free space of the log directory. The journal's growth does not use its reserve.
-    pub room: Rc<DiskSpace>,
+    pub disk_space: Rc<DiskSpace>,
     /// The log directory's failure flag, which is set when this journal first fails.
     pub has_failed: FailedMark,
 }
 
-impl JournalSettings {
-    /// Returns [`room`](Self::room), a field that keeps its released name.
-    pub fn disk_space(&self) -> &Rc<DiskSpace> {
-        &self.room
-    }
-}
+impl JournalSettings {}
 
 /// When a journal that finds no file creates one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

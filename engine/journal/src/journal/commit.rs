@@ -72,7 +72,7 @@ pub struct CommitHeader {
     pub crc: u32,
     pub entries: u32,
     /// When this commit was built, all commits up to this sequence were durable; 0 for none.
-    pub attests: u64,
+    pub durable_sequence: u64,
     /// Bytes used: header, table and payload, without padding.
     pub used_bytes: u64,
 }
@@ -87,28 +87,18 @@ impl CommitHeader {
     pub fn table_end(&self) -> usize {
         HEADER_BYTES + self.entries as usize * ENTRY_BYTES
     }
-
-    /// Returns [`attests`](Self::attests), a field that keeps its released name.
-    pub fn durable_sequence(&self) -> u64 {
-        self.attests
-    }
 }
 
 /// The header fields that link a commit to the previous ones.
 #[derive(Clone, Copy, Debug)]
 pub struct CommitLink {
     pub id: CommitId,
-    /// See [`CommitHeader::previous_crc`] and [`CommitHeader::attests`].
+    /// See [`CommitHeader::previous_crc`] and [`CommitHeader::durable_sequence`].
     pub previous_crc: u32,
-    pub attests: u64,
+    pub durable_sequence: u64,
 }
 
-impl CommitLink {
-    /// Returns [`attests`](Self::attests), a field that keeps its released name.
-    pub fn durable_sequence(&self) -> u64 {
-        self.attests
-    }
-}
+impl CommitLink {}
 
 /// One batch or amendment in a commit's table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -199,7 +189,7 @@ pub fn front_bytes(entries: usize) -> usize {
 /// # Panics
 /// If an entry is not a batch. That is a bug; input cannot cause it.
 pub fn encode_front(table: &mut [u8], journal: Uuid, follows: CommitLink, entries: &[Entry]) -> CommitHeader {
-    let CommitLink { id, previous_crc, attests } = follows;
+    let CommitLink { id, previous_crc, durable_sequence } = follows;
     let payload_bytes = entries.iter().map(|entry| entry.bytes.len()).sum();
     let used = used_bytes(entries.len(), payload_bytes);
     for (entry, slot) in entries.iter().zip(table[HEADER_BYTES..].chunks_exact_mut(ENTRY_BYTES)) {
@@ -210,7 +200,7 @@ pub fn encode_front(table: &mut [u8], journal: Uuid, follows: CommitLink, entrie
     table[..HEADER_BYTES].copy_from_slice(&encode_header(version, journal, follows, count, used as u64));
     let crc = crc32c(&table[COVERED_FROM..]);
     table[8..12].copy_from_slice(&crc.to_le_bytes());
-    CommitHeader { journal, id, previous_crc, crc, entries: count, attests, used_bytes: used as u64 }
+    CommitHeader { journal, id, previous_crc, crc, entries: count, durable_sequence, used_bytes: used as u64 }
 }
 
 /// Flags an encoded commit as atomic, and returns its new checksum. `table` is its header and its entry table.
@@ -256,7 +246,7 @@ fn encode_header(
     header[48..52].copy_from_slice(&follows.previous_crc.to_le_bytes());
     header[52..56].copy_from_slice(&entries.to_le_bytes());
     header[56..64].copy_from_slice(&used_bytes.to_le_bytes());
-    header[64..72].copy_from_slice(&follows.durable_sequence().to_le_bytes());
+    header[64..72].copy_from_slice(&follows.durable_sequence.to_le_bytes());
     header
 }
 
@@ -290,7 +280,8 @@ pub fn rebuild_header(
             (VERSION..=VERSION_WITH_AMENDMENTS).flat_map(|it| [(it, 0), (it, FLAG_ATOMIC)])
         {
             for in_flight in 1..=COMMITS_IN_FLIGHT_MAX as u64 {
-                let follows = CommitLink { id, previous_crc, attests: id.sequence.saturating_sub(in_flight) };
+                let follows =
+                    CommitLink { id, previous_crc, durable_sequence: id.sequence.saturating_sub(in_flight) };
                 let count = u32::try_from(entries).unwrap_or(u32::MAX);
                 let mut header = encode_header(version, journal, follows, count, used_bytes);
                 header[FLAGS_AT] = flags;
@@ -343,11 +334,12 @@ pub fn decode_header(bytes: &[u8], journal: Uuid, available: u64) -> Result<Comm
     }
     let id = CommitId { generation: (&header[32..]).get_u64_le(), sequence: (&header[40..]).get_u64_le() };
     let is_one_at_a_time = version == VERSION_ONE_AT_A_TIME;
-    let attests = if is_one_at_a_time { id.sequence.saturating_sub(1) } else { (&header[64..]).get_u64_le() };
+    let durable_sequence =
+        if is_one_at_a_time { id.sequence.saturating_sub(1) } else { (&header[64..]).get_u64_le() };
     let decoded = CommitHeader {
         journal,
         id,
-        attests,
+        durable_sequence,
         previous_crc: (&header[48..]).get_u32_le(),
         crc: (&header[8..]).get_u32_le(),
         entries: (&header[52..]).get_u32_le(),
@@ -466,7 +458,7 @@ mod tests {
         let journal = Uuid::from_u128(77);
         let mut target = AlignedBuf::zeroed(2 * PAGE_BYTES);
         let id = CommitId { generation: 4, sequence: 9 };
-        let follows = CommitLink { id, previous_crc: 0xABCD, attests: 7 };
+        let follows = CommitLink { id, previous_crc: 0xABCD, durable_sequence: 7 };
         let header = encode(&mut target, journal, follows, entries);
         (target, header, journal)
     }

@@ -235,7 +235,7 @@ impl Scan {
     /// The highest sequence up to which a valid commit records all commits as durable.
     pub fn durable_sequence(&self) -> u64 {
         let sound = self.commits.iter().filter(|found| found.damage.is_none());
-        sound.map(|found| found.header.durable_sequence()).max().unwrap_or(0)
+        sound.map(|found| found.header.durable_sequence).max().unwrap_or(0)
     }
 
     /// The first fault in the payloads of an atomic commit that a crash may have torn. None of its entries counts then.

@@ -320,7 +320,8 @@ impl Space {
 
     /// Raises the target size to the limit, as far as the disk has plenty of space. Returns the new target.
     pub fn begin_sweep(&self) -> u64 {
-        let affordable = self.total_bytes() + self.settings.room.spare_bytes() / SWEEP_FREE_SPACE_DIVISOR;
+        let affordable =
+            self.total_bytes() + self.settings.disk_space.spare_bytes() / SWEEP_FREE_SPACE_DIVISOR;
         self.demand.sweep_bytes.set(Some(affordable.min(self.settings.bytes_max)));
         self.demand.wanted_bytes()
     }
@@ -336,7 +337,7 @@ impl Space {
 
     /// If it returns true, the caller has to [`grow`](Self::grow).
     fn claim_next_file(&self) -> bool {
-        let claim = self.settings.room.claim_spare(self.next_file_bytes());
+        let claim = self.settings.disk_space.claim_spare(self.next_file_bytes());
         let has_room = claim.is_some();
         self.growth_claim.set(claim);
         has_room

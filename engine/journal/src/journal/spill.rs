@@ -82,8 +82,11 @@ impl SpillWriter {
         let payload_bytes = batches.iter().map(|batch| batch.bytes.len()).sum();
         let padded = commit::used_bytes(batches.len(), payload_bytes).next_multiple_of(PAGE_BYTES);
         let mut target = AlignedBuf::recycled(padded);
-        let follows =
-            CommitLink { id: self.next, previous_crc: self.previous_crc, attests: self.next.sequence - 1 };
+        let follows = CommitLink {
+            id: self.next,
+            previous_crc: self.previous_crc,
+            durable_sequence: self.next.sequence - 1,
+        };
         self.previous_crc = commit::encode(&mut target, self.journal, follows, batches).crc;
         self.add_pages(target.freeze().slice(..padded)).await?;
         self.next.sequence += 1;

@@ -23,7 +23,7 @@ struct InFlight {
     group: Group,
     path: Rc<Path>,
     /// The sequence up to which this commit's header records all commits as durable; see `commit`.
-    attests: Sequence,
+    durable_sequence: Sequence,
     state: State,
 }
 
@@ -35,7 +35,7 @@ enum State {
 /// A commit whose write has ended, like those of all earlier commits.
 pub(super) struct Ended {
     pub group: Group,
-    pub attests: Sequence,
+    pub durable_sequence: Sequence,
     pub outcome: Result<(), IoFailure>,
 }
 
@@ -62,12 +62,12 @@ impl Window {
     pub fn push(
         &mut self,
         group: Group,
-        attests: Sequence,
+        durable_sequence: Sequence,
         path: Rc<Path>,
         write: impl Future<Output = io::Result<()>> + 'static,
     ) {
         let state = State::Writing(Box::pin(write));
-        self.commits.push_back(InFlight { group, path, attests, state });
+        self.commits.push_back(InFlight { group, path, durable_sequence, state });
     }
 
     /// Polls all writes, and returns the oldest commit once its write has ended.
@@ -80,11 +80,11 @@ impl Window {
             }
         }
         let ended = self.commits.pop_front_if(|commit| matches!(commit.state, State::Ended(_)));
-        let Some(InFlight { group, path, attests, state: State::Ended(outcome) }) = ended else {
+        let Some(InFlight { group, path, durable_sequence, state: State::Ended(outcome) }) = ended else {
             return Poll::Pending;
         };
         let outcome = outcome.context("commit to", &*path);
-        Poll::Ready(Ended { group, attests, outcome })
+        Poll::Ready(Ended { group, durable_sequence, outcome })
     }
 }
 

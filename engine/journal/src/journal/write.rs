@@ -69,7 +69,7 @@ impl Encoded {
 
     async fn write_once(&self, journal: &Journal, slot: &Slot) -> io::Result<()> {
         let (file, position) = (&slot.file, slot.position.get());
-        let disk = journal.settings.disk_space();
+        let disk = &journal.settings.disk_space;
         let parts = match self {
             Encoded::Copied(bytes) if journal.lane() == Lane::Durable => {
                 return disk.timed_write(file.write_at(bytes.clone(), position, true)).await;
@@ -86,12 +86,12 @@ impl Encoded {
         slot: &Slot,
         mut error: io::Error,
     ) -> io::Result<()> {
-        let _blocked = journal.settings.disk_space().block_commit();
+        let _blocked = journal.settings.disk_space.block_commit();
         let began = journal.io.now();
         let outcome = loop {
             if !is_no_space(&error) || journal.closing.get() || journal.failure().is_some() {
                 // The commit fails, so the disk keeps counting as full.
-                journal.settings.disk_space().set_full(true);
+                journal.settings.disk_space.set_full(true);
                 break Err(error);
             }
             if journal.io.now().since(began) >= Duration::from_millis(COMMIT_TIMEOUT_MS) {

@@ -64,7 +64,7 @@ impl CommitWriter {
     /// shards and clients that would send them are waiting for this core.
     async fn let_more_arrive(&self) {
         let io = &self.journal.io;
-        if !self.window.is_empty() || !io.driver().is_crowded() {
+        if !self.window.is_empty() || !io.driver().is_cpu_contended() {
             return;
         }
         let mut before = 0;
@@ -125,7 +125,7 @@ impl CommitWriter {
     async fn start_when_there_is_room(&mut self, bytes: usize, sequence: Sequence) {
         let Some(group) = self.pop() else { return };
         let journal = Rc::clone(&self.journal);
-        let delays = journal.settings.disk_space().delays();
+        let delays = journal.settings.disk_space.delays();
         let mut place = pin!(delays.wait(DelayCause::JournalSpace, journal.space.take(bytes, sequence)));
         let slot = loop {
             let timeout = Duration::from_millis(COMMIT_TIMEOUT_MS);
@@ -145,7 +145,9 @@ impl CommitWriter {
         journal.stuck.take();
         match slot {
             Ok(slot) => self.start(group, slot),
-            Err(failure) => self.finish(Ended { group, attests: Sequence::NONE, outcome: Err(failure) }),
+            Err(failure) => {
+                self.finish(Ended { group, durable_sequence: Sequence::NONE, outcome: Err(failure) })
+            }
         }
     }
 
@@ -163,18 +165,19 @@ impl CommitWriter {
     fn start(&mut self, group: Group, slot: Slot) {
         let journal = &self.journal;
         let id = CommitId { generation: journal.settings.generation, sequence: group.sequence.get() };
-        let attests = journal.committed_sequence.get();
-        let previous = self.window.groups().last().map_or(attests, |last| last.sequence);
+        let durable_sequence = journal.committed_sequence.get();
+        let previous = self.window.groups().last().map_or(durable_sequence, |last| last.sequence);
         assert_eq!(group.sequence, previous.next(), "commits are written out of order");
         assert!(
             !group.is_atomic || self.window.is_empty(),
             "atomic commit {id} could outlive an earlier one"
         );
-        let follows = CommitLink { id, previous_crc: self.previous_crc, attests: attests.get() };
+        let follows =
+            CommitLink { id, previous_crc: self.previous_crc, durable_sequence: durable_sequence.get() };
         let (encoded, crc) = Encoded::new(journal, follows, &group, padded_bytes(&group));
         self.previous_crc = crc;
         let path = Rc::clone(&slot.path);
-        self.window.push(group, attests, path, encoded.write(Rc::clone(journal), slot));
+        self.window.push(group, durable_sequence, path, encoded.write(Rc::clone(journal), slot));
         journal.in_flight.set(self.window.len());
     }
 
@@ -200,13 +203,13 @@ impl CommitWriter {
     /// Reports the outcome of a commit that has left the window. After a failure, no later commit counts as
     /// written, even if it was already in flight.
     fn finish(&mut self, ended: Ended) {
-        let Ended { group, attests, outcome } = ended;
+        let Ended { group, durable_sequence, outcome } = ended;
         let outcome = self.journal.failure().map_or(outcome, Err);
         match &outcome {
             Ok(()) => {
                 let previous = self.journal.committed_sequence.replace(group.sequence);
                 assert_eq!(group.sequence, previous.next(), "commits are acknowledged out of order");
-                self.attested = self.attested.max(attests);
+                self.attested = self.attested.max(durable_sequence);
                 if !group.entries.is_empty() {
                     self.last_with_batches = group.sequence;
                 }

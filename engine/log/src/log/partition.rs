@@ -99,23 +99,23 @@ impl Log {
     }
 
     /// The lowest offset of the log, on disk or [in remote storage](Self::is_remote).
-    pub fn log_start(&self) -> i64 {
-        self.state.borrow().log_start().get()
+    pub fn log_start(&self) -> Offset {
+        self.state.borrow().log_start()
     }
 
     /// The log start offset that survives a crash. It follows [`log_start`](Self::log_start) with the next checkpoint.
-    pub fn durable_log_start(&self) -> i64 {
-        self.state.borrow().offsets.durable_start().get()
+    pub fn durable_log_start(&self) -> Offset {
+        self.state.borrow().offsets.durable_start()
     }
 
     /// The offset after the last one that consumers may see.
-    pub fn high_watermark(&self) -> i64 {
-        self.state.borrow().high_watermark().get()
+    pub fn high_watermark(&self) -> Offset {
+        self.state.borrow().high_watermark()
     }
 
     /// The offset after the last batch, committed or not.
-    pub fn end(&self) -> i64 {
-        self.state.borrow().end().get()
+    pub fn end(&self) -> Offset {
+        self.state.borrow().end()
     }
 
     /// The total size of the log's segments.
@@ -135,13 +135,13 @@ impl Log {
     }
 
     /// The last stable offset (LSO): the first offset of the earliest open transaction, or else the high watermark.
-    pub fn last_stable_offset(&self) -> i64 {
-        self.state.borrow().visible_end(Isolation::Committed).get()
+    pub fn last_stable_offset(&self) -> Offset {
+        self.state.borrow().visible_end(Isolation::Committed)
     }
 
     /// The offset after the last record that is visible at this isolation level.
-    pub fn visible_end(&self, isolation: Isolation) -> i64 {
-        self.state.borrow().visible_end(isolation).get()
+    pub fn visible_end(&self, isolation: Isolation) -> Offset {
+        self.state.borrow().visible_end(isolation)
     }
 
     /// The state from which another `Log` can continue. Valid only when everything is written and synced.
@@ -161,12 +161,12 @@ impl Log {
             epochs: state.stored_epochs(),
             producers: state.producers.table.clone(),
             indexed: self.indexer.is_active_indexed(),
-            cleaned: state.history.cleaned.get(),
+            first_dirty_offset: state.history.first_dirty_offset.get(),
             moves: state.history.moves,
             transactions: state.producers.transactions.clone(),
             corruption: None,
-            left_out: None,
-            told: state.offsets.external_high_watermark().map(Offset::get),
+            unflushed: None,
+            high_watermark: state.offsets.external_high_watermark().map(Offset::get),
         }
     }
 
@@ -196,8 +196,8 @@ impl Log {
     }
 
     /// The offset after the last record that is as durable on this broker as the topic requires.
-    pub fn committed(&self) -> i64 {
-        self.state.borrow().offsets.committed().get()
+    pub fn committed(&self) -> Offset {
+        self.state.borrow().offsets.committed()
     }
 
     /// Why the partition is not served, if it is corrupt.
@@ -243,8 +243,8 @@ impl Log {
 
     /// Resolves when the record at `offset` is visible at this isolation level, or the log is closed, removed
     /// or corrupt.
-    pub async fn wait_past(&self, offset: i64, isolation: Isolation) {
-        self.wait_until(|state| state.visible_end(isolation) > Offset::new(offset)).await;
+    pub async fn wait_past(&self, offset: Offset, isolation: Isolation) {
+        self.wait_until(|state| state.visible_end(isolation) > offset).await;
     }
 
     pub(super) async fn wait_until(&self, is_reached: impl Fn(&LogState) -> bool) {
@@ -272,7 +272,7 @@ impl Log {
             }
             // The commit releases its reference to the chunk's memory.
             Upcoming::Commit if depth == Depth::Lists => prefetch_read(self, depth),
-            Upcoming::Fetch(offset) if offset < self.end() => prefetch_read(self, depth),
+            Upcoming::Fetch(offset) if offset < self.end().get() => prefetch_read(self, depth),
             Upcoming::Commit | Upcoming::Fetch(_) => (),
         }
     }

@@ -60,7 +60,7 @@ impl LogState {
             unsynced.note_name();
         }
         segments.linked_end = if_linked(io, &seed.directory, end);
-        let mut offsets = LogOffsets::recovered(seed.start(), end, seed.high_watermark().map(Offset::new));
+        let mut offsets = LogOffsets::recovered(seed.start(), end, seed.high_watermark.map(Offset::new));
         let (history, mut transactions, mut epochs) = (History::new(&seed), seed.transactions, seed.epochs);
         if let Some(log_start) = epochs.take_remote_start().filter(|start| *start < seed.log_start) {
             offsets.recover_remote_part(Offset::new(log_start));
@@ -80,7 +80,7 @@ impl LogState {
             tail,
             unsynced,
 
-            journal: JournalPosition::new(seed.left_out),
+            journal: JournalPosition::new(seed.unflushed),
             producers,
             epochs,
             history,
@@ -142,7 +142,7 @@ impl LogState {
 
     /// The first dirty offset: the log is compacted below it.
     pub fn cleaned(&self) -> Offset {
-        self.history.cleaned
+        self.history.first_dirty_offset
     }
 
     /// The offset that the next batch gets.

@@ -52,7 +52,7 @@ impl Volume {
             generation: self.seed.generation,
             bytes_max,
             checkpoint_wanted: checkpoint_wanted.clone(),
-            room: Rc::clone(self.disk_space()),
+            disk_space: Rc::clone(&self.disk_space),
             has_failed: self.seed.has_failed.clone(),
         };
         Journal::open_with(&self.io, settings, &files, first_file).await

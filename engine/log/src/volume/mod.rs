@@ -107,7 +107,7 @@ pub struct Volume {
     /// Limits the bytes that are submitted and not yet committed.
     pub admission: Semaphore,
     /// Limits the large batches that are being decompressed for an append.
-    pub unpacking: Semaphore,
+    pub decompressions: Semaphore,
     pub(crate) decode_gate: DecodeGate,
     /// Limits the bytes of segment writes in flight.
     pub writes: Semaphore,
@@ -132,7 +132,7 @@ pub struct Volume {
     /// Decides whether the logs that bypass the journal share their syncs.
     pub(crate) sharing: SharedSyncPolicy,
     pub(crate) shared_sync: SharedSync,
-    pub room: Rc<DiskSpace>,
+    pub disk_space: Rc<DiskSpace>,
     /// The device number of the directory's file system.
     device: u64,
     other_disks: OtherDisks,
@@ -177,7 +177,7 @@ impl Volume {
     ) -> Result<Rc<Volume>, IoFailure> {
         let paced = Some(Semaphore::new(SEGMENT_WRITES_PACED));
         let volume = Volume::new(io, seed, shard, limits, (SEGMENT_WRITES_BYTES_MAX, paced));
-        volume.disk_space().refresh();
+        volume.disk_space.refresh();
         volume.open_durable(first_file).await?;
         Ok(volume)
     }
@@ -223,7 +223,7 @@ impl Volume {
             limits,
             lanes: Lanes::default(),
             admission: Semaphore::new(UNCOMMITTED_BYTES_MAX),
-            unpacking: Semaphore::new(DECOMPRESSIONS_MAX),
+            decompressions: Semaphore::new(DECOMPRESSIONS_MAX),
             decode_gate: DecodeGate::new(),
             writes: Semaphore::new(writes_bytes_max),
             paced_writes,
@@ -241,7 +241,7 @@ impl Volume {
             shared_sync: SharedSync::default(),
             tombstones: RefCell::default(),
             discarder: Discarder::new(io, &room),
-            room,
+            disk_space: room,
             device,
             other_disks: OtherDisks::default(),
             reserve_file: ReserveFile::new(io, &seed.dir, shard),
@@ -328,7 +328,7 @@ impl Volume {
             written = replace().await;
         }
         if written.as_ref().is_err_and(IoFailure::is_no_space)
-            && let Some(_loan) = self.reserve_file.lend_inode(self.disk_space()).await
+            && let Some(_loan) = self.reserve_file.lend_inode(&self.disk_space).await
         {
             written = replace().await;
             self.allocate_reserve_file().await;
@@ -345,7 +345,7 @@ impl Volume {
     pub async fn allocate_reserve_file(&self) {
         let least = if self.is_in_use() { RESERVE_FILE_BYTES } else { RESERVE_FILE_UNUSED_BYTES };
         let bytes = least.max(self.checkpoints.pace.bytes().next_power_of_two());
-        self.reserve_file.allocate(self.disk_space(), bytes).await;
+        self.reserve_file.allocate(&self.disk_space, bytes).await;
     }
 
     /// Whether another program has moved or removed the log directory or its contents. Within a file system, a move unlinks nothing,
@@ -411,7 +411,7 @@ impl Volume {
     /// and cannot be flushed.
     pub fn check_writable(&self, claim: Claim, bytes: usize) -> Result<(), AppendError> {
         self.check_committing()?;
-        self.disk_space().check_claim(claim, bytes as u64)
+        self.disk_space.check_claim(claim, bytes as u64)
     }
 
     /// As [`check_writable`](Self::check_writable), for appends that already have their disk space.
@@ -470,15 +470,5 @@ impl Volume {
     pub(crate) fn forget_files(&self, path: &Path) {
         self.files.forget(path);
         self.write_behind.forget(path);
-    }
-
-    /// Returns [`room`](Self::room), a field that keeps its released name.
-    pub fn disk_space(&self) -> &Rc<DiskSpace> {
-        &self.room
-    }
-
-    /// Returns [`unpacking`](Self::unpacking), a field that keeps its released name.
-    pub fn decompressions(&self) -> &Semaphore {
-        &self.unpacking
     }
 }

@@ -18,7 +18,7 @@ impl Volume {
     pub(crate) fn disk_space_for(&self, directory: &Path) -> Rc<DiskSpace> {
         let status = self.io.driver().path_status(directory);
         let Some(status) = status.ok().filter(|status| status.device != self.device) else {
-            return Rc::clone(self.disk_space());
+            return Rc::clone(&self.disk_space);
         };
         let open = || {
             // Queries use the link's target, which outlives the partition: other partitions may be on the
@@ -33,13 +33,12 @@ impl Volume {
 
     /// Whether all file systems that hold this volume's partitions have space for appends.
     pub fn all_disks_have_space(&self) -> bool {
-        self.disk_space().check().is_ok()
-            && self.other_disks.borrow().values().all(|room| room.check().is_ok())
+        self.disk_space.check().is_ok() && self.other_disks.borrow().values().all(|room| room.check().is_ok())
     }
 
     /// Refreshes the free space of all file systems in use. Call it several times a second.
     pub fn refresh_disk_space(&self) {
-        self.disk_space().refresh();
+        self.disk_space.refresh();
         self.other_disks.borrow_mut().retain(|_, room| {
             room.refresh();
             Rc::strong_count(room) > 1
@@ -48,7 +47,7 @@ impl Volume {
 
     /// Bytes that were appended and are in no segment yet.
     pub(super) fn unwritten_bytes(&self) -> u64 {
-        self.disk_space().unwritten_bytes()
+        self.disk_space.unwritten_bytes()
             + self.other_disks.borrow().values().map(|room| room.unwritten_bytes()).sum::<u64>()
     }
 }

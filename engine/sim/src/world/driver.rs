@@ -120,8 +120,8 @@ impl Driver for SimDriver {
         self.world.borrow().clock.now()
     }
 
-    fn is_crowded(&self) -> bool {
-        self.world.borrow().options.is_cpu_contended()
+    fn is_cpu_contended(&self) -> bool {
+        self.world.borrow().options.is_cpu_contended
     }
 
     /// Does nothing, because simulated shards do not compete for a CPU.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use thalweg_engine_core::unit::Offset;
 use thalweg_engine_sim::{CrashPoint, Fault, OpKind, SimOptions, SimWorld};
 
 use super::snapshot::findings;
@@ -96,8 +97,9 @@ fn a_log_whose_truncation_is_abandoned_takes_no_more_appends() {
     machine.pass_a_checkpoint();
     stall_next_commit(&machine);
     let log = machine.storage.log(handle.id).unwrap();
-    let abandoned =
-        async move { log.io().timeout(Duration::from_secs(1), log.truncate_to(1)).await.is_err() };
+    let abandoned = async move {
+        log.io().timeout(Duration::from_secs(1), log.truncate_to(Offset::new(1))).await.is_err()
+    };
     assert!(machine.runner.run(0, LIMIT, abandoned).unwrap());
     assert!(machine.wait(handle.append([Record::new("b")])).is_err());
 }
@@ -187,7 +189,7 @@ fn a_batch_is_refused_if_a_full_disk_leaves_no_room_for_its_commit() {
     while volume.journals().all(|journal| journal.has_room_for(1, 1)) {
         machine.wait(log.append([Record::new("a")])).unwrap();
     }
-    volume.disk_space().set_full(true);
+    volume.disk_space.set_full(true);
     assert!(matches!(machine.wait(batch.commit()), Err(Error::NoSpace(_))));
 }
 

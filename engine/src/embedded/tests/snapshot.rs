@@ -163,7 +163,7 @@ fn a_log_is_known_to_be_compacted_as_soon_as_it_has_a_gap() {
     assert!(has_gap);
     let snapshot = machine.snapshot().unwrap();
     assert_eq!(
-        Vec::from_iter(snapshot.view.logs.values().flatten().map(|log| log.cleaned.get() > 0)),
+        Vec::from_iter(snapshot.view.logs.values().flatten().map(|log| log.first_dirty_offset.get() > 0)),
         [true]
     );
 }

@@ -262,8 +262,9 @@ impl Pass<'_> {
                 let keeps_sequence =
                     last_of_producer.get(&view.producer_id()) == Some(&Offset::new(view.last_offset()));
                 // A fetch from a gap at the end of the log would find no batch. A truncation leaves an empty one there.
-                let keeps_end =
-                    view.count() == 0 && view.producer_id() < 0 && view.last_offset() + 1 == self.log.end();
+                let keeps_end = view.count() == 0
+                    && view.producer_id() < 0
+                    && view.last_offset() + 1 == self.log.end().get();
                 let left =
                     self.filter_batch(&reader, &batch, &view, rules, keeps_sequence || keeps_end).await?;
                 changed |= left.as_ref().is_none_or(|left| left.as_ptr() != batch.as_ptr());

@@ -38,11 +38,11 @@ impl Range {
         }
         let now_ms = log.io().wall_clock_ms();
         let (mut segments, cleaned) = log.cleanable_segments();
-        let (log_start, truncations) = (log.log_start(), log.state().truncations());
+        let (log_start, truncations) = (log.log_start().get(), log.state().truncations());
         let first_dirty = cleaned.max(Offset::new(log_start));
         let end = first_uncleanable(log, &segments, first_dirty, now_ms).await?;
         // Stop at the last stable offset, because the outcome of open transactions is unknown.
-        let stable = Offset::new(log.last_stable_offset());
+        let stable = log.last_stable_offset();
         segments.retain(|segment| segment.base_offset < end && segment.next_offset <= stable);
         let Some(last) = segments.last() else { return Ok(None) };
         let end = last.next_offset;

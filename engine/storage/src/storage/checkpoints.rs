@@ -274,7 +274,7 @@ impl Storage {
                 // A corrupt or offline log is skipped, because its entry in the base checkpoint is still current.
                 if log.corruption().is_none() && log.state().unflushed_cause().is_none() {
                     let partition = log.checkpoint_entry();
-                    if !partition.may_exceed_journal() {
+                    if !partition.may_exceed_journal {
                         log.state_mut().clear_may_exceed_journal();
                     }
                     assert!(
@@ -284,7 +284,7 @@ impl Storage {
                     );
                     encoder.push_with(&partition, &log.state().identity(partition.synced));
                     let log_start = Offset::new(partition.remote_start().unwrap_or(partition.log_start));
-                    let may_exceed_journal = partition.may_exceed_journal();
+                    let may_exceed_journal = partition.may_exceed_journal;
                     synced.push((
                         Rc::clone(log),
                         Checkpointed { log_start, synced: partition.synced, may_exceed_journal },

@@ -30,7 +30,7 @@ struct CleanPartition {
     pub log_start: i64,
     pub end: i64,
     /// The offset below which the log is compacted. None unless it is a compacted log.
-    pub cleaned: Option<i64>,
+    pub first_dirty_offset: Option<i64>,
 }
 
 impl CleanPartition {
@@ -41,9 +41,9 @@ impl CleanPartition {
         CleanPartition {
             dir: log.volume().dir().to_path_buf(),
             name: log.name().clone(),
-            log_start: log.log_start(),
-            end: log.end(),
-            cleaned: is_compacted.then_some(cleaned.get()),
+            log_start: log.log_start().get(),
+            end: log.end().get(),
+            first_dirty_offset: is_compacted.then_some(cleaned.get()),
         }
     }
 }
@@ -140,7 +140,7 @@ async fn store_topic_ids(io: &Io, dir: &Path, all: &[&Stopped]) -> Result<(), Io
 }
 
 async fn write_files(io: &Io, dir: &Path, all: &[&Stopped], marker: Bytes) -> Result<(), IoFailure> {
-    let cleaned = |partition: &CleanPartition| Some(partition.cleaned?.max(partition.log_start));
+    let cleaned = |partition: &CleanPartition| Some(partition.first_dirty_offset?.max(partition.log_start));
     let files = [
         (RECOVERY_POINT_FILE_NAME, offsets(all, |stopped| Some(Offset::new(stopped.partition.end)))),
         (HIGH_WATERMARK_FILE_NAME, offsets(all, |stopped| Some(stopped.high_watermark))),

@@ -135,7 +135,7 @@ impl Storage {
         let is_usable =
             |volume: &&Rc<Volume>| volume.takes_new_logs() && !(has_choice && is_cordoned(volume));
         let working = || from.iter().chain(before).filter(is_usable);
-        let has_room = |volume: &&Rc<Volume>| volume.disk_space().check_claim(Claim::Reserve, 0).is_ok();
+        let has_room = |volume: &&Rc<Volume>| volume.disk_space.check_claim(Claim::Reserve, 0).is_ok();
         let count = |volume: &&Rc<Volume>| {
             // Without a choice, counting would only make the creation of many partitions quadratic.
             if self.volumes.len() == 1 {

@@ -68,7 +68,7 @@ impl Storage {
                 volume.index_spill_wanted.notify_one();
             }
             volume.refresh_disk_space();
-            if volume.disk_space().has_regained_space() {
+            if volume.disk_space.has_regained_space() {
                 // Only a successful flush ends the refusal of appends.
                 volume.request_checkpoint();
             }

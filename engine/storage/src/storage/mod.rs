@@ -181,8 +181,8 @@ impl Storage {
 
     fn adopt(&self, mut seed: LogSeed, options: &Arc<LogOptions>) {
         // Start from the last known high watermark, until replication advances it.
-        let high_watermark = seed.high_watermark().unwrap_or(seed.log_start);
-        seed.told = self.in_cluster.then_some(high_watermark);
+        let high_watermark = seed.high_watermark.unwrap_or(seed.log_start);
+        seed.high_watermark = self.in_cluster.then_some(high_watermark);
         let volume = self.volumes.iter().find(|volume| seed.directory.parent() == Some(volume.dir()));
         let Some(volume) = volume else {
             tracing::error!(

@@ -58,7 +58,7 @@ impl Removals {
     /// Ends the declaration once the new log is open, because checkpoints then record its real state.
     pub fn created(&mut self, log: &Log) {
         if let Some((_, empty)) = self.declared.remove(&log.id()) {
-            log.state_mut().ignore_commits_below(empty.truncated_below());
+            log.state_mut().ignore_commits_below(empty.truncated_below);
         }
     }
 }
@@ -154,7 +154,7 @@ impl Storage {
         name: &TopicPartition,
         id: PartitionId,
     ) -> Result<(), StorageError> {
-        let cut_below = volume.next_sequences();
+        let truncated_below = volume.next_sequences();
         {
             let removals = &mut *self.removals.borrow_mut();
             let is_recent = removals.recent.get(volume.dir()).is_some_and(|recent| recent.contains_key(&id));
@@ -162,8 +162,8 @@ impl Storage {
                 return Ok(());
             }
             let empty = PartitionCheckpoint {
-                told: self.in_cluster.then_some(0),
-                cut_below,
+                high_watermark: self.in_cluster.then_some(0),
+                truncated_below,
                 ..PartitionCheckpoint::empty(id, name.clone())
             };
             removals.declared.insert(id, (volume.dir().to_path_buf(), empty));
@@ -174,7 +174,7 @@ impl Storage {
             volume.try_state_stored().await?;
             if volume
                 .journals()
-                .all(|journal| journal.committed_sequence() + 1 >= cut_below[journal.lane().index()])
+                .all(|journal| journal.committed_sequence() + 1 >= truncated_below[journal.lane().index()])
             {
                 return Ok(());
             }

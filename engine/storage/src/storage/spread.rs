@@ -87,7 +87,7 @@ impl Storage {
     pub(super) fn retention_pause(&self, volume: &Volume, logs: usize) -> Option<Duration> {
         let is_paced = logs > self.tails.many_logs()
             && volume.producers().is_active(self.io.cached_now())
-            && !volume.disk_space().needs_space_urgently();
+            && !volume.disk_space.needs_space_urgently();
         is_paced
             .then(|| (RETENTION_PAUSE * u32::from(self.shards)).min(RETENTION_PASS_MAX.div_f64(logs as f64)))
     }

@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use thalweg_engine_core::handover::Handover;
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
-use thalweg_engine_sim::{Prng, SimOptions, SimRunner, SimWorld};
 use thalweg_engine_core::log::{Durability, Log, LogOptions, Origin, ReadRequest, TransactionMarker};
 use thalweg_engine_core::reactor::Io;
 use thalweg_engine_core::runtime::{EngineOptions, write_clean_stop};
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{Prng, SimOptions, SimRunner, SimWorld};
 use thalweg_protocol::batch::BatchBuilder;
 use uuid::Uuid;
 
@@ -158,10 +159,11 @@ impl Machine {
         match prng.below(20) {
             0 | 1 => pause(prng.pick(&[30, 5_200, 10_500])),
             2 | 3 => {
-                let before = prng.between(log.log_start() as u64, log.high_watermark() as u64) as i64;
+                let before =
+                    prng.between(log.log_start().get() as u64, log.high_watermark().get() as u64) as i64;
                 self.topics[at].deleted_below = self.topics[at].deleted_below.max(before);
                 let delete = async move {
-                    log.delete_records(before).await.unwrap();
+                    log.delete_records(Offset::new(before)).await.unwrap();
                     storage.checkpoint(&log.volume(), false).await.unwrap();
                 };
                 server.run(id, delete).unwrap();
@@ -227,8 +229,9 @@ async fn transaction(log: Rc<Log>, mut prng: Prng) {
 
 /// Reads the whole log. After an error, the consumer continues at the next offset.
 async fn consume(log: Rc<Log>) -> Served {
-    let (mut offset, end) = (log.log_start(), log.high_watermark());
-    let aborted = log.aborted_in(offset..end).into_iter().filter(|it| it.last_offset >= offset);
+    let (mut offset, end) = (log.log_start().get(), log.high_watermark().get());
+    let aborted =
+        log.aborted_in(Offset::range(offset..end)).into_iter().filter(|it| it.last_offset >= offset);
     let aborted = Vec::from_iter(aborted.map(|it| (it.producer_id, it.first_offset, it.last_offset)));
     let mut served = Served { end, aborted, ..Served::default() };
     while offset < end {

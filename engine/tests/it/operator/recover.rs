@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_sim::Prng;
 use thalweg_engine_core::log::Durability;
 use thalweg_engine_core::recovery::resolve::{accept_journal_loss, inspect, keep_directory, keep_journal};
+use thalweg_engine_sim::Prng;
 
 use super::files::batches_below;
 use super::machine::{Machine, Stop, Topic};

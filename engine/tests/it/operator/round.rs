@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 
 use thalweg_engine_core::checkpoint::{self, PartitionCheckpoint};
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_sim::Prng;
 use thalweg_engine_core::journal::{JournalFileId, Lane};
 use thalweg_engine_core::log::Durability;
+use thalweg_engine_sim::Prng;
 
 use super::action::{Action, Operator};
 use super::events::Events;
@@ -79,8 +79,7 @@ impl Round {
         assert!(may_repeat || !events.has(&["offsets_reused"], ""), "a warning without any action");
         assert!(!events.has(&["partition_missing"], ""), "a missing partition without any action");
         let (stored_before, mut checkpointed) = (stored(machine), checkpointed(machine, false));
-        let ahead =
-            checkpoint_entries(machine, false).into_iter().filter(PartitionCheckpoint::may_exceed_journal);
+        let ahead = checkpoint_entries(machine, false).into_iter().filter(|entry| entry.may_exceed_journal);
         let mut ahead = BTreeSet::from_iter(ahead.map(|partition| partition.id));
         let has_returned = |topic: &&Topic| {
             let beside = machine.directory_of(&topic.name.to_string());
@@ -108,7 +107,7 @@ impl Round {
         let mut restored = self::checkpointed(machine, actions.contains(&Action::CopyOverLogDir));
         for arrival in overriding_arrivals(machine).into_iter().filter(|it| !arrivals.contains(it)) {
             restored.insert(arrival.id, arrival.synced.offset);
-            ahead.extend(arrival.may_exceed_journal().then_some(arrival.id));
+            ahead.extend(arrival.may_exceed_journal.then_some(arrival.id));
         }
         checkpointed
             .iter_mut()

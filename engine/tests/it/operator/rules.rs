@@ -7,9 +7,10 @@ use thalweg_engine_core::error::StorageError;
 use thalweg_engine_core::format::topic_id;
 use thalweg_engine_core::handover::{Handover, PLAIN_GUARD_NAME};
 use thalweg_engine_core::id::{METADATA_TOPIC_ID, PartitionId, TopicPartition};
-use thalweg_engine_sim::{CrashPoint, SimOptions, SimWorld};
 use thalweg_engine_core::log::Durability;
 use thalweg_engine_core::recovery::resolve::{accept_journal_loss, inspect, keep_directory, keep_journal};
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{CrashPoint, SimOptions, SimWorld};
 use thalweg_protocol::batch::stamp;
 
 use super::events::Events;
@@ -371,7 +372,10 @@ fn deleted_records_stay_deleted_after_a_short_run_of_kafka() {
     produce(&mut machine, &[1, 2], Stop::Clean);
     let server = machine.start().unwrap();
     let log = server.log(id()).unwrap();
-    server.run(id(), async move { log.delete_records(1).await }).unwrap().unwrap();
+    server
+        .run(id(), async move { log.delete_records(Offset::new(1)).await.map(Offset::get) })
+        .unwrap()
+        .unwrap();
     machine.stop(server, Stop::Clean);
     machine.world.remove("/data/.kafka_cleanshutdown").unwrap();
     let mut third = numbered(3, 100).to_vec();

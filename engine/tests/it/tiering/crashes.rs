@@ -3,8 +3,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine_sim::CrashPoint;
 use thalweg_engine_core::log::Durability;
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::CrashPoint;
 
 use super::*;
 use crate::seeds;
@@ -42,7 +43,7 @@ fn local_retention_survives(name: &str, durability: Durability) {
     };
     let act = |replica: &Replica| {
         replica.log.set_tiering(Some(SMALLEST));
-        replica.log.set_uploaded_end(10);
+        replica.log.set_uploaded_end(Offset::new(10));
         let _crashed = replica.server.runner.run_for(Duration::from_secs(3));
     };
     crash_everywhere(name, prepare, act, |replica| {
@@ -57,7 +58,7 @@ fn local_retention_survives(name: &str, durability: Durability) {
             assert_eq!(producers_in(&indexes.producer_snapshot), producers_at(base + 5));
         }
         replica.truncate(10);
-        assert_eq!(replica.log.open_transaction_offset(3), Some(3));
+        assert_eq!(replica.log.open_transaction_offset(3).map(Offset::get), Some(3));
     });
 }
 
@@ -88,18 +89,20 @@ fn a_crash_during_a_restart_leaves_the_old_log_or_the_new_one() {
     };
     let act = |replica: &Replica| {
         let log = Rc::clone(&replica.log);
-        let restart =
-            async move { log.restart_after_remote(0, 10, &epoch_file(&EPOCHS), &snapshot_at(10)).await };
+        let restart = async move {
+            log.restart_after_remote(Offset::ZERO, Offset::new(10), &epoch_file(&EPOCHS), &snapshot_at(10))
+                .await
+        };
         let _crashed = replica.server.run(replica.log.id(), restart);
     };
     let name = "tiering::crashes::a_crash_during_a_restart_leaves_the_old_log_or_the_new_one";
     crash_everywhere(name, prepare, act, |replica| {
         if replica.starts() == (0, 0) {
             assert_eq!((replica.stored().len(), replica.epochs()), (13, vec![(1, 0)]));
-            return assert_eq!(replica.log.open_transaction_offset(3), None);
+            return assert_eq!(replica.log.open_transaction_offset(3).map(Offset::get), None);
         }
         assert_eq!(
-            (replica.starts(), replica.log.end(), replica.epochs()),
+            (replica.starts(), replica.log.end().get(), replica.epochs()),
             ((0, 10), 10, EPOCHS[..2].to_vec())
         );
         let replica = start(after_clean_stop(replica));

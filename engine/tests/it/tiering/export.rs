@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use thalweg_engine_core::error::ReadError;
 use thalweg_engine_core::format::transaction_index;
-use thalweg_engine_sim::{Fault, OpKind};
 use thalweg_engine_core::log::{Durability, EpochStart, LocalSegment};
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{Fault, OpKind};
 
 use super::*;
 use crate::replica::NOW_MS;
@@ -24,12 +25,12 @@ fn a_segment_is_uploadable_once_it_is_stable_and_survives_a_power_loss() {
         replica.try_copy(stored_history().concat()).unwrap();
         // The transactions from offsets 3 and 7 hold the last stable offset until their markers are committed.
         for (high_watermark, bases) in [(0, &[][..]), (12, &[]), (13, &[0]), (17, &[0, 5, 10])] {
-            replica.log.advance_high_watermark(high_watermark);
+            replica.log.advance_high_watermark(Offset::new(high_watermark));
             assert_eq!(uploadable(&replica), bases, "{durability:?} at {high_watermark}");
         }
-        let active = replica.run(async |log| log.export_segment(15).await.map(drop));
+        let active = replica.run(async |log| log.export_segment(Offset::new(15)).await.map(drop));
         assert!(matches!(active, Err(ReadError::OutOfRange { .. })));
-        assert!(after_power_loss(replica).log.end() >= 15);
+        assert!(after_power_loss(replica).log.end().get() >= 15);
     }
 }
 
@@ -79,7 +80,7 @@ fn an_export_has_the_batches_and_indexes_of_its_segment() {
     replica.delete_records(11);
     let aborted = transaction_index::decode(&replica.export(10).1.transactions.unwrap()).unwrap();
     assert_eq!(aborted.iter().map(|it| (it.first_offset, it.last_offset)).collect::<Vec<_>>(), [(3, 12)]);
-    let export = replica.run(async |log| log.export_segment(10).await).unwrap();
+    let export = replica.run(async |log| log.export_segment(Offset::new(10)).await).unwrap();
     assert_eq!(
         export.epochs,
         [(3, 10), (4, 12)].map(|(epoch, start_offset)| EpochStart { epoch, start_offset })
@@ -131,7 +132,7 @@ fn an_export_waits_for_a_rewrite_of_the_snapshot_list() {
     // Only a replay from the first segment opens this file.
     let first = "00000000000000000000.snapshot";
     replica.world.inject(Fault::error(nix::errno::Errno::EMFILE).on(OpKind::Open).path(first));
-    let export = replica.run(async |log| log.export_segment(10).await).unwrap();
+    let export = replica.run(async |log| log.export_segment(Offset::new(10)).await).unwrap();
     assert_eq!(producers_in(&export.indexes.producer_snapshot), producers_at(15));
 }
 
@@ -150,7 +151,7 @@ fn a_lack_of_file_descriptors_delays_an_export_and_leaves_its_snapshot_exact() {
     replica.world.remove(file(10, "snapshot")).unwrap();
     let fault =
         replica.world.inject(Fault::error(nix::errno::Errno::EMFILE).on(OpKind::Open).path(".snapshot"));
-    let short = replica.run(async |log| log.export_segment(5).await.map(drop));
+    let short = replica.run(async |log| log.export_segment(Offset::new(5)).await.map(drop));
     assert!(matches!(short, Err(ReadError::Io(_))), "{short:?}");
     replica.world.remove_fault(fault);
     assert_eq!(producers_in(&replica.export(5).1.producer_snapshot), producers_at(10));
@@ -164,7 +165,7 @@ fn a_damaged_segment_is_not_exported_and_does_not_stop_the_next() {
     world.corrupt(file(0, "log"), 300, 1).unwrap();
     let replica = start(world);
     let damaged = replica.run(async |log| {
-        let mut export = log.export_segment(0).await?;
+        let mut export = log.export_segment(Offset::ZERO).await?;
         while !export.read(1 << 20).await?.is_empty() {}
         Ok(())
     });
@@ -187,11 +188,11 @@ fn an_export_fails_after_a_truncation_or_a_deletion() {
     for truncates in [true, false] {
         let replica = tiered(0);
         let next = replica.run(async move |log| {
-            let mut export = log.export_segment(5).await.unwrap();
+            let mut export = log.export_segment(Offset::new(5)).await.unwrap();
             assert_eq!(export.read(1).await.unwrap().concat(), stored_history()[5]);
             match truncates {
-                true => log.truncate_to(8).await.map(drop).unwrap(),
-                false => log.delete_records(10).await.map(drop).unwrap(),
+                true => log.truncate_to(Offset::new(8)).await.map(drop).unwrap(),
+                false => log.delete_records(Offset::new(10)).await.map(drop).unwrap(),
             }
             export.read(1).await
         });

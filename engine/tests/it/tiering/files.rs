@@ -4,9 +4,9 @@ use std::fs;
 use std::ops::Range;
 use std::path::Path;
 
+use thalweg_engine::{Engine, Error, Options};
 use thalweg_engine_core::format::offset_checkpoint::{self, LOG_START_FILE_NAME, PartitionOffset};
 use thalweg_engine_core::format::partition_metadata;
-use thalweg_engine::{Engine, Error, Options};
 use thalweg_engine_core::remote_part;
 
 use super::*;
@@ -48,7 +48,7 @@ fn kafkas_tiered_log_opens_with_its_remote_part() {
     for (log_start, is_clean) in [(Some(2), true), (Some(2), false), (None, false)] {
         let replica = after_power_loss(start(kafkas(17, log_start, is_clean)));
         let log_start = log_start.unwrap_or(0);
-        assert_eq!((replica.starts(), replica.log.end()), ((log_start, 10), 17));
+        assert_eq!((replica.starts(), replica.log.end().get()), ((log_start, 10), 17));
         assert_eq!(
             (replica.epochs(), replica.aborted_at(3)),
             (vec![(1, log_start), (3, 4), (4, 12)], vec![(3, 12)])
@@ -72,7 +72,10 @@ fn without_tiered_storage_the_outdated_start_of_a_crashed_kafka_is_raised() {
 fn a_standalone_broker_opens_an_empty_segment_after_a_remote_part() {
     let mut replica = start_with(kafkas(10, Some(0), true), &engine_options(1), keeping());
     for _ in 0..2 {
-        assert_eq!((replica.starts(), replica.log.end(), replica.log.last_stable_offset()), ((0, 10), 10, 3));
+        assert_eq!(
+            (replica.starts(), replica.log.end().get(), replica.log.last_stable_offset().get()),
+            ((0, 10), 10, 3)
+        );
         assert_eq!((replica.epochs(), replica.log.leader_epoch() >= 3), (EPOCHS[..2].to_vec(), true));
         replica = start_with(replica.world.power_loss(), &engine_options(1), keeping());
     }
@@ -179,7 +182,7 @@ fn segments_that_are_put_back_hide_no_remote_records() {
         let mut replica = start(world);
         for _ in 0..2 {
             assert_eq!(
-                (replica.starts(), replica.log.end()),
+                (replica.starts(), replica.log.end().get()),
                 ((0, local_start), 17),
                 "{segments:?} {is_clean}"
             );
@@ -248,7 +251,7 @@ fn an_older_copy_of_a_tiered_directory_is_served() {
     world.remove(file(15, "log")).unwrap();
     put_back(&world, 0..5);
     let replica = start(world);
-    assert_eq!((replica.starts(), replica.log.end()), ((0, 0), 5));
+    assert_eq!((replica.starts(), replica.log.end().get()), ((0, 0), 5));
 }
 
 #[test]

@@ -8,9 +8,10 @@ mod retention;
 
 use thalweg_engine_core::format::{epoch_checkpoint, snapshot};
 use thalweg_engine_core::handover::Handover;
-use thalweg_engine_sim::{SimOptions, SimWorld};
 use thalweg_engine_core::log::{LogOptions, SegmentIndexes, Tiering};
 use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{SimOptions, SimWorld};
 
 use crate::faults::{create, partition};
 use crate::harness::{Server, engine_options};
@@ -36,7 +37,7 @@ fn in_cluster() -> EngineOptions {
 /// Starts a follower on a broker with tiered storage. Its log is not told about its tiering yet.
 fn start_with(world: SimWorld, engine: &EngineOptions, options: LogOptions) -> Replica {
     let server = Server::try_start_as(&world, engine, Handover::Plain, true).unwrap();
-    assert_eq!(server.report.offline_partitions(), []);
+    assert_eq!(server.report.offline_partitions, []);
     let log = server.log(partition(1)).or_else(|| server.log(create(&server, 1))).unwrap();
     server.set_options(log.id(), options);
     if engine.in_cluster {
@@ -97,12 +98,12 @@ impl Replica {
     /// Lets local retention delete all closed segments below `end`.
     fn upload_to(&self, end: i64) {
         self.log.set_tiering(Some(SMALLEST));
-        self.log.set_uploaded_end(end);
+        self.log.set_uploaded_end(Offset::new(end));
         self.wait(8);
     }
 
     fn starts(&self) -> (i64, i64) {
-        (self.log.log_start(), self.log.local_start())
+        (self.log.log_start().get(), self.log.local_start().get())
     }
 
     fn epochs(&self) -> Vec<(i32, i64)> {
@@ -111,7 +112,11 @@ impl Replica {
 
     /// The first offset and the marker's offset of the aborted transactions that have a record at `offset`.
     fn aborted_at(&self, offset: i64) -> Vec<(i64, i64)> {
-        self.log.aborted_in(offset..offset + 1).iter().map(|it| (it.first_offset, it.last_offset)).collect()
+        self.log
+            .aborted_in(Offset::range(offset..offset + 1))
+            .iter()
+            .map(|it| (it.first_offset, it.last_offset))
+            .collect()
     }
 
     /// A segment's bytes and indexes.
@@ -119,7 +124,8 @@ impl Replica {
         self.wait(1);
         self.run(async move |log| {
             log.local_segments().await.unwrap();
-            let (mut export, mut bytes) = (log.export_segment(base_offset).await.unwrap(), Vec::new());
+            let (mut export, mut bytes) =
+                (log.export_segment(Offset::new(base_offset)).await.unwrap(), Vec::new());
             while let parts @ [_, ..] = &export.read(400).await.unwrap()[..] {
                 bytes.extend(parts.concat());
             }

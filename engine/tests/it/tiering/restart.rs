@@ -1,6 +1,7 @@
 //! A follower's truncations next to a remote part, and its restart after one.
 
 use thalweg_engine_core::error::{AppendError, Rejection};
+use thalweg_engine_core::unit::Offset;
 
 use super::*;
 
@@ -10,7 +11,9 @@ fn restart(
     epochs: Vec<u8>,
     snapshot: Vec<u8>,
 ) -> Result<(), AppendError> {
-    replica.run(async move |log| log.restart_after_remote(starts.0, starts.1, &epochs, &snapshot).await)
+    replica.run(async move |log| {
+        log.restart_after_remote(Offset::new(starts.0), Offset::new(starts.1), &epochs, &snapshot).await
+    })
 }
 
 #[test]
@@ -19,15 +22,15 @@ fn a_follower_keeps_the_downloaded_producer_snapshot() {
     for own_batches in [0, 7, 13] {
         let mut replica = fresh();
         replica.copy(&vec![Batch::Plain; own_batches]);
-        replica.log.set_uploaded_end(5);
+        replica.log.set_uploaded_end(Offset::new(5));
         restart(&replica, (2, 10), epoch_file(&EPOCHS), snapshot_at(10)).unwrap();
-        assert_eq!(replica.log.uploaded_end(), None);
+        assert_eq!(replica.log.uploaded_end().map(Offset::get), None);
         for round in 0..3 {
             assert_eq!(
-                (replica.starts(), replica.log.end(), replica.epochs()),
+                (replica.starts(), replica.log.end().get(), replica.epochs()),
                 ((2, 10), 10, vec![(1, 2), (3, 4)])
             );
-            assert_eq!((replica.log.high_watermark(), replica.log.last_stable_offset()), (10, 3));
+            assert_eq!((replica.log.high_watermark().get(), replica.log.last_stable_offset().get()), (10, 3));
             assert_eq!(
                 producers_in(&replica.world.read_file(file(10, "snapshot")).unwrap()),
                 producers_at(10)
@@ -36,7 +39,7 @@ fn a_follower_keeps_the_downloaded_producer_snapshot() {
         }
         replica.try_copy(stored_history()[10..].concat()).unwrap();
         replica.commit();
-        assert_eq!((replica.aborted_at(3), replica.log.last_stable_offset()), (vec![(3, 12)], 17));
+        assert_eq!((replica.aborted_at(3), replica.log.last_stable_offset().get()), (vec![(3, 12)], 17));
         assert_eq!(producers_in(&replica.export(10).1.producer_snapshot), producers_at(15));
         assert_eq!(replica.produce(idempotent(1, 0)), Ok(1), "a duplicate");
     }
@@ -69,7 +72,7 @@ fn invalid_offsets_or_files_leave_the_log_unchanged() {
     for (case, (starts, epochs, snapshot)) in cases.into_iter().enumerate() {
         let refused = restart(&replica, starts, epochs, snapshot);
         assert!(matches!(refused, Err(AppendError::Rejected(Rejection::Unreadable { .. }))), "case {case}");
-        assert_eq!((replica.starts(), replica.log.end()), ((0, 5), 17));
+        assert_eq!((replica.starts(), replica.log.end().get()), ((0, 5), 17));
     }
     assert_eq!(replica.world.read_file(file(10, "snapshot")), before);
 }
@@ -78,12 +81,15 @@ fn invalid_offsets_or_files_leave_the_log_unchanged() {
 fn a_truncation_rebuilds_the_producers_whose_batches_have_left_the_disk() {
     for end in [10, 11] {
         let replica = after_power_loss(tiered(10));
-        replica.log.set_uploaded_end(15);
+        replica.log.set_uploaded_end(Offset::new(15));
         replica.truncate(end);
-        assert_eq!((replica.starts(), replica.log.uploaded_end()), ((0, 10), None));
+        assert_eq!((replica.starts(), replica.log.uploaded_end().map(Offset::get)), ((0, 10), None));
         let replica = after_power_loss(replica);
-        assert_eq!([3, 4].map(|id| replica.log.open_transaction_offset(id)), [Some(3), Some(7)]);
-        assert_eq!((replica.log.last_stable_offset(), replica.aborted_at(3)), (3, vec![]));
+        assert_eq!(
+            [3, 4].map(|id| replica.log.open_transaction_offset(id).map(Offset::get)),
+            [Some(3), Some(7)]
+        );
+        assert_eq!((replica.log.last_stable_offset().get(), replica.aborted_at(3)), (3, vec![]));
         assert_eq!(replica.produce(idempotent(2, 1)), Ok(6), "a duplicate");
     }
 }
@@ -93,8 +99,8 @@ fn a_truncation_between_the_two_starts_keeps_the_remote_part_below_it() {
     let replica = tiered(10);
     replica.truncate(4);
     let replica = after_power_loss(replica);
-    assert_eq!((replica.starts(), replica.log.end(), replica.epochs()), ((0, 4), 4, vec![(1, 0)]));
-    assert_eq!([3, 4].map(|id| replica.log.open_transaction_offset(id)), [Some(3), None]);
+    assert_eq!((replica.starts(), replica.log.end().get(), replica.epochs()), ((0, 4), 4, vec![(1, 0)]));
+    assert_eq!([3, 4].map(|id| replica.log.open_transaction_offset(id).map(Offset::get)), [Some(3), None]);
     replica.try_copy(stored_history()[4..].concat()).unwrap();
     assert_eq!((replica.epochs(), replica.aborted_at(3)), (EPOCHS.to_vec(), vec![(3, 12)]));
 }
@@ -105,6 +111,6 @@ fn a_truncation_to_the_log_start_or_a_full_one_ends_the_remote_part() {
     replica.truncate(0);
     assert_eq!(after_power_loss(replica).starts(), (0, 0));
     let replica = tiered(10);
-    replica.run(async |log| log.truncate_fully_and_start_at(40).await).unwrap();
+    replica.run(async |log| log.truncate_fully_and_start_at(Offset::new(40)).await).unwrap();
     assert_eq!(after_power_loss(replica).starts(), (40, 40));
 }

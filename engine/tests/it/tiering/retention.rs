@@ -3,9 +3,10 @@
 use std::rc::Rc;
 
 use thalweg_engine_core::error::ReadError;
-use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 use thalweg_engine_core::log::{LogOptions, Tiering};
 use thalweg_engine_core::runtime::EngineOptions;
+use thalweg_engine_core::unit::Offset;
+use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
 
 use super::*;
 use crate::replica::{NOW_MS, one_batch};
@@ -24,14 +25,17 @@ fn local_retention_deletes_only_uploaded_segments_and_keeps_the_log_start() {
     for (uploaded_end, local_start) in [(4, 0), (9, 5), (10, 10), (99, 15)] {
         replica.upload_to(uploaded_end);
         assert_eq!((replica.starts(), replica.files(".log")[0]), ((0, local_start), local_start));
-        assert_eq!((replica.epochs(), replica.log.durable_log_start()), (EPOCHS.to_vec(), 0));
+        assert_eq!((replica.epochs(), replica.log.durable_log_start().get()), (EPOCHS.to_vec(), 0));
     }
 }
 
 #[test]
 fn a_remote_offset_is_not_read_or_found_locally() {
     let replica = tiered(10);
-    assert_eq!([-1, 0, 9, 10].map(|offset| replica.log.is_remote(offset)), [false, true, true, false]);
+    assert_eq!(
+        [-1, 0, 9, 10].map(|offset| replica.log.is_remote(Offset::new(offset))),
+        [false, true, true, false]
+    );
     let below = replica.run(async |log| log.read(one_batch(9)).await);
     assert!(matches!(below, Err(ReadError::OutOfRange { log_start: 0, high_watermark: 17 })), "{below:?}");
     let first = replica.run(async |log| log.read(one_batch(10)).await).unwrap();
@@ -72,7 +76,10 @@ fn a_restart_never_raises_the_log_start_to_the_disks() {
     for round in 0..4 {
         replica = if round % 2 == 0 { after_power_loss(replica) } else { start(after_clean_stop(replica)) };
         assert_eq!((replica.starts(), replica.epochs()), ((0, 10), EPOCHS.to_vec()));
-        assert_eq!((replica.log.durable_log_start(), replica.log.uploaded_end()), (0, None));
+        assert_eq!(
+            (replica.log.durable_log_start().get(), replica.log.uploaded_end().map(Offset::get)),
+            (0, None)
+        );
         assert_eq!(replica.aborted_at(3), [(3, 12)], "its marker is in a local segment");
     }
 }
@@ -95,7 +102,7 @@ fn delete_records_moves_the_log_start_through_both_tiers() {
         replica.commit();
         replica.delete_records(before);
         replica.wait(8);
-        assert_eq!(replica.log.durable_log_start(), before);
+        assert_eq!(replica.log.durable_log_start().get(), before);
         replica = after_power_loss(replica);
         assert_eq!((replica.starts(), replica.epochs()[0]), ((before, local_start), (first_epoch, before)));
     }
@@ -123,7 +130,7 @@ fn an_idle_segment_is_rolled_by_local_retention_and_stays_until_it_is_uploaded()
         replica.wait(3);
         let segments = replica.run(async |log| log.local_segments().await).unwrap();
         assert_eq!((segments[0].is_uploadable, replica.starts()), (is_rolled, (0, 0)));
-        replica.log.set_uploaded_end(2);
+        replica.log.set_uploaded_end(Offset::new(2));
         replica.wait(8);
         let replica = after_power_loss(replica);
         assert_eq!(replica.starts(), (0, if is_rolled { 2 } else { 0 }));
@@ -137,7 +144,7 @@ fn a_future_timestamp_does_not_pin_an_uploaded_segment() {
     replica.log.set_tiering(Some(Tiering { local_retention_ms: Some(60_000), ..UNLIMITED }));
     replica.copy(&[Batch::Timed(NOW_MS + 999 * HOUR_MS); 7]);
     replica.commit();
-    replica.log.set_uploaded_end(7);
+    replica.log.set_uploaded_end(Offset::new(7));
     replica.wait(30);
     assert_eq!(replica.starts(), (0, 0), "the files are young");
     replica.wait(120);
@@ -186,11 +193,18 @@ fn a_move_keeps_the_remote_part_and_forgets_the_upload_position() {
     let (storage, dir) = (Rc::clone(&replica.server.storages[0]), target.clone());
     replica.run(async move |log| storage.relocate(log.id(), &dir).await).unwrap();
     replica.server.runner.run_until(crate::harness::LIMIT, || replica.log.relocation().is_none()).unwrap();
-    assert_eq!((replica.log.directory().starts_with(&target), replica.log.uploaded_end()), (true, None));
+    assert_eq!(
+        (replica.log.directory().starts_with(&target), replica.log.uploaded_end().map(Offset::get)),
+        (true, None)
+    );
     let replica = start_with(replica.world.power_loss(), &engine, keeping());
     assert_eq!((replica.starts(), replica.epochs()), ((0, 15), EPOCHS.to_vec()));
     replica.truncate(15);
-    assert_eq!(replica.log.open_transaction_offset(4), Some(7), "the snapshot has moved too");
+    assert_eq!(
+        replica.log.open_transaction_offset(4).map(Offset::get),
+        Some(7),
+        "the snapshot has moved too"
+    );
 }
 
 #[test]

@@ -117,7 +117,7 @@ async fn begin(services: &DataServices, append: Append) -> Result<Begun, AppendF
     let begun = log.begin_append(Origin::Producer(append.pass), append.batch, &append.options).await;
     let pending = begun.map_err(|failure| {
         if let AppendError::Corrupt(corruption) = &failure.error {
-            services.replicas.report_corruption(append.partition, log.end() - 1, corruption);
+            services.replicas.report_corruption(append.partition, log.end().get() - 1, corruption);
         }
         AppendFailure::of_log(&log, failure)
     })?;

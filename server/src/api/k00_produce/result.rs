@@ -81,7 +81,7 @@ impl AppendFailure {
             {
                 AppendFailure::ExceedsSegment { bytes, max }
             }
-            _ => AppendFailure::Engine(Box::new(failure), log.log_start()),
+            _ => AppendFailure::Engine(Box::new(failure), log.log_start().get()),
         }
     }
 }

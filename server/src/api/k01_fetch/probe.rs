@@ -8,6 +8,7 @@ use std::rc::Rc;
 use kafka_protocol::error::ResponseError;
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::log::{Log, LogWatch, ReadRequest, Upcoming};
+use thalweg_engine_core::unit::Offset;
 use thalweg_protocol::fetch::EpochEndOffset;
 use thalweg_runtime::{Turns, scatter};
 
@@ -120,7 +121,7 @@ fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseE
         return Err(errors::of_read(&corruption.into()));
     }
     thalweg_replication::check_leader_epoch(probe.current_leader_epoch, log.leader_epoch())?;
-    let is_remote = log.is_remote(probe.fetch_offset);
+    let is_remote = log.is_remote(Offset::new(probe.fetch_offset));
     // As in Kafka, an offset between the two log starts is never out of range, even with an unknown epoch.
     let diverging = diverging(&log, probe).or_else(|error| if is_remote { Ok(None) } else { Err(error) });
     // A broker that is not a replica must not be told to truncate (KAFKA-13837). If its log does not diverge,
@@ -131,7 +132,7 @@ fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseE
         return Err(ResponseError::NotLeaderOrFollower);
     }
     let diverging = diverging?;
-    let visible_end = log.visible_end(*isolation);
+    let visible_end = log.visible_end(*isolation).get();
     let same_rack = same_rack.as_ref().filter(|_| diverging.is_none());
     let preferred_replica = same_rack.and_then(|same_rack| {
         services.replicas.preferred_read_replica(probe.partition, same_rack, probe.fetch_offset)
@@ -153,18 +154,18 @@ fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseE
         readable = readable && !services.replicas.is_follower_throttled(probe.partition, follower);
     }
     if !is_remote {
-        log.note_fetch(probe.fetch_offset);
+        log.note_fetch(Offset::new(probe.fetch_offset));
     }
     let readable_bytes = match readable {
         true if is_remote => None,
-        true => log.readable_bytes(probe.fetch_offset, *isolation),
+        true => log.readable_bytes(Offset::new(probe.fetch_offset), *isolation),
         false => Some(0),
     };
     // A follower's fetch may have advanced the high watermark, so the offsets are read only now. Appends mean nothing to a
     // remote read.
     let is_open = if tier == Tier::Local { log.watch(&probe.watch, *isolation) } else { log.is_open() };
-    let (high_watermark, log_start) = (log.high_watermark(), log.log_start());
-    let last_stable = log.last_stable_offset();
+    let (high_watermark, log_start) = (log.high_watermark().get(), log.log_start().get());
+    let last_stable = log.last_stable_offset().get();
     let batch_bytes_max = log.options().message_bytes_max as usize;
     Ok(Bounds {
         high_watermark,
@@ -184,12 +185,16 @@ fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseE
 
 /// Where the reader's log and this one diverge, if they do. Otherwise the fetch offset must be in range.
 fn diverging(log: &Log, probe: &Probe) -> Result<Option<EpochEndOffset>, ResponseError> {
-    if probe.fetch_offset < log.log_start() {
+    if probe.fetch_offset < log.log_start().get() {
         return Err(ResponseError::OffsetOutOfRange);
     }
     if probe.last_fetched_epoch < 0 {
         // Kafka lets a reader wait between the high watermark and the end of the log.
-        return if probe.fetch_offset <= log.end() { Ok(None) } else { Err(ResponseError::OffsetOutOfRange) };
+        return if probe.fetch_offset <= log.end().get() {
+            Ok(None)
+        } else {
+            Err(ResponseError::OffsetOutOfRange)
+        };
     }
     let end = log.epoch_end(probe.last_fetched_epoch);
     if end.epoch < 0 {

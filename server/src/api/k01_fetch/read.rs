@@ -9,6 +9,7 @@ use kafka_protocol::error::ResponseError;
 use thalweg_engine_core::error::{Corruption, ReadError};
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::log::{Isolation, Log, LogSlice, ReadRequest};
+use thalweg_engine_core::unit::Offset;
 use thalweg_protocol::fetch::Payload;
 use thalweg_runtime::{join_in_batches, scatter};
 use thalweg_tiered::reader::RemoteRecords;
@@ -179,7 +180,7 @@ pub(super) async fn read_records(
     mut read: Read,
 ) -> Result<RecordsRead, ResponseError> {
     let log = services.replicas.readable_log(read.partition, read.from_any)?;
-    if log.is_remote(read.request.offset) {
+    if log.is_remote(Offset::new(read.request.offset)) {
         return take_remote(services, &log, &read);
     }
     if read.follower.is_some() {
@@ -199,7 +200,9 @@ pub(super) async fn read_records(
             Box::pin(read_past_damage(services, &log, &read, corruption)).await.map(|slice| (slice, None));
     }
     // Local retention has passed the offset during the read, and has dropped its aborted transactions too.
-    if (fetched.is_err() || read.isolation == Isolation::Committed) && log.is_remote(read.request.offset) {
+    if (fetched.is_err() || read.isolation == Isolation::Committed)
+        && log.is_remote(Offset::new(read.request.offset))
+    {
         return take_remote(services, &log, &read);
     }
     match fetched {
@@ -215,7 +218,9 @@ pub(super) async fn read_records(
             records.release_buffers(shared_bytes_min);
             Ok(RecordsRead {
                 aborted: match read.isolation {
-                    Isolation::Committed => log.aborted_in(read.request.offset..slice.next_offset),
+                    Isolation::Committed => {
+                        log.aborted_in(Offset::range(read.request.offset..slice.next_offset))
+                    }
                     Isolation::Uncommitted | Isolation::Replica => Vec::new(),
                 },
                 records,
@@ -273,10 +278,10 @@ fn take_remote(services: &DataServices, log: &Rc<Log>, read: &Read) -> Result<Re
         records: Records { in_memory: taken.bytes, in_file: None },
         aborted: taken.aborted,
         next_offset: taken.next_offset,
-        high_watermark: log.high_watermark(),
-        last_stable: log.last_stable_offset(),
-        visible_end: log.visible_end(read.isolation),
-        log_start: log.log_start(),
+        high_watermark: log.high_watermark().get(),
+        last_stable: log.last_stable_offset().get(),
+        visible_end: log.visible_end(read.isolation).get(),
+        log_start: log.log_start().get(),
         pending,
     })
 }

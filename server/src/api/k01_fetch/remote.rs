@@ -11,6 +11,7 @@ use kafka_protocol::error::ResponseError;
 use thalweg_engine_core::id::{PartitionId, ShardId};
 use thalweg_engine_core::io::Monotonic;
 use thalweg_engine_core::log::{Isolation, Log, LogRole, ReadRequest};
+use thalweg_engine_core::unit::Offset;
 use thalweg_runtime::{by_shard, detached_call_on, first_of};
 use thalweg_tiered::reader::{Progress, RemoteRecords, Unavailable};
 
@@ -129,7 +130,7 @@ async fn any_progress_here(services: Rc<DataServices>, reads: Vec<PendingRead>, 
     let wait = |PendingRead { partition, role, offset, progress }| async move {
         let (Some(log), Some(tiered)) = (services.storage.log(partition), &services.tiered) else { return };
         let changed = tiered.reader().changed(partition, offset, isolation, progress);
-        first_of(changed, log.wait_past_in(role, i64::MAX, isolation)).await;
+        first_of(changed, log.wait_past_in(role, Offset::MAX, isolation)).await;
     };
     first_of(any_of(reads.into_iter().map(wait)), services.io.sleep(REMOTE_WAIT_STEP)).await;
 }

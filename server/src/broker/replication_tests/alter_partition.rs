@@ -42,7 +42,7 @@ fn a_proposed_member_counts_for_the_high_watermark_and_joins_when_the_controller
         };
         assert_eq!(proposal.partitions(), [expected]);
         broker.append(1).await;
-        assert_eq!((broker.isr(), broker.log().high_watermark()), ((vec![1], 50), 1));
+        assert_eq!((broker.isr(), broker.log().high_watermark().get()), ((vec![1], 50), 1));
         proposal.accept();
         assert!(broker.controller.is_idle().await);
         assert_eq!(broker.isr(), (vec![1, 2], 51));
@@ -94,9 +94,9 @@ fn a_follower_that_dies_just_before_it_joins_holds_the_high_watermark_only_for_a
             broker.replicate(2, offset).await;
         }
         broker.append(1).await;
-        assert_eq!(broker.log().high_watermark(), 2);
+        assert_eq!(broker.log().high_watermark().get(), 2);
         broker.pause(ISR_EXPIRY).await;
-        assert_eq!(broker.log().high_watermark(), 3);
+        assert_eq!(broker.log().high_watermark().get(), 3);
     });
 }
 
@@ -107,10 +107,13 @@ fn a_lagging_member_counts_until_the_controller_has_removed_it() {
         assert_eq!(proposal.isr(), [1]);
         proposal.refuse_partitions(UnknownServerError);
         let retry = broker.controller.next().await;
-        assert_eq!((retry.isr(), broker.isr().0, broker.log().high_watermark()), (&[1][..], vec![1, 2], 0));
+        assert_eq!(
+            (retry.isr(), broker.isr().0, broker.log().high_watermark().get()),
+            (&[1][..], vec![1, 2], 0)
+        );
         retry.accept();
         broker.pause(1).await;
-        assert_eq!((broker.isr(), broker.log().high_watermark()), ((vec![1], 51), 1));
+        assert_eq!((broker.isr(), broker.log().high_watermark().get()), ((vec![1], 51), 1));
     });
 }
 
@@ -171,7 +174,7 @@ fn a_proposal_that_is_refused_as_stale_stays_pending_and_is_retried() {
             broker.controller.next().await.refuse_partitions(error);
             broker.pause(ISR_EXPIRY).await;
             broker.append(1).await;
-            assert_eq!((broker.isr().0, broker.log().high_watermark()), (vec![1], 1), "{error}");
+            assert_eq!((broker.isr().0, broker.log().high_watermark().get()), (vec![1], 1), "{error}");
         });
     }
 }
@@ -233,7 +236,7 @@ fn a_response_from_before_a_new_leader_epoch_changes_nothing() {
         broker.assign(LeaderAndIsrPartition { partition_epoch: 50, ..leader(6, &[1, 2]) }).await;
         proposal.accept();
         assert!(broker.controller.is_idle().await);
-        assert_eq!((broker.isr(), broker.log().high_watermark()), ((vec![1, 2], 50), 0));
+        assert_eq!((broker.isr(), broker.log().high_watermark().get()), ((vec![1, 2], 50), 0));
     });
 }
 

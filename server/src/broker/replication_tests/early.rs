@@ -67,7 +67,7 @@ fn a_follower_gets_a_batch_before_its_commit_and_clients_wait_for_both() {
             assert_eq!(offsets(&read.response().await.unwrap()), [1]);
             broker.replicate(2, 2).await;
             write.assert_waits().await;
-            assert_eq!((broker.log().committed(), fetched(&broker, CONSUMER, 0).await), (1, vec![0]));
+            assert_eq!((broker.log().committed().get(), fetched(&broker, CONSUMER, 0).await), (1, vec![0]));
             broker.pause(STALL).await;
             assert_eq!(write.response().await, Ok(1), "without another fetch");
         });
@@ -98,7 +98,7 @@ fn the_commit_does_not_raise_the_high_watermark_past_a_replica_that_has_joined_s
         broker.replicate(3, 1).await;
         broker.controller.next().await.accept();
         broker.pause(STALL).await;
-        assert_eq!((broker.log().committed(), broker.log().high_watermark()), (2, 1));
+        assert_eq!((broker.log().committed().get(), broker.log().high_watermark().get()), (2, 1));
         write.assert_waits().await;
         broker.replicate(3, 2).await;
         assert_eq!(write.response().await, Ok(1));
@@ -113,7 +113,7 @@ fn progress_from_the_previous_epoch_does_not_count_at_the_commit() {
         broker.replicate(2, 2).await;
         broker.assign(follower(6)).await;
         broker.pause(STALL).await;
-        assert!(broker.log().high_watermark() <= 1);
+        assert!(broker.log().high_watermark().get() <= 1);
     });
 }
 
@@ -126,7 +126,7 @@ fn a_failed_commit_is_not_acknowledged_and_its_offset_is_not_assigned_again() {
         broker.world.remove_fault(fault);
         broker.replicate(2, 2).await;
         assert_eq!(broker.produce(1).await, Err(KafkaStorageError));
-        assert_eq!((broker.log().end(), broker.log().high_watermark()), (2, 1));
+        assert_eq!((broker.log().end().get(), broker.log().high_watermark().get()), (2, 1));
     });
 }
 
@@ -169,9 +169,9 @@ fn the_last_committed_batch_is_deleted_only_after_the_next_commit() {
         lead(&broker, &[1, 2]).await;
         let _write = stalled_write(&broker, STALL).await;
         let _deletion = broker.start_waiting(async |broker| broker.delete_records(1).await).await;
-        assert_eq!(broker.log().log_start(), 0);
+        assert_eq!(broker.log().log_start().get(), 0);
         broker.pause(STALL).await;
-        assert_eq!(broker.log().log_start(), 1);
+        assert_eq!(broker.log().log_start().get(), 1);
     });
 }
 

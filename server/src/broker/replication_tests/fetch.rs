@@ -35,7 +35,7 @@ fn the_high_watermark_does_not_fall_when_a_follower_fetches_further_back() {
         broker.append(3).await;
         broker.replicate(2, 2).await;
         broker.replicate(2, 1).await;
-        assert_eq!(broker.log().high_watermark(), 2);
+        assert_eq!(broker.log().high_watermark().get(), 2);
     });
 }
 
@@ -51,9 +51,9 @@ fn a_failed_or_diverging_fetch_does_not_count_as_follower_progress() {
             broker.fetch(Fetch { last_fetched_epoch: 4, ..fetch }).await.unwrap().diverging_epoch.end_offset,
             0
         );
-        assert_eq!(broker.log().high_watermark(), 0);
+        assert_eq!(broker.log().high_watermark().get(), 0);
         broker.fetch(fetch).await.unwrap();
-        assert_eq!(broker.log().high_watermark(), 3);
+        assert_eq!(broker.log().high_watermark().get(), 3);
     });
 }
 
@@ -71,7 +71,7 @@ fn each_partition_of_a_fetch_has_its_own_outcome() {
         let outcomes: Vec<_> =
             partitions.map(|data| outcome(data.error_code).map(|()| offsets(data))).collect();
         assert_eq!(outcomes, [Err(NotLeaderOrFollower), Err(UnknownTopicId), Ok(vec![1])]);
-        assert_eq!(broker.log().high_watermark(), 1);
+        assert_eq!(broker.log().high_watermark().get(), 1);
     });
 }
 

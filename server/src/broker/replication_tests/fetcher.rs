@@ -9,6 +9,7 @@ use kafka_protocol::error::ResponseError::{
 use nix::errno::Errno;
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::log::{Isolation, ReadRequest};
+use thalweg_engine_core::unit::Offset;
 use thalweg_engine_sim::{Fault, OpKind};
 use thalweg_protocol::batch::BatchBuilder;
 use thalweg_protocol::control::LeaderAndIsrPartition;
@@ -34,8 +35,8 @@ async fn follow_with(broker: &Fixture, epochs: &[i32]) {
 /// The epoch of each batch in the broker's log.
 async fn stored(broker: &Fixture) -> Vec<i32> {
     let (log, mut epochs) = (broker.log(), Vec::new());
-    let mut offset = log.log_start();
-    while offset < log.end() {
+    let mut offset = log.log_start().get();
+    while offset < log.end().get() {
         let request = ReadRequest { offset, max_bytes: 1 << 20, at_least_one: true, once: false };
         let slice = log.read_isolated(request, Isolation::Replica).await.unwrap();
         epochs.extend(batches(&slice.bytes.concat()).into_iter().map(|(_, epoch)| epoch));
@@ -54,7 +55,7 @@ fn positions(broker: &Fixture) -> Vec<(i64, i32)> {
 }
 
 fn end_of(broker: &Fixture, index: i32) -> i64 {
-    broker.shard.storage.log(PartitionId { index, ..PARTITION }).unwrap().end()
+    broker.shard.storage.log(PartitionId { index, ..PARTITION }).unwrap().end().get()
 }
 
 #[test]
@@ -82,7 +83,7 @@ fn a_follower_takes_the_leaders_high_watermark_as_far_as_it_has_the_records() {
         for (of_leader, expected) in [(2, 2), (1, 2), (7, 3)] {
             broker.leader.log(0).high_watermark = of_leader;
             broker.pause(1).await;
-            assert_eq!(broker.log().high_watermark(), expected, "after {of_leader}");
+            assert_eq!(broker.log().high_watermark().get(), expected, "after {of_leader}");
         }
     });
 }
@@ -94,7 +95,7 @@ fn a_follower_takes_the_leaders_log_start_offset_and_reports_it() {
         (broker.leader.log(0).start, broker.leader.log(0).high_watermark) = (2, 3);
         broker.pause(2).await;
         let reported = broker.leader.log(0).fetches.last().unwrap().log_start_offset;
-        assert_eq!((broker.log().log_start(), reported), (2, 2));
+        assert_eq!((broker.log().log_start().get(), reported), (2, 2));
     });
 }
 
@@ -108,7 +109,7 @@ fn a_follower_takes_the_leaders_log_start_offset_although_its_appends_fail() {
         (broker.leader.log(0).start, broker.leader.log(0).high_watermark) = (2, 4);
         broker.pause(5).await;
         let reported = broker.leader.log(0).fetches.last().unwrap().log_start_offset;
-        assert_eq!((broker.log().log_start()..broker.log().end(), reported), (2..3, 2));
+        assert_eq!((broker.log().log_start().get()..broker.log().end().get(), reported), (2..3, 2));
     });
 }
 
@@ -123,11 +124,11 @@ fn a_follower_reports_only_a_stored_log_start_offset_after_a_truncation_has_lowe
         broker.pause(2).await;
         broker.leader.log(0).start = 0;
         lead_with(&broker, &[1, 5, 5]).await;
-        assert_eq!((broker.log().log_start(), reported()), (1, 1));
+        assert_eq!((broker.log().log_start().get(), reported()), (1, 1));
         let fault = broker.world.inject(Fault::error(Errno::ENOSPC).on(OpKind::Write).path("checkpoint"));
         broker.leader.log(0).start = 2;
         broker.pause(2).await;
-        assert_eq!((broker.log().log_start(), reported()), (2, 1));
+        assert_eq!((broker.log().log_start().get(), reported()), (2, 1));
         broker.world.remove_fault(fault);
         broker.pause(10).await;
         assert_eq!(reported(), 2);
@@ -219,7 +220,7 @@ fn a_former_leader_drops_a_batch_that_its_slow_disk_commits_after_the_failover()
         broker.world.remove_fault(stall);
         broker.assign(follower(11)).await;
         lead_with(&broker, &[10, 11, 11]).await;
-        assert_eq!(broker.log().committed(), 1);
+        assert_eq!(broker.log().committed().get(), 1);
         broker.pause(10).await;
         assert_eq!(stored(&broker).await, [10, 11, 11]);
     });
@@ -241,7 +242,7 @@ fn a_follower_below_the_leaders_start_drops_its_log_and_begins_there() {
         follow_with(&broker, &[1, 1]).await;
         broker.leader.log(0).start = 4;
         lead_with(&broker, &[1, 1, 1, 1, 4, 4]).await;
-        assert_eq!((broker.log().log_start(), broker.log().high_watermark()), (4, 4));
+        assert_eq!((broker.log().log_start().get(), broker.log().high_watermark().get()), (4, 4));
         assert_eq!(stored(&broker).await, [4, 4]);
     });
 }
@@ -263,7 +264,7 @@ fn a_follower_without_records_fetches_those_that_an_unclean_election_has_put_at_
             broker.assign(follower(12)).await;
             broker.pause(3).await;
             assert_eq!(
-                (broker.log().log_start(), stored(&broker).await),
+                (broker.log().log_start().get(), stored(&broker).await),
                 (1, vec![12; theirs - 1]),
                 "{has_led}"
             );
@@ -291,7 +292,7 @@ fn a_follower_whose_log_starts_after_the_leaders_end_fetches_all_of_the_leaders_
         broker.pause(2).await;
         *broker.leader.log(0) = MockLog { ignores_epochs: true, ..MockLog::default() };
         lead_with(&broker, &[9, 9]).await;
-        assert_eq!((broker.log().log_start(), stored(&broker).await), (0, vec![9, 9]));
+        assert_eq!((broker.log().log_start().get(), stored(&broker).await), (0, vec![9, 9]));
     });
 }
 
@@ -306,12 +307,12 @@ fn a_follower_forgets_uncommitted_batches_at_offsets_that_the_new_leader_has_del
                     BatchBuilder::new().producer(7, 0, sequence).record(TIMESTAMP, None, None).build();
                 broker.log().append(batch.into()).await.unwrap();
             }
-            broker.log().advance_high_watermark(high_watermark);
+            broker.log().advance_high_watermark(Offset::new(high_watermark));
             (broker.leader.log(0).start, broker.leader.log(0).high_watermark) = (1, 1);
             broker.leader.log(0).epochs = vec![1, 4];
             broker.assign(follower(9)).await;
             broker.pause(3).await;
-            assert_eq!((broker.log().log_start(), stored(&broker).await), (1, vec![4]));
+            assert_eq!((broker.log().log_start().get(), stored(&broker).await), (1, vec![4]));
             assert_eq!(
                 broker.log().active_producers().len(),
                 usize::from(is_kept),
@@ -329,10 +330,10 @@ fn an_offset_out_of_range_truncates_nothing_until_the_leader_lists_its_offsets()
             (broker.leader.log(0).ignores_epochs, broker.leader.log(0).list_offsets_error) =
                 (true, Some(error));
             lead_with(&broker, &[1]).await;
-            assert_eq!(broker.log().end(), 3);
+            assert_eq!(broker.log().end().get(), 3);
             broker.leader.log(0).list_offsets_error = None;
             broker.pause(1).await;
-            assert_eq!(broker.log().end(), 1);
+            assert_eq!(broker.log().end().get(), 1);
         });
     }
 }
@@ -382,10 +383,10 @@ fn a_follower_reconnects_until_its_leader_responds() {
         follow_with(&broker, &[1]).await;
         broker.leader.disconnects.set(true);
         lead_with(&broker, &[1, 1]).await;
-        assert_eq!(broker.log().end(), 1);
+        assert_eq!(broker.log().end().get(), 1);
         broker.leader.disconnects.set(false);
         broker.pause(1).await;
-        assert_eq!(broker.log().end(), 2);
+        assert_eq!(broker.log().end().get(), 2);
     });
 }
 
@@ -400,7 +401,7 @@ fn a_follower_replaces_a_closed_connection_without_a_backoff() {
         broker.pause(1).await;
         assert!(!broker.leader.disconnects_once.get(), "the leader has closed a connection");
         lead_with(&broker, &[1, 1]).await;
-        assert_eq!(broker.log().end(), 2);
+        assert_eq!(broker.log().end().get(), 2);
     });
 }
 

@@ -11,6 +11,6 @@ fn a_follower_falls_back_to_the_leaders_address_in_the_metadata() {
         request.live_leaders[0].port = 9;
         broker.send_leader_and_isr(&request).await.unwrap();
         broker.pause(5).await;
-        assert_eq!(broker.log().end(), 2);
+        assert_eq!(broker.log().end().get(), 2);
     });
 }

@@ -135,7 +135,7 @@ fn a_restarted_leader_begins_at_the_stored_high_watermark() {
     });
     run_with(Setup { world: Some(world.power_loss()), ..Setup::default() }, async |broker| {
         broker.assign(LeaderAndIsrPartition { is_new: false, ..leader(6, &[1, 2]) }).await;
-        assert_eq!((broker.log().high_watermark(), broker.log().end()), (4, 6));
+        assert_eq!((broker.log().high_watermark().get(), broker.log().end().get()), (4, 6));
         assert_eq!(offsets(&broker.fetch(Fetch::by(CONSUMER, 0)).await.unwrap()), [0, 1, 2, 3]);
     });
 }
@@ -168,7 +168,7 @@ fn an_isr_member_outside_the_assignment_does_not_hold_up_writes() {
     run(async |broker| {
         broker.assign(LeaderAndIsrPartition { replicas: vec![1], ..leader(5, &[1, 9]) }).await;
         broker.append(1).await;
-        assert_eq!(broker.log().high_watermark(), 1);
+        assert_eq!(broker.log().high_watermark().get(), 1);
     });
 }
 
@@ -181,6 +181,6 @@ fn a_new_assignment_replaces_the_followers() {
         assert_eq!(broker.fetch(Fetch::by(2, 0)).await.err(), Some(NotLeaderOrFollower));
         assert_eq!(offsets(&broker.fetch(Fetch::by(4, 0)).await.unwrap()), [0, 1]);
         broker.replicate(3, 2).await;
-        assert_eq!((broker.log().high_watermark(), broker.shard.replicas.isr_size(PARTITION)), (2, 2));
+        assert_eq!((broker.log().high_watermark().get(), broker.shard.replicas.isr_size(PARTITION)), (2, 2));
     });
 }

@@ -56,7 +56,10 @@ fn a_partition_below_min_insync_replicas_refuses_its_marker_and_the_others_are_w
         lead_both(&broker).await;
         let written = broker.start_waiting(async |broker| write(&broker, &[(7, 0), (8, 1)]).await).await;
         broker.fetch(Fetch { index: 1, ..Fetch::by(2, 1) }).await.unwrap();
-        assert_eq!((written.response().await, broker.log().end()), (vec![Err(NotEnoughReplicas), Ok(())], 0));
+        assert_eq!(
+            (written.response().await, broker.log().end().get()),
+            (vec![Err(NotEnoughReplicas), Ok(())], 0)
+        );
     });
 }
 
@@ -66,7 +69,7 @@ fn the_markers_of_one_request_wait_for_the_followers_together() {
         broker.assign(leader(5, &[1, 2])).await;
         let written =
             broker.start_waiting(async |broker| write(&broker, &[(7, 0), (8, 0), (9, 0)]).await).await;
-        assert_eq!(broker.log().end(), 3);
+        assert_eq!(broker.log().end().get(), 3);
         broker.replicate(2, 3).await;
         assert_eq!(written.response().await, [Ok(()); 3]);
     });

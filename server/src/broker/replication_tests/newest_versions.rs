@@ -3,6 +3,7 @@
 use kafka_protocol::error::ResponseError::{InvalidProducerEpoch, InvalidReplicaAssignment, InvalidRequest};
 use kafka_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
 use kafka_protocol::messages::{AlterReplicaLogDirsRequest, TopicName};
+use thalweg_engine_core::unit::Offset;
 use thalweg_messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use thalweg_messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use thalweg_messages::{DescribeLogDirsRequest, ListOffsetsRequest, WriteTxnMarkersRequest};
@@ -55,9 +56,9 @@ fn a_marker_of_transaction_version_2_must_raise_the_epoch_of_an_open_transaction
         broker.assign(leader(5, &[1])).await;
         broker.begin_transaction(7).await;
         assert_eq!(abort(&broker, 2, 2, 0).await, Err(InvalidProducerEpoch));
-        assert_eq!(broker.log().open_transaction_offset(7), Some(0));
+        assert_eq!(broker.log().open_transaction_offset(7).map(Offset::get), Some(0));
         assert_eq!(abort(&broker, 2, 2, 1).await, Ok(()));
-        assert_eq!(broker.log().open_transaction_offset(7), None);
+        assert_eq!(broker.log().open_transaction_offset(7).map(Offset::get), None);
         assert_eq!(abort(&broker, 2, 2, 1).await, Ok(()), "a retry");
     });
 }
@@ -69,7 +70,7 @@ fn an_older_marker_may_have_the_epoch_of_its_transaction() {
             broker.assign(leader(5, &[1])).await;
             broker.begin_transaction(7).await;
             assert_eq!(abort(&broker, version, 1, 0).await, Ok(()));
-            assert_eq!(broker.log().open_transaction_offset(7), None);
+            assert_eq!(broker.log().open_transaction_offset(7).map(Offset::get), None);
         });
     }
 }

@@ -97,7 +97,7 @@ fn a_truncation_that_waits_for_disk_space_does_not_block_a_role_change() {
         broker.pause(10).await;
         broker.assign(follower(7)).await;
         broker.pause(2).await;
-        assert_eq!((broker.log().end(), broker.log().last_epoch()), (2, 5));
+        assert_eq!((broker.log().end().get(), broker.log().last_epoch()), (2, 5));
     });
 }
 

@@ -43,7 +43,7 @@ fn acks_all_waits_for_every_isr_member_and_acks_1_for_none() {
 fn an_invalid_acks_value_is_refused() {
     run(async |broker| {
         broker.assign(leader(5, &[1, 2, 3])).await;
-        assert_eq!((broker.produce(2).await, broker.log().end()), (Err(InvalidRequiredAcks), 0));
+        assert_eq!((broker.produce(2).await, broker.log().end().get()), (Err(InvalidRequiredAcks), 0));
     });
 }
 
@@ -54,7 +54,7 @@ fn a_write_that_times_out_stays_in_the_log() {
         let write = broker.start_waiting(async |broker| broker.produce(ALL).await).await;
         broker.pause(LONG_WAIT_MS as u64 / 1000).await;
         assert_eq!(write.response().await, Err(RequestTimedOut));
-        assert_eq!((broker.log().high_watermark(), broker.log().end()), (0, 1));
+        assert_eq!((broker.log().high_watermark().get(), broker.log().end().get()), (0, 1));
     });
 }
 
@@ -82,7 +82,7 @@ fn min_insync_replicas_is_checked_before_and_after_the_append() {
         let write = broker.start_waiting(async |broker| broker.produce(ALL).await).await;
         broker.controller.within(ISR_EXPIRY).await.unwrap().accept();
         assert_eq!(write.response().await, Err(NotEnoughReplicasAfterAppend));
-        assert_eq!((broker.produce(ALL).await, broker.log().end()), (Err(NotEnoughReplicas), 1));
+        assert_eq!((broker.produce(ALL).await, broker.log().end().get()), (Err(NotEnoughReplicas), 1));
         assert_eq!(broker.produce(1).await, Ok(1));
     });
 }
@@ -91,7 +91,7 @@ fn min_insync_replicas_is_checked_before_and_after_the_append() {
 fn by_default_acks_all_on_three_replicas_needs_two() {
     run(async |broker| {
         broker.assign(leader(5, &[1])).await;
-        assert_eq!((broker.produce(ALL).await, broker.log().end()), (Err(NotEnoughReplicas), 0));
+        assert_eq!((broker.produce(ALL).await, broker.log().end().get()), (Err(NotEnoughReplicas), 0));
     });
     run_with_min_isr_1(async |broker| {
         broker.assign(leader(5, &[1])).await;
@@ -160,7 +160,7 @@ fn a_duplicate_waits_until_its_original_is_replicated() {
         let retry = broker.start_waiting(async |broker| broker.produce_batch(ALL, idempotent(0)).await).await;
         broker.replicate(2, 1).await;
         let response = retry.response().await;
-        assert_eq!((response.error_code, response.base_offset, broker.log().end()), (0, 0, 1));
+        assert_eq!((response.error_code, response.base_offset, broker.log().end().get()), (0, 0, 1));
     });
 }
 
@@ -190,7 +190,10 @@ async fn lead_with_high_watermark_2(broker: &Fixture) {
 fn delete_records_stops_at_the_high_watermark() {
     run(async |broker| {
         lead_with_high_watermark_2(&broker).await;
-        assert_eq!((broker.delete_records(3).await, broker.log().log_start()), (Err(OffsetOutOfRange), 0));
+        assert_eq!(
+            (broker.delete_records(3).await, broker.log().log_start().get()),
+            (Err(OffsetOutOfRange), 0)
+        );
     });
 }
 

@@ -67,7 +67,10 @@ fn a_batch_that_would_be_stored_with_more_than_segment_bytes_is_refused() {
         assert_eq!(produce(&broker, batch(1001)).await, Err(RecordListTooLarge));
         assert_eq!(produce(&broker, batch(2001)).await, Err(MessageTooLarge));
         let compressed = compress_batch(&broker.shard.io, &batch(1001), Codec::Gzip).await.unwrap();
-        assert_eq!((produce(&broker, compressed).await, broker.log().end()), (Err(RecordListTooLarge), 1));
+        assert_eq!(
+            (produce(&broker, compressed).await, broker.log().end().get()),
+            (Err(RecordListTooLarge), 1)
+        );
     });
 }
 
@@ -82,6 +85,6 @@ fn a_coordinator_writes_no_batch_larger_than_segment_bytes() {
         assert_eq!(started, [Ok(()); 20]);
         assert_eq!(start("x".repeat(1000)).await, Err(TransactionError::NotAvailable));
         let id = broker.shard.metadata.image().partition(TRANSACTIONS_TOPIC, 0).unwrap();
-        assert_eq!(broker.shard.storage.log(id).unwrap().end(), 20);
+        assert_eq!(broker.shard.storage.log(id).unwrap().end().get(), 20);
     });
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use kafka_protocol::error::ResponseError::NotLeaderOrFollower;
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::unit::Offset;
 use thalweg_protocol::control::LeaderAndIsrPartition;
 
 use super::client::{CONSUMER, Fetch, offsets};
@@ -55,7 +56,7 @@ fn a_follower_learns_of_offsets_that_have_changed_between_its_fetches() {
             poll(&broker, (id, 3), Fetch::by(2, 2)).await.responses[0].partitions[0].high_watermark,
             2
         );
-        broker.log().delete_records(1).await.unwrap();
+        broker.log().delete_records(Offset::new(1)).await.unwrap();
         assert_eq!(
             poll(&broker, (id, 4), Fetch::by(2, 2)).await.responses[0].partitions[0].log_start_offset,
             1
@@ -109,7 +110,7 @@ fn a_followers_requests_carry_only_the_partitions_that_have_changed() {
             broker.leader.log(0).epochs.push(1);
             broker.pause(1).await;
         }
-        assert_eq!((broker.leader.carried.take(), broker.log().end()), (vec![0, 0, 0], 5));
+        assert_eq!((broker.leader.carried.take(), broker.log().end().get()), (vec![0, 0, 0], 5));
     });
 }
 
@@ -126,7 +127,7 @@ fn an_omitted_partition_counts_as_accepted_after_a_new_epoch_and_after_a_truncat
         broker.assign(follower(10)).await;
         assert!(agrees().await);
         broker.leader.log(0).epochs = vec![1];
-        assert!(agrees().await && broker.log().end() == 1);
+        assert!(agrees().await && broker.log().end().get() == 1);
     });
 }
 
@@ -149,7 +150,7 @@ fn a_follower_whose_session_was_evicted_opens_another_without_a_backoff() {
         broker.leader.sessions.take();
         broker.leader.log(1).epochs.push(1);
         broker.shard.io.sleep(Duration::from_millis(300)).await;
-        assert_eq!(broker.shard.storage.log(PartitionId { index: 1, ..PARTITION }).unwrap().end(), 3);
+        assert_eq!(broker.shard.storage.log(PartitionId { index: 1, ..PARTITION }).unwrap().end().get(), 3);
         assert_eq!(broker.leader.sessions.borrow().len(), 1);
     });
 }

@@ -81,10 +81,10 @@ fn a_stopped_follower_fetches_again_only_with_its_next_role() {
         broker.stop(6, false).await.unwrap();
         broker.leader.log(0).epochs = vec![5, 5];
         broker.pause(2).await;
-        assert_eq!(broker.log().end(), 0);
+        assert_eq!(broker.log().end().get(), 0);
         broker.assign(follower(7)).await;
         broker.pause(2).await;
-        assert_eq!(broker.log().end(), 2);
+        assert_eq!(broker.log().end().get(), 2);
     });
 }
 

@@ -42,9 +42,9 @@ fn a_follower_over_its_rate_pauses_only_while_it_is_behind_the_high_watermark() 
             broker.pause(2).await;
             broker.leader.log(0).epochs.push(5);
             broker.pause(2).await;
-            assert_eq!(broker.log().end(), expected);
+            assert_eq!(broker.log().end().get(), expected);
             broker.pause(100).await;
-            assert_eq!(broker.log().end(), 2);
+            assert_eq!(broker.log().end().get(), 2);
         });
     }
 }

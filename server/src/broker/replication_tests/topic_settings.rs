@@ -94,7 +94,7 @@ fn past_and_future_timestamps_have_separate_limits_that_default_to_the_differenc
                 broker.produce_batch(1, batch_at(HOURS.map(|hours| now_ms + hours * HOUR_MS))).await;
             assert_eq!(refused(&response), expected, "{topic}");
             let wanted = if expected.is_empty() { (Ok(()), 6) } else { (Err(InvalidTimestamp), 0) };
-            assert_eq!((outcome(response.error_code), broker.log().end()), wanted, "{topic}");
+            assert_eq!((outcome(response.error_code), broker.log().end().get()), wanted, "{topic}");
         });
     }
 }
@@ -182,7 +182,7 @@ fn format_1_is_checked_and_format_0_has_no_timestamp() {
     lead(r#""message.timestamp.before.max.ms":"3600000""#, async |broker, now_ms| {
         for (format, timestamp, end) in [(1, now_ms - 2 * HOUR_MS, 0), (1, now_ms, 1), (0, NO_TIMESTAMP, 2)] {
             produce_old(&broker, &old_message(format, timestamp, Codec::None, b"v")).await;
-            assert_eq!(broker.log().end(), end);
+            assert_eq!(broker.log().end().get(), end);
         }
     });
 }
@@ -194,7 +194,7 @@ fn a_follower_replicates_batches_that_it_would_refuse_as_a_leader() {
         broker.assign(follower(1)).await;
         broker.leader.log(0).epochs = vec![1, 1];
         broker.pause(2).await;
-        assert_eq!(broker.log().end(), 2);
+        assert_eq!(broker.log().end().get(), 2);
         broker.assign(leader(2, &[1])).await;
         assert_eq!(broker.produce(1).await, Err(InvalidTimestamp));
     });

@@ -4,6 +4,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 use thalweg_engine_core::log::TransactionMarker;
+use thalweg_engine_core::unit::Offset;
 use thalweg_messages::ShareFetchResponse;
 use thalweg_protocol::batch::BatchHeaderWalker;
 use thalweg_runtime::join_all;
@@ -175,7 +176,7 @@ fn deleted_records_are_skipped_without_an_error() {
         rig.produce(3).await;
         let mut member = rig.member("a").await;
         member.fetch(10).await;
-        rig.with_log(("work", 0), async |log| log.delete_records(25).await.unwrap()).await;
+        rig.with_log(("work", 0), async |log| log.delete_records(Offset::new(25)).await.unwrap().get()).await;
         assert_eq!((member.fetch(500).await, member.fetch(500).await), (vec![], vec![(25, 29, 1)]));
         assert_eq!(member.acknowledge(0, 9, ACCEPT).await, None);
     });

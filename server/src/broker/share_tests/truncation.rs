@@ -22,7 +22,7 @@ fn crash_back_to(end: i64, test: impl AsyncFnOnce(Rig) + 'static) -> SimWorld {
         let found = Rc::new(Cell::new(-1));
         let seen = Rc::clone(&found);
         run_on(&world.fork(*seed).power_loss(), &[], async move |rig| {
-            seen.set(rig.with_log(("work", 0), async |log| log.end()).await);
+            seen.set(rig.with_log(("work", 0), async |log| log.end().get()).await);
         });
         found.get() == end
     };
@@ -45,7 +45,7 @@ fn crashed_after_accepting(first: i64) -> SimWorld {
 
 /// Writes the records 10 to 39 durably.
 async fn grow_past_the_state(rig: &Rig) {
-    assert_eq!(rig.with_log(("work", 0), async |log| log.end()).await, 10);
+    assert_eq!(rig.with_log(("work", 0), async |log| log.end().get()).await, 10);
     set_durability(rig, "disk").await;
     rig.produce(3).await;
 }

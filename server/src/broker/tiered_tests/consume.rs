@@ -226,7 +226,7 @@ fn a_dead_letter_has_the_content_of_its_remote_record() {
     assert_eq!(member.fetch(), (0, vec![(0, 0, 1)]));
     member.acknowledge(0, REJECT);
     let log = rig.log(1, "dlq.t");
-    rig.until(|| log.high_watermark() == 1);
+    rig.until(|| log.high_watermark().get() == 1);
     let request = ReadRequest { offset: 0, max_bytes: 1 << 20, at_least_one: true, once: false };
     let letter = rig.on(1, async move { log.read(request).await.unwrap().bytes.concat() });
     assert!(letter.windows(700).any(|value| value == [b'v'; 700]));

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::unit::Offset;
 use thalweg_tiered::segment::SegmentState;
 use thalweg_tiered::store::Operation;
 use uuid::Uuid;
@@ -20,7 +21,7 @@ fn the_log_start_is_durable_before_the_first_object_is_deleted() {
     rig.create_with_history("t", 6);
     rig.alter("t", TWO_SEGMENTS);
     rig.until(|| rig.listed(rig.id("t")).iter().any(|segment| segment.state == SegmentState::DeleteStarted));
-    assert_eq!(rig.log(1, "t").durable_log_start(), 4);
+    assert_eq!(rig.log(1, "t").durable_log_start().get(), 4);
     let rig = rig.restart();
     rig.until(|| rig.store.keys().len() == 3 && rig.listed(rig.id("t")).len() == 1);
     assert_eq!((rig.starts(1, "t"), rig.fetch(1, "t", 4)), (Some((4, 5)), Ok(4)));
@@ -51,7 +52,7 @@ fn an_upload_that_the_log_start_overtakes_is_deleted_only_after_it_has_ended() {
     rig.produce(1, "t", 2);
     rig.until(|| rig.store.requests(Operation::Put) > 0);
     let log = rig.log(1, "t");
-    rig.on(1, async move { log.delete_records(1).await.unwrap() });
+    rig.on(1, async move { log.delete_records(Offset::new(1)).await.unwrap().get() });
     rig.pause(5);
     assert_eq!(rig.listed(rig.id("t"))[0].state, SegmentState::CopyStarted);
     rig.store.set_paused(false);

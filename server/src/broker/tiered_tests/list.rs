@@ -63,7 +63,7 @@ fn the_list_is_read_and_written_on_another_broker_and_follows_an_election() {
 #[test]
 fn nothing_is_listed_while_the_list_has_too_few_in_sync_replicas() {
     let rig = with_replicated_list();
-    let (segment, end) = (rig.listed(rig.id("t")).remove(0), rig.log(1, LIST).end());
+    let (segment, end) = (rig.listed(rig.id("t")).remove(0), rig.log(1, LIST).end().get());
     // Broker 3 does not exist, so it never joins the ISR.
     let (replicas, directories) = (Some(vec![1, 3]), Some(vec![directory::UNASSIGNED; 2]));
     change_list(
@@ -74,7 +74,7 @@ fn nothing_is_listed_while_the_list_has_too_few_in_sync_replicas() {
     for broker in [1, 2] {
         assert!(matches!(add(&rig, broker, segment.clone()), Err(ListError::Unavailable { .. })));
     }
-    assert_eq!((rig.log(1, LIST).end(), rig.starts(1, "t")), (end, Some((0, 2))));
+    assert_eq!((rig.log(1, LIST).end().get(), rig.starts(1, "t")), (end, Some((0, 2))));
     assert_eq!(rig.fetch(1, "t", 0), Ok(0));
 }
 

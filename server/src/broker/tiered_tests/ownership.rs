@@ -1,5 +1,6 @@
 //! A broker on a backup or on restored data, and retention just after a start.
 
+use thalweg_engine_core::unit::Offset;
 use thalweg_lifecycle::backup::{COPY_MARKS, UNCLAIMED_NAME};
 use thalweg_tiered::store::Operation;
 
@@ -27,7 +28,7 @@ fn a_broker_on_a_copy_deletes_no_object_until_the_store_is_claimed() {
         let (rig, objects) = (restart_on_a_copy(rig, mark), 4 * 2 * 3);
         rig.alter("expired", &[("retention.bytes", "1")]);
         let log = rig.log(1, "truncated");
-        rig.on(1, async move { log.delete_records(2).await.unwrap() });
+        rig.on(1, async move { log.delete_records(Offset::new(2)).await.unwrap().get() });
         rig.alter("untiered", OFF);
         rig.delete("deleted");
         rig.pause(10);
@@ -72,7 +73,7 @@ fn remote_retention_first_applies_after_the_longer_of_the_two_intervals() {
         let rig = rig.restart_with(settings);
         rig.alter("t", &[("retention.bytes", "1")]);
         rig.pause(50);
-        assert_eq!((rig.log(1, "t").log_start(), rig.store.keys().len()), (0, 2 * 3), "{settings:?}");
+        assert_eq!((rig.log(1, "t").log_start().get(), rig.store.keys().len()), (0, 2 * 3), "{settings:?}");
         rig.until(|| rig.store.keys().is_empty());
     }
 }

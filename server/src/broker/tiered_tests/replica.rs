@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use kafka_protocol::protocol::StrBytes;
+use thalweg_engine_core::unit::Offset;
 use thalweg_messages::metadata::{ConfigRecord, PartitionChangeRecord};
 use thalweg_metadata::directory;
 use thalweg_protocol::batch::BatchBuilder;
@@ -144,7 +145,7 @@ fn an_empty_follower_can_skip_what_is_uploaded_and_still_on_the_leaders_disk() {
 fn a_new_replica_takes_a_log_start_that_lies_in_the_store() {
     let rig = with_history(&[]);
     let log = rig.log(1, "t");
-    rig.on(1, async move { log.delete_records(2).await.unwrap() });
+    rig.on(1, async move { log.delete_records(Offset::new(2)).await.unwrap().get() });
     rig.assign("t", &[1, 2], &[1]);
     rig.until_in_sync("t");
     assert_eq!(rig.starts(2, "t"), Some((2, 4)));
@@ -157,9 +158,12 @@ fn a_download_that_hangs_blocks_neither_other_partitions_nor_a_role_change() {
     rig.assign("t", &[1, 2], &[1]);
     rig.create("plain", &[1, 2], &[SMALL_SEGMENTS]);
     rig.produce(1, "plain", 2);
-    rig.until(|| rig.log(2, "plain").end() == 2);
+    rig.until(|| rig.log(2, "plain").end().get() == 2);
     rig.elect("t", 1);
-    assert_eq!((rig.log(2, "t").leader_epoch(), rig.log(2, "t").end()), (rig.log(1, "t").leader_epoch(), 0));
+    assert_eq!(
+        (rig.log(2, "t").leader_epoch(), rig.log(2, "t").end().get()),
+        (rig.log(1, "t").leader_epoch(), 0)
+    );
     rig.store.set_paused(false);
     rig.until_in_sync("t");
 }
@@ -184,7 +188,7 @@ fn a_follower_does_not_keep_leader_epochs_that_one_response_has_altered() {
     });
     rig.assign("t", &[1, 2], &[1]);
     rig.until_in_sync("t");
-    assert_eq!((rig.log(2, "t").epoch_of(0), rig.statistics(2, "t").build_aux_errors), (0, 1));
+    assert_eq!((rig.log(2, "t").epoch_of(Offset::ZERO), rig.statistics(2, "t").build_aux_errors), (0, 1));
 }
 
 #[test]
@@ -193,12 +197,12 @@ fn a_follower_frees_its_disk_only_after_the_leaders_upload_and_follows_its_log_s
     rig.store.set_down(true);
     rig.produce(1, "t", 3);
     rig.pause(10);
-    assert_eq!((rig.log(2, "t").end(), rig.starts(2, "t")), (8, Some((0, 4))));
+    assert_eq!((rig.log(2, "t").end().get(), rig.starts(2, "t")), (8, Some((0, 4))));
     rig.store.set_down(false);
     rig.until_starts(2, "t", (0, 7));
     rig.alter("t", &[("retention.bytes", "1000")]);
     rig.until(|| rig.listed(rig.id("t")).iter().all(|segment| segment.start_offset == 6));
-    assert_eq!(rig.log(2, "t").durable_log_start(), 6);
+    assert_eq!(rig.log(2, "t").durable_log_start().get(), 6);
 }
 
 #[test]

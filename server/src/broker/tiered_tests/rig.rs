@@ -274,7 +274,10 @@ impl Rig {
 
     /// The log start and the local start, if the broker has the log.
     pub(super) fn starts(&self, broker: usize, topic: &str) -> Option<(i64, i64)> {
-        self.broker(broker).storage.log(self.id(topic)).map(|log| (log.log_start(), log.local_start()))
+        self.broker(broker)
+            .storage
+            .log(self.id(topic))
+            .map(|log| (log.log_start().get(), log.local_start().get()))
     }
 
     #[track_caller]

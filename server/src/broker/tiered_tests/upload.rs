@@ -8,7 +8,7 @@ use super::rig::{Rig, SMALL_SEGMENTS};
 /// The number of records in the list's topic.
 fn list_records(rig: &Rig) -> i64 {
     let logs = rig.broker(1).storage.logs();
-    logs.iter().filter(|log| log.name().topic == REMOTE_LOG_METADATA_TOPIC).map(|log| log.end()).sum()
+    logs.iter().filter(|log| log.name().topic == REMOTE_LOG_METADATA_TOPIC).map(|log| log.end().get()).sum()
 }
 
 fn fail_puts(rig: &Rig, is_affected: fn(&str) -> bool) {

@@ -118,7 +118,7 @@ pub(super) async fn common_range(client: &mut Client, partition: &Partition) -> 
     let start = client.list_offset(leader, partition, -2, Isolation::Uncommitted).await?;
     // A deletion that was not acknowledged may have reached only some replicas.
     let logs = cluster.observer.replicas(partition).into_iter().filter_map(|id| cluster.log(id, partition));
-    let start = logs.map(|log| log.log_start()).fold(start, i64::max);
+    let start = logs.map(|log| log.log_start().get()).fold(start, i64::max);
     let deletable_below = cluster.history.borrow_mut().of(partition).deletable_below;
     assert!(start <= deletable_below, "{partition} starts at {start}");
     Ok((leader.broker, (start, client.list_offset(leader, partition, -1, Isolation::Uncommitted).await?)))

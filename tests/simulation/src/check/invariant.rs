@@ -50,7 +50,7 @@ fn replicas(cluster: &Cluster, partition: &Partition, state: &State) {
     let Some(promises) = history.partitions.get_mut(partition) else { return };
     for id in cluster.brokers() {
         let Some(log) = cluster.log(id, partition).filter(|log| log.corruption().is_none()) else { continue };
-        let (start, end, committed) = (log.log_start(), log.committed(), promises.high_watermark);
+        let (start, end, committed) = (log.log_start().get(), log.committed().get(), promises.high_watermark);
         assert!(
             start <= promises.deletable_below,
             "{partition}: broker {id} has deleted records below {start} that are to be kept"
@@ -82,7 +82,8 @@ pub fn watch_range(
     partition: &Partition,
     offset: i64,
 ) -> impl Fn() + use<> {
-    let has_offset = move |log: &Rc<Log>| (log.log_start()..=log.high_watermark()).contains(&offset);
+    let has_offset =
+        move |log: &Rc<Log>| (log.log_start().get()..=log.high_watermark().get()).contains(&offset);
     let watched =
         cluster.log(broker, partition).filter(has_offset).as_ref().map(Rc::downgrade).unwrap_or_default();
     let is_committed =

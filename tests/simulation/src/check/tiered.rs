@@ -25,12 +25,12 @@ pub fn remote_records(cluster: &Cluster) {
         cluster.brokers().flat_map(|id| cluster.logs(id).into_iter().map(move |log| (id, log))).collect();
     for (_, log) in &logs {
         if let Some(promises) = history.partitions.get_mut(log.name()) {
-            promises.highest_log_start = promises.highest_log_start.max(log.durable_log_start());
+            promises.highest_log_start = promises.highest_log_start.max(log.durable_log_start().get());
         }
     }
     for (id, log) in logs.iter().filter(|(_, log)| log.corruption().is_none()) {
         let Some(promises) = history.partitions.get(log.name()) else { continue };
-        let remote = log.log_start().max(promises.highest_log_start)..log.local_start();
+        let remote = log.log_start().get().max(promises.highest_log_start)..log.local_start().get();
         if let Some(offset) = store.bucket.first_missing(log, remote) {
             panic!("{}: offset {offset} is neither on the disk of broker {id} nor in the store", log.name());
         }
@@ -42,7 +42,7 @@ pub(super) async fn log_starts(client: &mut Client, partition: &Partition) {
     for broker in client.cluster.observer.replicas(partition) {
         let is_readable = async |client: &mut Client| {
             let log = client.cluster.log(broker, partition).ok_or(ResponseError::ReplicaNotAvailable)?;
-            let (start, is_remote) = (log.log_start(), log.is_remote(log.log_start()));
+            let (start, is_remote) = (log.log_start().get(), log.is_remote(log.log_start()));
             let read = client.fetch(Route::to(broker), partition, start, Isolation::Uncommitted).await?;
             if is_remote && read.next_offset == start {
                 Err(ResponseError::OffsetNotAvailable)

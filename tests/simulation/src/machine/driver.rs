@@ -10,11 +10,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use thalweg_engine_sim::SimDriver;
 use thalweg_engine_core::io::{
     Buffer, Completion, DirEntry, Doorbell, Driver, FileId, FileUsers, ListenOptions, ListenerId, Monotonic,
     Op, OpId, Outcome, Park, PathStatus, Query, SharedFile, SocketId, Symlink,
 };
+use thalweg_engine_sim::SimDriver;
 
 use super::network::{Network, Port, Waiter};
 
@@ -112,7 +112,7 @@ impl Driver for HostDriver {
         self.network.borrow_mut().close_listener(self.port.host);
     }
 
-    fn is_crowded(&self) -> bool {
+    fn is_cpu_contended(&self) -> bool {
         false
     }
 

@@ -13,8 +13,8 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use nix::errno::Errno;
-use thalweg_engine_sim::Prng;
 use thalweg_engine_core::io::{Buffer, Completion, Monotonic, OpId, Outcome, SocketId};
+use thalweg_engine_sim::Prng;
 
 use super::tap::Tap;
 

@@ -4,9 +4,9 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine_sim::SimWorld;
 use thalweg_engine_core::io::{Monotonic, Park};
 use thalweg_engine_core::reactor::Io;
+use thalweg_engine_sim::SimWorld;
 
 use super::driver::{EPOCH_MS, HostDriver};
 use super::network::{Host, Network, Port};

@@ -81,7 +81,7 @@ pub async fn followers_pass_the_damage_of_the_last_isr_member_once_no_replica_ha
     }
     cluster.replace_disk(2);
     [1, 2].into_iter().for_each(|id| cluster.start(id));
-    let has_passed = || cluster.log(2, &partition).is_some_and(|log| log.end() > base_offset);
+    let has_passed = || cluster.log(2, &partition).is_some_and(|log| log.end().get() > base_offset);
     assert!(!cluster.within_ms(20_000, has_passed).await, "broker 3 has the records");
 
     cluster.disk(3).rename(directory, "/aside").expect("a directory");
@@ -130,7 +130,7 @@ pub async fn followers_do_not_skip_a_damaged_transaction_marker(mut stage: Stage
     stage.commit_at(3, &writer, number).await.expect("a commit");
     cluster.sleep_ms(1_000).await;
     let log = cluster.log(1, &partition).expect("a replica");
-    let (marker, directory) = (log.end() - 1, log.directory());
+    let (marker, directory) = (log.end().get() - 1, log.directory());
     let path = directory.join(format!("{:020}.log", log.state().active_base().get()));
     drop(log);
     stage.write(&partition).await;
@@ -148,7 +148,7 @@ pub async fn followers_do_not_skip_a_damaged_transaction_marker(mut stage: Stage
     cluster.disk(1).corrupt(&path, position as u64 + 64, 1).expect("a segment");
     cluster.replace_disk(2);
     [1, 2].into_iter().for_each(|id| cluster.start(id));
-    let end = || cluster.log(2, &partition).map_or(0, |log| log.end());
+    let end = || cluster.log(2, &partition).map_or(0, |log| log.end().get());
     assert!(cluster.within_ms(30_000, || end() >= marker).await, "the follower does not reach the damage");
     assert!(!cluster.within_ms(20_000, || end() > marker).await, "the follower has skipped the marker");
 

@@ -166,7 +166,7 @@ pub async fn the_successor_of_a_lost_log_keeps_what_was_removed_by_hand_elsewher
     cluster.replace_disk(1);
     cluster.brokers().for_each(|id| cluster.start(id));
     stage.wait_for_leader(&partition, 2).await;
-    let start_of = |id| cluster.log(id, &partition).expect("a replica").log_start();
+    let start_of = |id| cluster.log(id, &partition).expect("a replica").log_start().get();
     assert_eq!([2, 3].map(start_of), [0, bases[1]], "the log start offsets of brokers 2 and 3");
     // The final check expects identical replicas.
     check::settle(&cluster).await;

@@ -66,12 +66,12 @@ pub async fn the_first_batch_of_an_epoch_is_committed_before_it_is_replicated(mu
 /// An emptied log also keeps its epoch through a restart, so the records alone would not show whether the deletion has waited.
 pub async fn a_deletion_leaves_the_epoch_of_batches_that_were_replicated_early(mut stage: Stage) {
     let partition = stage.partition(&[1, 2]).await;
-    let committed = stage.cluster.log(1, &partition).expect("a replica").committed();
+    let committed = stage.cluster.log(1, &partition).expect("a replica").committed().get();
     append_uncommitted(&stage, &partition).await;
     assert!(is_follower_ahead(&stage), "the follower fetches early");
     stage.cluster.history.borrow_mut().of(&partition).deletable_below = committed;
     let deleted = stage.client.delete_records(1, &partition, committed).await;
-    let log_start = stage.cluster.log(1, &partition).expect("a replica").log_start();
+    let log_start = stage.cluster.log(1, &partition).expect("a replica").log_start().get();
     assert!(deleted.is_err() && log_start < committed, "the deletion waits for the leader's commit");
     crash_and_go_on(&mut stage, &partition).await;
 }
@@ -110,7 +110,7 @@ pub async fn the_isr_shrinks_to_the_leader_only_after_its_commit(mut stage: Stag
 
 pub async fn consumers_wait_for_the_leaders_own_commit(mut stage: Stage) {
     let partition = stage.partition(&[1, 2]).await;
-    let committed = stage.cluster.log(1, &partition).expect("a replica").committed();
+    let committed = stage.cluster.log(1, &partition).expect("a replica").committed().get();
     append_uncommitted(&stage, &partition).await;
     assert!(is_follower_ahead(&stage), "the follower fetches early");
     for broker in [1, 2] {

@@ -29,7 +29,7 @@ pub async fn the_high_watermark_stands_still_below_the_minimum_isr(mut stage: St
     cluster.stop(3).await;
     cluster.stop(2).await;
     assert!(cluster.observer.state(&partition).is_some_and(|state| state.isr == [1] && state.elr == [2]));
-    let offset = cluster.log(1, &partition).expect("a replica").end();
+    let offset = cluster.log(1, &partition).expect("a replica").end().get();
     producer::write(&mut stage.client, &partition, Acks::Leader).await.expect("a write");
     cluster.sleep_ms(500).await;
     let read = stage.client.fetch(Route::to(1), &partition, offset, Isolation::Uncommitted).await;
@@ -238,7 +238,7 @@ pub async fn a_replica_without_records_is_not_elected_to_replace_its_successor(m
     let partition = remove_a_replica_below_the_minimum_isr(&mut stage).await;
     let write = async |client: &mut Client| producer::write(client, &partition, Acks::Leader).await;
     eventually(&mut stage.client, "a write", write).await;
-    let end = cluster.log(3, &partition).expect("a replica").end();
+    let end = cluster.log(3, &partition).expect("a replica").end().get();
     stage.block(1, 3);
     reassign(&mut stage, &partition, &[2, 1]).await;
     cluster.sleep_ms(8_000).await;
@@ -255,7 +255,7 @@ pub async fn a_replica_without_records_is_not_elected_to_replace_its_successor(m
     check::settle(&cluster).await;
     let state = cluster.observer.state(&partition).expect("a partition");
     let log = cluster.log(state.leader, &partition).expect("a replica");
-    assert_eq!(log.end(), end, "the record of broker 3 is lost: {state:?}");
+    assert_eq!(log.end().get(), end, "the record of broker 3 is lost: {state:?}");
 }
 
 /// Broker 1 has left the ISR of the partition by the time it learns of it.

@@ -51,7 +51,7 @@ pub async fn a_broker_without_a_session_does_not_delete_by_an_outdated_retention
     check::settle(&cluster).await;
     cluster.sleep_ms(3_000).await;
     let log = cluster.log(1, &partition).expect("a replica");
-    assert_eq!((log.log_start(), log.options().min_compaction_lag_ms), (0, 0));
+    assert_eq!((log.log_start().get(), log.options().min_compaction_lag_ms), (0, 0));
 }
 
 /// Writes a transaction and sends EndTxn. The coordinator stores the decision, but cannot complete it yet.
@@ -83,7 +83,7 @@ async fn decide(
 pub async fn aborted_records_stay_hidden_after_a_truncation(mut stage: Stage) {
     let partition = stage.partition(&[1, 2]).await;
     decide(&mut stage, &partition, Outcome::NotCommitted, |stage| stage.block(1, 2)).await;
-    let end = |broker| stage.cluster.log(broker, &partition).map(|log| log.end());
+    let end = |broker| stage.cluster.log(broker, &partition).map(|log| log.end().get());
     assert!(stage.cluster.within_ms(1_000, || end(1) > end(2)).await, "the leader gets no marker");
     // Give the coordinator time to store the decision.
     stage.cluster.sleep_ms(200).await;

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 use std::time::Duration;
+use thalweg_engine_core::unit::Offset;
 
 use kafka_protocol::error::ResponseError;
 
@@ -22,7 +23,7 @@ async fn fill(stage: &mut Stage, partition: &Partition) {
     }
     let cluster = &stage.cluster;
     let end = cluster.history.borrow_mut().of(partition).high_watermark;
-    let is_remote = |id| cluster.log(id, partition).is_some_and(|log| log.is_remote(end - 1));
+    let is_remote = |id| cluster.log(id, partition).is_some_and(|log| log.is_remote(Offset::new(end - 1)));
     let are_remote = cluster.within_ms(30_000, || cluster.brokers().all(is_remote)).await;
     assert!(are_remote, "{partition}: the uploaded segments stay on the disks");
 }

@@ -7,8 +7,8 @@ use std::ops::Range;
 use bytes::Bytes;
 use serde_json::Value;
 use thalweg_engine_core::format::topic_id;
-use thalweg_engine_sim::Prng;
 use thalweg_engine_core::log::Log;
+use thalweg_engine_sim::Prng;
 use thalweg_tiered::store::StoreError;
 use uuid::Uuid;
 

@@ -167,7 +167,7 @@ async fn write_in_sequence(
         let has_only_marker =
             known.any(|entry| entry.producer_id == sequence.0.id && entry.batches.is_empty());
         (sequence.0.bumps_epoch || has_only_marker)
-            && previous_offset.is_some_and(|offset| offset < log.log_start())
+            && previous_offset.is_some_and(|offset| offset < log.log_start().get())
     };
     let batch = Batch::new(records, Some(sequence), client.cluster.io.wall_clock_ms());
     loop {

@@ -126,8 +126,8 @@ async fn report(
             index: log.id().index,
             epoch: log.last_epoch(),
             epoch_start: log.epoch_history().starts().last().map_or(0, |last| last.start_offset),
-            end: log.end(),
-            committed: (log.epoch_of(log.high_watermark() - 1), log.high_watermark()),
+            end: log.end().get(),
+            committed: (log.epoch_of(log.high_watermark() - 1), log.high_watermark().get()),
             is_tiered: log.local_start() > log.log_start(),
         });
         logs.collect::<Vec<_>>()

@@ -33,7 +33,7 @@ impl ReplicaManager {
     /// Whether this replica has no records, and that is no evidence that the partition is empty.
     pub fn may_be_on_missing_disk(&self, id: PartitionId) -> bool {
         self.disk_state().is_missing
-            && self.storage.log(id).is_none_or(|log| log.end() == 0)
+            && self.storage.log(id).is_none_or(|log| log.end().get() == 0)
             && !self.is_in_sync(id)
     }
 

@@ -16,6 +16,7 @@ use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse, Topi
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
 use thalweg_engine_core::log::Log;
+use thalweg_engine_core::unit::Offset;
 use thalweg_metadata::REMOTE_LOG_METADATA_TOPIC;
 
 use crate::bounds::DISK_CHECK_INTERVAL;
@@ -63,11 +64,12 @@ impl LogStart {
 impl ReplicaManager {
     /// The offset below which the records of `log` are known to be deleted: its start, or 0 if segments are missing there.
     pub fn deleted_end(&self, log: &Log) -> LogStart {
-        let offset = log.log_start();
+        let offset = log.log_start().get();
         if self.storage.is_trimmed(log.id(), offset) && !Canary::MissingSegmentsCountAsDeleted.is_active() {
             return LogStart { offset: 0, leader_epoch: -1 };
         }
-        let leader_epoch = if offset < log.end() { log.epoch_of(offset) } else { log.last_epoch() };
+        let leader_epoch =
+            if offset < log.end().get() { log.epoch_of(Offset::new(offset)) } else { log.last_epoch() };
         LogStart { offset, leader_epoch }
     }
 
@@ -99,23 +101,23 @@ impl ReplicaManager {
             None => None,
         };
         let end = match start.leader_epoch {
-            ..0 => log.end(),
+            ..0 => log.end().get(),
             epoch => log.end_offset_for_epoch(epoch).end_offset,
         };
-        let offset = start.offset.min(end).min(log.committed());
-        if offset > log.log_start() {
+        let offset = start.offset.min(end).min(log.committed().get());
+        if offset > log.log_start().get() {
             tracing::warn!(
                 "Deleting the records of {} below offset {offset}, as another replica has",
                 log.name()
             );
             // A replica deletes only committed records.
-            log.advance_high_watermark(offset);
-            log.delete_records(offset).await.map_err(|error| failed(&error))?;
+            log.advance_high_watermark(Offset::new(offset));
+            log.delete_records(Offset::new(offset)).await.map_err(|error| failed(&error))?;
         }
         if log.durable_log_start() < log.log_start() {
             log.volume().try_checkpointed().await.map_err(|error| failed(&error))?;
         }
-        Ok(log.log_start())
+        Ok(log.log_start().get())
     }
 }
 

@@ -15,6 +15,7 @@ use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::log::{
     EpochHistory, EpochStart, Isolation, LogRole, LogSlice, ReadRequest, SegmentIndexes, TimestampedOffset,
 };
+use thalweg_engine_core::unit::Offset;
 use thalweg_engine_sim::{SimOptions, SimRunner, SimWorld};
 use thalweg_protocol::batch::{BatchBuilder, BatchView};
 use uuid::Uuid;
@@ -96,25 +97,26 @@ impl FakeLog {
         LogRole::default()
     }
 
-    pub(crate) fn log_start(&self) -> i64 {
-        self.log_start.get()
+    pub(crate) fn log_start(&self) -> Offset {
+        Offset::new(self.log_start.get())
     }
 
-    pub(crate) fn local_start(&self) -> i64 {
-        self.local_start.get()
+    pub(crate) fn local_start(&self) -> Offset {
+        Offset::new(self.local_start.get())
     }
 
-    pub(crate) fn visible_end(&self, _: Isolation) -> i64 {
-        self.visible_end.get().unwrap_or(i64::MAX)
+    pub(crate) fn visible_end(&self, _: Isolation) -> Offset {
+        Offset::new(self.visible_end.get().unwrap_or(i64::MAX))
     }
 
     pub(crate) fn epoch_history(&self) -> EpochHistory {
         self.history.borrow().clone()
     }
 
-    pub(crate) fn aborted_in(&self, offsets: Range<i64>) -> Vec<AbortedTransaction> {
+    pub(crate) fn aborted_in(&self, offsets: Range<Offset>) -> Vec<AbortedTransaction> {
+        let offsets = Offset::bare(offsets);
         let is_kept = |one: &AbortedTransaction| {
-            one.last_offset >= self.local_start() && one.first_offset < offsets.end
+            one.last_offset >= self.local_start.get() && one.first_offset < offsets.end
         };
         self.aborted.borrow().iter().copied().filter(is_kept).collect()
     }
@@ -148,8 +150,8 @@ impl FakeLog {
         timestamp_ms: Option<i64>,
         _: Isolation,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
-        self.local_start.set(self.retained_from.take().unwrap_or(self.local_start()));
-        let offset = ((timestamp_ms.unwrap() + 9) / 10).max(self.local_start());
+        self.local_start.set(self.retained_from.take().unwrap_or(self.local_start.get()));
+        let offset = ((timestamp_ms.unwrap() + 9) / 10).max(self.local_start.get());
         Ok(Some(TimestampedOffset { offset, timestamp_ms: offset * 10, leader_epoch: EPOCH }))
     }
 }

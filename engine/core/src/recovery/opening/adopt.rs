@@ -61,7 +61,7 @@ impl Opening<'_> {
         let cleaned = self
             .stored_offset(CLEANER_FILE_NAME, "Compaction restarts from the beginning of each log")
             .await?;
-        self.seed.cleaned = cleaned.unwrap_or(Offset::ZERO).min(last.base()).get();
+        self.seed.first_dirty_offset = cleaned.unwrap_or(Offset::ZERO).min(last.base()).get();
         self.take_kafkas_high_watermark().await?;
         load_producers(&self.dir.io, &mut self.seed, last.base()).await?;
         let start = LogPosition::start_of(last.base());
@@ -101,10 +101,10 @@ impl Opening<'_> {
     /// the log clamps it to the log's start and end.
     pub(super) async fn take_kafkas_high_watermark(&mut self) -> Result<(), IoFailure> {
         let without = "High watermarks start at the log start offset";
-        self.seed.told = self
+        self.seed.high_watermark = self
             .stored_offset(HIGH_WATERMARK_FILE_NAME, without)
             .await?
-            .or(self.seed.high_watermark().map(Offset::new))
+            .or(self.seed.high_watermark.map(Offset::new))
             .map(Offset::get);
         Ok(())
     }

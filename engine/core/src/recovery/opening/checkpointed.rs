@@ -55,17 +55,17 @@ impl Opening<'_> {
         }
         // The segments have batches that the journal lacks, although the checkpoint does not announce that.
         let is_ahead = self.plan.comparison.as_ref().is_some_and(|comparison| comparison.fit == Fit::Ahead);
-        if is_ahead || stored.may_exceed_journal() || self.outlasts_journal(stored) {
+        if is_ahead || stored.may_exceed_journal || self.outlasts_journal(stored) {
             let was_absent = self.was_absent(stored).await?;
             let is_continued = self.plan.journal_start == Some(stored.synced.end());
-            let trailing = match stored.may_exceed_journal() {
+            let trailing = match stored.may_exceed_journal {
                 true if !self.dir.past.has_later_run() || was_absent => TrailingBytes::Leading,
                 // The scan must not cross a gap that the journal fills.
                 false if is_continued && (self.dir.past.may_have_holes() || was_absent) => {
                     TrailingBytes::Leading
                 }
                 // A replica fetches the records after a gap again, but never those in it.
-                false if self.dir.past.may_have_holes() && stored.high_watermark().is_some() => {
+                false if self.dir.past.may_have_holes() && stored.high_watermark.is_some() => {
                     TrailingBytes::Leading
                 }
                 false if self.dir.past.may_have_holes() => TrailingBytes::Journaled,
@@ -73,7 +73,7 @@ impl Opening<'_> {
             };
             self.scan_past_checkpoint(stored, from_first_kept(&self.seed, on_disk, stored), trailing).await?;
         }
-        if stored.truncated_below() != [0, 0] {
+        if stored.truncated_below != [0, 0] {
             self.notes.repairs.note_truncated();
         }
         Ok(())
@@ -115,7 +115,7 @@ impl Opening<'_> {
         // A standalone broker appends in one epoch per run, so batches of an earlier one were put here by someone else.
         // They must not make the original batches look corrupt once those are put back.
         let is_of_earlier_run = self.seed.end() > stored.synced.end()
-            && stored.high_watermark().is_none()
+            && stored.high_watermark.is_none()
             && self.seed.epochs.at(stored.synced.offset) < self.dir.past.checkpoints.leader_epoch;
         if is_of_earlier_run {
             self.seed.epochs = std::mem::take(&mut self.seed.epochs).with_exact_from(self.seed.end_offset);
@@ -176,8 +176,8 @@ fn fill_from(seed: &mut LogSeed, stored: &Stored, on_disk: &[SegmentSeed]) {
     let synced = stored.synced;
     seed.end_offset = synced.offset;
     seed.active_base = synced.segment;
-    seed.cleaned = stored.cleaned;
-    seed.told = stored.high_watermark();
+    seed.first_dirty_offset = stored.first_dirty_offset;
+    seed.high_watermark = stored.high_watermark;
     seed.moves = stored.moves;
     seed.epochs = stored.epochs.clone();
     // A log without records keeps its epoch: see `Log::is_emptied`.

@@ -55,7 +55,7 @@ impl Opening<'_> {
                 self.partition.path.display()
             );
         }
-        let is_replica = |stored: &Stored| stored.high_watermark().is_some();
+        let is_replica = |stored: &Stored| stored.high_watermark.is_some();
         let is_unexplained = match &self.plan.stored {
             Some(stored) => {
                 is_replica(stored)

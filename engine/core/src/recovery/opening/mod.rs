@@ -106,7 +106,7 @@ impl<'a> Opening<'a> {
         tracing::debug!(
             "{}: {:?}, {:?}",
             partition.path.display(),
-            plan.stored.as_ref().map(|it| (it.synced, it.may_exceed_journal(), it.log_start, it.identity)),
+            plan.stored.as_ref().map(|it| (it.synced, it.may_exceed_journal, it.log_start, it.identity)),
             plan.comparison
         );
 

@@ -89,7 +89,8 @@ impl Opening<'_> {
     /// Adoption assumes that Kafka has written the whole log, so that a gap between its segments may be harmless. If the log has only
     /// lost its tail, the checkpoint still knows which part is Thalweg's.
     async fn note_lost_tail(&mut self) -> Result<(), IoFailure> {
-        let is_longer = |stored: &&Stored| stored.cleaned == 0 && stored.synced.end() >= self.seed.end();
+        let is_longer =
+            |stored: &&Stored| stored.first_dirty_offset == 0 && stored.synced.end() >= self.seed.end();
         if let Some(stored) = self.plan.stored.as_ref().filter(is_longer)
             && !self.dir.past.has_kafka_run
             && !self.is_kafkas_since_shutdown().await?

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::rc::Rc;
 
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{ReadError, StartError};
 use thalweg_engine_journal::journal::held::HeldFile;
 use thalweg_engine_journal::journal::sidecar::HeldId;
@@ -20,7 +21,7 @@ impl Replay<'_> {
             skipped_from.take_if(|gap| log.offsets().end() <= *gap);
             // Repeat while the log grows: the batches are in journal order, which differs from offset order
             // if the topic changed its durability.
-            let mut reached = -1;
+            let mut reached = Offset::UNKNOWN;
             while reached < log.end() && log.offsets().end() < *end {
                 reached = log.end();
                 self.replay_held_file(&held.path(), held.id, &log).await?;

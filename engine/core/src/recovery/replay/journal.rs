@@ -201,7 +201,7 @@ impl JournalReplay<'_, '_> {
 
     /// Whether the log already has this batch, so that its copy in the journal does not matter.
     fn has(&self, entry: &EntryHeader) -> bool {
-        self.replay.logs.log(entry.partition).is_some_and(|log| entry.last_offset() < log.end())
+        self.replay.logs.log(entry.partition).is_some_and(|log| entry.last_offset() < log.end().get())
     }
 
     fn note_torn(&mut self, id: PartitionId) {
@@ -234,7 +234,7 @@ impl JournalReplay<'_, '_> {
             if attestation == Attestation::Unattested {
                 gaps.entry(partition).or_insert(Offset::new(base_offset));
             } else {
-                let end = self.replay.logs.log(partition).map_or(0, |log| log.end());
+                let end = self.replay.logs.log(partition).map_or(0, |log| log.end().get());
                 let what = format!(
                     "offset gap: the log ends at offset {end}, but this batch starts at {base_offset}"
                 );

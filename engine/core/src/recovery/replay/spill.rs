@@ -18,24 +18,24 @@ impl Replay<'_> {
     pub(super) async fn replay_spill_files(&mut self, is_last: bool) -> Result<(), StartError> {
         for spill in self.dir.past.spills() {
             let Some(log) = self.logs.replayed(spill.partition).cloned() else { continue };
-            if log.end() >= spill.end {
+            if log.end().get() >= spill.end {
                 continue;
             }
             let path = self.dir.path.join(spill.file_name());
-            let damage = if log.end() >= spill.start {
+            let damage = if log.end().get() >= spill.start {
                 match self.replay_spill_file(spill, &log).await? {
                     Ok(()) => continue,
                     Err(damage) => damage,
                 }
             } else if self.dir.past.is_distrusted() {
-                let end = log.end();
+                let end = log.end().get();
                 let what =
                     format!("offset gap: the log ends at offset {end}, but this spill file starts later");
                 corruption(&path, 0, Offset::new(spill.start), what)
             } else {
                 continue;
             };
-            if is_last && log.end() < spill.end {
+            if is_last && log.end().get() < spill.end {
                 self.logs.refuse(spill.partition, damage);
             }
         }
@@ -53,9 +53,9 @@ impl Replay<'_> {
         loop {
             let part = match reader.next().await {
                 Ok(Some(part)) => part,
-                Ok(None) if log.end() >= spill.end => return Ok(Ok(())),
+                Ok(None) if log.end().get() >= spill.end => return Ok(Ok(())),
                 Ok(None) => {
-                    let what = format!("the spill file ends early, at offset {}", log.end());
+                    let what = format!("the spill file ends early, at offset {}", log.end().get());
                     return Ok(Err(corruption(&path, 0, Offset::new(spill.end), what)));
                 }
                 Err(ReadError::Corrupt(damage)) => return Ok(Err(damage)),

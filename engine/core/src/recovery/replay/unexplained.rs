@@ -54,10 +54,10 @@ impl Replay<'_> {
         // In a log without `durability=disk`, a power loss explains the gap.
         let may_have_hole = |id| {
             past.may_have_holes()
-                && past.checkpoints.partitions.get(&id).is_some_and(|stored| stored.may_exceed_journal())
+                && past.checkpoints.partitions.get(&id).is_some_and(|stored| stored.may_exceed_journal)
         };
         for open in self.logs.iter_mut().filter(|open| open.is_served() && !may_have_hole(open.log().id())) {
-            let (directory, end) = (open.log().directory(), open.log().end());
+            let (directory, end) = (open.log().directory(), open.log().end().get());
             for segment in open.notes().found.iter().filter(|segment| segment.base() > Offset::new(end)) {
                 let mut scan = SegmentScan::open(io, &directory, segment).await?;
                 if scan.next_batch(segment.base()).await?.is_some() {
@@ -86,7 +86,7 @@ async fn seed_of_segments(
     notes: &mut Notes,
     trailing: TrailingBytes,
 ) -> Result<Option<LogSeed>, IoFailure> {
-    let (on_disk, end) = (&notes.found, log.end());
+    let (on_disk, end) = (&notes.found, log.end().get());
     if end > 0 && (!past.is_distrusted() || log.state().is_dirty()) {
         return Ok(None);
     }

@@ -346,7 +346,7 @@ async fn read_offsets_of_backup(
             return corrupt(dir, "the checkpoint is missing. Open the directory for writing to repair it");
         };
         (stored.log_start, stored.synced) = (start.get(), LogPosition::start_of(end));
-        stored.cleaned = cleaned.get(&stored.name).copied().unwrap_or(Offset::ZERO).get();
+        stored.first_dirty_offset = cleaned.get(&stored.name).copied().unwrap_or(Offset::ZERO).get();
     }
     Ok(ends.into_keys().collect())
 }

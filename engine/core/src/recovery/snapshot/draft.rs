@@ -59,7 +59,7 @@ impl Draft {
             id,
             version,
             created_ms,
-            cleaned: Offset::ZERO,
+            first_dirty_offset: Offset::ZERO,
             segments,
             segments_end: Offset::ZERO,
             journaled,
@@ -89,7 +89,7 @@ impl Draft {
             log.segments = closed_segments(io, &log.path, synced.base()).await?;
         }
         let mut ends = vec![synced];
-        if stored.may_exceed_journal() {
+        if stored.may_exceed_journal {
             ends.extend(follow(io, &log.path, synced, Offset::MAX).await?);
             self.followed_to = ends.last().copied();
         }
@@ -102,7 +102,8 @@ impl Draft {
             log.segments_end = end.end();
         }
         log.segments.retain(|segment| segment.offsets.end > Offset::new(start));
-        (log.offsets, log.cleaned) = (Offset::new(start)..log.segments_end, Offset::new(stored.cleaned));
+        (log.offsets, log.first_dirty_offset) =
+            (Offset::new(start)..log.segments_end, Offset::new(stored.first_dirty_offset));
         let first = log.segments.first().map_or(log.segments_end, |first| first.offsets.start);
         if first > Offset::new(start) {
             let what = format!("the segments with offsets {start} to {} are missing", first - 1);

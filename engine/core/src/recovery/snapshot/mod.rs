@@ -78,7 +78,7 @@ pub struct LogSnapshot {
     version: Version,
     created_ms: i64,
     /// The log is compacted below this offset.
-    pub cleaned: Offset,
+    pub first_dirty_offset: Offset,
     segments: Vec<Segment>,
     segments_end: Offset,
     journaled: Vec<Batch>,

@@ -152,7 +152,7 @@ impl PinnedLogs {
 
 impl PinnedLog {
     fn cut(log: Rc<Log>, pin: OwnedPermit) -> Result<PinnedLog> {
-        let CommittedCut { offsets, cleaned, segments, unwritten_from, unwritten } =
+        let CommittedCut { offsets, first_dirty_offset: cleaned, segments, unwritten_from, unwritten } =
             log.committed_cut().map_err(|error| match error {
                 ReadError::Corrupt(damage) => SnapshotError::Corrupt(damage),
                 ReadError::Io(failure) => SnapshotError::Io(failure),
@@ -174,7 +174,7 @@ impl PinnedLog {
             id: log.id(),
             version: Version::default(),
             created_ms: 0,
-            cleaned,
+            first_dirty_offset: cleaned,
             segments: segments.into_iter().map(segment).collect(),
             segments_end: unwritten_from,
             journaled: batches.collect(),

@@ -175,7 +175,7 @@ impl LogWriter<'_> {
         let topic = partition_metadata::encode(log.id.topic);
         write_synced(io, &directory.join(partition_metadata::FILE_NAME), topic.into()).await?;
         sync(io, &directory).await?;
-        Ok(CopiedLog { name: name.clone(), offsets: log.offsets.clone(), cleaned: log.cleaned })
+        Ok(CopiedLog { name: name.clone(), offsets: log.offsets.clone(), cleaned: log.first_dirty_offset })
     }
 }
 

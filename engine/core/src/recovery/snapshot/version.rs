@@ -37,7 +37,7 @@ impl Version {
     pub fn of(checkpoints: &Checkpoints, id: PartitionId) -> Version {
         let (run, stored) = (run_of(checkpoints), checkpoints.partitions.get(&id));
         let needed = run.map_or(1, |(.., shards)| first_needed(checkpoints, id.owning_shard(shards)));
-        let truncated_below = stored.map_or(0, |stored| stored.truncated_below()[Lane::Durable.index()]);
+        let truncated_below = stored.map_or(0, |stored| stored.truncated_below[Lane::Durable.index()]);
         let progress = stored
             .filter(|_| truncated_below >= needed)
             .map(|stored| (needed, stored.synced, stored.identity.anchor));
@@ -76,7 +76,7 @@ impl Version {
     /// The log's entry in `later` checkpoints, unless it is from before this version's truncation.
     pub fn entry_in<'a>(&self, later: &'a Checkpoints, id: PartitionId) -> Option<&'a Stored> {
         let stored = later.partitions.get(&id);
-        stored.filter(|stored| stored.truncated_below()[Lane::Durable.index()] >= self.truncated_below)
+        stored.filter(|stored| stored.truncated_below[Lane::Durable.index()] >= self.truncated_below)
     }
 }
 

@@ -201,7 +201,7 @@ impl<B: Backend> Driver for KernelDriver<B> {
         self.event_loop.borrow().busy_poll.polled
     }
 
-    fn is_crowded(&self) -> bool {
+    fn is_cpu_contended(&self) -> bool {
         self.event_loop.borrow().scheduling.scheduling_mode() == SchedulingMode::Yielding
     }
 

@@ -102,5 +102,5 @@ pub(crate) fn delayed<'a, T>(
     cause: DelayCause,
     step: impl Future<Output = T> + 'a,
 ) -> Boxed<'a, T> {
-    Box::pin(async move { log.volume().disk_space().delays().wait(cause, step).await })
+    Box::pin(async move { log.volume().disk_space.delays().wait(cause, step).await })
 }

@@ -107,7 +107,7 @@ impl AtomicWrite {
         let mut removals = Removals::plan(&requested, &locks[0]).await.map_err(|error| match error {
             // Nothing is submitted yet, so this is a refusal.
             AtomicError::Append(AppendError::Io(failure)) if failure.is_no_space() => {
-                volume.disk_space().check().err().unwrap_or(AppendError::Io(failure)).into()
+                volume.disk_space.check().err().unwrap_or(AppendError::Io(failure)).into()
             }
             error => error,
         })?;

@@ -184,7 +184,7 @@ impl<'a> Intake<'a> {
                 scanned => return Ok(scanned?),
             }
         }
-        let _permit = volume.decompressions().acquire(1).await;
+        let _permit = volume.decompressions.acquire(1).await;
         Ok(self.scan(DECOMPRESSED_BYTES_MAX, None).await?)
     }
 
@@ -232,7 +232,7 @@ impl<'a> Intake<'a> {
 
     /// Builds the batch from its records, with consecutive offset deltas and a stream of the broker's own.
     async fn rewrite(&self) -> Result<Vec<u8>, ProduceError> {
-        let _permit = self.log.volume().decompressions().acquire(1).await;
+        let _permit = self.log.volume().decompressions.acquire(1).await;
         let mut body = SlicedBuffer::new(Some(&self.log.io));
         let (findings, _) = self.scan(DECOMPRESSED_BYTES_MAX, Some(&mut body)).await?;
         if findings.misnumbered.is_some() {

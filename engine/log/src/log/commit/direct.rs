@@ -167,7 +167,7 @@ pub(super) async fn write_direct(log: Rc<Log>) {
     loop {
         wait_for_more_batches(&log).await;
         let Some(waiting) = log.state.borrow_mut().journal.direct.take_waiting() else { break };
-        let (room, began) = (Rc::clone(log.volume().disk_space()), log.io.now());
+        let (room, began) = (Rc::clone(&log.volume().disk_space), log.io.now());
         if let Err(failure) = room.timed_write(write_durably(&log, waiting.end)).await {
             tracing::warn!(
                 "Direct write to a segment of {} failed: {failure}. Falling back to the journal",

@@ -127,7 +127,7 @@ async fn create_spill_file(
     let id =
         SpillFileId { generation, partition: log.id, start: missing.start.get(), end: missing.end.get() };
     let path = volume.dir().join(id.file_name());
-    if !volume.disk_space().fits_above_reserve(log.state.borrow().unsynced_bytes()) {
+    if !volume.disk_space.fits_above_reserve(log.state.borrow().unsynced_bytes()) {
         return Err(IoFailure::new("allocate space for", path, std::io::ErrorKind::StorageFull.into()).into());
     }
     let beside = path.with_added_extension("tmp");
@@ -168,7 +168,7 @@ async fn write_spill_file(log: &Rc<Log>, path: &Path, id: SpillFileId) -> Result
         if batches.is_empty() || at < bytes.len() {
             // The records were deleted meanwhile. The next checkpoint records that, and the spill is then
             // retried for the rest.
-            return Err(ReadError::OutOfRange { log_start: log.log_start(), high_watermark: id.end });
+            return Err(ReadError::OutOfRange { log_start: log.log_start().get(), high_watermark: id.end });
         }
         writer.add(&batches).await?;
     }

@@ -99,7 +99,7 @@ impl Files {
     /// Whether the segments are on another file system than the journal.
     pub fn is_on_other_disk(&self) -> bool {
         let location = self.location.borrow();
-        !Rc::ptr_eq(&location.disk_space, location.volume.disk_space())
+        !Rc::ptr_eq(&location.disk_space, &location.volume.disk_space)
     }
 
     pub(crate) fn path_of(&self, kind: FileKind, base_offset: Offset) -> PathBuf {

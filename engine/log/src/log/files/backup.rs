@@ -30,7 +30,7 @@ pub struct LogCut {
     pub remote_start: Option<i64>,
     pub log_end: i64,
     /// The first dirty offset: the log is compacted below it.
-    pub cleaned: i64,
+    pub first_dirty_offset: i64,
     /// The segments, in offset order. Their files may be longer than the sizes given here.
     pub segments: Vec<SegmentSeed>,
     pub epochs: Vec<EpochStart>,
@@ -44,7 +44,7 @@ pub struct LogCut {
 pub struct CommittedCut {
     pub offsets: Range<Offset>,
     /// The first dirty offset: the log is compacted below it.
-    pub cleaned: Offset,
+    pub first_dirty_offset: Offset,
     /// The offsets of each segment, with its size if it has ended. They reach up to `unwritten_from`.
     pub segments: Vec<(Range<Offset>, Option<u64>)>,
     pub unwritten_from: Offset,
@@ -86,7 +86,7 @@ impl Log {
             log_start: state.local_start().min(log_end).get(),
             remote_start: state.offsets.remote_start().map(Offset::get),
             log_end: log_end.get(),
-            cleaned: state.history.cleaned.get(),
+            first_dirty_offset: state.history.first_dirty_offset.get(),
             segments: segments.map(|s| SegmentSeed { base_offset: s.base_offset, bytes: s.bytes }).collect(),
             epochs: epochs.map(|s| EpochStart { epoch: s.epoch, start_offset: s.start_offset }).collect(),
             aborted: state.producers.transactions.markers_in(i64::MIN..i64::MAX),
@@ -117,7 +117,7 @@ impl Log {
         let Some(unwritten) = unwritten else { panic!("{} has evicted unwritten records", self.name) };
         Ok(CommittedCut {
             offsets: state.local_start()..committed,
-            cleaned: state.cleaned(),
+            first_dirty_offset: state.cleaned(),
             segments: written
                 .filter(|(offsets, _)| offsets.end > offsets.start.max(state.local_start()))
                 .collect(),
@@ -130,13 +130,13 @@ impl Log {
     ///
     /// # Errors
     /// If a commit or write fails, or the log has been truncated below `end`.
-    pub async fn flush_to(self: &Rc<Self>, end: i64) -> Result<(), AppendError> {
-        while self.with_state(|state| state.offsets.flushed_end() < Offset::new(end)) {
+    pub async fn flush_to(self: &Rc<Self>, end: Offset) -> Result<(), AppendError> {
+        while self.with_state(|state| state.offsets.flushed_end() < end) {
             if self.end() < end {
                 return Err(IoFailure::new("flush", self.directory(), ErrorKind::UnexpectedEof.into()).into());
             }
             let progress = self.progress.next_change();
-            if self.state.borrow().offsets.committed() >= Offset::new(end) {
+            if self.state.borrow().offsets.committed() >= end {
                 return Ok(self.write_out(Goal::Committed).await.map(drop)?);
             }
             self.state().check_appendable()?;

@@ -27,7 +27,7 @@ impl Log {
     pub fn cleanable_segments(&self) -> (Vec<SegmentInfo>, Offset) {
         let state = self.state.borrow();
         if self.files.is_swapping() || self.relocation().is_some() {
-            return (Vec::new(), state.history.cleaned);
+            return (Vec::new(), state.history.first_dirty_offset);
         }
         let pairs = state.segments.iter().zip(state.segments.iter().skip(1));
         // Records above the high watermark may still be truncated.
@@ -41,13 +41,13 @@ impl Log {
             bytes: segment.bytes,
             next_offset: next.base(),
         });
-        (info.collect(), state.history.cleaned)
+        (info.collect(), state.history.first_dirty_offset)
     }
 
     /// Records that the log is durably compacted below `end`.
     pub fn note_cleaned(&self, end: Offset) {
         let mut state = self.state.borrow_mut();
-        state.history.cleaned = state.history.cleaned.max(end);
+        state.history.first_dirty_offset = state.history.first_dirty_offset.max(end);
         self.volume().checkpoints.stale.set(true);
     }
 

@@ -98,7 +98,7 @@ impl Cutover<'_> {
         if log.state().is_tiered() {
             // These may have changed since their segments were copied, or belong to none.
             let snapshot =
-                SegmentFile::live(log.local_start(), SegmentFileKind::ProducerSnapshot).file_name();
+                SegmentFile::live(log.local_start().get(), SegmentFileKind::ProducerSnapshot).file_name();
             copy.copy_named(log, &[&snapshot, LIST_NAME, epoch_checkpoint::FILE_NAME]).await?;
         }
         let live = self.free_name().await?;
@@ -115,7 +115,7 @@ impl Cutover<'_> {
         let written = log.state.borrow().offsets.written();
         let now = log.state().checkpoint_entry(log.id, &log.name, written);
         // `truncated_below` refers to the source's journals, so it is reset.
-        PartitionCheckpoint { moves: now.moves + 1, cut_below: [0, 0], ..now }
+        PartitionCheckpoint { moves: now.moves + 1, truncated_below: [0, 0], ..now }
     }
 
     /// The partition's path in the target. Fails if that exists, for example as a leftover of a deleted topic.

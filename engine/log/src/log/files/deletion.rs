@@ -53,7 +53,7 @@ pub(super) type Deletion = (Offset, DeletionReason);
 
 /// Advances the log start offset in memory, and returns it.
 pub(crate) async fn advance_start(log: &Rc<Log>, before: Offset) -> Result<Offset, ReadError> {
-    let target = if before == Offset::UNKNOWN { log.high_watermark() } else { before.get() };
+    let target = if before == Offset::UNKNOWN { log.high_watermark().get() } else { before.get() };
     // Wait for a cutover to another log directory, which has already recorded the log start offset.
     log.files.wait_for_swap().await;
     while log.with_state(|state| state.must_keep_below(Offset::new(target))) {

@@ -49,11 +49,11 @@ impl Log {
     ///
     /// # Errors
     /// [`ReadError::OutOfRange`] when `before` is above the high watermark.
-    pub fn delete_records(self: &Rc<Self>, before: i64) -> Boxed<'_, Result<i64, ReadError>> {
+    pub fn delete_records(self: &Rc<Self>, before: Offset) -> Boxed<'_, Result<Offset, ReadError>> {
         Box::pin(async move {
-            let start = advance_start(self, Offset::new(before)).await?;
+            let start = advance_start(self, before).await?;
             self.volume().checkpoints.stale.set(true);
-            Ok(start.get())
+            Ok(start)
         })
     }
 
@@ -64,10 +64,9 @@ impl Log {
     /// As `delete_records`, and [`ReadError::Io`] if the new log start offset may not be durable.
     pub async fn delete_records_durably(
         self: &Rc<Self>,
-        before: i64,
+        before: Offset,
         turn: Option<AppendLock>,
-    ) -> Result<i64, ReadError> {
-        let before = Offset::new(before);
+    ) -> Result<Offset, ReadError> {
         if turn.is_some() && before <= self.offsets().end() {
             // No reader or backup may see the deletion without the earlier appends. If those fail, `before` may be out of range.
             let _ = self.wait_committed(self.offsets().end() - 1).await;
@@ -77,6 +76,6 @@ impl Log {
         if self.offsets().durable_start() < start {
             store_state(self).await.inspect_err(|_| self.volume().checkpoints.stale.set(true))?;
         }
-        Ok(start.get())
+        Ok(start)
     }
 }

@@ -229,7 +229,7 @@ impl Copy {
         if known.is_some() && part.copied == segment.bytes && !segment.is_closed {
             return Ok(());
         }
-        let room = self.relocation.target.disk_space();
+        let room = &self.relocation.target.disk_space;
         let no_room = || RelocationError::NoRoom(self.relocation.dir().to_path_buf());
         if !room.fits_above_reserve(segment.bytes - part.copied) {
             return Err(no_room());

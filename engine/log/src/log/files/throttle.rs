@@ -62,5 +62,5 @@ impl Throttle {
 }
 
 fn appended(volumes: &[Rc<Volume>]) -> u64 {
-    volumes.iter().map(|volume| volume.disk_space().appended_bytes()).sum()
+    volumes.iter().map(|volume| volume.disk_space.appended_bytes()).sum()
 }

@@ -32,7 +32,7 @@ pub fn flush_for_shutdown(log: &Rc<Log>) -> Boxed<'_, Result<(), IoFailure>> {
         if is_created || is_only && segment > Offset::ZERO {
             trim_active(log, segment, bytes).await?;
         }
-        if is_created || log.end() > 0 {
+        if is_created || log.end() > Offset::ZERO {
             TransactionIndexes::of(log).write_all().await?;
             // The snapshot at the local start is durable, and a new one would not be.
             if !log.is_remote(log.end() - 1) {

@@ -25,7 +25,7 @@ pub async fn store_state(log: &Rc<Log>) -> Result<(), IoFailure> {
     if !may_amend(log) {
         match volume.try_state_stored().await {
             // An amendment needs no new file or block.
-            Err(failure) if volume.disk_space().is_hidden_shortage(&failure) => {
+            Err(failure) if volume.disk_space.is_hidden_shortage(&failure) => {
                 log.wait_for_pending_change().await;
                 if !Rc::ptr_eq(&volume, &log.volume()) || !fits_journal(log) {
                     return Err(failure);
@@ -46,7 +46,7 @@ pub async fn store_state(log: &Rc<Log>) -> Result<(), IoFailure> {
 
 /// Whether an amendment is preferred to a checkpoint now.
 pub(super) fn may_amend(log: &Log) -> bool {
-    !log.volume().disk_space().is_full() && fits_journal(log)
+    !log.volume().disk_space.is_full() && fits_journal(log)
 }
 
 /// Whether the log can be amended, and the journal has room for that.
@@ -70,7 +70,7 @@ pub(super) fn check_room(volume: &Volume, (entries, bytes): (usize, usize)) -> R
         return Ok(());
     }
     // A checkpoint may free a journal file for the next attempt.
-    volume.disk_space().check().inspect_err(|_| volume.request_checkpoint())
+    volume.disk_space.check().inspect_err(|_| volume.request_checkpoint())
 }
 
 /// The log's entry as a checkpoint would have it now.

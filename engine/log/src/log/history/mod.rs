@@ -38,7 +38,7 @@ use crate::log::producers::rebuild::rebuild_producers;
 #[derive(Default)]
 pub(crate) struct History {
     /// The first dirty offset: the log is compacted below it.
-    pub(super) cleaned: Offset,
+    pub(super) first_dirty_offset: Offset,
     /// How often the log was moved to another log directory.
     pub(super) moves: u32,
     /// Whether a truncation is in progress: it is not durable yet, or the segments still hold
@@ -54,7 +54,11 @@ pub(crate) struct History {
 
 impl History {
     pub fn new(seed: &LogSeed) -> History {
-        History { cleaned: Offset::new(seed.first_dirty_offset()), moves: seed.moves, ..History::default() }
+        History {
+            first_dirty_offset: Offset::new(seed.first_dirty_offset),
+            moves: seed.moves,
+            ..History::default()
+        }
     }
 
     pub fn is_truncating(&self) -> bool {
@@ -74,7 +78,7 @@ impl History {
 
     fn begin_truncation(&mut self, end: Offset) {
         (self.is_truncating, self.truncations) = (true, self.truncations.wrapping_add(1));
-        self.cleaned = self.cleaned.min(end);
+        self.first_dirty_offset = self.first_dirty_offset.min(end);
         self.flushed.clear();
     }
 
@@ -125,7 +129,7 @@ impl Log {
     ///
     /// # Errors
     /// If the log is offline or its directory fails. It then rejects appends until a restart.
-    pub fn truncate_to(self: &Rc<Self>, end: i64) -> Boxed<'_, Result<i64, AppendError>> {
+    pub fn truncate_to(self: &Rc<Self>, end: Offset) -> Boxed<'_, Result<Offset, AppendError>> {
         Box::pin(async move {
             let lock = quiesce(self).await?;
             if end >= self.end() {
@@ -138,10 +142,10 @@ impl Log {
                 return Ok(end);
             }
             if end < self.local_start() {
-                truncate_into_remote(self, &lock, Offset::new(end)).await?;
+                truncate_into_remote(self, &lock, end).await?;
                 return Ok(end);
             }
-            let at = position_of(self, Offset::new(end)).await.map_err(append_error)?;
+            let at = position_of(self, end).await.map_err(append_error)?;
             let rebuilt = rebuild_producers(self, at.end()).await.map_err(append_error)?;
             tracing::info!(
                 "Truncating {} from offset {} to {} to match the leader's log",
@@ -151,7 +155,7 @@ impl Log {
             );
             Truncation::to(self, &lock, at, Remainder::Prefix(rebuilt)).run().await?;
             drop(lock);
-            Ok(at.offset)
+            Ok(at.end())
         })
     }
 
@@ -159,14 +163,17 @@ impl Log {
     ///
     /// # Errors
     /// As [`truncate_to`](Self::truncate_to).
-    pub fn truncate_fully_and_start_at(self: &Rc<Self>, offset: i64) -> Boxed<'_, Result<(), AppendError>> {
+    pub fn truncate_fully_and_start_at(
+        self: &Rc<Self>,
+        offset: Offset,
+    ) -> Boxed<'_, Result<(), AppendError>> {
         Box::pin(async move {
             let lock = quiesce(self).await?;
             tracing::info!(
                 "Truncating {} fully and starting at offset {offset}: the leader has none of its records",
                 self.name
             );
-            Truncation::of_all(self, &lock, Offset::new(offset)).run().await?;
+            Truncation::of_all(self, &lock, offset).run().await?;
             drop(lock);
             Ok(())
         })
@@ -181,23 +188,17 @@ impl Log {
     /// [`truncate_to`](Self::truncate_to).
     pub fn restart_after_remote<'a>(
         self: &'a Rc<Self>,
-        log_start: i64,
-        next_offset: i64,
+        log_start: Offset,
+        next_offset: Offset,
         leader_epochs: &'a [u8],
         producer_snapshot: &'a [u8],
     ) -> Boxed<'a, Result<(), AppendError>> {
         Box::pin(async move {
             let now_ms = self.io.wall_clock_ms();
-            let predecessor = validated(
-                Offset::new(log_start),
-                Offset::new(next_offset),
-                leader_epochs,
-                producer_snapshot,
-                now_ms,
-            )
-            .map_err(|what| Rejection::Unreadable { what })?;
+            let predecessor = validated(log_start, next_offset, leader_epochs, producer_snapshot, now_ms)
+                .map_err(|what| Rejection::Unreadable { what })?;
             let lock = quiesce(self).await?;
-            restart_at(self, &lock, Offset::new(next_offset), predecessor).await
+            restart_at(self, &lock, next_offset, predecessor).await
         })
     }
 }
@@ -216,15 +217,15 @@ impl LogState {
             // Below `Disk` durability, a crash may keep a new log start offset but lose the records before it.
             log_start: self.local_start().min(self.end()).get(),
             synced,
-            cleaned: self.cleaned().get(),
+            first_dirty_offset: self.cleaned().get(),
             moves: self.history.moves,
-            leads: self.needs_segment_scan(),
+            may_exceed_journal: self.needs_segment_scan(),
             epochs: self.stored_epochs(),
             producers: self.producers().entries().into_iter().cloned().collect(),
             open: self.producers.transactions.open_at(synced.offset),
             aborted: self.producers.transactions.unindexed(synced.offset),
-            told: self.offsets.external_high_watermark().map(Offset::get),
-            cut_below: self.journal.truncated_below.map(|sequence| sequence.get()),
+            high_watermark: self.offsets.external_high_watermark().map(Offset::get),
+            truncated_below: self.journal.truncated_below.map(|sequence| sequence.get()),
         }
     }
 

@@ -99,7 +99,7 @@ async fn free_drained(log: &Rc<Log>, lock: &AppendLock) -> Result<(), AppendErro
 
 /// The batches of a log that is not empty. The first one begins at the log start offset.
 async fn remaining_batches(log: &Rc<Log>) -> Result<Bytes, AppendError> {
-    let (start, mut batches) = (log.log_start(), Vec::new());
+    let (start, mut batches) = (log.log_start().get(), Vec::new());
     let mut offset = Offset::new(start);
     while offset < log.offsets().end() {
         let request = ReadRequest::scan(offset, CARRIED_BYTES_MAX as usize);

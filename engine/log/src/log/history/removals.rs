@@ -157,7 +157,7 @@ impl<'l> Planned<'l> {
         log.wait_direct().await;
         let offsets = truncation
             .as_ref()
-            .map_or_else(|| log.log_start()..log.end(), |(it, _)| Offset::bare(it.offsets()));
+            .map_or_else(|| log.log_start().get()..log.end().get(), |(it, _)| Offset::bare(it.offsets()));
         if let Some(offset) = start.filter(|start| *start > Offset::new(offsets.end)) {
             return Err(AtomicError::OutOfRange { offset, offsets: Offset::range(offsets) });
         }

@@ -137,9 +137,8 @@ async fn last_batch(log: &Rc<Log>, offsets: Range<Offset>) -> Result<Option<Byte
         joined(spanning.bytes)
     } else {
         // Compaction has removed all later records. Any batch outside the offsets yields an empty one.
-        let outside = BatchBuilder::new()
-            .base_offset(offsets.end.get())
-            .leader_epoch(log.epoch_of(offsets.start.get()));
+        let outside =
+            BatchBuilder::new().base_offset(offsets.end.get()).leader_epoch(log.epoch_of(offsets.start));
         outside.record(0, None, None).build().into()
     };
     let part = part_of_batch(&log.io, &stored, Offset::bare(offsets)).await;

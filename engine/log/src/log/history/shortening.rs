@@ -123,7 +123,7 @@ impl Shortening<'_> {
         let mut deleted: Vec<PathBuf> = Vec::new();
         for &base_offset in &self.gone {
             // The snapshot at the new local start has replaced that of a segment with the same base offset.
-            let keeps_snapshot = base_offset == at.base() && log.is_remote((base_offset - 1).get());
+            let keeps_snapshot = base_offset == at.base() && log.is_remote(base_offset - 1);
             for kind in
                 FileKind::ALL.into_iter().filter(|kind| !keeps_snapshot || *kind != FileKind::Snapshot)
             {

@@ -102,7 +102,7 @@ impl<'l> Truncation<'l> {
     /// The offsets that the log will have.
     pub fn offsets(&self) -> std::ops::Range<Offset> {
         let start = if matches!(self.remainder, Remainder::Prefix(_)) {
-            self.log.log_start()
+            self.log.log_start().get()
         } else {
             self.at.offset
         };
@@ -183,14 +183,14 @@ impl<'l> Truncation<'l> {
         let partition = PartitionCheckpoint {
             log_start,
             synced: at,
-            cleaned: before.cleaned.min(at.offset),
-            leads: false,
+            first_dirty_offset: before.first_dirty_offset.min(at.offset),
+            may_exceed_journal: false,
             epochs,
             producers: producers.producers.entries().into_iter().cloned().collect(),
             open: producers.transactions.open_at(at.offset),
             aborted: producers.transactions.unindexed(at.offset),
-            told: before.high_watermark().map(|told| told.clamp(log_start, at.offset)),
-            cut_below: below.map(|sequence| sequence.get()),
+            high_watermark: before.high_watermark.map(|offset| offset.clamp(log_start, at.offset)),
+            truncated_below: below.map(|sequence| sequence.get()),
             ..before
         };
         let aborted_checksum = Some(producers.transactions.aborted_checksum(log_start..at.offset));

@@ -71,13 +71,13 @@ impl LogProducers {
 
 impl Log {
     /// The aborted transactions that have records in a range of offsets.
-    pub fn aborted_in(&self, offsets: Range<i64>) -> Vec<AbortedTransaction> {
-        self.state.borrow().producers.transactions.aborted_in(offsets)
+    pub fn aborted_in(&self, offsets: Range<Offset>) -> Vec<AbortedTransaction> {
+        self.state.borrow().producers.transactions.aborted_in(Offset::bare(offsets))
     }
 
     /// The first offset of a producer's open transaction.
-    pub fn open_transaction_offset(&self, producer_id: i64) -> Option<i64> {
-        self.state.borrow().producers.transactions.of_producer(producer_id)
+    pub fn open_transaction_offset(&self, producer_id: i64) -> Option<Offset> {
+        self.state.borrow().producers.transactions.of_producer(producer_id).map(Offset::new)
     }
 
     /// The producers whose state is kept, in order of their ids.

@@ -80,7 +80,7 @@ async fn replay_producers(
     ids: &BTreeSet<i64>,
 ) -> Result<(RebuiltProducers, bool), ReadError> {
     let mut rebuilt = RebuiltProducers { producer_ids: ids.clone(), ..RebuiltProducers::default() };
-    if log.is_remote((offsets.start - 1).get()) {
+    if log.is_remote(offsets.start - 1) {
         let ProducerState { mut producers, transactions } =
             ExactSnapshots::of(log).state_in(offsets.start, offsets.start).await?;
         producers.forget(|id| !ids.contains(&id));

@@ -41,7 +41,7 @@ impl Rescan {
             (producers.unwrap_or_default(), Transactions::recovered(open, [], []));
         let mut found = LogSeed { producers, transactions, ..LogSeed::default() };
         let known = log.state().aborted();
-        if log.is_remote((from - 1).get()) {
+        if log.is_remote(from - 1) {
             // No batch on disk shows where a transaction began in the remote part.
             let stored = ExactSnapshots::of(log)
                 .state_in(from, from)
@@ -72,7 +72,7 @@ impl Rescan {
                     kept_end = Offset::MAX;
                 }
             }
-            found.transactions.advance_high_watermark(log.high_watermark());
+            found.transactions.advance_high_watermark(log.high_watermark().get());
             found.transactions.forget_synced(next.get());
         }
         let kept = known
@@ -163,12 +163,12 @@ pub async fn rebuild_epochs(log: &Rc<Log>, earlier: Option<&EpochHistory>) -> Re
             probe = low + (high - low) / 2;
         }
     }
-    epochs.truncate_from_start(log.local_start());
+    epochs.truncate_from_start(log.local_start().get());
     // A log whose segments are all empty contradicts nothing.
     let found = |earlier| if log.size_bytes() == 0 { earlier } else { &epochs };
-    let confirmed =
-        earlier.and_then(|earlier| confirm(earlier, found(earlier), log.local_start()..log.end()));
-    log.state.borrow_mut().epochs = confirmed.unwrap_or_else(|| epochs.with_exact_from(log.end()));
+    let confirmed = earlier
+        .and_then(|earlier| confirm(earlier, found(earlier), log.local_start().get()..log.end().get()));
+    log.state.borrow_mut().epochs = confirmed.unwrap_or_else(|| epochs.with_exact_from(log.end().get()));
     Ok(())
 }
 

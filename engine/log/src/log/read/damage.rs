@@ -96,7 +96,7 @@ pub(super) fn note_gap(log: &Log, segment: &ColdSegment, offsets: Range<Offset>)
         return;
     }
     let mut gaps = log.reader.findings.gaps.borrow_mut();
-    gaps.retain(|end, gap| gap.content == segment.content && end.get() > log.local_start());
+    gaps.retain(|end, gap| gap.content == segment.content && *end > log.local_start());
     let gap = gaps.entry(offsets.end).or_insert(Gap { content: segment.content, start: offsets.start });
     gap.start = gap.start.min(offsets.start);
 }
@@ -117,11 +117,11 @@ impl Log {
     /// After a read from `offset`: the corruption, if the read has skipped records because their segment was deleted or
     /// shortened by another program. It is logged once. A gap in a part that Kafka may have written is logged, but not returned.
     #[inline]
-    pub fn skipped_records(&self, offset: i64) -> Option<Corruption> {
+    pub fn skipped_records(&self, offset: Offset) -> Option<Corruption> {
         if self.reader.findings.gaps.borrow().is_empty() {
             return None;
         }
-        self.gap_at(Offset::new(offset))
+        self.gap_at(offset)
     }
 
     #[cold]
@@ -154,11 +154,11 @@ impl Log {
     ///
     /// # Errors
     /// See [`ReadError`]. A file that has disappeared or become shorter since the start cannot be searched.
-    pub async fn next_readable_offset(self: &Rc<Self>, offset: i64) -> Result<i64, ReadError> {
+    pub async fn next_readable_offset(self: &Rc<Self>, offset: Offset) -> Result<Offset, ReadError> {
         let search = async || {
-            let segment = self.cold_segment(Offset::new(offset)).ok_or(ReadError::Removed)?;
-            Seek::of(self, &segment).after_damage(Offset::new(offset)).await
+            let segment = self.cold_segment(offset).ok_or(ReadError::Removed)?;
+            Seek::of(self, &segment).after_damage(offset).await
         };
-        Ok(self.consistent(search).await?.get())
+        Ok(self.consistent(search).await?)
     }
 }

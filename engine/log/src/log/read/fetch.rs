@@ -103,7 +103,7 @@ impl<'l> FileFetch<'l> {
         let limit = Limit {
             bytes_max: request.max_bytes.min(LARGE_BATCH_BYTES),
             first_bytes_max: if request.at_least_one { LARGE_BATCH_BYTES } else { 0 },
-            end_offset: Offset::new(log.visible_end(isolation).min(log.high_watermark())),
+            end_offset: log.visible_end(isolation).min(log.high_watermark()),
             end_position: segment.valid,
         };
         self.candidate_within(segment, request.start(), limit)
@@ -139,7 +139,7 @@ impl<'l> FileFetch<'l> {
     fn candidate_within(&self, segment: ColdSegment, offset: Offset, limit: Limit) -> Option<Candidate> {
         let log = self.log;
         let ((prefix_end, span), trust) = log.cold.trusted.run_from(segment.key(), offset, limit)?;
-        debug_assert!(span.next_offset.get() <= log.high_watermark(), "a range above the high watermark");
+        debug_assert!(span.next_offset <= log.high_watermark(), "a range above the high watermark");
         (span.bytes as usize >= SEND_FILE_BYTES_MIN).then_some(Candidate { segment, prefix_end, span, trust })
     }
 

@@ -80,11 +80,11 @@ impl<'l> TimestampLookup<'l> {
         }
         let Some(greatest) = greatest else { return Ok(None) };
         // The maximum is updated on append, so its record may not be visible to consumers yet.
-        if greatest.offset >= log.high_watermark() {
+        if greatest.offset >= log.high_watermark().get() {
             // If the commit fails, search without that record.
             let _ = log.wait_committed(Offset::new(greatest.offset)).await;
         }
-        self.scan_for(Offset::new(greatest.offset.max(log.local_start())), greatest.timestamp).await
+        self.scan_for(Offset::new(greatest.offset).max(log.local_start()), greatest.timestamp).await
     }
 
     /// Scans batches from the one that contains `offset` until one reaches the timestamp, and searches its records.
@@ -140,7 +140,7 @@ async fn find_in_batch(
     let view = BatchView::parse(&batch).map_err(|error| fault(&error.to_string()))?;
     let leader_epoch = view.leader_epoch();
     // The log start offset may lie inside a batch.
-    let log_start = log.local_start();
+    let log_start = log.local_start().get();
     if view.timestamp_type() == TimestampType::LogAppendTime {
         let offset = view.base_offset().max(log_start);
         return Ok(Some(TimestampedOffset { offset, timestamp_ms: view.max_timestamp(), leader_epoch }));

@@ -63,10 +63,10 @@ impl Reader {
 
 impl Log {
     /// Records that a consumer or follower fetches from `offset`, whether or not there are records.
-    pub fn note_fetch(&self, offset: i64) {
+    pub fn note_fetch(&self, offset: Offset) {
         let now = self.io.cached_now();
-        self.reader.last_fetch.set(Some((now, Offset::new(offset))));
-        if offset < self.end() && !self.state().is_in_tail(Offset::new(offset)) {
+        self.reader.last_fetch.set(Some((now, offset)));
+        if offset < self.end() && !self.state().is_in_tail(offset) {
             self.reader.last_behind.set(Some(now));
         }
     }
@@ -94,13 +94,13 @@ impl Log {
     }
 
     /// The size of the visible batches from `offset` on. None if `offset` is below the tail, where that would take I/O.
-    pub fn readable_bytes(&self, offset: i64, isolation: Isolation) -> Option<usize> {
+    pub fn readable_bytes(&self, offset: Offset, isolation: Isolation) -> Option<usize> {
         let state = self.state.borrow();
         let end = state.visible_end(isolation);
-        if Offset::new(offset) >= end {
+        if offset >= end {
             return Some(0);
         }
-        state.tail.bytes_from(Offset::new(offset), end)
+        state.tail.bytes_from(offset, end)
     }
 
     /// Runs a read of segment files, and retries it if they changed meanwhile.

@@ -37,23 +37,23 @@ impl Log {
     /// If the log cannot be read or [truncated](Self::truncate_to).
     pub async fn truncate_at_divergence(
         self: &Rc<Self>,
-        mut from: i64,
+        mut from: Offset,
         batches: &[u8],
-    ) -> Result<Option<i64>, AppendError> {
+    ) -> Result<Option<Offset>, AppendError> {
         for theirs in StoredBatch::all(batches) {
             if from >= self.end() {
                 break;
             }
-            if theirs.header.last_offset < Offset::new(from) {
+            if theirs.header.last_offset < from {
                 continue;
             }
-            let request = ReadRequest::scan(Offset::new(from), 1);
+            let request = ReadRequest::scan(from, 1);
             let ours = self.read_isolated(request, Isolation::Replica).await.map_err(append_error)?;
             if ours.bytes.concat() != theirs.bytes {
                 self.truncate_to(from).await?;
                 return Ok(None);
             }
-            from = theirs.header.last_offset.next().get();
+            from = theirs.header.last_offset.next();
         }
         Ok(Some(from).filter(|from| *from < self.end()))
     }
@@ -64,7 +64,7 @@ impl Log {
     /// # Errors
     /// As [`append`](Self::append). A batch that is corrupt or overlaps the log end stops the append, and the
     /// batches before it stay. If the offsets are out of order, no batch is appended.
-    pub async fn append_as_follower(self: &Rc<Self>, batches: Bytes) -> Result<i64, AppendError> {
+    pub async fn append_as_follower(self: &Rc<Self>, batches: Bytes) -> Result<Offset, AppendError> {
         self.state().check_appendable()?;
         let admission = Admission::to(self);
         admission.check(batches.len())?;
@@ -76,7 +76,7 @@ impl Log {
             && (first.header.base_offset + 1..=first.header.last_offset).contains(&self.offsets().end())
             && first.has_valid_crc()
         {
-            self.truncate_to(first.header.base_offset.get()).await?;
+            self.truncate_to(first.header.base_offset).await?;
         }
         let mut lock = admission.lock().await?;
         if self.appender.must_switch_lane(&lock) {

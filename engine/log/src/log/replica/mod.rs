@@ -24,7 +24,7 @@ impl Log {
     /// appends a record.
     pub fn begin_epoch(&self, epoch: i32, leads: bool) {
         self.replica.begin_epoch(epoch, leads);
-        self.set_replicated(-1);
+        self.set_replicated(Offset::UNKNOWN);
         if leads {
             let mut state = self.state.borrow_mut();
             let end = state.end();
@@ -38,13 +38,13 @@ impl Log {
     /// Whether the log has had records, and all of them are deleted. It keeps a leader epoch all the same, which none of them exceeded.
     /// Without that, a leader could not tell it that an unclean election has put other records at their offsets.
     pub fn is_emptied(&self) -> bool {
-        self.end() > 0 && self.log_start() == self.end()
+        self.end() > Offset::ZERO && self.log_start() == self.end()
     }
 
     /// Gives an [emptied](Self::is_emptied) log that has no epoch that of a leader whose log ends at the same offset.
     pub fn note_epoch_if_emptied(&self, leader_epoch: i32) {
         if self.last_epoch() < 0 && self.is_emptied() {
-            let end = self.end();
+            let end = self.end().get();
             self.state_mut().epochs.assign(leader_epoch, end);
             self.volume().checkpoints.has_synced_logs.set(true);
         }
@@ -56,9 +56,8 @@ impl Log {
     }
 
     /// As [`wait_past`](Self::wait_past), and also resolves when the log no longer has this `role`.
-    pub async fn wait_past_in(&self, role: LogRole, offset: i64, isolation: Isolation) {
-        self.wait_until(|state| state.visible_end(isolation) > Offset::new(offset) || self.role() != role)
-            .await;
+    pub async fn wait_past_in(&self, role: LogRole, offset: Offset, isolation: Isolation) {
+        self.wait_until(|state| state.visible_end(isolation) > offset || self.role() != role).await;
     }
 
     /// Sets whether replication controls the high watermark, through
@@ -73,9 +72,9 @@ impl Log {
     }
 
     /// Advances the high watermark to `offset`, as far as this replica has the records.
-    pub fn advance_high_watermark(&self, offset: i64) {
+    pub fn advance_high_watermark(&self, offset: Offset) {
         let mut state = self.state.borrow_mut();
-        if state.offsets.advance_high_watermark(Offset::new(offset)) {
+        if state.offsets.advance_high_watermark(offset) {
             state.settle_transactions();
             self.announce_progress(&state);
         }
@@ -96,8 +95,8 @@ impl Log {
     }
 
     /// The log end offset when this process opened or created the log. None if recovery could not restore the whole log.
-    pub fn end_at_open(&self) -> Option<i64> {
-        self.replica.end_at_open().map(Offset::get)
+    pub fn end_at_open(&self) -> Option<Offset> {
+        self.replica.end_at_open()
     }
 
     /// The leader epoch that is written into appended batches. A standalone broker bumps it after every
@@ -113,8 +112,8 @@ impl Log {
     }
 
     /// The leader epoch in which `offset` was written; -1 if unknown.
-    pub fn epoch_of(&self, offset: i64) -> i32 {
-        self.state.borrow().epochs.at(offset)
+    pub fn epoch_of(&self, offset: Offset) -> i32 {
+        self.state.borrow().epochs.at(offset.get())
     }
 
     /// On the leader: sets whether followers may fetch new batches before they are committed here. Batches
@@ -126,8 +125,8 @@ impl Log {
     /// On the leader: records that every in-sync follower has the records below `offset`. The high watermark
     /// advances to it as they are committed here. A lower offset replaces a higher one, since a replica may
     /// have joined the ISR.
-    pub fn set_replicated(&self, offset: i64) {
-        self.state.borrow_mut().offsets.set_replicated(Offset::new(offset));
+    pub fn set_replicated(&self, offset: Offset) {
+        self.state.borrow_mut().offsets.set_replicated(offset);
         self.advance_high_watermark(offset);
     }
 

@@ -26,8 +26,8 @@ pub struct LogRole {
 
 impl Replica {
     pub fn new(seed: &LogSeed, leader_epoch: i32) -> Replica {
-        let role = Cell::new(LogRole { leader_epoch, leads: seed.high_watermark().is_none() });
-        let end_at_open = (seed.corruption.is_none() && seed.left_out.is_none()).then_some(seed.end());
+        let role = Cell::new(LogRole { leader_epoch, leads: seed.high_watermark.is_none() });
+        let end_at_open = (seed.corruption.is_none() && seed.unflushed.is_none()).then_some(seed.end());
         Replica { role, replicates_early: Cell::new(false), awaits_role: Cell::new(false), end_at_open }
     }
 

@@ -218,13 +218,25 @@ mod tests {
     fn a_segment_rolls_by_size_time_and_offset_range() {
         let mut segment = Segment::new(5, &options(), 0);
         let now = Monotonic(0);
-        assert_eq!(segment.roll_need(&options(), 5000, 5, 0, now), RollNeed::None, "an empty segment takes any batch");
+        assert_eq!(
+            segment.roll_need(&options(), 5000, 5, 0, now),
+            RollNeed::None,
+            "an empty segment takes any batch"
+        );
         segment.record_append(600, 5, 1_000, now);
         assert_eq!(segment.roll_need(&options(), 400, 6, 1_100, now), RollNeed::Soon);
         assert_eq!(segment.roll_need(&options(), 401, 6, 1_100, now), RollNeed::Now, "size");
         assert_eq!(segment.roll_need(&options(), 10, 6, 1_101, now), RollNeed::Due, "time of the records");
-        assert_eq!(segment.roll_need(&options(), 10, 6, -1, Monotonic(101_000_000)), RollNeed::Due, "time of the broker");
-        assert_eq!(segment.roll_need(&options(), 10, 5 + i64::from(i32::MAX) + 1, 1_000, now), RollNeed::Now, "offset range");
+        assert_eq!(
+            segment.roll_need(&options(), 10, 6, -1, Monotonic(101_000_000)),
+            RollNeed::Due,
+            "time of the broker"
+        );
+        assert_eq!(
+            segment.roll_need(&options(), 10, 5 + i64::from(i32::MAX) + 1, 1_000, now),
+            RollNeed::Now,
+            "offset range"
+        );
     }
 
     #[test]

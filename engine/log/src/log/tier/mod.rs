@@ -52,14 +52,14 @@ pub(crate) struct TieringState {
 
 impl Log {
     /// The lowest offset on disk. It is above the [log start](Self::log_start) if older records are only in remote storage.
-    pub fn local_start(&self) -> i64 {
-        self.state.borrow().local_start().get()
+    pub fn local_start(&self) -> Offset {
+        self.state.borrow().local_start()
     }
 
     /// Whether `offset` is only in remote storage. A read of it fails with [`ReadError::OutOfRange`].
-    pub fn is_remote(&self, offset: i64) -> bool {
+    pub fn is_remote(&self, offset: Offset) -> bool {
         let offsets = &self.state.borrow().offsets;
-        (offsets.log_start()..offsets.local_start()).contains(&Offset::new(offset))
+        (offsets.log_start()..offsets.local_start()).contains(&offset)
     }
 
     /// Delays a read of `bytes` from the remote part while the shard has producers, like a cold read from the disk.
@@ -88,13 +88,13 @@ impl Log {
 
     /// Declares that remote storage durably has every offset of this log's history from the log start up to `end`
     /// (exclusive). A restart, a truncation, a move to another log directory and the end of tiering discard that.
-    pub fn set_uploaded_end(&self, end: i64) {
-        self.state.borrow_mut().tier.get_or_insert_default().uploaded_end = Some(Offset::new(end));
+    pub fn set_uploaded_end(&self, end: Offset) {
+        self.state.borrow_mut().tier.get_or_insert_default().uploaded_end = Some(end);
     }
 
     /// What [`set_uploaded_end`](Self::set_uploaded_end) has set, unless it was discarded since.
-    pub fn uploaded_end(&self) -> Option<i64> {
-        self.state.borrow().tier.as_ref()?.uploaded_end.map(Offset::get)
+    pub fn uploaded_end(&self) -> Option<Offset> {
+        self.state.borrow().tier.as_ref()?.uploaded_end
     }
 
     /// The leader epoch cache. It reaches back to the log start.
@@ -119,7 +119,7 @@ impl Log {
             for segment in &mut segments {
                 add_timestamp(self, segment, &written).await?;
             }
-            let local_start = self.local_start();
+            let local_start = self.local_start().get();
             segments.retain(|segment| segment.is_active || segment.next_offset > local_start);
             Ok(segments)
         })
@@ -131,12 +131,15 @@ impl Log {
     /// # Errors
     /// [`ReadError::OutOfRange`] unless there is such an [uploadable](LocalSegment::is_uploadable) segment.
     /// Otherwise as [`read`](Self::read).
-    pub fn export_segment(self: &Rc<Self>, base_offset: i64) -> Boxed<'_, Result<SegmentExport, ReadError>> {
+    pub fn export_segment(
+        self: &Rc<Self>,
+        base_offset: Offset,
+    ) -> Boxed<'_, Result<SegmentExport, ReadError>> {
         Box::pin(async move {
             self.files.wait_for_swap().await;
             let content = self.files.content();
-            let export = SegmentExport::start(self, Offset::new(base_offset)).await;
-            check_unchanged(self, content, Offset::new(base_offset))?;
+            let export = SegmentExport::start(self, base_offset).await;
+            check_unchanged(self, content, base_offset)?;
             export
         })
     }

@@ -90,9 +90,9 @@ fn a_fetch_with_a_stale_broker_epoch_is_refused_and_not_counted_as_progress() {
             broker.write(topic(partition(1, &[1, 2]), &[])).await;
             broker.append(1).await;
             assert_eq!(broker.fetch_as(version, (2, BROKER_EPOCH - 1), 1).await, Err(NotLeaderOrFollower));
-            assert_eq!(broker.log().high_watermark(), 0);
+            assert_eq!(broker.log().high_watermark().get(), 0);
             assert_eq!(broker.fetch_as(version, (2, BROKER_EPOCH), 1).await, Ok(()));
-            assert_eq!(broker.log().high_watermark(), 1);
+            assert_eq!(broker.log().high_watermark().get(), 1);
         });
     }
 }
@@ -203,7 +203,7 @@ fn a_lagging_follower_is_removed_and_stays_an_eligible_leader() {
         broker.report(2, 0).await;
         broker.append(1).await;
         broker.until(|| broker.isr().0 == [1]).await;
-        assert_eq!((broker.state().elr, broker.log().high_watermark()), (vec![2], 0));
+        assert_eq!((broker.state().elr, broker.log().high_watermark().get()), (vec![2], 0));
     });
 }
 

@@ -48,7 +48,7 @@ fn a_restarted_leader_never_resumes_its_old_epoch() {
             broker.until(|| broker.state().leader == next_leader && !broker.is_marked_lost()).await;
             broker.pause(1).await;
             assert!(broker.log().leader_epoch() > 5);
-            assert_eq!((broker.is_leader(), broker.log().end()), (next_leader == 1, 1));
+            assert_eq!((broker.is_leader(), broker.log().end().get()), (next_leader == 1, 1));
         });
     }
 }
@@ -82,7 +82,7 @@ fn the_last_leader_with_an_empty_disk_hands_the_partition_to_the_replica_with_re
                 broker
                     .until(|| {
                         has_led.set(has_led.get() || broker.is_leader());
-                        broker.has_log() && broker.log().end() == 2
+                        broker.has_log() && broker.log().end().get() == 2
                     })
                     .await;
                 assert_eq!((broker.state().leader, has_led.get()), (2, false));
@@ -132,7 +132,7 @@ fn under_older_controllers_a_new_disk_is_reported_only_after_the_eligible_replic
             ..isr_change(&[2])
         };
         broker.write(vec![fencing(2, false), elected.into()]).await;
-        broker.until(|| broker.state().directories[0] == DIRECTORY && broker.log().end() == 1).await;
+        broker.until(|| broker.state().directories[0] == DIRECTORY && broker.log().end().get() == 1).await;
     });
 }
 
@@ -144,7 +144,7 @@ fn an_eligible_leader_replica_without_its_log_is_not_electable_until_it_is_in_th
     run_with(
         Setup { records: topic(state, MIN_ISR_2), epochs_of_2: vec![5], ..Setup::default() },
         async |broker| {
-            broker.until(|| broker.has_log() && broker.log().end() == 1).await;
+            broker.until(|| broker.has_log() && broker.log().end().get() == 1).await;
             broker.pause(5).await;
             assert!(broker.is_marked_lost());
             let joined =
@@ -167,7 +167,10 @@ fn a_half_rebuilt_log_leads_after_a_restart_only_if_no_replica_has_more() {
         };
         run_with(setup, async move |broker| {
             broker.pause(20).await;
-            assert_eq!((broker.state().leader, broker.log().end()), (next_leader, i64::from(next_leader)));
+            assert_eq!(
+                (broker.state().leader, broker.log().end().get()),
+                (next_leader, i64::from(next_leader))
+            );
         });
     }
 }
@@ -182,11 +185,11 @@ fn a_half_rebuilt_log_does_not_lead_after_a_crash_during_its_handover() {
     let world = disk_after_a_crash();
     run_with(setup(world.clone(), LOST), async |broker| {
         broker.until(|| !broker.is_marked_lost()).await;
-        assert_eq!((broker.state().leader, broker.log().end()), (1, 1));
+        assert_eq!((broker.state().leader, broker.log().end().get()), (1, 1));
     });
     run_with(setup(world.map(|world| world.power_loss()), DIRECTORY), async |broker| {
         broker.pause(20).await;
-        assert_eq!((broker.state().leader, broker.log().end()), (2, 2));
+        assert_eq!((broker.state().leader, broker.log().end().get()), (2, 2));
         assert!(!broker.shard.storage.is_rewound(broker.log().id()));
     });
 }

@@ -60,7 +60,7 @@ fn restart((world, broker_epoch): (SimWorld, i64)) -> Setup {
 fn after_a_clean_shutdown_the_replica_leads_with_all_its_records() {
     run_with(restart(first_run(true)), async |broker| {
         broker.until(|| broker.is_leader()).await;
-        assert_eq!(broker.log().end(), 1);
+        assert_eq!(broker.log().end().get(), 1);
     });
 }
 

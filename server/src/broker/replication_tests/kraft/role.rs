@@ -41,7 +41,7 @@ fn a_follower_fetches_in_version_15_with_its_broker_epoch() {
         let (version, request) = broker.leader.last_fetch.take().unwrap();
         let state = (request.replica_state.replica_id.0, request.replica_state.replica_epoch);
         assert_eq!((version, state), (15, (1, broker.controller.state().brokers[&1].broker_epoch)));
-        assert_eq!(broker.log().end(), 2);
+        assert_eq!(broker.log().end().get(), 2);
     });
 }
 
@@ -50,9 +50,9 @@ fn a_follower_finds_a_leader_whose_address_changes_within_the_epoch() {
     run(async |broker| {
         broker.leader.log(0).epochs = vec![5];
         broker.write(topic(partition(3, &[3]), &[])).await;
-        assert_eq!(broker.log().end(), 0);
+        assert_eq!(broker.log().end().get(), 0);
         broker.write(vec![registration(3, BROKER_EPOCH, 2)]).await;
-        assert_eq!(broker.log().end(), 1);
+        assert_eq!(broker.log().end().get(), 1);
     });
 }
 
@@ -65,7 +65,7 @@ fn a_removed_replica_stops_leading_is_deleted_and_may_be_added_again() {
         assert_eq!((write.response().await, has_directory(&broker)), (Err(NotLeaderOrFollower), false));
         let (replicas, directories) = (Some(vec![1, 2, 3]), Some(vec![UNASSIGNED; 3]));
         broker.write(vec![PartitionChangeRecord { replicas, directories, ..isr_change(&[2]) }.into()]).await;
-        assert_eq!((broker.log().end(), broker.is_leader()), (0, false));
+        assert_eq!((broker.log().end().get(), broker.is_leader()), (0, false));
     });
 }
 
@@ -140,7 +140,7 @@ fn a_stopping_broker_follows_until_it_has_left_the_isr_and_keeps_applying_metada
         broker.write(vec![isr_change(&[2]).into()]).await;
         broker.leader.log(0).epochs = vec![6, 6];
         broker.pause(5).await;
-        assert_eq!(broker.log().end(), 1);
+        assert_eq!(broker.log().end().get(), 1);
         broker.write(vec![removal_of_broker_1()]).await;
         assert!(!broker.has_log());
     });
