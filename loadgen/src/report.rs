@@ -208,7 +208,6 @@ pub fn measured_json(m: &Measured) -> Value {
     let figures = json!({
         "records_per_second": m.records_per_second(),
         "bytes_per_second": m.bytes_per_second(),
-        "throughput_source": "acknowledgements",
         "requests_per_second": m.requests_per_second(),
         "transactions_per_second": s.window_transactions as f64 / m.window_seconds.max(1e-9),
         "consumed_records_per_second": s.window_consumed_records as f64 / m.window_seconds.max(1e-9),

@@ -20,19 +20,6 @@ const SERVER: &str = "thalweg_server";
 const OUTSIDE_SERVER: [&str; 4] =
     ["thalweg_engine", "thalweg_properties", "thalweg_protocol", "thalweg_security"];
 
-/// The released targets of modules that are now in other crates, each with the current one.
-const MOVED: &[(&str, &str)] = &[
-    ("thalweg_engine::", "thalweg_engine_io::"),
-    ("thalweg_engine::", "thalweg_engine_journal::"),
-    ("thalweg_engine::", "thalweg_engine_log::"),
-    ("thalweg_engine::", "thalweg_engine_storage::"),
-    ("thalweg_engine::", "thalweg_engine_core::"),
-    ("thalweg_server::backup", "thalweg_lifecycle::backup"),
-    ("thalweg_server::metrics", "thalweg_metrics"),
-    ("thalweg_zookeeper", "thalweg_controller"),
-    ("thalweg_zookeeper::client", "thalweg_zookeeper"),
-];
-
 /// Kafka's levels in the order of its error message, each with the equivalent filter.
 const LEVELS: &[(&str, LevelFilter)] = &[
     ("TRACE", LevelFilter::TRACE),
@@ -135,12 +122,6 @@ fn filter(set: &BTreeMap<&'static str, &'static str>) -> Targets {
 
 /// Extends the level of the logger `thalweg_server` to the broker's crates, which have no loggers of their own.
 pub(crate) fn with_broker_crates(levels: Targets) -> Targets {
-    let moved = levels.iter().flat_map(|(target, level)| {
-        MOVED
-            .iter()
-            .filter_map(move |(old, new)| Some((format!("{new}{}", target.strip_prefix(old)?), level)))
-    });
-    let levels = levels.clone().with_targets(moved);
     let Some(server) = levels.iter().find_map(|(target, level)| (target == SERVER).then_some(level)) else {
         return levels;
     };
@@ -176,11 +157,6 @@ mod tests {
         };
         assert!(shows("info,thalweg_server=debug", "thalweg_net::peer"));
         assert!(!shows("info,thalweg_server=debug", "thalweg_engine_log::log"));
-        assert!(shows("info,thalweg_engine::journal=debug", "thalweg_engine_journal::journal::writer"));
-        assert!(!shows("info,thalweg_engine::journal=debug", "thalweg_engine_journal::disk"));
-        assert!(shows("info,thalweg_zookeeper=debug", "thalweg_controller::plane::run"));
-        assert!(shows("info,thalweg_zookeeper::client=debug", "thalweg_zookeeper::connection"));
-        assert!(!shows("info,thalweg_zookeeper::client=debug", "thalweg_controller::plane::run"));
         assert!(!shows("thalweg_server=debug", "thalweg_security"));
         assert!(!shows("debug,thalweg_server=warn", "thalweg_net::peer"));
         assert!(shows("debug,thalweg_server=warn", "thalweg_engine_log::log"));
