@@ -58,11 +58,9 @@ pub struct ControllerConfig {
 }
 
 pub(crate) fn resolve(reader: &Reader<'_>) -> Result<ClusterConfig, ConfigError> {
-    let mode = reader.text("cluster.mode")?.unwrap_or_default();
     let connection_timeout = reader.optional_number("zookeeper.connection.timeout.ms")?;
     Ok(ClusterConfig {
-        // `alone` is an alias of `standalone`.
-        mode: if mode == "alone" { "standalone".to_owned() } else { mode },
+        mode: reader.text("cluster.mode")?.unwrap_or_default(),
         zookeeper_connect: reader.text("zookeeper.connect")?,
         session_timeout: Duration::from_millis(reader.unsigned("zookeeper.session.timeout.ms")?),
         connection_timeout: connection_timeout

@@ -238,7 +238,7 @@ mod tests {
     use thalweg_config::resolve;
 
     const LOCAL: (&str, &str) = ("zookeeper.connect", "localhost:2181");
-    const STANDALONE: (&str, &str) = ("cluster.mode", "alone");
+    const STANDALONE: (&str, &str) = ("cluster.mode", "standalone");
     const EMBEDDED: &str = "__cluster_metadata-0/00000000000000000000.log";
 
     /// The mode that is selected with these settings, in a directory with these files.

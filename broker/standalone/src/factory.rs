@@ -23,7 +23,7 @@ const MODE: &str = "standalone";
 
 /// The standalone selector. It never declines, so it comes last among the selectors.
 pub const SELECTOR: Selector = Selector {
-    modes: &[MODE, "alone"],
+    modes: &[MODE],
     keys: &[],
     claims: None,
     check: |_| Ok(()),

@@ -54,9 +54,9 @@ fn selected(selectors: &[Selector], config: &BrokerConfig) -> Box<dyn ControlPla
 
 #[test]
 fn an_unknown_mode_is_refused_with_the_known_ones() {
-    for mode in ["raft", "Standalone", ""] {
+    for mode in ["raft", "Standalone", "alone", ""] {
         let expected = format!(
-            "Invalid value {mode} for configuration cluster.mode: String must be one of: auto, standalone, alone, zookeeper, etcd"
+            "Invalid value {mode} for configuration cluster.mode: String must be one of: auto, standalone, zookeeper, etcd"
         );
         assert_eq!(refusal(&[("cluster.mode", mode)]), Some(expected));
     }

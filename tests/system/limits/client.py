@@ -39,7 +39,7 @@ class Broker:
             "authorizer.class.name": "kafka.security.authorizer.AclAuthorizer",
             "super.users": "User:admin",
             "delegation.token.secret.key": "key",
-            "cluster.mode": "alone",
+            "cluster.mode": "standalone",
             "metrics.listener": f"127.0.0.1:{self.metrics_port}",
             "num.shards": 2,
             "cache.bytes": 32 << 20,

@@ -38,8 +38,7 @@ pub(super) fn check_initial_controllers(
     environment: &Environment,
     all: &Properties,
 ) -> Result<(), VariableError> {
-    let is_standalone =
-        all.get("cluster.mode").is_some_and(|mode| ["standalone", "alone"].contains(&trim(mode)));
+    let is_standalone = all.get("cluster.mode").map(trim) == Some("standalone");
     if is_standalone || all.list("process.roles") == ["broker"] {
         return Ok(());
     }

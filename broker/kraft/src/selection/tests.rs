@@ -247,7 +247,7 @@ fn a_combined_node_of_a_larger_cluster_is_refused_with_the_key_that_lists_other_
 fn quorum_settings_are_ignored_for_a_zookeeper_or_explicitly_standalone_broker() {
     let (node, voters) = (Node::empty(), (VOTERS, "2@b:9093,3@c:9093"));
     assert_eq!(node.start(&[voters, (ROLES, ""), ("zookeeper.connect", "zoo1")]), "other");
-    assert_eq!(node.start(&[voters, ("cluster.mode", "alone")]), "other");
+    assert_eq!(node.start(&[voters, ("cluster.mode", "standalone")]), "other");
 }
 
 #[test]
