@@ -2,6 +2,6 @@
 
 pub use crate::broker::tiered::{
     Backend, CustomMetadataFields, EncryptionConfig, KeyPairFiles, ListTopicConfig, RemoteQuota, S3Config,
-    S3Credentials, S3Keys, S3Origins, TieredConfig, TieredStorage, check_profile_file, unavailable_warning,
+    S3Credentials, S3Keys, S3Origins, TieredConfig, TieredStorage, check_profile_file,
 };
 pub use crate::topic::tiering::{InvalidTiering, TopicTiering, is_broker_key, is_topic_key};

@@ -30,11 +30,6 @@ impl ControlPlaneFactory for ZooKeeperFactory {
         true
     }
 
-    /// Earlier releases ignored the object store in a ZooKeeper cluster, so their files must still start.
-    fn starts_without_object_store(&self) -> bool {
-        !matches!(self.0.address, StoreAddress::Etcd(_))
-    }
-
     fn may_have_listener_settings(&self, context: &BrokerContext) -> Result<bool, FatalError> {
         let options = self.0.join_options(context)?;
         with_reactor(context.config.io_driver, async |io| {

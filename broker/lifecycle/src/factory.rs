@@ -38,11 +38,6 @@ pub trait ControlPlaneFactory: Send + Sync {
         RoleSource::Requests
     }
 
-    /// Whether a broker whose object store cannot be set up starts without tiered storage, instead of failing.
-    fn starts_without_object_store(&self) -> bool {
-        false
-    }
-
     /// The kind of Kafka broker with which the log directories may be exchanged.
     fn handover(&self) -> Handover {
         Handover::Plain

@@ -26,7 +26,7 @@ mod marks;
 mod origin;
 mod preflight;
 mod producer_id;
-pub mod remote_parts;
+mod remote_parts;
 mod selection;
 mod stop;
 

@@ -15,7 +15,7 @@ use crate::error::FatalError;
 ///
 /// # Errors
 /// If a log has a remote part, and `config` no tiered storage.
-pub fn check(config: &BrokerConfig, dirs: &[PathBuf]) -> Result<(), FatalError> {
+pub(crate) fn check(config: &BrokerConfig, dirs: &[PathBuf]) -> Result<(), FatalError> {
     let Some(reason) = config.tiered.why_not() else { return Ok(()) };
     let was_tiered = config.tiered != TieredStorage::Off;
     let Some(log) = dirs.iter().find_map(|dir| remote_part::find(dir, was_tiered)) else { return Ok(()) };

@@ -7,7 +7,7 @@ use thalweg_config::{BrokerConfig, StoredListeners};
 use thalweg_engine_core::io::SelectedDriver;
 use thalweg_lifecycle::backup::{check_not_of_library, check_startable};
 use thalweg_lifecycle::{
-    BrokerContext, ControlPlaneFactory, Identity, Selector, StopRequest, identity, remote_parts, select,
+    BrokerContext, ControlPlaneFactory, Identity, Selector, StopRequest, identity, select,
 };
 use thalweg_metadata::{BrokerInfo, Metadata, MetadataImage};
 use thalweg_net::Connector;
@@ -69,19 +69,8 @@ pub fn check(
     if !config.adopts_library_dirs {
         start.dirs.iter().try_for_each(|dir| check_not_of_library(dir))?;
     }
-    let tiered = match config.tiered.config().map(SharedTier::open).transpose() {
-        Err(reason) if control_plane.starts_without_object_store() => {
-            config = config.without_tiered_storage(&reason);
-            remote_parts::check(&config, &identity.dirs)?;
-            tracing::warn!(
-                event = "config_warning",
-                "{}",
-                thalweg_config::tiered::unavailable_warning(&reason)
-            );
-            None
-        }
-        opened => opened.map_err(StartupError::TieredStorage)?,
-    };
+    let tiered =
+        config.tiered.config().map(SharedTier::open).transpose().map_err(StartupError::TieredStorage)?;
     let mut context = context(config, identity, &*control_plane, start.stop.clone());
     on_selected(&context, &driver);
     let may_be_overridden = || {

@@ -172,9 +172,8 @@ def mixed(stage: Stage) -> None:
     key.write_text("no key", encoding="utf-8")
     broken: Settings = {"rsm.config.encryption.enabled": "true", f"{pair}.id": "a", f"{pair}s": "a",
                         f"{pair}s.a.private.key.file": key, f"{pair}s.a.public.key.file": key}
-    cluster.join(first, changes=broken)
-    await_event(first, "event=config_warning")
-    first.stop()
+    cluster.configure(first, broken)
+    first.expect_refusal(str(key))
     cluster.join(first)
     second.become("kafka")
     cluster.join(second)
@@ -196,7 +195,7 @@ def mixed(stage: Stage) -> None:
     history.await_offloaded()
     await_true("the follower has a remote part", lambda: oldest_on_disk(second.log_of(str(history))))
     cluster.leave(second)
-    cluster.configure(second, broken)
+    cluster.configure(second, {"remote.log.storage.system.enable": "false"})
     second.expect_refusal("event=tiered_log")
     second.become("kafka")
     second.expect_refusal("thalweg.tiered.storage")

@@ -25,7 +25,6 @@ use std::time::Duration;
 #[doc(hidden)]
 pub use self::profile_file::check_profile_file;
 pub use self::s3::{S3Config, S3Credentials, S3Keys, S3Origins};
-pub use self::warnings::unavailable as unavailable_warning;
 use crate::Windows;
 
 /// Whether this broker has tiered storage.

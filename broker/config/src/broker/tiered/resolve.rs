@@ -31,45 +31,19 @@ impl BrokerConfig {
             _ => std::env::var(name).ok().filter(|value| !value.is_empty()),
         };
         let tiered = resolve(&self, &variable)?;
-        Ok(self.with_tiered(tiered))
-    }
-
-    /// Returns this configuration with tiered storage unavailable, if it was on. Call it before any topic is resolved.
-    #[must_use]
-    pub fn without_tiered_storage(self, reason: &str) -> BrokerConfig {
-        match self.tiered {
-            TieredStorage::On(_) => self.with_tiered(TieredStorage::Unavailable(reason.to_owned())),
-            _ => self,
-        }
-    }
-
-    fn with_tiered(self, tiered: TieredStorage) -> BrokerConfig {
         let topic_defaults = self.topic_defaults.with_tiered_storage(tiered.config().is_some()).into();
-        BrokerConfig { tiered, topic_defaults, ..self }
+        Ok(BrokerConfig { tiered, topic_defaults, ..self })
     }
 }
 
 pub(super) fn resolve(broker: &BrokerConfig, variable: Variables<'_>) -> Result<TieredStorage, ConfigError> {
-    let unavailable = |reason: &str| Ok(TieredStorage::Unavailable(broker.properties.redact(reason)));
-    if !Reader::new(&broker.properties).flag(ENABLE)? {
+    let (reader, plugin) = (Reader::new(&broker.properties), Plugin::new(&broker.properties));
+    if !reader.flag(ENABLE)? {
         return Ok(TieredStorage::Off);
     }
-    let cluster = &broker.cluster;
-    let may_join_zookeeper = cluster.mode == "zookeeper"
-        || cluster.zookeeper_connect.is_some() && cluster.mode == "auto" && !broker.is_kraft_node;
-    match enabled(broker, variable) {
-        Ok(TieredStorage::Unavailable(reason)) => unavailable(&reason),
-        // Earlier releases ignored these settings in a ZooKeeper cluster, so their files must still start.
-        Err(error) if may_join_zookeeper => unavailable(&error.to_string()),
-        resolved => resolved,
-    }
-}
-
-fn enabled(broker: &BrokerConfig, variable: Variables<'_>) -> Result<TieredStorage, ConfigError> {
-    let (reader, plugin) = (Reader::new(&broker.properties), Plugin::new(&broker.properties));
     let aws = Aws::new(variable);
     if let Some(reason) = backend::unsupported(&reader, &plugin, &aws)? {
-        return Ok(TieredStorage::Unavailable(reason));
+        return Ok(TieredStorage::Unavailable(broker.properties.redact(&reason)));
     }
     plugin.check()?;
     check_encryption_is_stated(&plugin)?;

@@ -173,20 +173,19 @@ fn a_broker_with_a_store_that_is_not_supported_starts_with_one_warning() {
 }
 
 #[test]
-fn a_broker_that_may_join_zookeeper_starts_whatever_the_settings_of_the_store_are() {
+fn invalid_settings_of_the_store_are_refused_in_every_mode() {
     let wrong = [("zookeeper.connect", "zookeeper:2181"), ("rsm.config.segment.format", "parquet")];
-    assert!(file(&[DIRECTORY, &wrong]).tiered.why_not().unwrap().contains(wrong[1].0));
-    let member: Pairs<'_> = &[wrong[0], ("cluster.mode", "zookeeper")];
-    assert!(file(&[DIRECTORY, member, &wrong[1..]]).tiered.why_not().unwrap().contains(wrong[1].0));
-    assert!(file(&[DIRECTORY, member]).tiered.config().is_some());
-    assert!(try_file(&[DIRECTORY, &wrong, &[("cluster.mode", "standalone")]]).is_err());
+    for mode in ["auto", "zookeeper", "standalone"] {
+        let error = try_file(&[DIRECTORY, &wrong, &[("cluster.mode", mode)]]).unwrap_err().to_string();
+        assert!(error.contains(wrong[1].0), "{mode}: {error}");
+    }
 }
 
 #[test]
-fn tiered_storage_that_could_not_be_set_up_stays_unavailable() {
-    let member = file(&[DIRECTORY]).without_tiered_storage("no key");
+fn tiered_storage_with_an_unsupported_store_stays_unavailable() {
+    let member = file(&[DIRECTORY, &[("rsm.config.segment.format", "iceberg")]]);
     for config in [member.with_dynamic(DynamicConfig::default()).unwrap(), member] {
-        assert_eq!(config.tiered.why_not(), Some("no key"));
+        assert!(config.tiered.why_not().unwrap().contains("iceberg"));
         let topic = config.topic_defaults.with_overrides([("remote.storage.enable", "true")]).unwrap();
         assert!(topic.tiering.is_requested && !topic.tiering.enabled);
     }

@@ -22,14 +22,11 @@ pub(crate) fn lines(broker: &BrokerConfig) -> Vec<String> {
             let line = format!("{}: no effect: {ENABLE} is false.", names.join(", ").escape_debug());
             Vec::from_iter((!names.is_empty()).then_some(line))
         }
-        TieredStorage::Unavailable(reason) => vec![unavailable(reason)],
+        TieredStorage::Unavailable(reason) => {
+            vec![format!("{ENABLE}: no effect, so no topic is tiered and all records stay on disk: {reason}")]
+        }
         TieredStorage::On(config) => of_plugin(broker, config),
     }
-}
-
-/// The warning for tiered storage that is enabled but unavailable.
-pub fn unavailable(reason: &str) -> String {
-    format!("{ENABLE}: no effect, so no topic is tiered and all records stay on disk: {reason}")
 }
 
 fn of_plugin(broker: &BrokerConfig, config: &TieredConfig) -> Vec<String> {
