@@ -34,7 +34,7 @@ pub(crate) fn sources(options: &Parsed) -> Result<Option<Sources>, Failure> {
     }
 }
 
-pub(crate) fn required_sources(options: &Parsed) -> Result<Sources, Failure> {
+fn required_sources(options: &Parsed) -> Result<Sources, Failure> {
     sources(options)?.ok_or_else(|| Failure::usage("Specify the broker's --config."))
 }
 

@@ -60,8 +60,6 @@ pub const TOOLS: &[Tool] = &[
     backup::recover::TOOL,
     backup::claim::TOOL,
     migration::TOOL,
-    migration::to_kraft::TOOL,
-    migration::zookeeper_settings::TOOL,
     balance::REBALANCE,
     balance::DECOMMISSION,
     balance::REPLICATE,

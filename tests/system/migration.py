@@ -1,4 +1,4 @@
-"""Moves a secured ZooKeeper cluster of three Thalweg brokers to KRaft with `thalweg migrate-to-kraft`.
+"""Moves a secured ZooKeeper cluster of three Thalweg brokers to KRaft with `thalweg migrate`, as docs/migrate.md says.
 
     migration [--kind thalweg|kafka] [--controller VERSION] [--keep]
 
@@ -81,6 +81,9 @@ class MigratingCluster:
             "zookeeper.connect": f"{self.zookeeper.address}/chroot", "cluster.mode": "zookeeper", "broker.id": -1}
         self.brokers: list[Broker] = []
         port = free_port()
+        self.new_settings: dict[str, object] = {
+            "process.roles": "broker", "controller.listener.names": "CONTROLLER",
+            "controller.quorum.bootstrap.servers": f"127.0.0.1:{port}"}
         self.controller_settings = SECURITY | {
             "process.roles": "controller", "node.id": 1000, "listeners": f"CONTROLLER://127.0.0.1:{port}",
             "log.dirs": home / "metadata",
@@ -223,8 +226,9 @@ class Clients:
 
 def prepare_with_mistakes(cluster: MigratingCluster, clients: Clients, steps: list[str]) -> None:
     """Ends with brokers that are back under ZooKeeper, and a running controller whose metadata is outdated."""
-    check, format_controller, execute, verify = steps
-    shutil.copy(cluster.home / "broker-1001.properties", cluster.home / "server.properties")
+    check, format_controller, execute, finish = steps
+    for name, mode in (("new", cluster.new_settings), ("server", cluster.old_settings)):
+        shutil.copy(cluster.broker(1001, mode).config, cluster.home / f"{name}.properties")
     settings = cluster.controller_settings
     write_properties(cluster.home / "controller.properties",
                      {key: value for key, value in settings.items() if value != AUTHORIZER})
@@ -238,7 +242,7 @@ def prepare_with_mistakes(cluster: MigratingCluster, clients: Clients, steps: li
     cluster.stop_brokers()
     cluster.run(execute)
     cluster.start_controller()
-    cluster.run(verify)
+    cluster.run(finish.replace(" --execute", ""))
 
     print("ok  mistakes are refused; going back to ZooKeeper")
     cluster.start_brokers(cluster.old_settings)
@@ -247,9 +251,9 @@ def prepare_with_mistakes(cluster: MigratingCluster, clients: Clients, steps: li
 
 
 def copy_again(cluster: MigratingCluster, steps: list[str]) -> None:
-    _, format_controller, execute, verify = steps
+    _, format_controller, execute, finish = steps
     cluster.stop_brokers()
-    expect("the outdated copy is noticed", "older state" in (said := cluster.run(verify, 1)), said)
+    expect("the outdated copy is noticed", "older state" in (said := cluster.run(finish, 1)), said)
     cluster.controller.stop()
     shutil.rmtree(cluster.home / "metadata")
     cluster.run(format_controller + execute + execute)
@@ -259,17 +263,14 @@ def copy_again(cluster: MigratingCluster, steps: list[str]) -> None:
     cluster.start_controller()
     eventually("there is a snapshot", lambda: any(int(file.name[:20]) for file in cluster.home.glob("metadata/*/*.checkpoint")
                                                   if file.name[:20].isdigit()))
-    expect("the copy is exact", "advice" not in (said := cluster.run(verify)), said)
+    expect("the copy is exact", "advice" not in (said := cluster.run(finish)), said)
     cluster.zookeeper.stop()
-    print(f"ok  {said.splitlines()[0][8:]}")
+    print(f"ok  {said.splitlines()[1][8:]}")
 
 
 def migrate(cluster: MigratingCluster) -> None:
-    enable_elr = documented(ROOT / "docs/migrate.md", "## Move to KRaft")[-1]
-    tool = "thalweg migrate-to-kraft --config server.properties"
-    check = f"{tool} --controller-config controller.properties"
-    steps = [check, "kafka-controller-start.sh -format controller.properties\n", f"{check} --execute\n",
-             f"{tool} --verify --bootstrap-controller $CONTROLLERS"]
+    check, write, finish, enable_elr = documented(ROOT / "docs/migrate.md", "## Move to KRaft")
+    steps = [check, *write.splitlines(keepends=True), finish]
     cluster.zookeeper.serve()
     cluster.start_brokers(cluster.old_settings)
     cluster.tools(SETUP + (GROUP_SETUP if cluster.has_new_groups else ""))
@@ -294,10 +295,7 @@ def migrate(cluster: MigratingCluster) -> None:
     unfinished = clients.begin("open")
     before = state()
     copy_again(cluster, steps)
-    mode: dict[str, object] = {
-        "process.roles": "broker", "controller.listener.names": "CONTROLLER",
-        "controller.quorum.bootstrap.servers": cluster.controller.address}
-    cluster.start_brokers(mode, cluster.kind)
+    cluster.start_brokers(cluster.new_settings, cluster.kind)
     after = state()
     expect("nothing has changed", after == before, f"{sorted(after - before)} instead of {sorted(before - after)}")
     expect("the DENY holds", (code := clients.refusal("secret")) == KafkaError.TOPIC_AUTHORIZATION_FAILED, code)

@@ -78,7 +78,7 @@ impl Handover {
     }
 
     pub fn read(&self, is_standalone: bool) -> Result<StoredBroker> {
-        standalone::read_opened(&self.dirs, is_standalone)
+        standalone::read(&self.dirs, is_standalone)
     }
 
     fn home(&self) -> &Path {

@@ -53,13 +53,7 @@ pub(crate) fn is_in(dirs: &[PathBuf]) -> bool {
     log_dir::is_standalone(dirs)
 }
 
-pub(crate) fn read(paths: &[PathBuf]) -> Result<StoredBroker> {
-    let dirs = LogDirs::open(paths)?;
-    dirs.check_stopped()?;
-    read_opened(&dirs, true)
-}
-
-pub(super) fn read_opened(dirs: &LogDirs, is_standalone: bool) -> Result<StoredBroker> {
+pub(super) fn read(dirs: &LogDirs, is_standalone: bool) -> Result<StoredBroker> {
     if !dirs.is_running {
         dirs.dirs.iter().try_for_each(|dir| log_dir::check_clean(dir, "Then run this command again."))?;
         return of_source(dirs, &stopped::read(dirs, |_| true)?, is_standalone);

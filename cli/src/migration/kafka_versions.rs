@@ -54,7 +54,7 @@ const KAFKA_4_MINIMUMS: [(&str, i64); 3] =
     [("segment.bytes", 1 << 20), ("segment.index.bytes", 4), ("flush.messages", 1)];
 
 /// Removes the settings that Kafka 3.2.0 lacks, and returns a message that names them.
-pub(super) fn restrict_to_kafka_3(export: &mut Export) -> Option<String> {
+fn restrict_to_kafka_3(export: &mut Export) -> Option<String> {
     let mut dropped = BTreeSet::new();
     let mut restrict = |settings: &mut Settings, is_known: fn(&str) -> bool| {
         dropped.extend(settings.extract_if(.., |key, _| !is_known(key)).map(|(key, _)| key));

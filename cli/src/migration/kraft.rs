@@ -99,17 +99,12 @@ pub(super) fn format_advice(config: &ControllerConfig, file: &str, id: &str) -> 
     }
 }
 
-/// Compares the running controllers with the plan, and adds the plan's faults. See [`verification::compare`] for `outdated`.
-pub(super) fn verify(
-    plan: &Plan,
-    broker: &BrokerConfig,
-    options: &Parsed,
-    outdated: fn(String) -> Finding,
-) -> Result<Vec<Finding>, Failure> {
+/// Compares the running controllers with the plan, and adds the plan's faults.
+pub(super) fn verify(plan: &Plan, broker: &BrokerConfig, options: &Parsed) -> Result<Vec<Finding>, Failure> {
     let conversion = Conversion::of(&plan.export, &broker.password_encoder);
     let controllers = options.value("bootstrap-controller")?.unwrap_or_default();
     let mut client = Client::for_controllers(controllers, session::settings(options)?)?;
-    let mut findings = verification::compare(&mut client, &plan.export.cluster_id, &conversion, outdated)?;
+    let mut findings = verification::compare(&mut client, &plan.export.cluster_id, &conversion)?;
     let others = plan.findings.iter().chain(&conversion.findings);
     findings.extend(others.filter(|one| matches!(one, Finding::Fault(_))).cloned());
     Ok(findings)

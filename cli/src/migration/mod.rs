@@ -27,11 +27,9 @@ mod start;
 mod store;
 #[cfg(test)]
 mod tests;
-pub mod to_kraft;
 mod topic_defaults;
 mod transfer;
 mod verification;
-pub mod zookeeper_settings;
 
 use std::io::Write;
 

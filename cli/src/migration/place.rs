@@ -118,7 +118,7 @@ pub(super) fn is_only_broker(config: &BrokerConfig) -> bool {
 }
 
 /// The controller of `--controller-config`.
-pub(super) fn controller(options: &Parsed) -> Result<Option<Controller>, Failure> {
+fn controller(options: &Parsed) -> Result<Option<Controller>, Failure> {
     let Some(file) = options.value("controller-config")? else { return Ok(None) };
     let config = ControllerConfig::new(java::properties(file).map_err(|error| about(file, error))?)?;
     if config.is_combined() {

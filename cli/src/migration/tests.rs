@@ -255,26 +255,19 @@ fn only_a_fresh_directory_of_the_same_cluster_is_accepted() {
 #[test]
 fn verification_notices_an_empty_controller_and_an_election_since_the_copy() {
     let (mut export, copied) = (cluster(2, ""), convert(&cluster(2, "")).records);
-    assert!(matches!(
-        verification::differences(&convert(&export), &copied, Finding::Fault)[..],
-        [Finding::Good(_)]
-    ));
-    assert_eq!(faults(&verification::differences(&convert(&export), &[], Finding::Fault)).len(), 1);
-    let after_deletion = verification::differences(&convert(&Export::default()), &copied, Finding::Fault);
+    assert!(matches!(verification::differences(&convert(&export), &copied)[..], [Finding::Good(_)]));
+    assert_eq!(faults(&verification::differences(&convert(&export), &[])).len(), 1);
+    let after_deletion = verification::differences(&convert(&Export::default()), &copied);
     assert_eq!(faults(&after_deletion).len(), 1);
     export.topics[0].partitions[1].leader_epoch += 1;
-    assert!(
-        faults(&verification::differences(&convert(&export), &copied, Finding::Fault))[0]
-            .contains("(partitions: 1)")
-    );
+    assert!(faults(&verification::differences(&convert(&export), &copied))[0].contains("(partitions: 1)"));
 }
 
 #[test]
 fn after_an_early_start_partitions_may_differ_but_not_be_missing() {
     let (mut export, mut copied) = (cluster(2, ""), convert(&cluster(2, "")).records);
     copied.push(Record::RegisterBroker(Default::default()));
-    let verdict =
-        |export: &Export| verification::differences(&convert(export), &copied, Finding::Fault).remove(0);
+    let verdict = |export: &Export| verification::differences(&convert(export), &copied).remove(0);
     export.topics[0].partitions[1].leader_epoch += 1;
     assert!(matches!(verdict(&export), Finding::Advice(_)));
     assert!(matches!(verdict(&cluster(3, "")), Finding::Unknown(_)));

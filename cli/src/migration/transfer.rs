@@ -258,7 +258,7 @@ impl<'a> Migration<'a> {
                 });
             }
             (Place::Kraft(None), _) => {
-                finding::report(&kraft::verify(&plan, self.from, self.options, Finding::Fault)?, out)?;
+                finding::report(&kraft::verify(&plan, self.from, self.options)?, out)?;
                 return Ok((!executes).then_some(DRY_RUN));
             }
             (Place::Store(store), _) => {

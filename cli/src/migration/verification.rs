@@ -64,12 +64,11 @@ pub(super) fn summary(export: &Export) -> Option<String> {
     counts(facts(export).iter().filter(|(kind, _)| *kind != "next producer id"))
 }
 
-/// Compares what the quorum has committed. `outdated` reports metadata that the source has deleted since the copy.
+/// Compares what the quorum has committed.
 pub(super) fn compare(
     client: &mut Client,
     cluster_id: &str,
     expected: &Conversion,
-    outdated: fn(String) -> Finding,
 ) -> Result<Vec<Finding>, Failure> {
     let found = client.describe_cluster(false)?.cluster_id;
     if *found != *cluster_id {
@@ -80,7 +79,7 @@ pub(super) fn compare(
     let batches = metadata_log::committed(client)?;
     let records = decode(&batches)
         .map_err(|why| Failure::message(format!("The metadata log cannot be read: {why}")))?;
-    Ok(differences(expected, &records, outdated))
+    Ok(differences(expected, &records))
 }
 
 pub(super) fn decode(batches: &[u8]) -> Result<Vec<Record>, String> {
@@ -93,11 +92,7 @@ pub(super) fn decode(batches: &[u8]) -> Result<Vec<Record>, String> {
     Ok(records)
 }
 
-pub(super) fn differences(
-    expected: &Conversion,
-    found: &[Record],
-    outdated: fn(String) -> Finding,
-) -> Vec<Finding> {
+pub(super) fn differences(expected: &Conversion, found: &[Record]) -> Vec<Finding> {
     let has_brokers = found.iter().any(|record| matches!(record, Record::RegisterBroker(_)));
     let (wanted, present) = (comparable(&expected.records), comparable(found));
     let only_states_differ = wanted.difference(&present).all(|(kind, _)| *kind == "partitions")
@@ -118,7 +113,7 @@ pub(super) fn differences(
     let mut surplus = present.difference(&wanted);
     let is_outdated = !has_brokers && surplus.any(|(kind, _)| *kind != "SCRAM credentials");
     if let Some(surplus) = counts(present.difference(&wanted)) {
-        findings.push(if is_outdated { outdated } else { Finding::Advice }(format!(
+        findings.push(if is_outdated { Finding::Fault } else { Finding::Advice }(format!(
             "the controllers also have metadata that the source lacks ({surplus}), from --add-scram or from changes since --execute. To \
              drop it: {REPEAT}"
         )));

@@ -2,7 +2,6 @@
 
 import shutil
 import signal
-import subprocess
 import threading
 from collections import Counter
 
@@ -10,8 +9,9 @@ from confluent_kafka import Producer, TopicPartition
 
 from system.backup import rig
 from system.backup.rig import Case
-from system.harness.broker import ROOT, events, free_port
-from system.harness.node import Broker, ZooKeeper, java
+from system.harness.broker import events, free_port
+from system.harness.node import Broker, ZooKeeper
+from system.harness.registration import register_topics
 
 WRITERS = 4
 LEDGERS = 4
@@ -171,7 +171,7 @@ class UnderLoad(Case):
         self.assertTrue(self.acknowledged["writer-plain"] <= rig.committed(bootstrap, "follower", "plain") <= len(plain))
 
     def kafka(self):
-        """Kafka 3.2.0 on a copy of the backup, by the steps of the manual."""
+        """Kafka 3.2.0 on a copy of the backup."""
         zookeeper = ZooKeeper(self.home, free_port())
         settings = {"zookeeper.connect": zookeeper.address, "offsets.topic.replication.factor": 1,
                     "transaction.state.log.replication.factor": 1, "transaction.state.log.min.isr": 1}
@@ -179,10 +179,7 @@ class UnderLoad(Case):
         for node in (zookeeper, kafka):
             self.addCleanup(node.discard)
         shutil.copytree(self.to, kafka.disks[0])
-        zookeeper.start()
-        commands = subprocess.check_output(["python3", ROOT / "scripts/zookeeper_topics.py", kafka.disks[0]])
-        zookeeper.await_start(zookeeper.serves)
-        subprocess.run([*java("64m"), "org.apache.zookeeper.ZooKeeperMain", "-server", zookeeper.address], input=commands,
-                       capture_output=True, timeout=2 * rig.TIMEOUT_S)
+        zookeeper.serve()
+        register_topics(kafka, zookeeper)
         kafka.serve()
         return kafka

@@ -236,7 +236,7 @@ class Broker(Node):
                "listeners": f"PLAINTEXT://{place.host}:{port}", "log.dirs": ",".join(map(str, self.disks)),
                "broker.rack": f"rack-{number}", "metrics.listener": self.metrics_address,
                "replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector"}
-        config = str(write_properties(home / f"broker-{number}.properties", {**own, **settings}))
+        self.config = config = str(write_properties(home / f"broker-{number}.properties", {**own, **settings}))
         # Both take them from KAFKA_OPTS, Kafka by its start script.
         self.commands = {
             "thalweg": ["env", f"KAFKA_OPTS={' '.join(java_options)}", program("thalweg-server"), config],

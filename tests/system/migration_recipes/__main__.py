@@ -3,8 +3,8 @@
     migration-recipes [--full] [--keep] [SCENARIO...]
 
 The commands are the page's `sh` blocks. Without a scenario, it runs those of a single broker, and with --full all of them.
-`tests/run migration` covers `thalweg migrate-to-kraft`. Files and logs are kept after a failure, and with --keep.
-`script`, `grow`, `shrink`, `mistakes`, `older-disk`, `older-logs` and `large` need at most etcd. The others require Java and
+`tests/run migration` moves a secured cluster to KRaft. Files and logs are kept after a failure, and with --keep.
+`grow`, `shrink`, `mistakes`, `older-disk`, `older-logs` and `large` need at most etcd. The others require Java and
 Kafka 3.2.0 and 4.4.0 from scripts/install-kafka, and `mirror-maker` Maven.
 Environment: THALWEG_SERVER, THALWEG, TMPDIR.
 """
@@ -19,10 +19,10 @@ import tempfile
 from pathlib import Path
 
 from system.harness.broker import HarnessError
-from system.migration_recipes import cluster, growth, mistakes, script, shrinking, single, stores
+from system.migration_recipes import cluster, growth, mistakes, shrinking, single, stores
 from system.migration_recipes.machine import PAGE, Machine, recipe
 
-SINGLE = {"script": script.without_the_page, "grow": growth.to_three_brokers, "shrink": shrinking.to_one_broker,
+SINGLE = {"grow": growth.to_three_brokers, "shrink": shrinking.to_one_broker,
           "mistakes": mistakes.on_etcd, "older-disk": mistakes.with_older_disk,
           "older-logs": mistakes.with_older_log_directory, "old-protocol": single.with_old_protocol,
           "single-zookeeper": single.with_zookeeper, "single-kraft": single.with_kraft}

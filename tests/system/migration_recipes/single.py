@@ -90,8 +90,6 @@ def remove_newer_groups(machine: Machine) -> None:
     machine.tool("console-consumer --topic ledger --group modern --from-beginning --max-messages 1 "
                  "--command-property group.protocol=consumer")
     machine.stop()
-    said = machine.run("python3 scripts/zookeeper_topics.py $DATA 2>&1 >/dev/null")
-    expect("the script warns of these records", "Remove the records of newer groups" in said, said)
     said = machine.run("thalweg migrate --from server.properties --to old.properties --execute", 1)
     expect("the tool refuses these records", "Remove the records of newer groups" in said, said)
     machine.edit({"group.coordinator.rebalance.protocols": "classic", "group.share.enable": "false"})

@@ -129,10 +129,6 @@ def kafka_to_etcd(machine: Machine) -> None:
 def kafka_3_to_etcd(machine: Machine) -> None:
     zookeeper = start_with_zookeeper(machine)
     machine.stop()
-    write_properties(machine.home / "controller.properties", {"process.roles": "controller", "node.id": 1000, "log.dirs": "new"})
-    # Reading needs no login.
-    machine.run("thalweg migrate-to-kraft --config server.properties --override zookeeper.set.acl=true "
-                "--controller-config controller.properties")
     machine.migrate(machine.start_etcd().settings())
     zookeeper.stop()
     machine.expect_refusal("old.properties", "metadata_migrated")

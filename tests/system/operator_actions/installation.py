@@ -3,12 +3,12 @@
 import random
 import shutil
 import subprocess
-import sys
 import time
 from pathlib import Path
 
-from system.harness.broker import ROOT, HarnessError, answers, events, free_port, program
-from system.harness.node import START_DEADLINE_S, Node, ZooKeeper, java
+from system.harness.broker import HarnessError, answers, events, free_port, program
+from system.harness.node import START_DEADLINE_S, Node, ZooKeeper
+from system.harness.registration import register_topics
 from system.kraft.deployment import Deployment, KraftBroker, Layout
 
 MODES = ("standalone", "zookeeper", "kraft")
@@ -73,14 +73,12 @@ class Installation:
             raise HarnessError(f"the broker refuses to start: {self.broker.logged().strip().splitlines()[-1]}")
 
     def start_kafka(self) -> None:
-        """As docs/migrate.md says, but also after a crash, when the operator removes the guard."""
-        for guard in [guard for disk in self.broker.disks for guard in disk.glob(GUARDS)]:
-            shutil.rmtree(guard)
+        """Kafka gets the directories without a migration, and also after a crash, when the operator removes the guard."""
         if self.mode == "standalone":
             self.start_zookeeper()
-            commands = subprocess.check_output([sys.executable, ROOT / "scripts/zookeeper_topics.py", *self.broker.disks])
-            shell = [*java("64m"), "org.apache.zookeeper.ZooKeeperMain", "-server", self.zookeeper.address]
-            subprocess.run(shell, input=commands, check=True, capture_output=True)
+            register_topics(self.broker, self.zookeeper)
+        for guard in [guard for disk in self.broker.disks for guard in disk.glob(GUARDS)]:
+            shutil.rmtree(guard)
         self.broker.become("kafka")
         if self.mode != "standalone":
             # The session of a killed broker has to expire.

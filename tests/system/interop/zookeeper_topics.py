@@ -1,1 +1,0 @@
-../../../scripts/zookeeper_topics.py
