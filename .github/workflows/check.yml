@@ -92,8 +92,8 @@ jobs:
       - name: Build the server of the previous release
         if: matrix.step == 'upgrade'
         run: |
-          # Version 0.2.0 has no tag.
-          release=$(git describe --tags --abbrev=0 --match 'v[0-9]*' HEAD^ || echo fc7e42d6)
+          # Version 0.4.0 has no tag.
+          release=$(git describe --tags --abbrev=0 --match 'v[0-9]*' HEAD^ || echo 527d1bfc)
           git worktree add --detach "$RUNNER_TEMP/older" "$release"
           cd "$RUNNER_TEMP/older"
           rustup toolchain install

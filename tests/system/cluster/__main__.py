@@ -4,7 +4,7 @@
     cluster --groups --transactions --victim coordinator [...]
     cluster --faults kill,pause,empty-disk,restart --victim each [...]
     cluster --store etcd --faults store-leader,store-quorum,store-down [--pause | --cut all] [...]
-    cluster --upgrade-from OLD_SERVER [--rollback] [...]
+    cluster --upgrade-from OLD_SERVER [...]
     cluster --replace [...]
     cluster --move --unclean [...]
     cluster --serve [...]      only starts the cluster and creates the topic; runs until Ctrl-C
@@ -29,7 +29,6 @@ With --faults each round injects these faults, in the given order (cluster/opera
 With --store etcd three etcd members replace ZooKeeper, and Thalweg's tools replace Kafka's. Only --delegation then needs Java.
 With --grown broker 1 begins standalone and grows into the cluster, and under load loses its disk (cluster/growth.py).
 With --upgrade-from the Thalweg brokers start as that program and get a rolling upgrade under load before the rounds.
-With --rollback they return to it after the rounds, still under load.
 With --move Kafka's tool first reassigns each partition to all brokers but one, and back while the victim is killed.
 With --replace no broker is killed: each in turn is replaced by one of the other kind, and then changed back.
 With --unclean a topic first loses records twice: its last in-sync replica is killed, followed by an unclean leader election.
@@ -566,7 +565,7 @@ def run(cluster: FaultRun, options: argparse.Namespace) -> None:
         cluster.copy_old_formats()
     cluster.start_load()
     if options.upgrade_from:
-        cluster.operator.change_version("older", "thalweg")
+        cluster.operator.upgrade()
         cluster.idle.check_records()
     if cluster.growth:
         cluster.operator.replace_disks(cluster.brokers[0])
@@ -574,8 +573,6 @@ def run(cluster: FaultRun, options: argparse.Namespace) -> None:
         for fault in options.faults:
             cluster.inflict(fault)
         cluster.rounds_done += 1
-    if options.rollback:
-        cluster.operator.change_version("thalweg", "older")
     cluster.end_load()
     if cluster.growth:
         cluster.say(cluster.growth.verify())

@@ -7,9 +7,8 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from system.cluster import idle, rollback
+from system.cluster import idle
 from system.harness import wire
-from system.harness.broker import HarnessError
 from system.harness.node import Broker
 from system.harness.view import Partition, View, look
 
@@ -150,17 +149,12 @@ class Operator:
         return [f"{topic}-{partition.number} (led by {self.broker(partition.leader).name})"
                 for topic, found in views.items() for partition in found.partitions if broker.id in partition.in_sync]
 
-    def change_version(self, before: str, after: str) -> None:
-        """A rolling upgrade or rollback: each broker of one kind stops cleanly, and starts as the other."""
-        changed = [broker for broker in self.brokers if broker.kind == before]
-        if not changed:
-            raise HarnessError(f"no broker is of the kind {before}")
-        for broker in changed:
+    def upgrade(self) -> None:
+        """A rolling upgrade: each older broker stops cleanly, and starts as the program under test."""
+        for broker in [broker for broker in self.brokers if broker.kind == "older"]:
             self.await_all("all replicas are in sync", self.is_in_sync)
             self.stop(broker)
-            if after == "older":
-                rollback.prepare(broker)
-            broker.become(after)
+            broker.become("thalweg")
             found = self.start(broker)
             self.say(f"{broker.name} is restarted and in sync; {self.broker(found.controller).name} is the controller")
             time.sleep(self.seconds)

@@ -20,7 +20,6 @@ def arguments(description: str) -> argparse.Namespace:
     option("--rounds", type=int, default=1, metavar="N", help="number of rounds of kills or other faults (1)")
     option("--faults", default="kill", metavar="FAULT,...", help=f"faults per round: {', '.join(FAULTS)} (%(default)s)")
     option("--upgrade-from", metavar="OLD_SERVER", help="first, a rolling upgrade from this thalweg-server")
-    option("--rollback", action="store_true", help="last, a rollback to the server of --upgrade-from")
     option("--grown", action="store_true", help="broker 1 begins standalone; requires --store etcd")
     option("--victim", default="leader", metavar="WHO",
            help="broker to kill: leader (of partition 0), controller, coordinator, each (another broker each round), or a number")
@@ -73,8 +72,6 @@ def arguments(description: str) -> argparse.Namespace:
         options.idle_partitions = max(options.partitions, len(options.brokers))
     if options.idle_partitions < 1:
         parser.error("--idle-partitions must be at least 1")
-    if options.rollback and not options.upgrade_from:
-        parser.error("--rollback needs --upgrade-from")
     if options.upgrade_from and not (Path(options.upgrade_from).is_file() and os.access(options.upgrade_from, os.X_OK)):
         parser.error(f"--upgrade-from: {options.upgrade_from} is not an executable file")
     if options.upgrade_from and ("thalweg" not in options.brokers or options.serve or options.command):

@@ -21,8 +21,7 @@ beginning with the last:
     cut, cut-quorum   the victim is cut off from all servers, or only from the controllers; requires root
     kill-controller, pause-controller, cut-controller   the same for the active controller
     eligible       once, after the load: the victim stays an eligible leader replica when it changes its kind; requires Kafka 4.2
-With --upgrade-from the Thalweg brokers start as that program, and get a rolling upgrade before the rounds. With --rollback they
-return to it afterwards.
+With --upgrade-from the Thalweg brokers start as that program, and get a rolling upgrade before the rounds.
 At the end every acknowledged record must be present once and in order, and the replicas on disk must be identical.
 
 Data and logs are kept after a failure, and with --keep. Requires tests/system/install-clients python, and
@@ -87,7 +86,6 @@ def arguments() -> argparse.Namespace:
     option("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting for all brokers")
     option("--set-controller", action="append", default=[], metavar="KEY=VALUE", help="a setting for all controllers")
     option("--upgrade-from", metavar="OLD_SERVER", help="first, a rolling upgrade from this thalweg-server")
-    option("--rollback", action="store_true", help="last, a rollback to the server of --upgrade-from")
     option("--serve", action="store_true", help="run without load and faults")
     option("--keep", action="store_true", help="keep data and logs")
     option("command", nargs="*", metavar="-- COMMAND", help="a command to run instead of the load and the faults")
@@ -113,8 +111,6 @@ def mistake_in(options: argparse.Namespace) -> str | None:
         "the step upgrade requires Kafka 4.4": "upgrade" in steps and options.kafka < "4.4",
         "--upgrade-from must name an executable file": options.upgrade_from and not os.access(options.upgrade_from, os.X_OK),
         "--upgrade-from requires a Thalweg broker and steps": options.upgrade_from and not (steps and "thalweg" in kinds),
-        "--rollback requires --upgrade-from, and excludes the step eligible":
-            options.rollback and (not options.upgrade_from or "eligible" in steps),
         "--idle-partitions must be at least 6": options.idle_partitions < 6,
     }
     return next((text for text, applies in mistakes.items() if applies), None)
@@ -160,14 +156,12 @@ def test(cluster: Deployment, options: argparse.Namespace) -> None:
     with traffic.running():
         campaign.prepare()
         if options.upgrade_from:
-            campaign.change_version("older", "thalweg")
+            campaign.upgrade_brokers()
         for number in range(options.rounds):
             campaign.victim = cluster.brokers[-1 - number % len(cluster.brokers)]
             for step in options.steps:
                 if step != "eligible":
                     campaign.run(step)
-        if options.rollback:
-            campaign.change_version("thalweg", "older")
     if "eligible" in options.steps:
         campaign.run("eligible")
     twice = traffic.verify()

@@ -5,7 +5,7 @@ import shutil
 from collections.abc import Callable
 from contextlib import closing
 
-from system.cluster import idle, rollback
+from system.cluster import idle
 from system.harness.expectation import DEADLINE_S, await_true, expect
 from system.harness.node import Node
 from system.harness.schema import Channel, values_of
@@ -70,8 +70,6 @@ class Campaign:
         before = broker.name
         self.stop_cleanly(broker)
         self.cluster.await_failover(broker)
-        if kind == "older":
-            rollback.prepare(broker)
         broker.become(kind or OTHER[broker.kind])
         broker.start()
         self.cluster.await_return(broker)
@@ -86,10 +84,10 @@ class Campaign:
         for broker in self.cluster.brokers * 2:
             self.exchange(broker)
 
-    def change_version(self, before: str, after: str) -> None:
+    def upgrade_brokers(self) -> None:
         for broker in self.cluster.brokers:
-            if broker.kind == before:
-                self.exchange(broker, after)
+            if broker.kind == "older":
+                self.exchange(broker, "thalweg")
         self.traffic.idle.check_records()
 
     def leaders(self) -> None:
