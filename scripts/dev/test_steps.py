@@ -1,21 +1,17 @@
-"""The table of slow steps fits the repository, and a step is due exactly when a file that it covers has changed."""
+"""The table of steps fits the repository, and a slow step is due exactly when a file that it covers has changed."""
 
-import re
-import runpy
 import subprocess
 import tempfile
 import tomllib
 import unittest
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
-TOOL = runpy.run_path(str(ROOT / "scripts/dev/slow-steps"))
-Checkout, TABLE, RECORD = TOOL["Checkout"], TOOL["TABLE"], TOOL["RECORD"]
+from steps import RECORD, ROOT, SIZES, TABLE, Checkout
 
 
 class Table(unittest.TestCase):
     checkout = Checkout(ROOT)
-    patterns = sorted({*checkout.without_slow_step, *(pattern for each in checkout.steps.values() for pattern in each)})
+    patterns = sorted({*checkout.groups["@no-slow-step"]}.union(*map(checkout.patterns, checkout.slow)))
 
     def test_every_pattern_matches_a_file(self):
         self.assertEqual([pattern for pattern in self.patterns if not self.checkout.files([pattern])], [], f"correct {TABLE}")
@@ -27,20 +23,29 @@ class Table(unittest.TestCase):
         self.assertGreater(len(sources), 100)
         missing = {path.parent for path in sources - set(map(Path, self.checkout.files(self.patterns)))}
         product = sorted(str(path) for path in missing if not any(part.endswith("tests") for part in path.parts))
-        self.assertEqual(product, [], f"add these to a step in {TABLE}, or to `without-slow-step`")
+        self.assertEqual(product, [], f"add these to a step in {TABLE}, or to `no-slow-step`")
 
-    def test_every_slow_step_is_a_step_of_the_check(self):
-        steps = re.search(r"^order=\((.*?)\)", (ROOT / "scripts/check").read_text(), re.MULTILINE | re.DOTALL)[1].split()
-        self.assertEqual(set(self.checkout.steps) - set(steps), set())
+    def test_every_entry_has_a_size_needs_only_earlier_steps_and_has_a_share_if_it_is_slow(self):
+        earlier = set()
+        for name, step in self.checkout.steps.items():
+            self.assertIn(step.size, SIZES, name)
+            self.assertLessEqual(set(step.needs.split()), earlier, name)
+            self.assertEqual(bool(step.share), bool(step.covers), name)
+            earlier.add(name)
 
-    def test_every_slow_step_is_in_exactly_one_share(self):
-        self.assertCountEqual([step for share in self.checkout.shares for step in share], self.checkout.steps)
+    def test_the_commands_pass_shellcheck_and_hide_no_failure(self):
+        self.assertEqual([name for name, step in self.checkout.steps.items() if "&&" in step.run], [])
+        functions = "".join(f"step_{name}() (\n{step.run}\n)\n" for name, step in self.checkout.steps.items())
+        script = f"full=$1 work=$2 target=$3 other_programs=$4\n. scripts/dev/step.sh\n{functions}"
+        # These codes are about code in single quotes, variables of a subshell, and optional arguments.
+        subprocess.run(["shellcheck", "-xs", "bash", "-e", "SC2016,SC2030,SC2031,SC2119", "-"], input=script, text=True, cwd=ROOT,
+                       check=True)
 
     def test_a_change_on_the_path_of_a_request_makes_the_crash_and_cluster_steps_due(self):
         path = {"server/src/connection/serve.rs", "server/src/dispatch/mod.rs", "server/src/api/k00_produce/mod.rs",
                 "crates/protocol/src/batch/produced.rs", "broker/runtime/src/shard.rs", "engine/journal/src/journal/writer.rs"}
         for step in ("crash", "cluster", "kraft"):
-            self.assertEqual(path - set(self.checkout.files(self.checkout.steps[step])), set(), step)
+            self.assertEqual(path - set(self.checkout.files(self.checkout.patterns(step))), set(), step)
 
 
 class Record(unittest.TestCase):
@@ -48,7 +53,8 @@ class Record(unittest.TestCase):
 
     def setUp(self):
         self.root = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        table = 'shared = ["shared"]\nwithout-slow-step = []\n[steps]\na = "a"\nb = "b/*.rs"\n'
+        table = ('groups.every-slow-step = "shared"\n'
+                 'a = { run = "", limit = 1, covers = "a" }\nb = { run = "", limit = 1, covers = "b/*.rs" }\n')
         for name, text in {TABLE: table, ".gitignore": "*.log", "shared": "", "a/one.rs": "1", "b/two.rs": "2"}.items():
             self.write(name, text)
         self.git("init", "-q")
@@ -65,7 +71,7 @@ class Record(unittest.TestCase):
         (self.root / name).write_text(text)
 
     def due(self):
-        return [line.split()[0] for line in self.checkout.status() if line.endswith(" due")]
+        return [name for name in self.checkout.slow if self.checkout.passed().get(name) != self.checkout.hash(name)]
 
     def test_ignored_and_uncovered_files_leave_a_step_unchanged(self):
         self.write("a/output.log", "x")
