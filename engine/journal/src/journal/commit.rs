@@ -15,7 +15,6 @@ use thalweg_engine_format::checkpoint::Amendment;
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_io::io::{AlignedBuf, PAGE_BYTES};
-use thalweg_protocol::batch;
 use thalweg_protocol::checksum::{crc32c, crc32c_append};
 use uuid::Uuid;
 
@@ -23,18 +22,10 @@ use crate::bounds::{COMMIT_ENTRIES_MAX, COMMITS_IN_FLIGHT_MAX};
 
 /// "THWCOMIT", little-endian.
 const MAGIC: u64 = u64::from_le_bytes(*b"THWCOMIT");
-const VERSION: u16 = 2;
+/// Versions 2 to 4 have the same layout, and only allow fewer kinds of entries.
+const VERSION: u16 = 5;
 /// In this version, commits were written one at a time, so each implies that all earlier ones are durable.
 const VERSION_ONE_AT_A_TIME: u16 = 1;
-/// The version of a commit with an entry that follows an offset gap. Older readers would mistake the gap for
-/// lost records.
-const VERSION_WITH_GAPS: u16 = 3;
-/// The version of a commit with an entry in message format 0 or 1. Older readers would mistake the entry for
-/// corruption.
-const VERSION_WITH_OLD_FORMATS: u16 = 4;
-
-/// The version of a commit with an [`Amendment`]. Older readers would skip it, and serve truncated or deleted records.
-const VERSION_WITH_AMENDMENTS: u16 = 5;
 /// The byte of the header that has flags. Readers ignore those that they do not know.
 const FLAGS_AT: usize = 14;
 /// If a crash tears the commit, none of its entries is replayed.
@@ -97,8 +88,6 @@ pub struct CommitLink {
     pub previous_crc: u32,
     pub durable_sequence: u64,
 }
-
-impl CommitLink {}
 
 /// One batch or amendment in a commit's table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -196,8 +185,7 @@ pub fn encode_front(table: &mut [u8], journal: Uuid, follows: CommitLink, entrie
         encode_entry(slot, entry);
     }
     let count = u32::try_from(entries.len()).unwrap_or(u32::MAX);
-    let version = version_for(entries);
-    table[..HEADER_BYTES].copy_from_slice(&encode_header(version, journal, follows, count, used as u64));
+    table[..HEADER_BYTES].copy_from_slice(&encode_header(VERSION, journal, follows, count, used as u64));
     let crc = crc32c(&table[COVERED_FROM..]);
     table[8..12].copy_from_slice(&crc.to_le_bytes());
     CommitHeader { journal, id, previous_crc, crc, entries: count, durable_sequence, used_bytes: used as u64 }
@@ -213,20 +201,6 @@ pub(super) fn mark_atomic(table: &mut [u8]) -> u32 {
 
 pub fn is_atomic(commit: &[u8]) -> bool {
     commit.get(FLAGS_AT).is_some_and(|flags| flags & FLAG_ATOMIC != 0)
-}
-
-fn version_for(entries: &[Entry]) -> u16 {
-    let is_old =
-        |entry: &Entry| entry.bytes.get(batch::MAGIC_AT).is_some_and(|format| *format != batch::MAGIC as u8);
-    if entries.iter().any(|entry| Amendment::is_in(&entry.bytes)) {
-        VERSION_WITH_AMENDMENTS
-    } else if entries.iter().any(is_old) {
-        VERSION_WITH_OLD_FORMATS
-    } else if entries.iter().any(|entry| entry.gap > 0) {
-        VERSION_WITH_GAPS
-    } else {
-        VERSION
-    }
 }
 
 /// Encodes a commit header without its checksum.
@@ -277,7 +251,7 @@ pub fn rebuild_header(
             }
         }
         for (version, flags) in
-            (VERSION..=VERSION_WITH_AMENDMENTS).flat_map(|it| [(it, 0), (it, FLAG_ATOMIC)])
+            (VERSION_ONE_AT_A_TIME + 1..=VERSION).flat_map(|it| [(it, 0), (it, FLAG_ATOMIC)])
         {
             for in_flight in 1..=COMMITS_IN_FLIGHT_MAX as u64 {
                 let follows =
@@ -327,9 +301,9 @@ pub fn decode_header(bytes: &[u8], journal: Uuid, available: u64) -> Result<Comm
         return Err(CommitFault::Absent);
     }
     let version = u16::from_le_bytes([header[12], header[13]]);
-    if !(VERSION_ONE_AT_A_TIME..=VERSION_WITH_AMENDMENTS).contains(&version) {
+    if !(VERSION_ONE_AT_A_TIME..=VERSION).contains(&version) {
         return Err(CommitFault::Damaged(format!(
-            "unsupported commit version {version} (supported: {VERSION_ONE_AT_A_TIME} to {VERSION_WITH_AMENDMENTS})"
+            "unsupported commit version {version} (supported: {VERSION_ONE_AT_A_TIME} to {VERSION})"
         )));
     }
     let id = CommitId { generation: (&header[32..]).get_u64_le(), sequence: (&header[40..]).get_u64_le() };
@@ -443,7 +417,7 @@ pub fn decode_amendment(entry: &EntryHeader, payload: &[u8]) -> Result<Amendment
 
 #[cfg(test)]
 mod tests {
-    use thalweg_protocol::batch::{BatchBuilder, stamp};
+    use thalweg_protocol::batch::{self, BatchBuilder, stamp};
     use thalweg_protocol::message_set::{Message, push_message};
 
     use super::*;
@@ -506,6 +480,18 @@ mod tests {
             check_payload(&table[0], &damaged).unwrap_err();
             let rebuilt = rebuild_header(&stored, journal, header.id, header.previous_crc, header.crc);
             assert_eq!(rebuilt.unwrap(), stored[..HEADER_BYTES]);
+        }
+    }
+
+    #[test]
+    fn commits_have_version_5_and_older_headers_are_still_rebuilt() {
+        let (mut stored, header, journal) = encoded(&[entry(0, 5)]);
+        assert_eq!(stored[12..14], [5, 0]);
+        for version in 2..=4 {
+            stored[12] = version;
+            let crc = crc32c(&stored[COVERED_FROM..header.table_end()]);
+            let rebuilt = rebuild_header(&stored, journal, header.id, header.previous_crc, crc).unwrap();
+            assert_eq!(rebuilt[COVERED_FROM..], stored[COVERED_FROM..HEADER_BYTES]);
         }
     }
 
