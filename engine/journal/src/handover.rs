@@ -43,7 +43,6 @@ pub const ENGINE_MARK_NAME: &str = "thalweg.embedded";
 pub const MULTIPLE_DIRS_MARK_NAME: &str = "thalweg.multiple.log.dirs";
 
 /// A directory that exists while a backup or a restore writes to a log directory. It has no `-`, so Kafka refuses to start too.
-/// A regular file of this name is [another mark](crate::remote_part::MARK_NAME).
 pub const INCOMPLETE_NAME: &str = "thalweg.incomplete";
 
 /// The directory of the metadata log, Kafka's or a standalone broker's.

@@ -1,8 +1,8 @@
 //! Protects logs whose oldest records are only in remote storage from programs without tiered storage.
 //!
 //! Such a program would start each log at its first segment and store that offset. The next broker with tiered
-//! storage would then delete the remote segments below it. So this release asks [`find`] before it starts
-//! without tiered storage, and a mark keeps earlier releases out.
+//! storage would then delete the remote segments below it. So a program asks [`find`] before it starts
+//! without tiered storage.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -24,13 +24,9 @@ use thalweg_engine_io::small_file::write_synced;
 
 use crate::handover::{GUARD_NAMES, INCOMPLETE_NAME};
 
-/// A regular file in a log directory that has a log with a remote part. Version 0.2.0 takes an unknown checkpoint version
-/// for damage and goes on, but refuses a directory with anything of this name. A restore's mark is a directory.
-pub const MARK_NAME: &str = INCOMPLETE_NAME;
-
-const MARK_TEXT: &str = "The logs in this directory are incomplete on purpose: their oldest records are only in remote storage.\n\
-    No restore was interrupted. This file keeps out the releases of Thalweg that have no tiered storage, after which\n\
-    those records would be deleted. Do not remove it. A clean shutdown removes it once no log has such records.\n";
+/// An empty file in a log directory that has a log with a remote part. The checkpoints say which logs those are. If one is
+/// damaged or missing, only this mark shows that a log may start below its first segment.
+pub const MARK_NAME: &str = "thalweg.tiered";
 
 /// The topics that are never tiered, whatever Kafka's files say after a crash.
 const INTERNAL_TOPICS: [&str; 5] = [
@@ -46,7 +42,21 @@ pub fn may_be_tiered(topic: &str) -> bool {
 }
 
 pub fn is_marked(entries: &[DirEntry]) -> bool {
-    entries.iter().any(|entry| entry.name == MARK_NAME && !entry.is_dir)
+    entries.iter().any(|entry| entry.name == MARK_NAME || is_old_mark(entry))
+}
+
+/// Up to release 0.4.0, the mark was a regular file with the name of a restore's directory.
+fn is_old_mark(entry: &DirEntry) -> bool {
+    entry.name == INCOMPLETE_NAME && !entry.is_dir
+}
+
+/// Gives the mark of an older release its current name. On a full disk, that is left to the next start.
+pub async fn rename_old_mark(io: &Io, dir: &Path) -> Result<(), IoFailure> {
+    if !io.driver().list_dir(dir).context("list", dir)?.iter().any(is_old_mark) {
+        return Ok(());
+    }
+    let renamed = small_file::rename(io, &dir.join(INCOMPLETE_NAME), &dir.join(MARK_NAME)).await;
+    renamed.or_else(|failure| if failure.is_no_space() { Ok(()) } else { Err(failure) })
 }
 
 /// Marks `dir`, unless its disk is full. The mark is durable once `dir` is synced.
@@ -55,7 +65,7 @@ pub async fn mark(io: &Io, dir: &Path) -> Result<(), IoFailure> {
     if io.driver().path_status(&path).is_ok() {
         return Ok(());
     }
-    match write_synced(io, &path, Bytes::from_static(MARK_TEXT.as_bytes())).await {
+    match write_synced(io, &path, Bytes::new()).await {
         // The checkpoint that follows is what frees space, and the next one tries again.
         Err(failure) if failure.is_no_space() => Ok(()),
         written => written,
@@ -64,8 +74,8 @@ pub async fn mark(io: &Io, dir: &Path) -> Result<(), IoFailure> {
 
 /// Removes the mark, once durable checkpoints show that no log in `dir` has a remote part.
 pub async fn unmark(io: &Io, dir: &Path) -> Result<(), IoFailure> {
-    let entries = io.driver().list_dir(dir).context("list", dir)?;
-    if is_marked(&entries) { small_file::unlink(io, &dir.join(MARK_NAME)).await } else { Ok(()) }
+    let path = dir.join(MARK_NAME);
+    if io.driver().path_status(&path).is_ok() { small_file::unlink(io, &path).await } else { Ok(()) }
 }
 
 /// Searches the log directory `dir` for a log with a remote part, and returns that log's directory, or `dir` if a damaged
@@ -110,7 +120,7 @@ fn in_checkpoints(dir: &Path) -> Option<PathBuf> {
     };
     let names = [BASE_NAME.to_owned()].into_iter().chain(names.filter(is_running));
     let paths: Vec<PathBuf> = names.map(|name| dir.join(name)).collect();
-    let is_marked = dir.join(MARK_NAME).is_file();
+    let is_marked = [MARK_NAME, INCOMPLETE_NAME].iter().any(|name| dir.join(name).is_file());
     if !is_marked && !paths.iter().any(|path| lists_remote_parts(path)) {
         return None;
     }

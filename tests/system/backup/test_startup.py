@@ -105,8 +105,10 @@ class Startup(Case):
         rig.produce(self.bootstrap, "a.b", rig.filler(100))
         self.backup(self.broker)
         self.broker.stop()
-        (self.home / "one/thalweg.incomplete").write_text("the mark of a tiered log", encoding="utf-8")
+        (self.home / "one/thalweg.tiered").touch()
         before = [rig.contents(self.home / name) for name in ("one", "two")]
+        # The restore gives the mark of release 0.4.0 its current name.
+        (self.home / "one/thalweg.tiered").rename(self.home / "one/thalweg.incomplete")
         cancel = ("restore", "--log-dirs", self.broker.directory, "--cancel")
         self.tool(*cancel, refusal="No restore")
 

@@ -12,7 +12,7 @@ use thalweg_lifecycle::backup::INCOMPLETE_NAME;
 use crate::backup::Result;
 use crate::backup::destination::STAGING_SUFFIX;
 use crate::backup::files::{self, Access};
-use crate::backup::log_dir::{self, Lock};
+use crate::backup::log_dir::Lock;
 use crate::failure::Failure;
 
 /// The file that records the arguments of the restore. It is written last and removed first.
@@ -20,9 +20,6 @@ const REQUEST_NAME: &str = "request";
 
 /// An empty file: the restore has only copied so far.
 const UNCHANGED_NAME: &str = "unchanged";
-
-/// A copy of [`remote_part::MARK_NAME`], whose name the staging directory takes.
-const REMOTE_MARK_COPY_NAME: &str = "remote.mark";
 
 /// The batch with the broker's [changes of access](super::access), which outlives the metadata log that it comes from.
 const ACCESS_NAME: &str = "access";
@@ -43,12 +40,6 @@ pub(super) fn request(dir: &Path) -> Result<Option<Vec<u8>>> {
     if staging.is_dir() { files::read(&staging.join(REQUEST_NAME)) } else { Ok(None) }
 }
 
-/// The content of the mark of a tiered log directory, also during an interrupted restore.
-pub(super) fn remote_mark(dir: &Path) -> Result<Option<Vec<u8>>> {
-    let mark = dir.join(remote_part::MARK_NAME);
-    files::read(&if mark.is_dir() { mark.join(REMOTE_MARK_COPY_NAME) } else { mark })
-}
-
 /// Whether no interrupted restore has changed the data in `dirs`.
 pub(super) fn is_unchanged(dirs: &[PathBuf]) -> bool {
     let mut all = dirs.iter().map(|dir| dir.join(INCOMPLETE_NAME));
@@ -59,14 +50,12 @@ pub(super) fn is_unchanged(dirs: &[PathBuf]) -> bool {
 pub(super) fn open(dirs: &[PathBuf], access: Access, request: &str) -> Result<()> {
     let is_unchanged = is_unchanged(dirs);
     for dir in dirs {
-        let (staging, mark) = (dir.join(INCOMPLETE_NAME), remote_mark(dir)?);
+        let staging = dir.join(INCOMPLETE_NAME);
         if staging.is_file() {
-            files::remove(&staging)?;
+            // Up to release 0.4.0, the mark of a tiered log directory had this name.
+            files::rename(&staging, &dir.join(remote_part::MARK_NAME))?;
         }
         access.make_dir(&staging)?;
-        if let Some(text) = mark {
-            access.for_files().replace(&staging.join(REMOTE_MARK_COPY_NAME), &text)?;
-        }
         if is_unchanged {
             access.for_files().replace(&staging.join(UNCHANGED_NAME), &[])?;
         }
@@ -87,14 +76,13 @@ pub(super) fn begin_changes(dirs: &[PathBuf]) -> Result<()> {
     })
 }
 
-/// Removes the staging directory of `dir`, and writes the `mark` of a tiered log directory in its place.
-pub(super) fn remove(dir: &Path, access: Access, mark: Option<&[u8]>) -> Result<()> {
+/// Removes the staging directory of `dir`, if it has one.
+pub(super) fn remove(dir: &Path) -> Result<()> {
     let staging = dir.join(INCOMPLETE_NAME);
     if staging.is_dir() {
         files::remove(&staging.join(REQUEST_NAME))?;
+        files::remove(&staging)?;
     }
-    files::remove(&staging)?;
-    mark.map_or(Ok(()), |text| access.for_files().write(&dir.join(remote_part::MARK_NAME), text))?;
     files::sync_dir(dir)
 }
 
@@ -117,9 +105,6 @@ pub(super) fn cancel(dirs: &[PathBuf], out: &mut dyn Write) -> Result<()> {
              backup. The replaced data is kept.",
         ));
     }
-    for dir in &interrupted {
-        let owner = Access::at(&dir.join(log_dir::LOCK_NAME))?;
-        remove(dir, owner, remote_mark(dir)?.as_deref())?;
-    }
+    interrupted.iter().try_for_each(|dir| remove(dir))?;
     Ok(writeln!(out, "Restore cancelled: the log directories have the data that they had before it")?)
 }

@@ -23,9 +23,6 @@ use crate::failure::Failure;
 /// The name prefix of a directory with replaced data, if it has to be inside the log directory.
 pub(crate) const REPLACED_PREFIX: &str = "thalweg.replaced.";
 
-/// The content of [`thalweg_engine_core::remote_part::MARK_NAME`] after a restore.
-const REMOTE_MARK_TEXT: &str = "The restore is complete. This file keeps out releases without tiered storage, which these logs need. Do not remove it.\n";
-
 /// The log directories that a restore writes to.
 pub(super) struct Target {
     pub dirs: Vec<PathBuf>,
@@ -37,8 +34,6 @@ pub(super) struct Target {
     overwrites: bool,
     /// Where the replaced data of each log directory is.
     replaced_dirs: BTreeMap<PathBuf, PathBuf>,
-    /// The marks of tiered log directories. The staging directory takes their name meanwhile.
-    remote_marks: BTreeMap<PathBuf, Vec<u8>>,
     locks: BTreeMap<PathBuf, Lock>,
 }
 
@@ -59,7 +54,7 @@ impl Target {
         is_whole: bool,
     ) -> Result<Target> {
         let (dirs, mut locks, mut is_resumed) = (dirs.to_vec(), BTreeMap::new(), false);
-        let (mut access, mut remote_marks) = (access.writable_dir(), BTreeMap::new());
+        let mut access = access.writable_dir();
         for dir in &dirs {
             let refused = |why: &str| Err(Failure::message(format!("{} {why}", dir.display())));
             check_is_log_dir(dir)?;
@@ -69,7 +64,6 @@ impl Target {
             if log_dir::is_unused_backup(dir)? {
                 return refused("is a backup. Name the broker's log directories.");
             }
-            remote_marks.extend(staging::remote_mark(dir)?.map(|text| (dir.clone(), text)));
             match staging::request(dir)? {
                 Some(earlier) if earlier == request.as_bytes() => is_resumed = true,
                 Some(earlier) if !is_whole => {
@@ -100,16 +94,7 @@ impl Target {
             // A copy of a backup often belongs to root, and the new directory's parent to the broker's user.
             access = access.owned_like(owner);
         }
-        Ok(Target {
-            dirs,
-            access,
-            is_resumed,
-            request,
-            overwrites,
-            replaced_dirs: BTreeMap::new(),
-            remote_marks,
-            locks,
-        })
+        Ok(Target { dirs, access, is_resumed, request, overwrites, replaced_dirs: BTreeMap::new(), locks })
     }
 
     /// Refuses to replace `existing` unless the user has requested an overwrite.
@@ -147,9 +132,6 @@ impl Target {
         let has_data = || self.dirs.iter().any(|dir| entries(dir).is_ok_and(|entries| !entries.is_empty()));
         if staged.is_err() && is_unchanged && has_data() {
             self.remove_staging()?;
-        }
-        for staged in staged.iter().flatten().filter(|staged| staged.cut.remote_start.is_some()) {
-            self.remote_marks.entry(staged.dir.clone()).or_insert_with(|| REMOTE_MARK_TEXT.into());
         }
         staged
     }
@@ -228,10 +210,7 @@ impl Target {
     }
 
     fn remove_staging(&self) -> Result<()> {
-        let mut existing = self.dirs.iter().filter(|dir| dir.exists());
-        existing.try_for_each(|dir| {
-            staging::remove(dir, self.access, self.remote_marks.get(dir).map(Vec::as_slice))
-        })
+        self.dirs.iter().filter(|dir| dir.exists()).try_for_each(|dir| staging::remove(dir))
     }
 }
 

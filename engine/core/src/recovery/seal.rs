@@ -55,6 +55,9 @@ impl Settled {
         }
         let path = self.dir.path.join(checkpoint::BASE_NAME);
         let bytes = encoder.finish(base.needed);
+        if self.dir.past.has_remote_mark {
+            remote_part::rename_old_mark(&self.dir.io, &self.dir.path).await?;
+        }
         if checkpoint::has_remote_parts(&bytes) {
             remote_part::mark(&self.dir.io, &self.dir.path).await?;
         }

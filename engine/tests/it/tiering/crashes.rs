@@ -49,7 +49,7 @@ fn local_retention_survives(name: &str, durability: Durability) {
     crash_everywhere(name, prepare, act, |replica| {
         let (log_start, local_start) = replica.starts();
         assert!(log_start == 0 && [0, 10].contains(&local_start), "{log_start} {local_start}");
-        assert!(local_start == 0 || replica.world.read_file("/data/thalweg.incomplete").is_some());
+        assert!(local_start == 0 || replica.world.read_file("/data/thalweg.tiered").is_some());
         assert_eq!((replica.epochs(), replica.aborted_at(3)), (EPOCHS.to_vec(), vec![(3, 12)]));
         replica.commit();
         for base in (local_start..15).step_by(5) {

@@ -12,7 +12,8 @@ use thalweg_engine_core::remote_part;
 use super::*;
 use crate::verify::Exported;
 
-const MARK: &str = "/data/thalweg.incomplete";
+const MARK: &str = "/data/thalweg.tiered";
+const OLD_MARK: &str = "/data/thalweg.incomplete";
 const KAFKAS_MARKER: &[u8] = br#"{"version":0,"brokerEpoch":29}"#;
 
 fn log_starts(offset: i64) -> Vec<u8> {
@@ -115,6 +116,21 @@ fn a_damaged_checkpoint_does_not_raise_the_log_start() {
             (vec![(3, 12)], Ok(1)),
             "{name}"
         );
+    }
+}
+
+#[test]
+fn either_name_of_the_mark_keeps_the_log_start_if_no_checkpoint_shows_the_remote_part() {
+    for name in [MARK, OLD_MARK] {
+        let world = tiered(10).world.power_loss();
+        world.remove(MARK).unwrap();
+        world.put_file("/data/thalweg-checkpoint.0", &[0; 512]).unwrap();
+        assert!(!find(&world, false));
+        world.put_file(name, b"").unwrap();
+        assert!(find(&world, false), "{name}");
+        let replica = start(world);
+        assert_eq!(replica.starts(), (0, 10), "{name}");
+        assert_eq!([MARK, OLD_MARK].map(|mark| replica.world.read_file(mark).is_some()), [true, false]);
     }
 }
 
