@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use thalweg_engine_core::io::Monotonic;
+use thalweg_engine_core::unit::Offset;
 use thalweg_metadata::IsrProposal;
 use uuid::Uuid;
 
@@ -46,13 +47,13 @@ impl Registration {
 #[derive(Debug, Clone, Copy)]
 struct Progress {
     /// The follower's log start offset.
-    start: i64,
+    start: Offset,
     /// The follower's last fetch offset: it has all records below.
-    end: i64,
+    end: Offset,
     /// The last time at which the follower had all of the leader's records.
     caught_up: Option<Monotonic>,
     /// The time of the follower's last fetch, and the leader's log end offset at that time.
-    last_fetch: Option<(Monotonic, i64)>,
+    last_fetch: Option<(Monotonic, Offset)>,
     /// The follower has fetched since the last ISR proposal. It needs such a fetch to join the ISR.
     has_fetched: bool,
     /// The broker epoch in the follower's last fetch, or -1.
@@ -64,8 +65,8 @@ struct Progress {
 impl Progress {
     fn unknown(caught_up: Option<Monotonic>) -> Progress {
         Progress {
-            start: 0,
-            end: -1,
+            start: Offset::ZERO,
+            end: Offset::UNKNOWN,
             caught_up,
             last_fetch: None,
             has_fetched: false,
@@ -81,12 +82,12 @@ pub(crate) struct Leadership {
     broker_id: i32,
     topic_id: Uuid,
     /// The log end offset when this epoch began. A follower behind it may lack acknowledged records.
-    epoch_start: i64,
+    epoch_start: Offset,
     /// The first of the leader epochs in which this broker has led without interruption.
     first_epoch: i32,
     /// The log start offset that a follower needs to join the ISR. With a lower one it could bring deleted
     /// records back.
-    start_required: i64,
+    start_required: Offset,
     assignment: Assignment,
     followers: BTreeMap<i32, Progress>,
     /// The ISR of the proposal that is in flight.
@@ -102,7 +103,7 @@ impl Leadership {
         broker_id: i32,
         topic_id: Uuid,
         assignment: Assignment,
-        end: i64,
+        end: Offset,
         now: Monotonic,
         lag_max: Duration,
     ) -> Leadership {
@@ -118,7 +119,7 @@ impl Leadership {
             topic_id,
             epoch_start: end,
             first_epoch,
-            start_required: 0,
+            start_required: Offset::ZERO,
             assignment,
             followers,
             proposed_isr: None,
@@ -134,7 +135,7 @@ impl Leadership {
     /// Continues leading in a new epoch, with a log that ends at `end`. The followers' progress is reset: any
     /// of them may have restarted with a shorter log, or followed a leader in an epoch that this broker has
     /// missed.
-    pub(crate) fn reassign(&mut self, assignment: Assignment, end: i64, now: Monotonic) {
+    pub(crate) fn reassign(&mut self, assignment: Assignment, end: Offset, now: Monotonic) {
         let next = Leadership::begin(self.broker_id, self.topic_id, assignment, end, now, self.lag_max);
         let before = std::mem::replace(self, next);
         (self.first_epoch, self.start_required) = (before.first_epoch, before.start_required);
@@ -221,9 +222,9 @@ impl Leadership {
     }
 
     /// The followers that have fetched from beyond `offset` in this epoch, or not at all.
-    pub(crate) fn followers_that_may_have(&self, offset: i64) -> Vec<i32> {
-        let may_have = self.followers.iter().filter(|(_, progress)| !(0..=offset).contains(&progress.end));
-        may_have.map(|(id, _)| *id).collect()
+    pub(crate) fn followers_that_may_have(&self, offset: Offset) -> Vec<i32> {
+        let lacks = |progress: &Progress| (Offset::ZERO..=offset).contains(&progress.end);
+        self.followers.iter().filter(|(_, progress)| !lacks(progress)).map(|(id, _)| *id).collect()
     }
 
     /// Whether the high watermark depends on any follower.
@@ -249,7 +250,13 @@ impl Leadership {
     }
 
     /// Records a follower's fetch at `offset` while the leader's log ends at `end`. Returns false if the broker is not a replica.
-    pub(crate) fn record_fetch(&mut self, follower: i32, offset: i64, end: i64, now: Monotonic) -> bool {
+    pub(crate) fn record_fetch(
+        &mut self,
+        follower: i32,
+        offset: Offset,
+        end: Offset,
+        now: Monotonic,
+    ) -> bool {
         let Some(progress) = self.followers.get_mut(&follower) else { return false };
         if offset >= end {
             progress.caught_up = Some(now);
@@ -264,33 +271,33 @@ impl Leadership {
     }
 
     /// Records a follower's log start offset. Returns whether it has changed.
-    pub(crate) fn record_log_start(&mut self, follower: i32, offset: i64) -> bool {
+    pub(crate) fn record_log_start(&mut self, follower: i32, offset: Offset) -> bool {
         self.followers
             .get_mut(&follower)
             .is_some_and(|progress| std::mem::replace(&mut progress.start, offset) != offset)
     }
 
     /// From now on a follower joins the ISR only once it has deleted the records below `offset`.
-    pub(crate) fn require_start(&mut self, offset: i64) {
+    pub(crate) fn require_start(&mut self, offset: Offset) {
         self.start_required = self.start_required.max(offset);
     }
 
     /// Whether the ISR, and every live follower that fetches or is `eligible` to lead, has deleted the records below `offset`.
     pub(crate) fn has_deleted_below(
         &self,
-        offset: i64,
+        offset: Offset,
         eligible: &[i32],
         is_live: impl Fn(i32) -> bool,
     ) -> bool {
         let counts = |id: i32, progress: &Progress| {
             self.maximal_isr().any(|one| one == id)
-                || (progress.end >= 0 || eligible.contains(&id)) && is_live(id)
+                || (progress.end >= Offset::ZERO || eligible.contains(&id)) && is_live(id)
         };
         self.followers.iter().all(|(id, progress)| progress.start >= offset || !counts(*id, progress))
     }
 
     /// The offset at which this leader epoch began.
-    pub(crate) fn epoch_start(&self) -> i64 {
+    pub(crate) fn epoch_start(&self) -> Offset {
         self.epoch_start
     }
 
@@ -307,7 +314,7 @@ impl Leadership {
 
     /// The replica that serves a consumer at `offset` (KIP-392): the most advanced in-sync follower in the consumer's rack. None if
     /// the leader is in that rack itself.
-    pub(crate) fn preferred_read_replica(&self, same_rack: &[i32], offset: i64) -> Option<i32> {
+    pub(crate) fn preferred_read_replica(&self, same_rack: &[i32], offset: Offset) -> Option<i32> {
         let serves = |id: &i32, progress: &Progress| {
             let has_it = (progress.start..=progress.end).contains(&offset);
             has_it && same_rack.contains(id) && self.assignment.isr.contains(id)
@@ -319,15 +326,15 @@ impl Leadership {
 
     /// The offset up to which all awaited followers have replicated a log that ends at `end`, or -1 while the
     /// high watermark must not advance. The high watermark also waits for the leader's own commit.
-    pub(crate) fn high_watermark(&self, end: i64, now: Monotonic) -> i64 {
+    pub(crate) fn high_watermark(&self, end: Offset, now: Monotonic) -> Offset {
         if self.is_under_min_isr() {
-            return -1;
+            return Offset::UNKNOWN;
         }
-        self.awaited(now).map(|progress| progress.end).fold(end, i64::min)
+        self.awaited(now).map(|progress| progress.end).fold(end, Offset::min)
     }
 
     /// The proposal that adds the followers that have caught up, if there are any.
-    pub(crate) fn isr_expansion(&self, high_watermark: i64) -> Option<IsrProposal> {
+    pub(crate) fn isr_expansion(&self, high_watermark: Offset) -> Option<IsrProposal> {
         let is_caught_up = |progress: &Progress| {
             let is_fresh = progress.has_fetched || Canary::StaleProgressJoinsIsr.is_active();
             is_fresh
@@ -344,7 +351,7 @@ impl Leadership {
     }
 
     /// The proposal that removes the followers that have lagged for longer than `replica.lag.time.max.ms`, if there are any.
-    pub(crate) fn isr_shrink(&self, end: i64, now: Monotonic) -> Option<IsrProposal> {
+    pub(crate) fn isr_shrink(&self, end: Offset, now: Monotonic) -> Option<IsrProposal> {
         let keeps_up = |id: &i32| {
             *id == self.broker_id
                 || self.followers.get(id).is_some_and(|progress| {
@@ -387,10 +394,10 @@ impl Leadership {
     }
 
     /// A follower's lag in records, and the time since it was last caught up.
-    pub(crate) fn lag(&self, follower: i32, end: i64, now: Monotonic) -> Option<(i64, Duration)> {
+    pub(crate) fn lag(&self, follower: i32, end: Offset, now: Monotonic) -> Option<(i64, Duration)> {
         let progress = self.followers.get(&follower)?;
         let since = progress.caught_up.map_or(Duration::ZERO, |at| now.since(at));
-        Some((end - progress.end.max(0), since))
+        Some((end - progress.end.max(Offset::ZERO), since))
     }
 }
 

@@ -29,7 +29,7 @@ pub(crate) struct Replica {
     /// How many records a follower is behind the leader's high watermark. It counts as lagging until the first response.
     pub lag: Cell<i64>,
     /// From this offset on, the log may diverge from the leader's, and has no leader epochs with which to detect that.
-    pub unverified_from: Cell<Option<i64>>,
+    pub unverified_from: Cell<Option<Offset>>,
     /// The replica was stopped, or has refused its role. It stays in the table so that its epoch fences older requests.
     pub is_stopped: Cell<bool>,
     /// The replica has just begun to follow, so batches that are not committed yet may come from another leader.
@@ -92,7 +92,7 @@ impl Replica {
         now: Monotonic,
         lag_max: Duration,
     ) {
-        let end = self.log.end().get();
+        let end = self.log.end();
         self.early.note_leadership(assignment.leader_epoch);
         self.alert_fetchers();
         let mut role = self.role.borrow_mut();
@@ -104,15 +104,15 @@ impl Replica {
             }
         }
         if let Role::Leader(leadership) = &mut *role {
-            leadership.require_start(self.log.log_start().get());
+            leadership.require_start(self.log.log_start());
         }
     }
 
     pub(crate) fn become_follower(&self, leader: i32, leader_epoch: i32) {
         self.log.set_external_high_watermark(true);
         // Records below the high watermark are on every possible leader, so only later ones can diverge.
-        let high_watermark = self.log.high_watermark().get();
-        let is_unverified = self.log.last_epoch() < 0 && high_watermark < self.log.end().get();
+        let high_watermark = self.log.high_watermark();
+        let is_unverified = self.log.last_epoch() < 0 && high_watermark < self.log.end();
         self.unverified_from.set(is_unverified.then_some(high_watermark));
         self.is_new_follower.set(true);
         self.agrees_with_leader.set(false);
@@ -135,7 +135,7 @@ impl Replica {
         let role = self.role.borrow();
         let Role::Leader(leadership) = &*role else { return };
         self.log.set_external_high_watermark(leadership.waits_for_followers(now));
-        self.log.set_replicated(Offset::new(leadership.high_watermark(self.log.end().get(), now)));
+        self.log.set_replicated(leadership.high_watermark(self.log.end(), now));
         self.log.allow_early_replication(self.early.is_allowed(leadership.assignment()));
     }
 

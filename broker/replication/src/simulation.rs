@@ -12,11 +12,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use thalweg_engine_core::io::Monotonic;
-use thalweg_engine_core::log::EpochHistory;
+use thalweg_engine_core::log::{EpochEnd, EpochHistory};
+use thalweg_engine_core::unit::Offset;
 use thalweg_engine_sim::Prng;
 use thalweg_metadata::IsrProposal;
 
-use crate::divergence::{EpochEnd, truncation_offset};
+use crate::divergence::truncation_offset;
 use crate::leadership::{Assignment, Leadership};
 
 const BROKERS: i32 = 3;
@@ -103,8 +104,8 @@ impl Broker {
     /// Advances the high watermark if possible.
     fn advance_high_watermark(&mut self, now: Monotonic) {
         if let Some(Role::Leads(leadership)) = &self.role {
-            let end = offset(self.committed);
-            self.high_watermark = self.high_watermark.max(leadership.high_watermark(end, now).min(end));
+            let end = Offset::new(offset(self.committed));
+            self.high_watermark = self.high_watermark.max(leadership.high_watermark(end, now).min(end).get());
         }
     }
 }
@@ -202,6 +203,7 @@ impl World {
             return;
         }
         broker.epochs.assign(order.leader_epoch, end);
+        let end = Offset::new(end);
         match &mut broker.role {
             Some(Role::Leads(leadership)) => leadership.reassign(order, end, now),
             role => {
@@ -224,12 +226,12 @@ impl World {
         let theirs = broker.epochs.end_of(last_epoch, epoch, end);
         let parts = last_epoch >= 0 && (theirs.epoch < last_epoch || theirs.end_offset < fetch_offset);
         let mut records = Vec::new();
-        let diverging = parts.then_some(EpochEnd { epoch: theirs.epoch, end_offset: theirs.end_offset });
+        let diverging = parts.then_some(theirs);
         if !parts {
             if fetch_offset > offset(broker.log.len()) {
                 return;
             }
-            assert!(leadership.record_fetch(from, fetch_offset, end, now));
+            assert!(leadership.record_fetch(from, Offset::new(fetch_offset), Offset::new(end), now));
             let from = usize::try_from(fetch_offset).unwrap();
             let most = from + self.prng.below(4) as usize;
             records.extend_from_slice(broker.log.get(from..given.min(most)).unwrap_or_default());
@@ -252,7 +254,8 @@ impl World {
     fn propose_isr(&mut self, id: i32) {
         let now = self.now;
         let broker = self.brokers.get_mut(&id).unwrap();
-        let (end, high_watermark) = (offset(broker.committed), broker.high_watermark);
+        let (end, high_watermark) =
+            (Offset::new(offset(broker.committed)), Offset::new(broker.high_watermark));
         let Some(Role::Leads(leadership)) = &mut broker.role else { return };
         let wanted = leadership.isr_expansion(high_watermark).or_else(|| leadership.isr_shrink(end, now));
         if let Some(alteration) = wanted {
@@ -325,8 +328,7 @@ impl World {
                 }
                 if let Some(theirs) = diverging {
                     let ours = broker.epochs.end_of(theirs.epoch, i32::MAX, fetch_offset);
-                    let ours = EpochEnd { epoch: ours.epoch, end_offset: ours.end_offset };
-                    broker.cut(truncation_offset(theirs, ours, fetch_offset));
+                    broker.cut(truncation_offset(theirs, ours, Offset::new(fetch_offset)).get());
                 } else {
                     records.into_iter().for_each(|record| broker.append(record));
                     broker.committed = broker.log.len();

@@ -2,7 +2,6 @@
 
 use std::io;
 
-use thalweg_engine_core::unit::Offset;
 use thalweg_net::Peer;
 
 use super::request::{LOG_END, LOG_START, PartitionFetch, leader_offset};
@@ -29,20 +28,20 @@ pub(super) async fn reset_offset(
         return Ok(Next::Continue);
     }
     replica.agrees_with_leader.set(false);
-    let outcome = if end < log.log_start().get() {
+    let outcome = if end < log.log_start() {
         // An unclean election has put the leader's records at offsets that this log has deleted, so it needs all of them.
-        log.truncate_fully_and_start_at(Offset::new(start)).await
-    } else if end < log.end().get() {
+        log.truncate_fully_and_start_at(start).await
+    } else if end < log.end() {
         remote::truncate(log, end).await
-    } else if start <= log.end().get() && log.is_emptied() && log.last_epoch() > fetch.leader_epoch {
+    } else if start <= log.end() && log.is_emptied() && log.last_epoch() > fetch.leader_epoch {
         // The epochs were reset. This drops the one that the leader cannot place.
-        remote::truncate(log, log.end().get()).await
+        remote::truncate(log, log.end()).await
     } else {
-        if start <= log.end().get() {
+        if start <= log.end() {
             replica.unverified_from.set(replica.unverified_from.get().map(|from| from.max(start)));
             return Ok(Next::Continue);
         }
-        log.truncate_fully_and_start_at(Offset::new(start)).await
+        log.truncate_fully_and_start_at(start).await
     };
     Ok(match outcome {
         Ok(()) if remote::skips_uploaded(context, fetch) => Next::RestartAfterRemote,

@@ -23,8 +23,8 @@ use crate::tier::{RemoteState, RemoteTier, SegmentEnd};
 
 /// Where the log restarts.
 struct Restart {
-    log_start: i64,
-    next_offset: i64,
+    log_start: Offset,
+    next_offset: Offset,
     state: RemoteState,
 }
 
@@ -40,14 +40,14 @@ pub(super) fn skips_uploaded(context: &Context, fetch: &PartitionFetch) -> bool 
 ///
 /// Below the local start, the log cannot tell which transactions were open at `end`. It then restarts at its log start, from
 /// where the leader sends either records or OFFSET_MOVED_TO_TIERED_STORAGE. Both lead to the exact producer state.
-pub(super) async fn truncate(log: &Rc<Log>, end: i64) -> Result<(), AppendError> {
+pub(super) async fn truncate(log: &Rc<Log>, end: Offset) -> Result<(), AppendError> {
     // The truncation waits for the disk, and local retention must not move the local start past `end` meanwhile.
     if log.uploaded_end().is_some() {
         log.set_uploaded_end(log.log_start());
     }
-    match log.is_remote(Offset::new(end)) {
+    match log.is_remote(end) {
         true => log.truncate_fully_and_start_at(log.log_start()).await,
-        false => log.truncate_to(Offset::new(end)).await.map(drop),
+        false => log.truncate_to(end).await.map(drop),
     }
 }
 
@@ -107,10 +107,7 @@ async fn install(fetch: &PartitionFetch, restart: Restart) -> Result<(), String>
     }
     replica.agrees_with_leader.set(false);
     let (epochs, snapshot) = (&state.leader_epochs, &state.producer_snapshot);
-    let restarted = replica
-        .log
-        .restart_after_remote(Offset::new(log_start), Offset::new(next_offset), epochs, snapshot)
-        .await;
+    let restarted = replica.log.restart_after_remote(log_start, next_offset, epochs, snapshot).await;
     restarted.map_err(|error| error.to_string())?;
     replica.unverified_from.set(None);
     Ok(())
@@ -131,7 +128,7 @@ async fn find(
     let found = query_in_turn(skips_uploaded(context, fetch), attempt).await?;
     let Some((log_start, end)) = found else { return Ok(None) };
     let state = tier.state_after(fetch.replica.id, end.segment).await?;
-    Ok(Some(Restart { log_start, next_offset: end.next_offset, state }))
+    Ok(Some(Restart { log_start, next_offset: Offset::new(end.next_offset), state }))
 }
 
 /// Looks for a segment at both offsets, because the leader may lack the one, or no segment of its history may end there.
@@ -164,13 +161,13 @@ impl Leader<'_> {
         &mut self,
         tier: &dyn RemoteTier,
         query: Query,
-    ) -> Result<Option<(i64, SegmentEnd)>, String> {
+    ) -> Result<Option<(Offset, SegmentEnd)>, String> {
         let offset = self.offset(query).await?;
         let log_start = self.offset(LOG_START).await?;
         if offset <= log_start.max(self.fetch.offset()) {
             return Ok(None);
         }
-        for end in tier.segments_reaching(self.fetch.replica.id, offset).await? {
+        for end in tier.segments_reaching(self.fetch.replica.id, offset.get()).await? {
             if self.has_history_of(end).await? {
                 return Ok(Some((log_start, end)));
             }
@@ -178,7 +175,7 @@ impl Leader<'_> {
         Err(format!("the list of remote segments has none of the leader's that reaches offset {offset}"))
     }
 
-    async fn offset(&mut self, query: Query) -> Result<i64, String> {
+    async fn offset(&mut self, query: Query) -> Result<Offset, String> {
         let failed = |cause: String| format!("ListOffsets for timestamp {} failed: {cause}", query.0);
         let listed = request::leader_offset(self.context, &mut self.peer, self.fetch, query).await;
         listed.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))
@@ -291,7 +288,7 @@ mod tests {
     #[test]
     fn a_truncation_between_the_two_starts_restarts_the_log_at_its_log_start() {
         with_remote_part(async |log| {
-            truncate(&log, 6).await.unwrap();
+            truncate(&log, Offset::new(6)).await.unwrap();
             assert_eq!((log.log_start().get(), log.end().get()), (2, 2));
         });
     }
@@ -300,7 +297,7 @@ mod tests {
     fn local_retention_stops_before_a_truncation_first_waits() {
         with_remote_part(async |log| {
             log.set_uploaded_end(Offset::new(10));
-            let _maybe_pending = poll_once(truncate(&log, 10));
+            let _maybe_pending = poll_once(truncate(&log, Offset::new(10)));
             assert_eq!(log.uploaded_end().map(Offset::get), Some(2));
         });
     }

@@ -10,6 +10,7 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{
 };
 use kafka_protocol::messages::{BrokerId, FetchRequest, OffsetForLeaderEpochRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_engine_core::unit::Offset;
 use thalweg_net::{NamedPartition, Peer, listed_offset};
 
 use super::Context;
@@ -46,8 +47,8 @@ pub(super) struct PartitionFetch {
     pub replica: Rc<Replica>,
     pub leader_epoch: i32,
     /// The fetch offset, and the epoch of the log's last batch.
-    position: (i64, i32),
-    log_start: i64,
+    position: (Offset, i32),
+    log_start: Offset,
 }
 
 impl PartialEq for PartitionFetch {
@@ -60,11 +61,11 @@ impl PartialEq for PartitionFetch {
 
 impl PartitionFetch {
     pub(super) fn new(replica: Rc<Replica>, leader_epoch: i32) -> PartitionFetch {
-        let (position, log_start) = (position(&replica), replica.log.durable_log_start().get());
+        let (position, log_start) = (position(&replica), replica.log.durable_log_start());
         PartitionFetch { replica, leader_epoch, position, log_start }
     }
 
-    pub(super) fn offset(&self) -> i64 {
+    pub(super) fn offset(&self) -> Offset {
         self.position.0
     }
 
@@ -75,8 +76,8 @@ impl PartitionFetch {
     }
 }
 
-fn position(replica: &Replica) -> (i64, i32) {
-    let end = replica.log.committed().get();
+fn position(replica: &Replica) -> (Offset, i32) {
+    let end = replica.log.committed();
     (replica.unverified_from.get().map_or(end, |from| from.min(end)), replica.log.last_epoch())
 }
 
@@ -107,9 +108,9 @@ fn anonymous_fetch(context: &Context, update: &Update, class: Class) -> FetchReq
         let partition = FetchPartition::default()
             .with_partition(replica.id.index)
             .with_current_leader_epoch(*leader_epoch)
-            .with_fetch_offset(position.0)
+            .with_fetch_offset(position.0.get())
             .with_last_fetched_epoch(position.1)
-            .with_log_start_offset(*log_start)
+            .with_log_start_offset(log_start.get())
             .with_partition_max_bytes(partition_bytes_max);
         match topics.last_mut().filter(|topic| topic.topic_id == replica.id.topic) {
             Some(topic) => topic.partitions.push(partition),
@@ -139,11 +140,11 @@ pub(super) async fn leader_offset(
     peer: &mut Peer,
     fetch: &PartitionFetch,
     (timestamp, version): Query,
-) -> io::Result<Result<i64, ResponseError>> {
+) -> io::Result<Result<Offset, ResponseError>> {
     let partition = NamedPartition { topic: &fetch.replica.name.topic, index: fetch.replica.id.index };
     let request = partition.list_offsets(BrokerId(context.broker_id()), fetch.leader_epoch, timestamp);
     let versions = (version, version.min(LIST_OFFSETS_LAYOUT_MAX));
-    Ok(listed_offset(&peer.client_request_as(LIST_OFFSETS.0, versions, &request).await?))
+    Ok(listed_offset(&peer.client_request_as(LIST_OFFSETS.0, versions, &request).await?).map(Offset::new))
 }
 
 /// Asks where `epoch` ends in the leader's log.

@@ -8,11 +8,12 @@ use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use thalweg_engine_core::error::AppendError;
+use thalweg_engine_core::log::EpochEnd;
 use thalweg_engine_core::unit::Offset;
 
 use super::request::PartitionFetch;
 use super::{Context, remote};
-use crate::divergence::{EpochEnd, truncation_offset};
+use crate::divergence::truncation_offset;
 use crate::replica::Replica;
 
 /// What the fetcher does with a partition after a response.
@@ -53,37 +54,35 @@ pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: Parti
     let diverging = data.diverging_epoch;
     context.record_fetched_bytes(replica, data.records.as_ref().map_or(0, |records| records.len()));
     let diverges = diverging.epoch >= 0 || diverging.end_offset >= 0;
-    let is_unverifiable = ends_unverifiably(fetch, data.log_start_offset);
-    let offsets = data.log_start_offset..data.high_watermark;
+    let offsets = Offset::range(data.log_start_offset..data.high_watermark);
+    let is_unverifiable = ends_unverifiably(fetch, offsets.start);
     let outcome = if diverges {
         let leader = EpochEnd { epoch: diverging.epoch, end_offset: diverging.end_offset };
         let local = log.end_offset_for_epoch(leader.epoch);
-        let local = EpochEnd { epoch: local.epoch, end_offset: local.end_offset };
         replica.agrees_with_leader.set(false);
         // Rare steps are boxed: this future is moved for every partition of every response.
-        Box::pin(truncate(fetch, truncation_offset(leader, local, log.end().get()), data.log_start_offset))
-            .await
+        Box::pin(truncate(fetch, truncation_offset(leader, local, log.end()), offsets.start)).await
     } else if is_unverifiable {
-        Box::pin(truncate(fetch, log.end().get(), data.log_start_offset)).await
+        Box::pin(truncate(fetch, log.end(), offsets.start)).await
     } else {
-        append(replica, data.records.unwrap_or_default(), data.log_start_offset).await
+        append(replica, data.records.unwrap_or_default(), offsets.start).await
     };
     if let Err(error) = outcome {
         report_failure(replica, &error);
         if !diverges && !is_unverifiable {
             // A deletion may be what frees a full disk.
-            follow_offsets(context, replica, offsets).await;
+            follow_offsets(context, replica, &offsets).await;
         }
         return Next::BackOff;
     }
     replica.is_append_failing.set(false);
-    replica.lag.set((data.high_watermark - log.end().get()).max(0));
+    replica.lag.set((offsets.end - log.end()).max(0));
     if diverges || is_unverifiable {
         // Fetch again: further truncations may be needed until the log is a prefix of the leader's.
         return Next::Continue;
     }
-    follow_offsets(context, replica, offsets).await;
-    if data.high_watermark == log.end().get() {
+    follow_offsets(context, replica, &offsets).await;
+    if offsets.end == log.end() {
         log.note_epoch_if_emptied(fetch.leader_epoch);
     }
     if replica.unverified_from.get().is_none() && !replica.agrees_with_leader.replace(true) {
@@ -93,32 +92,32 @@ pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: Parti
 }
 
 /// Takes over the leader's log start offset and high watermark, as far as this log has the records.
-async fn follow_offsets(context: &Context, replica: &Rc<Replica>, leader: Range<i64>) {
-    let (log, verified_end) = (&replica.log, replica.unverified_from.get().unwrap_or(i64::MAX));
-    log.advance_high_watermark(Offset::new(leader.end.min(verified_end)));
-    if leader.start > log.log_start().get() {
-        let _ = Box::pin(log.delete_records(Offset::new(leader.start.min(log.high_watermark().get())))).await;
+async fn follow_offsets(context: &Context, replica: &Rc<Replica>, leader: &Range<Offset>) {
+    let (log, verified_end) = (&replica.log, replica.unverified_from.get().unwrap_or(Offset::MAX));
+    log.advance_high_watermark(leader.end.min(verified_end));
+    if leader.start > log.log_start() {
+        let _ = Box::pin(log.delete_records(leader.start.min(log.high_watermark()))).await;
     }
     persist_log_start(context, replica, leader.start);
 }
 
 /// Whether the log ends with records that may never have been committed, at offsets that the leader has deleted. The leader's
 /// epoch history begins at its log start offset, so it reports no divergence below that.
-fn ends_unverifiably(fetch: &PartitionFetch, leader_start: i64) -> bool {
+fn ends_unverifiably(fetch: &PartitionFetch, leader_start: Offset) -> bool {
     let (replica, log) = (&fetch.replica, &fetch.replica.log);
     !replica.agrees_with_leader.get()
-        && log.end().get() <= leader_start
+        && log.end() <= leader_start
         && log.high_watermark() < log.end()
         && log.last_epoch() < fetch.leader_epoch
 }
 
 /// Truncates the log to `end`, and fully if the leader cannot verify the rest. The leader has deleted those offsets anyway, but
 /// their producer state would remain: as a leader, this replica would acknowledge a retry of such a batch without storing it.
-async fn truncate(fetch: &PartitionFetch, end: i64, leader_start: i64) -> Result<(), AppendError> {
+async fn truncate(fetch: &PartitionFetch, end: Offset, leader_start: Offset) -> Result<(), AppendError> {
     let replica = &fetch.replica;
     remote::truncate(&replica.log, end).await?;
     if ends_unverifiably(fetch, leader_start) {
-        replica.log.truncate_fully_and_start_at(Offset::new(leader_start)).await?;
+        replica.log.truncate_fully_and_start_at(leader_start).await?;
         replica.unverified_from.set(None);
     }
     Ok(())
@@ -137,21 +136,21 @@ fn report_failure(replica: &Replica, error: &AppendError) {
 }
 
 /// Appends the batches that the leader has returned for the fetch offset.
-async fn append(replica: &Replica, batches: Bytes, leader_start: i64) -> Result<(), AppendError> {
+async fn append(replica: &Replica, batches: Bytes, leader_start: Offset) -> Result<(), AppendError> {
     let log = &replica.log;
     // After DeleteRecords, the leader's log start offset can be inside a batch. If this log ends exactly
     // there, all of its records are deleted, so it restarts at the batch's base offset.
-    let base_offset = batches.first_chunk().map(|bytes| i64::from_be_bytes(*bytes));
+    let base_offset = batches.first_chunk().map(|bytes| Offset::new(i64::from_be_bytes(*bytes)));
     if let Some(base_offset) = base_offset.filter(|base| *base < leader_start)
-        && log.end().get() == leader_start
-        && log.log_start().get() < leader_start
+        && log.end() == leader_start
+        && log.log_start() < leader_start
         && replica.unverified_from.get().is_none()
     {
-        Box::pin(log.truncate_fully_and_start_at(Offset::new(base_offset))).await?;
+        Box::pin(log.truncate_fully_and_start_at(base_offset)).await?;
     }
     if let Some(from) = replica.unverified_from.get() {
-        let unverified_from = Box::pin(log.truncate_at_divergence(Offset::new(from), &batches)).await?;
-        replica.unverified_from.set(unverified_from.map(Offset::get));
+        let unverified_from = Box::pin(log.truncate_at_divergence(from, &batches)).await?;
+        replica.unverified_from.set(unverified_from);
         if unverified_from.is_some() {
             return Ok(());
         }
@@ -161,8 +160,8 @@ async fn append(replica: &Replica, batches: Bytes, leader_start: i64) -> Result<
 
 /// Checkpoints the log start offset in the background. The leader acknowledges DeleteRecords based on the log
 /// start offsets that followers report, so they report only an offset that survives a restart.
-fn persist_log_start(context: &Context, replica: &Rc<Replica>, leader_start: i64) {
-    let is_durable = replica.log.durable_log_start().get() >= replica.log.log_start().get().min(leader_start);
+fn persist_log_start(context: &Context, replica: &Rc<Replica>, leader_start: Offset) {
+    let is_durable = replica.log.durable_log_start() >= replica.log.log_start().min(leader_start);
     if is_durable || replica.is_persisting_start.replace(true) {
         return;
     }

@@ -170,10 +170,10 @@ impl ReplicaManager {
             }
             match awaited.until {
                 WaitCondition::Replicated { last_offset, .. } => {
-                    let mut is_closed = false;
+                    let (last_offset, mut is_closed) = (Offset::new(last_offset), false);
                     let replicated = async {
-                        replica.log.wait_past(Offset::new(last_offset), Isolation::Uncommitted).await;
-                        is_closed = replica.log.high_watermark().get() <= last_offset;
+                        replica.log.wait_past(last_offset, Isolation::Uncommitted).await;
+                        is_closed = replica.log.high_watermark() <= last_offset;
                     };
                     first_of(replicated, changed).await;
                     // On a closed log every wait returns at once, so this loop would spin and block the shard.
@@ -201,9 +201,10 @@ impl ReplicaManager {
                     assignment.isr.len() >= in_sync_min || self.is_enough_while_growing(replica, assignment);
                 let outcome =
                     if is_enough { Ok(()) } else { Err(ResponseError::NotEnoughReplicasAfterAppend) };
-                (replica.log.high_watermark().get() > last_offset).then_some(outcome)
+                (replica.log.high_watermark() > Offset::new(last_offset)).then_some(outcome)
             }
             WaitCondition::DeletedBelow(offset) => {
+                let offset = Offset::new(offset);
                 leadership.require_start(offset);
                 let image = self.metadata.image();
                 let state = image.partition_state(replica.id);

@@ -68,7 +68,8 @@ impl ReplicaManager {
     /// shown that it lacks those records too.
     pub async fn offset_past_damage(&self, log: &Rc<Log>, offset: i64) -> Option<i64> {
         let holders = self.with_leadership(log.id(), |leadership| {
-            (leadership.assignment().isr.len() == 1).then(|| leadership.followers_that_may_have(offset))
+            (leadership.assignment().isr.len() == 1)
+                .then(|| leadership.followers_that_may_have(Offset::new(offset)))
         })??;
         let name = log.name();
         match passage(log, offset, &holders).await {

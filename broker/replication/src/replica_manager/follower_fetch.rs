@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use thalweg_engine_core::id::PartitionId;
+use thalweg_engine_core::unit::Offset;
 
 use super::{ReplicaManager, isr, metadata_role};
 use crate::bounds::{FOLLOWER_RECORDS_PER_LAG, FULL_FETCH_CHECK_INTERVAL};
@@ -33,6 +34,7 @@ impl ReplicaManager {
         held: Range<i64>,
     ) -> Result<(), ResponseError> {
         let replica = self.table.get(id).ok_or(ResponseError::NotLeaderOrFollower)?;
+        let held = Offset::range(held);
         {
             let mut role = replica.role.borrow_mut();
             let Role::Leader(leadership) = &mut *role else { return Err(ResponseError::NotLeaderOrFollower) };
@@ -41,12 +43,7 @@ impl ReplicaManager {
                 return Err(ResponseError::NotLeaderOrFollower);
             }
             isr::forget_departed(self, leadership);
-            if !leadership.record_fetch(
-                follower,
-                held.end,
-                replica.log.committed().get(),
-                self.io.cached_now(),
-            ) {
+            if !leadership.record_fetch(follower, held.end, replica.log.committed(), self.io.cached_now()) {
                 return Err(ResponseError::NotLeaderOrFollower);
             }
             if leadership.record_log_start(follower, held.start) {

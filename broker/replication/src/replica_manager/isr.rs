@@ -20,8 +20,7 @@ use crate::statistics::ReplicationTotals;
 
 /// Proposes to add the followers that have caught up.
 pub(super) fn maybe_expand(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>) {
-    let expansion =
-        replica.as_leader(|leadership| leadership.isr_expansion(replica.log.high_watermark().get()));
+    let expansion = replica.as_leader(|leadership| leadership.isr_expansion(replica.log.high_watermark()));
     // A leader with a full disk does not expand the ISR: two brokers with full disks would hand leadership
     // back and forth.
     if let Some(proposal) = expansion.flatten().filter(|_| replica.log.has_disk_space()) {
@@ -52,7 +51,7 @@ pub(super) async fn expire_followers(replicas: Rc<ReplicaManager>, lag_max: Dura
 }
 
 fn maybe_shrink(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>) {
-    let (now, end) = (replicas.io.now(), replica.log.committed().get());
+    let (now, end) = (replicas.io.now(), replica.log.committed());
     let shrink = replica.as_leader(|leadership| {
         leadership.isr_shrink(end, now).inspect(|proposal| log_shrink(replica, leadership, proposal, now))
     });
@@ -64,7 +63,7 @@ fn maybe_shrink(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>) {
 fn log_shrink(replica: &Replica, leadership: &Leadership, proposal: &IsrProposal, now: Monotonic) {
     let isr = &leadership.assignment().isr;
     for id in isr.iter().filter(|id| !proposal.isr.contains(id)) {
-        let (lag, since) = leadership.lag(*id, replica.log.committed().get(), now).unwrap_or_default();
+        let (lag, since) = leadership.lag(*id, replica.log.committed(), now).unwrap_or_default();
         tracing::warn!(
             "Shrinking ISR of {} from {isr:?} to {:?}: broker {id} lags by {lag} records and has not caught up for {since:.0?}. \
              Check that it is running, that it can reach this broker, and that its disk keeps up.",

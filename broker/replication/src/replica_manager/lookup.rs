@@ -5,6 +5,7 @@ use std::rc::Rc;
 use kafka_protocol::error::ResponseError;
 use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::log::Log;
+use thalweg_engine_core::unit::Offset;
 use thalweg_protocol::CurrentLeader;
 use uuid::Uuid;
 
@@ -36,7 +37,7 @@ impl ReplicaManager {
             return false;
         };
         let has_left = |leadership: &Leadership| {
-            let lag = leadership.lag(other, replica.log.end().get(), self.io.cached_now());
+            let lag = leadership.lag(other, replica.log.end(), self.io.cached_now());
             leadership.assignment().isr.contains(&other)
                 && lag.is_some_and(|(_, since)| since >= REPLACED_LEADER_SILENCE)
         };
@@ -110,9 +111,7 @@ impl ReplicaManager {
     /// Whether this broker leads the partition and its high watermark may still be below the previous leader's (KIP-207).
     pub fn is_catching_up(&self, id: PartitionId) -> bool {
         let Some(replica) = self.table.get(id) else { return false };
-        replica
-            .as_leader(Leadership::epoch_start)
-            .is_some_and(|start| replica.log.high_watermark().get() < start)
+        replica.as_leader(Leadership::epoch_start).is_some_and(|start| replica.log.high_watermark() < start)
     }
 
     /// Whether a request with this `replica_id` counts as a replica's. A standalone broker has no other replicas.
@@ -122,7 +121,9 @@ impl ReplicaManager {
 
     /// The replica to which the leader redirects a consumer at `offset` (KIP-392). `same_rack`: the brokers in the consumer's rack.
     pub fn preferred_read_replica(&self, id: PartitionId, same_rack: &[i32], offset: i64) -> Option<i32> {
-        self.with_leadership(id, |leadership| leadership.preferred_read_replica(same_rack, offset))?
+        self.with_leadership(id, |leadership| {
+            leadership.preferred_read_replica(same_rack, Offset::new(offset))
+        })?
     }
 
     /// The size of the ISR; 1 unless this broker leads the partition in a cluster.

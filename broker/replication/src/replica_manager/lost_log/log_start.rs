@@ -64,13 +64,14 @@ impl LogStart {
 impl ReplicaManager {
     /// The offset below which the records of `log` are known to be deleted: its start, or 0 if segments are missing there.
     pub fn deleted_end(&self, log: &Log) -> LogStart {
-        let offset = log.log_start().get();
-        if self.storage.is_trimmed(log.id(), offset) && !Canary::MissingSegmentsCountAsDeleted.is_active() {
+        let start = log.log_start();
+        if self.storage.is_trimmed(log.id(), start.get())
+            && !Canary::MissingSegmentsCountAsDeleted.is_active()
+        {
             return LogStart { offset: 0, leader_epoch: -1 };
         }
-        let leader_epoch =
-            if offset < log.end().get() { log.epoch_of(Offset::new(offset)) } else { log.last_epoch() };
-        LogStart { offset, leader_epoch }
+        let leader_epoch = if start < log.end() { log.epoch_of(start) } else { log.last_epoch() };
+        LogStart { offset: start.get(), leader_epoch }
     }
 
     /// Durably deletes the records that another replica, whose log starts at `start`, has deleted. Records of later epochs stay:
@@ -101,18 +102,18 @@ impl ReplicaManager {
             None => None,
         };
         let end = match start.leader_epoch {
-            ..0 => log.end().get(),
-            epoch => log.end_offset_for_epoch(epoch).end_offset,
+            ..0 => log.end(),
+            epoch => Offset::new(log.end_offset_for_epoch(epoch).end_offset),
         };
-        let offset = start.offset.min(end).min(log.committed().get());
-        if offset > log.log_start().get() {
+        let offset = Offset::new(start.offset).min(end).min(log.committed());
+        if offset > log.log_start() {
             tracing::warn!(
                 "Deleting the records of {} below offset {offset}, as another replica has",
                 log.name()
             );
             // A replica deletes only committed records.
-            log.advance_high_watermark(Offset::new(offset));
-            log.delete_records(Offset::new(offset)).await.map_err(|error| failed(&error))?;
+            log.advance_high_watermark(offset);
+            log.delete_records(offset).await.map_err(|error| failed(&error))?;
         }
         if log.durable_log_start() < log.log_start() {
             log.volume().try_checkpointed().await.map_err(|error| failed(&error))?;
