@@ -1,88 +1,126 @@
 //! A replica: this broker's log of one partition, and its role as the leader or a follower. It lives on the partition's owning shard.
+//!
+//! - The replica manager changes the role, and on a leader the [`Leadership`].
+//! - The replica fetcher changes a follower's log and its [`FollowerLog`], through [`Locked`]. A new role waits for that lock. A stop
+//!   does not, so the fetcher checks the role once it has the lock.
+//! - The fetcher's tasks record in [`FetcherWork`] what they have under way, without the lock.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use thalweg_engine_core::error::AppendError;
 use thalweg_engine_core::id::{ByPartition, PartitionId, TopicPartition};
 use thalweg_engine_core::io::Monotonic;
 use thalweg_engine_core::log::Log;
-use thalweg_engine_core::reactor::sync::{Notify, Semaphore};
+use thalweg_engine_core::reactor::Io;
+use thalweg_engine_core::reactor::sync::{Notified, Notify, OwnedPermit, Semaphore};
 use thalweg_engine_core::unit::Offset;
+use thalweg_metadata::IsrProposal;
 
 use crate::early::EarlyReplication;
 use crate::leadership::{Assignment, Leadership};
-use crate::statistics::Reassigning;
+use crate::statistics::{LeaderStatus, Reassigning, ReplicaStatus};
 
 /// The leader id of a partition without a leader.
 pub(crate) const NO_LEADER: i32 = -1;
 
 /// This broker's copy of one partition.
 pub(crate) struct Replica {
-    pub id: PartitionId,
-    pub name: TopicPartition,
-    pub log: Rc<Log>,
-    pub role: RefCell<Role>,
-    pub reassigning: Cell<Reassigning>,
-    /// Notified when the role, the ISR or a follower's log start offset changes.
-    pub changed: Notify,
-    /// How many records a follower is behind the leader's high watermark. It counts as lagging until the first response.
-    pub lag: Cell<i64>,
-    /// From this offset on, the log may diverge from the leader's, and has no leader epochs with which to detect that.
-    pub unverified_from: Cell<Option<Offset>>,
+    id: PartitionId,
+    log: Rc<Log>,
+    role: RefCell<Role>,
     /// The replica was stopped, or has refused its role. It stays in the table so that its epoch fences older requests.
-    pub is_stopped: Cell<bool>,
-    /// The replica has just begun to follow, so batches that are not committed yet may come from another leader.
-    pub is_new_follower: Cell<bool>,
-    /// The leader has accepted the follower's log as a prefix of its own, since the last role change or truncation.
-    pub agrees_with_leader: Cell<bool>,
-    /// The leader epoch in which the follower is restarting its log from tiered storage. It does not fetch meanwhile.
-    pub restarts_in: Cell<Option<i32>>,
-    /// How often the fetcher has backed off since the replica began to follow.
-    pub backoffs: Cell<u32>,
-    /// The last append of fetched records failed, and the failure has been logged.
-    pub is_append_failing: Cell<bool>,
-    /// A checkpoint with a higher log start offset is in progress.
-    pub is_persisting_start: Cell<bool>,
-    pub early: EarlyReplication,
-    /// Held while a leader's response is applied to the log. A role change waits for it.
-    pub lock: Semaphore,
+    is_stopped: Cell<bool>,
+    reassigning: Cell<Reassigning>,
+    early: EarlyReplication,
+    follower: FollowerLog,
+    fetcher: FetcherWork,
+    changed: Notify,
+    lock: Semaphore,
     /// The [version](ReplicaTable::version) of the replica's table.
     table_version: Rc<Cell<u64>>,
 }
 
-pub(crate) enum Role {
+enum Role {
     Leader(Leadership),
     Follower { leader: i32, leader_epoch: i32 },
 }
 
+/// What a follower knows about its log, compared with the leader's. It outlasts the role, because an append may be in progress.
+#[derive(Default)]
+struct FollowerLog {
+    /// The replica has just begun to follow, so batches that are not committed yet may come from another leader.
+    is_new: Cell<bool>,
+    /// From this offset on, the log may diverge from the leader's, and has no leader epochs with which to detect that.
+    unverified_from: Cell<Option<Offset>>,
+    /// The leader has accepted the log as a prefix of its own, since the last role change or truncation.
+    agrees_with_leader: Cell<bool>,
+    /// How many records the log is behind the leader's high watermark. It counts as lagging until the first response.
+    lag: Cell<i64>,
+    /// The last append of fetched records failed, and the failure has been logged.
+    is_append_failing: Cell<bool>,
+}
+
+#[derive(Default)]
+struct FetcherWork {
+    /// How often the fetcher has backed off since the replica began to follow.
+    backoffs: Cell<u32>,
+    /// The leader epoch in which the log is being restarted from tiered storage. The replica does not fetch meanwhile.
+    restarts_in: Cell<Option<i32>>,
+    /// A checkpoint with a higher log start offset is in progress.
+    is_persisting_start: Cell<bool>,
+}
+
+/// The role, and the leader's state.
 impl Replica {
     pub(crate) fn new(log: Rc<Log>, table: &ReplicaTable) -> Replica {
         Replica {
             id: log.id(),
-            name: log.name().clone(),
             role: RefCell::new(Role::Follower { leader: NO_LEADER, leader_epoch: -1 }),
-            reassigning: Cell::default(),
-            changed: Notify::new(),
-            lag: Cell::new(1),
-            unverified_from: Cell::new(None),
             is_stopped: Cell::new(false),
-            is_new_follower: Cell::new(false),
-            agrees_with_leader: Cell::new(false),
-            restarts_in: Cell::new(None),
-            backoffs: Cell::new(0),
-            is_append_failing: Cell::new(false),
-            is_persisting_start: Cell::new(false),
+            reassigning: Cell::default(),
             early: EarlyReplication::new(log.last_epoch()),
+            follower: FollowerLog { lag: Cell::new(1), ..FollowerLog::default() },
+            fetcher: FetcherWork::default(),
+            changed: Notify::new(),
             lock: Semaphore::new(1),
             table_version: Rc::clone(&table.version),
             log,
         }
     }
 
+    pub(crate) fn id(&self) -> PartitionId {
+        self.id
+    }
+
+    pub(crate) fn name(&self) -> &TopicPartition {
+        self.log.name()
+    }
+
+    pub(crate) fn log(&self) -> &Rc<Log> {
+        &self.log
+    }
+
     /// Makes the replica fetchers look at all their partitions again before their next requests.
-    pub(crate) fn alert_fetchers(&self) {
+    fn alert_fetchers(&self) {
         self.table_version.set(self.table_version.get() + 1);
+    }
+
+    /// Whether the replica must refuse to lead with `assignment`, because it has used that epoch before a restart.
+    pub(crate) fn needs_new_epoch(&self, assignment: &Assignment) -> bool {
+        self.early.needs_new_epoch(assignment)
+    }
+
+    /// Starts the replica in a new epoch. The caller then makes it the leader or a follower.
+    pub(crate) fn begin_epoch(&self, leader_epoch: i32, leads: bool) {
+        self.is_stopped.set(false);
+        self.log.begin_epoch(leader_epoch, leads);
+    }
+
+    pub(crate) fn note_reassignment(&self, reassigning: Reassigning) {
+        self.reassigning.set(reassigning);
     }
 
     pub(crate) fn become_leader(
@@ -113,10 +151,10 @@ impl Replica {
         // Records below the high watermark are on every possible leader, so only later ones can diverge.
         let high_watermark = self.log.high_watermark();
         let is_unverified = self.log.last_epoch() < 0 && high_watermark < self.log.end();
-        self.unverified_from.set(is_unverified.then_some(high_watermark));
-        self.is_new_follower.set(true);
-        self.agrees_with_leader.set(false);
-        self.backoffs.set(0);
+        self.follower.unverified_from.set(is_unverified.then_some(high_watermark));
+        self.follower.is_new.set(true);
+        self.follower.agrees_with_leader.set(false);
+        self.fetcher.backoffs.set(0);
         *self.role.borrow_mut() = Role::Follower { leader, leader_epoch };
         self.alert_fetchers();
     }
@@ -129,6 +167,24 @@ impl Replica {
         self.changed.notify_all();
     }
 
+    /// Until the controller responds, the high watermark waits for both the joining and the leaving replicas.
+    pub(crate) fn begin_proposal(&self, proposal: &IsrProposal, now: Monotonic) {
+        self.as_leader_mut(|leadership| leadership.begin_proposal(proposal));
+        self.early.note_proposal(proposal);
+        self.update_high_watermark(now);
+    }
+
+    /// The role, the ISR or a follower's log start offset has changed: wakes the waiting tasks, and updates the high watermark.
+    pub(crate) fn note_change(&self, now: Monotonic) {
+        self.changed.notify_all();
+        self.update_high_watermark(now);
+    }
+
+    /// Completes at the next [change](Self::note_change) or stop.
+    pub(crate) fn changed(&self) -> Notified {
+        self.changed.notified()
+    }
+
     /// On the leader: advances the high watermark to the offset that every in-sync replica has reached, and turns early replication
     /// on or off. Called after every change of the leader's state.
     pub(crate) fn update_high_watermark(&self, now: Monotonic) {
@@ -137,6 +193,10 @@ impl Replica {
         self.log.set_external_high_watermark(leadership.waits_for_followers(now));
         self.log.set_replicated(leadership.high_watermark(self.log.end(), now));
         self.log.allow_early_replication(self.early.is_allowed(leadership.assignment()));
+    }
+
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.is_stopped.get()
     }
 
     #[inline]
@@ -160,6 +220,11 @@ impl Replica {
         }
     }
 
+    /// The leader that the replica follows, which may be [`NO_LEADER`]. None on the leader.
+    pub(crate) fn followed_leader(&self) -> Option<i32> {
+        if let Role::Follower { leader, .. } = *self.role.borrow() { Some(leader) } else { None }
+    }
+
     pub(crate) fn leader_epoch(&self) -> i32 {
         match &*self.role.borrow() {
             Role::Leader(leadership) => leadership.assignment().leader_epoch,
@@ -179,6 +244,164 @@ impl Replica {
             Role::Follower { leader: followed, leader_epoch } if *followed == leader => Some(*leader_epoch),
             _ => None,
         }
+    }
+
+    /// The number of replicas in `assignment`, without those that a reassignment is adding.
+    pub(crate) fn replication_factor(&self, assignment: &Assignment) -> usize {
+        assignment.replicas.len().saturating_sub(self.reassigning.get().adding)
+    }
+
+    pub(crate) fn status(&self) -> ReplicaStatus {
+        match &*self.role.borrow() {
+            Role::Leader(leadership) => ReplicaStatus::Leader(LeaderStatus {
+                replication_factor: self.replication_factor(leadership.assignment()),
+                isr_size: leadership.assignment().isr.len(),
+                is_reassigning: self.reassigning.get().is_ongoing,
+            }),
+            Role::Follower { leader, .. } => {
+                let is_known = *leader != NO_LEADER && !self.follower.is_new.get();
+                ReplicaStatus::Follower { lag: if is_known { self.lag().unsigned_abs() } else { 0 } }
+            }
+        }
+    }
+}
+
+/// The follower's state.
+impl Replica {
+    pub(crate) async fn lock(&self) -> Locked<'_> {
+        Locked { _permit: self.lock.acquire(1).await, log: &self.log, follower: &self.follower }
+    }
+
+    pub(crate) fn is_locked(&self) -> bool {
+        self.lock.available() == 0
+    }
+
+    /// `offset`, or the first offset that may diverge undetected if that is lower.
+    pub(crate) fn verified_up_to(&self, offset: Offset) -> Offset {
+        self.follower.unverified_from.get().map_or(offset, |from| from.min(offset))
+    }
+
+    pub(crate) fn agrees_with_leader(&self) -> bool {
+        self.follower.agrees_with_leader.get()
+    }
+
+    pub(crate) fn lag(&self) -> i64 {
+        self.follower.lag.get()
+    }
+
+    /// Whether appends of fetched records fail while the disk is full.
+    pub(crate) fn lacks_space_to_follow(&self) -> bool {
+        self.follower.is_append_failing.get() && !self.log.has_disk_space()
+    }
+
+    /// Counts a backoff, and returns how many came before it.
+    pub(crate) fn count_backoff(&self) -> u32 {
+        self.fetcher.backoffs.replace(self.fetcher.backoffs.get().saturating_add(1))
+    }
+
+    /// Returns false if a restart from tiered storage is in progress in this epoch already.
+    pub(crate) fn begin_remote_restart(&self, leader_epoch: i32) -> bool {
+        self.fetcher.restarts_in.replace(Some(leader_epoch)) != Some(leader_epoch)
+    }
+
+    pub(crate) fn end_remote_restart(&self, leader_epoch: i32) {
+        self.fetcher.restarts_in.update(|epoch| epoch.filter(|epoch| *epoch != leader_epoch));
+    }
+
+    pub(crate) fn is_restarting_in(&self, leader_epoch: i32) -> bool {
+        self.fetcher.restarts_in.get() == Some(leader_epoch)
+    }
+
+    /// Checkpoints the log start offset in the background. The leader acknowledges DeleteRecords based on the log
+    /// start offsets that followers report, so they report only an offset that survives a restart.
+    pub(crate) fn persist_log_start(self: &Rc<Self>, io: &Io, leader_start: Offset) {
+        let is_durable = self.log.durable_log_start() >= self.log.log_start().min(leader_start);
+        if is_durable || self.fetcher.is_persisting_start.replace(true) {
+            return;
+        }
+        let replica = Rc::clone(self);
+        let persist = async move {
+            let _retried_with_the_next_response = replica.log.volume().try_state_stored().await;
+            replica.fetcher.is_persisting_start.set(false);
+            replica.alert_fetchers();
+        };
+        io.spawn("log start offset", persist).detach();
+    }
+}
+
+/// A replica's lock, which is held while a follower's log is appended to or truncated.
+pub(crate) struct Locked<'a> {
+    log: &'a Rc<Log>,
+    follower: &'a FollowerLog,
+    _permit: OwnedPermit,
+}
+
+impl Locked<'_> {
+    /// The leader has checked for divergence only up to the fetch offset. So a new follower accepts a response only once the rest of
+    /// its log is committed: otherwise the leader's batches for those offsets would be skipped as duplicates.
+    pub(crate) fn accept_response(&self) -> bool {
+        self.follower.is_new.update(|is_new| is_new && self.log.committed() < self.log.end());
+        !self.follower.is_new.get()
+    }
+
+    /// Appends the batches that the leader has returned for the fetch offset.
+    pub(crate) async fn append(&self, batches: Bytes, leader_start: Offset) -> Result<(), AppendError> {
+        let (log, unverified_from) = (self.log, &self.follower.unverified_from);
+        // After DeleteRecords, the leader's log start offset can be inside a batch. If this log ends exactly
+        // there, all of its records are deleted, so it restarts at the batch's base offset.
+        let base_offset = batches.first_chunk().map(|bytes| Offset::new(i64::from_be_bytes(*bytes)));
+        if let Some(base_offset) = base_offset.filter(|base| *base < leader_start)
+            && log.end() == leader_start
+            && log.log_start() < leader_start
+            && unverified_from.get().is_none()
+        {
+            Box::pin(log.truncate_fully_and_start_at(base_offset)).await?;
+        }
+        if let Some(from) = unverified_from.get() {
+            unverified_from.set(Box::pin(log.truncate_at_divergence(from, &batches)).await?);
+            if unverified_from.get().is_some() {
+                return Ok(());
+            }
+        }
+        log.append_as_follower(batches).await.map(drop)
+    }
+
+    /// A response has been applied to the log.
+    pub(crate) fn note_success(&self, leader_high_watermark: Offset) {
+        self.follower.is_append_failing.set(false);
+        self.follower.lag.set((leader_high_watermark - self.log.end()).max(0));
+    }
+
+    /// Logs the first of a series of failures.
+    pub(crate) fn note_failure(&self, error: &AppendError) {
+        let is_closed = matches!(error, AppendError::Closing | AppendError::Removed);
+        if !is_closed && !self.follower.is_append_failing.replace(true) {
+            tracing::error!(
+                event = "replica_append_failed",
+                "Failed to append records fetched from the leader to {}: {error}. Retrying.",
+                self.log.name()
+            );
+        }
+    }
+
+    /// The leader has found no divergence. Returns whether the log agrees with the leader's from now on, and did not before.
+    pub(crate) fn note_agreement(&self) -> bool {
+        self.follower.unverified_from.get().is_none() && !self.follower.agrees_with_leader.replace(true)
+    }
+
+    /// The log does not continue into the leader's, and may be truncated.
+    pub(crate) fn note_divergence(&self) {
+        self.follower.agrees_with_leader.set(false);
+    }
+
+    /// The log has been emptied, so it has nothing left to verify.
+    pub(crate) fn note_restart(&self) {
+        self.follower.unverified_from.set(None);
+    }
+
+    /// The leader has deleted the records below `leader_start`, so verification continues there.
+    pub(crate) fn skip_verification_below(&self, leader_start: Offset) {
+        self.follower.unverified_from.update(|from| from.map(|from| from.max(leader_start)));
     }
 }
 

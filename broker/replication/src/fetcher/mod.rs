@@ -130,8 +130,7 @@ impl Context {
         if !self.follows_metadata_log() {
             return backoff;
         }
-        let before = replica.backoffs.replace(replica.backoffs.get().saturating_add(1));
-        backoff.min(NEW_FOLLOWER_BACKOFF.saturating_mul(2_u32.saturating_pow(before)))
+        backoff.min(NEW_FOLLOWER_BACKOFF.saturating_mul(2_u32.saturating_pow(replica.count_backoff())))
     }
 
     /// Whether `follower.replication.throttled.rate` keeps this replica from fetching now.
@@ -148,13 +147,13 @@ impl Context {
     }
 
     fn throttle_of(&self, replica: &Replica) -> Option<(&Throttle, u64)> {
-        if replica.lag.get() == 0 {
+        if replica.lag() == 0 {
             return None;
         }
         let image = self.metadata.image();
         let rate = image.config.replication_rates.follower?;
-        let throttled = &image.topic_by_id(replica.id.topic)?.config.throttled_followers;
-        let is_throttled = throttled.contains(replica.id.index, image.broker.id);
+        let throttled = &image.topic_by_id(replica.id().topic)?.config.throttled_followers;
+        let is_throttled = throttled.contains(replica.id().index, image.broker.id);
         is_throttled.then_some((&self.membership.as_ref()?.follower_throttle, rate))
     }
 }

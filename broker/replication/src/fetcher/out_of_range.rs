@@ -15,7 +15,7 @@ pub(super) async fn reset_offset(
     peer: &mut Peer,
     fetch: &PartitionFetch,
 ) -> io::Result<Next> {
-    let (replica, log) = (&fetch.replica, &fetch.replica.log);
+    let log = fetch.replica.log();
     // Query the leader before taking the lock: an unresponsive leader must not block the role change that replaces it.
     let Ok(end) = leader_offset(context, peer, fetch, LOG_END).await? else {
         return Ok(Next::BackOff);
@@ -23,11 +23,11 @@ pub(super) async fn reset_offset(
     let Ok(start) = leader_offset(context, peer, fetch, LOG_START).await? else {
         return Ok(Next::BackOff);
     };
-    let _lock = replica.lock.acquire(1).await;
+    let locked = fetch.replica.lock().await;
     if !fetch.is_current() {
         return Ok(Next::Continue);
     }
-    replica.agrees_with_leader.set(false);
+    locked.note_divergence();
     let outcome = if end < log.log_start() {
         // An unclean election has put the leader's records at offsets that this log has deleted, so it needs all of them.
         log.truncate_fully_and_start_at(start).await
@@ -36,11 +36,10 @@ pub(super) async fn reset_offset(
     } else if start <= log.end() && log.is_emptied() && log.last_epoch() > fetch.leader_epoch {
         // The epochs were reset. This drops the one that the leader cannot place.
         remote::truncate(log, log.end()).await
+    } else if start <= log.end() {
+        locked.skip_verification_below(start);
+        return Ok(Next::Continue);
     } else {
-        if start <= log.end() {
-            replica.unverified_from.set(replica.unverified_from.get().map(|from| from.max(start)));
-            return Ok(Next::Continue);
-        }
         log.truncate_fully_and_start_at(start).await
     };
     Ok(match outcome {
@@ -50,7 +49,7 @@ pub(super) async fn reset_offset(
             tracing::error!(
                 event = "replica_truncation_failed",
                 "Failed to truncate {} to its leader's offset range {start} to {end}: {error}. Retrying.",
-                replica.name
+                log.name()
             );
             Next::BackOff
         }

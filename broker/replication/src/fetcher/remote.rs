@@ -30,9 +30,9 @@ struct Restart {
 
 /// Whether the replica may skip all uploaded records, also those that are still on the leader's disk.
 pub(super) fn skips_uploaded(context: &Context, fetch: &PartitionFetch) -> bool {
-    let (image, log) = (context.metadata.image(), &fetch.replica.log);
+    let (image, log) = (context.metadata.image(), fetch.replica.log());
     image.config.tiered.config().is_some_and(|config| config.follower_skips_uploaded)
-        && image.topic_by_id(fetch.replica.id.topic).is_some_and(|topic| topic.config.tiering.enabled)
+        && image.topic_by_id(fetch.replica.id().topic).is_some_and(|topic| topic.config.tiering.enabled)
         && log.end() == log.log_start()
 }
 
@@ -54,28 +54,25 @@ pub(super) async fn truncate(log: &Rc<Log>, end: Offset) -> Result<(), AppendErr
 /// Takes the replica out of the fetch requests until its log has been restarted, or that has failed.
 pub(super) fn start(context: &Rc<Context>, fetcher: &Rc<Fetcher>, fetch: &PartitionFetch) {
     let fetch = PartitionFetch::new(Rc::clone(&fetch.replica), fetch.leader_epoch);
-    let epoch = Some(fetch.leader_epoch);
-    if !fetch.is_current() || fetch.replica.restarts_in.replace(epoch) == epoch {
+    if !fetch.is_current() || !fetch.replica.begin_remote_restart(fetch.leader_epoch) {
         return;
     }
     let (io, context, fetcher) = (&context.io, Rc::clone(context), Rc::clone(fetcher));
     let restart = async move {
         if let Err(error) = restart(&context, &fetcher, &fetch).await {
-            if context.restart_failures.due(fetch.replica.name.topic.clone(), context.io.now()).is_some() {
+            let name = fetch.replica.name();
+            if context.restart_failures.due(name.topic.clone(), context.io.now()).is_some() {
                 tracing::warn!(
                     event = "remote_state_failed",
-                    "Error building remote log auxiliary state for {} from leader {}: {error}. The replica cannot catch up \
+                    "Error building remote log auxiliary state for {name} from leader {}: {error}. The replica cannot catch up \
                      until this succeeds. Retrying.",
-                    fetch.replica.name,
                     fetcher.leader
                 );
             }
             context.io.sleep(context.config.follower.backoff.max(REMOTE_RESTART_BACKOFF)).await;
         }
-        if fetch.replica.restarts_in.get() == epoch {
-            fetch.replica.restarts_in.set(None);
-        }
-        fetcher.schedule.touch(fetch.replica.id);
+        fetch.replica.end_remote_restart(fetch.leader_epoch);
+        fetcher.schedule.touch(fetch.replica.id());
     };
     io.spawn("remote log state", restart).detach();
 }
@@ -86,7 +83,7 @@ async fn restart(context: &Context, fetcher: &Fetcher, fetch: &PartitionFetch) -
     let mut found = None;
     let role_changed = async {
         while fetch.is_current() {
-            replica.changed.notified().await;
+            replica.changed().await;
         }
     };
     first_of(role_changed, async { found = Some(find(context, fetcher, fetch, &*tier).await) }).await;
@@ -95,21 +92,21 @@ async fn restart(context: &Context, fetcher: &Fetcher, fetch: &PartitionFetch) -
         Some(Ok(Some(restart))) => install(fetch, restart).await,
         Some(Err(error)) => Err(error),
     };
-    tier.record_restart(replica.id, outcome.is_err());
+    tier.record_restart(replica.id(), outcome.is_err());
     outcome
 }
 
 async fn install(fetch: &PartitionFetch, restart: Restart) -> Result<(), String> {
     let (replica, Restart { log_start, next_offset, state }) = (&fetch.replica, restart);
-    let _lock = replica.lock.acquire(1).await;
+    let locked = replica.lock().await;
     if !fetch.is_current() {
         return Ok(());
     }
-    replica.agrees_with_leader.set(false);
+    locked.note_divergence();
     let (epochs, snapshot) = (&state.leader_epochs, &state.producer_snapshot);
-    let restarted = replica.log.restart_after_remote(log_start, next_offset, epochs, snapshot).await;
+    let restarted = replica.log().restart_after_remote(log_start, next_offset, epochs, snapshot).await;
     restarted.map_err(|error| error.to_string())?;
-    replica.unverified_from.set(None);
+    locked.note_restart();
     Ok(())
 }
 
@@ -127,7 +124,7 @@ async fn find(
     };
     let found = query_in_turn(skips_uploaded(context, fetch), attempt).await?;
     let Some((log_start, end)) = found else { return Ok(None) };
-    let state = tier.state_after(fetch.replica.id, end.segment).await?;
+    let state = tier.state_after(fetch.replica.id(), end.segment).await?;
     Ok(Some(Restart { log_start, next_offset: Offset::new(end.next_offset), state }))
 }
 
@@ -167,7 +164,7 @@ impl Leader<'_> {
         if offset <= log_start.max(self.fetch.offset()) {
             return Ok(None);
         }
-        for end in tier.segments_reaching(self.fetch.replica.id, offset.get()).await? {
+        for end in tier.segments_reaching(self.fetch.replica.id(), offset.get()).await? {
             if self.has_history_of(end).await? {
                 return Ok(Some((log_start, end)));
             }

@@ -61,7 +61,7 @@ impl PartialEq for PartitionFetch {
 
 impl PartitionFetch {
     pub(super) fn new(replica: Rc<Replica>, leader_epoch: i32) -> PartitionFetch {
-        let (position, log_start) = (position(&replica), replica.log.durable_log_start());
+        let (position, log_start) = (position(&replica), replica.log().durable_log_start());
         PartitionFetch { replica, leader_epoch, position, log_start }
     }
 
@@ -77,8 +77,7 @@ impl PartitionFetch {
 }
 
 fn position(replica: &Replica) -> (Offset, i32) {
-    let end = replica.log.committed();
-    (replica.unverified_from.get().map_or(end, |from| from.min(end)), replica.log.last_epoch())
+    (replica.verified_up_to(replica.log().committed()), replica.log().last_epoch())
 }
 
 /// Builds the Fetch request. Returns it with its API key and version.
@@ -106,16 +105,16 @@ fn anonymous_fetch(context: &Context, update: &Update, class: Class) -> FetchReq
     let mut topics: Vec<FetchTopic> = Vec::new();
     for PartitionFetch { replica, leader_epoch, position, log_start } in &update.changed {
         let partition = FetchPartition::default()
-            .with_partition(replica.id.index)
+            .with_partition(replica.id().index)
             .with_current_leader_epoch(*leader_epoch)
             .with_fetch_offset(position.0.get())
             .with_last_fetched_epoch(position.1)
             .with_log_start_offset(log_start.get())
             .with_partition_max_bytes(partition_bytes_max);
-        match topics.last_mut().filter(|topic| topic.topic_id == replica.id.topic) {
+        match topics.last_mut().filter(|topic| topic.topic_id == replica.id().topic) {
             Some(topic) => topic.partitions.push(partition),
             None => {
-                let topic = FetchTopic::default().with_topic_id(replica.id.topic);
+                let topic = FetchTopic::default().with_topic_id(replica.id().topic);
                 topics.push(topic.with_partitions(vec![partition]));
             }
         }
@@ -141,7 +140,7 @@ pub(super) async fn leader_offset(
     fetch: &PartitionFetch,
     (timestamp, version): Query,
 ) -> io::Result<Result<Offset, ResponseError>> {
-    let partition = NamedPartition { topic: &fetch.replica.name.topic, index: fetch.replica.id.index };
+    let partition = NamedPartition { topic: &fetch.replica.name().topic, index: fetch.replica.id().index };
     let request = partition.list_offsets(BrokerId(context.broker_id()), fetch.leader_epoch, timestamp);
     let versions = (version, version.min(LIST_OFFSETS_LAYOUT_MAX));
     Ok(listed_offset(&peer.client_request_as(LIST_OFFSETS.0, versions, &request).await?).map(Offset::new))
@@ -153,9 +152,9 @@ pub(super) fn epoch_end(
     fetch: &PartitionFetch,
     epoch: i32,
 ) -> OffsetForLeaderEpochRequest {
-    let name = TopicName(StrBytes::from_string(fetch.replica.name.topic.clone()));
+    let name = TopicName(StrBytes::from_string(fetch.replica.name().topic.clone()));
     let partition = OffsetForLeaderPartition::default()
-        .with_partition(fetch.replica.id.index)
+        .with_partition(fetch.replica.id().index)
         .with_current_leader_epoch(fetch.leader_epoch)
         .with_leader_epoch(epoch);
     let topic = OffsetForLeaderTopic::default().with_topic(name).with_partitions(vec![partition]);

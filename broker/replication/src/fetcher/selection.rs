@@ -75,7 +75,7 @@ impl Selection {
         let mut rechecked = Vec::new();
         if let Some(check) = self.due_check(context, now) {
             let mut all = self.all(context, fetcher, now);
-            all.extend(session.members().map(|fetch| fetch.replica.id));
+            all.extend(session.members().map(|fetch| fetch.replica.id()));
             if self.class == Class::Idle {
                 all.sort_unstable();
                 all.dedup();
@@ -111,7 +111,7 @@ impl Selection {
         // Roles have changed between the turns. The next update looks at all partitions again.
         if context.table.version() != version {
             let stale = session.members().filter(|fetch| !fetch.replica.follows_in(fetch.leader_epoch));
-            for id in Vec::from_iter(stale.map(|fetch| fetch.replica.id)) {
+            for id in Vec::from_iter(stale.map(|fetch| fetch.replica.id())) {
                 session.set(id, None);
             }
         }
@@ -163,11 +163,11 @@ impl Selection {
         }
         // A KRaft controller removes the replicas of a failed directory from their ISRs only once. A later fetch
         // would put the replica of an idle partition back into the ISR permanently.
-        let has_failed = context.follows_metadata_log() && !replica.log.volume().takes_new_logs();
+        let has_failed = context.follows_metadata_log() && !replica.log().volume().takes_new_logs();
         if has_failed || context.is_throttled(&replica) {
             self.delayed.entry(id).or_insert(now.after(THROTTLED_BACKOFF));
         }
-        let is_due = !self.delayed.contains_key(&id) && replica.restarts_in.get() != Some(leader_epoch);
+        let is_due = !self.delayed.contains_key(&id) && !replica.is_restarting_in(leader_epoch);
         is_due.then(|| PartitionFetch::new(replica, leader_epoch))
     }
 }

@@ -109,7 +109,7 @@ impl Session {
         }
         let mut changed: Vec<PartitionFetch> = self.members().cloned().collect();
         // A leader fills its response in the order of the request, so the partition that has waited longest comes first.
-        changed.sort_by_cached_key(|fetch| (schedule.served_at(fetch.replica.id), fetch.replica.id));
+        changed.sort_by_cached_key(|fetch| (schedule.served_at(fetch.replica.id()), fetch.replica.id()));
         // A leader has a limited number of sessions, and one saves nothing if every partition changes with each request.
         let session_epoch =
             if class != Class::Lagging && changed.len() > 1 { INITIAL_EPOCH } else { FINAL_EPOCH };
@@ -148,8 +148,8 @@ impl Session {
             Some((member.fetch.clone(), data))
         });
         results.extend(unchanged);
-        results.sort_by_key(|(fetch, _)| fetch.replica.id);
-        results.dedup_by_key(|(fetch, _)| fetch.replica.id);
+        results.sort_by_key(|(fetch, _)| fetch.replica.id());
+        results.dedup_by_key(|(fetch, _)| fetch.replica.id());
         results
     }
 }

@@ -53,14 +53,15 @@ pub(super) async fn run(context: Rc<Context>, fetcher: Rc<Fetcher>, class: Class
             }
             continue;
         }
-        let ends_before = (class == Class::Lagging).then(|| sum(&session, |replica| replica.log.end().get()));
+        let end = |replica: &Replica| replica.log().end().get();
+        let ends_before = (class == Class::Lagging).then(|| sum(&session, end));
         let is_reused = peer.is_some();
         match fetch(&context, &fetcher, &mut peer, &mut session, &mut selection, class).await {
             Ok(()) => {
                 fetcher.report_success(class);
                 if let Some(ends_before) = ends_before {
-                    let copied = sum(&session, |replica| replica.log.end().get()) - ends_before;
-                    let lag = sum(&session, |replica| replica.lag.get());
+                    let copied = sum(&session, end) - ends_before;
+                    let lag = sum(&session, Replica::lag);
                     let finished = io.now();
                     io.sleep(pace.pause(copied, lag, finished.since(now), finished)).await;
                 }
@@ -135,19 +136,19 @@ async fn fetch(
     pause_if_large().await;
     let results = context.storage.prefetching(results, |(fetch, data)| {
         let records = data.records.as_deref().filter(|records| !records.is_empty());
-        (fetch.replica.id, records.map_or(Upcoming::Commit, Upcoming::Append))
+        (fetch.replica.id(), records.map_or(Upcoming::Commit, Upcoming::Append))
     });
     let mut applied = results.map(|(fetch, data)| {
-        selection.note_answered(fetch.replica.id);
+        selection.note_answered(fetch.replica.id());
         async move {
             if data.records.as_ref().is_some_and(|records| !records.is_empty()) {
-                fetcher.schedule.mark_active(fetch.replica.id, context.io.cached_now());
+                fetcher.schedule.mark_active(fetch.replica.id(), context.io.cached_now());
             }
             if data.error_code == ResponseError::FencedLeaderEpoch.code() {
                 context.note_fenced_by(fetcher.leader);
             }
             let next = response::apply(context, &fetch, data).await;
-            fetcher.schedule.set_lagging(fetch.replica.id, fetch.replica.lag.get() > 0);
+            fetcher.schedule.set_lagging(fetch.replica.id(), fetch.replica.lag() > 0);
             (fetch, next)
         }
     });
@@ -165,9 +166,9 @@ async fn fetch(
         match next {
             Next::BackOff => {
                 selection
-                    .delay(fetch.replica.id, context.io.now().after(context.next_backoff(&fetch.replica)));
+                    .delay(fetch.replica.id(), context.io.now().after(context.next_backoff(&fetch.replica)));
             }
-            Next::Repeat => fetcher.schedule.touch(fetch.replica.id),
+            Next::Repeat => fetcher.schedule.touch(fetch.replica.id()),
             Next::RestartAfterRemote => remote::start(context, fetcher, &fetch),
             Next::Continue | Next::ResetOffset => (),
         }

@@ -16,8 +16,8 @@ use thalweg_runtime::{by_shard, detached_call_on, first_of, join_in_batches, joi
 
 use super::ReplicaManager;
 use crate::bounds::{DISK_CHECK_INTERVAL, INTERNAL_APPEND_TIMEOUT, WAITS_IN_TURN_MAX};
-use crate::leadership::Assignment;
-use crate::replica::{Replica, Role};
+use crate::leadership::{Assignment, Leadership};
+use crate::replica::Replica;
 
 /// One partition's wait for its followers.
 #[derive(Debug, Clone, Copy)]
@@ -102,22 +102,21 @@ impl ReplicaManager {
     /// The same.
     pub fn check_isr(&self, partition: PartitionId, minimum: usize) -> Result<(), (usize, usize)> {
         let in_sync = self.isr_size(partition);
-        let is_enough = in_sync >= minimum
-            || self.table.get(partition).is_some_and(|replica| match &*replica.role.borrow() {
-                Role::Leader(leadership) => self.is_enough_while_growing(&replica, leadership.assignment()),
-                Role::Follower { .. } => false,
-            });
+        let suffices = |replica: Rc<Replica>| {
+            replica.as_leader(|leadership| self.is_enough_while_growing(&replica, leadership.assignment()))
+        };
+        let is_enough = in_sync >= minimum || self.table.get(partition).and_then(suffices) == Some(true);
         if is_enough { Ok(()) } else { Err((in_sync, minimum)) }
     }
 
     /// Whether the ISR suffices for the replication factor that the partition had before a reassignment began to add replicas.
     /// Otherwise a partition that grows from one replica to three would refuse writes until a copy is complete.
     fn is_enough_while_growing(&self, replica: &Replica, assignment: &Assignment) -> bool {
-        let factor = assignment.replicas.len().saturating_sub(replica.reassigning.get().adding);
+        let (id, factor) = (replica.id(), replica.replication_factor(assignment));
         let image = self.metadata.image();
-        let topic = image.topic_by_id(replica.id.topic);
-        let minimum = topic
-            .and_then(|topic| Some(image.min_isr_with_factor(topic, topic.state(replica.id.index)?, factor)));
+        let topic = image.topic_by_id(id.topic);
+        let minimum =
+            topic.and_then(|topic| Some(image.min_isr_with_factor(topic, topic.state(id.index)?, factor)));
         minimum.is_some_and(|minimum| {
             usize::try_from(minimum).is_ok_and(|minimum| assignment.isr.len() >= minimum)
         })
@@ -164,16 +163,17 @@ impl ReplicaManager {
     /// The caller limits the time.
     async fn wait(&self, replica: &Replica, awaited: ReplicationWait) -> Result<(), ResponseError> {
         loop {
-            let changed = replica.changed.notified();
-            if let Some(outcome) = self.outcome(replica, awaited) {
+            let changed = replica.changed();
+            let outcome = replica.as_leader_mut(|leadership| self.outcome(replica, leadership, awaited));
+            if let Some(outcome) = outcome.ok_or(ResponseError::NotLeaderOrFollower)? {
                 return outcome;
             }
             match awaited.until {
                 WaitCondition::Replicated { last_offset, .. } => {
                     let (last_offset, mut is_closed) = (Offset::new(last_offset), false);
                     let replicated = async {
-                        replica.log.wait_past(last_offset, Isolation::Uncommitted).await;
-                        is_closed = replica.log.high_watermark() <= last_offset;
+                        replica.log().wait_past(last_offset, Isolation::Uncommitted).await;
+                        is_closed = replica.log().high_watermark() <= last_offset;
                     };
                     first_of(replicated, changed).await;
                     // On a closed log every wait returns at once, so this loop would spin and block the shard.
@@ -187,13 +187,16 @@ impl ReplicaManager {
         }
     }
 
-    /// The result of the wait, or None if it continues.
-    fn outcome(&self, replica: &Replica, awaited: ReplicationWait) -> Option<Result<(), ResponseError>> {
-        let mut role = replica.role.borrow_mut();
-        let leadership = match &mut *role {
-            Role::Leader(leadership) if leadership.has_led_since(awaited.leader_epoch) => leadership,
-            _ => return Some(Err(ResponseError::NotLeaderOrFollower)),
-        };
+    /// The result of the wait on a leader, or None if it continues.
+    fn outcome(
+        &self,
+        replica: &Replica,
+        leadership: &mut Leadership,
+        awaited: ReplicationWait,
+    ) -> Option<Result<(), ResponseError>> {
+        if !leadership.has_led_since(awaited.leader_epoch) {
+            return Some(Err(ResponseError::NotLeaderOrFollower));
+        }
         match awaited.until {
             WaitCondition::Replicated { last_offset, in_sync_min } => {
                 let assignment = leadership.assignment();
@@ -201,13 +204,13 @@ impl ReplicaManager {
                     assignment.isr.len() >= in_sync_min || self.is_enough_while_growing(replica, assignment);
                 let outcome =
                     if is_enough { Ok(()) } else { Err(ResponseError::NotEnoughReplicasAfterAppend) };
-                (replica.log.high_watermark() > Offset::new(last_offset)).then_some(outcome)
+                (replica.log().high_watermark() > Offset::new(last_offset)).then_some(outcome)
             }
             WaitCondition::DeletedBelow(offset) => {
                 let offset = Offset::new(offset);
                 leadership.require_start(offset);
                 let image = self.metadata.image();
-                let state = image.partition_state(replica.id);
+                let state = image.partition_state(replica.id());
                 // Check the image for a new leader: it is published before its roles are applied, and the
                 // elected replica is no longer among its eligible leader replicas.
                 if state.is_some_and(|state| {

@@ -114,7 +114,7 @@ pub(super) fn offline_reason(
         _ if follows_log => {
             is_replicated && replicas.restrictions.is_epoch_retired(id, assignment.leader_epoch)
         }
-        Some(replica) => replica.early.needs_new_epoch(assignment),
+        Some(replica) => replica.needs_new_epoch(assignment),
         None => EarlyReplication::new(log.last_epoch()).needs_new_epoch(assignment),
     };
     if assignment.leader == broker_id && needs_new_epoch && !may_be_empty {
@@ -124,7 +124,7 @@ pub(super) fn offline_reason(
     }
     let needs_space = |replica: Rc<Replica>| {
         let is_awaited = is_in_isr && is_successor(&assignment.leader) && cannot_follow(replicas, &replica);
-        is_awaited || replica.lock.available() == 0
+        is_awaited || replica.is_locked()
     };
     if replica.is_some_and(needs_space) && !log.has_disk_space() {
         return Some(OfflineReason::DiskFull);
@@ -143,7 +143,7 @@ pub(super) fn offline_reason(
 /// Whether a follower leaves the ISR because its disk is full. Under KRaft controllers it waits until it lags: the leader epoch would
 /// stay, and the leader would add it again on the strength of its last fetch.
 fn cannot_follow(replicas: &ReplicaManager, replica: &Replica) -> bool {
-    replica.is_append_failing.get() && !replica.log.has_disk_space() && !replicas.follows_metadata_log()
+    replica.lacks_space_to_follow() && !replicas.follows_metadata_log()
 }
 
 /// Whether another ISR member is known to be alive. A crashed broker stays registered until its session
@@ -253,7 +253,7 @@ pub(super) fn replicas_to_resign(replicas: &ReplicaManager) -> Vec<PartitionId> 
     }
     let is_unfit = |replica: &Rc<Replica>| {
         let found = replica
-            .as_leader(|leadership| offline_reason(replicas, replica.id, leadership.assignment(), false));
+            .as_leader(|leadership| offline_reason(replicas, replica.id(), leadership.assignment(), false));
         found.flatten().is_some()
     };
     let image = replicas.metadata.image();
@@ -263,7 +263,7 @@ pub(super) fn replicas_to_resign(replicas: &ReplicaManager) -> Vec<PartitionId> 
                 && replica.epoch_under(state.leader).is_some()
                 && image.live_broker(state.leader).is_some()
         };
-        cannot_follow(replicas, replica) && image.partition_state(replica.id).is_some_and(is_awaited)
+        cannot_follow(replicas, replica) && image.partition_state(replica.id()).is_some_and(is_awaited)
     };
     replicas.table.ids_where(|replica| is_unfit(replica) || holds_up_leader(replica))
 }

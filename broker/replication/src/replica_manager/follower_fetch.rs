@@ -10,7 +10,6 @@ use thalweg_engine_core::unit::Offset;
 
 use super::{ReplicaManager, isr, metadata_role};
 use crate::bounds::{FOLLOWER_RECORDS_PER_LAG, FULL_FETCH_CHECK_INTERVAL};
-use crate::replica::Role;
 use crate::throttle::Throttle;
 
 impl ReplicaManager {
@@ -34,23 +33,20 @@ impl ReplicaManager {
         held: Range<i64>,
     ) -> Result<(), ResponseError> {
         let replica = self.table.get(id).ok_or(ResponseError::NotLeaderOrFollower)?;
-        let held = Offset::range(held);
-        {
-            let mut role = replica.role.borrow_mut();
-            let Role::Leader(leadership) = &mut *role else { return Err(ResponseError::NotLeaderOrFollower) };
+        let (held, now) = (Offset::range(held), self.io.cached_now());
+        let has_start_changed = replica.as_leader_mut(|leadership| {
             let registration = || metadata_role::registration(&self.metadata.image(), follower);
             if self.follows_metadata_log() && !leadership.identify(follower, broker_epoch, registration()) {
-                return Err(ResponseError::NotLeaderOrFollower);
+                return None;
             }
             isr::forget_departed(self, leadership);
-            if !leadership.record_fetch(follower, held.end, replica.log.committed(), self.io.cached_now()) {
-                return Err(ResponseError::NotLeaderOrFollower);
-            }
-            if leadership.record_log_start(follower, held.start) {
-                replica.changed.notify_all();
-            }
+            let is_replica = leadership.record_fetch(follower, held.end, replica.log().committed(), now);
+            is_replica.then(|| leadership.record_log_start(follower, held.start))
+        });
+        match has_start_changed.flatten().ok_or(ResponseError::NotLeaderOrFollower)? {
+            true => replica.note_change(now),
+            false => replica.update_high_watermark(now),
         }
-        replica.update_high_watermark(self.io.cached_now());
         isr::maybe_expand(self, &replica);
         Ok(())
     }

@@ -15,15 +15,15 @@ use crate::bounds::{ISR_CHECKS_PER_LAG, PROPOSAL_BACKOFF, STALE_PROPOSAL_BACKOFF
 use crate::canary::Canary;
 use crate::leadership::Leadership;
 use crate::proposal::Step;
-use crate::replica::{Replica, Role};
+use crate::replica::Replica;
 use crate::statistics::ReplicationTotals;
 
 /// Proposes to add the followers that have caught up.
 pub(super) fn maybe_expand(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>) {
-    let expansion = replica.as_leader(|leadership| leadership.isr_expansion(replica.log.high_watermark()));
+    let expansion = replica.as_leader(|leadership| leadership.isr_expansion(replica.log().high_watermark()));
     // A leader with a full disk does not expand the ISR: two brokers with full disks would hand leadership
     // back and forth.
-    if let Some(proposal) = expansion.flatten().filter(|_| replica.log.has_disk_space()) {
+    if let Some(proposal) = expansion.flatten().filter(|_| replica.log().has_disk_space()) {
         propose(replicas, replica, proposal);
     }
 }
@@ -51,7 +51,7 @@ pub(super) async fn expire_followers(replicas: Rc<ReplicaManager>, lag_max: Dura
 }
 
 fn maybe_shrink(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>) {
-    let (now, end) = (replicas.io.now(), replica.log.committed());
+    let (now, end) = (replicas.io.now(), replica.log().committed());
     let shrink = replica.as_leader(|leadership| {
         leadership.isr_shrink(end, now).inspect(|proposal| log_shrink(replica, leadership, proposal, now))
     });
@@ -63,24 +63,19 @@ fn maybe_shrink(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>) {
 fn log_shrink(replica: &Replica, leadership: &Leadership, proposal: &IsrProposal, now: Monotonic) {
     let isr = &leadership.assignment().isr;
     for id in isr.iter().filter(|id| !proposal.isr.contains(id)) {
-        let (lag, since) = leadership.lag(*id, replica.log.committed(), now).unwrap_or_default();
+        let (lag, since) = leadership.lag(*id, replica.log().committed(), now).unwrap_or_default();
         tracing::warn!(
             "Shrinking ISR of {} from {isr:?} to {:?}: broker {id} lags by {lag} records and has not caught up for {since:.0?}. \
              Check that it is running, that it can reach this broker, and that its disk keeps up.",
-            replica.name,
+            replica.name(),
             proposal.isr
         );
     }
 }
 
-/// Starts a proposal. Until the controller responds, the high watermark waits for both the joining and the
-/// leaving replicas.
+/// Starts a proposal, and the task that sends it.
 pub(super) fn propose(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>, proposal: IsrProposal) {
-    if let Role::Leader(leadership) = &mut *replica.role.borrow_mut() {
-        leadership.begin_proposal(&proposal);
-    }
-    replica.early.note_proposal(&proposal);
-    replica.update_high_watermark(replicas.io.cached_now());
+    replica.begin_proposal(&proposal, replicas.io.cached_now());
     let task = complete_proposal(Rc::clone(replicas), Rc::clone(replica), proposal);
     replicas.io.spawn("ISR proposal", task).detach();
 }
@@ -90,7 +85,7 @@ async fn complete_proposal(replicas: Rc<ReplicaManager>, replica: Rc<Replica>, p
     // followers may have fetched.
     if proposal.isr.len() == 1
         && !Canary::IsrShrinksBeforeCommit.is_active()
-        && !replica.log.wait_for_early_batches().await
+        && !replica.log().wait_for_early_batches().await
     {
         return;
     }
@@ -104,7 +99,7 @@ async fn complete_proposal(replicas: Rc<ReplicaManager>, replica: Rc<Replica>, p
 /// Sends a proposal once, and counts its outcome.
 async fn send(replicas: &ReplicaManager, replica: &Replica, proposal: &IsrProposal) -> IsrOutcome {
     let isr_size = replica.as_leader(|leadership| leadership.assignment().isr.len());
-    let outcome = replicas.control_plane.alter_isr(replica.name.clone(), proposal.clone()).await;
+    let outcome = replicas.control_plane.alter_isr(replica.name().clone(), proposal.clone()).await;
     if let Some(isr_size) = isr_size {
         *replicas.totals.borrow_mut() += ReplicationTotals::of_proposal(isr_size, proposal, &outcome);
     }
@@ -137,14 +132,13 @@ async fn repeat_until_recorded(replicas: Rc<ReplicaManager>, replica: Rc<Replica
 /// Handles a change of the leader's state: wakes waiting requests, advances the high watermark, and proposes
 /// to expand the ISR if possible.
 pub(super) fn on_leader_state_change(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>) {
-    replica.changed.notify_all();
-    replica.update_high_watermark(replicas.io.cached_now());
+    replica.note_change(replicas.io.cached_now());
     maybe_expand(replicas, replica);
 }
 
 pub(super) fn log_expansion(replica: &Replica, before: &[i32], isr: &[i32]) {
     if isr.len() > before.len() {
-        tracing::info!("ISR updated to {isr:?} for {}: expanded from {before:?}", replica.name);
+        tracing::info!("ISR updated to {isr:?} for {}: expanded from {before:?}", replica.name());
     }
 }
 
@@ -165,7 +159,7 @@ async fn repeat_until_confirmed(replicas: Rc<ReplicaManager>, replica: Rc<Replic
             IsrOutcome::Failed => replicas.io.sleep(PROPOSAL_BACKOFF).await,
         }
         let Some(assigned) = assignment() else { return };
-        let latest = eligibility::latest_assignment(&replicas, replica.id, &assigned)
+        let latest = eligibility::latest_assignment(&replicas, replica.id(), &assigned)
             .filter(|latest| latest.leader_epoch == assigned.leader_epoch);
         if let Some(latest) = latest.filter(|latest| latest.partition_epoch > assigned.partition_epoch) {
             break Some((latest.isr, latest.partition_epoch));
@@ -176,9 +170,9 @@ async fn repeat_until_confirmed(replicas: Rc<ReplicaManager>, replica: Rc<Replic
         replicas.io.sleep(PROPOSAL_BACKOFF).await;
     }
     let Some(before) = assignment() else { return };
-    if let Role::Leader(leadership) = &mut *replica.role.borrow_mut() {
+    replica.as_leader_mut(|leadership| {
         leadership.end_proposal(confirmed);
         log_expansion(&replica, &before.isr, &leadership.assignment().isr);
-    }
+    });
     on_leader_state_change(&replicas, &replica);
 }

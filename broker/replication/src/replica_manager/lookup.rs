@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::{DEBUGGING_REPLICA, ReplicaManager, eligibility};
 use crate::bounds::REPLACED_LEADER_SILENCE;
 use crate::leadership::{Assignment, Leadership};
-use crate::replica::{Replica, Role};
+use crate::replica::Replica;
 
 impl ReplicaManager {
     /// The log of a partition that this broker leads, for appends and for clients' reads.
@@ -25,7 +25,7 @@ impl ReplicaManager {
             return self.storage.log(id).ok_or(ResponseError::KafkaStorageError);
         }
         let replica = self.table.get(id).filter(|replica| replica.is_leader() && !self.is_replaced(replica));
-        replica.map(|replica| Rc::clone(&replica.log)).ok_or(ResponseError::NotLeaderOrFollower)
+        replica.map(|replica| Rc::clone(replica.log())).ok_or(ResponseError::NotLeaderOrFollower)
     }
 
     /// Whether a leader that is cut off from the controller has evidence of its successor: an ISR member that the controller has
@@ -37,7 +37,7 @@ impl ReplicaManager {
             return false;
         };
         let has_left = |leadership: &Leadership| {
-            let lag = leadership.lag(other, replica.log.end(), self.io.cached_now());
+            let lag = leadership.lag(other, replica.log().end(), self.io.cached_now());
             leadership.assignment().isr.contains(&other)
                 && lag.is_some_and(|(_, since)| since >= REPLACED_LEADER_SILENCE)
         };
@@ -50,8 +50,8 @@ impl ReplicaManager {
     /// As [`leader_log`](Self::leader_log).
     #[inline]
     pub fn readable_log(&self, id: PartitionId, from_any: bool) -> Result<Rc<Log>, ResponseError> {
-        match self.table.get(id).filter(|replica| from_any && !replica.is_stopped.get()) {
-            Some(replica) => Ok(Rc::clone(&replica.log)),
+        match self.table.get(id).filter(|replica| from_any && !replica.is_stopped()) {
+            Some(replica) => Ok(Rc::clone(replica.log())),
             None => self.leader_log(id),
         }
     }
@@ -83,11 +83,8 @@ impl ReplicaManager {
     /// The leader according to the local replica, which may be more recent than the metadata. None without a
     /// running replica.
     pub fn current_leader(&self, id: PartitionId) -> Option<CurrentLeader> {
-        let replica = self.table.get(id).filter(|replica| !replica.is_stopped.get())?;
-        let leader_id = match &*replica.role.borrow() {
-            Role::Leader(_) => self.metadata.image().broker.id,
-            Role::Follower { leader, .. } => *leader,
-        };
+        let replica = self.table.get(id).filter(|replica| !replica.is_stopped())?;
+        let leader_id = replica.followed_leader().unwrap_or_else(|| self.broker_id());
         Some(CurrentLeader { leader_id, leader_epoch: replica.leader_epoch() })
     }
 
@@ -99,7 +96,7 @@ impl ReplicaManager {
     /// Whether this broker leads a partition, or its leader has accepted the local log as a prefix of its own. Otherwise the log
     /// may yet be truncated.
     pub fn has_leaders_history(&self, id: PartitionId) -> bool {
-        self.is_leader(id) || self.table.get(id).is_some_and(|replica| replica.agrees_with_leader.get())
+        self.is_leader(id) || self.table.get(id).is_some_and(|replica| replica.agrees_with_leader())
     }
 
     /// Whether this broker is the coordinator for a partition of an internal topic, whose id in the metadata is `topic`. In a
@@ -111,7 +108,7 @@ impl ReplicaManager {
     /// Whether this broker leads the partition and its high watermark may still be below the previous leader's (KIP-207).
     pub fn is_catching_up(&self, id: PartitionId) -> bool {
         let Some(replica) = self.table.get(id) else { return false };
-        replica.as_leader(Leadership::epoch_start).is_some_and(|start| replica.log.high_watermark() < start)
+        replica.as_leader(Leadership::epoch_start).is_some_and(|start| replica.log().high_watermark() < start)
     }
 
     /// Whether a request with this `replica_id` counts as a replica's. A standalone broker has no other replicas.

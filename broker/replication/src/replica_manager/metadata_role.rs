@@ -262,7 +262,7 @@ pub(super) fn is_still_awaited(replicas: &ReplicaManager, assignment: &Assignmen
 /// Gives a leader the minimum ISR of the current image. With ZooKeeper the high watermark does not depend on it.
 pub(super) fn apply_min_isr(replicas: &ReplicaManager, replica: &Replica) {
     if replicas.follows_metadata_log() {
-        replica.as_leader_mut(|leadership| leadership.set_min_isr(replicas.min_isr(replica.id)));
+        replica.as_leader_mut(|leadership| leadership.set_min_isr(replicas.min_isr(replica.id())));
     }
 }
 

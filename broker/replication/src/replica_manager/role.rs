@@ -177,11 +177,11 @@ impl ReplicaManager {
                 }
                 let Some(replica) = &known else { break None };
                 if is_same_epoch && membership.follows_metadata_log() {
-                    replica.reassigning.set(role.reassigning);
+                    replica.note_reassignment(role.reassigning);
                     metadata_role::update_within_epoch(self, replica, role.assignment);
                     return Ok(());
                 }
-                if let Ok(lock) = self.io.timeout(DISK_CHECK_INTERVAL, replica.lock.acquire(1)).await {
+                if let Ok(lock) = self.io.timeout(DISK_CHECK_INTERVAL, replica.lock()).await {
                     break Some(lock);
                 }
             };
@@ -189,10 +189,10 @@ impl ReplicaManager {
                 // The controller also resends partitions that have not changed.
                 return Err(ResponseError::StaleControllerEpoch);
             }
-            let replica = match known {
+            let replica = match &known {
                 Some(replica) => {
                     self.storage.accept_rewound(role.id).await;
-                    replica
+                    Rc::clone(replica)
                 }
                 None => self.create(&role).await?,
             };
@@ -208,16 +208,15 @@ impl ReplicaManager {
 
     /// Tells tiered storage and the topic's subscriber that the replica's role has changed.
     async fn announce(&self, replica: &Replica) {
-        self.tier.replica_changed(replica.id);
+        self.tier.replica_changed(replica.id());
         self.subscriptions.notify(replica).await;
     }
 
     fn begin_epoch(self: &Rc<Self>, membership: &Membership, replica: &Rc<Replica>, role: RoleAssignment) {
         let (leader, leader_epoch) = (role.assignment.leader, role.assignment.leader_epoch);
         let (broker_id, now) = (self.broker_id(), self.io.now());
-        replica.is_stopped.set(false);
-        replica.reassigning.set(role.reassigning);
-        replica.log.begin_epoch(leader_epoch, leader == broker_id);
+        replica.note_reassignment(role.reassigning);
+        replica.begin_epoch(leader_epoch, leader == broker_id);
         if leader == broker_id {
             replica.become_leader(broker_id, role.assignment, now, membership.lag_max());
             metadata_role::apply_min_isr(self, replica);
@@ -237,8 +236,7 @@ impl ReplicaManager {
             replica.become_follower(leader, leader_epoch);
             role.leader_endpoint.into_iter().for_each(|endpoint| self.fetchers.follow(leader, endpoint));
         }
-        replica.changed.notify_all();
-        replica.update_high_watermark(now);
+        replica.note_change(now);
     }
 
     /// Stops leading if the metadata has a newer leader. Otherwise the replaced leader would acknowledge
@@ -387,7 +385,7 @@ impl ReplicaManager {
             replica.stop(replica.leader_epoch());
             self.announce(&replica).await;
             // A fetcher may be appending or truncating.
-            drop(replica.lock.acquire(1).await);
+            drop(replica.lock().await);
         }
         self.table.remove(id);
         self.offline.borrow_mut().remove(&id);

@@ -6,7 +6,6 @@ use thalweg_engine_core::id::PartitionId;
 use thalweg_engine_core::log::Log;
 
 use super::ReplicaManager;
-use crate::replica::{NO_LEADER, Role};
 use crate::statistics::{LeaderStatus, ReplicaStatus, ReplicationTotals};
 
 impl ReplicaManager {
@@ -22,19 +21,7 @@ impl ReplicaManager {
                 is_reassigning: false,
             });
         }
-        let Some(replica) = self.table.get(log.id()) else { return ReplicaStatus::Unassigned };
-        let reassigning = replica.reassigning.get();
-        match &*replica.role.borrow() {
-            Role::Leader(leadership) => ReplicaStatus::Leader(LeaderStatus {
-                replication_factor: leadership.assignment().replicas.len().saturating_sub(reassigning.adding),
-                isr_size: leadership.assignment().isr.len(),
-                is_reassigning: reassigning.is_ongoing,
-            }),
-            Role::Follower { leader, .. } => {
-                let is_known = *leader != NO_LEADER && !replica.is_new_follower.get();
-                ReplicaStatus::Follower { lag: if is_known { replica.lag.get().unsigned_abs() } else { 0 } }
-            }
-        }
+        self.table.get(log.id()).map_or(ReplicaStatus::Unassigned, |replica| replica.status())
     }
 
     /// How many of this shard's replicas are offline and have no log.

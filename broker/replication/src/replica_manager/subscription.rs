@@ -19,8 +19,8 @@ pub(super) struct Subscriptions(RefCell<Vec<(&'static str, Callback)>>);
 
 impl Subscriptions {
     pub(super) async fn notify(&self, replica: &Replica) {
-        let Some(callback) = self.of(&replica.name.topic) else { return };
-        if let Some(notified) = callback(replica.id) {
+        let Some(callback) = self.of(&replica.name().topic) else { return };
+        if let Some(notified) = callback(replica.id()) {
             notified.await;
         }
     }

@@ -95,8 +95,7 @@ impl ReplicaManager {
             ResponseError::KafkaStorageError
         };
         let replica = self.table.get(id);
-        let lock =
-            replica.as_ref().map(|replica| self.io.timeout(DISK_CHECK_INTERVAL, replica.lock.acquire(1)));
+        let lock = replica.as_ref().map(|replica| self.io.timeout(DISK_CHECK_INTERVAL, replica.lock()));
         let _lock = match lock {
             Some(lock) => Some(lock.await.map_err(|_elapsed| failed(&"the log is being truncated"))?),
             None => None,
