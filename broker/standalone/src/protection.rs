@@ -27,7 +27,7 @@ pub enum UnprotectedError {
 
 /// Whether [`check`] can refuse a broker with this file.
 pub(crate) fn applies(config: &BrokerConfig) -> bool {
-    !config.names_log_dirs() && config.omits_authorizer()
+    !config.properties.names_log_dirs() && config.omits_authorizer()
 }
 
 pub(crate) fn check(image: &MetadataImage) -> Result<(), UnprotectedError> {

@@ -83,7 +83,7 @@ impl Content {
 }
 
 pub(crate) fn check(config: &BrokerConfig) -> Result<(), DefaultDirError> {
-    if config.names_log_dirs() {
+    if config.properties.names_log_dirs() {
         return match &config.log_dirs[..] {
             [named] => check_named(named, &default_log_dir()),
             _ => Ok(()),

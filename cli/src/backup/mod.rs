@@ -210,7 +210,7 @@ fn named_log_dirs(options: &Parsed) -> Result<Vec<PathBuf>> {
     if has_other_sources(options) {
         options.exclude("log-dirs", &["from-env", "override"])?;
         let config = crate::broker_config::load(options)?.config;
-        return match config.names_log_dirs() {
+        return match config.properties.names_log_dirs() {
             true => Ok(config.log_dirs),
             false => crate::broker_config::default_log_dirs(options.value("config")?.map(Path::new)),
         };

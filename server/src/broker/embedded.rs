@@ -91,14 +91,14 @@ impl Config {
         if properties.get(ADOPTION).is_none() {
             properties.set(ADOPTION.to_owned(), "true".to_owned());
         }
-        let is_named = ["log.dirs", "log.dir"].iter().any(|key| properties.get(key).is_some());
         let (dir, temporary) = match directory {
-            Directory::At(dir) if !is_named => (dir, None),
-            Directory::Temporary if !is_named => {
+            _ if properties.names_log_dirs() => return Ok((properties, None)),
+            Directory::At(dir) => (dir, None),
+            Directory::Temporary => {
                 let temporary = TempDir::with_prefix("thalweg-").map_err(BrokerError::TemporaryDirectory)?;
                 (temporary.path().to_owned(), Some(temporary))
             }
-            _ => return Ok((properties, None)),
+            Directory::Default => return Ok((properties, None)),
         };
         // The program may change its working directory later.
         let absolute = std::path::absolute(&dir).ok();

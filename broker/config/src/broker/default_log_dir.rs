@@ -5,16 +5,16 @@
 
 use std::path::PathBuf;
 
-use crate::BrokerConfig;
+use crate::Properties;
 
 /// The default of `log.dir`. It is a relative path if the user has no home directory, and a broker does not start with that.
 pub fn default_log_dir() -> PathBuf {
     std::env::home_dir().unwrap_or_else(|| "~".into()).join(".local/share/thalweg/data")
 }
 
-impl BrokerConfig {
+impl Properties {
     /// Whether the user has set `log.dirs` or `log.dir`.
     pub fn names_log_dirs(&self) -> bool {
-        ["log.dirs", "log.dir"].iter().any(|key| self.properties.get(key).is_some())
+        ["log.dirs", "log.dir"].iter().any(|key| self.get(key).is_some())
     }
 }
