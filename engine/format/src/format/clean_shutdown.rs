@@ -20,8 +20,6 @@ pub struct CleanShutdown {
     pub is_written_by_kafka: bool,
 }
 
-impl CleanShutdown {}
-
 /// Encodes Thalweg's marker.
 pub fn encode(broker_epoch: i64) -> Vec<u8> {
     format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch},\"writer\":{WRITER}}}").into_bytes()

@@ -39,8 +39,6 @@ pub struct JournalSettings {
     pub has_failed: FailedMark,
 }
 
-impl JournalSettings {}
-
 /// When a journal that finds no file creates one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FirstFile {
