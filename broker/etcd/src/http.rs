@@ -1,26 +1,32 @@
 //! Decodes an HTTP/1.1 response as its bytes arrive (RFC 9112). Pure.
 
 use bytes::{Buf, BytesMut};
-use httparse::{EMPTY_HEADER, Status};
+use ureq_proto::client::state::{RecvBody, RecvResponse};
+use ureq_proto::client::{Call, RecvResponseResult, SendRequestResult};
+use ureq_proto::{BodyMode, http};
 
 use crate::bounds::{BODY_BYTES_MAX, HEAD_BYTES_MAX};
 use crate::error::Failure;
 
-const HEADERS_MAX: usize = 64;
-
 /// The part of a response that comes next.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Debug)]
 enum Part {
-    #[default]
-    Head,
-    Data {
-        left: u64,
-        is_chunk: bool,
-    },
-    ChunkSize,
-    ChunkEnd,
-    Trailers,
+    Head(Call<RecvResponse>),
+    Body(Call<RecvBody>),
     End,
+}
+
+impl Default for Part {
+    /// The library decodes only after it has encoded a request. Any GET will do, because the responses to the
+    /// gateway's GET and POST requests are framed alike.
+    fn default() -> Part {
+        let sent = Call::new(http::Request::new(())).map(|call| call.proceed()).and_then(|mut call| {
+            call.write(&mut [0; 64])?;
+            call.proceed()
+        });
+        let Ok(Some(SendRequestResult::RecvResponse(call))) = sent else { unreachable!("a GET has no body") };
+        Part::Head(call)
+    }
 }
 
 /// A response, as far as it has arrived.
@@ -39,14 +45,21 @@ pub(crate) struct Response {
 
 impl Response {
     pub(crate) fn is_complete(&self) -> bool {
-        self.next == Part::End
+        matches!(self.next, Part::End)
     }
 
     /// Consumes as much of `received` as it can.
     pub(crate) fn decode(&mut self, received: &mut BytesMut) -> Result<(), Failure> {
-        while let Some((used, next)) = self.decode_part(received)? {
+        self.decode_head(received)?;
+        if let Part::Body(call) = &mut self.next {
+            let start = self.body.len();
+            self.body.resize(start + received.len(), 0);
+            let (used, decoded) = call.read(received, &mut self.body[start..]).map_err(Failure::malformed)?;
+            self.body.truncate(start + decoded);
             received.advance(used);
-            self.next = next;
+            if call.can_proceed() {
+                self.next = Part::End;
+            }
         }
         if received.len() > HEAD_BYTES_MAX {
             return Err(Failure::malformed("its headers do not end"));
@@ -68,54 +81,33 @@ impl Response {
         Some(self.body.split_to(end))
     }
 
-    /// The bytes that the next part has used, and the part after it. None if it needs more.
-    fn decode_part(&mut self, bytes: &[u8]) -> Result<Option<(usize, Part)>, Failure> {
-        Ok(match self.next {
-            Part::Head => self.decode_head(bytes)?,
-            Part::Data { left: 0, is_chunk } => Some((0, if is_chunk { Part::ChunkEnd } else { Part::End })),
-            Part::Data { left, is_chunk } => {
-                let used = bytes.len().min(usize::try_from(left).unwrap_or(usize::MAX));
-                self.body.extend_from_slice(&bytes[..used]);
-                (used > 0).then_some((used, Part::Data { left: left - used as u64, is_chunk }))
+    fn decode_head(&mut self, received: &mut BytesMut) -> Result<(), Failure> {
+        let Part::Head(call) = &mut self.next else { return Ok(()) };
+        let head = loop {
+            let bytes = &received[..received.len().min(HEAD_BYTES_MAX)];
+            let (used, head) = call.try_response(bytes, false).map_err(Failure::malformed)?;
+            received.advance(used);
+            match head {
+                Some(head) => break head,
+                None if used == 0 => return Ok(()),
+                // An informational response was skipped.
+                None => {}
             }
-            Part::ChunkSize => match httparse::parse_chunk_size(bytes).map_err(Failure::malformed)? {
-                Status::Complete((used, 0)) => Some((used, Part::Trailers)),
-                Status::Complete((used, left)) => Some((used, Part::Data { left, is_chunk: true })),
-                Status::Partial => None,
-            },
-            Part::ChunkEnd => match bytes.first_chunk() {
-                Some(b"\r\n") => Some((2, Part::ChunkSize)),
-                Some(_) => return Err(Failure::malformed("a chunk is longer than announced")),
-                None => None,
-            },
-            Part::Trailers => match httparse::parse_headers(bytes, &mut [EMPTY_HEADER; HEADERS_MAX])
-                .map_err(Failure::malformed)?
-            {
-                Status::Complete((used, _)) => Some((used, Part::End)),
-                Status::Partial => None,
-            },
-            Part::End => None,
-        })
-    }
-
-    fn decode_head(&mut self, bytes: &[u8]) -> Result<Option<(usize, Part)>, Failure> {
-        let mut headers = [EMPTY_HEADER; HEADERS_MAX];
-        let mut head = httparse::Response::new(&mut headers);
-        let Status::Complete(used) = head.parse(bytes).map_err(Failure::malformed)? else { return Ok(None) };
-        let value = |name: &str| {
-            let header = head.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name))?;
-            Some(String::from_utf8_lossy(header.value).to_lowercase())
         };
-        self.status = head.code.unwrap_or_default();
-        self.closes = value("connection").is_some_and(|value| value == "close");
-        let body = match (value("transfer-encoding").as_deref(), value("content-length")) {
-            (Some("chunked"), _) => Part::ChunkSize,
-            (None, Some(length)) => {
-                Part::Data { left: length.parse().map_err(Failure::malformed)?, is_chunk: false }
+        self.status = head.status().as_u16();
+        self.closes = head
+            .headers()
+            .get("connection")
+            .is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close"));
+        if let Part::Head(call) = std::mem::replace(&mut self.next, Part::End)
+            && let Some(RecvResponseResult::RecvBody(call)) = call.proceed()
+        {
+            if call.body_mode() == BodyMode::CloseDelimited {
+                return Err(Failure::malformed(format!("HTTP status {} without a length", self.status)));
             }
-            _ => return Err(Failure::malformed(format!("HTTP status {} without a length", self.status))),
-        };
-        Ok(Some((used, body)))
+            self.next = Part::Body(call);
+        }
+        Ok(())
     }
 }
 
@@ -144,9 +136,11 @@ mod tests {
             "SSH-2.0\r\n",
             "HTTP/1.0 200 OK\r\n\r\n{}",
             "HTTP/1.1 200 OK\r\nContent-Length: -1\r\n\r\n",
-            "HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip\r\nContent-Length: 0\r\n\r\n",
+            "HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip\r\n\r\n",
+            "HTTP/1.1 099 No\r\nContent-Length: 0\r\n\r\n",
             &format!("HTTP/1.1 200 OK\r\nEndless: {}", "x".repeat(HEAD_BYTES_MAX)),
-            &format!("{CHUNKED}1\r\nabc"),
+            &format!("{CHUNKED}1\r\nabc\r\n"),
+            &format!("{CHUNKED}0\r\nEndless: {}", "x".repeat(HEAD_BYTES_MAX)),
             &format!("{CHUNKED}{}\r\n", "f".repeat(17)),
         ] {
             assert!(decoded(text).is_err(), "{text}");
