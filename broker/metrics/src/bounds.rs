@@ -43,8 +43,9 @@ pub(crate) const HTTP_CONNECTIONS_MAX: usize = 8;
 /// How long an HTTP client may take to send its request, and again to read the response.
 pub(crate) const HTTP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The largest HTTP request to `metrics.listener`, in bytes.
+/// The largest HTTP request to `metrics.listener`, in bytes and in headers.
 pub(crate) const HTTP_HEAD_BYTES_MAX: usize = 8 << 10;
+pub(crate) const HTTP_HEADERS_MAX: usize = 128;
 
 /// The stack size of a thread that serves an HTTP connection.
 pub(crate) const HTTP_STACK_BYTES: usize = 512 << 10;

@@ -5,6 +5,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use httparse::Header;
+
 /// The `Host` header values that the metrics listener accepts.
 #[derive(Debug, Clone)]
 pub(crate) enum Hosts {
@@ -19,16 +21,13 @@ impl Hosts {
         if bound.ip().to_canonical().is_loopback() { Hosts::Local(configured.to_owned()) } else { Hosts::Any }
     }
 
-    /// Whether to serve a request with this head. A request without a `Host` header is served, because
+    /// Whether to serve a request with these headers. A request without a `Host` header is served, because
     /// browsers always send one.
-    pub(crate) fn admit(&self, head: &[u8]) -> bool {
+    pub(crate) fn admit(&self, headers: &[Header<'_>]) -> bool {
         let Hosts::Local(configured) = self else { return true };
-        let head = String::from_utf8_lossy(head);
-        let headers = head.lines().skip(1).take_while(|line| !line.is_empty());
-        let hosts = headers
-            .filter_map(|line| line.split_once(':'))
-            .filter(|(name, _)| name.eq_ignore_ascii_case("host"));
-        hosts.map(|(_, value)| without_port(value.trim())).all(|host| {
+        headers.iter().filter(|header| header.name.eq_ignore_ascii_case("host")).all(|header| {
+            let value = String::from_utf8_lossy(header.value);
+            let host = without_port(&value);
             host.parse::<IpAddr>().is_ok()
                 || ["localhost", configured].iter().any(|own| host.eq_ignore_ascii_case(own))
         })
@@ -47,8 +46,9 @@ mod tests {
     use super::*;
 
     fn admits(bound: &str, host: &str) -> bool {
-        let head = format!("GET / HTTP/1.1\r\nAccept: */*\r\nhOST: {host}\r\n\r\n");
-        Hosts::of("broker1", bound.parse().unwrap()).admit(head.as_bytes())
+        let headers =
+            [Header { name: "Accept", value: b"*/*" }, Header { name: "hOST", value: host.as_bytes() }];
+        Hosts::of("broker1", bound.parse().unwrap()).admit(&headers)
     }
 
     #[test]
@@ -63,7 +63,7 @@ mod tests {
                 assert!(!admits(bound, other), "{other}");
             }
         }
-        assert!(Hosts::Local(String::new()).admit(b"GET / HTTP/1.0\r\n\r\n"));
+        assert!(Hosts::Local(String::new()).admit(&[]));
     }
 
     #[test]

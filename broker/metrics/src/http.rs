@@ -4,7 +4,9 @@ use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::time::Instant;
 
-use crate::bounds::{HTTP_HEAD_BYTES_MAX, HTTP_TIMEOUT};
+use httparse::{EMPTY_HEADER, Request, Status};
+
+use crate::bounds::{HTTP_HEAD_BYTES_MAX, HTTP_HEADERS_MAX, HTTP_TIMEOUT};
 use crate::exposition::CONTENT_TYPE;
 use crate::host::Hosts;
 use crate::view::{Source, View};
@@ -37,23 +39,30 @@ impl Response {
 /// # Errors
 /// If recv(2) or send(2) fails. The error needs no handling.
 pub(crate) fn serve(mut stream: &TcpStream, source: &Source, hosts: &Hosts) -> io::Result<()> {
-    let Some(head) = read_head(stream)? else {
-        return send(
-            stream,
-            &Response::text("431 Request Header Fields Too Large", "request headers are too large\n"),
-            true,
-        );
-    };
-    let mut words =
-        head.split(|byte| *byte == b' ').map(|word| std::str::from_utf8(word).unwrap_or_default());
-    let (method, target) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-    let response = match method {
-        _ if !hosts.admit(&head) => Response::text("403 Forbidden", FOREIGN_HOST),
-        "GET" | "HEAD" => respond(source, target.split('?').next().unwrap_or_default()),
-        _ => Response::text("405 Method Not Allowed", "only GET and HEAD are supported\n"),
-    };
-    send(stream, &response, method != "HEAD")?;
-    stream.flush()
+    let deadline = Instant::now() + HTTP_TIMEOUT;
+    let (mut head, mut length) = ([0; HTTP_HEAD_BYTES_MAX], 0);
+    loop {
+        stream.set_read_timeout(Some(left(deadline)?))?;
+        length += match stream.read(&mut head[length..])? {
+            0 => return Err(io::ErrorKind::UnexpectedEof.into()),
+            bytes => bytes,
+        };
+        let mut headers = [EMPTY_HEADER; HTTP_HEADERS_MAX];
+        let mut request = Request::new(&mut headers);
+        let response = match request.parse(&head[..length]) {
+            Ok(Status::Partial) if length < head.len() => continue,
+            Ok(Status::Partial) | Err(httparse::Error::TooManyHeaders) => {
+                Response::text("431 Request Header Fields Too Large", "request headers are too large\n")
+            }
+            Err(error) => Response::text("400 Bad Request", format!("{error}\n")),
+            Ok(_) if !hosts.admit(request.headers) => Response::text("403 Forbidden", FOREIGN_HOST),
+            Ok(_) if matches!(request.method, Some("GET" | "HEAD")) => {
+                respond(source, request.path.and_then(|target| target.split('?').next()).unwrap_or_default())
+            }
+            Ok(_) => Response::text("405 Method Not Allowed", "only GET and HEAD are supported\n"),
+        };
+        return send(stream, &response, request.method != Some("HEAD"));
+    }
 }
 
 /// The response to a GET.
@@ -86,23 +95,6 @@ pub(crate) fn respond_with<'a>(source: &Source, view: impl FnOnce() -> View<'a>,
         "/readyz" => Response::text("503 Service Unavailable", "the broker is starting or shutting down\n"),
         _ => Response::text("404 Not Found", "not found; try /, /metrics, /healthz or /readyz\n"),
     }
-}
-
-/// The request line and the headers; None if they are too long.
-fn read_head(mut stream: &TcpStream) -> io::Result<Option<Vec<u8>>> {
-    let deadline = Instant::now() + HTTP_TIMEOUT;
-    let (mut head, mut piece) = (Vec::new(), [0; 1024]);
-    while !head.windows(4).any(|end| end == b"\r\n\r\n") {
-        if head.len() >= HTTP_HEAD_BYTES_MAX {
-            return Ok(None);
-        }
-        stream.set_read_timeout(Some(left(deadline)?))?;
-        match stream.read(&mut piece)? {
-            0 => return Err(io::ErrorKind::UnexpectedEof.into()),
-            bytes => head.extend_from_slice(&piece[..bytes]),
-        }
-    }
-    Ok(Some(head))
 }
 
 fn send(mut stream: &TcpStream, response: &Response, with_body: bool) -> io::Result<()> {

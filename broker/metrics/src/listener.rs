@@ -145,10 +145,10 @@ mod tests {
     use std::time::SystemTime;
 
     use super::*;
+    use crate::bounds::{HTTP_HEAD_BYTES_MAX, HTTP_HEADERS_MAX};
     use thalweg_metadata::{Metadata, MetadataImage};
 
-    #[test]
-    fn idle_clients_do_not_block_others() {
+    fn start() -> SocketAddr {
         let socket = bind("127.0.0.1", 0).unwrap();
         let address = socket.local_addr().unwrap();
         let metadata = Arc::new(Metadata::new(MetadataImage::sample(1, &[])));
@@ -159,7 +159,31 @@ mod tests {
             started: SystemTime::now(),
             driver: None,
         };
-        std::thread::spawn(move || accept(&socket, &Arc::new(source), &Hosts::Any));
+        std::thread::spawn(move || accept(&socket, &Arc::new(source), &Hosts::of("", address)));
+        address
+    }
+
+    #[test]
+    fn the_status_follows_from_the_request_head() {
+        let address = start();
+        for (head, status) in [
+            ("GET /?a=b HTTP/1.0\r\nHost:  localhost \r\n\r\n".to_owned(), "200"),
+            ("GET / HTTP/1.1\r\nHost: localhost\r\nHost: other.example\r\n\r\n".to_owned(), "403"),
+            ("POST / HTTP/1.1\r\n\r\n".to_owned(), "405"),
+            ("GET / HTTP/1.1\r\nHost : other.example\r\n\r\n".to_owned(), "400"),
+            (format!("GET / HTTP/1.1\r\n{}\r\n", "A: b\r\n".repeat(HTTP_HEADERS_MAX + 1)), "431"),
+            (format!("{:x<HTTP_HEAD_BYTES_MAX$}", "GET /"), "431"),
+        ] {
+            let (mut client, mut response) = (TcpStream::connect(address).unwrap(), String::new());
+            client.write_all(head.as_bytes()).unwrap();
+            client.read_to_string(&mut response).unwrap();
+            assert_eq!(response.split(' ').nth(1), Some(status), "{head}");
+        }
+    }
+
+    #[test]
+    fn idle_clients_do_not_block_others() {
+        let address = start();
         let connect = || TcpStream::connect(address).unwrap();
         let mut silent: Vec<TcpStream> = (0..HTTP_CONNECTIONS_MAX).map(|_| connect()).collect();
         let (mut client, mut response) = (connect(), String::new());

@@ -1,5 +1,5 @@
 //! `--prometheus ADDR`: serves the counters of a running measurement in Prometheus's text exposition format
-//! 0.0.4. Every path returns the metrics: a request is read up to a size limit and not parsed.
+//! 0.0.4. Every path returns the metrics.
 //!
 //! One thread serves one connection at a time, which is enough for a scrape every few seconds.
 
@@ -10,11 +10,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
+use httparse::{EMPTY_HEADER, Request};
+
 use crate::buckets::{self, Counts};
 use crate::over_time::Totals;
 use crate::plan::Plan;
 
 const REQUEST_BYTES_MAX: usize = 8 * 1024;
+const HEADERS_MAX: usize = 128;
 const IO_TIMEOUT: Duration = Duration::from_secs(2);
 /// Upper bounds of the exported buckets, in microseconds.
 const BOUNDS_US: [u64; 19] = [
@@ -57,13 +60,13 @@ impl Exporter {
 fn serve(mut stream: TcpStream, plan: Option<&Plan>, servers: &[i32]) -> io::Result<()> {
     stream.set_read_timeout(Some(IO_TIMEOUT))?;
     stream.set_write_timeout(Some(IO_TIMEOUT))?;
-    let mut request = Vec::new();
-    let mut chunk = [0; 1024];
-    while !request.windows(4).any(|w| w == b"\r\n\r\n") {
-        let n = stream.read(&mut chunk)?;
-        request.extend_from_slice(&chunk[..n]);
-        if n == 0 || request.len() > REQUEST_BYTES_MAX {
-            return Err(io::ErrorKind::InvalidData.into());
+    let (mut request, mut length) = ([0; REQUEST_BYTES_MAX], 0);
+    let parse = |head: &[u8]| Request::new(&mut [EMPTY_HEADER; HEADERS_MAX]).parse(head);
+    while parse(&request[..length]).map_err(io::Error::other)?.is_partial() {
+        // A full buffer reads nothing, like a closed connection.
+        match stream.read(&mut request[length..])? {
+            0 => return Err(io::ErrorKind::InvalidData.into()),
+            bytes => length += bytes,
         }
     }
     let body = plan.map_or(String::new(), |p| text(&Totals::read(p, servers)));
