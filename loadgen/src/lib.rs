@@ -21,7 +21,6 @@ pub mod progress;
 pub mod report;
 pub mod run;
 pub mod screen;
-mod status_line;
 pub mod stored;
 pub mod sweep;
 mod terminal;

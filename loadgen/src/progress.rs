@@ -3,19 +3,21 @@
 
 use std::sync::atomic::Ordering;
 
+use indicatif::{ProgressBar, ProgressStyle};
+
 use crate::over_time::Totals;
 use crate::plan::{Goal, Plan};
-use crate::status_line::StatusLine;
 
 #[derive(Debug)]
 pub struct ProgressLine {
-    line: Option<StatusLine>,
+    line: ProgressBar,
     last: Totals,
 }
 
 impl ProgressLine {
     pub fn new() -> Self {
-        Self { line: StatusLine::open(), last: Totals::default() }
+        let style = ProgressStyle::with_template("{wide_msg}").expect("a valid template");
+        Self { line: ProgressBar::no_length().with_style(style), last: Totals::default() }
     }
 
     /// Resets the counters for a new repeat.
@@ -50,16 +52,14 @@ impl ProgressLine {
             text += &format!("  refused {}", now.errors);
         }
         self.last = now;
-        match &self.line {
-            Some(line) => line.show(&text),
-            None => try_eprintln!("{text}"),
+        match self.line.is_hidden() {
+            true => try_eprintln!("{text}"),
+            false => self.line.set_message(text),
         }
     }
 
     pub fn finish(&self) {
-        if let Some(line) = &self.line {
-            line.clear();
-        }
+        self.line.finish_and_clear();
     }
 }
 

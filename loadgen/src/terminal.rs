@@ -157,7 +157,7 @@ impl Drop for Terminal {
 }
 
 /// Columns and rows of a terminal.
-pub fn size_of(terminal: impl AsFd) -> (usize, usize) {
+fn size_of(terminal: impl AsFd) -> (usize, usize) {
     let size = tcgetwinsize(terminal).map_or((0, 0), |size| (size.ws_col, size.ws_row));
     // Some terminals report a size of 0.
     if size.0 == 0 || size.1 == 0 { (80, 24) } else { (usize::from(size.0), usize::from(size.1)) }

@@ -1,14 +1,15 @@
 //! The progress of an execution: a bar on a terminal, occasional lines elsewhere, and a warning when nothing advances.
 
 use std::collections::BTreeSet;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 use std::time::{Duration, Instant};
+
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::planner::Move;
 use super::report::{duration, list};
 use crate::doctor::size;
 
-const BAR_WIDTH: u64 = 20;
 const LINE_INTERVAL: Duration = Duration::from_secs(5);
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 const OUTPACED: &str = "The new replicas are not catching up. The throttle must exceed the rate at which producers write to the \
@@ -60,9 +61,8 @@ impl Status {
 }
 
 pub struct Progress {
-    is_terminal: bool,
-    /// Whether the cursor is at the end of the progress bar, with no newline written yet.
-    is_line_open: bool,
+    /// Hidden unless the output is a terminal.
+    bar: ProgressBar,
     printed_at: Option<Instant>,
     first: Option<(Instant, Status)>,
     /// The furthest status, and when it was reached or last warned about.
@@ -71,13 +71,13 @@ pub struct Progress {
 
 impl Progress {
     pub fn on_stdout() -> Progress {
-        Progress::new(
-            io::stdout().is_terminal() && std::env::var_os("TERM").is_none_or(|term| term != "dumb"),
-        )
+        Progress::new(ProgressDrawTarget::stdout())
     }
 
-    fn new(is_terminal: bool) -> Progress {
-        Progress { is_terminal, is_line_open: false, printed_at: None, first: None, furthest: None }
+    fn new(target: ProgressDrawTarget) -> Progress {
+        let style = ProgressStyle::with_template("[{bar:20}] {wide_msg}").expect("a valid template");
+        let bar = ProgressBar::with_draw_target(Some(100), target).with_style(style.progress_chars("#-"));
+        Progress { bar, printed_at: None, first: None, furthest: None }
     }
 
     /// `obstacle` is the likely cause of a stall, if one is known. `receivers` are the brokers that should be copying.
@@ -98,11 +98,11 @@ impl Progress {
             self.notify(out, &format!("No progress for {} s. {cause}", STALL_TIMEOUT.as_secs()))?;
         }
         let line = self.line(status, now);
-        if self.is_terminal {
-            let filled = (status.percent() * BAR_WIDTH / 100) as usize;
-            // Disable line wrapping while drawing the bar, so that a narrow terminal does not scroll.
-            write!(out, "\r\x1b[?7l[{:-<1$}] {line}\x1b[K\x1b[?7h", "#".repeat(filled), BAR_WIDTH as usize)?;
-            self.is_line_open = true;
+        if !self.bar.is_hidden() {
+            // The bar bypasses the buffer of `out`.
+            out.flush()?;
+            self.bar.set_message(line);
+            self.bar.set_position(status.percent());
         } else if status.is_complete() || self.printed_at.is_none_or(|then| now - then >= LINE_INTERVAL) {
             writeln!(out, "{line}")?;
             self.printed_at = Some(now);
@@ -110,13 +110,17 @@ impl Progress {
         out.flush()
     }
 
-    pub fn notify(&mut self, out: &mut dyn Write, notice: &str) -> io::Result<()> {
-        self.end_line(out)?;
-        writeln!(out, "{notice}")
+    pub fn notify(&self, out: &mut dyn Write, notice: &str) -> io::Result<()> {
+        self.bar.suspend(|| writeln!(out, "{notice}").and_then(|()| out.flush()))
     }
 
-    pub fn end_line(&mut self, out: &mut dyn Write) -> io::Result<()> {
-        if std::mem::take(&mut self.is_line_open) { writeln!(out) } else { Ok(()) }
+    /// Leaves the bar on the screen, if one was drawn.
+    pub fn end_line(&self, out: &mut dyn Write) -> io::Result<()> {
+        if self.bar.is_hidden() || self.first.is_none() {
+            return Ok(());
+        }
+        self.bar.abandon();
+        writeln!(out)
     }
 
     /// Whether the moves have stalled. Copied bytes alone do not count as progress, since producers may write
@@ -153,7 +157,11 @@ mod tests {
 
     /// The output for one move, given its size and the copied bytes in MiB every ten seconds.
     fn shown(is_terminal: bool, sizes: &[(u64, u64)], obstacle: Option<&str>) -> String {
-        let (mut progress, mut out, began) = (Progress::new(is_terminal), Vec::new(), Instant::now());
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let terminal = console::Term::read_write_pair(file.reopen().unwrap(), file.reopen().unwrap());
+        let terminal = ProgressDrawTarget::term_like(Box::new(terminal));
+        let target = if is_terminal { terminal } else { ProgressDrawTarget::hidden() };
+        let (mut progress, mut out, began) = (Progress::new(target), Vec::new(), Instant::now());
         for (step, (bytes, copied)) in (0..).zip(sizes) {
             let status =
                 Status { moves: 1, finished_moves: 0, bytes: bytes << 20, copied_bytes: copied << 20 };
@@ -162,14 +170,13 @@ mod tests {
                 .unwrap();
         }
         progress.end_line(&mut out).unwrap();
-        String::from_utf8(out).unwrap()
+        std::fs::read_to_string(file).unwrap() + str::from_utf8(&out).unwrap()
     }
 
     #[test]
     fn a_terminal_gets_one_bar_and_a_file_plain_lines() {
         let sizes = [(99, 0), (99, 50)];
-        let expected =
-            "  0%  0/1 moves  0.0 KiB of 99.0 MiB\n 50%  0/1 moves  50.0 MiB of 99.0 MiB  10 s left\n";
+        let expected = "  0%  0/1 moves  0.0 KiB of 99.0 MiB\n 50%  0/1 moves  50.0 MiB of 99.0 MiB  10 s left\n";
         assert_eq!(shown(false, &sizes, None), expected);
         let bar = shown(true, &sizes, None);
         assert!(bar.contains("[##########----------]  50%") && bar.lines().count() == 1, "{bar:?}");

@@ -1,24 +1,21 @@
 //! The progress bar of a sweep, on stderr.
 
-use std::cell::Cell;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use crate::status_line::StatusLine;
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
-/// The width of the bar in characters.
-const WIDTH: usize = 30;
-const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
+const TEMPLATE: &str = "{bar:30} {percent:>3} %  {wide_msg}";
+const REDRAWS_PER_SECOND: u8 = 10;
 
 /// Shows the progress through the estimated time, and the current point. Without a terminal, it prints one
 /// line per point.
 pub struct Bar {
-    line: Option<StatusLine>,
+    line: ProgressBar,
     total_s: f64,
     /// The ratio of the time taken so far to its estimate.
     pace: f64,
     total: usize,
     begun: Instant,
-    drawn: Cell<Instant>,
     current: Current,
 }
 
@@ -41,15 +38,10 @@ impl Bar {
     pub fn new(seconds: f64, total: usize) -> Self {
         let begun = Instant::now();
         let current = Current { number: 0, what: String::new(), since: begun, left_s: [seconds; 2] };
-        Self {
-            line: StatusLine::open(),
-            total_s: seconds,
-            pace: 1.0,
-            total,
-            begun,
-            drawn: Cell::new(begun),
-            current,
-        }
+        let target = ProgressDrawTarget::stderr_with_hz(REDRAWS_PER_SECOND);
+        let style = ProgressStyle::with_template(TEMPLATE).expect("a valid template");
+        let line = ProgressBar::with_draw_target(Some(100), target).with_style(style);
+        Self { line, total_s: seconds, pace: 1.0, total, begun, current }
     }
 
     /// Starts the measurement `what`. `left_s` holds the sweep's estimated remaining seconds before and after it.
@@ -59,7 +51,7 @@ impl Bar {
         self.pace = if done >= 2 { self.begun.elapsed().as_secs_f64() / estimated_s } else { 1.0 };
         let left_s = left_s.map(|seconds| seconds * self.pace);
         self.current = Current { number: done + 1, what: what.to_string(), since: Instant::now(), left_s };
-        if self.line.is_none() {
+        if self.line.is_hidden() {
             try_eprintln!("{:>5.0} s  {}", self.begun.elapsed().as_secs_f64(), self.text());
         }
         self.tick();
@@ -72,25 +64,17 @@ impl Bar {
 
     /// Updates the bar while a point is being measured.
     pub fn tick(&self) {
-        if let Some(line) = self.line.as_ref().filter(|_| self.drawn.get().elapsed() >= REDRAW_INTERVAL) {
-            self.drawn.set(Instant::now());
-            let done = (1.0 - self.current.left_s() / (self.total_s * self.pace).max(1.0)).clamp(0.0, 1.0);
-            let full = "█".repeat((done * WIDTH as f64) as usize);
-            line.show(&format!("{full:░<WIDTH$} {:>3.0} %  {}", done * 100.0, self.text()));
-        }
+        let done = 1.0 - self.current.left_s() / (self.total_s * self.pace).max(1.0);
+        self.line.set_message(self.text());
+        self.line.set_position((done * 100.0).round() as u64);
     }
 
     pub fn say(&self, text: &str) {
-        match &self.line {
-            Some(line) => line.say(text),
-            None => try_eprintln!("{text}"),
-        }
+        self.line.suspend(|| try_eprintln!("{text}"));
     }
 
     pub fn finish(&self) {
-        if let Some(line) = &self.line {
-            line.clear();
-        }
+        self.line.finish_and_clear();
     }
 }
 
