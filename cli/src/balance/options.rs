@@ -138,24 +138,9 @@ fn rate(text: &str) -> Result<u64, Failure> {
 fn bytes_per_second(text: &str) -> Option<u64> {
     let text = text.trim();
     let text = text.strip_suffix("/s").unwrap_or(text);
-    let (number, unit) =
-        text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
-    let factor: u64 = match unit.trim_start() {
-        // These units mean bits, not bytes.
-        "Kb" | "Mb" | "Gb" => return None,
-        unit => match unit.to_ascii_lowercase().as_str() {
-            "" | "b" => 1,
-            "k" | "kb" => 1_000,
-            "m" | "mb" => 1_000_000,
-            "g" | "gb" => 1_000_000_000,
-            "kib" => 1 << 10,
-            "mib" => 1 << 20,
-            "gib" => 1 << 30,
-            _ => return None,
-        },
-    };
-    let rate = number.parse::<f64>().ok()? * factor as f64;
-    (rate < i64::MAX as f64).then_some(rate.round() as u64)
+    // The library ignores case, but these units mean bits.
+    let is_bits = ["Kb", "Mb", "Gb", "Tb"].iter().any(|unit| text.trim_end().ends_with(unit));
+    Some(text.parse::<bytesize::ByteSize>().ok()?.0).filter(|rate| !is_bits && i64::try_from(*rate).is_ok())
 }
 
 #[cfg(test)]

@@ -176,7 +176,7 @@ mod tests {
     #[test]
     fn a_terminal_gets_one_bar_and_a_file_plain_lines() {
         let sizes = [(99, 0), (99, 50)];
-        let expected = "  0%  0/1 moves  0.0 KiB of 99.0 MiB\n 50%  0/1 moves  50.0 MiB of 99.0 MiB  10 s left\n";
+        let expected = "  0%  0/1 moves  0 B of 99.0 MiB\n 50%  0/1 moves  50.0 MiB of 99.0 MiB  10 s left\n";
         assert_eq!(shown(false, &sizes, None), expected);
         let bar = shown(true, &sizes, None);
         assert!(bar.contains("[##########----------]  50%") && bar.lines().count() == 1, "{bar:?}");

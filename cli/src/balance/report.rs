@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io::{self, Write};
+use std::time::Duration;
+
+use jiff::fmt::friendly::{Spacing, SpanPrinter};
 
 use super::options::Options;
 use super::planner::{Broker, Move};
@@ -161,11 +164,8 @@ pub fn list(names: impl IntoIterator<Item = impl Display>) -> String {
 }
 
 pub fn duration(seconds: u64) -> String {
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7200 => format!("{} min", seconds / 60),
-        _ => format!("{} h {} min", seconds / 3600, seconds / 60 % 60),
-    }
+    let printer = SpanPrinter::new().spacing(Spacing::BetweenUnitsAndDesignators);
+    printer.unsigned_duration_to_string(&Duration::from_secs(seconds))
 }
 
 #[cfg(test)]
@@ -187,13 +187,13 @@ mod tests {
 BROKER   RACK   REPLICAS   LEADERS   SIZE
 1        -      2          1         20.0 GiB
 2        -      1 -> 2     1         10.0 GiB -> 20.0 GiB
-3        -      1 -> 0     0         10.0 GiB -> 0.0 KiB
+3        -      1 -> 0     0         10.0 GiB -> 0 B
 
 PARTITION   REPLICAS     COPY
 t-0         1,3 -> 1,2   10.0 GiB
 
 The plan copies 1 replica (10.0 GiB), and changes only the preferred leader of 0 partitions.
-At 50.0 MiB/s per broker, that takes at least 3 min.
+At 50.0 MiB/s per broker, that takes at least 3 m 24 s.
 ";
         assert_eq!(String::from_utf8(out).unwrap(), expected);
     }

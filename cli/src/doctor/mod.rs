@@ -156,9 +156,7 @@ fn configured_log_dirs(file: &Path) -> Result<Vec<PathBuf>, Failure> {
 
 /// Formats a byte count with a human-readable unit.
 pub(crate) fn size(bytes: u64) -> String {
-    const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
-    let step = (1..4).rev().find(|step| bytes >> (10 * (step + 1)) > 0).unwrap_or(0);
-    format!("{:.1} {}", bytes as f64 / (1_u64 << (10 * (step + 1))) as f64, UNITS[step])
+    bytesize::ByteSize(bytes).to_string()
 }
 
 #[cfg(test)]
@@ -168,7 +166,7 @@ mod tests {
     #[test]
     fn sizes_are_formatted_with_a_suitable_unit() {
         let shown = [512, 1 << 20, 3 << 29, 5 << 40].map(size);
-        assert_eq!(shown, ["0.5 KiB", "1.0 MiB", "1.5 GiB", "5.0 TiB"]);
+        assert_eq!(shown, ["512 B", "1.0 MiB", "1.5 GiB", "5.0 TiB"]);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use super::sentence::{self, INCONCLUSIVE_RATIO};
 use super::study::{Candidate, Flaw, Study};
 use super::verdict::{Contest, Gain, Verdict};
-use super::words::{self, either};
+use super::words::either;
 use crate::compare::difference::SMALLEST;
 
 /// The default of `segment.bytes`, in Kafka and in Thalweg.
@@ -72,7 +72,7 @@ pub fn not_filled(study: &Study<'_>, levels: &[usize]) -> String {
     format!(
         "{} at {sizes} (at most {} per partition). Use a longer --duration, a higher rate or smaller sizes",
         shortfall(study, &points, ""),
-        words::binary_size(most)
+        bytesize::ByteSize(most as u64)
     )
 }
 

@@ -314,7 +314,7 @@ fn shrinking_batches_of_keyed_producers_are_mentioned() {
     }
     assert_eq!(
         answer(&all).effects[0].remarks,
-        ["Batches shrink from 15.7 KB with 1 partition to 900 B with 256 partitions."]
+        ["Batches shrink from 15.7 kB with 1 partition to 900 B with 256 partitions."]
     );
 }
 
@@ -413,7 +413,7 @@ fn the_workload_is_one_sentence_that_lists_what_varies() {
         }),
         ..point("", (1.0, 1.0), &QUIET)
     };
-    let expected = "1 or 2 keyed producers, records of 1 KiB, 500 records/s, acks=1, durability=os; 1 consumer; 3 \
+    let expected = "1 or 2 keyed producers, records of 1.0 KiB, 500 records/s, acks=1, durability=os; 1 consumer; 3 \
                     brokers, 4 partitions, replication factor 3, min.insync.replicas=2; 10 s x 3 repeats.";
     assert_eq!(workload::sentence(&[&point(1), &point(2)]), expected);
 }

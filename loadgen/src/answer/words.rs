@@ -84,24 +84,9 @@ pub fn fall(log: f64) -> String {
     }
 }
 
-/// A size in the binary units in which segment sizes are given, rounded up.
-pub fn binary_size(bytes: f64) -> String {
-    let units = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)].map(|(name, n)| (name, f64::from(n)));
-    let (name, unit) = units.into_iter().find(|(_, unit)| bytes >= *unit).unwrap_or(("B", 1.0));
-    format!("{} {name}", (10.0 * bytes / unit).ceil() / 10.0)
-}
-
-/// A size with three significant digits, or exactly if it is a multiple of 1,024.
+/// A size, in binary units if it is round only in those.
 pub fn size(bytes: f64) -> String {
-    let binary = [("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)].map(|(name, n)| (name, f64::from(n)));
-    if let Some((name, unit)) = binary.into_iter().find(|(_, unit)| bytes >= *unit && bytes % unit == 0.0) {
-        return format!("{} {name}", bytes / unit);
-    }
-    match [("GB", 1e9), ("MB", 1e6), ("KB", 1e3)].into_iter().find(|(_, unit)| bytes >= *unit) {
-        Some((name, unit)) if bytes < 100.0 * unit => {
-            format!("{} {name}", (10.0 * bytes / unit).round() / 10.0)
-        }
-        Some((name, unit)) => format!("{:.0} {name}", bytes / unit),
-        None => format!("{bytes:.0} B"),
-    }
+    let size = bytesize::ByteSize(bytes.round() as u64);
+    let is_binary = size.0.is_multiple_of(1024) && !size.0.is_multiple_of(1000);
+    if is_binary { size.display().iec() } else { size.display().si() }.to_string()
 }

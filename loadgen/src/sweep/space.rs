@@ -67,7 +67,7 @@ pub fn written_bytes(run: &RunOptions) -> f64 {
 }
 
 fn size(bytes: f64) -> String {
-    if bytes < 1e9 { format!("{:.0} MB", bytes / 1e6) } else { format!("{:.1} GB", bytes / 1e9) }
+    bytesize::ByteSize(bytes as u64).display().si().to_string()
 }
 
 #[cfg(test)]

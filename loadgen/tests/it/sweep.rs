@@ -94,9 +94,9 @@ fn a_topic_setting_that_is_both_fixed_and_varied_is_refused() {
 fn a_setting_that_is_invalid_or_would_have_no_effect_is_refused_at_once() {
     let program = env!("CARGO_BIN_EXE_thalweg-loadgen");
     for (option, reason) in [
-        ("--set=topic.segment.bytes=1MiB,2MiBs", "unknown size unit `MiBs`"),
-        ("--set=server.log.roll.ms=1s,1MB", "unknown time unit `MB`"),
-        ("--server-set=cache.bytes=1h", "unknown size unit `h`"),
+        ("--set=topic.segment.bytes=1MiB,2MiBs", "`2MiBs` is not a size"),
+        ("--set=server.log.roll.ms=1s,1MB", "`1MB` is not a duration"),
+        ("--server-set=cache.bytes=1h", "`1h` is not a size"),
         ("--set=server.log.dirs=a,b", "server.log.dirs has no effect"),
         ("--server-set=etcd.endpoints=127.0.0.1:1", "server.etcd.endpoints has no effect"),
         ("--data=a,b", "log.dirs cannot hold the path"),

@@ -4,49 +4,24 @@
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
-fn split_number(text: &str) -> Result<(f64, &str), String> {
-    let text = text.trim();
-    let end = text.find(|c: char| !(c.is_ascii_digit() || c == '.' || c == '_')).unwrap_or(text.len());
-    let number = text[..end].replace('_', "");
-    let value = number.parse::<f64>().map_err(|_e| format!("`{text}` does not start with a number"))?;
-    Ok((value, text[end..].trim()))
-}
+use bytesize::ByteSize;
+use jiff::{Span, SpanRelativeTo};
 
 /// Bytes. `k`, `M`, `G` (with or without `B`) are powers of 1000; `KiB`, `MiB`, `GiB` of 1024.
 pub fn bytes(text: &str) -> Result<u64, String> {
-    let (value, unit) =
-        split_number(text).map_err(|e| format!("{e}; write a size such as 1024, 64KiB or 1MB"))?;
-    let factor = match unit {
-        "" | "B" => 1.0,
-        "k" | "K" | "kB" | "KB" => 1e3,
-        "M" | "MB" => 1e6,
-        "G" | "GB" => 1e9,
-        "KiB" | "Ki" => 1024.0,
-        "MiB" | "Mi" => 1048576.0,
-        "GiB" | "Gi" => 1073741824.0,
-        "T" | "TB" => 1e12,
-        "TiB" | "Ti" => 1099511627776.0,
-        _ => return Err(format!("unknown size unit `{unit}`; use B, KB, MB, GB, TB, KiB, MiB, GiB or TiB")),
-    };
-    Ok((value * factor).round() as u64)
+    match text.replace('_', "").parse() {
+        // The library ignores case, but `Mb` means bits, and `m` minutes.
+        Ok(ByteSize(bytes)) if !text.trim().ends_with(['b', 'm']) => Ok(bytes),
+        _ => Err(format!("`{text}` is not a size; write it as 1024, 64KiB, 1MiB or 1MB")),
+    }
 }
 
 /// A duration; the unit is required, so that nobody mistakes seconds for milliseconds.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    let (value, unit) =
-        split_number(text).map_err(|e| format!("{e}; write a duration such as 30s or 5ms"))?;
-    let seconds = match unit {
-        "us" => 1e-6,
-        "ms" => 1e-3,
-        "s" => 1.0,
-        "m" | "min" => 60.0,
-        "h" => 3600.0,
-        "d" => 86400.0,
-        "" if value == 0.0 => 0.0,
-        "" => return Err(format!("`{text}` has no unit; write a duration such as 30s or 5ms")),
-        _ => return Err(format!("unknown time unit `{unit}`; use us, ms, s, m, h or d, as in 30s")),
-    };
-    Duration::try_from_secs_f64(value * seconds).map_err(|e| format!("`{text}`: {e}"))
+    const HELP: &str = "write a number with us, ms, s, m, h or d, such as 30s, 1.5h or 7d";
+    let span = if text == "0" { Ok(Span::new()) } else { text.trim().parse() };
+    span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours())?.try_into())
+        .map_err(|_invalid| format!("`{text}` is not a duration; {HELP}"))
 }
 
 /// A point in time, from seconds since 1970.
@@ -127,14 +102,16 @@ pub fn rate(text: &str) -> Result<Rate, String> {
     if text == "max" {
         return Ok(Rate::Max);
     }
-    let per_second =
-        text.strip_suffix("/s").ok_or_else(|| format!("`{text}` is not a valid rate; {HELP}"))?;
-    let (value, unit) = split_number(per_second).map_err(|e| format!("{e}; {HELP}"))?;
-    let rate = match unit {
+    let invalid = || format!("`{text}` is not a valid rate; {HELP}");
+    let per_second = text.strip_suffix("/s").ok_or_else(invalid)?.trim();
+    let number = per_second.trim_end_matches(char::is_alphabetic);
+    let value = number.trim().replace('_', "").parse::<f64>().ok().filter(|value| value.is_finite());
+    let value = value.ok_or_else(invalid)?;
+    let rate = match &per_second[number.len()..] {
         "" => Rate::Records(value),
         "k" => Rate::Records(value * 1e3),
         "M" => Rate::Records(value * 1e6),
-        _ => Rate::Bytes(bytes(per_second).map_err(|e| format!("{e}; {HELP}"))? as f64),
+        _ => Rate::Bytes(bytes(per_second).map_err(|_not_a_size| invalid())? as f64),
     };
     if value > 0.0 { Ok(rate) } else { Err(format!("a rate must be above 0; {HELP}")) }
 }
@@ -180,6 +157,21 @@ mod tests {
         assert_eq!(rate("100_000/s"), Ok(Rate::Records(1e5)));
         assert_eq!(rate("2k/s"), Ok(Rate::Records(2e3)));
         assert_eq!(cpus("0,2-3"), Ok(vec![0, 2, 3]));
+    }
+
+    #[test]
+    fn only_units_with_an_i_are_binary() {
+        let sizes =
+            ["2k", "2K", "2kB", "2KB", "2Ki", "2KiB", "2M", "2 B", "2_000"].map(|text| bytes(text).unwrap());
+        assert_eq!(sizes, [2000, 2000, 2000, 2000, 2048, 2048, 2_000_000, 2, 2000]);
+    }
+
+    #[test]
+    fn bits_and_minutes_are_not_sizes_and_sizes_are_not_durations() {
+        assert!(["50Mb", "50mb", "1Gib", "5m"].iter().all(|text| bytes(text).is_err()));
+        assert!(rate("50Mb/s").is_err());
+        assert!(["5M", "1mo", "-1s", ""].iter().all(|text| duration(text).is_err()));
+        assert_eq!(["0", "0s", "5m", "5min"].map(|text| duration(text).unwrap().as_secs()), [0, 0, 300, 300]);
     }
 
     #[test]
@@ -236,7 +228,7 @@ mod tests {
 
     #[test]
     fn error_messages_show_the_accepted_format() {
-        assert!(duration("30").is_err_and(|e| e.contains("no unit") && e.contains("30s")));
+        assert!(duration("30").is_err_and(|e| e.contains("not a duration") && e.contains("30s")));
         assert!(bytes("12parsecs").is_err_and(|e| e.contains("KiB")));
         assert!(rate("fast").is_err_and(|e| e.contains("max")));
         assert!(rate("0/s").is_err_and(|e| e.contains("above 0")));

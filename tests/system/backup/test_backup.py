@@ -43,7 +43,7 @@ class Backup(Case):
         shutil.copytree(self.to, self.home / "monday", copy_function=os.link)
         monday = rig.contents(self.home / "monday")
         (self.to / "notes.txt").write_text("kept")
-        self.assertIn("Copying 0.0 KiB", self.backup(server))
+        self.assertIn("Copying 0 B", self.backup(server))
         more = rig.filler(10)
         rig.produce(server.bootstrap, "orders", more)
         server.stop()
@@ -188,7 +188,7 @@ class Backup(Case):
         self.restore(self.server("new/whole"))
         self.restore(self.server("new/topic"), "--topic", "orders")
         assert_private(self.home / "new")
-        self.assertIn("Copying 0.0 KiB", self.backup(server))
+        self.assertIn("Copying 0 B", self.backup(server))
         assert_private(self.to.parent)
 
     def test_long_paths_links_and_the_socket_of_a_dead_tool_do_no_harm(self):

@@ -121,7 +121,7 @@ class Promises(Case):
         (self.to / ".lock").touch()
         self.tool("verify", self.to)
         self.restore_from(self.to)
-        self.assertIn("Copying 0.0 KiB", self.backup(self.broker))
+        self.assertIn("Copying 0 B", self.backup(self.broker))
         self.assertEqual(rig.consume(self.bootstrap, "orders"), [self.values])
 
     def test_a_backup_leaves_the_brokers_disk_space_and_removes_its_partial_copy(self) -> None:

@@ -45,7 +45,7 @@ class Traffic:
     def load(self, seconds: float, *arguments: object) -> Any:
         home = self.subject.home
         return measure(self.subject.broker.address, home / "load.log", home / "result.json", *arguments, "--warmup", "0s",
-                       "--duration", f"{seconds}s", timeout_s=seconds + 60)["result"]
+                       "--duration", f"{seconds:.3f}s", timeout_s=seconds + 60)["result"]
 
     def produce(self, topic: str, seconds: float, rate_mb: int | None = None) -> Any:
         return self.load(seconds, "--topic", topic, "--partitions", 1, "--producers", 4, "--batch-bytes", "64KiB",
