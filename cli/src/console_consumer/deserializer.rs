@@ -31,7 +31,7 @@ pub enum Charset {
     Utf8,
     Latin1,
     Ascii,
-    Utf16 { big: bool },
+    Utf16(&'static encoding_rs::Encoding),
 }
 
 const PACKAGE: &str = "org.apache.kafka.common.serialization.";
@@ -183,8 +183,8 @@ impl Charset {
             "UTF8" | "UTF-8" => Ok(Charset::Utf8),
             "ISO-8859-1" | "ISO8859_1" | "LATIN1" => Ok(Charset::Latin1),
             "US-ASCII" | "ASCII" => Ok(Charset::Ascii),
-            "UTF-16" | "UTF-16BE" => Ok(Charset::Utf16 { big: true }),
-            "UTF-16LE" => Ok(Charset::Utf16 { big: false }),
+            "UTF-16" | "UTF-16BE" => Ok(Charset::Utf16(encoding_rs::UTF_16BE)),
+            "UTF-16LE" => Ok(Charset::Utf16(encoding_rs::UTF_16LE)),
             _ => Err(serialization(format!(
                 "Error when deserializing byte[] to string due to unsupported encoding {name}"
             ))),
@@ -194,18 +194,12 @@ impl Charset {
     fn decode(self, bytes: &[u8]) -> String {
         match self {
             Charset::Utf8 => String::from_utf8_lossy(bytes).into_owned(),
-            Charset::Latin1 => bytes.iter().copied().map(char::from).collect(),
+            Charset::Latin1 => encoding_rs::mem::decode_latin1(bytes).into_owned(),
             Charset::Ascii => bytes
                 .iter()
                 .map(|&byte| if byte.is_ascii() { char::from(byte) } else { '\u{fffd}' })
                 .collect(),
-            Charset::Utf16 { big } => {
-                let units = bytes.chunks(2).map(|pair| match (pair, big) {
-                    (&[high, low], true) | (&[low, high], false) => u16::from_be_bytes([high, low]),
-                    _ => 0xfffd,
-                });
-                char::decode_utf16(units).map(|unit| unit.unwrap_or('\u{fffd}')).collect()
-            }
+            Charset::Utf16(encoding) => encoding.decode_without_bom_handling(bytes).0.into_owned(),
         }
     }
 }

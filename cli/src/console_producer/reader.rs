@@ -75,16 +75,15 @@ impl LineReader {
     ///
     /// # Errors
     /// If a separator is missing and `ignore.error` is not set.
-    pub fn read(&mut self, line: &[u8]) -> Result<Outgoing, Exception> {
+    pub fn read(&mut self, line: &str) -> Result<Outgoing, Exception> {
         self.line_number += 1;
-        let text = String::from_utf8_lossy(line);
-        let mut rest: &str = &text;
+        let mut rest = line;
         let headers = match &self.headers {
-            Some(syntax) => self.cut(&text, &mut rest, &syntax.delimiter, "headers delimiter")?,
+            Some(syntax) => self.cut(line, &mut rest, &syntax.delimiter, "headers delimiter")?,
             None => None,
         };
         let key = match &self.key_separator {
-            Some(separator) => self.cut(&text, &mut rest, separator, "key separator")?,
+            Some(separator) => self.cut(line, &mut rest, separator, "key separator")?,
             None => None,
         };
         Ok(Outgoing {
@@ -158,7 +157,7 @@ mod tests {
     }
 
     fn read(pairs: &[&str], line: &str) -> Result<Outgoing, String> {
-        reader(pairs).unwrap().read(line.as_bytes()).map_err(|exception| exception.message)
+        reader(pairs).unwrap().read(line).map_err(|exception| exception.message)
     }
 
     fn some(text: &str) -> Option<Vec<u8>> {
@@ -193,11 +192,5 @@ mod tests {
         let same = reader(&["headers.delimiter=,"]).unwrap_err();
         assert_eq!(same.message, "headers.delimiter and headers.separator may not be equal");
         assert!(reader(&["null.marker=:"]).is_err());
-    }
-
-    #[test]
-    fn invalid_utf8_becomes_the_replacement_character() {
-        let record = reader(&[]).unwrap().read(b"a\xffb").unwrap();
-        assert_eq!(record.value, some("a\u{fffd}b"));
     }
 }

@@ -38,7 +38,19 @@ pub struct Malformed {
 /// If a setting has an invalid escape or invalid bytes. Comments are not checked. The message omits the
 /// value, as it may be a password.
 pub fn decode(bytes: &[u8]) -> Result<Vec<Property>, Malformed> {
-    let text = text(bytes).replace("\r\n", "\n");
+    parse(&match encoding_rs::Encoding::for_bom(bytes) {
+        Some((encoding, _)) => encoding.decode(bytes).0,
+        // The library's encoding with the label ISO-8859-1 is Windows-1252.
+        None => encoding_rs::mem::decode_latin1(bytes),
+    })
+}
+
+/// Like [`decode`], for text that the caller has decoded.
+///
+/// # Errors
+/// As for [`decode`].
+pub fn parse(text: &str) -> Result<Vec<Property>, Malformed> {
+    let text = text.replace("\r\n", "\n");
     let mut lines = text.split(['\n', '\r']).map(|line| line.trim_start_matches(BLANKS)).zip(1..);
     let mut found = Vec::new();
     while let Some((first, line)) = lines.next() {
@@ -76,20 +88,6 @@ pub fn shown_key<'a>(key: &'a str, value: &str) -> &'a str {
     if looks_like_setting(key, value) { key } else { "[hidden]" }
 }
 
-/// Decodes the bytes in the encoding of their byte-order mark, or else as ISO 8859-1.
-fn text(bytes: &[u8]) -> String {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, _half) = bytes.as_chunks();
-        String::from_utf16_lossy(&pairs.iter().copied().map(unit).collect::<Vec<_>>())
-    };
-    match bytes {
-        [0xef, 0xbb, 0xbf, utf8 @ ..] => String::from_utf8_lossy(utf8).into_owned(),
-        [0xff, 0xfe, little @ ..] => utf16(little, u16::from_le_bytes),
-        [0xfe, 0xff, big @ ..] => utf16(big, u16::from_be_bytes),
-        latin1 => latin1.iter().copied().map(char::from).collect(),
-    }
-}
-
 /// An odd number of backslashes at the end escapes the line end.
 fn is_continued(line: &str) -> bool {
     !line.bytes().rev().take_while(|byte| *byte == b'\\').count().is_multiple_of(2)
@@ -110,7 +108,7 @@ fn property(line: usize, logical: &str) -> Result<Property, Malformed> {
     }
     // U+FFFD does not occur in ISO 8859-1 or in intact text, so it indicates a decoding error.
     if logical.contains(char::REPLACEMENT_CHARACTER) {
-        return Err(malformed("text in the encoding of the file's byte-order mark", "invalid bytes"));
+        return Err(malformed("text (save the file as UTF-8)", "invalid bytes"));
     }
     let unescape = |text| {
         unescape(text).ok_or_else(|| {

@@ -152,10 +152,10 @@ pub(super) fn resolve(settings: Settings, secrets_dir: &Path) -> Result<Settings
 
 /// The file's text, without a byte-order mark or the line breaks at its end.
 fn password(path: &Path) -> std::io::Result<String> {
-    let mut content = String::new();
-    std::fs::File::open(path)?.take(CREDENTIALS_BYTES_MAX as u64 + 1).read_to_string(&mut content)?;
+    let mut content = Vec::new();
+    std::fs::File::open(path)?.take(CREDENTIALS_BYTES_MAX as u64 + 1).read_to_end(&mut content)?;
     if content.len() > CREDENTIALS_BYTES_MAX {
         return Err(std::io::Error::other(format!("it has more than {CREDENTIALS_BYTES_MAX} bytes")));
     }
-    text::unescape(content.trim_start_matches('\u{feff}')).map_err(std::io::Error::other)
+    text::unescape(&encoding_rs::UTF_8.decode(&content).0).map_err(std::io::Error::other)
 }

@@ -9,8 +9,7 @@ use thalweg_engine_core::format::java_properties;
 /// # Errors
 /// For a malformed escape. The message says what was expected, and omits the value.
 pub(super) fn unescape(value: &str) -> Result<String, String> {
-    // The byte-order mark selects UTF-8.
-    let mut file = "\u{feff}value=".to_owned();
+    let mut file = "value=".to_owned();
     let value = value.replace("\r\n", "\n");
     let mut lines = value.trim_end_matches(['\n', '\r']).split(['\n', '\r']).peekable();
     while let Some(line) = lines.next() {
@@ -20,7 +19,6 @@ pub(super) fn unescape(value: &str) -> Result<String, String> {
             file.push_str(if is_continued { "\n" } else { "\\n" });
         }
     }
-    let found =
-        java_properties::decode(file.as_bytes()).map_err(|error| format!("expected {}", error.expected))?;
+    let found = java_properties::parse(&file).map_err(|error| format!("expected {}", error.expected))?;
     Ok(found.into_iter().next().map(|property| property.value).unwrap_or_default())
 }

@@ -27,7 +27,7 @@ impl File {
         let path = named.strip_prefix("file://").or(named.strip_prefix("file:")).unwrap_or(&named);
         let bytes = std::fs::read(path)
             .map_err(|error| format!("cannot read {path}, named in {VARIABLE}: {error}"))?;
-        let text = decode(&bytes);
+        let (text, ..) = encoding_rs::UTF_8.decode(&bytes);
         if text.contains('\0') {
             return Err(format!("JAAS file {path} contains NUL bytes; save it as UTF-8"));
         }
@@ -39,19 +39,6 @@ impl File {
     /// The modules of a section. As in Java, an empty section counts as missing.
     pub fn section(&self, name: &str) -> Option<&[Module]> {
         self.sections.get(name).map(Vec::as_slice).filter(|modules| !modules.is_empty())
-    }
-}
-
-/// Decodes the bytes in the encoding of their byte-order mark, or else as UTF-8.
-pub(super) fn decode(bytes: &[u8]) -> String {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, _half) = bytes.as_chunks();
-        String::from_utf16_lossy(&pairs.iter().copied().map(unit).collect::<Vec<_>>())
-    };
-    match bytes {
-        [0xff, 0xfe, little @ ..] => utf16(little, u16::from_le_bytes),
-        [0xfe, 0xff, big @ ..] => utf16(big, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, utf8 @ ..] | utf8 => String::from_utf8_lossy(utf8).into_owned(),
     }
 }
 

@@ -78,7 +78,7 @@ pub fn check_classes(modules: &[Module], java: &JavaOptions) -> Result<(), Strin
 
 /// For fuzzing: takes `bytes` as a setting and as a file.
 pub(crate) fn parse(bytes: &[u8]) {
-    let text = file::decode(bytes);
+    let (text, ..) = encoding_rs::UTF_8.decode(bytes);
     assert!(modules(&text).ok().is_none_or(|found| !found.is_empty()));
     let _sections = Parser::new(&text, Syntax::File(&JavaOptions::default())).file();
 }

@@ -83,13 +83,11 @@ impl Provider {
             }
             Provider::Directory(allowed) => {
                 let bytes = read(&permitted(path, allowed.as_deref())?.join(key))?;
-                String::from_utf8(bytes).map_err(|_with_the_secret| NOT_UTF8.to_owned())
+                String::from_utf8(bytes).map_err(|_with_the_secret| "the file is not UTF-8 text".to_owned())
             }
         }
     }
 }
-
-const NOT_UTF8: &str = "the file is not UTF-8 text";
 
 fn allowed_paths(list: &str) -> Result<Vec<PathBuf>, String> {
     let one = |path: &str| match Path::new(path).is_absolute() {
@@ -121,15 +119,11 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
 }
 
 fn property(path: &Path, key: &str) -> Result<String, String> {
-    const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
-    let mut bytes = read(path)?;
+    let bytes = read(path)?;
     // Unlike server.properties, Kafka reads this file as UTF-8.
-    if ![UTF8_MARK, b"\xff\xfe", b"\xfe\xff"].iter().any(|mark| bytes.starts_with(mark)) {
-        std::str::from_utf8(&bytes).map_err(|error| format!("{NOT_UTF8}: {error}"))?;
-        bytes = [UTF8_MARK, &bytes].concat();
-    }
+    let (text, ..) = encoding_rs::UTF_8.decode(&bytes);
     // The parser's own message shows the start of the line, which may be a secret.
-    let found = thalweg_properties::decode(&bytes).map_err(|error| {
+    let found = thalweg_properties::parse(&text).map_err(|error| {
         format!("line {} of the file is malformed: expected {}", error.line, error.expected)
     })?;
     let last = found.into_iter().rev().find(|property| property.key == key);

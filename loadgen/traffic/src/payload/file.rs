@@ -7,7 +7,6 @@ use std::path::Path;
 use std::str::FromStr;
 
 use super::sizes::VALUE_BYTES_MAX;
-use crate::text_file;
 
 /// The file is held in memory.
 const FILE_BYTES_MAX: u64 = 1 << 30;
@@ -98,10 +97,11 @@ impl PayloadFile {
 
 /// Removes a byte-order mark, and converts UTF-16. Other encodings stay as they are.
 fn as_text(bytes: Vec<u8>) -> Result<Vec<u8>, String> {
-    let text = if text_file::has_mark(&bytes) {
-        text_file::decode(bytes).map(String::into_bytes)
-    } else {
-        Some(bytes)
+    let text = match encoding_rs::Encoding::for_bom(&bytes) {
+        Some((encoding, mark)) => encoding
+            .decode_without_bom_handling_and_without_replacement(&bytes[mark..])
+            .map(|text| text.into_owned().into_bytes()),
+        None => Some(bytes),
     };
     text.filter(|text| !text.contains(&0)).ok_or_else(|| {
         "is not a text file with a value on each line; add `--payload-delimiter none` to send it as one value".into()

@@ -204,7 +204,7 @@ fn read(path: Option<&Path>) -> Result<BTreeMap<String, Section>, ConfigError> {
         Ok(size) if size as u64 > PROFILE_FILE_BYTES_MAX => {
             format!("it is larger than {PROFILE_FILE_BYTES_MAX} bytes")
         }
-        Ok(_) => match profile_file::parse(&String::from_utf8_lossy(&bytes)) {
+        Ok(_) => match profile_file::parse(&bytes) {
             Ok(sections) => return Ok(sections),
             Err(line) => format!("line {line} is neither [SECTION] nor KEY = VALUE below one, in UTF-8"),
         },

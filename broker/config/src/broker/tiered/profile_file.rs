@@ -9,12 +9,13 @@ pub(super) type Section = BTreeMap<String, String>;
 ///
 /// # Errors
 /// The number of the first line that is neither a header, a setting in a section, nor a comment.
-pub(super) fn parse(text: &str) -> Result<BTreeMap<String, Section>, usize> {
+pub(super) fn parse(bytes: &[u8]) -> Result<BTreeMap<String, Section>, usize> {
     let mut sections = BTreeMap::<String, Section>::new();
     let mut section = None;
     // The last key without a value, and its indentation.
     let mut parent: Option<(String, usize)> = None;
-    let lines = text.trim_start_matches('\u{feff}').lines().flat_map(|line| line.split('\r'));
+    let (text, ..) = encoding_rs::UTF_8.decode(bytes);
+    let lines = text.lines().flat_map(|line| line.split('\r'));
     for (number, line) in (1_usize..).zip(lines) {
         let (indentation, line) = (line.len() - line.trim_start().len(), without_comment(line).trim());
         if let Some(header) = line.strip_prefix('[') {
@@ -41,11 +42,14 @@ fn without_comment(line: &str) -> &str {
     line.match_indices(['#', ';']).map(|(at, _)| at).find(starts_word).map_or(line, |at| &line[..at])
 }
 
-/// Entry point for fuzzing: a file means the same with the line ends and the byte order mark of Windows.
+/// Entry point for fuzzing: a file means the same with the line ends and the encodings of Windows.
 #[doc(hidden)]
 pub fn check_profile_file(bytes: &[u8]) {
-    let text = String::from_utf8_lossy(bytes);
-    assert_eq!(parse(&text).ok(), parse(&format!("\u{feff}{}", text.replace('\n', "\r\n"))).ok());
+    let text = format!("\n{}", String::from_utf8_lossy(bytes));
+    let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+    let utf16 = Vec::from_iter(windows.encode_utf16().flat_map(u16::to_le_bytes));
+    let expected = parse(text.as_bytes()).ok();
+    assert!([windows.as_bytes(), &utf16].iter().all(|file| parse(file).ok() == expected));
 }
 
 #[cfg(test)]
@@ -67,13 +71,16 @@ mod tests {
             let text = header + &lines.collect::<String>();
             let settings = [("key", "a#b;c=d"), ("s3", ""), ("s3.endpoint_url", "http://h:1"), ("region", "r")];
             let settings: Section = settings.into_iter().map(|(key, value)| (key.into(), value.into())).collect();
-            prop_assert_eq!(parse(&text), Ok(BTreeMap::from([("profile p".to_owned(), settings)])));
+            prop_assert_eq!(parse(text.as_bytes()), Ok(BTreeMap::from([("profile p".to_owned(), settings)])));
             check_profile_file(text.as_bytes());
         }
     }
 
     #[test]
     fn a_line_that_is_not_understood_is_named() {
-        assert_eq!(["a = b", "[a] b = c\n", "[a]\n\nsecret"].map(parse), [Err(1), Err(1), Err(3)]);
+        assert_eq!(
+            ["a = b", "[a] b = c\n", "[a]\n\nsecret"].map(str::as_bytes).map(parse),
+            [Err(1), Err(1), Err(3)]
+        );
     }
 }
