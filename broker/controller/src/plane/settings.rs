@@ -419,6 +419,7 @@ mod tests {
     #[test]
     fn names_of_users_have_the_paths_that_kafka_gives_them() {
         assert_eq!(sanitized("CN=a b,O=*é"), "CN%3Da%20b%2CO%3D%2A%C3%A9");
+        assert_eq!(sanitized("-_.~+/"), "-_.%7E%2B%2F");
         for name in ["alice", "CN=a b,O=*é", "a/b", "%"] {
             assert_eq!(plain(&sanitized(name)).as_deref(), Some(name));
         }

@@ -238,12 +238,7 @@ impl Source {
 
 /// URL-encodes a form value.
 fn encoded(value: &str) -> String {
-    let letter = |byte: u8| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'-' | b'*' | b'_' => char::from(byte).to_string(),
-        b' ' => "+".to_owned(),
-        byte => format!("%{byte:02X}"),
-    };
-    value.bytes().map(letter).collect()
+    form_urlencoded::byte_serialize(value.as_bytes()).collect()
 }
 
 #[cfg(test)]

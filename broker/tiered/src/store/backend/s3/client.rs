@@ -4,7 +4,6 @@
 //! pauses add up to `call_timeout`.
 
 use std::convert::Infallible;
-use std::fmt::Write;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,6 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use object_store::aws::{AwsAuthorizer, AwsCredential};
 use object_store::client::{HttpRequest, HttpRequestBody};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode as encode};
 use reqwest::header::{CONTENT_LENGTH, CONTENT_RANGE, HeaderMap};
 use reqwest::{Method, Response, StatusCode, Url};
 use thalweg_config::tiered::S3Config;
@@ -24,6 +24,10 @@ use crate::store::backend::credentials::Credentials;
 use crate::store::backend::progress::Progress;
 use crate::store::backend::thread::{Failure, Lane};
 use crate::store::backend::{Retries, bounds, check_size, http, total_bytes};
+
+/// What Signature Version 4 demands to be percent-encoded.
+const ENCODED_IN_QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+const ENCODED_IN_PATH: &AsciiSet = &ENCODED_IN_QUERY.remove(b'/');
 
 #[derive(Default)]
 pub(super) struct Call {
@@ -142,10 +146,14 @@ impl Client {
         call: &Call,
         credential: Option<&AwsCredential>,
     ) -> Result<reqwest::Request, http::AnyError> {
-        let path = call.key.as_ref().map(|key| format!("/{}", encode(key, "/"))).unwrap_or_default();
+        let path =
+            call.key.as_ref().map(|key| format!("/{}", encode(key, ENCODED_IN_PATH))).unwrap_or_default();
         let mut url = Url::parse(&format!("{}{path}", self.url))?;
-        let query: Vec<_> =
-            call.query.iter().map(|(name, value)| format!("{name}={}", encode(value, ""))).collect();
+        let query: Vec<_> = call
+            .query
+            .iter()
+            .map(|(name, value)| format!("{name}={}", encode(value, ENCODED_IN_QUERY)))
+            .collect();
         url.set_query(Some(query.join("&")).filter(|query| !query.is_empty()).as_deref());
         let mut head = HttpRequest::new(HttpRequestBody::empty());
         (*head.method_mut(), *head.uri_mut()) = (call.method.clone(), url.as_str().parse()?);
@@ -277,17 +285,4 @@ impl Transfer {
 fn backoff(retries: u32) -> Duration {
     let full = bounds::BACKOFF_MIN.saturating_mul(2_u32.saturating_pow(retries)).min(bounds::BACKOFF_MAX);
     full.mul_f64(1.0 - f64::from(getrandom::u32().unwrap_or(0)) / f64::from(u32::MAX) / 2.0)
-}
-
-/// Percent-encodes `text` as Signature Version 4 demands, except for the characters in `kept`.
-fn encode(text: &str, kept: &str) -> String {
-    let mut encoded = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) || kept.as_bytes().contains(&byte) {
-            encoded.push(char::from(byte));
-        } else {
-            let _infallible = write!(encoded, "%{byte:02X}");
-        }
-    }
-    encoded
 }
