@@ -25,26 +25,16 @@ pub fn offsets(topic_partitions: &BTreeMap<TopicPartition, Given>) -> BTreeMap<T
     topic_partitions.iter().map(|(topic_partition, given)| (topic_partition.clone(), given.offset)).collect()
 }
 
-/// Writes one line per partition. Topic names never need quotes.
+/// Writes one line per partition.
 pub fn to_csv(plans: &Plans, one_group: bool) -> String {
-    let mut text = String::new();
+    let mut writer = csv::Writer::from_writer(Vec::new());
     for (group, offsets) in plans {
         for (TopicPartition { topic, partition }, offset) in offsets {
-            match one_group {
-                true => text.push_str(&format!("{topic},{partition},{offset}\n")),
-                false => text.push_str(&format!("{},{topic},{partition},{offset}\n", quoted(group))),
-            }
+            let cells: [&str; 4] = [group, topic, &partition.to_string(), &offset.to_string()];
+            writer.write_record(&cells[usize::from(one_group)..]).expect("the records have one length");
         }
     }
-    text
-}
-
-/// Quotes a group id if necessary, since it may contain any character.
-fn quoted(text: &str) -> String {
-    match text.contains([',', '"', '\n', '\r']) {
-        true => format!("\"{}\"", text.replace('"', "\"\"")),
-        false => text.to_owned(),
-    }
+    String::from_utf8_lossy(&writer.into_inner().expect("writing to memory cannot fail")).into_owned()
 }
 
 /// Parses either form. The short form requires exactly one selected group.
@@ -56,7 +46,7 @@ pub fn from_csv(text: &str, groups: &[String]) -> Result<File, Failure> {
     let mut lines = text.lines().zip(1..).filter(|(line, _)| !line.trim().is_empty()).peekable();
     // Skip a spreadsheet's `sep=` line. The separator is detected from the next line.
     lines.next_if(|(line, _)| line.trim_end_matches([',', ';', '\t']) == "sep=");
-    let separator = lines.peek().map_or(',', |(line, _)| separator(line));
+    let separator = lines.peek().map_or(b',', |(line, _)| separator(line));
     let named = lines.peek().and_then(|(line, _)| Columns::named(&fields(line, separator)));
     let mut file = File::new();
     for (text, line) in lines.skip(usize::from(named.is_some())) {
@@ -91,16 +81,16 @@ pub fn from_csv(text: &str, groups: &[String]) -> Result<File, Failure> {
 
 /// Detects the separator of a line: a comma, or what spreadsheets use in locales with a decimal comma. A
 /// group id may contain any of these characters.
-fn separator(line: &str) -> char {
-    let cells = |separator: &char| fields(line, *separator);
-    let is_plan = |separator: &char| {
+fn separator(line: &str) -> u8 {
+    let cells = |separator: &u8| fields(line, *separator);
+    let is_plan = |separator: &u8| {
         let cells = cells(separator);
         let counted = Columns::counted(cells.len());
         Columns::named(&cells).is_some() || counted.is_some_and(|columns| columns.read(&cells).is_ok())
     };
-    let known = [',', ';', '\t'];
+    let known = *b",;\t";
     let clear = known.into_iter().find(is_plan);
-    clear.or_else(|| known.into_iter().rev().max_by_key(|separator| cells(separator).len())).unwrap_or(',')
+    clear.or_else(|| known.into_iter().rev().max_by_key(|separator| cells(separator).len())).unwrap_or(b',')
 }
 
 /// The column index of each field.
@@ -159,24 +149,17 @@ fn number<N: FromStr>(cell: &str, what: &str) -> Result<N, String> {
 }
 
 /// Splits a line into fields with RFC 4180 quoting. Trims each field, and drops trailing empty ones.
-fn fields(line: &str, separator: char) -> Vec<String> {
-    let mut fields = vec![String::new()];
-    let mut characters = line.chars().peekable();
-    let mut inside = false;
-    while let Some(character) = characters.next() {
-        let last = fields.len() - 1;
-        match character {
-            '"' if inside && characters.peek() == Some(&'"') => {
-                characters.next();
-                fields[last].push('"');
-            }
-            '"' => inside = !inside,
-            other if other == separator && !inside => fields.push(String::new()),
-            other => fields[last].push(other),
-        }
-    }
-    let end = fields.iter().rposition(|field| !field.trim().is_empty()).map_or(0, |last| last + 1);
-    fields[..end].iter().map(|field| field.trim().to_owned()).collect()
+fn fields(line: &str, separator: u8) -> Vec<String> {
+    let mut reader =
+        csv::ReaderBuilder::new().has_headers(false).delimiter(separator).from_reader(line.as_bytes());
+    let record = reader.records().flatten().next().unwrap_or_default();
+    // In `a, "b"` the library leaves the quotes in the field, because it begins with a blank.
+    let trimmed = |field: &str| {
+        field.trim_matches(|c: char| c.is_whitespace() || c == '"' && field.starts_with(' ')).to_owned()
+    };
+    let mut fields = Vec::from_iter(record.iter().map(trimmed));
+    while fields.pop_if(|field| field.is_empty()).is_some() {}
+    fields
 }
 
 #[cfg(test)]

@@ -17,7 +17,8 @@ pub fn run(bytes: &[u8]) {
     let is_name =
         |topic: &str| topic.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
     file.values_mut().for_each(|places| places.retain(|place, _| is_name(&place.topic)));
-    file.retain(|_, places| !places.is_empty());
+    // A byte-order mark at the start of a line is dropped.
+    file.retain(|group, places| !places.is_empty() && !group.starts_with('\u{feff}'));
     let again = from_csv(&to_csv(&plans(&file), false), &[]).unwrap_or_default();
     assert_eq!(plans(&again), plans(&file));
 }
