@@ -11,8 +11,7 @@
 
 use std::fmt;
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-
+use time::UtcDateTime;
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Subscriber};
@@ -53,8 +52,7 @@ where
     N: for<'a> FormatFields<'a> + 'static,
 {
     fn format_event(&self, _: &FmtContext<'_, S, N>, mut out: Writer<'_>, event: &Event<'_>) -> fmt::Result {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        write!(out, "[{}] {} ", Stamp(now), event.metadata().level())?;
+        write!(out, "[{}] {} ", Stamp(UtcDateTime::now()), event.metadata().level())?;
         let mut message = OneLine::default();
         let mut fields = Fields { code: None, others: DefaultVisitor::new(Writer::new(&mut message), true) };
         event.record(&mut fields);
@@ -120,40 +118,27 @@ impl fmt::Write for OneLine {
     }
 }
 
-/// Time since 1970 as `2026-11-22 18:39:03,123`, UTC.
-struct Stamp(Duration);
+/// A time as `2026-11-22 18:39:03,123`.
+struct Stamp(UtcDateTime);
 
 impl fmt::Display for Stamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let seconds = self.0.as_secs();
-        let (year, month, day) = civil(seconds / 86_400);
-        let (hour, minute, second) = (seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60);
-        let millis = self.0.subsec_millis();
-        write!(f, "{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02},{millis:03}")
+        let (hour, minute, second, millis) = self.0.as_hms_milli();
+        write!(f, "{} {hour:02}:{minute:02}:{second:02},{millis:03}", self.0.date())
     }
-}
-
-/// Converts days since 1970 to a Gregorian year, month and day. The algorithm counts years from March, in
-/// eras of 400 years.
-fn civil(days: u64) -> (u64, u64, u64) {
-    let days = days + 719_468;
-    let (era, day_of_era) = (days / 146_097, days % 146_097);
-    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * shifted + 2) / 5 + 1;
-    let month = if shifted < 10 { shifted + 3 } else { shifted - 9 };
-    let year = era * 400 + year_of_era + u64::from(month <= 2);
-    (year, month, day)
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]
     fn timestamps_have_kafkas_format() {
-        let shown = |seconds, millis: u32| Stamp(Duration::new(seconds, millis * 1_000_000)).to_string();
+        let shown = |seconds, millis: u32| {
+            Stamp(UtcDateTime::UNIX_EPOCH + Duration::new(seconds, millis * 1_000_000)).to_string()
+        };
         assert_eq!(shown(0, 0), "1970-01-01 00:00:00,000");
         assert_eq!(shown(1_795_372_743, 123), "2026-11-22 18:39:03,123");
         assert_eq!(shown(951_782_399, 999), "2000-02-28 23:59:59,999");
