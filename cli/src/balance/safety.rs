@@ -256,10 +256,7 @@ fn default_in(entries: &[Entry], names: &[(&str, i64)]) -> Option<String> {
 
 /// `text` as one word of a shell command.
 pub fn quoted(text: &str) -> String {
-    match text.chars().all(|c| c.is_ascii_alphanumeric() || "._-:,/".contains(c)) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
+    shlex::Quoter::new().allow_nul(true).join([text]).expect("only NUL can be refused")
 }
 
 #[cfg(test)]

@@ -56,12 +56,7 @@ pub fn process(point: &Point, command: &Value) -> String {
 
 /// Joins `words` into a command line, quoted for a shell.
 pub fn shell<'a>(words: impl Iterator<Item = &'a str>) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "-_./:=,@%+".contains(c);
-    let quoted = words.map(|w| match !w.is_empty() && w.chars().all(plain) {
-        true => w.to_string(),
-        false => format!("'{}'", w.replace('\'', "'\\''")),
-    });
-    quoted.collect::<Vec<_>>().join(" ")
+    shlex::Quoter::new().allow_nul(true).join(words).expect("only NUL can be refused")
 }
 
 #[cfg(test)]
@@ -73,7 +68,7 @@ mod tests {
     fn commands_are_quoted_for_a_shell() {
         assert_eq!(
             shell(["run", "--topic-config", "a=b c", "it's"].into_iter()),
-            "run --topic-config 'a=b c' 'it'\\''s'"
+            r#"run --topic-config 'a=b c' "it's""#
         );
     }
 

@@ -69,7 +69,5 @@ fn listeners(config: &BrokerConfig, of_controller: bool) -> String {
 
 /// Quotes `path` as one shell word.
 fn quoted(path: &Path) -> String {
-    let text = path.display().to_string();
-    let is_plain = text.chars().all(|one| one.is_ascii_alphanumeric() || "/._-".contains(one));
-    if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
+    shlex::Quoter::new().allow_nul(true).join([&*path.to_string_lossy()]).expect("only NUL can be refused")
 }

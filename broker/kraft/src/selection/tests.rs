@@ -262,7 +262,7 @@ fn a_combined_node_that_kafka_has_run_gets_the_steps_to_split_it() {
     );
     Node::empty()
         .with_kafkas_metadata("it's")
-        .refuses(&[("log.dirs", "~/it's/")], &[r"mkdir '~/it'\''s-controller' &&"]);
+        .refuses(&[("log.dirs", "~/it's/")], &[r#"mkdir "~/it's-controller" &&"#]);
 }
 
 /// A Kafka broker would refuse to start with a voter's id.
