@@ -1,5 +1,9 @@
 //! Formats a tool's options as Kafka's tools do: two columns within 80 characters, sorted by name.
 
+use std::borrow::Cow;
+
+use textwrap::{Options, WordSplitter};
+
 use super::{Argument, Kind, Opt, Spec};
 
 const LEFT: usize = 38;
@@ -48,7 +52,7 @@ fn row(text: &mut String, left: &str, right: &str) {
     let left = wrap(left, LEFT);
     let right = wrap(right, WIDTH - LEFT - 2);
     for line in 0..left.len().max(right.len()) {
-        let cell = |column: &[String]| column.get(line).cloned().unwrap_or_default();
+        let cell = |column: &[Cow<'_, str>]| column.get(line).map(Cow::to_string).unwrap_or_default();
         let both = format!("{:<LEFT$}  {}", cell(&left), cell(&right));
         text.push_str(both.trim_end());
         text.push('\n');
@@ -56,21 +60,9 @@ fn row(text: &mut String, left: &str, right: &str) {
 }
 
 /// Breaks at spaces; lines after the first are indented by two.
-fn wrap(text: &str, width: usize) -> Vec<String> {
-    let mut lines = vec![String::new()];
-    for word in text.split(' ') {
-        let last = lines.len() - 1;
-        let line = &mut lines[last];
-        if line.trim().is_empty() {
-            line.push_str(word);
-        } else if line.len() + 1 + word.len() <= width {
-            line.push(' ');
-            line.push_str(word);
-        } else {
-            lines.push(format!("  {word}"));
-        }
-    }
-    lines
+fn wrap(text: &str, width: usize) -> Vec<Cow<'_, str>> {
+    let options = Options::new(width).break_words(false).word_splitter(WordSplitter::NoHyphenation);
+    textwrap::wrap(text, options.subsequent_indent("  "))
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! Formats answers for a terminal of 100 columns. Their settings can be copied unchanged, because a properties file
 //! may be indented.
 
+use textwrap::{Options, WordSplitter};
+
 use super::{BAR_WIDTH, bar};
 use crate::answer::{Answer, Effect, Figure, Level};
 use crate::page::data::Page;
@@ -36,18 +38,9 @@ pub fn sections(page: &Page) -> Vec<String> {
 
 /// Breaks `text` into lines that begin with `indent`. A unit stays with its number.
 pub fn paragraph(text: &str, indent: &str) -> String {
-    let mut lines: Vec<String> = Vec::new();
-    for word in text.split(' ') {
-        match lines.last_mut() {
-            Some(line)
-                if word.starts_with('%') || line.chars().count() + word.chars().count() < COLUMNS - 3 =>
-            {
-                *line += &format!(" {word}");
-            }
-            _ => lines.push(format!("{indent}{word}")),
-        }
-    }
-    lines.join("\n") + "\n"
+    let options = Options::new(COLUMNS - 3).break_words(false).word_splitter(WordSplitter::NoHyphenation);
+    let options = options.initial_indent(indent).subsequent_indent(indent);
+    textwrap::fill(&text.replace(" %", "\u{a0}%"), options).replace("\u{a0}%", " %") + "\n"
 }
 
 /// The sentence, a row of bars for each value, and the remarks.
