@@ -6,5 +6,6 @@
 
 pub mod bounds;
 mod canary;
+mod lock_order;
 pub mod log;
 pub mod volume;

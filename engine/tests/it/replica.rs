@@ -4,7 +4,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use thalweg_engine_core::error::{AppendError, Rejection};
-use thalweg_engine_core::log::{Isolation, Log, LogOptions, Origin, ReadRequest, TransactionMarker};
+use thalweg_engine_core::log::{
+    AppendOptions, Isolation, Log, LogOptions, Origin, ReadRequest, TransactionMarker,
+};
 use thalweg_engine_core::runtime::EngineOptions;
 use thalweg_engine_core::unit::Offset;
 use thalweg_engine_sim::{SimOptions, SimWorld};
@@ -147,7 +149,12 @@ impl Replica {
             Batch::Marker { .. } => Origin::Transaction,
             _ => Origin::Producer(None),
         };
-        match self.run(async move |log| log.append_for(origin, batch.bytes().into()).await) {
+        match self
+            .run(async move |log| {
+                log.append_with(origin, batch.bytes().into(), &AppendOptions::DEFAULT).await
+            })
+            .map_err(|failure| failure.error)
+        {
             Ok(appended) => Ok(appended.base_offset),
             Err(AppendError::Rejected(rejection)) => Err(rejection),
             Err(error) => panic!("{error}"),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use nix::errno::Errno;
-use thalweg_engine_core::log::{Isolation, LogOptions, Origin};
+use thalweg_engine_core::log::{AppendOptions, Isolation, LogOptions, Origin};
 use thalweg_engine_core::runtime::EngineOptions;
 use thalweg_engine_core::unit::Offset;
 use thalweg_engine_sim::{Fault, OpKind, SimOptions, SimWorld};
@@ -141,7 +141,10 @@ fn retention_keeps_the_last_committed_batch_while_the_next_is_replicated_early()
     let fault = replica.world.inject(stall);
     let io = replica.server.runner.io(0).clone();
     replica.run(async move |log| {
-        let append = async move { log.append_for(Origin::Producer(None), Batch::Plain.bytes().into()).await };
+        let append = async move {
+            log.append_with(Origin::Producer(None), Batch::Plain.bytes().into(), &AppendOptions::DEFAULT)
+                .await
+        };
         io.spawn("stalled append", append).detach();
     });
     replica.wait(1);

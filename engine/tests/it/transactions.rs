@@ -9,7 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use thalweg_engine_core::error::{AppendError, Rejection};
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
-use thalweg_engine_core::log::{Appended, Isolation, LogOptions, Origin, ReadRequest, TransactionMarker};
+use thalweg_engine_core::log::{
+    AppendOptions, Appended, Isolation, LogOptions, Origin, ReadRequest, TransactionMarker,
+};
 use thalweg_engine_core::unit::Offset;
 use thalweg_engine_sim::{Prng, SimOptions, SimWorld};
 use thalweg_protocol::batch::{BatchBuilder, BatchView};
@@ -49,7 +51,9 @@ fn append(server: &Server, batch: Bytes, has_pass: bool) -> Result<Appended, App
     let append = async move {
         let producer = BatchView::parse(&batch).unwrap().producer_id();
         let pass = log.verification_guard(producer).filter(|_| has_pass);
-        log.append_for(Origin::Producer(pass), batch).await
+        log.append_with(Origin::Producer(pass), batch, &AppendOptions::DEFAULT)
+            .await
+            .map_err(|failure| failure.error)
     };
     server.run(ID, append).unwrap()
 }
@@ -57,7 +61,7 @@ fn append(server: &Server, batch: Bytes, has_pass: bool) -> Result<Appended, App
 fn end(server: &Server, producer_id: i64, epoch: i16, commits: bool) -> Result<Appended, AppendError> {
     let log = server.log(ID).unwrap();
     let marker = TransactionMarker { producer_id, epoch, coordinator_epoch: 0, commits };
-    server.run(ID, async move { log.end_transaction(marker).await }).unwrap()
+    server.run(ID, async move { log.end_transaction(marker, false).await }).unwrap()
 }
 
 /// The batches that a `read_committed` consumer gets, filtered as Kafka's consumer does it.
@@ -217,8 +221,13 @@ fn a_transaction_begins_only_with_a_verification_guard_and_a_late_batch_is_rejec
     end(&server, 5, 0, false).unwrap();
     let late = batch(2, b"k", Some((5, 0, 2)));
     let of_before = Rc::clone(&log);
-    let late = async move { of_before.append_for(Origin::Producer(pass), late).await };
-    assert_eq!(refused(server.run(ID, late).unwrap()), no_transaction, "another one has ended since");
+    let late =
+        async move { of_before.append_with(Origin::Producer(pass), late, &AppendOptions::DEFAULT).await };
+    assert_eq!(
+        refused(server.run(ID, late).unwrap().map_err(|failure| failure.error)),
+        no_transaction,
+        "another one has ended since"
+    );
 
     end(&server, 5, 1, false).unwrap();
     let fenced = refused(append(&server, batch(2, b"k", Some((5, 0, 2))), true));

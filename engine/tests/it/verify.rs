@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 use thalweg_engine_core::id::PartitionId;
-use thalweg_engine_core::log::{LogOptions, Origin, TransactionMarker};
+use thalweg_engine_core::log::{AppendOptions, LogOptions, Origin, TransactionMarker};
 use thalweg_engine_core::runtime::{EngineOptions, write_clean_stop};
 use thalweg_engine_core::verify::{Finding, Severity, log_dirs};
 use thalweg_engine_sim::{CrashPoint, Prng, SimOptions, SimWorld};
@@ -111,16 +111,25 @@ fn transactions(world: &SimWorld) -> (Server, PartitionId) {
             move |builder: BatchBuilder| builder.record(now, Some(b"key"), Some(&[7; 150])).build().into();
         let work = async move {
             let origin = Origin::Producer(log.verification_guard(5));
-            log.append_for(origin, records(BatchBuilder::new().producer(5, 0, number).transactional()))
+            log.append_with(
+                origin,
+                records(BatchBuilder::new().producer(5, 0, number).transactional()),
+                &AppendOptions::DEFAULT,
+            )
+            .await
+            .unwrap();
+            log.append_with(Origin::Producer(None), records(BatchBuilder::new()), &AppendOptions::DEFAULT)
                 .await
                 .unwrap();
-            log.append_for(Origin::Producer(None), records(BatchBuilder::new())).await.unwrap();
-            log.end_transaction(TransactionMarker {
-                producer_id: 5,
-                epoch: 0,
-                coordinator_epoch: 0,
-                commits: number % 2 == 0,
-            })
+            log.end_transaction(
+                TransactionMarker {
+                    producer_id: 5,
+                    epoch: 0,
+                    coordinator_epoch: 0,
+                    commits: number % 2 == 0,
+                },
+                false,
+            )
             .await
         };
         server.run(id, work).unwrap().unwrap();

@@ -1,6 +1,6 @@
 //! Clients of consumer groups, and access to the records that they cause.
 
-use thalweg_engine_core::log::{Isolation, Origin, ReadRequest};
+use thalweg_engine_core::log::{AppendOptions, Isolation, Origin, ReadRequest};
 use thalweg_metadata::TopicSpec;
 use thalweg_protocol::batch::{BatchBuilder, BatchView};
 
@@ -163,6 +163,10 @@ impl Rig {
     pub(super) fn append(&self, group: &str, records: &[Record]) {
         let (log, mut batch) = (testing::log_of(&self.shard.groups, group).unwrap(), BatchBuilder::new());
         records.iter().for_each(|(key, value)| batch.push(0, Some(key), value.as_deref(), &[]));
-        self.run(async move |_| log.append_for(Origin::Producer(None), batch.build().into()).await.unwrap());
+        self.run(async move |_| {
+            log.append_with(Origin::Producer(None), batch.build().into(), &AppendOptions::DEFAULT)
+                .await
+                .unwrap()
+        });
     }
 }

@@ -10,7 +10,7 @@ use thalweg_coordinator::transaction::{
     verification_guards,
 };
 use thalweg_engine_core::error::AppendError;
-use thalweg_engine_core::log::{Appended, Log, Origin, VerificationGuard};
+use thalweg_engine_core::log::{AppendOptions, Appended, Log, Origin, VerificationGuard};
 use thalweg_engine_core::unit::Offset;
 use thalweg_engine_sim::{Fault, SimOptions, SimWorld};
 use thalweg_metadata::{TopicRef, TopicSpec};
@@ -34,7 +34,14 @@ async fn write(
 ) -> Result<Appended, AppendError> {
     let batch = BatchBuilder::new().producer(producer.id, producer.epoch, sequence).transactional();
     let batch = batch.record(1, None, Some(value)).build();
-    log(shard).append_for(Origin::Producer(Some(VerificationGuard::BY_EPOCH)), batch.into()).await
+    log(shard)
+        .append_with(
+            Origin::Producer(Some(VerificationGuard::BY_EPOCH)),
+            batch.into(),
+            &AppendOptions::DEFAULT,
+        )
+        .await
+        .map_err(|failure| failure.error)
 }
 
 /// A transaction with one record, in a topic of that durability.
@@ -68,7 +75,12 @@ fn a_batch_does_not_overtake_one_whose_verification_failed() {
                 let batch =
                     BatchBuilder::new().producer(producer.id, producer.epoch, sequence).transactional();
                 let batch = batch.record(1, None, None).build();
-                Some(log(&shard).append_for(Origin::Producer(guard), batch.into()).await.is_ok())
+                Some(
+                    log(&shard)
+                        .append_with(Origin::Producer(guard), batch.into(), &AppendOptions::DEFAULT)
+                        .await
+                        .is_ok(),
+                )
             };
             add_partitions(&shard.transactions, id.clone(), producer, vec![(TOPIC, 0)]).await.unwrap();
             assert_eq!(produce(&ID, 0).await, None);

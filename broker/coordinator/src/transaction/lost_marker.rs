@@ -71,7 +71,7 @@ async fn rewrite(transactions: &TransactionCoordinator, partition: PartitionId, 
         return;
     }
     let (partition, kind) = (log.name(), if marker.commits { "commit" } else { "abort" });
-    match log.end_transaction(marker).await {
+    match log.end_transaction(marker, false).await {
         Ok(_) => tracing::info!(%partition, "Rewrote the lost {kind} marker of producer {producer_id}"),
         Err(error) => tracing::warn!(
             %partition,

@@ -89,10 +89,7 @@ async fn write_one(transactions: Rc<TransactionCoordinator>, write: Write) -> Re
     if transactions.replicas.check_min_isr(partition).is_err() {
         return Err(MarkerError::NotLeader(ResponseError::NotEnoughReplicas));
     }
-    let appended = match raises_epoch {
-        true => log.end_transaction_with_epoch_bump(marker).await,
-        false => log.end_transaction(marker).await,
-    };
+    let appended = log.end_transaction(marker, raises_epoch).await;
     let appended = appended.inspect_err(|error| {
         let producer_id = marker.producer_id;
         if let Some(suppressed) = transactions.failure_due("marker") {

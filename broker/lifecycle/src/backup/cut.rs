@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use thalweg_engine_core::error::AppendError;
 use thalweg_engine_core::id::{METADATA_TOPIC_ID, PartitionId};
-use thalweg_engine_core::log::{AppendLock, Log};
+use thalweg_engine_core::log::{AppendLock, Log, SegmentPin};
 use thalweg_engine_core::reactor::sync::OwnedPermit;
 use thalweg_engine_core::unit::Offset;
 use thalweg_metadata::{InternalTopic, Metadata, MetadataImage, Pending, REMOTE_LOG_METADATA_TOPIC};
@@ -44,7 +44,7 @@ pub struct CutService {
     shard: Rc<Shard>,
     host: Box<dyn CutHost>,
     metadata: Arc<Metadata>,
-    pins: RefCell<HashMap<PartitionId, OwnedPermit>>,
+    pins: RefCell<HashMap<PartitionId, SegmentPin>>,
     pauses: RefCell<Option<(OwnedPermit, Option<AppendLock>)>>,
     cuts: RefCell<Vec<UnflushedCut>>,
 }
@@ -202,12 +202,13 @@ impl CutService {
         let pause = async {
             let completions = self.host.pause_completions().await;
             let appends = match self.storage.log(PartitionId { topic: METADATA_TOPIC_ID, index: 0 }) {
-                Some(metadata) => Some(metadata.lock_appends().await),
+                Some(metadata) => Some(metadata.lock_appends_within(BACKUP_PAUSE_TIMEOUT).await?),
                 None => None,
             };
             self.pauses.replace(Some((completions, appends)));
+            Some(())
         };
-        self.io.timeout(BACKUP_PAUSE_TIMEOUT, pause).await.is_ok()
+        self.io.timeout(BACKUP_PAUSE_TIMEOUT, pause).await.is_ok_and(|paused| paused.is_some())
     }
 
     async fn cut(&self, stage: Stage) {

@@ -172,9 +172,7 @@ impl Findings {
         Ok(match read_snapshot(log.io(), &log.directory(), log.offsets().end()).await? {
             Some((_, open)) if open.is_empty() => Need::No,
             // Kafka before 0.11 has neither snapshots nor producer ids.
-            None if self.snapshots.is_empty() && log.with_state(|state| state.producers().is_empty()) => {
-                Need::IfSmall
-            }
+            None if self.snapshots.is_empty() && !log.state().has_producers() => Need::IfSmall,
             _ => Need::Yes,
         })
     }

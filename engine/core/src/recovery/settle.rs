@@ -63,7 +63,7 @@ async fn sync_all(logs: &Logs, writeback: &mut Writeback) -> Result<Vec<(Rc<Log>
                 return Ok(());
             }
             let reached = log.sync().await?;
-            log.state_mut().note_synced(reached);
+            log.note_synced(reached);
             Ok(())
         };
         writeback.start(work).await?;

@@ -4,8 +4,9 @@
 //!
 //! | module | owns |
 //! |---|---|
+//! | `state` | every change of the parts below that are in [`LogState`], and the append and flush locks that guard them |
 //! | `offsets` | how far the log is appended, committed, visible, written and synced |
-//! | `append`, `producers` | the order of appends; sequence numbers and transactions |
+//! | `append`, `producers` | admission and offset assignment; sequence numbers and transactions |
 //! | `tail`, `commit` | the newest batches in memory; what they need of the journal |
 //! | `flush`, `segment`, `index` | writes and syncs; the list of segments; their indexes |
 //! | `read`, `cold`, `watch` | reads; the shard's cache below the tails; those who wait |
@@ -38,7 +39,6 @@ mod tail;
 mod tier;
 mod watch;
 
-pub use append::AppendLock;
 pub use append::atomic::{AtomicError, AtomicPart, AtomicWrite};
 pub use append::pending::PendingAppend;
 pub use append::produce::{Appended, Origin};
@@ -55,7 +55,7 @@ pub use files::remove::{close_permanently, remove_log};
 pub use files::replace::{CleanedSegment, Replacement, create_cleaned, discard_cleaned, replace_segments};
 pub use files::retention::{apply_retention, finish_retention, newest_timestamp};
 pub use files::throttle::Throttle;
-pub use files::{Files, relocation};
+pub use files::{Files, PinExclusion, SegmentPin, relocation};
 pub use flush::shutdown::flush_for_shutdown;
 pub use flush::sync::Checkpointed;
 pub use flush::writer::{Goal, Written};
@@ -75,8 +75,8 @@ pub use read::large::check_memory;
 pub use read::lookup::TimestampedOffset;
 pub use read::slice::{Isolation, LogSlice, ReadRequest};
 pub use replica::LogRole;
-pub use segment::state::{Index, Phase, Segment};
-pub use state::LogState;
+pub(crate) use segment::state::{Index, Phase, Segment};
+pub use state::{AppendLock, LogState};
 pub use tail::cache::TailCache;
 pub use thalweg_engine_format::format::names::FileKind;
 pub use thalweg_engine_format::options::{

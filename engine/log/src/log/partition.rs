@@ -1,6 +1,6 @@
 //! A log as the sum of its owners. Those here have locks and flags that tasks use across yields; the others are in its state.
 
-use std::cell::{Ref, RefCell, RefMut};
+use std::cell::{Ref, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -12,13 +12,13 @@ use thalweg_engine_io::id::{PartitionId, TopicPartition};
 use thalweg_engine_io::io::prefetch::{Depth, prefetch, prefetch_counted};
 use thalweg_engine_io::reactor::Io;
 
-use super::append::Appender;
+use super::append::traffic::TrafficCounter;
 use super::files::Files;
-use super::flush::Flusher;
 use super::index::Indexer;
 use super::offsets::LogOffsets;
 use super::read::Reader;
 use super::replica::Replica;
+use super::state::{Appender, Flusher};
 use super::status::Status;
 use super::tail::Tail;
 use super::watch::Progress;
@@ -43,6 +43,7 @@ pub struct Log {
     pub(super) reader: Reader,
     pub(super) replica: Replica,
     pub(super) progress: Progress,
+    pub(super) traffic: TrafficCounter,
 }
 
 impl Log {
@@ -64,13 +65,14 @@ impl Log {
             id,
             name,
             io: volume.io().clone(),
-            appender: Appender::new(),
-            flusher: Flusher::new(),
-            files: Files::new(seed.directory.clone(), Rc::clone(&volume), cold.new_key()),
-            indexer: Indexer::new(&cold.indexes, seed.indexed),
+            appender: Appender::new(id),
+            flusher: Flusher::new(id),
+            files: Files::new(id, seed.directory.clone(), Rc::clone(&volume), cold.new_key()),
+            indexer: Indexer::new(id, &cold.indexes, seed.indexed),
             reader: Reader::default(),
             replica: Replica::new(&seed, leader_epoch),
             progress: Progress::default(),
+            traffic: TrafficCounter::default(),
             state: RefCell::new(LogState::recovered(seed, &volume, tail, options)),
             cold,
             tails,
@@ -90,12 +92,12 @@ impl Log {
     }
 
     pub fn options(&self) -> Arc<LogOptions> {
-        Arc::clone(&self.state.borrow().options)
+        Arc::clone(self.state().options())
     }
 
     /// All offsets of the log at this moment.
     pub fn offsets(&self) -> LogOffsets {
-        self.state.borrow().offsets
+        *self.state.borrow().offsets()
     }
 
     /// The lowest offset of the log, on disk or [in remote storage](Self::is_remote).
@@ -105,7 +107,7 @@ impl Log {
 
     /// The log start offset that survives a crash. It follows [`log_start`](Self::log_start) with the next checkpoint.
     pub fn durable_log_start(&self) -> Offset {
-        self.state.borrow().offsets.durable_start()
+        self.state.borrow().offsets().durable_start()
     }
 
     /// The offset after the last one that consumers may see.
@@ -120,18 +122,18 @@ impl Log {
 
     /// The total size of the log's segments.
     pub fn size_bytes(&self) -> u64 {
-        self.state.borrow().segments.bytes()
+        self.state.borrow().segments().bytes()
     }
 
     /// The number of segments, including the active one.
     pub fn segment_count(&self) -> usize {
-        self.state.borrow().segments.len()
+        self.state.borrow().segments().len()
     }
 
     /// Heap bytes of tail chunks and indexes.
     pub fn memory_bytes(&self) -> usize {
         let state = self.state.borrow();
-        state.tail.memory_bytes() + state.segments.iter().map(Segment::memory_bytes).sum::<usize>()
+        state.tail().memory_bytes() + state.segments().iter().map(Segment::memory_bytes).sum::<usize>()
     }
 
     /// The last stable offset (LSO): the first offset of the earliest open transaction, or else the high watermark.
@@ -147,7 +149,7 @@ impl Log {
     /// The state from which another `Log` can continue. Valid only when everything is written and synced.
     pub fn to_seed(&self) -> LogSeed {
         let state = self.state.borrow();
-        let created = state.segments.iter().filter(|segment| segment.created);
+        let created = state.segments().iter().filter(|segment| segment.created());
         LogSeed {
             id: Some(self.id),
             name: Some(self.name.clone()),
@@ -155,34 +157,31 @@ impl Log {
             // With a durability below `Disk`, a new log start offset may survive a crash that loses the
             // records below it.
             log_start: state.local_start().min(state.end()).get(),
-            segments: created.map(|s| SegmentSeed { base_offset: s.base_offset, bytes: s.bytes }).collect(),
-            active_base: state.active().base_offset,
+            segments: created
+                .map(|s| SegmentSeed { base_offset: s.base_offset(), bytes: s.bytes() })
+                .collect(),
+            active_base: state.active().base_offset(),
             end_offset: state.end().get(),
             epochs: state.stored_epochs(),
-            producers: state.producers.table.clone(),
+            producers: state.producers().table.clone(),
             indexed: self.indexer.is_active_indexed(),
-            first_dirty_offset: state.history.first_dirty_offset.get(),
-            moves: state.history.moves,
-            transactions: state.producers.transactions.clone(),
+            first_dirty_offset: state.history().first_dirty_offset.get(),
+            moves: state.history().moves,
+            transactions: state.producers().transactions.clone(),
             corruption: None,
             unflushed: None,
-            high_watermark: state.offsets.external_high_watermark().map(Offset::get),
+            high_watermark: state.offsets().external_high_watermark().map(Offset::get),
         }
     }
 
     /// Returns the traffic since the last call, and resets the counters.
     pub fn take_traffic(&self) -> Traffic {
-        self.appender.take_traffic()
+        self.traffic.take()
     }
 
     /// The log's state, for a question. Do not keep it across a yield or a change of the log.
     pub fn state(&self) -> Ref<'_, LogState> {
         self.state.borrow()
-    }
-
-    /// The log's state, for a report from the storage layer, such as a completed sync. Do not keep it either.
-    pub fn state_mut(&self) -> RefMut<'_, LogState> {
-        self.state.borrow_mut()
     }
 
     /// Where the log's files are, and who may change them.
@@ -197,28 +196,28 @@ impl Log {
 
     /// The offset after the last record that is as durable on this broker as the topic requires.
     pub fn committed(&self) -> Offset {
-        self.state.borrow().offsets.committed()
+        self.state.borrow().offsets().committed()
     }
 
     /// Why the partition is not served, if it is corrupt.
     pub fn corruption(&self) -> Option<Corruption> {
-        self.state.borrow().status.corruption()
+        self.state.borrow().status().corruption()
     }
 
     /// Whether the log is neither closing, removed nor corrupt.
     pub fn is_open(&self) -> bool {
-        matches!(self.state.borrow().status, Status::Open)
+        matches!(self.state.borrow().status(), Status::Open)
     }
 
     /// Whether the log was removed. Its path may then belong to another log, so no file may be accessed by path.
     pub fn is_removed(&self) -> bool {
-        matches!(self.state.borrow().status, Status::Removed)
+        matches!(self.state.borrow().status(), Status::Removed)
     }
 
     /// Rejects all further appends. Reads still work.
     pub fn close_to_appends(&self) {
         let mut state = self.state.borrow_mut();
-        state.status.begin_closing();
+        state.begin_closing();
         self.announce_progress(&state);
     }
 
@@ -268,7 +267,7 @@ impl Log {
             Upcoming::Append(batches) => prefetch_append(self, depth, batches),
             Upcoming::Commit if depth == Depth::Parts => {
                 self.progress.prefetch_tasks();
-                self.state.borrow().tail.chunks().iter().rev().take(2).for_each(prefetch);
+                self.state.borrow().tail().chunks().iter().rev().take(2).for_each(prefetch);
             }
             // The commit releases its reference to the chunk's memory.
             Upcoming::Commit if depth == Depth::Lists => prefetch_read(self, depth),

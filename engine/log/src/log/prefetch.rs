@@ -25,18 +25,18 @@ pub enum Upcoming<'a> {
 
 pub(super) fn prefetch_append(log: &Log, depth: Depth, batches: &[u8]) {
     let state = log.state.borrow();
-    let (Some(chunk), active) = (state.tail.chunks().back(), state.active()) else { return };
+    let (Some(chunk), active) = (state.tail().chunks().back(), state.active()) else { return };
     match depth {
         Depth::Struct => (),
         Depth::Parts => {
             log.appender.prefetch();
             prefetch(chunk);
             prefetch(active);
-            prefetch_end(state.epochs.starts());
+            prefetch_end(state.epochs().starts());
         }
         Depth::Lists => {
             chunk.prefetch_marks();
-            if let Index::Memory { indexer, bytes, .. } = &active.index {
+            if let Index::Memory { indexer, bytes, .. } = active.index() {
                 prefetch(&**indexer);
                 prefetch_end(&bytes.offset_index);
                 prefetch_end(&bytes.time_index);
@@ -45,7 +45,7 @@ pub(super) fn prefetch_append(log: &Log, depth: Depth, batches: &[u8]) {
         Depth::Items => {
             chunk.prefetch_room(batches.len());
             if let Ok(view) = BatchView::parse(batches) {
-                state.producers.table.prefetch(view.producer_id());
+                state.producers().table.prefetch(view.producer_id());
             }
         }
     }
@@ -53,7 +53,7 @@ pub(super) fn prefetch_append(log: &Log, depth: Depth, batches: &[u8]) {
 
 pub(super) fn prefetch_read(log: &Log, depth: Depth) {
     let state = log.state.borrow();
-    let Some(chunk) = state.tail.chunks().back() else { return };
+    let Some(chunk) = state.tail().chunks().back() else { return };
     match depth {
         Depth::Struct => (),
         Depth::Parts => prefetch(chunk),

@@ -7,7 +7,7 @@ use thalweg_engine_io::error::{AppendError, Corruption, ReadError};
 use super::LogState;
 
 #[derive(Clone, Debug)]
-pub(super) enum Status {
+pub(crate) enum Status {
     Open,
     Closing,
     Removed,
@@ -47,16 +47,16 @@ impl Status {
 impl LogState {
     /// Whether a shutdown has begun.
     pub(super) fn is_closing(&self) -> bool {
-        matches!(self.status, Status::Closing)
+        matches!(self.status(), Status::Closing)
     }
 
     pub(super) fn check_appendable(&self) -> Result<(), AppendError> {
-        self.status.check_appendable()?;
-        Ok(self.journal.check_not_spilled()?)
+        self.status().check_appendable()?;
+        Ok(self.journal().check_not_spilled()?)
     }
 
     pub(super) fn check_readable(&self) -> Result<(), ReadError> {
-        self.status.check_readable()?;
+        self.status().check_readable()?;
         self.unflushed_cause().map_or(Ok(()), |cause| Err(cause.into()))
     }
 }

@@ -165,7 +165,7 @@ impl Progress {
             role,
         };
         let seen = &watches.seen;
-        let wakes_all = is_new_role || now.role != seen.role || !matches!(state.status, Status::Open);
+        let wakes_all = is_new_role || now.role != seen.role || !matches!(state.status(), Status::Open);
         let has_moved = (now.high_watermark, now.log_start) != (seen.high_watermark, seen.log_start);
         for (level, armed) in watches.armed.iter_mut().enumerate() {
             if wakes_all || now.visible_ends[level] != seen.visible_ends[level] {

@@ -1,16 +1,17 @@
 //! The checkpoints of a volume: whether one is due, and who waits for it. The storage layer writes them.
 //!
-//! Invariant: they are numbered as they capture their state, one at a time, so `durable <= begun`. A log takes `lock` before its
-//! flush lock.
+//! Invariant: they are numbered as they capture their state, one at a time, so `durable <= begun`.
 
 use std::cell::{Cell, RefCell};
 
 use thalweg_engine_io::error::IoFailure;
-use thalweg_engine_io::reactor::sync::{Notify, Semaphore};
+use thalweg_engine_io::id::PartitionId;
+use thalweg_engine_io::reactor::sync::Notify;
 
 use super::Volume;
 use super::checkpoint_pace::CheckpointPace;
 use crate::bounds::CONCURRENT_REMOVALS_MAX;
+use crate::lock_order::{Held, Lock, OrderedLock};
 
 pub struct Checkpoints {
     /// Notified when a checkpoint has left its dirty logs to a sweep.
@@ -26,7 +27,7 @@ pub struct Checkpoints {
     pub pace: CheckpointPace,
     /// A checkpoint takes all permits, so only one runs at a time. A partition that is being removed or moved
     /// takes one.
-    pub lock: Semaphore,
+    lock: OrderedLock,
     /// The numbers of the last checkpoint that has captured its state, and of the last durable one.
     begun: Cell<u64>,
     durable: Cell<u64>,
@@ -46,13 +47,23 @@ impl Checkpoints {
             stale: Cell::new(false),
             has_synced_logs: Cell::new(false),
             pace: CheckpointPace::default(),
-            lock: Semaphore::new(CONCURRENT_REMOVALS_MAX),
+            lock: OrderedLock::new(Lock::Checkpoint, None, CONCURRENT_REMOVALS_MAX),
             begun: Cell::new(0),
             durable: Cell::new(0),
             done: Notify::new(),
             failures: RefCell::default(),
             closed: Cell::new(false),
         }
+    }
+
+    /// Waits until no checkpoint runs and no log [excludes](Self::exclude_for) one, and keeps it that way.
+    pub async fn lock(&self) -> Held {
+        self.lock.acquire(CONCURRENT_REMOVALS_MAX).await
+    }
+
+    /// Keeps checkpoints from running while `log` is truncated, moved or removed.
+    pub async fn exclude_for(&self, log: PartitionId) -> Held {
+        self.lock.acquire_for(log).await
     }
 
     /// Records that a checkpoint has captured its state. Returns its number.

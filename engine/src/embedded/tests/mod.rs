@@ -22,7 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use nix::errno::Errno;
 use thalweg_engine_core::id::ShardId;
-use thalweg_engine_core::log::{Log, Origin, TransactionMarker, compress_batch};
+use thalweg_engine_core::log::{AppendOptions, Log, Origin, TransactionMarker, compress_batch};
 use thalweg_engine_core::recovery::{RecoveryOptions, recover};
 use thalweg_engine_core::runtime::{Hosting, ShardContext, seeds};
 use thalweg_engine_core::storage::Storage;
@@ -262,11 +262,17 @@ fn a_dropped_wait_ends_on_the_shard() {
 async fn append_transactional(log: &Rc<Log>, producer_id: i64, sequence: i32, value: &str) {
     let batch = BatchBuilder::new().producer(producer_id, 0, sequence).transactional();
     let batch = batch.record(1, None, Some(value.as_bytes())).build();
-    log.append_for(Origin::Producer(log.verification_guard(producer_id)), batch.into()).await.unwrap();
+    log.append_with(
+        Origin::Producer(log.verification_guard(producer_id)),
+        batch.into(),
+        &AppendOptions::DEFAULT,
+    )
+    .await
+    .unwrap();
 }
 
 async fn end_transaction(log: &Rc<Log>, producer_id: i64, commits: bool) {
-    log.end_transaction(TransactionMarker { producer_id, epoch: 0, coordinator_epoch: 0, commits })
+    log.end_transaction(TransactionMarker { producer_id, epoch: 0, coordinator_epoch: 0, commits }, false)
         .await
         .unwrap();
 }

@@ -229,13 +229,13 @@ impl Pass<'_> {
         let after = cleaned.bytes;
         let bases: Vec<Offset> = group.iter().map(|segment| segment.base_offset).collect();
         self.mark_as_compacted().await;
-        let _unpinned = self.log.files().exclude_pins().await;
+        let unpinned = self.log.files().exclude_pins().await;
         self.check()?;
         if let (Some(first), Some(last)) = (group.first(), group.last()) {
             let offsets = first.base_offset..last.next_offset;
             self.log.merge_transaction_indexes(offsets, &self.transactions.gone).await?;
         }
-        match replace_segments(self.log, &bases, cleaned).await? {
+        match replace_segments(self.log, &unpinned, &bases, cleaned).await? {
             Replacement::Done => {
                 self.cleaned.bytes_before += before;
                 self.cleaned.bytes_after += after;

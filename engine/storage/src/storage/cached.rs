@@ -173,7 +173,7 @@ async fn sync_cached(log: Rc<Log>) -> Result<(), IoFailure> {
     }
     let _ = log.write_out(Goal::Committed).await?;
     let reached = log.sync_in_background().await?;
-    log.state_mut().note_synced(reached);
+    log.note_synced(reached);
     Ok(())
 }
 

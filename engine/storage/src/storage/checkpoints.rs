@@ -17,7 +17,6 @@ use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_journal::bounds::CHECKPOINT_EVERY_MS;
 use thalweg_engine_journal::journal::Lane;
 use thalweg_engine_journal::remote_part;
-use thalweg_engine_log::bounds::CONCURRENT_REMOVALS_MAX;
 use thalweg_engine_log::log::{Checkpointed, Log, resume_after_spill, spill_unflushed, unlink_all};
 use thalweg_engine_log::volume::Volume;
 
@@ -115,7 +114,7 @@ impl Storage {
     ) -> Boxed<'a, Result<(), IoFailure>> {
         Box::pin(async move {
             let clean = scope == Scope::Clean;
-            let _alone = volume.checkpoints.lock.acquire(CONCURRENT_REMOVALS_MAX).await;
+            let _alone = volume.checkpoints.lock().await;
             let is_due = |log: &Log| log.state().is_dirty() && (clean || log.state().waits_for_checkpoint());
             let mut dirty = self.find_logs(|log| is_due(log) && self.is_on(log, volume)).await;
             if scope == Scope::UnlessMany
@@ -132,7 +131,7 @@ impl Storage {
             volume.checkpoints.stale.set(true);
             let began = volume.journals().map(|journal| journal.committed_bytes()).collect::<Vec<_>>();
             let (reached, failed) = self.settle(dirty).await;
-            self.in_turns(reached, |(log, position)| log.state_mut().note_synced(position)).await;
+            self.in_turns(reached, |(log, position)| log.note_synced(position)).await;
             if let Some((_, failure)) = failed.first()
                 && clean
             {
@@ -158,8 +157,7 @@ impl Storage {
             let written = volume.replace_checkpoint(&path, Bytes::from(bytes)).await;
             written.inspect_err(|_| volume.checkpoints.stale.set(true))?;
             volume.checkpoints.closed.set(clean);
-            self.in_turns(&synced, |(log, checkpointed)| log.state_mut().note_checkpointed(*checkpointed))
-                .await;
+            self.in_turns(&synced, |(log, checkpointed)| log.note_checkpointed(*checkpointed)).await;
             self.removals.borrow_mut().checkpointed(volume, needed);
             volume.checkpoints.end(number);
             for (place, journal) in volume.journals().enumerate() {
@@ -266,7 +264,7 @@ impl Storage {
         while logs.peek().is_some() {
             let mut work = 0;
             while let Some(log) = logs.next_if(|_| work < SNAPSHOT_LOGS_PER_TURN) {
-                work += 1 + log.with_state(|state| state.producers().count()) / SNAPSHOT_PRODUCERS_PER_LOG;
+                work += 1 + log.with_state(|state| state.producer_count()) / SNAPSHOT_PRODUCERS_PER_LOG;
                 for lane in [Lane::Durable, Lane::Cached] {
                     let first = log.state().first_needed_sequence(lane).unwrap_or(u64::MAX);
                     needed[lane.index()] = needed[lane.index()].min(first);
@@ -275,7 +273,7 @@ impl Storage {
                 if log.corruption().is_none() && log.state().unflushed_cause().is_none() {
                     let partition = log.checkpoint_entry();
                     if !partition.may_exceed_journal {
-                        log.state_mut().clear_may_exceed_journal();
+                        log.clear_may_exceed_journal();
                     }
                     assert!(
                         partition.synced.end() <= log.offsets().end(),

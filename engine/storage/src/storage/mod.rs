@@ -194,7 +194,7 @@ impl Storage {
         };
         let (cold, tails) = (Rc::clone(&self.cold), Rc::clone(&self.tails));
         let log = Log::open(seed, Rc::clone(volume), cold, tails, Arc::clone(options), self.leader_epoch);
-        self.producer_budget.borrow().iter().for_each(|budget| log.state_mut().charge_producers_to(budget));
+        self.producer_budget.borrow().iter().for_each(|budget| log.charge_producers_to(budget));
         self.logs.borrow_mut().insert(log);
         self.placement_changed();
     }
@@ -215,7 +215,7 @@ impl Storage {
 
     /// Limits the memory for the producer state of present and future logs. Without a budget it is unlimited.
     pub fn set_producer_budget(&self, budget: &Arc<ProducerBudget>) {
-        self.logs.borrow().values().for_each(|log| log.state_mut().charge_producers_to(budget));
+        self.logs.borrow().values().for_each(|log| log.charge_producers_to(budget));
         self.producer_budget.replace(Some(Arc::clone(budget)));
     }
 

@@ -58,7 +58,7 @@ impl Removals {
     /// Ends the declaration once the new log is open, because checkpoints then record its real state.
     pub fn created(&mut self, log: &Log) {
         if let Some((_, empty)) = self.declared.remove(&log.id()) {
-            log.state_mut().ignore_commits_below(empty.truncated_below);
+            log.ignore_commits_below(empty.truncated_below);
         }
     }
 }
@@ -75,7 +75,7 @@ impl Storage {
             let _departure = loop {
                 let Some(log) = self.log(id) else { break None };
                 let volume = log.volume();
-                let departure = volume.checkpoints.lock.acquire(1).await;
+                let departure = volume.checkpoints.exclude_for(id).await;
                 if Rc::ptr_eq(&volume, &log.volume()) {
                     break Some(departure);
                 }
@@ -131,7 +131,7 @@ impl Storage {
             if log.corruption().is_none() {
                 flush_for_shutdown(&log).await?;
             }
-            let _departure = volume.checkpoints.lock.acquire(1).await;
+            let _departure = volume.checkpoints.exclude_for(id).await;
             leave_tombstone(&log).await?;
             let stray = volume.directory_of(log.name(), DirectoryStage::Stray(volume.new_directory_id()));
             self.io.rename(&directory, &stray).await.context("rename", &directory)?;

@@ -17,7 +17,6 @@ use std::time::Duration;
 
 use thalweg_engine_journal::bounds::CHECKPOINT_EVERY_MS;
 use thalweg_engine_journal::journal::Lane;
-use thalweg_engine_log::bounds::CONCURRENT_REMOVALS_MAX;
 use thalweg_engine_log::log::{Goal, Log};
 use thalweg_engine_log::volume::Volume;
 
@@ -177,7 +176,7 @@ impl Storage {
 
     /// Flushes and syncs a few logs. Returns whether that succeeded for all.
     async fn sync_group(&self, volume: &Rc<Volume>, group: &[Rc<Log>]) -> bool {
-        let _alone = volume.checkpoints.lock.acquire(CONCURRENT_REMOVALS_MAX).await;
+        let _alone = volume.checkpoints.lock().await;
         let is_due = |log: &&Rc<Log>| {
             log.state().waits_for_checkpoint() && !log.is_removed() && self.is_on(log, volume)
         };
@@ -190,7 +189,7 @@ impl Storage {
             if log.options().compact && log.with_state(|state| state.synced().base()) < position.base() {
                 volume.checkpoints.stale.set(true);
             }
-            log.state_mut().note_synced(position);
+            log.note_synced(position);
             volume.checkpoints.has_synced_logs.set(true);
         }
         failed.is_empty() && volume.failure().is_none()

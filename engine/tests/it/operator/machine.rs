@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use thalweg_engine_core::handover::Handover;
 use thalweg_engine_core::id::{PartitionId, TopicPartition};
-use thalweg_engine_core::log::{Durability, Log, LogOptions, Origin, ReadRequest, TransactionMarker};
+use thalweg_engine_core::log::{
+    AppendOptions, Durability, Log, LogOptions, Origin, ReadRequest, TransactionMarker,
+};
 use thalweg_engine_core::reactor::Io;
 use thalweg_engine_core::runtime::{EngineOptions, write_clean_stop};
 use thalweg_engine_core::unit::Offset;
@@ -222,9 +224,9 @@ async fn transaction(log: Rc<Log>, mut prng: Prng) {
     let batch = BatchBuilder::new().producer(producer_id, 0, 0).transactional();
     let batch = batch.record(1_700_000_000_000, None, Some(&prng.bits().to_le_bytes())).build();
     let origin = Origin::Producer(log.verification_guard(producer_id));
-    log.append_for(origin, batch.into()).await.unwrap();
+    log.append_with(origin, batch.into(), &AppendOptions::DEFAULT).await.unwrap();
     let marker = TransactionMarker { producer_id, epoch: 0, coordinator_epoch: 0, commits: prng.chance(0.3) };
-    log.end_transaction(marker).await.unwrap();
+    log.end_transaction(marker, false).await.unwrap();
 }
 
 /// Reads the whole log. After an error, the consumer continues at the next offset.

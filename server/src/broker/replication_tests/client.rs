@@ -15,7 +15,7 @@ use kafka_protocol::messages::{
     ProduceRequest, RequestHeader, ResponseHeader, TopicName,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
-use thalweg_engine_core::log::{Origin, TransactionMarker};
+use thalweg_engine_core::log::{AppendOptions, Origin, TransactionMarker};
 use thalweg_protocol::batch::{BatchBuilder, BatchView};
 
 use super::fixture::{Fixture, Outcome, TOPIC, TOPIC_ID, outcome};
@@ -180,12 +180,12 @@ impl<R: 'static, C: 'static> Fixture<R, C> {
         let batch =
             BatchBuilder::new().producer(producer_id, 0, 0).transactional().record(TIMESTAMP, None, None);
         let origin = Origin::Producer(self.log().verification_guard(producer_id));
-        self.log().append_for(origin, batch.build().into()).await.unwrap();
+        self.log().append_with(origin, batch.build().into(), &AppendOptions::DEFAULT).await.unwrap();
     }
 
     pub(super) async fn end_transaction(&self, producer_id: i64, commits: bool) {
         let marker = TransactionMarker { producer_id, epoch: 0, coordinator_epoch: 0, commits };
-        self.log().end_transaction(marker).await.unwrap();
+        self.log().end_transaction(marker, false).await.unwrap();
     }
 
     /// Sends ListOffsets, and returns the offset and its leader epoch.

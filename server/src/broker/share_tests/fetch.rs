@@ -3,7 +3,7 @@
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
-use thalweg_engine_core::log::TransactionMarker;
+use thalweg_engine_core::log::{AppendOptions, TransactionMarker};
 use thalweg_engine_core::unit::Offset;
 use thalweg_messages::ShareFetchResponse;
 use thalweg_protocol::batch::BatchHeaderWalker;
@@ -158,14 +158,14 @@ fn read_committed_stops_at_an_open_transaction_and_skips_an_aborted_one() {
         let transactional = batch(0, 3, b"v").producer(7, 0, 0).transactional().build();
         rig.with_log(("work", 0), async |log| {
             let origin = thalweg_engine_core::log::Origin::Producer(log.verification_guard(7));
-            log.append_for(origin, transactional.into()).await.unwrap()
+            log.append_with(origin, transactional.into(), &AppendOptions::DEFAULT).await.unwrap()
         })
         .await;
         rig.produce(1).await;
         let mut member = rig.member("a").await;
         assert_eq!(member.fetch(500).await, []);
         let marker = TransactionMarker { producer_id: 7, epoch: 0, coordinator_epoch: 0, commits: false };
-        rig.with_log(("work", 0), async move |log| log.end_transaction(marker).await.unwrap()).await;
+        rig.with_log(("work", 0), async move |log| log.end_transaction(marker, false).await.unwrap()).await;
         assert_eq!(member.fetch(500).await, [(3, 13, 1)]);
     });
 }

@@ -11,7 +11,7 @@ use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::{FetchRequest, FetchResponse, IncrementalAlterConfigsRequest, TopicName};
 use thalweg_coordinator::share_state::ShareKey;
-use thalweg_engine_core::log::{Origin, ReadRequest, TransactionMarker};
+use thalweg_engine_core::log::{AppendOptions, Origin, ReadRequest, TransactionMarker};
 use thalweg_metadata::Endpoint;
 use thalweg_net::Peer;
 use thalweg_protocol::batch::BatchBuilder;
@@ -62,13 +62,13 @@ fn produce_with_abort(rig: &Rig) {
     let batch =
         BatchBuilder::new().producer(7, 0, 0).transactional().record(now_ms, None, Some(&[0; 700])).build();
     let origin = Origin::Producer(log.verification_guard(7));
-    rig.on(1, async move { log.append_for(origin, batch.into()).await.unwrap() });
+    rig.on(1, async move { log.append_with(origin, batch.into(), &AppendOptions::DEFAULT).await.unwrap() });
     rig.produce(1, "t", 1);
     let (log, marker) = (
         rig.log(1, "t"),
         TransactionMarker { producer_id: 7, epoch: 0, coordinator_epoch: 0, commits: false },
     );
-    rig.on(1, async move { log.end_transaction(marker).await.unwrap() });
+    rig.on(1, async move { log.end_transaction(marker, false).await.unwrap() });
     rig.produce(1, "t", 2);
 }
 

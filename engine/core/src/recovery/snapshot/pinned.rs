@@ -14,7 +14,8 @@ use thalweg_engine_io::error::ReadError;
 use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_io::io::DirEntry;
 use thalweg_engine_io::reactor::Io;
-use thalweg_engine_io::reactor::sync::{Latch, OwnedPermit, Semaphore};
+use thalweg_engine_io::reactor::sync::{Latch, Semaphore};
+use thalweg_engine_log::log::SegmentPin;
 use thalweg_engine_log::log::{CommittedCut, Log};
 use thalweg_engine_storage::storage::Storage;
 
@@ -38,7 +39,7 @@ struct PinnedLog {
     log: Rc<Log>,
     snapshot: LogSnapshot,
     /// None once all segments are open.
-    pin: RefCell<Option<OwnedPermit>>,
+    pin: RefCell<Option<SegmentPin>>,
     /// Held while files are opened.
     opening: Semaphore,
     /// The number of segments that were opened so far, and those of them that wait for their turn.
@@ -151,7 +152,7 @@ impl PinnedLogs {
 }
 
 impl PinnedLog {
-    fn cut(log: Rc<Log>, pin: OwnedPermit) -> Result<PinnedLog> {
+    fn cut(log: Rc<Log>, pin: SegmentPin) -> Result<PinnedLog> {
         let CommittedCut { offsets, first_dirty_offset: cleaned, segments, unwritten_from, unwritten } =
             log.committed_cut().map_err(|error| match error {
                 ReadError::Corrupt(damage) => SnapshotError::Corrupt(damage),

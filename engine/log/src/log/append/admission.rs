@@ -10,9 +10,8 @@ use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::reactor::sync::OwnedPermit;
 use thalweg_engine_journal::disk::{Claim, DelayCause};
 
-use super::AppendLock;
 use crate::bounds::MEMORY_EVERY_MS;
-use crate::log::Log;
+use crate::log::{AppendLock, Log};
 
 /// One append's claim on disk space and memory.
 #[derive(Clone, Copy)]
@@ -26,7 +25,7 @@ impl<'l> Admission<'l> {
     pub fn to(log: &'l Log) -> Admission<'l> {
         let claim = match () {
             () if log.id.is_metadata() => Claim::All,
-            () if log.state().options.uses_reserve => Claim::Reserve,
+            () if log.state().options().uses_reserve => Claim::Reserve,
             () => Claim::Spare,
         };
         Admission { log, claim }

@@ -20,10 +20,11 @@ use thalweg_engine_journal::disk::Claim;
 use thalweg_engine_journal::journal::{CommitTicket, Lane};
 use thalweg_protocol::batch::{BatchView, stamp};
 
+use super::Admission;
 use super::produce::Placed;
-use super::{Admission, AppendLock, Appender};
 use crate::log::append::intake::{accepts_at_once, validate_and_convert};
 use crate::log::history::removals::{Removal, Removals};
+use crate::log::state::{AppendLock, Appender};
 use crate::log::{Log, Origin, RewindError};
 use crate::volume::Volume;
 
@@ -102,7 +103,7 @@ impl AtomicWrite {
     pub async fn commit(self) -> Result<Vec<Offset>, AtomicError> {
         let AtomicWrite { volume, claim, mut parts, removals: requested, locks } = self;
         for part in parts.iter_mut().filter(|part| !part.batch.is_empty()) {
-            part.prepare().await?;
+            part.prepare(&locks[0]).await?;
         }
         let mut removals = Removals::plan(&requested, &locks[0]).await.map_err(|error| match error {
             // Nothing is submitted yet, so this is a refusal.
@@ -129,7 +130,7 @@ impl AtomicWrite {
             if parts.len() > 1 {
                 volume.journal(Lane::Durable).reserve_atomic(parts.len(), bytes);
             }
-            let commit = submit(parts, admitted);
+            let commit = submit(&locks[0], parts, admitted);
             drop(removals);
             drop(locks);
             if let Some(commit) = commit {
@@ -137,8 +138,8 @@ impl AtomicWrite {
             }
         } else {
             let bytes = parts.iter().map(|part| part.batch.len()).sum();
-            let commit = removals.submit(&volume, (parts.len(), bytes))?;
-            submit(parts, admitted);
+            let commit = removals.submit(&locks[0], &volume, (parts.len(), bytes))?;
+            submit(&locks[0], parts, admitted);
             removals.apply_after(commit).await?;
         }
         Ok(offsets)
@@ -147,13 +148,13 @@ impl AtomicWrite {
 
 impl AtomicPart {
     /// Validates the batch, and makes sure that it goes to the journal.
-    async fn prepare(&mut self) -> Result<(), AppendError> {
+    async fn prepare(&mut self, lock: &AppendLock) -> Result<(), AppendError> {
         self.log.state().check_size(&self.batch)?;
         if !accepts_at_once(&self.log, &self.batch, &AppendOptions::DEFAULT) {
             let validated = validate_and_convert(&self.log, self.batch.clone(), &AppendOptions::DEFAULT);
             self.batch = validated.await.map_err(|failure| failure.error)?;
         }
-        self.log.return_to_journal().await
+        self.log.return_to_journal(lock).await
     }
 }
 
@@ -213,9 +214,9 @@ fn plan_offsets(
 }
 
 /// Appends the parts to their logs, and returns their commit.
-fn submit(parts: Vec<AtomicPart>, mut admitted: OwnedPermit) -> Option<CommitTicket> {
+fn submit(lock: &AppendLock, parts: Vec<AtomicPart>, mut admitted: OwnedPermit) -> Option<CommitTicket> {
     let append = |AtomicPart { log, batch, .. }| {
-        match log.assign_and_add(Origin::Producer(None), &batch, admitted.split(batch.len())) {
+        match log.assign_and_add(lock, Origin::Producer(None), &batch, admitted.split(batch.len())) {
             Ok(Placed::New { ticket: Some(ticket), .. }) => ticket,
             // Going on would commit the earlier parts without this one.
             _ => panic!("{} has refused its part of an atomic append", log.name),

@@ -46,7 +46,7 @@ enum ScanError {
 /// After `false`, [`validate_and_convert`] decides.
 pub(super) fn accepts_at_once(log: &Log, batch: &[u8], append_options: &AppendOptions) -> bool {
     let state = log.state.borrow();
-    let intake = Intake::new(log, &state.options, append_options, batch);
+    let intake = Intake::new(log, state.options(), append_options, batch);
     !intake.must_decode() || intake.is_valid_and_plain()
 }
 

@@ -26,9 +26,9 @@ impl Log {
     /// storage. See [`apply_durability`](Self::apply_durability).
     pub fn set_options(&self, options: Arc<LogOptions>) {
         let mut state = self.state.borrow_mut();
-        let stronger = options.lane() == Lane::Durable && state.journal.lane() == Lane::Cached;
+        let stronger = options.lane() == Lane::Durable && state.journal().lane() == Lane::Cached;
         self.appender.note_options(stronger && !state.is_drained());
-        state.options = self.volume().options.copy_of(options);
+        state.set_options(self.volume().options.copy_of(options));
     }
 
     /// Disables retention and compaction until [`set_options`](Self::set_options) is called.
@@ -52,7 +52,7 @@ impl Log {
         Box::pin(async move {
             let wanted = self.options().lane();
             self.volume().open_lane(wanted).await;
-            if self.state.borrow().journal.lane() == wanted {
+            if self.state().journal().lane() == wanted {
                 return Ok(());
             }
             let change = async {
@@ -83,7 +83,7 @@ impl Log {
                 self.state().check_appendable()?;
                 let end = {
                     let state = self.state.borrow();
-                    if state.is_drained() || state.journal.lane() == state.options.lane() {
+                    if state.is_drained() || state.journal().lane() == state.options().lane() {
                         break;
                     }
                     state.end()
@@ -107,7 +107,7 @@ impl Log {
 impl LogState {
     /// Whether a durable checkpoint covers all appended data, so that no journal is needed to recover it.
     pub(crate) fn is_drained(&self) -> bool {
-        self.offsets.checkpointed().end() >= self.end()
+        self.offsets().checkpointed().end() >= self.end()
     }
 }
 

@@ -1,9 +1,9 @@
-//! Appending: admits batches, validates them and assigns their offsets. [`Appender`] owns the lock that orders them.
+//! Appending: admits batches, validates them and assigns their offsets. [`Appender`](super::state::Appender) owns the lock that orders them.
 //!
 //! Invariant: a batch gets its offsets, its place in the tail and its commit without a yield.
 
 mod admission;
-mod appender;
+
 pub(super) mod atomic;
 mod intake;
 mod lane;
@@ -13,5 +13,3 @@ pub(super) mod replay;
 pub(super) mod traffic;
 
 pub(crate) use admission::{Admission, delayed};
-pub use appender::AppendLock;
-pub(crate) use appender::Appender;

@@ -7,7 +7,7 @@ use thalweg_engine_format::options::{AppendOptions, TimestampType};
 use thalweg_engine_format::state::produced::BatchOffsets;
 use thalweg_engine_format::state::producer::Verdict;
 use thalweg_engine_format::state::{Produced, ProducedBatch, TransactionMarker};
-use thalweg_engine_format::unit::{Offset, Sequence};
+use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{AppendError, IoFailure, ProduceError, Rejection};
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::reactor::sync::OwnedPermit;
@@ -15,16 +15,15 @@ use thalweg_engine_journal::bounds::BATCH_BYTES_MAX;
 use thalweg_engine_journal::disk::{Claim, DelayCause};
 use thalweg_engine_journal::journal::CommitTicket;
 use thalweg_engine_journal::journal::commit::Entry;
-use thalweg_protocol::batch::{BatchView, MAGIC_AT, NO_TIMESTAMP, stamp, stamp_log_append_time};
+use thalweg_protocol::batch::{BatchView, NO_TIMESTAMP, stamp, stamp_log_append_time};
 
 use super::pending::Wait;
 use crate::log::append::intake::{accepts_at_once, validate_and_convert};
 use crate::log::append::{Admission, delayed};
 use crate::log::commit::gap_between;
 use crate::log::flush::segment_file::SegmentFile;
-use crate::log::tail::Mark;
-use crate::log::tail::eviction::{load_carry, make_room};
-use crate::log::{Log, LogState, PendingAppend, VerificationGuard};
+use crate::log::tail::eviction::load_carry;
+use crate::log::{AppendLock, Log, LogState, PendingAppend, VerificationGuard};
 
 /// The result of an acknowledged append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,44 +74,30 @@ impl Log {
     /// See [`AppendError`]. No error acknowledges anything, and only after `Io` or `Fenced` may the batch
     /// have been appended.
     pub async fn append(self: &Rc<Self>, batch: Bytes) -> Result<Appended, AppendError> {
-        self.append_for(Origin::Producer(None), batch).await
+        self.append_with(Origin::Producer(None), batch, &AppendOptions::DEFAULT)
+            .await
+            .map_err(|failure| failure.error)
     }
 
     /// Appends a transaction marker. It may use the disk's reserve, because consumers and the coordinator wait for it.
+    /// `bumps_epoch` is for a producer whose epoch is bumped with each transaction (KIP-890).
     ///
     /// # Errors
-    /// As [`append`](Self::append), and if the producer epoch or coordinator epoch is older than the one in the log.
+    /// As [`append`](Self::append), and if the producer epoch or coordinator epoch is older than the one in the log. With
+    /// `bumps_epoch`, also if the open transaction has the marker's epoch: the marker then belongs to the previous transaction.
     pub async fn end_transaction(
         self: &Rc<Self>,
         marker: TransactionMarker,
-    ) -> Result<Appended, AppendError> {
-        self.append_for(Origin::Transaction, marker.batch(self.io.wall_clock_ms()).into()).await
-    }
-
-    /// As [`end_transaction`](Self::end_transaction), for a producer whose epoch is bumped with each
-    /// transaction (KIP-890).
-    ///
-    /// # Errors
-    /// As `end_transaction`, and if the open transaction has the marker's epoch: the marker then belongs to
-    /// the previous transaction.
-    pub async fn end_transaction_with_epoch_bump(
-        self: &Rc<Self>,
-        marker: TransactionMarker,
+        bumps_epoch: bool,
     ) -> Result<Appended, AppendError> {
         let batch = marker.batch(self.io.wall_clock_ms()).into();
-        let begun = self.begin(Origin::Transaction, batch, &AppendOptions::DEFAULT, Some(&marker)).await;
+        let begun = self
+            .begin(Origin::Transaction, batch, &AppendOptions::DEFAULT, bumps_epoch.then_some(&marker))
+            .await;
         begun.map_err(|failure| failure.error)?.committed().await
     }
 
-    /// As [`append`](Self::append), for a batch from the given origin.
-    ///
-    /// # Errors
-    /// As `append`.
-    pub async fn append_for(self: &Rc<Self>, origin: Origin, batch: Bytes) -> Result<Appended, AppendError> {
-        self.append_with(origin, batch, &AppendOptions::DEFAULT).await.map_err(|failure| failure.error)
-    }
-
-    /// As [`append_for`](Self::append_for), with the topic's settings for producers.
+    /// As [`append`](Self::append), for a batch from any origin and with the topic's settings for producers.
     ///
     /// # Errors
     /// As `append`. The error also lists the invalid records.
@@ -166,7 +151,7 @@ impl Log {
         if append_options.must_fit_segment {
             self.state().check_fits_segment(batch.len())?;
         }
-        if self.state_mut().should_leave_journal() {
+        if self.state.borrow_mut().should_leave_journal() {
             lock = self.leave_journal(lock).await;
         }
         let admitted = admission.admit(batch.len()).await?;
@@ -175,13 +160,13 @@ impl Log {
         }
         admission.confirm(batch.len())?;
         if let Some(marker) = raising {
-            self.state.borrow().producers.check_raises_epoch(marker).map_err(AppendError::Rejected)?;
+            self.state().producers().check_raises_epoch(marker).map_err(AppendError::Rejected)?;
         }
-        let placed = self.assign_and_add(origin, &batch, admitted)?;
+        let placed = self.assign_and_add(&lock, origin, &batch, admitted)?;
         drop(lock);
         match placed {
             Placed::New { ticket, appended } => {
-                self.appender.count_appended(&appended, batch.len());
+                self.traffic.count_appended(&appended, batch.len());
                 let wait = if self.id.is_metadata() { Wait::FinalOutcome } else { Wait::Commit };
                 Ok(PendingAppend { appended, wait: ticket.map_or(Wait::Nothing, wait) })
             }
@@ -196,7 +181,7 @@ impl Log {
     pub(crate) async fn wait_committed(&self, last_offset: Offset) -> Result<(), AppendError> {
         loop {
             let progress = self.progress.next_change();
-            if self.state.borrow().offsets.committed() > last_offset {
+            if self.state().offsets().committed() > last_offset {
                 return Ok(());
             }
             self.state().check_appendable()?;
@@ -207,6 +192,7 @@ impl Log {
 
     pub(super) fn assign_and_add(
         self: &Rc<Self>,
+        lock: &AppendLock,
         origin: Origin,
         batch: &Bytes,
         admitted: OwnedPermit,
@@ -222,15 +208,15 @@ impl Log {
         let state = &mut *guard;
         let produced = Produced::of(&view);
         if let Some(Verdict::Duplicate(batch)) =
-            produced.map(|produced| state.producers.validate(&produced, origin)).transpose()?
+            produced.map(|produced| state.producers().validate(&produced, origin)).transpose()?
         {
             return Ok(Placed::Duplicate { appended: duplicate(state, &batch) });
         }
         if let (Origin::Producer(_), Some(Produced::Records { claim, .. })) = (origin, &produced)
             // The broker's own topics are exempt.
-            && !state.options.uses_reserve
+            && !state.options().uses_reserve
         {
-            let admitted = state.producers.admit(claim, self.io.cached_now());
+            let admitted = state.admit_producer(lock, claim, self.io.cached_now());
             admitted.map_err(|error| IoFailure::new("add a producer to", self.directory(), error))?;
         }
         let base_offset = state.end();
@@ -239,7 +225,7 @@ impl Log {
         else {
             return Err(Rejection::OffsetsExhausted.into());
         };
-        let stamps_time = state.options.timestamp_type == TimestampType::LogAppendTime;
+        let stamps_time = state.options().timestamp_type == TimestampType::LogAppendTime;
         let log_append_time_ms = if stamps_time { now_ms } else { -1 };
         let timestamp_ms = if stamps_time { now_ms } else { view.max_timestamp() };
 
@@ -259,43 +245,34 @@ impl Log {
             }
         };
         let place = BatchOffsets { base_offset, last_offset, timestamp_ms };
-        let ticket = self.add(NewBatch { batch, place, epoch, produced, now_ms }, patch, admitted);
+        let ticket = self.add(lock, NewBatch { batch, place, epoch, produced, now_ms }, patch, admitted);
         Ok(Placed::New { ticket, appended })
     }
 
     /// Copies a batch into the tail and submits it to the journal. Returns None if it is acknowledged from memory.
     pub(crate) fn add(
         self: &Rc<Self>,
-        NewBatch { batch, place, epoch, produced, now_ms }: NewBatch<'_>,
+        lock: &AppendLock,
+        new: NewBatch<'_>,
         patch: impl FnOnce(&mut [u8]),
         admitted: OwnedPermit,
     ) -> Option<CommitTicket> {
-        debug_assert!(self.appender.is_locked(), "an append without the append lock");
+        debug_assert!(self.appender.is_locked(), "an append with the lock of another log");
         let mut guard = self.state.borrow_mut();
         let state = &mut *guard;
-        let BatchOffsets { base_offset, last_offset, timestamp_ms } = place;
-        let journal = state.choose_journal(&self.volume());
-        let sealed = make_room(self, state, batch.len(), last_offset, timestamp_ms);
-        // The batch covers any offset gap before it, so a fetch from within the gap returns this batch.
-        let follows = state.end();
-        assert!(base_offset >= follows, "another batch has taken the offsets of this one");
-        let mark = Mark { base_offset: follows, start: 0, sequence: Sequence::NONE };
-        let now = self.io.cached_now();
-        let stored = state.tail.append(batch, mark, Offset::after(last_offset.get()), patch, now);
-        state.segments.active_mut().record_append(batch.len(), last_offset.get(), timestamp_ms, now);
-        state.offsets.append(Offset::after(last_offset.get()));
-        state.epochs.note_batch(batch[MAGIC_AT].cast_signed(), epoch, base_offset);
-        if let Some(produced) = produced {
-            state.producers.note(produced, place, now_ms);
-        }
-        if !state.options.uses_reserve {
+        let (batch, BatchOffsets { base_offset, last_offset, timestamp_ms }) = (new.batch, new.place);
+        let journal = state.choose_journal(lock, &self.volume());
+        let sealed = state.make_room(lock, self, batch.len(), last_offset, timestamp_ms);
+        let (follows, now) = (state.end(), self.io.cached_now());
+        let stored = state.append(lock, new, patch, now);
+        if !state.options().uses_reserve {
             // Offset commits do not count as producer load, or a consumer would be throttled by its own commits.
             self.cold.pace.note_appended(batch.len(), now);
             self.volume().producers().note_append(now);
         }
         let entry = Entry { partition: self.id, bytes: stored, gap: gap_between(follows, base_offset) };
-        let ticket = self.submit(state, &journal, entry, admitted);
-        if state.replicate_early(&self.replica) {
+        let ticket = self.submit(lock, state, &journal, entry, admitted);
+        if state.replicate_early(lock, &self.replica) {
             self.announce_progress(state);
         }
         drop(guard);
@@ -314,12 +291,10 @@ impl Log {
     /// page, for the next chunk, and the timestamp of the first batch, which determines the segment's age.
     pub(crate) fn prepare_tail(self: &Rc<Self>) -> Boxed<'_, Result<(), AppendError>> {
         delayed(self, DelayCause::LogSetup, async move {
-            let _permit = self.volume().file_users.tail_read().await;
+            let _permit = self.volume().file_users.tail_read(self.id).await;
             if let Some(base_offset) = self.with_state(LogState::segment_of_unknown_age) {
                 let first_ms = SegmentFile::of(self, base_offset).first_timestamp().await;
-                if let Some(segment) = self.state.borrow_mut().segments.find_mut(base_offset) {
-                    segment.first_timestamp_ms.get_or_insert(first_ms.unwrap_or(NO_TIMESTAMP));
-                }
+                self.state.borrow_mut().note_first_timestamp(base_offset, first_ms.or(Some(NO_TIMESTAMP)));
             }
             while self.with_state(LogState::needs_carry) {
                 load_carry(self).await?;
@@ -347,13 +322,13 @@ impl Log {
 
 impl LogState {
     pub(super) fn check_size(&self, batch: &Bytes) -> Result<(), Rejection> {
-        let max = usize::try_from(self.options.message_bytes_max).unwrap_or(usize::MAX);
+        let max = usize::try_from(self.options().message_bytes_max).unwrap_or(usize::MAX);
         let max = max.min(BATCH_BYTES_MAX);
         if batch.len() > max { Err(Rejection::TooLarge { bytes: batch.len(), max }) } else { Ok(()) }
     }
 
     fn check_fits_segment(&self, bytes: usize) -> Result<(), Rejection> {
-        let max = self.options.segment_bytes as usize;
+        let max = self.options().segment_bytes as usize;
         if bytes > max { Err(Rejection::TooLarge { bytes, max }) } else { Ok(()) }
     }
 
@@ -363,11 +338,11 @@ impl LogState {
 
     fn segment_of_unknown_age(&self) -> Option<Offset> {
         let active = self.active();
-        (active.bytes > 0 && active.first_timestamp_ms.is_none()).then_some(active.base())
+        (active.bytes() > 0 && active.first_timestamp_ms().is_none()).then_some(active.base())
     }
 
     fn needs_carry(&self) -> bool {
-        self.tail.needs_carry(self.end_position())
+        self.tail().needs_carry(self.end_position())
     }
 }
 
@@ -375,7 +350,7 @@ fn duplicate(state: &LogState, batch: &ProducedBatch) -> Appended {
     Appended {
         base_offset: batch.base_offset,
         last_offset: batch.last_offset,
-        log_append_time_ms: match state.options.timestamp_type {
+        log_append_time_ms: match state.options().timestamp_type {
             TimestampType::LogAppendTime => batch.timestamp_ms,
             TimestampType::CreateTime => -1,
         },

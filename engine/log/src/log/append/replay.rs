@@ -3,14 +3,12 @@
 use std::rc::Rc;
 
 use thalweg_engine_format::batch::{BatchHeader, StoredBatch};
-use thalweg_engine_format::state::produced::note_stored;
 use thalweg_engine_format::state::seed::SegmentSeed;
 use thalweg_engine_format::unit::{Offset, Sequence};
 use thalweg_engine_io::error::{AppendError, IoFailure};
 
-use crate::log::tail::Mark;
-use crate::log::tail::eviction::{drop_front, drop_oldest_chunk, make_room};
-use crate::log::{Goal, Log, LogState, Written};
+use crate::log::tail::eviction::drop_oldest_chunk;
+use crate::log::{Goal, Log, Written};
 
 /// The outcome of replaying a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +37,8 @@ pub async fn replay_into_segments(
     gap: u32,
     found: &[SegmentSeed],
 ) -> Result<Replayed, AppendError> {
+    // Nobody else appends during recovery, so this does not wait.
+    let lock = log.appender.lock().await;
     let end = log.offsets().end();
     let BatchHeader { base_offset, last_offset, .. } = batch.header;
     if last_offset < end {
@@ -51,35 +51,11 @@ pub async fn replay_into_segments(
         log.prepare_tail().await?;
     }
     let state = &mut *log.state.borrow_mut();
-    if state.active().bytes > 0 && found.binary_search_by_key(&end, SegmentSeed::base).is_ok() {
+    if state.active().bytes() > 0 && found.binary_search_by_key(&end, SegmentSeed::base).is_ok() {
         state.roll(log.io.random());
     }
-    let sealed = append_committed(log, state, batch, Sequence::new(1));
+    let sealed = state.append_committed(&lock, log, batch, Sequence::new(1));
     Ok(Replayed::Appended { sealed: sealed.is_some() })
-}
-
-/// Appends a batch that the commit `sequence` has made durable. Returns the first offset of the chunk that was sealed, if any.
-pub(crate) fn append_committed(
-    log: &Log,
-    state: &mut LogState,
-    batch: &StoredBatch<'_>,
-    sequence: Sequence,
-) -> Option<Offset> {
-    let BatchHeader { last_offset, total_bytes, max_timestamp, .. } = batch.header;
-    assert!(
-        state.offsets.committed() == state.offsets.end(),
-        "a committed batch follows one that is in flight"
-    );
-    let sealed = make_room(log, state, total_bytes, last_offset, max_timestamp);
-    let mark = Mark { base_offset: state.offsets.end(), start: 0, sequence };
-    let now = log.io.now();
-    state.tail.append(batch.bytes, mark, last_offset.next(), |_| (), now);
-    state.segments.active_mut().record_append(total_bytes, last_offset.get(), max_timestamp, now);
-    state.offsets.append(last_offset.next());
-    state.offsets.commit(last_offset.next());
-    log.files.disk_space().appended(total_bytes as u64);
-    state.remember(batch, log.io.wall_clock_ms());
-    sealed
 }
 
 /// Flushes the sealed chunks and evicts them.
@@ -99,21 +75,9 @@ pub async fn write_full_chunks(log: &Rc<Log>) -> Result<(), IoFailure> {
 pub async fn write_tail(log: &Rc<Log>) -> Result<(), IoFailure> {
     let _ = log.flush(Goal::Committed).await?;
     let state = &mut *log.state.borrow_mut();
-    if state.offsets.written().end() < state.end() {
+    if state.offsets().written().end() < state.end() {
         return Ok(());
     }
-    state.tail.keep_last_page(state.end_position());
-    while drop_front(log, state) {}
+    state.evict_written_tail(log, state.end_position());
     Ok(())
-}
-
-impl LogState {
-    /// Applies a batch to the leader epoch cache and the producer state.
-    fn remember(&mut self, batch: &StoredBatch<'_>, now_ms: i64) {
-        self.epochs.note_batch(batch.header.format, batch.header.leader_epoch, batch.header.base_offset);
-        if let Some(view) = batch.view() {
-            note_stored(&view, &mut self.producers.table, &mut self.producers.transactions, now_ms);
-        }
-        self.settle_transactions();
-    }
 }

@@ -30,8 +30,8 @@ use crate::log::{Goal, Log, LogState};
 
 /// The state that decides whether a log's batches go to the journal or directly to its segment.
 #[derive(Default)]
-pub(super) struct Direct {
-    pub load: Load,
+pub(crate) struct Direct {
+    pub(super) load: Load,
     /// The offset after the last directly written batch.
     end: Offset,
     /// None while the log uses the journal.
@@ -64,13 +64,13 @@ impl Direct {
     }
 
     /// Whether no direct write is queued or in flight.
-    pub fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         self.on.as_ref().is_none_or(|on| on.waiting.is_none() && !on.is_running)
     }
 
     /// Adds a batch that ends at `end` to the next write. Returns its ticket, and whether the caller has to start [`write_direct`].
     /// A log that uses the journal gets the permit back.
-    pub fn queue(
+    pub(super) fn queue(
         &mut self,
         end: Offset,
         bytes: usize,
@@ -110,14 +110,14 @@ impl Direct {
     }
 
     /// As [`stop`](Self::stop), but a log that uses the journal keeps its load.
-    pub fn stop_if_on(&mut self) {
+    pub(super) fn stop_if_on(&mut self) {
         if self.on.is_some() {
             self.stop();
         }
     }
 
     /// Returns to the journal. Recovery still has to scan the segments for the data that was written directly.
-    pub fn stop(&mut self) {
+    pub(super) fn stop(&mut self) {
         debug_assert!(self.is_idle(), "a log that goes back to its journal has nothing on its way");
         self.on = None;
         self.load.forget();
@@ -126,15 +126,15 @@ impl Direct {
 
 /// Records that `bytes` became durable. The peak of bytes in flight decides between the journal and direct appends.
 pub(super) fn note_durable(log: &Log, state: &mut LogState, bytes: usize) {
-    let most = state.journal.direct.load.remove(bytes);
+    let most = state.direct_appends().load.remove(bytes);
     if !state.waits_for_disk() || log.id.is_metadata() {
         return;
     }
     let volume = log.volume();
     volume.sharing.note_durable(bytes as u64, log.io.cached_now());
     let Some(most) = most else { return };
-    volume.sharing.note_load(most, &mut state.journal.direct.load.counted);
-    if state.journal.direct.load.note(most, volume.direct_bytes_min()) {
+    volume.sharing.note_load(most, &mut state.direct_appends().load.counted);
+    if state.direct_appends().load.note(most, volume.direct_bytes_min()) {
         volume.request_checkpoint();
     }
 }
@@ -145,16 +145,18 @@ pub(super) async fn begin_direct(log: &Rc<Log>) {
         return;
     }
     let Ok(reached) = log.flush_and_sync().await else {
-        log.state.borrow_mut().journal.direct.stop();
+        log.state.borrow_mut().direct_appends().stop();
         return;
     };
-    log.state_mut().note_synced(reached);
+    log.note_synced(reached);
     let mut state = log.state.borrow_mut();
-    if reached.end() != state.end() || !state.journal.may_exceed_journal || !state.journal.direct.is_wanted()
+    if reached.end() != state.end()
+        || !state.journal().may_exceed_journal
+        || !state.journal().direct.is_wanted()
     {
         return;
     }
-    state.journal.direct.on =
+    state.direct_appends().on =
         Some(Box::new(DirectWriter { waiting: None, is_running: false, linger: Linger::new(log.io.now()) }));
     tracing::debug!(
         "Writing large appends to {} directly to its segments from offset {}",
@@ -166,7 +168,7 @@ pub(super) async fn begin_direct(log: &Rc<Log>) {
 pub(super) async fn write_direct(log: Rc<Log>) {
     loop {
         wait_for_more_batches(&log).await;
-        let Some(waiting) = log.state.borrow_mut().journal.direct.take_waiting() else { break };
+        let Some(waiting) = log.state.borrow_mut().direct_appends().take_waiting() else { break };
         let (room, began) = (Rc::clone(&log.volume().disk_space), log.io.now());
         if let Err(failure) = room.timed_write(write_durably(&log, waiting.end)).await {
             tracing::warn!(
@@ -177,10 +179,10 @@ pub(super) async fn write_direct(log: Rc<Log>) {
             break;
         }
         assert!(
-            log.is_removed() || log.state().offsets.written_end() >= waiting.end,
+            log.is_removed() || log.state().offsets().written_end() >= waiting.end,
             "unwritten records are acknowledged"
         );
-        log.state.borrow_mut().journal.direct.note_written(&waiting, began, log.io.now());
+        log.state.borrow_mut().direct_appends().note_written(&waiting, began, log.io.now());
         Rc::clone(&log).committed(waiting.end.get(), waiting.bytes);
         drop(waiting.batches);
         waiting.ticket.finish(Ok(()));
@@ -194,7 +196,7 @@ pub(super) async fn write_direct(log: Rc<Log>) {
 async fn wait_for_more_batches(log: &Log) {
     let (complete, delay) = {
         let state = log.state.borrow();
-        let Some(on) = &state.journal.direct.on else { return };
+        let Some(on) = &state.journal().direct.on else { return };
         // A write takes one chunk, so another batch of this size would need a write of its own.
         let Some(waiting) = on.waiting.as_ref().filter(|it| it.bytes <= CHUNK_BYTES_MAX / 2) else { return };
         (waiting.complete.notified(), on.linger.delay(waiting.batches.len(), log.io.now()))
@@ -208,11 +210,11 @@ async fn wait_for_more_batches(log: &Log) {
 fn fall_back(log: &Rc<Log>, failed: Waiting) {
     let journal = log.volume().journal(Lane::Durable);
     let mut state = log.state.borrow_mut();
-    let next = state.journal.direct.on.take().and_then(|on| on.waiting);
+    let next = state.direct_appends().on.take().and_then(|on| on.waiting);
     let groups: Vec<Waiting> = [Some(failed), next].into_iter().flatten().collect();
-    state.journal.direct.stop();
-    let (from, end) = (state.offsets.committed(), state.offsets.end());
-    let slices = state.tail.read(from, end, usize::MAX, true).unwrap_or_default();
+    state.direct_appends().stop();
+    let (from, end) = (state.offsets().committed(), state.offsets().end());
+    let slices = state.tail().read(from, end, usize::MAX, true).unwrap_or_default();
     drop(state);
     let mut last = None;
     let (mut tickets, mut permits) = (Vec::new(), Vec::new());
@@ -247,7 +249,7 @@ fn batches_of(slice: &Bytes) -> impl Iterator<Item = (Bytes, Range<Offset>)> {
 
 impl LogState {
     fn waits_for_disk(&self) -> bool {
-        self.journal.lane == Lane::Durable && self.options.lane() == Lane::Durable
+        self.journal().lane == Lane::Durable && self.options().lane() == Lane::Durable
     }
 
     /// Whether to switch to direct appends before the next batch. Also switches back to the journal if the load has dropped.
@@ -255,33 +257,33 @@ impl LogState {
         if !self.waits_for_disk() {
             return false;
         }
-        let direct = &mut self.journal.direct;
+        let direct = self.direct_appends();
         if !direct.is_wanted() && direct.is_idle() {
             direct.on = None;
         }
-        direct.is_wanted() && direct.on.is_none() && self.journal.may_exceed_journal
+        direct.is_wanted() && direct.on.is_none() && self.journal().may_exceed_journal
     }
 
     /// Whether the segments may be ahead of the journal, so that recovery has to scan them.
     pub(crate) fn needs_segment_scan(&self) -> bool {
-        let direct = &self.journal.direct;
-        let is_direct = direct.is_wanted() || direct.on.is_some() || direct.end > self.offsets.synced_end();
+        let direct = &self.journal().direct;
+        let is_direct = direct.is_wanted() || direct.on.is_some() || direct.end > self.offsets().synced_end();
         // During a truncation, the segments may still hold truncated batches, which recovery must not pick up.
-        !self.history.is_truncating() && (self.journal.lane == Lane::Cached || is_direct)
+        !self.history().is_truncating() && (self.journal().lane == Lane::Cached || is_direct)
     }
 
     /// Whether a rolled segment is not closed yet.
     pub(crate) fn has_closing(&self) -> bool {
-        self.segments.open().len() > 1
+        self.segments().open().len() > 1
     }
 
     /// The offset up to which a flush with this goal may write.
     pub(crate) fn writable_end(&self, goal: Goal) -> Offset {
         debug_assert!(
-            goal != Goal::Appended || self.journal.direct.on.is_some(),
+            goal != Goal::Appended || self.journal().direct.on.is_some(),
             "a write before its commit"
         );
-        if goal == Goal::Appended { self.offsets.end() } else { self.offsets.committed() }
+        if goal == Goal::Appended { self.offsets().end() } else { self.offsets().committed() }
     }
 }
 

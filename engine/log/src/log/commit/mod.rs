@@ -23,11 +23,12 @@ use thalweg_engine_journal::disk::DelayCause;
 use thalweg_engine_journal::journal::commit::Entry;
 use thalweg_engine_journal::journal::{CommitObserver, CommitTicket, Journal, Lane};
 
-use self::direct::{Direct, begin_direct, note_durable, write_direct};
+pub(crate) use self::direct::Direct;
+use self::direct::{begin_direct, note_durable, write_direct};
 use self::spill::Spill;
 use super::offsets::LogOffsets;
 use super::tail::Chunk;
-use super::{Checkpointed, Log, LogState, Upcoming};
+use super::{Log, LogState, Upcoming};
 use crate::log::AppendLock;
 use crate::log::append::delayed;
 use crate::log::shield::shielded;
@@ -44,19 +45,19 @@ pub(crate) struct JournalPosition {
     evicted: VecDeque<EvictedChunk>,
     /// Per lane, a commit sequence: a truncation has invalidated this log's entries in all earlier commits.
     pub(super) truncated_below: [Sequence; 2],
-    change: Change,
+    pub(super) change: Change,
     /// The commit of the latest amendment that recorded a state which the log already had.
-    last_amendment: Option<CommitTicket>,
+    pub(super) last_amendment: Option<CommitTicket>,
     /// Whether a tombstone says that the log has no later entries in this volume's journals.
-    has_tombstone: bool,
-    direct: Direct,
+    pub(super) has_tombstone: bool,
+    pub(super) direct: Direct,
     /// Set while the segments cannot be written and the unflushed records are in a spill file instead of the journal.
-    spill: Option<Spill>,
+    pub(super) spill: Option<Spill>,
 }
 
 /// How far a [`PendingChange`](super::history::amend::PendingChange) has come.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Change {
+pub(crate) enum Change {
     None,
     Begun,
     /// The durable journal has it from this commit on.
@@ -91,6 +92,22 @@ impl JournalPosition {
         self.lane
     }
 
+    pub fn switch_lane(&mut self, lane: Lane) {
+        self.lane = lane;
+        self.direct.stop();
+    }
+
+    /// The journal of the log's lane. If the volume has none for it, the log takes the lane of the one that it gets.
+    pub fn journal_in(&mut self, volume: &Rc<Volume>) -> Rc<Journal> {
+        let journal = volume.journal(self.lane);
+        self.lane = journal.lane();
+        journal
+    }
+
+    pub fn set_may_exceed(&mut self, may_exceed_journal: bool) {
+        self.may_exceed_journal = may_exceed_journal;
+    }
+
     /// The offset below which records are recoverable without the journal, after the failures that the lane protects against.
     /// For the cached lane, written segment data is enough, because the page cache survives a process crash.
     fn recoverable(&self, offsets: &LogOffsets) -> Offset {
@@ -109,30 +126,12 @@ impl JournalPosition {
         self.evicted.retain(|evicted| evicted.end_offset > synced);
     }
 
-    pub fn begin_change(&mut self) {
-        assert!(!self.has_pending_change(), "two changes of one log overlap");
-        self.change = Change::Begun;
-    }
-
-    /// Keeps the durable journal from this commit on, until the change ends.
-    pub fn keep_from(&mut self, sequence: Sequence) {
-        self.change = Change::Submitted(sequence);
-    }
-
-    pub fn end_change(&mut self) {
-        self.change = Change::None;
-    }
-
     pub fn has_pending_change(&self) -> bool {
         self.change != Change::None
     }
 
     pub fn takes_amendments(&self) -> bool {
         !self.has_tombstone && self.spill.is_none()
-    }
-
-    pub fn note_amendment(&mut self, commit: CommitTicket) {
-        self.last_amendment = Some(commit);
     }
 
     pub fn last_amendment(&self) -> Option<CommitTicket> {
@@ -160,6 +159,7 @@ impl Log {
     /// Hands the stored batch to the journal. None when the topic is acknowledged from memory.
     pub(super) fn submit(
         self: &Rc<Self>,
+        lock: &AppendLock,
         state: &mut LogState,
         journal: &Journal,
         entry: Entry,
@@ -167,24 +167,23 @@ impl Log {
     ) -> Option<CommitTicket> {
         self.files.disk_space().appended(entry.bytes.len() as u64);
         self.volume().checkpoints.pace.note_append(entry.bytes.len());
-        state.journal.direct.load.add(entry.bytes.len());
-        let (end, now) = (state.offsets.end(), self.io.cached_now());
-        let admitted = match state.journal.direct.queue(end, entry.bytes.len(), now, admitted) {
+        state.direct_appends().load.add(entry.bytes.len());
+        let (end, now) = (state.offsets().end(), self.io.cached_now());
+        let admitted = match state.direct_appends().queue(end, entry.bytes.len(), now, admitted) {
             Ok((ticket, must_start)) => {
                 if must_start {
                     self.io.spawn("direct append", write_direct(Rc::clone(self))).detach();
                 }
                 // This batch bypasses the journal, so only later commits can be needed for recovery.
-                state.tail.set_last_sequence(Sequence::new(journal.committed_sequence()).next());
+                state.note_submitted(lock, Sequence::new(journal.committed_sequence()).next());
                 return Some(ticket);
             }
             Err(admitted) => admitted,
         };
         let submitted = journal.submit(entry, state.end().get(), Rc::clone(self) as Rc<_>, admitted);
-        state.tail.set_last_sequence(Sequence::new(submitted.sequence));
-        if state.options.effective_durability() == Durability::Memory {
-            state.offsets.expose_all();
-            state.settle_transactions();
+        state.note_submitted(lock, Sequence::new(submitted.sequence));
+        if state.options().effective_durability() == Durability::Memory {
+            state.expose_all(lock);
             self.announce_progress(state);
             return None;
         }
@@ -203,11 +202,11 @@ impl Log {
         )
     }
 
-    /// Makes the next batch go to the journal. The caller holds the append lock.
-    pub(crate) async fn return_to_journal(&self) -> Result<(), AppendError> {
+    /// Makes the next batch go to the journal.
+    pub(crate) async fn return_to_journal(&self, _: &AppendLock) -> Result<(), AppendError> {
         self.wait_direct().await;
         self.volume().check_acknowledging()?;
-        self.state.borrow_mut().journal.direct.stop_if_on();
+        self.state.borrow_mut().direct_appends().stop_if_on();
         Ok(())
     }
 
@@ -215,7 +214,7 @@ impl Log {
     pub async fn wait_direct(&self) {
         loop {
             let progress = self.progress.next_change();
-            if self.state.borrow().journal.direct.is_idle() || self.volume().failure().is_some() {
+            if self.state().journal().direct.is_idle() || self.volume().failure().is_some() {
                 return;
             }
             progress.await;
@@ -224,21 +223,9 @@ impl Log {
 }
 
 impl LogState {
-    /// Returns the journal for the next append, and switches lanes if that is due and safe.
-    pub(super) fn choose_journal(&mut self, volume: &Rc<Volume>) -> Rc<Journal> {
-        let wanted = self.options.lane();
-        if self.journal.lane != wanted && self.is_drained() {
-            self.journal.lane = wanted;
-            self.journal.direct.stop();
-        }
-        let journal = volume.journal(self.journal.lane);
-        self.journal.lane = journal.lane();
-        journal
-    }
-
     /// Sequence of the first commit that is still needed to recover this log; None when none is.
     pub fn first_needed_sequence(&self, lane: Lane) -> Option<u64> {
-        let LogState { journal, offsets, tail, .. } = self;
+        let (journal, offsets, tail) = (self.journal(), self.offsets(), self.tail());
         let kept = journal.recoverable(offsets);
         let of_batches = || {
             let evicted = journal.evicted.iter().find(|evicted| evicted.end_offset > kept);
@@ -257,49 +244,25 @@ impl LogState {
             .map(|first| first.get())
     }
 
-    /// Records that a checkpoint with this entry is durable.
-    pub fn note_checkpointed(
-        &mut self,
-        Checkpointed { log_start, synced, may_exceed_journal }: Checkpointed,
-    ) {
-        self.offsets.checkpoint(log_start, synced);
-        self.journal.may_exceed_journal = may_exceed_journal && self.is_contiguous_from(synced);
-    }
-
-    /// Clears `may_exceed_journal` while a checkpoint without that flag is written, because it supersedes the earlier one.
-    pub fn clear_may_exceed_journal(&mut self) {
-        self.journal.may_exceed_journal = false;
-    }
-
-    /// Marks the journal commits below these sequences, per lane, as belonging to an earlier log with this id.
-    pub fn ignore_commits_below(&mut self, sequences: [u64; 2]) {
-        self.journal.truncated_below = sequences.map(Sequence::new);
-    }
-
     /// Whether unflushed records are in a spill file, in which case appends are refused until a checkpoint ends that.
     pub fn is_spilled(&self) -> bool {
-        self.journal.spill.is_some()
+        self.journal().spill.is_some()
     }
 
     /// Whether the cached lane must keep all of this log's entries until the next checkpoint.
     pub fn awaits_checkpoint(&self) -> bool {
-        self.journal.lane == Lane::Cached
-            && !self.journal.may_exceed_journal
-            && self.end() > self.offsets.checkpointed().end()
+        self.journal().lane == Lane::Cached
+            && !self.journal().may_exceed_journal
+            && self.end() > self.offsets().checkpointed().end()
     }
 
     /// Whether recovery, scanning from a checkpoint's `position`, finds all written data after the failures
     /// that the lane protects against.
     /// A deleted segment is never synced, so a power loss can leave a hole in it. It is complete in the page
     /// cache, though, and its file stays until a later checkpoint is durable.
-    fn is_contiguous_from(&self, position: LogPosition) -> bool {
-        self.journal.lane == Lane::Cached
-            || self.segments.first().is_none_or(|first| first.base() <= position.base())
-    }
-
-    /// Deleted segments are never synced, so a power loss can leave a hole before the next segment.
-    pub(super) fn note_deleted_segments(&mut self) {
-        self.journal.may_exceed_journal &= self.is_contiguous_from(self.offsets.checkpointed());
+    pub(super) fn is_contiguous_from(&self, position: LogPosition) -> bool {
+        self.journal().lane == Lane::Cached
+            || self.segments().first().is_none_or(|first| first.base() <= position.base())
     }
 }
 
@@ -308,9 +271,8 @@ impl CommitObserver for Log {
         let backlog = {
             let mut state = self.state.borrow_mut();
             note_durable(&self, &mut state, bytes);
-            state.offsets.commit(Offset::new(end_offset));
-            state.settle_transactions();
-            !self.flusher.is_deferred() && state.tail.has_backlog()
+            state.commit(Offset::new(end_offset));
+            !self.flusher.is_deferred() && state.tail().has_backlog()
         };
         if backlog {
             self.schedule_flush();

@@ -27,18 +27,19 @@ use super::{JournalPosition, gap_between};
 use crate::log::files::deletion::unlink_all;
 use crate::log::offsets::LogOffsets;
 use crate::log::read::slice::{Read, joined};
+use crate::log::state::FlushLock;
 use crate::log::status::Status;
 use crate::log::{Isolation, Log, LogState, ReadRequest};
 
 /// The state of a log that has spilled.
-pub(super) struct Spill {
+pub(crate) struct Spill {
     /// The error with which appends are rejected.
-    cause: IoFailure,
+    pub cause: IoFailure,
     /// Appends resume once a durable checkpoint covers everything below this offset.
-    until: Offset,
+    pub until: Offset,
     /// The offset below which all records are in `files` or in synced segments.
-    kept: Offset,
-    files: Vec<PathBuf>,
+    pub kept: Offset,
+    pub files: Vec<PathBuf>,
 }
 
 /// An offset that no checkpoint reaches, so the log stays offline until a restart.
@@ -54,8 +55,8 @@ impl From<Unflushed> for Spill {
 /// file. If that fails, they stay in the journal.
 pub async fn spill_unflushed(log: &Rc<Log>, cause: &IoFailure) {
     // The lock keeps the log from being flushed or removed meanwhile.
-    let _lock = log.flusher.lock().await;
-    let Some(missing) = refuse_appends(log, cause) else { return };
+    let lock = log.flusher.lock().await;
+    let Some(missing) = refuse_appends(log, &lock, cause) else { return };
     let generation = log.volume().generation();
     if let Err(error) = create_spill_file(log, missing, generation).await {
         tracing::error!(
@@ -76,42 +77,34 @@ pub async fn spill_in_recovery(
     cause: IoFailure,
     generation: u64,
 ) -> Result<Unflushed, ReadError> {
-    let missing = log.with_state(|state| state.offsets.synced_end()..state.offsets.committed());
+    let missing = log.with_state(|state| state.offsets().synced_end()..state.offsets().committed());
     let file = create_spill_file(log, missing, generation).await?;
     Ok(Unflushed { cause, file })
 }
 
 /// Resumes appends and deletes the spill files, if a durable checkpoint up to `offset` covers the whole log.
 pub async fn resume_after_spill(log: &Log, offset: Offset) {
-    let is_whole = |spill: &mut Spill| spill.until <= offset;
-    let spill = log.state.borrow_mut().journal.spill.take_if(is_whole);
-    if let Some(spill) = spill {
+    let files = log.state.borrow_mut().end_spill(offset);
+    if let Some(files) = files {
         tracing::info!("Flushed {} to its segments. Accepting appends again", log.name);
-        unlink_all(&log.volume().discarder, spill.files).await;
+        unlink_all(&log.volume().discarder, files).await;
     }
 }
 
 /// Starts to reject appends. Returns the offsets that only the journal has, if any.
-fn refuse_appends(log: &Log, cause: &IoFailure) -> Option<Range<Offset>> {
+fn refuse_appends(log: &Log, lock: &FlushLock, cause: &IoFailure) -> Option<Range<Offset>> {
     let mut state = log.state.borrow_mut();
-    if !matches!(state.status, Status::Open | Status::Closing) {
+    if !matches!(state.status(), Status::Open | Status::Closing) {
         return None;
     }
-    let missing = state.journal.kept(&state.offsets)..state.offsets.committed();
-    if state.journal.spill.is_none() {
+    if !state.is_spilled() {
         tracing::error!(
             event = "log_spilled",
             "Failed to flush {} to its segments: {cause}. Appends to it are rejected until a flush succeeds",
             log.name
         );
     }
-    let spill = state.journal.spill.get_or_insert_with(|| Spill {
-        cause: cause.clone(),
-        until: missing.end,
-        kept: missing.start,
-        files: Vec::new(),
-    });
-    spill.until = missing.end;
+    let missing = state.begin_spill(lock, cause);
     drop(state);
     log.progress.wake_tasks();
     (!missing.is_empty()).then_some(missing)
@@ -127,7 +120,7 @@ async fn create_spill_file(
     let id =
         SpillFileId { generation, partition: log.id, start: missing.start.get(), end: missing.end.get() };
     let path = volume.dir().join(id.file_name());
-    if !volume.disk_space.fits_above_reserve(log.state.borrow().unsynced_bytes()) {
+    if !volume.disk_space.fits_above_reserve(log.state().unsynced_bytes()) {
         return Err(IoFailure::new("allocate space for", path, std::io::ErrorKind::StorageFull.into()).into());
     }
     let beside = path.with_added_extension("tmp");
@@ -135,14 +128,10 @@ async fn create_spill_file(
         unlink_all(&log.volume().discarder, vec![beside]).await;
         return Err(error);
     }
-    if let Some(spill) = &mut log.state.borrow_mut().journal.spill {
-        spill.files.push(path.clone());
-    }
+    log.state.borrow_mut().note_spill_file(path.clone());
     rename(&log.io, &beside, &path).await?;
     sync(&log.io, volume.dir()).await?;
-    if let Some(spill) = &mut log.state.borrow_mut().journal.spill {
-        spill.kept = missing.end;
-    }
+    log.state.borrow_mut().note_spilled(missing.end);
     Ok(path)
 }
 
@@ -178,7 +167,7 @@ async fn write_spill_file(log: &Rc<Log>, path: &Path, id: SpillFileId) -> Result
 /// Reads whole batches from `offset` on, even below the log start offset: they are part of the log until
 /// a checkpoint records their deletion.
 async fn unsynced_from(log: &Rc<Log>, offset: Offset, end: Offset) -> Result<Bytes, ReadError> {
-    let tail = log.state.borrow().tail.read(offset, end, COMMIT_BYTES_MAX, true);
+    let tail = log.state().tail().read(offset, end, COMMIT_BYTES_MAX, true);
     if let Some(slices) = tail {
         return Ok(joined(slices.into_iter().map(|slice| slice.bytes).collect()));
     }
@@ -192,23 +181,18 @@ async fn unsynced_from(log: &Rc<Log>, offset: Offset, end: Offset) -> Result<Byt
 impl LogState {
     /// The error that keeps the log offline, if recovery could not flush it.
     pub fn unflushed_cause(&self) -> Option<IoFailure> {
-        self.journal.spill.as_ref().filter(|spill| spill.until == NEVER).map(|spill| spill.cause.clone())
+        self.journal().spill.as_ref().filter(|spill| spill.until == NEVER).map(|spill| spill.cause.clone())
     }
 
     /// The size of the data after the synced position, rounded up to whole pages.
     fn unsynced_bytes(&self) -> u64 {
-        let behind = self.segments.iter().filter(|segment| segment.base() >= self.synced().base());
-        let bytes = behind.map(|segment| segment.bytes).sum::<u64>();
+        let behind = self.segments().iter().filter(|segment| segment.base() >= self.synced().base());
+        let bytes = behind.map(|segment| segment.bytes()).sum::<u64>();
         bytes.saturating_sub(self.synced().position).next_multiple_of(PAGE_BYTES as u64)
     }
 }
 
 impl JournalPosition {
-    /// Takes the paths of the spill files of a removed log.
-    pub(crate) fn take_spill_files(&mut self) -> Vec<PathBuf> {
-        self.spill.take().map_or(Vec::new(), |spill| spill.files)
-    }
-
     /// The offset below which all records survive without the journal.
     pub(crate) fn kept(&self, offsets: &LogOffsets) -> Offset {
         self.spill.as_ref().map_or(offsets.synced_end(), |spill| spill.kept.max(offsets.synced_end()))

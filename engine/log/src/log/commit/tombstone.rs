@@ -20,9 +20,9 @@ use crate::volume::Volume;
 /// # Errors
 /// If the log directory cannot be synced.
 pub async fn leave_tombstone(log: &Log) -> Result<(), IoFailure> {
-    log.state.borrow_mut().journal.has_tombstone = true;
+    log.state.borrow_mut().note_tombstone();
     let has_had_no_record =
-        log.with_state(|it| it.end() == Offset::ZERO && it.journal.truncated_below == [Sequence::NONE; 2]);
+        log.with_state(|it| it.end() == Offset::ZERO && it.journal().truncated_below == [Sequence::NONE; 2]);
     if has_had_no_record || Canary::RemovalNotRecorded.is_active() {
         return Ok(());
     }

@@ -1,17 +1,11 @@
 //! The owner of where a log's files are, and of who may read, delete or replace them. A *swap* replaces segment files, for compaction
 //! or for a move to another log directory.
 //!
-//! | who | does |
-//! |---|---|
-//! | a reader | waits for a swap to end, and starts again if the [`content`](Files::content) key has changed during its read |
-//! | retention | asks [`may_delete`](Files::may_delete), and renames files under the deletion lock |
-//! | a truncation, a shutdown | take the deletion lock |
-//! | a backup, the library's truncation | [`pin`](Files::pin) the files |
-//! | compaction, one at a time | [excludes pins](Files::exclude_pins), and then swaps |
-//! | a swap | holds the flush lock and the index lock, and [invalidates](Files::invalidate) after it begins and before it ends |
+//! A reader waits for a swap to end, and starts again if the [`content`](Files::content) key has changed during its read. So a swap
+//! [invalidates](Files::invalidate) after it begins and before it ends. Retention asks [`may_delete`](Files::may_delete).
 //!
 //! Invariants: no segment is read or deleted during a swap, and the content key changes whenever a file's name may get other bytes.
-//! The order of all of a log's locks: append, pin, deletion, sync, flush, index.
+//! See the [lock order](crate::lock_order).
 
 use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
@@ -20,12 +14,16 @@ use std::rc::Rc;
 use thalweg_engine_format::format::names::FileKind;
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{Corruption, IoFailure};
-use thalweg_engine_io::reactor::sync::{Notify, OwnedPermit, Semaphore};
+use thalweg_engine_io::id::PartitionId;
+use thalweg_engine_io::reactor::sync::Notify;
 use thalweg_engine_io::small_file::sync;
 use thalweg_engine_journal::disk::DiskSpace;
 
 use super::relocation::Relocation;
+use crate::lock_order::{Held, Lock, OrderedLock};
 use crate::log::ColdCache;
+use crate::log::index::IndexLock;
+use crate::log::state::FlushLock;
 use crate::volume::Volume;
 
 /// A backup takes all. Compaction takes one, so that it excludes a backup but not retention.
@@ -41,11 +39,26 @@ pub struct Files {
     swap: RefCell<Swap>,
     swap_ended: Notify,
     /// Keeps segment files from being deleted or replaced.
-    pin: Semaphore,
+    pin: OrderedLock,
     /// Keeps a shutdown, and a truncation, which may reuse their names, from running amid the deletion of segments.
-    deleting: Semaphore,
+    deleting: OrderedLock,
     /// Sockets or a backup may hold pages of the batches below this offset.
     sent_below: Cell<Offset>,
+}
+
+/// The proof that retention and compaction leave every segment file as it is.
+pub struct SegmentPin {
+    _permit: Held,
+}
+
+/// The proof that nobody has pinned the files.
+pub struct PinExclusion {
+    _permit: Held,
+}
+
+/// The proof that the files of deleted segments are not being renamed by anyone else.
+pub(crate) struct DeletionLock {
+    _permit: Held,
 }
 
 /// The replacement of segment files, by compaction or by a move.
@@ -75,9 +88,10 @@ impl LogLocation {
 }
 
 impl Files {
-    pub(crate) fn new(directory: PathBuf, volume: Rc<Volume>, content: u64) -> Files {
+    pub(crate) fn new(log: PartitionId, directory: PathBuf, volume: Rc<Volume>, content: u64) -> Files {
         let (location, content) = (RefCell::new(LogLocation::new(directory, volume)), Cell::new(content));
-        let (pin, deleting) = (Semaphore::new(PIN_PERMITS), Semaphore::new(1));
+        let pin = OrderedLock::new(Lock::Pin, Some(log), PIN_PERMITS);
+        let deleting = OrderedLock::new(Lock::Deletion, Some(log), 1);
         let (relocation, swap, swap_ended, sent_below) = Default::default();
         Files { location, relocation, content, swap, swap_ended, pin, deleting, sent_below }
     }
@@ -136,22 +150,22 @@ impl Files {
     }
 
     /// Keeps every segment file from being deleted or replaced.
-    pub(crate) async fn pin(&self) -> OwnedPermit {
-        self.pin.acquire(PIN_PERMITS).await
+    pub(crate) async fn pin(&self) -> SegmentPin {
+        SegmentPin { _permit: self.pin.acquire(PIN_PERMITS).await }
     }
 
     /// Keeps others from pinning the files. Retention goes on.
-    pub async fn exclude_pins(&self) -> OwnedPermit {
-        self.pin.acquire(1).await
+    pub async fn exclude_pins(&self) -> PinExclusion {
+        PinExclusion { _permit: self.pin.acquire(1).await }
     }
 
     /// Whether segments may leave the log now.
     pub(crate) fn may_delete(&self) -> bool {
-        !self.is_swapping() && self.pin.available() > 0
+        !self.is_swapping() && !self.pin.is_exhausted()
     }
 
-    pub(crate) async fn lock_deletions(&self) -> OwnedPermit {
-        self.deleting.acquire(1).await
+    pub(crate) async fn lock_deletions(&self) -> DeletionLock {
+        DeletionLock { _permit: self.deleting.acquire(1).await }
     }
 
     /// Records that a socket (through sendfile) or a backup may hold the file's pages with the batches below offset `end`.
@@ -175,7 +189,7 @@ impl Files {
     }
 
     /// After a failed swap, this and [`end_swap`](Self::end_swap) have no effect.
-    pub(crate) fn begin_swap(&self) {
+    pub(crate) fn begin_swap(&self, _: &FlushLock, _: &IndexLock) {
         assert!(!matches!(*self.swap.borrow(), Swap::Running), "two swaps of one log overlap");
         self.set_swap(Swap::Running);
     }

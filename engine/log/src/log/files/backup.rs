@@ -7,6 +7,7 @@
 use std::io::ErrorKind;
 use std::ops::Range;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use thalweg_engine_format::format::epoch_checkpoint::EpochStart;
@@ -14,10 +15,9 @@ use thalweg_engine_format::format::transaction_index::AbortedTransaction;
 use thalweg_engine_format::state::seed::SegmentSeed;
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{AppendError, IoFailure, ReadError};
-use thalweg_engine_io::reactor::sync::OwnedPermit;
 
 use crate::log::status::Status;
-use crate::log::{AppendLock, Goal, Log};
+use crate::log::{AppendLock, Goal, Log, SegmentPin};
 
 /// A point-in-time snapshot of a log's state. Together with the segment data, it has all that a clean
 /// shutdown would leave.
@@ -53,15 +53,20 @@ pub struct CommittedCut {
 }
 
 impl Log {
-    /// Keeps retention and compaction from removing or replacing a segment until the permit is dropped. It waits for a replacement
+    /// Keeps retention and compaction from removing or replacing a segment until the pin is dropped. It waits for a replacement
     /// that is under way. The removal of the partition, a move to another log directory and a follower's truncation are not held up.
-    pub async fn pin_segments(&self) -> OwnedPermit {
+    pub async fn pin_segments(&self) -> SegmentPin {
         self.files.pin().await
     }
 
     /// Makes appends and truncations wait until the lock is dropped.
     pub async fn lock_appends(&self) -> AppendLock {
         self.appender.lock().await
+    }
+
+    /// As [`lock_appends`](Self::lock_appends), for a caller that may hold a pin, which comes later in the lock order. None after `timeout`.
+    pub async fn lock_appends_within(&self, timeout: Duration) -> Option<AppendLock> {
+        self.appender.lock_within(&self.io, timeout).await
     }
 
     /// Describes all that has been appended, committed or not. None if the partition has been removed.
@@ -76,20 +81,22 @@ impl Log {
             return Err(cause.into());
         }
         let state = self.state.borrow();
-        if matches!(state.status, Status::Removed) {
+        if matches!(state.status(), Status::Removed) {
             return Ok(None);
         }
         let log_end = state.end();
-        let segments = state.segments.iter().filter(|segment| segment.bytes > 0);
-        let epochs = state.epochs.starts().iter();
+        let segments = state.segments().iter().filter(|segment| segment.bytes() > 0);
+        let epochs = state.epochs().starts().iter();
         Ok(Some(LogCut {
             log_start: state.local_start().min(log_end).get(),
-            remote_start: state.offsets.remote_start().map(Offset::get),
+            remote_start: state.offsets().remote_start().map(Offset::get),
             log_end: log_end.get(),
-            first_dirty_offset: state.history.first_dirty_offset.get(),
-            segments: segments.map(|s| SegmentSeed { base_offset: s.base_offset, bytes: s.bytes }).collect(),
+            first_dirty_offset: state.history().first_dirty_offset.get(),
+            segments: segments
+                .map(|s| SegmentSeed { base_offset: s.base_offset(), bytes: s.bytes() })
+                .collect(),
             epochs: epochs.map(|s| EpochStart { epoch: s.epoch, start_offset: s.start_offset }).collect(),
-            aborted: state.producers.transactions.markers_in(i64::MIN..i64::MAX),
+            aborted: state.producers().transactions.markers_in(i64::MIN..i64::MAX),
             producer_snapshot: state.producer_snapshot(log_end),
         }))
     }
@@ -103,14 +110,14 @@ impl Log {
         self.state().check_readable()?;
         self.files.failed_swap().map_or(Ok(()), Err)?;
         let state = self.state.borrow();
-        let (flushed, committed) = (state.offsets.flushed_end(), state.offsets.committed());
+        let (flushed, committed) = (state.offsets().flushed_end(), state.offsets().committed());
         let segments = state.local_segments();
         let next_bases = segments.iter().skip(1).map(|next| next.base()).chain([Offset::MAX]);
         let written = segments.iter().zip(next_bases).map(|(segment, next)| {
-            (segment.base()..next.min(flushed), (next <= flushed).then_some(segment.bytes))
+            (segment.base()..next.min(flushed), (next <= flushed).then_some(segment.bytes()))
         });
         let unwritten = if flushed < committed {
-            state.tail.read(flushed, committed, usize::MAX, true)
+            state.tail().read(flushed, committed, usize::MAX, true)
         } else {
             Some(Vec::new())
         };
@@ -131,12 +138,12 @@ impl Log {
     /// # Errors
     /// If a commit or write fails, or the log has been truncated below `end`.
     pub async fn flush_to(self: &Rc<Self>, end: Offset) -> Result<(), AppendError> {
-        while self.with_state(|state| state.offsets.flushed_end() < end) {
+        while self.with_state(|state| state.offsets().flushed_end() < end) {
             if self.end() < end {
                 return Err(IoFailure::new("flush", self.directory(), ErrorKind::UnexpectedEof.into()).into());
             }
             let progress = self.progress.next_change();
-            if self.state.borrow().offsets.committed() >= end {
+            if self.state().offsets().committed() >= end {
                 return Ok(self.write_out(Goal::Committed).await.map(drop)?);
             }
             self.state().check_appendable()?;

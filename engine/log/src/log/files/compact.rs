@@ -27,33 +27,32 @@ impl Log {
     pub fn cleanable_segments(&self) -> (Vec<SegmentInfo>, Offset) {
         let state = self.state.borrow();
         if self.files.is_swapping() || self.relocation().is_some() {
-            return (Vec::new(), state.history.first_dirty_offset);
+            return (Vec::new(), state.history().first_dirty_offset);
         }
-        let pairs = state.segments.iter().zip(state.segments.iter().skip(1));
+        let pairs = state.segments().iter().zip(state.segments().iter().skip(1));
         // Records above the high watermark may still be truncated.
         let closed = pairs.take_while(|(segment, next)| {
-            segment.phase == Phase::Closed
-                && segment.base() < state.offsets.checkpointed().base()
+            segment.phase() == Phase::Closed
+                && segment.base() < state.offsets().checkpointed().base()
                 && next.base() <= state.high_watermark()
         });
         let info = closed.map(|(segment, next)| SegmentInfo {
             base_offset: segment.base(),
-            bytes: segment.bytes,
+            bytes: segment.bytes(),
             next_offset: next.base(),
         });
-        (info.collect(), state.history.first_dirty_offset)
+        (info.collect(), state.history().first_dirty_offset)
     }
 
     /// Records that the log is durably compacted below `end`.
     pub fn note_cleaned(&self, end: Offset) {
-        let mut state = self.state.borrow_mut();
-        state.history.first_dirty_offset = state.history.first_dirty_offset.max(end);
+        self.state.borrow_mut().note_cleaned(end);
         self.volume().checkpoints.stale.set(true);
     }
 
     /// The timestamp of a segment's first batch.
     pub async fn first_timestamp(self: &Rc<Self>, base_offset: Offset) -> Result<Option<i64>, ReadError> {
-        let known = self.state.borrow().segments.find(base_offset).and_then(|s| s.first_timestamp_ms);
+        let known = self.state().segments().find(base_offset).and_then(|s| s.first_timestamp_ms());
         if known.is_some() {
             return Ok(known);
         }
@@ -62,9 +61,7 @@ impl Log {
             None => Ok(None),
         };
         let first = self.consistent(first).await?.map(|found| found.max_timestamp);
-        if let Some(segment) = self.state.borrow_mut().segments.find_mut(base_offset) {
-            segment.first_timestamp_ms = first;
-        }
+        self.state.borrow_mut().note_first_timestamp(base_offset, first);
         Ok(first)
     }
 
@@ -79,11 +76,11 @@ impl Log {
         group: Range<Offset>,
         gone: &[Offset],
     ) -> Result<(), IoFailure> {
-        if self.state.borrow().producers.transactions.markers_in(Offset::bare(group.clone())).is_empty() {
+        if self.state().producers().transactions.markers_in(Offset::bare(group.clone())).is_empty() {
             return Ok(());
         }
         let gone: Vec<i64> = gone.iter().map(|marker| marker.get()).collect();
-        self.state.borrow_mut().producers.transactions.forget_aborted(&gone);
+        self.state.borrow_mut().forget_aborted(&gone);
         TransactionIndexes::of(self).write(group).await
     }
 }
@@ -93,7 +90,7 @@ impl LogState {
     /// records. For a producer that has written nothing since its epoch was bumped, this is the marker that
     /// bumped it.
     pub fn last_offsets_of_producers(&self) -> HashMap<i64, Offset> {
-        let last = self.producers.table.entries().into_iter().filter_map(|entry| {
+        let last = self.producers().table.entries().into_iter().filter_map(|entry| {
             let last = entry.batches.back().map(|batch| batch.last_offset);
             Some((entry.producer_id, Offset::new(last.or(entry.marker.map(|marker| marker.offset))?)))
         });
@@ -102,6 +99,6 @@ impl LogState {
 
     /// The aborted transactions that have records in the log.
     pub fn aborted(&self) -> Vec<AbortedTransaction> {
-        self.producers.transactions.markers_in(i64::MIN..i64::MAX)
+        self.producers().transactions.markers_in(i64::MIN..i64::MAX)
     }
 }

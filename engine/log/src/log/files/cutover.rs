@@ -18,7 +18,6 @@ use thalweg_engine_format::format::names::{
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{AppendError, IoContext, IoFailure};
 use thalweg_engine_io::id::TopicPartition;
-use thalweg_engine_io::io::PAGE_BYTES;
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::small_file::{rename, sync};
 use thalweg_engine_journal::disk::purge_slowly;
@@ -26,7 +25,7 @@ use thalweg_engine_journal::disk::purge_slowly;
 use super::relocation::{Copy, Relocation, RelocationError};
 use crate::bounds::RELOCATION_SWITCH_TIMEOUT_MS;
 use crate::log::commit::tombstone::leave_tombstone;
-use crate::log::flush::unsynced::Unsynced;
+use crate::log::state::{AppendLock, FlushLock};
 use crate::log::tier::exact_snapshot::LIST_NAME;
 use crate::log::{Goal, Log, LogState, Phase, Segment};
 use crate::volume::Volume;
@@ -55,9 +54,9 @@ pub fn cut_over<'a>(
     Box::pin(async move {
         let source = log.volume();
         // Block checkpoints of the source, which would otherwise record the log's state in the target.
-        let _unchecked = source.checkpoints.lock.acquire(1).await;
+        let _unchecked = source.checkpoints.exclude_for(log.id).await;
         let timeout = Duration::from_millis(RELOCATION_SWITCH_TIMEOUT_MS);
-        let Ok(_permit) = log.io.timeout(timeout, log.appender.lock()).await else {
+        let Some(appends) = log.lock_appends_within(timeout).await else {
             return Ok(false);
         };
         match log.io.timeout(timeout, log.wait_committed(log.offsets().end() - 1)).await {
@@ -66,17 +65,18 @@ pub fn cut_over<'a>(
             Ok(Err(_)) | Err(_) => return Ok(false),
         }
         let _ = log.flush(Goal::Committed).await?;
-        let _files = log.flusher.lock().await;
-        let _indexes = log.indexer.lock().await;
-        if !log.state.borrow().offsets.is_flushed() || !log.is_open() || log.files.is_swapping() {
+        let files = log.flusher.lock().await;
+        let indexes = log.indexer.lock().await;
+        if !log.state().offsets().is_flushed() || !log.is_open() || log.files.is_swapping() {
             return Ok(false);
         }
         relocation.check(log)?;
         // From here on, no segment is read or deleted, and the move cannot be cancelled.
-        log.files.begin_swap();
+        log.files.begin_swap(&files, &indexes);
         // Make reads in progress retry, because their files may disappear.
         log.files.invalidate(&log.cold);
-        let outcome = Cutover { log, relocation, source: &source }.run(copy, head).await;
+        let outcome =
+            Cutover { log, locks: (&appends, &files), relocation, source: &source }.run(copy, head).await;
         log.files.end_swap();
         outcome.map(|()| true)
     })
@@ -85,6 +85,7 @@ pub fn cut_over<'a>(
 /// The steps during which the log is quiescent, and holds all its locks.
 struct Cutover<'l> {
     log: &'l Log,
+    locks: (&'l AppendLock, &'l FlushLock),
     relocation: &'l Relocation,
     source: &'l Volume,
 }
@@ -112,7 +113,7 @@ impl Cutover<'_> {
     /// The log's checkpoint entry for its new directory.
     fn checkpoint_after_move(&self) -> PartitionCheckpoint {
         let log = self.log;
-        let written = log.state.borrow().offsets.written();
+        let written = log.state().offsets().written();
         let now = log.state().checkpoint_entry(log.id, &log.name, written);
         // `truncated_below` refers to the source's journals, so it is reset.
         PartitionCheckpoint { moves: now.moves + 1, truncated_below: [0, 0], ..now }
@@ -155,7 +156,7 @@ impl Cutover<'_> {
     /// Gives the copy the partition's name, and removes the original, which is at `away`. If that rename
     /// fails, the original is renamed back.
     async fn activate_copy(&self, live: PathBuf, away: &Path) -> Result<PathBuf, RelocationError> {
-        let Self { log, relocation, source } = *self;
+        let Self { log, relocation, source, .. } = *self;
         let target = &relocation.target;
         if let Err(failure) = rename(&log.io, &relocation.directory, &live).await {
             target.fence(failure.clone());
@@ -181,25 +182,16 @@ impl Cutover<'_> {
     }
 
     fn use_location(&self, directory: PathBuf) {
-        let Self { log, relocation, source } = *self;
+        let Self { log, relocation, source, .. } = *self;
         let target = &relocation.target;
         source.forget_files(&log.directory());
         log.files.move_to(directory, Rc::clone(target));
         let mut guard = log.state.borrow_mut();
         let state = &mut *guard;
-        source.tails.hand_over(state.tail.memory_bytes(), &target.tails);
-        // The copy is synced, and its own checkpoint file records that until the target directory's checkpoint does.
-        state.offsets.settle();
-        state.unsynced = Unsynced::default();
-        state.unsynced.note_trimmed(state.active().base());
-        state.journal.change_volume();
-        state.history.moves += 1;
-        state.forget_uploaded_end();
-        for segment in state.segments.iter_mut().filter(|segment| segment.phase != Phase::Closed) {
-            segment.allocated = segment.bytes.next_multiple_of(PAGE_BYTES as u64);
-        }
+        source.tails.hand_over(state.tail().memory_bytes(), &target.tails);
+        state.note_moved(self.locks);
         // A closed segment's index may have been rebuilt since it was copied.
-        let first_open = state.segments.open().first().map_or(Offset::MAX, |segment| segment.base());
+        let first_open = state.segments().open().first().map_or(Offset::MAX, |segment| segment.base());
         log.indexer.reopen_below(first_open);
         drop(guard);
         log.files.invalidate(&log.cold);
@@ -210,18 +202,18 @@ impl Cutover<'_> {
 }
 
 impl LogState {
-    pub fn has_segment(&self, base_offset: Offset) -> bool {
-        self.segments.find(base_offset).is_some()
+    pub(crate) fn has_segment(&self, base_offset: Offset) -> bool {
+        self.segments().find(base_offset).is_some()
     }
 
     /// The segments that have a file.
     pub fn written_segments(&self) -> Vec<WrittenSegment> {
         let written = |segment: &Segment| WrittenSegment {
             base_offset: segment.base(),
-            bytes: self.written_bytes(segment.base(), segment.bytes),
-            is_closed: segment.phase == Phase::Closed,
+            bytes: self.written_bytes(segment.base(), segment.bytes()),
+            is_closed: segment.phase() == Phase::Closed,
         };
-        self.segments.iter().filter(|segment| segment.created).map(written).collect()
+        self.segments().iter().filter(|segment| segment.created()).map(written).collect()
     }
 }
 

@@ -7,7 +7,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use thalweg_engine_format::format::names::FileKind;
-use thalweg_engine_format::state::LogPosition;
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::ReadError;
 use thalweg_engine_journal::disk::Discarder;
@@ -17,7 +16,6 @@ use crate::bounds::DELETED_SEGMENTS_PER_LOCK;
 use crate::log::flush::sync::Syncer;
 use crate::log::history::PendingDeletion;
 use crate::log::history::amend::store_state;
-use crate::log::tail::eviction::drop_front;
 use crate::log::{Log, LogState, Phase};
 
 /// Why a segment is deleted, in Kafka's words.
@@ -68,10 +66,7 @@ pub(crate) async fn advance_start(log: &Rc<Log>, before: Offset) -> Result<Offse
         if Offset::new(target) > state.high_watermark() || target < 0 {
             return Err(state.out_of_range());
         }
-        state.offsets.start_at(Offset::new(target));
-        let log_start = state.log_start();
-        state.epochs.truncate_from_start(log_start.get());
-        state.producers.transactions.trim(state.local_start().get());
+        state.start_at(Offset::new(target));
         log.progress.inform_watches(state, log.role());
         state.below(state.local_start())
     };
@@ -94,35 +89,20 @@ pub(super) fn drop_segments(log: &Rc<Log>, gone: Vec<Deletion>, fate: Fate) -> u
     let Some((last, _)) = gone.last().copied() else { return 0 };
     let next = {
         let mut state = log.state.borrow_mut();
-        let next = state.segments.base_after(last).unwrap_or(state.end());
+        let next = state.segments().base_after(last).unwrap_or(state.end());
         if state.must_keep_below(next) {
             return 0;
         }
-        assert!(next <= state.high_watermark().max(state.local_start()), "deletion of unreplicated records");
-        state.segments.remove_through(last);
+        state.remove_segments(log, last, next, fate == Fate::Remote);
         log.indexer.forget(|base| base <= last);
-        // Segments that were already below the local start say nothing about the remote part.
-        if fate == Fate::Deleted && next > state.local_start() {
-            state.offsets.start_at(next);
-        }
-        state.offsets.start_locally_at(next);
-        let (log_start, local_start) = (state.log_start(), state.local_start());
-        state.epochs.truncate_from_start(log_start.get());
-        state.producers.transactions.trim(local_start.get());
-        state.raise_to(LogPosition::start_of(next));
-        state.note_deleted_segments();
         log.volume().checkpoints.stale.set(true);
-        while state.tail.chunks().front().is_some_and(|chunk| chunk.segment <= last) {
-            drop_front(log, &mut state);
-        }
         log.progress.inform_watches(&state, log.role());
         next
     };
     log.cold.forget(log.files.content(), Some(next));
-    log.indexer.count_all_entries(&log.state.borrow().segments);
+    log.indexer.count_all_entries(log.state().segments());
     report_deletions(log, &gone, next, fate);
-    let gone =
-        log.state.borrow_mut().history.begin_deletion(gone.into_iter().map(|(base, _)| base).collect());
+    let gone = log.state.borrow_mut().begin_deletion(gone.into_iter().map(|(base, _)| base).collect());
     let (io, log) = (&log.io, Rc::clone(log));
     let delay = Duration::from_millis(log.options().file_delete_delay_ms);
     let count = gone.base_offsets.len();
@@ -168,7 +148,7 @@ async fn delete_files(log: &Rc<Log>, gone: PendingDeletion, delay: Duration) {
             return;
         }
         // After a full truncation, a new segment may have the same name.
-        let is_left = |base: &&Offset| log.state.borrow().history.is_left_to(&gone, **base);
+        let is_left = |base: &&Offset| log.state().history().is_left_to(&gone, **base);
         for (base, kind) in
             group.iter().filter(is_left).flat_map(|base| FileKind::ALL.map(|kind| (*base, kind)))
         {
@@ -181,7 +161,7 @@ async fn delete_files(log: &Rc<Log>, gone: PendingDeletion, delay: Duration) {
         }
     }
     if are_all_gone && Syncer::of(log).names().await.is_ok() {
-        log.state.borrow_mut().history.end_deletion(&gone);
+        log.state.borrow_mut().end_deletion(&deleting, &gone);
         log.volume().checkpoints.stale.set(true);
     }
     drop(deleting);
@@ -206,18 +186,11 @@ pub async fn unlink_all(discarder: &Discarder, paths: impl IntoIterator<Item = P
 }
 
 impl LogState {
-    /// Removes all references to the deleted segments below `floor` from the written, synced and unsynced state.
-    fn raise_to(&mut self, floor: LogPosition) {
-        self.offsets.drop_below(floor);
-        self.unsynced.forget(|base| base < floor.base());
-        self.journal.forget_evicted(self.offsets.synced_end());
-    }
-
     /// The closed segments that lie wholly below `offset`.
     pub(super) fn below(&self, offset: Offset) -> Vec<Deletion> {
-        let pairs = self.segments.iter().zip(self.segments.iter().skip(1));
+        let pairs = self.segments().iter().zip(self.segments().iter().skip(1));
         pairs
-            .take_while(|(segment, next)| segment.phase == Phase::Closed && next.base() <= offset)
+            .take_while(|(segment, next)| segment.phase() == Phase::Closed && next.base() <= offset)
             .map(|(segment, _)| (segment.base(), DeletionReason::LogStart { offset }))
             .collect()
     }

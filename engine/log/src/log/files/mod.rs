@@ -26,7 +26,8 @@ use crate::log::AppendLock;
 use crate::log::history::amend::store_state;
 use crate::volume::Volume;
 
-pub use access::Files;
+pub(crate) use access::DeletionLock;
+pub use access::{Files, PinExclusion, SegmentPin};
 
 impl Log {
     /// `topic-N` in one of the log directories.

@@ -16,8 +16,6 @@ use thalweg_engine_journal::disk::purge_slowly;
 use super::deletion::unlink_all;
 use crate::log::Log;
 use crate::log::commit::tombstone::leave_tombstone;
-use crate::log::status::Status;
-use crate::log::tail::eviction::drop_front;
 use crate::volume::Volume;
 
 /// Removes the partition durably. Its readers and writers get `Removed`.
@@ -32,7 +30,7 @@ pub async fn remove_log(log: &Rc<Log>) -> Result<(), IoFailure> {
     let io = log.io.clone();
     sync(&io, volume.dir()).await?;
     let background = volume.discarder.clone();
-    let spill_files = log.state.borrow_mut().journal.take_spill_files();
+    let spill_files = log.state.borrow_mut().end_spill(Offset::MAX).unwrap_or_default();
     let removal = async move {
         unlink_all(&background, spill_files).await;
         purge_slowly(&background, &away).await;
@@ -43,18 +41,11 @@ pub async fn remove_log(log: &Rc<Log>) -> Result<(), IoFailure> {
 
 /// Marks the log as removed, waits until nothing writes to its files, and frees its memory.
 pub async fn close_permanently(log: &Log) {
-    log.state.borrow_mut().status = Status::Removed;
+    log.state.borrow_mut().note_removed();
     log.announce_progress(&log.state.borrow());
-    let _lock = log.flusher.lock().await;
+    let lock = log.flusher.lock().await;
     let _index = log.indexer.lock().await;
-    let unwritten = {
-        let mut state = log.state.borrow_mut();
-        let unwritten = state.tail.unwritten_bytes();
-        while drop_front(log, &mut state) {}
-        state.journal.forget_evicted(Offset::MAX);
-        state.producers.release_charge();
-        unwritten
-    };
+    let unwritten = log.state.borrow_mut().discard(&lock, log);
     let (volume, directory) = (log.volume(), log.directory());
     log.files.disk_space().discarded(unwritten);
     // Deleting the files frees space. The next write shows whether the disk is still full.

@@ -27,8 +27,10 @@ use thalweg_engine_io::reactor::{File, Io};
 use thalweg_engine_io::small_file::{rename, write_synced};
 
 use super::deletion::unlink_all;
+use crate::log::index::IndexLock;
+use crate::log::state::FlushLock;
 use crate::log::status::Status;
-use crate::log::{Log, Phase, Segment};
+use crate::log::{Log, Phase, PinExclusion};
 
 /// A compacted segment, synced as `.log.cleaned`.
 pub struct CleanedSegment {
@@ -83,12 +85,13 @@ pub async fn discard_cleaned(log: &Log, base_offset: Offset) {
 /// until a restart completes or rolls back the swap.
 pub async fn replace_segments(
     log: &Rc<Log>,
+    _: &PinExclusion,
     group: &[Offset],
     cleaned: CleanedSegment,
 ) -> Result<Replacement, IoFailure> {
     let swap = SegmentSwap { log, group, cleaned: &cleaned };
-    let one = log.flusher.lock().await;
-    let _index = log.indexer.lock().await;
+    let files = log.flusher.lock().await;
+    let index = log.indexer.lock().await;
     // Check before any file is written by path, because another partition may have the directory's name by now.
     if !swap.is_current() {
         return Ok(Replacement::Stale);
@@ -98,15 +101,15 @@ pub async fn replace_segments(
         return Ok(Replacement::Stale);
     }
     // From here on, no segment is read or deleted.
-    log.files.begin_swap();
+    log.files.begin_swap(&files, &index);
     log.files.invalidate(&log.cold);
     let outcome = swap.swap_files().await;
     match &outcome {
-        Ok(_) => swap.swap_state(),
+        Ok(_) => swap.swap_state((&files, &index)),
         Err(failure) => swap.note_half_replaced(failure),
     }
     let deleted = outcome?;
-    drop(one);
+    drop(files);
     let (io, log) = (&log.io, Rc::clone(log));
     let delay = Duration::from_millis(log.options().file_delete_delay_ms);
     let removal = async move {
@@ -130,10 +133,10 @@ impl SegmentSwap<'_> {
     fn is_current(&self) -> bool {
         let Self { log, group, .. } = *self;
         let state = log.state.borrow();
-        let from = state.segments.partition_point(|segment| Some(&segment.base()) < group.first());
-        let held = state.segments.iter().skip(from).take(group.len());
-        let sound = held.filter(|segment| segment.phase == Phase::Closed).map(|segment| segment.base());
-        matches!(state.status, Status::Open) && sound.eq(group.iter().copied())
+        let from = state.segments().partition_point(|segment| Some(&segment.base()) < group.first());
+        let held = state.segments().iter().skip(from).take(group.len());
+        let sound = held.filter(|segment| segment.phase() == Phase::Closed).map(|segment| segment.base());
+        matches!(state.status(), Status::Open) && sound.eq(group.iter().copied())
     }
 
     async fn write_indexes(&self) -> Result<(), IoFailure> {
@@ -184,17 +187,12 @@ impl SegmentSwap<'_> {
         Ok(deleted)
     }
 
-    fn swap_state(&self) {
+    fn swap_state(&self, locks: (&FlushLock, &IndexLock)) {
         let Self { log, group, cleaned } = *self;
         assert!(log.files.is_swapping(), "segments are replaced outside a swap");
-        let mut state = log.state.borrow_mut();
-        let mut segment = Segment::recovered(cleaned.base_offset.get(), cleaned.bytes);
-        segment.max_timestamp = cleaned.max_timestamp;
-        state.segments.replace(group.len(), segment);
-        state.unsynced.forget(|base| group.contains(&base));
+        log.state.borrow_mut().replace_segments(locks, group, cleaned);
         log.indexer.forget(|base| group.contains(&base));
-        drop(state);
-        log.indexer.count_all_entries(&log.state.borrow().segments);
+        log.indexer.count_all_entries(log.state().segments());
         for base in group {
             log.volume().forget_files(&log.files.path_of(FileKind::Log, *base));
         }

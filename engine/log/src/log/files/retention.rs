@@ -95,7 +95,7 @@ impl RetentionCheck<'_> {
         let now_ms = log.io.wall_clock_ms();
         let by_age = {
             let state = &mut *log.state.borrow_mut();
-            state.producers.expire(now_ms, state.options.producer_id_expiration_ms);
+            state.expire_producers(now_ms);
             state.limits().ms.is_some()
         };
         let content = log.files.content();
@@ -110,7 +110,7 @@ impl RetentionCheck<'_> {
         }
         let (gone, fate) = {
             let state = log.state.borrow();
-            let bases = || state.segments.iter().rev().map(|segment| segment.base());
+            let bases = || state.segments().iter().rev().map(|segment| segment.base());
             candidates.retain(|(base, _)| !log.replica.keeps_for_epoch(*base, bases(), state.end()));
             // Further segments may have been closed during the lookups.
             let below = state.below(state.local_start());
@@ -134,7 +134,7 @@ impl RetentionCheck<'_> {
         }
         let lock = log.appender.lock().await;
         let end = log.offsets().end();
-        let mut bases: Vec<Offset> = log.state.borrow().segments.iter().map(|it| it.base()).collect();
+        let mut bases: Vec<Offset> = log.state().segments().iter().map(|it| it.base()).collect();
         // Without a roll, the log has records that are kept.
         if bases.pop() != Some(end) || bases.is_empty() {
             return 0;
@@ -193,11 +193,11 @@ impl RetentionCheck<'_> {
     /// looked up.
     async fn add_ages(&self, candidates: &mut [(Offset, Option<i64>)], now_ms: i64) {
         let log = self.log;
-        let by_size = log.state.borrow().expired(candidates).len();
+        let by_size = log.state().expired(candidates).len();
         for (number, (base, age_ms)) in candidates.iter_mut().enumerate() {
             let newest_ms = self.segment_newest_ms(*base).await;
             *age_ms = newest_ms.map(|newest_ms| now_ms.saturating_sub(newest_ms));
-            let is_empty = log.state.borrow().segments.find(*base).is_none_or(|segment| segment.bytes == 0);
+            let is_empty = log.state().segments().find(*base).is_none_or(|segment| segment.bytes() == 0);
             if number >= by_size && !is_empty && !self.is_expired(newest_ms) {
                 break;
             }
@@ -223,7 +223,7 @@ impl RetentionCheck<'_> {
     /// takes a scan, which is skipped if any record is known to be unexpired.
     async fn has_active_expired(&self, base: Offset) -> bool {
         let Self { log, written } = *self;
-        let seen = || log.with_state(|state| state.active().max_timestamp);
+        let seen = || log.with_state(|state| state.active().max_timestamp());
         if Canary::AgeFromFileTime.is_active() {
             return self.is_expired(written.newest_ms(base, seen()).await);
         }
@@ -232,16 +232,12 @@ impl RetentionCheck<'_> {
         if is_young(seen().map(|max| max.timestamp)) {
             return false;
         }
-        let first_ms = match log.with_state(|state| state.active().first_timestamp_ms) {
+        let first_ms = match log.with_state(|state| state.active().first_timestamp_ms()) {
             None => SegmentFile::of(log, base).first_timestamp().await,
             known => known,
         };
         if is_young(first_ms) {
-            if let Some(segment) =
-                log.state.borrow_mut().segments.find_mut(base).filter(|segment| segment.bytes > 0)
-            {
-                segment.first_timestamp_ms = segment.first_timestamp_ms.or(first_ms);
-            }
+            log.state.borrow_mut().note_first_timestamp(base, first_ms);
             return false;
         }
         self.is_expired(self.segment_newest_ms(base).await)
@@ -258,20 +254,21 @@ impl RetentionCheck<'_> {
     /// it can be deleted too.
     async fn roll_if_expired(&self) {
         let log = self.log;
-        let active_of = |state: &LogState| (state.active().base(), state.active().bytes, log.files.content());
+        let active_of =
+            |state: &LogState| (state.active().base(), state.active().bytes(), log.files.content());
         let active @ (base_offset, bytes, _) = log.with_state(active_of);
         let has_age = bytes > 0 && log.with_state(LogState::limits).ms.is_some();
         let is_old = has_age && self.has_active_expired(base_offset).await;
         let mut guard = log.state.borrow_mut();
         let state = &mut *guard;
-        if bytes == 0 || active_of(state) != active || state.offsets.end() != state.offsets.committed() {
+        if bytes == 0 || active_of(state) != active || state.offsets().end() != state.offsets().committed() {
             return;
         }
         let is_drained = state.log_start() == state.end()
             && bytes >= DRAINED_SEGMENT_BYTES_MIN
             && !log.replica.keeps_for_epoch(base_offset, std::iter::empty(), state.end());
         // A truncation shortens the file of the active segment.
-        if !state.history.is_truncating() && (is_old || is_drained || state.limits().bytes == Some(0)) {
+        if !state.history().is_truncating() && (is_old || is_drained || state.limits().bytes == Some(0)) {
             state.roll(log.io.random());
             drop(guard);
             log.enqueue();
@@ -318,9 +315,9 @@ impl LogState {
     fn deletable_segments(&self) -> Vec<Offset> {
         // Records above the high watermark are never deleted, whatever their timestamps.
         let high_watermark = self.high_watermark();
-        let pairs = self.segments.iter().zip(self.segments.iter().skip(1));
+        let pairs = self.segments().iter().zip(self.segments().iter().skip(1));
         let closed = pairs.filter(|(s, next)| {
-            s.phase == Phase::Closed && next.base() <= high_watermark && self.may_delete_below(next.base())
+            s.phase() == Phase::Closed && next.base() <= high_watermark && self.may_delete_below(next.base())
         });
         closed.map(|(segment, _)| segment.base()).collect()
     }
@@ -329,8 +326,8 @@ impl LogState {
         match self.tiering() {
             Some(local) => Limits { ms: local.local_retention_ms, bytes: local.local_retention_bytes },
             // Until the log has its tiering settings, it is unknown what has been uploaded.
-            None if self.offsets.remote_start().is_some() => Limits::default(),
-            None => Limits { ms: self.options.retention_ms, bytes: self.options.retention_bytes },
+            None if self.offsets().remote_start().is_some() => Limits::default(),
+            None => Limits { ms: self.options().retention_ms, bytes: self.options().retention_bytes },
         }
     }
 
@@ -342,24 +339,24 @@ impl LogState {
     /// The leading closed segments that retention deletes. `candidates` has their base offsets and ages, in order.
     fn expired(&self, candidates: &[(Offset, Option<i64>)]) -> Vec<Deletion> {
         let limits = self.limits();
-        let mut excess = limits.bytes.map_or(0, |most| self.segments.bytes().saturating_sub(most));
+        let mut excess = limits.bytes.map_or(0, |most| self.segments().bytes().saturating_sub(most));
         let retention_ms = limits.ms.map(|most| i64::try_from(most).unwrap_or(i64::MAX));
         let (mut gone, mut certain) = (Vec::new(), 0);
-        for (pair, (base, age_ms)) in self.segments.windows(2).zip(candidates) {
+        for (pair, (base, age_ms)) in self.segments().windows(2).zip(candidates) {
             let segment = &pair[0];
             if segment.base() != *base || !self.may_delete_below(pair[1].base()) {
                 break;
             }
             let aged = retention_ms.filter(|most| age_ms.is_some_and(|age| age > *most));
-            let oversize = limits.bytes.filter(|_| excess > 0 && excess >= segment.bytes);
-            let empty = segment.bytes == 0 && limits != Limits::default();
+            let oversize = limits.bytes.filter(|_| excess > 0 && excess >= segment.bytes());
+            let empty = segment.bytes() == 0 && limits != Limits::default();
             let reason = match (aged, oversize) {
                 (Some(ms), _) => DeletionReason::RetentionTime { ms },
                 (_, Some(bytes)) => DeletionReason::RetentionSize { bytes },
                 _ if empty => DeletionReason::Empty,
                 _ => break,
             };
-            excess = excess.saturating_sub(segment.bytes);
+            excess = excess.saturating_sub(segment.bytes());
             // Unless compaction has removed its records, another program has emptied the segment. Its deletion would make the other
             // replicas delete their copies, so it goes only with a later segment.
             let is_emptied = matches!(reason, DeletionReason::Empty) && !self.may_be_compacted();

@@ -21,7 +21,7 @@ pub(super) fn should_cache_write(log: &Log, is_commit: bool) -> bool {
     log.reader.lag(log.offsets().end(), now)
         || !is_commit
             && log.cold.pace.is_load_moderate(now, cpu_time)
-            && log.state.borrow().tail.growth_rate(now) >= CACHED_LOG_RATE_MIN
+            && log.state.borrow().tail().growth_rate(now) >= CACHED_LOG_RATE_MIN
 }
 
 /// Updates the trusted spans after bytes `from..to` of the chunk were written. A batch is added as soon

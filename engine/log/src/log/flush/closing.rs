@@ -20,30 +20,29 @@ use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::reactor::sync::OwnedPermit;
 use thalweg_engine_io::small_file::unlink;
 
-use super::FlushLock;
 use super::segment_file::SegmentFile;
 use super::sync::Syncer;
 use crate::bounds::{CLOSING_RETRY_MS, SEGMENT_CLOSINGS_MAX};
+use crate::log::index::IndexLock;
 use crate::log::index::search::rebuild_in_background;
 use crate::log::index::writer::{IndexWrite, WriteReason};
 use crate::log::producers::snapshot::write_snapshot;
+use crate::log::state::FlushLock;
 use crate::log::tier::exact_snapshot::ExactSnapshots;
 use crate::log::{Log, LogState, Phase, Segment, TransactionIndexes};
 
 /// Truncates rolled, fully written segments to their data length.
-pub(super) fn trim_rolled_segments<'a>(log: &'a Log, _: &'a FlushLock) -> Boxed<'a, Result<(), IoFailure>> {
+pub(super) fn trim_rolled_segments<'a>(
+    log: &'a Log,
+    lock: &'a FlushLock,
+) -> Boxed<'a, Result<(), IoFailure>> {
     Box::pin(async move {
         loop {
-            let next = log.state.borrow().rolled(Phase::Closing);
+            let next = log.state().rolled(Phase::Closing);
             let Some((base_offset, _)) = next else { return Ok(()) };
-            let bytes = log.state.borrow().segments.find(base_offset).map_or(0, |segment| segment.bytes);
-            SegmentFile::of(log, base_offset).trim(bytes).await?;
-            let mut state = log.state.borrow_mut();
-            state.unsynced.note(base_offset);
-            if let Some(segment) = state.segments.find_mut(base_offset) {
-                segment.phase = Phase::Whole;
-                segment.allocated = bytes;
-            }
+            let bytes = log.state().segments().find(base_offset).map_or(0, |segment| segment.bytes());
+            SegmentFile::of(log, base_offset).trim(lock, bytes).await?;
+            log.state.borrow_mut().note_trimmed(lock, base_offset);
         }
     })
 }
@@ -54,20 +53,20 @@ pub(super) fn trim_rolled_segments<'a>(log: &'a Log, _: &'a FlushLock) -> Boxed<
 /// The first failed step.
 pub(super) fn close_segments(log: &Rc<Log>) -> Boxed<'_, Result<(), IoFailure>> {
     Box::pin(async move {
-        if log.state.borrow().rolled(Phase::Whole).is_none() {
+        if log.state().rolled(Phase::Whole).is_none() {
             return Ok(());
         }
-        let _lock = log.indexer.lock().await;
+        let lock = Rc::new(log.indexer.lock().await);
         // Fix the target now, or continuous appends could keep the loop running forever.
-        let written = log.state.borrow().offsets.written().end();
+        let written = log.state().offsets().written().end();
         while !log.is_removed() {
-            let mut group = log.state.borrow().ready_to_close(written);
+            let mut group = log.state().ready_to_close(written);
             if group.is_empty() {
                 break;
             }
             let permits = permits_for_group(log, group.len());
             group.truncate(1 + permits.len());
-            close_group(log, group).await.inspect_err(|_| log.flusher.note_failure())?;
+            close_group(log, &lock, group).await.inspect_err(|_| log.flusher.note_failure())?;
         }
         Ok(())
     })
@@ -75,7 +74,7 @@ pub(super) fn close_segments(log: &Rc<Log>) -> Boxed<'_, Result<(), IoFailure>> 
 
 /// Closes segments in a background task, until none is left.
 pub(super) fn close_in_background(log: &Rc<Log>) {
-    if log.state.borrow().rolled(Phase::Whole).is_none() || !log.flusher.begin_closing() {
+    if log.state().rolled(Phase::Whole).is_none() || !log.flusher.begin_closing() {
         return;
     }
     let (io, log) = (&log.io, Rc::clone(log));
@@ -87,7 +86,7 @@ pub(super) fn close_in_background(log: &Rc<Log>) {
             // Release the permit, so that other logs go first.
             drop(permit);
             let Err(failure) = closed else {
-                if log.is_removed() || log.state.borrow().rolled(Phase::Whole).is_none() {
+                if log.is_removed() || log.state().rolled(Phase::Whole).is_none() {
                     break;
                 }
                 continue;
@@ -112,16 +111,21 @@ pub(super) fn close_in_background(log: &Rc<Log>) {
 
 /// Closes consecutive segments, given as offset ranges, with one sync of the directory. A snapshot need
 /// not be durable, but recovery takes it as proof that the preceding index is.
-async fn close_group(log: &Rc<Log>, group: Vec<Range<Offset>>) -> Result<(), IoFailure> {
-    concurrently(log, group.clone(), async |log, segment| {
-        let write = IndexWrite::of(&log, segment.start, WriteReason::Closing);
+async fn close_group(
+    log: &Rc<Log>,
+    lock: &Rc<IndexLock>,
+    group: Vec<Range<Offset>>,
+) -> Result<(), IoFailure> {
+    let segments = group.iter().map(|segment| (Rc::clone(lock), segment.clone()));
+    concurrently(log, segments, async |log, (lock, segment)| {
+        let write = IndexWrite::of(&log, &lock, segment.start, WriteReason::Closing);
         if write_unless_short(&log, write.run()).await? { Ok(()) } else { write.omit().await }
     })
     .await?;
     // This also syncs the active segment's directory entry, which the next roll would otherwise wait for.
     Syncer::of(log).names().await?;
     for segment in &group {
-        if !log.state.borrow().producers.transactions.markers_in(Offset::bare(segment.clone())).is_empty() {
+        if !log.state().producers().transactions.markers_in(Offset::bare(segment.clone())).is_empty() {
             TransactionIndexes::of(log).write(segment.clone()).await?;
         }
     }
@@ -132,20 +136,18 @@ async fn close_group(log: &Rc<Log>, group: Vec<Range<Offset>>) -> Result<(), IoF
         unlink(&log.io, &log.files.path_of(FileKind::Snapshot, segment.end)).await
     })
     .await?;
-    ExactSnapshots::of(log).list_rolled(group.last().map_or(Offset::MIN, |last| last.end)).await?;
+    ExactSnapshots::of(log).list_rolled(lock, group.last().map_or(Offset::MIN, |last| last.end)).await?;
     for closed in group {
-        if let Some(segment) = log.state.borrow_mut().segments.find_mut(closed.start) {
-            segment.phase = Phase::Closed;
-        }
+        log.state.borrow_mut().note_closed(lock, closed.start);
         if !log.files.disk_space().is_full() {
             rebuild_in_background(log, closed.start);
         }
     }
-    if log.state.borrow().options.compact {
+    if log.state().options().compact {
         // Compaction takes only segments that a checkpoint covers, so that checkpoint must not be postponed.
         log.volume().checkpoints.stale.set(true);
     }
-    log.indexer.count_open_entries(&log.state.borrow().segments);
+    log.indexer.count_open_entries(log.state().segments());
     Ok(())
 }
 
@@ -193,21 +195,21 @@ pub(super) async fn concurrently<T: 'static>(
 impl LogState {
     /// The base offset and end offset of the first rolled, fully written segment in this phase.
     fn rolled(&self, phase: Phase) -> Option<(Offset, Offset)> {
-        let written = self.offsets.written().end();
-        let is_ready = |pair: &&[Segment]| pair[0].phase == phase && written >= pair[1].base();
-        self.segments.open().windows(2).find(is_ready).map(|pair| (pair[0].base(), pair[1].base()))
+        let written = self.offsets().written().end();
+        let is_ready = |pair: &&[Segment]| pair[0].phase() == phase && written >= pair[1].base();
+        self.segments().open().windows(2).find(is_ready).map(|pair| (pair[0].base(), pair[1].base()))
     }
 
     /// The offsets of the oldest [`Phase::Whole`] segments that end by offset `end`, as many as can be closed together.
     fn ready_to_close(&self, end: Offset) -> Vec<Range<Offset>> {
-        let is_ready = |pair: &&[Segment]| pair[0].phase == Phase::Whole && pair[1].base() <= end;
-        let ready = self.segments.open().windows(2).take_while(is_ready).take(SEGMENT_CLOSINGS_MAX);
+        let is_ready = |pair: &&[Segment]| pair[0].phase() == Phase::Whole && pair[1].base() <= end;
+        let ready = self.segments().open().windows(2).take_while(is_ready).take(SEGMENT_CLOSINGS_MAX);
         ready.map(|pair| pair[0].base()..pair[1].base()).collect()
     }
 
     /// The written position, capped at the start of the first segment that still has to be closed.
     pub(super) fn closed_end(&self) -> LogPosition {
-        let written = self.offsets.written();
+        let written = self.offsets().written();
         let first = self.rolled(Phase::Closing).into_iter().chain(self.rolled(Phase::Whole)).min();
         first.map_or(written, |(segment, _)| written.min(LogPosition::start_of(segment)))
     }

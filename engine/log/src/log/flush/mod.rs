@@ -1,9 +1,9 @@
 //! Flushing: writes the tail to segment files, syncs them, and closes those that were rolled.
-//! [`Flusher`] owns the lock that orders the writes.
+//! [`Flusher`](super::state::Flusher) owns the lock that orders the writes.
 
 mod caching;
 mod closing;
-mod flusher;
+
 pub(super) mod segment_file;
 mod segment_write;
 pub(super) mod shutdown;
@@ -24,9 +24,7 @@ use self::sync::Syncer;
 use self::unsynced::SyncMark;
 use self::writer::{Goal, Written, write_chunks};
 
-pub(crate) use flusher::{FlushLock, Flusher};
-
-use self::flusher::Queue;
+use super::state::Queue;
 use super::{Log, LogState};
 use crate::bounds::DEFERRED_FLUSH_BYTES_MAX;
 use crate::volume::Volume;
@@ -131,7 +129,7 @@ impl Log {
                 // Another segment may have been rolled and flushed since the last trim.
                 trim_rolled_segments(self, &lock).await?;
                 let state = self.state.borrow();
-                (state.offsets.written(), state.unsynced.marks())
+                (state.offsets().written(), state.unsynced().marks())
             };
             close_segments(self).await?;
             let last = rolled.split_off(rolled.partition_point(|mark| mark.segment < written.base()));
@@ -159,7 +157,7 @@ impl Log {
         let content = self.files.content();
         let reached = Syncer::of(self).written().await?;
         // After a truncation the position may be of records that are gone.
-        Ok(if content == self.files.content() { reached } else { self.state.borrow().synced() })
+        Ok(if content == self.files.content() { reached } else { self.state().synced() })
     }
 }
 

@@ -1,4 +1,4 @@
-//! The file of one segment, for the holder of the flush lock: its creation, its preallocation and its final length. A
+//! The file of one segment: its creation, its preallocation and its final length. A
 //! [linked](crate::log::segment::linked) file is never changed in place.
 //!
 //! Its blocks are preallocated, because an allocation runs on a kernel worker thread and a write past the
@@ -21,6 +21,7 @@ use super::sync::Syncer;
 use crate::bounds::{
     ALLOCATE_BYTES_MAX, ALLOCATE_BYTES_MIN, ALLOCATE_FREE_SPACE_DIVISOR, SEGMENT_FILLED_QUICKLY,
 };
+use crate::log::state::FlushLock;
 use crate::log::{Log, LogState};
 
 const PAGE: u64 = PAGE_BYTES as u64;
@@ -39,56 +40,51 @@ impl<'l> SegmentFile<'l> {
     /// Whether the segment's file exists and is allocated up to `end`.
     pub fn has_room_for(&self, end: Position) -> bool {
         let Self { log, base_offset } = *self;
-        log.state
-            .borrow()
-            .segments
+        log.state()
+            .segments()
             .find(base_offset)
-            .is_none_or(|segment| segment.created && Position::new(segment.allocated) >= end)
+            .is_none_or(|segment| segment.created() && Position::new(segment.allocated()) >= end)
     }
 
     /// Returns the segment's file, allocated up to `end`, and its path.
-    pub async fn allocated_to(&self, end: Position) -> Result<(File, PathBuf), IoFailure> {
+    pub async fn allocated_to(&self, lock: &FlushLock, end: Position) -> Result<(File, PathBuf), IoFailure> {
         let Self { log, base_offset } = *self;
         let path = log.files.path_of(FileKind::Log, base_offset);
-        let file = self.open_or_create_at(&path).await?;
-        self.allocate(&file, &path, end).await?;
+        let file = self.open_or_create_at(lock, &path).await?;
+        self.allocate(lock, &file, &path, end).await?;
         Ok((file, path))
     }
 
-    pub async fn open_or_create(&self) -> Result<File, IoFailure> {
-        self.open_or_create_at(&self.log.files.path_of(FileKind::Log, self.base_offset)).await
+    pub async fn open_or_create(&self, lock: &FlushLock) -> Result<File, IoFailure> {
+        self.open_or_create_at(lock, &self.log.files.path_of(FileKind::Log, self.base_offset)).await
     }
 
-    async fn open_or_create_at(&self, path: &Path) -> Result<File, IoFailure> {
+    async fn open_or_create_at(&self, lock: &FlushLock, path: &Path) -> Result<File, IoFailure> {
         let Self { log, base_offset } = *self;
-        let created = log.state.borrow().segments.find(base_offset).is_some_and(|segment| segment.created);
+        let created = log.state().segments().find(base_offset).is_some_and(|segment| segment.created());
         if created {
-            return self.open_to_write(path).await;
+            return self.open_to_write(lock, path).await;
         }
         Syncer::of(log).before_creating_segment().await?;
         if log.files.disk_space().is_inode_lent() {
             return Err(IoFailure::new("create", path, std::io::ErrorKind::StorageFull.into()));
         }
         let file = log.volume().files.create(path).await?;
-        let mut state = log.state.borrow_mut();
-        state.unsynced.note_name();
-        if let Some(segment) = state.segments.find_mut(base_offset) {
-            segment.created = true;
-        }
+        log.state.borrow_mut().note_created(lock, base_offset);
         Ok(file)
     }
 
-    /// Opens an existing segment for a write. The caller holds the flush lock.
-    async fn open_to_write(&self, path: &Path) -> Result<File, IoFailure> {
+    /// Opens an existing segment for a write.
+    async fn open_to_write(&self, lock: &FlushLock, path: &Path) -> Result<File, IoFailure> {
         let log = self.log;
         let Some(end) = self.linked_end() else { return log.volume().files.open(path).await };
         let file = log.volume().open_unshared(path, end.position).await?;
-        log.state.borrow_mut().segments.linked_end = None;
+        log.state.borrow_mut().note_linked(lock, None);
         Ok(file)
     }
 
     /// Truncates a segment file to its data length, `bytes`.
-    pub async fn trim(&self, bytes: u64) -> Result<(), IoFailure> {
+    pub async fn trim(&self, _: &FlushLock, bytes: u64) -> Result<(), IoFailure> {
         let Self { log, base_offset } = *self;
         let path = log.files.path_of(FileKind::Log, base_offset);
         if self.linked_end().is_some() {
@@ -100,7 +96,7 @@ impl<'l> SegmentFile<'l> {
 
     fn linked_end(&self) -> Option<LogPosition> {
         let Self { log, base_offset } = *self;
-        log.state.borrow().segments.linked_end.filter(|end| end.base() == base_offset)
+        log.state().segments().linked_end.filter(|end| end.base() == base_offset)
     }
 
     /// Reads the timestamp of the segment's first batch, bypassing the caches. None on an error, which a
@@ -131,10 +127,16 @@ impl<'l> SegmentFile<'l> {
     }
 
     /// Allocates the segment file up to byte `end`, and usually further.
-    async fn allocate(&self, file: &File, path: &Path, end: Position) -> Result<(), IoFailure> {
+    async fn allocate(
+        &self,
+        lock: &FlushLock,
+        file: &File,
+        path: &Path,
+        end: Position,
+    ) -> Result<(), IoFailure> {
         let end = end.get();
         let Self { log, base_offset } = *self;
-        let allocated = log.state.borrow().segments.find(base_offset).map(|segment| segment.allocated);
+        let allocated = log.state().segments().find(base_offset).map(|segment| segment.allocated());
         let Some(allocated) = allocated.filter(|allocated| *allocated < end) else { return Ok(()) };
         let (wanted, needed) = (self.allocation_target(allocated, end), end.next_multiple_of(PAGE));
         // The appends have already reserved the space that they need, so only the excess is reserved here.
@@ -148,9 +150,7 @@ impl<'l> SegmentFile<'l> {
             outcome = file.allocate(from, target - from, true).await.context("allocate", path);
         }
         outcome?;
-        if let Some(segment) = log.state.borrow_mut().segments.find_mut(base_offset) {
-            segment.allocated = target;
-        }
+        log.state.borrow_mut().note_allocated(lock, base_offset, target);
         Ok(())
     }
 
@@ -159,9 +159,9 @@ impl<'l> SegmentFile<'l> {
         let Self { log, base_offset } = *self;
         let spare = log.files.disk_space().spare_bytes();
         let state = log.state.borrow();
-        let full = u64::from(state.options.segment_bytes);
+        let full = u64::from(state.options().segment_bytes);
         // A free-space sample taken during the allocation counts it twice, which must not cause appends to be rejected.
-        let ahead = if state.options.preallocate && 2 * full.saturating_sub(allocated) <= spare {
+        let ahead = if state.options().preallocate && 2 * full.saturating_sub(allocated) <= spare {
             full
         } else {
             let expected = state.expected_bytes(base_offset);
@@ -178,9 +178,9 @@ impl<'l> SegmentFile<'l> {
 impl LogState {
     /// The size that a segment is likely to reach soon: that of the previous segment if it filled quickly, otherwise 0.
     fn expected_bytes(&self, base_offset: Offset) -> u64 {
-        let pair = self.segments.windows(2).rfind(|pair| pair[1].base() == base_offset);
+        let pair = self.segments().windows(2).rfind(|pair| pair[1].base() == base_offset);
         let Some([before, segment]) = pair else { return 0 };
-        let took = before.started.zip(segment.started).map(|(from, to)| to.since(from));
-        if took.is_some_and(|took| took < SEGMENT_FILLED_QUICKLY) { before.bytes } else { 0 }
+        let took = before.started().zip(segment.started()).map(|(from, to)| to.since(from));
+        if took.is_some_and(|took| took < SEGMENT_FILLED_QUICKLY) { before.bytes() } else { 0 }
     }
 }

@@ -26,7 +26,7 @@ pub fn flush_for_shutdown(log: &Rc<Log>) -> Boxed<'_, Result<(), IoFailure>> {
         let _ = log.flush(Goal::Committed).await?;
         let (segment, bytes, is_created, is_only) = log.with_state(|state| {
             let active = state.active();
-            (active.base(), active.bytes, active.created, state.segments.len() == 1)
+            (active.base(), active.bytes(), active.created(), state.segments().len() == 1)
         });
         // Once retention has deleted every record, only the name of an empty segment keeps the log end offset.
         if is_created || is_only && segment > Offset::ZERO {
@@ -38,28 +38,30 @@ pub fn flush_for_shutdown(log: &Rc<Log>) -> Boxed<'_, Result<(), IoFailure>> {
             if !log.is_remote(log.end() - 1) {
                 write_snapshot(log, log.offsets().end()).await?;
             }
-            let epochs = log.with_state(|state| state.epochs.encode());
+            let epochs = log.with_state(|state| state.epochs().encode());
             write_if_changed(&log.io, &log.directory().join(epoch_checkpoint::FILE_NAME), epochs).await?;
         }
         let reached = log.sync().await?;
-        log.state_mut().note_synced(reached);
+        log.note_synced(reached);
         Ok(())
     })
 }
 
 async fn trim_active(log: &Rc<Log>, segment: Offset, bytes: u64) -> Result<(), IoFailure> {
+    let lock = log.flusher.lock().await;
     let path = log.files.path_of(FileKind::Log, segment);
-    let file = match log.with_state(|state| state.active().created) {
+    let file = match log.with_state(|state| state.active().created()) {
         true => log.volume().files.open(&path).await?,
-        false => SegmentFile::of(log, segment).open_or_create().await?,
+        false => SegmentFile::of(log, segment).open_or_create(&lock).await?,
     };
     // Truncate only if necessary: it updates the modification time, which retention uses for records
     // without timestamps.
     if file.len().context("stat", &path)? != bytes {
         drop(file);
-        SegmentFile::of(log, segment).trim(bytes).await?;
-        log.state.borrow_mut().unsynced.note(segment);
+        SegmentFile::of(log, segment).trim(&lock, bytes).await?;
+        log.state.borrow_mut().note_unsynced(&lock, segment);
     }
-    let _lock = log.indexer.lock().await;
-    IndexWrite::of(log, segment, WriteReason::Shutdown).run().await
+    drop(lock);
+    let lock = log.indexer.lock().await;
+    IndexWrite::of(log, &lock, segment, WriteReason::Shutdown).run().await
 }

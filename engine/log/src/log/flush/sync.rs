@@ -10,8 +10,8 @@ use thalweg_engine_io::error::{IoContext, IoFailure};
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_journal::journal::Lane;
 
-use super::FlushLock;
 use super::unsynced::SyncMark;
+use crate::log::state::FlushLock;
 use crate::log::{Log, LogState};
 
 /// The fields of a log's checkpoint entry that the log itself needs.
@@ -39,10 +39,10 @@ impl<'l> Syncer<'l> {
         let (end, segments) = {
             let _lock = log.flusher.lock().await;
             let state = log.state.borrow();
-            (state.closed_end(), state.unsynced.marks())
+            (state.closed_end(), state.unsynced().marks())
         };
         if log.is_removed() {
-            return Ok(log.state.borrow().synced());
+            return Ok(log.state().synced());
         }
         self.new_names().await?;
         for mark in segments {
@@ -52,7 +52,7 @@ impl<'l> Syncer<'l> {
             }
             if let Err(failure) = self.segment(mark).await {
                 // If the segment was deleted or moved meanwhile, the failure does not concern this log.
-                return if self.is_gone(mark) { Ok(log.state.borrow().synced()) } else { Err(failure) };
+                return if self.is_gone(mark) { Ok(log.state().synced()) } else { Err(failure) };
             }
         }
         Ok(end)
@@ -61,7 +61,7 @@ impl<'l> Syncer<'l> {
     /// Syncs all segments with unsynced writes.
     pub async fn segments(&self, _: &FlushLock) -> Result<(), IoFailure> {
         let log = self.log;
-        let segments = log.state.borrow().unsynced.marks();
+        let segments = log.state().unsynced().marks();
         for mark in segments {
             self.segment(mark).await?;
         }
@@ -84,7 +84,7 @@ impl<'l> Syncer<'l> {
     async fn segment(&self, mark: SyncMark) -> Result<(), IoFailure> {
         let log = self.log;
         self.file(mark.segment).await?;
-        log.state.borrow_mut().unsynced.synced(mark);
+        log.state.borrow_mut().note_segment_synced(mark);
         Ok(())
     }
 
@@ -99,14 +99,14 @@ impl<'l> Syncer<'l> {
 
     pub async fn new_names(&self) -> Result<(), IoFailure> {
         let log = self.log;
-        let is_due = log.state.borrow().unsynced.has_names() && !log.is_removed();
+        let is_due = log.state().unsynced().has_names() && !log.is_removed();
         if is_due { self.names().await } else { Ok(()) }
     }
 
     pub fn names(&self) -> Boxed<'_, Result<(), IoFailure>> {
         let log = self.log;
         Box::pin(async move {
-            let (directory, names) = (log.directory(), log.state.borrow().unsynced.names());
+            let (directory, names) = (log.directory(), log.state().unsynced().names());
             match log.io.sync_dir(&directory).await {
                 // The log was removed or moved meanwhile, so the old directory needs no sync.
                 Err(error) if error.kind() == ErrorKind::NotFound && self.has_left(&directory) => {
@@ -114,7 +114,7 @@ impl<'l> Syncer<'l> {
                 }
                 synced => self.synced_or_fenced(synced.context("sync", &directory))?,
             }
-            log.state.borrow_mut().unsynced.names_synced(names);
+            log.state.borrow_mut().note_names_synced(names);
             Ok(())
         })
     }
@@ -135,19 +135,19 @@ impl<'l> Syncer<'l> {
     pub async fn before_creating_segment(&self) -> Result<(), IoFailure> {
         let log = self.log;
         self.growth().await?;
-        let has_names = log.state.borrow().unsynced.has_names();
+        let has_names = log.state().unsynced().has_names();
         if has_names { self.names().await } else { Ok(()) }
     }
 
     /// Syncs a segment that has grown since it was trimmed, so that it cannot look complete after a power loss.
     pub async fn growth(&self) -> Result<(), IoFailure> {
         let log = self.log;
-        let is_there = |base: &Offset| log.state.borrow().segments.find(*base).is_some_and(|it| it.created);
-        let grown = log.state.borrow().unsynced.trimmed_segment.filter(is_there);
+        let is_there = |base: &Offset| log.state().segments().find(*base).is_some_and(|it| it.created());
+        let grown = log.state().unsynced().trimmed_segment.filter(is_there);
         if let Some(segment) = grown {
             self.file(segment).await?;
         }
-        log.state.borrow_mut().unsynced.trimmed_segment = None;
+        log.state.borrow_mut().note_growth_synced();
         Ok(())
     }
 }
@@ -155,20 +155,12 @@ impl<'l> Syncer<'l> {
 impl LogState {
     /// Whether any committed data is not in a synced segment yet.
     pub fn is_dirty(&self) -> bool {
-        self.offsets.synced_end() < self.offsets.committed()
+        self.offsets().synced_end() < self.offsets().committed()
     }
 
     /// Whether a checkpoint must sync this log, to free durable journal space or to let it switch lanes.
     /// Other logs are synced in the background.
     pub fn waits_for_checkpoint(&self) -> bool {
-        self.is_dirty() && (self.journal.lane() == Lane::Durable || self.options.lane() == Lane::Durable)
-    }
-
-    /// Records that the segments are synced up to `position`.
-    pub fn note_synced(&mut self, position: LogPosition) {
-        if self.offsets.sync(position) {
-            self.producers.transactions.forget_synced(position.offset);
-            self.journal.forget_evicted(Offset::new(position.offset));
-        }
+        self.is_dirty() && (self.journal().lane() == Lane::Durable || self.options().lane() == Lane::Durable)
     }
 }

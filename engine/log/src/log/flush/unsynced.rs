@@ -12,12 +12,12 @@ pub(crate) struct Unsynced {
     names: u64,
     names_synced: u64,
     /// The active segment, if its file was trimmed to its data length. Cleared once the file's growth is synced.
-    pub(super) trimmed_segment: Option<Offset>,
+    pub trimmed_segment: Option<Offset>,
 }
 
 /// A segment and its last write, which a sync that starts now will make durable.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct SyncMark {
+pub(crate) struct SyncMark {
     pub segment: Offset,
     last_write: u64,
 }
@@ -29,17 +29,17 @@ impl Unsynced {
     }
 
     /// Records that a write to the segment begins.
-    pub(super) fn note(&mut self, segment: Offset) {
+    pub fn note(&mut self, segment: Offset) {
         self.writes += 1;
         self.segments.insert(segment, self.writes);
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.segments.is_empty()
     }
 
     /// The marks of all unsynced segments. No write may be in flight.
-    pub(super) fn marks(&self) -> Vec<SyncMark> {
+    pub fn marks(&self) -> Vec<SyncMark> {
         self.segments
             .iter()
             .map(|(segment, last)| SyncMark { segment: *segment, last_write: *last })
@@ -47,7 +47,7 @@ impl Unsynced {
     }
 
     /// Records a completed sync. The segment stays unsynced if it was written since `mark`.
-    pub(super) fn synced(&mut self, mark: SyncMark) {
+    pub fn synced(&mut self, mark: SyncMark) {
         self.trimmed_segment.take_if(|trimmed| *trimmed == mark.segment);
         if self.segments.get(&mark.segment) == Some(&mark.last_write) {
             self.segments.remove(&mark.segment);
@@ -59,16 +59,16 @@ impl Unsynced {
         self.names += 1;
     }
 
-    pub(super) fn has_names(&self) -> bool {
+    pub fn has_names(&self) -> bool {
         self.names_synced < self.names
     }
 
     /// The number of created files that a directory sync that starts now will make durable.
-    pub(super) fn names(&self) -> u64 {
+    pub fn names(&self) -> u64 {
         self.names
     }
 
-    pub(super) fn names_synced(&mut self, names: u64) {
+    pub fn names_synced(&mut self, names: u64) {
         self.names_synced = self.names_synced.max(names);
     }
 

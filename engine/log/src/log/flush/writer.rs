@@ -8,22 +8,20 @@ use std::path::Path;
 use std::rc::Rc;
 
 use thalweg_engine_format::format::names::FileKind;
-use thalweg_engine_format::state::LogPosition;
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{IoContext, IoFailure};
 use thalweg_engine_io::reactor::sync::OwnedPermit;
 use thalweg_engine_io::reactor::{Boxed, File};
 use thalweg_engine_journal::journal::Lane;
 
-use super::FlushLock;
 use super::caching::{note_caching, should_cache_write};
 use super::closing::trim_rolled_segments;
-use super::flusher::Queue;
+use crate::log::state::{FlushLock, Queue};
+
 use super::segment_file::SegmentFile;
 use super::segment_write::{Part, Route, Write};
 use super::sync::Syncer;
 use crate::bounds::SEGMENT_WRITES_BYTES_MAX;
-use crate::log::tail::Chunk;
 use crate::log::{Log, LogState};
 
 /// How much of the tail is to be written.
@@ -57,15 +55,15 @@ pub(super) fn write_chunks(log: &Log, goal: Goal) -> Boxed<'_, Result<Written, I
         if log.is_removed() {
             return Ok(Written::Complete);
         }
-        log.indexer.count_open_entries(&log.state.borrow().segments);
+        log.indexer.count_open_entries(log.state().segments());
         // Retry any trimming that failed during the last flush.
         trim_rolled_segments(log, &lock).await.inspect_err(|_| log.flusher.note_failure())?;
         let until = match goal {
             Goal::Sealed => Offset::MAX,
             // Fix the target now, or continuous appends could keep the loop running forever.
-            goal => log.state.borrow().writable_end(goal),
+            goal => log.state().writable_end(goal),
         };
-        let flush = Flush { log, _lock: &lock, goal };
+        let flush = Flush { log, lock: &lock, goal };
         loop {
             let next = flush.next_write(until);
             let Some(write) = next else { return Ok(Written::Complete) };
@@ -86,7 +84,7 @@ pub(crate) async fn write_durably(log: &Rc<Log>, end: Offset) -> Result<(), IoFa
     let lock = log.flusher.lock().await;
     let volume = log.volume();
     let mut shared_sync = if volume.sharing.is_on() { Some(volume.shared_sync.join().await) } else { None };
-    let flush = Flush { log, _lock: &lock, goal: Goal::Appended };
+    let flush = Flush { log, lock: &lock, goal: Goal::Appended };
     while !log.is_removed()
         && let Some(mut write) = flush.next_write(end)
     {
@@ -102,11 +100,11 @@ pub(crate) async fn write_durably(log: &Rc<Log>, end: Offset) -> Result<(), IoFa
     Syncer::of(log).new_names().await?;
     let state = log.state.borrow();
     // A rolled segment may not be trimmed yet, and recovery takes its length from the file size.
-    let is_synced = state.unsynced.is_empty() && !state.has_closing();
-    let written = state.offsets.written();
+    let is_synced = state.unsynced().is_empty() && !state.has_closing();
+    let written = state.offsets().written();
     drop(state);
     if is_synced {
-        log.state_mut().note_synced(written);
+        log.note_synced(written);
     }
     Ok(())
 }
@@ -114,13 +112,13 @@ pub(crate) async fn write_durably(log: &Rc<Log>, end: Offset) -> Result<(), IoFa
 /// The writes towards one goal, under the flush lock.
 struct Flush<'l> {
     log: &'l Log,
-    _lock: &'l FlushLock,
+    lock: &'l FlushLock,
     goal: Goal,
 }
 
 impl Flush<'_> {
     fn next_write(&self, until: Offset) -> Option<Write> {
-        self.log.state.borrow().next_write(self.goal, until, self.log.tails.has_many_logs())
+        self.log.state().next_write(self.goal, until, self.log.tails.has_many_logs())
     }
 
     /// Performs a write. Records whether the disk is failing or full, and what has been written.
@@ -136,7 +134,7 @@ impl Flush<'_> {
     }
 
     async fn write(&self, write: &Write) -> Result<Route, IoFailure> {
-        let Self { log, goal, .. } = *self;
+        let Self { log, lock, goal } = *self;
         // Acquire this first, because it may take long, and logs with `durability=disk` also need the other permits.
         let room = if goal == Goal::Appended { None } else { self.reserve_write_behind(write).await };
         // Copies for readers are paced too: the journal's buffered writes queue behind them for the same kernel worker.
@@ -147,16 +145,16 @@ impl Flush<'_> {
         if !segment.has_room_for(end) {
             // Create and allocate the file before taking a write slot: that takes as long as a write, but
             // uses no disk bandwidth.
-            segment.allocated_to(end).await?;
+            segment.allocated_to(lock, end).await?;
         }
         let _slot = log.volume().writes.acquire(bytes.min(SEGMENT_WRITES_BYTES_MAX)).await;
         // Look up the file only now, because the log may have been moved during the waits.
-        let (file, path) = segment.allocated_to(end).await?;
+        let (file, path) = segment.allocated_to(lock, end).await?;
         if !write.is_durable {
-            log.state.borrow_mut().unsynced.note(write.segment);
+            log.state.borrow_mut().note_unsynced(lock, write.segment);
         }
         if let Some(room) = room {
-            if log.state.borrow().unsynced.trimmed_segment == Some(write.segment) {
+            if log.state().unsynced().trimmed_segment == Some(write.segment) {
                 // Sync now, before so many pages are dirty that the sync takes long.
                 Syncer::of(log).growth().await?;
             }
@@ -201,7 +199,7 @@ impl Flush<'_> {
     async fn reserve_write_behind(&self, write: &Write) -> Option<OwnedPermit> {
         let log = self.log;
         let volume = log.volume();
-        if log.state.borrow().journal.lane() == Lane::Durable
+        if log.state().journal().lane() == Lane::Durable
             || !volume.disk_lags() && !should_cache_write(log, false)
         {
             return None;
@@ -227,31 +225,27 @@ impl Flush<'_> {
         let log = self.log;
         let state = &mut *log.state.borrow_mut();
         log.files.disk_space().flushed(part.fresh_bytes);
-        let is_it = |chunk: &&mut Chunk| chunk.first_offset() == part.first_offset;
-        let Some(chunk) = state.tail.chunks_mut().iter_mut().find(is_it) else { return };
-        note_caching(log, chunk, part.from, part.to, route == Route::PageCache);
-        chunk.written = chunk.written.max(part.to);
-        let (byte, offset) = chunk.boundary_at(chunk.written);
-        state.history.note_flush(chunk, state.offsets.synced_end());
-        state.offsets.write(LogPosition::new(chunk.segment, chunk.file_start + byte, offset));
+        if let Some(chunk) = state.note_written(self.lock, part.first_offset, part.to) {
+            note_caching(log, chunk, part.from, part.to, route == Route::PageCache);
+        }
     }
 }
 
 impl LogState {
     /// Whether a sealed chunk has to be flushed before it can be evicted, even if only the page that it shares with the next.
     pub fn has_unwritten_chunk(&self) -> bool {
-        let last = self.tail.chunks().iter().rev().find(|chunk| chunk.sealed);
-        last.is_some_and(|chunk| chunk.end_offset > self.offsets.written_end())
+        let last = self.tail().chunks().iter().rev().find(|chunk| chunk.sealed);
+        last.is_some_and(|chunk| chunk.end_offset > self.offsets().written_end())
     }
 
     /// Plans the next write of data below offset `until`.
     fn next_write(&self, goal: Goal, until: Offset, may_merge: bool) -> Option<Write> {
-        if self.history.is_truncating() {
+        if self.history().is_truncating() {
             // The files still have the truncated batches, and are shortened next.
             return None;
         }
         let committed = self.writable_end(goal).min(until);
-        let mut writes = self.tail.chunks().iter().filter_map(|chunk| Write::plan(chunk, committed, goal));
+        let mut writes = self.tail().chunks().iter().filter_map(|chunk| Write::plan(chunk, committed, goal));
         let first = writes.next()?;
         Some(if goal != Goal::Appended && may_merge { first.merge(writes) } else { first })
     }

@@ -12,7 +12,7 @@ use thalweg_engine_io::error::{AppendError, IoFailure};
 use thalweg_engine_journal::journal::commit::Entry;
 use thalweg_engine_journal::journal::{Journal, Lane};
 
-use crate::log::Log;
+use crate::log::{AppendLock, Log};
 use crate::volume::Volume;
 
 /// Waits until the log's start offset and synced position are durable.
@@ -36,10 +36,10 @@ pub async fn store_state(log: &Rc<Log>) -> Result<(), IoFailure> {
     }
     let (amendment, truncations) = (current(log), log.state().truncations());
     let ticket = volume.journal(Lane::Durable).submit_ahead(entry_of(&amendment)).ticket;
-    log.state.borrow_mut().journal.note_amendment(ticket.clone());
+    log.state.borrow_mut().note_amendment(ticket.clone());
     ticket.done().await?;
     if truncations == log.state().truncations() {
-        log.state.borrow_mut().offsets.store_start(Offset::new(amendment.partition.log_start));
+        log.state.borrow_mut().note_start_stored(Offset::new(amendment.partition.log_start));
     }
     Ok(())
 }
@@ -55,7 +55,7 @@ fn fits_journal(log: &Log) -> bool {
     let has_room = |journal: &Journal| journal.has_files() && !journal.is_nearly_full();
     log.is_open()
         // Two truncations through checkpoints may have the same sequence, which would not tell their states apart.
-        && log.with_state(|state| !state.history.is_truncating() && state.journal.takes_amendments())
+        && log.with_state(|state| !state.history().is_truncating() && state.journal().takes_amendments())
         // Startup checks read the metadata log, and look for remote parts, without the journal.
         && !log.id.is_metadata()
         && !log.state().is_tiered()
@@ -90,16 +90,16 @@ pub(crate) struct PendingChange {
 }
 
 impl PendingChange {
-    pub fn begin(log: &Rc<Log>) -> PendingChange {
-        assert!(log.appender.is_locked(), "{} is changed without its append lock", log.name);
-        log.state.borrow_mut().journal.begin_change();
+    pub fn begin(log: &Rc<Log>, lock: &AppendLock) -> PendingChange {
+        assert!(log.appender.is_locked(), "{} is changed with the lock of another log", log.name);
+        log.state.borrow_mut().begin_change(lock);
         PendingChange { log: Rc::clone(log), is_submitted: false }
     }
 
     /// Records that the change is in the durable journal from this commit on.
     pub fn note_submitted(&mut self, first: Sequence) {
         self.is_submitted = true;
-        self.log.state.borrow_mut().journal.keep_from(first);
+        self.log.state.borrow_mut().note_change_submitted(first);
     }
 
     /// Ends the change, because the log has it, or because its commit has failed and fenced the volume.
@@ -114,7 +114,7 @@ impl Drop for PendingChange {
             // The change was abandoned, but recovery will apply it. Later appends would not continue that log.
             return self.log.close_to_appends();
         }
-        self.log.state.borrow_mut().journal.end_change();
+        self.log.state.borrow_mut().end_change();
         self.log.progress.wake_tasks();
     }
 }

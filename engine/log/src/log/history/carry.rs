@@ -14,9 +14,9 @@ use thalweg_engine_io::error::{IoFailure, Rejection};
 use thalweg_engine_journal::journal::Journal;
 use thalweg_engine_journal::journal::commit::Entry;
 
-use crate::log::append::replay::append_committed;
 use crate::log::commit::gap_between;
 use crate::log::flush::segment_file::SegmentFile;
+use crate::log::state::{AppendLock, FlushLock};
 use crate::log::{Log, LogState};
 
 pub(super) struct Carried {
@@ -76,15 +76,15 @@ impl Carried {
     }
 
     /// Appends them to a log whose state has just been truncated.
-    pub fn append_to(self, log: &Rc<Log>, state: &mut LogState) {
+    pub fn append_to(self, (appends, files): (&AppendLock, &FlushLock), log: &Rc<Log>, state: &mut LogState) {
         assert_eq!(state.end_position(), self.at, "carried batches do not continue their log");
         if !self.batches.is_empty() && !self.last_page.is_empty() {
-            state.tail.set_carry(self.at, self.last_page);
+            state.set_carry(files, self.at, self.last_page);
         }
         for (entry, sequence) in &self.batches {
             assert_ne!(*sequence, Sequence::NONE, "a carried batch is in no commit");
             for batch in StoredBatch::all(&entry.bytes) {
-                if let Some(sealed) = append_committed(log, state, &batch, *sequence) {
+                if let Some(sealed) = state.append_committed(appends, log, &batch, *sequence) {
                     log.tails.sealed(&log.volume().tails, log, sealed);
                 }
             }

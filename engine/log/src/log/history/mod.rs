@@ -1,7 +1,6 @@
 //! What has happened to a log apart from appends, and its entry in a checkpoint, by whose identity the next start recognizes it.
 //!
-//! Invariant: a truncation shortens files only while `is_truncating`, after that is durable. Its lock order: the append
-//! lock, the volume's checkpoint lock, the flush lock, the index lock.
+//! Invariant: a truncation shortens files only while `is_truncating`, after that is durable.
 //!
 //! The identity comes from the content and not from an id file, because a copy would include that file and be
 //! indistinguishable from the original. It is recorded when a chunk is flushed, so it costs an append
@@ -12,7 +11,7 @@ mod boundary;
 mod carry;
 pub(super) mod purge;
 pub(super) mod removals;
-mod restart;
+pub(super) mod restart;
 pub(super) mod rewind;
 mod shortening;
 pub(super) mod truncation;
@@ -76,7 +75,11 @@ impl History {
         }
     }
 
-    fn begin_truncation(&mut self, end: Offset) {
+    pub fn end_truncation(&mut self) {
+        self.is_truncating = false;
+    }
+
+    pub fn begin_truncation(&mut self, end: Offset) {
         (self.is_truncating, self.truncations) = (true, self.truncations.wrapping_add(1));
         self.first_dirty_offset = self.first_dirty_offset.min(end);
         self.flushed.clear();
@@ -93,7 +96,7 @@ impl History {
     }
 
     /// Hands the pending deletions from `base_offset` on to a truncation, after which the log may use their names again.
-    fn take_deletions_from(&mut self, base_offset: Offset) -> impl Iterator<Item = Offset> + use<> {
+    pub fn take_deletions_from(&mut self, base_offset: Offset) -> impl Iterator<Item = Offset> + use<> {
         self.deleting.split_off(&base_offset).into_keys()
     }
 
@@ -119,7 +122,7 @@ impl Log {
 
     /// Waits until the log has applied a truncation or deletion that may be durable already.
     pub async fn wait_for_pending_change(&self) {
-        self.wait_until(|state| !state.journal.has_pending_change()).await;
+        self.wait_until(|state| !state.journal().has_pending_change()).await;
     }
 
     /// Durably truncates the log to offset `end`, and returns the new log end offset. A batch that spans
@@ -133,7 +136,7 @@ impl Log {
         Box::pin(async move {
             let lock = quiesce(self).await?;
             if end >= self.end() {
-                self.state_mut().forget_empty_epoch();
+                self.state.borrow_mut().forget_empty_epoch();
                 return Ok(self.end());
             }
             if end < self.log_start() {
@@ -218,35 +221,35 @@ impl LogState {
             log_start: self.local_start().min(self.end()).get(),
             synced,
             first_dirty_offset: self.cleaned().get(),
-            moves: self.history.moves,
+            moves: self.history().moves,
             may_exceed_journal: self.needs_segment_scan(),
             epochs: self.stored_epochs(),
-            producers: self.producers().entries().into_iter().cloned().collect(),
-            open: self.producers.transactions.open_at(synced.offset),
-            aborted: self.producers.transactions.unindexed(synced.offset),
-            high_watermark: self.offsets.external_high_watermark().map(Offset::get),
-            truncated_below: self.journal.truncated_below.map(|sequence| sequence.get()),
+            producers: self.producers().table.entries().into_iter().cloned().collect(),
+            open: self.producers().transactions.open_at(synced.offset),
+            aborted: self.producers().transactions.unindexed(synced.offset),
+            high_watermark: self.offsets().external_high_watermark().map(Offset::get),
+            truncated_below: self.journal().truncated_below.map(|sequence| sequence.get()),
         }
     }
 
     /// The identity for a checkpoint with this synced position.
     pub fn identity(&self, synced: LogPosition) -> LogIdentity {
         let last = self
-            .history
+            .history()
             .flushed
             .iter()
             .rev()
             .find(|(_, anchor)| Offset::new(anchor.base_offset) < synced.end());
         let anchor = last.filter(|(segment, _)| *segment == synced.base()).map(|(_, anchor)| *anchor);
-        let first_kept = self.segments.first().map(|segment| segment.base());
-        let first_file = first_kept.into_iter().chain(self.history.deleting.keys().next().copied()).min();
-        let first_file = first_file.filter(|_| !self.history.is_truncating).unwrap_or(Offset::MIN);
+        let first_kept = self.segments().first().map(|segment| segment.base());
+        let first_file = first_kept.into_iter().chain(self.history().deleting.keys().next().copied()).min();
+        let first_file = first_file.filter(|_| !self.history().is_truncating).unwrap_or(Offset::MIN);
         let aborted_checksum =
-            Some(self.producers.transactions.aborted_checksum(self.local_start().get()..synced.offset));
+            Some(self.producers().transactions.aborted_checksum(self.local_start().get()..synced.offset));
         LogIdentity {
             anchor,
             first_file: first_file.get(),
-            is_truncating: self.history.is_truncating,
+            is_truncating: self.history().is_truncating,
             aborted_checksum,
         }
     }

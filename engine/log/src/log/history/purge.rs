@@ -41,14 +41,15 @@ impl Usage {
 
     /// None unless the log starts in its active segment. Deleted records may count as remaining, up to one index entry's worth.
     async fn of(log: &Rc<Log>) -> Result<Option<Usage>, AppendError> {
-        let (start, open_bytes) = log
-            .with_state(|state| (state.log_start(), state.segments.open().iter().map(|it| it.bytes).sum()));
+        let (start, open_bytes) = log.with_state(|state| {
+            (state.log_start(), state.segments().open().iter().map(|it| it.bytes()).sum())
+        });
         if start == log.offsets().end() {
             return Ok(Some(Usage { deleted: open_bytes, remaining: 0 }));
         }
         // The state of a broker's producers could not be rebuilt from the remaining records.
         let is_candidate =
-            log.with_state(|state| state.active().base() < start && state.producers.is_empty());
+            log.with_state(|state| state.active().base() < start && state.producers().is_empty());
         let may_be_worth_it =
             Usage { deleted: open_bytes, remaining: 1 }.is_worth_freeing(!log.has_disk_space());
         let Some(segment) = log.cold_segment(start).filter(|_| is_candidate && may_be_worth_it) else {
@@ -58,7 +59,7 @@ impl Usage {
             .consistent(async || SegmentIndex::of(log, &segment).position_hint(start).await)
             .await
             .map_err(append_error)?;
-        let remaining = log.with_state(|state| state.active().bytes).saturating_sub(skipped);
+        let remaining = log.with_state(|state| state.active().bytes()).saturating_sub(skipped);
         Ok(Some(Usage { deleted: open_bytes.saturating_sub(remaining), remaining }))
     }
 }
@@ -85,7 +86,7 @@ pub async fn free_deleted_records(log: &Rc<Log>, lock: &AppendLock) -> Result<()
 }
 
 async fn free_drained(log: &Rc<Log>, lock: &AppendLock) -> Result<(), AppendError> {
-    if log.with_state(|state| state.active().bytes > 0) {
+    if log.with_state(|state| state.active().bytes() > 0) {
         log.state.borrow_mut().roll(log.io.random());
     }
     match log.flush_and_sync().await.inspect_err(|_| log.enqueue()) {

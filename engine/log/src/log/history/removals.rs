@@ -7,7 +7,6 @@ use std::rc::Rc;
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{AppendError, Rejection};
 use thalweg_engine_io::id::PartitionId;
-use thalweg_engine_io::reactor::sync::OwnedPermit;
 use thalweg_engine_journal::bounds::BATCH_BYTES_MAX;
 use thalweg_engine_journal::journal::commit::Entry;
 use thalweg_engine_journal::journal::{CommitTicket, Lane};
@@ -17,7 +16,7 @@ use super::rewind::plan_rewind;
 use super::truncation::{Truncation, append_error};
 use crate::log::files::deletion::advance_start;
 use crate::log::history::truncation::flush_all_appends;
-use crate::log::{AppendLock, AtomicError, Log};
+use crate::log::{AppendLock, AtomicError, Log, SegmentPin};
 use crate::volume::Volume;
 
 /// The records that an atomic write removes from one log.
@@ -51,7 +50,7 @@ pub(crate) struct Removals<'l>(BTreeMap<PartitionId, Planned<'l>>);
 struct Planned<'l> {
     log: &'l Rc<Log>,
     /// With the pin that keeps retention and compaction away from it.
-    truncation: Option<(Truncation<'l>, OwnedPermit)>,
+    truncation: Option<(Truncation<'l>, SegmentPin)>,
     start: Option<Offset>,
     change: Option<PendingChange>,
 }
@@ -85,6 +84,7 @@ impl<'l> Removals<'l> {
     /// After an error, nothing is submitted.
     pub fn submit(
         &mut self,
+        lock: &AppendLock,
         volume: &Rc<Volume>,
         others: (usize, usize),
     ) -> Result<CommitTicket, AppendError> {
@@ -101,7 +101,7 @@ impl<'l> Removals<'l> {
         journal.reserve_atomic(entries, bytes);
         let mut commit = CommitTicket::default();
         for planned in self.0.values_mut() {
-            planned.change.insert(PendingChange::begin(planned.log)).note_submitted(first);
+            planned.change.insert(PendingChange::begin(planned.log, lock)).note_submitted(first);
             commit = match &mut planned.truncation {
                 Some((truncation, _)) => truncation.submit(journal, first, planned.start),
                 None => journal.submit_ahead(planned.entry_of_start()).ticket,
@@ -143,9 +143,9 @@ impl<'l> Planned<'l> {
         if let Some(end) = *end {
             let pin = log.pin_segments().await;
             let planned = match end {
-                NewEnd::TruncatedTo(end) => {
-                    plan_rewind(log, lock, end).await.map_err(|error| AtomicError::of_rewind(end, error))?
-                }
+                NewEnd::TruncatedTo(end) => plan_rewind(log, lock, &pin, end)
+                    .await
+                    .map_err(|error| AtomicError::of_rewind(end, error))?,
                 NewEnd::RestartedAt(offset) => {
                     flush_all_appends(log, lock).await?;
                     Some(Truncation::of_all(log, lock, offset))

@@ -18,7 +18,7 @@ use crate::log::{AppendLock, Log};
 
 /// What an empty log knows of the records before it.
 #[derive(Default)]
-pub(super) struct Predecessor {
+pub(crate) struct Predecessor {
     /// The log start offset, if those records are in remote storage.
     pub remote_start: Option<Offset>,
     pub epochs: EpochHistory,

@@ -20,7 +20,7 @@ use super::truncation::{Remainder, Truncation, append_error};
 use crate::log::history::truncation::flush_all_appends;
 use crate::log::producers::rebuild::rebuild_producers;
 use crate::log::read::slice::joined;
-use crate::log::{AppendLock, Isolation, Log, ReadRequest};
+use crate::log::{AppendLock, Isolation, Log, ReadRequest, SegmentPin};
 
 pub enum RewindError {
     /// The log has these offsets.
@@ -38,11 +38,11 @@ impl From<AppendError> for RewindError {
 
 /// Durably removes the records from offset `end` on. If no batch ends there, one is rewritten so that it does.
 pub async fn rewind_to(log: &Rc<Log>, lock: &AppendLock, end: Offset) -> Result<(), RewindError> {
-    let _pin = log.pin_segments().await;
+    let pin = log.pin_segments().await;
     if end == log.offsets().log_start() && end < log.offsets().end() {
-        return Ok(remove_all_records(log, lock, end, Predecessor::default).await?);
+        return Ok(remove_all_records(log, lock, &pin, end, Predecessor::default).await?);
     }
-    match plan_rewind(log, lock, end).await? {
+    match plan_rewind(log, lock, &pin, end).await? {
         Some(truncation) => Ok(truncation.run().await?),
         None => Ok(log.wait_committed(end - 1).await?),
     }
@@ -50,26 +50,27 @@ pub async fn rewind_to(log: &Rc<Log>, lock: &AppendLock, end: Offset) -> Result<
 
 /// Durably removes all records. The next one gets `offset`.
 pub async fn reset_to(log: &Rc<Log>, lock: &AppendLock, offset: Offset) -> Result<(), AppendError> {
-    let _pin = log.pin_segments().await;
-    remove_all_records(log, lock, offset, Predecessor::default).await
+    let pin = log.pin_segments().await;
+    remove_all_records(log, lock, &pin, offset, Predecessor::default).await
 }
 
 /// Removes the segments of a log whose records are all deleted, even if they cannot be flushed. Unlike [`reset_to`], it keeps the
 /// leader epochs and the producer state.
 pub(crate) async fn discard_deleted_records(log: &Rc<Log>, lock: &AppendLock) -> Result<(), AppendError> {
-    let _pin = log.pin_segments().await;
+    let pin = log.pin_segments().await;
     assert_eq!(log.log_start(), log.end(), "{} has records that are not deleted", log.name);
     let own = || {
-        let state = log.state.borrow().producers.uncharged_copy().into_state();
+        let state = log.state().producers().uncharged_copy().into_state();
         Predecessor { remote_start: None, epochs: log.epoch_history(), state, is_own: true }
     };
-    remove_all_records(log, lock, log.offsets().end(), own).await
+    remove_all_records(log, lock, &pin, log.offsets().end(), own).await
 }
 
-/// Prepares the truncation after which the log ends at `end`. None if it does so already. The caller holds the pin.
+/// Prepares the truncation after which the log ends at `end`. None if it does so already.
 pub(crate) async fn plan_rewind<'l>(
     log: &'l Rc<Log>,
     lock: &'l AppendLock,
+    _: &SegmentPin,
     end: Offset,
 ) -> Result<Option<Truncation<'l>>, RewindError> {
     log.state().check_appendable()?;
@@ -86,7 +87,7 @@ pub(crate) async fn plan_rewind<'l>(
     let mut truncation = match at.filter(|at| at.end() >= start) {
         Some(at) => {
             let rebuilt = rebuild_producers(log, at.end()).await.map_err(append_error)?;
-            if log.state.borrow().producers.splits_transaction(at.end(), &rebuilt) {
+            if log.state().producers().splits_transaction(at.end(), &rebuilt) {
                 return Err(RewindError::InTransaction);
             }
             Truncation::to(log, lock, at, Remainder::Prefix(rebuilt))
@@ -102,14 +103,15 @@ pub(crate) async fn plan_rewind<'l>(
     Ok(Some(truncation))
 }
 
-/// It works on a full disk too, where the records cannot be flushed first. The caller holds the pin.
+/// It works on a full disk too, where the records cannot be flushed first.
 async fn remove_all_records(
     log: &Rc<Log>,
     lock: &AppendLock,
+    _: &SegmentPin,
     next_offset: Offset,
     predecessor: impl FnOnce() -> Predecessor,
 ) -> Result<(), AppendError> {
-    let is_committed = || log.with_state(|state| state.offsets.committed() == state.offsets.end());
+    let is_committed = || log.with_state(|state| state.offsets().committed() == state.offsets().end());
     match flush_all_appends(log, lock).await {
         Err(AppendError::Io(failure)) if failure.is_no_space() && is_committed() => log.wait_direct().await,
         flushed => flushed?,

@@ -20,6 +20,7 @@ use crate::canary::Canary;
 use crate::log::files::deletion::unlink_all;
 use crate::log::files::replace::rename_to_deleted;
 use crate::log::segment::linked::if_linked;
+use crate::log::state::FlushLock;
 use crate::log::tier::exact_snapshot::ExactSnapshots;
 use crate::log::{Log, TransactionIndexes};
 
@@ -38,17 +39,17 @@ impl Shortening<'_> {
     pub async fn run(self) -> Result<(), AppendError> {
         let Self { log, at, .. } = self;
         let volume = log.volume();
-        let permit = volume.file_users.truncation().await;
+        let permit = volume.file_users.truncation(log.id).await;
         let needs_checkpoint = !self.is_amended || self.tell_readers().await.is_err();
         drop(permit);
         if needs_checkpoint {
             self.wait_for_checkpoint().await?;
         }
-        let _permit = volume.file_users.truncation().await;
+        let _permit = volume.file_users.truncation(log.id).await;
         let _deleting = log.files.lock_deletions().await;
-        let _lock = log.flusher.lock().await;
+        let lock = log.flusher.lock().await;
         log.state().check_appendable()?;
-        while let Err(failure) = self.truncate_files().await {
+        while let Err(failure) = self.truncate_files(&lock).await {
             let appendable = log.state().check_appendable();
             if failure.is_shortage() && matches!(appendable, Err(AppendError::Removed)) {
                 return appendable;
@@ -64,7 +65,7 @@ impl Shortening<'_> {
         }
         log.files.invalidate(&log.cold);
         log.files.note_truncated(at.end());
-        log.state.borrow_mut().history.is_truncating = false;
+        log.state.borrow_mut().end_truncation(&lock);
         // Until the next checkpoint, recovery expects truncated data in the files. After an amendment, a large one may take its time.
         let due =
             if needs_checkpoint { &volume.checkpoints.stale } else { &volume.checkpoints.has_synced_logs };
@@ -95,7 +96,7 @@ impl Shortening<'_> {
         if !volume.has_outside_readers.get() {
             return Ok(());
         }
-        let below = log.with_state(|state| state.journal.truncated_below[Lane::Durable.index()]).get();
+        let below = log.with_state(|state| state.journal().truncated_below[Lane::Durable.index()]).get();
         let path = directory.join(Truncated { generation: volume.generation(), below }.file_name());
         let files = log.io.list_dir(&directory).await.context("list", &directory)?;
         // The new file comes first, because a listing can miss a file that is being renamed.
@@ -105,11 +106,11 @@ impl Shortening<'_> {
         Ok(())
     }
 
-    async fn truncate_files(&self) -> Result<(), IoFailure> {
+    async fn truncate_files(&self, lock: &FlushLock) -> Result<(), IoFailure> {
         let Self { log, at, .. } = *self;
         assert!(log.state().is_truncating(), "files are shortened outside a truncation");
         let directory = log.directory();
-        let is_created = log.state.borrow().active().created;
+        let is_created = log.state().active().created();
         if is_created {
             let path = FileKind::Log.path(&directory, at.segment);
             let file = if log.files.has_sent_from(at.end()) && !Canary::SentPagesTruncated.is_active() {
@@ -117,7 +118,7 @@ impl Shortening<'_> {
             } else {
                 log.volume().truncate_unshared(&path, at.position).await?
             };
-            log.state.borrow_mut().segments.linked_end = if_linked(&log.io, &directory, at);
+            log.state.borrow_mut().note_linked(lock, if_linked(&log.io, &directory, at));
             file.sync().await.context("sync", &path)?;
         }
         let mut deleted: Vec<PathBuf> = Vec::new();

@@ -16,7 +16,6 @@ use thalweg_engine_format::checkpoint::{Amendment, PartitionCheckpoint};
 use thalweg_engine_format::state::{LogIdentity, LogPosition};
 use thalweg_engine_format::unit::{Offset, Sequence};
 use thalweg_engine_io::error::{AppendError, IoFailure, ReadError, Rejection};
-use thalweg_engine_io::io::Monotonic;
 use thalweg_engine_journal::bounds::{COMMIT_BYTES_MAX, COMMIT_ENTRIES_MAX};
 use thalweg_engine_journal::disk::Claim;
 use thalweg_engine_journal::journal::{CommitTicket, Journal, Lane};
@@ -28,11 +27,10 @@ use super::shortening::Shortening;
 use crate::log::commit::sequences_after_commits;
 use crate::log::history::amend::store_state;
 use crate::log::producers::rebuild::RebuiltProducers;
-use crate::log::tail::eviction::drop_front;
-use crate::log::{AppendLock, Log, LogState, Segment};
+use crate::log::{AppendLock, Log, LogState};
 
 /// What a truncation leaves on disk.
-pub(super) enum Remainder {
+pub(crate) enum Remainder {
     /// The records before the new log end offset, and the producer state that had to be read from them.
     Prefix(RebuiltProducers),
     Nothing(Predecessor),
@@ -54,9 +52,9 @@ pub(super) async fn flush_all_appends(log: &Rc<Log>, _: &AppendLock) -> Result<(
         log.state().check_appendable()?;
         log.wait_committed(log.offsets().end() - 1).await?;
         log.wait_direct().await;
-        let _permit = log.volume().file_users.truncation().await;
+        let _permit = log.volume().file_users.truncation(log.id).await;
         let reached = log.flush_and_sync().await?;
-        log.state_mut().note_synced(reached);
+        log.note_synced(reached);
         if reached.end() == log.offsets().end() {
             return Ok(());
         }
@@ -66,7 +64,7 @@ pub(super) async fn flush_all_appends(log: &Rc<Log>, _: &AppendLock) -> Result<(
 /// Makes a log end `at` a position. Its appends are committed, and paused throughout.
 pub(crate) struct Truncation<'l> {
     log: &'l Rc<Log>,
-    _lock: &'l AppendLock,
+    lock: &'l AppendLock,
     at: LogPosition,
     remainder: Remainder,
     carried: Carried,
@@ -77,11 +75,11 @@ pub(crate) struct Truncation<'l> {
 impl<'l> Truncation<'l> {
     pub(super) fn to(
         log: &'l Rc<Log>,
-        _lock: &'l AppendLock,
+        lock: &'l AppendLock,
         at: LogPosition,
         remainder: Remainder,
     ) -> Truncation<'l> {
-        Truncation { log, _lock, at, remainder, carried: Carried::none(at), amended_below: None }
+        Truncation { log, lock, at, remainder, carried: Carried::none(at), amended_below: None }
     }
 
     /// Removes all records. The next one gets `offset`.
@@ -118,7 +116,7 @@ impl<'l> Truncation<'l> {
         }
         let _admitted =
             if is_carrying { Some(volume.admit(Claim::All, self.carried.bytes()).await?) } else { None };
-        let mut change = PendingChange::begin(log);
+        let mut change = PendingChange::begin(log, self.lock);
         let has_remote_part = matches!(&self.remainder, Remainder::Nothing(it) if it.remote_start.is_some());
         if is_carrying || may_amend(log) && !has_remote_part {
             log.state().check_appendable()?;
@@ -134,7 +132,7 @@ impl<'l> Truncation<'l> {
                 change.end();
                 return Err(failure.into());
             }
-        } else if let Some(earlier) = log.with_state(|state| state.journal.last_amendment()) {
+        } else if let Some(earlier) = log.with_state(|state| state.journal().last_amendment()) {
             // The truncation sequence must lie above its commit.
             earlier.done().await?;
         }
@@ -151,7 +149,7 @@ impl<'l> Truncation<'l> {
 
     /// The truncation's first commit must lie above this, so that recovery can tell it from the previous truncation.
     pub fn floor(&self) -> Sequence {
-        self.log.with_state(|state| state.journal.truncated_below[Lane::Durable.index()])
+        self.log.with_state(|state| state.journal().truncated_below[Lane::Durable.index()])
     }
 
     /// Step 1, from the commit `first` on. The amendment also raises the log start offset to `start`.
@@ -171,7 +169,7 @@ impl<'l> Truncation<'l> {
         let (at, before, state) = (self.at, self.log.checkpoint_entry(), self.log.state.borrow());
         let (log_start, epochs, producers) = match &self.remainder {
             Remainder::Prefix(rebuilt) => {
-                let (mut epochs, mut producers) = (before.epochs.clone(), state.producers.uncharged_copy());
+                let (mut epochs, mut producers) = (before.epochs.clone(), state.producers().uncharged_copy());
                 epochs.truncate_from_end(at.offset);
                 producers.truncate_to(at.end(), rebuilt.clone());
                 (before.log_start.min(at.offset), epochs, producers.into_state())
@@ -201,13 +199,13 @@ impl<'l> Truncation<'l> {
 
     /// Step 2. It fails only if the log is no longer open.
     pub async fn truncate_state(self) -> Result<Shortening<'l>, AppendError> {
-        let Truncation { log, at, remainder, carried, amended_below, .. } = self;
+        let Truncation { log, lock, at, remainder, carried, amended_below } = self;
         // Wait for a checkpoint in progress, which would record the state before the truncation.
         let volume = log.volume();
-        let _departure = volume.checkpoints.lock.acquire(1).await;
-        let _lock = log.flusher.lock().await;
+        let _departure = volume.checkpoints.exclude_for(log.id).await;
+        let files = log.flusher.lock().await;
         // The lock keeps the segment that becomes active again from being closed meanwhile.
-        let _index = log.indexer.lock().await;
+        let index = log.indexer.lock().await;
         if amended_below.is_none() || !log.is_open() {
             log.state().check_appendable()?;
         }
@@ -215,20 +213,16 @@ impl<'l> Truncation<'l> {
         log.files.invalidate(&log.cold);
         let mut guard = log.state.borrow_mut();
         let state = &mut *guard;
-        log.files.disk_space().discarded(state.tail.unwritten_bytes());
-        while drop_front(log, state) {}
-        state.journal.truncate(amended_below.unwrap_or_else(|| sequences_after_commits(&volume)));
+        log.files.disk_space().discarded(state.tail().unwritten_bytes());
+        let below = amended_below.unwrap_or_else(|| sequences_after_commits(&volume));
         let is_full = matches!(remainder, Remainder::Nothing(_));
-        let gone = match remainder {
-            Remainder::Prefix(rebuilt) => state.truncate_to(at, rebuilt, log.io.now()),
-            Remainder::Nothing(predecessor) => state.truncate_fully(at, predecessor),
-        };
+        let gone = state.truncate((lock, &files, &index), log, at, remainder, below);
         if amended_below.is_some() && is_full {
-            state.offsets.store_start(Offset::new(at.offset));
+            state.note_start_stored(Offset::new(at.offset));
         }
-        carried.append_to(log, state);
+        carried.append_to((lock, &files), log, state);
         drop(guard);
-        log.indexer.note_truncation(at.base(), &log.state.borrow().segments);
+        log.indexer.note_truncation(at.base(), log.state().segments());
         log.announce_progress(&log.state.borrow());
         Ok(Shortening { log, at, gone, is_amended: amended_below.is_some() })
     }
@@ -236,59 +230,12 @@ impl<'l> Truncation<'l> {
 
 impl LogState {
     pub fn is_truncating(&self) -> bool {
-        self.history.is_truncating || self.journal.has_pending_change()
+        self.history().is_truncating || self.journal().has_pending_change()
     }
 
     /// Changes with each truncation, after which an offset may have another record.
     pub fn truncations(&self) -> u32 {
-        self.history.truncations
-    }
-
-    /// Truncates the state to `at`. Returns the base offsets of the segment files after it.
-    fn truncate_to(&mut self, at: LogPosition, rebuilt: RebuiltProducers, now: Monotonic) -> Vec<Offset> {
-        let gone = self.segments.split_after(at.base());
-        let active = self.segments.active_mut();
-        active.bytes = at.position;
-        active.reopen(&self.options);
-        active.allocated = at.position;
-        (active.max_timestamp, active.untimed) = (None, false);
-        if at.position == 0 {
-            (active.first_timestamp_ms, active.started) = (None, None);
-        } else {
-            active.started.get_or_insert(now);
-        }
-        self.offsets.truncate_to(at);
-        self.epochs.truncate_from_end(at.offset);
-        self.producers.truncate_to(at.end(), rebuilt);
-        self.finish_truncation(at, gone)
-    }
-
-    /// Resets the state to an empty log at `at`. Returns the base offsets of all previous segment files.
-    fn truncate_fully(&mut self, at: LogPosition, predecessor: Predecessor) -> Vec<Offset> {
-        let gone = self.segments.restart(Segment::new(at.segment, &self.options, 0));
-        let Predecessor { remote_start, epochs, state, is_own } = predecessor;
-        self.offsets.restart(remote_start.unwrap_or(at.end()), at);
-        if !is_own {
-            self.epochs = epochs;
-        }
-        self.producers.replace(state);
-        self.finish_truncation(at, gone)
-    }
-
-    fn finish_truncation(&mut self, at: LogPosition, gone: Vec<Segment>) -> Vec<Offset> {
-        let is_changed = |segment| segment == at.base() || self.segments.find(segment).is_none();
-        self.unsynced.forget(is_changed);
-
-        self.unsynced.note_trimmed(at.base());
-        self.tail.forget_carry();
-        self.history.begin_truncation(at.end());
-        self.forget_uploaded_end();
-        self.tier.iter_mut().for_each(|tier| tier.rolled.clear());
-        self.settle_transactions();
-        // A segment that was never written may have a file too: the mark of a topic without an id.
-        let has_file = |segment: &&Segment| segment.created || segment.base() < at.base();
-        let pending = self.history.take_deletions_from(at.base());
-        pending.chain(gone.iter().filter(has_file).map(|segment| segment.base())).collect()
+        self.history().truncations
     }
 }
 

@@ -1,27 +1,27 @@
 //! The owner of a log's index lock, of what is known about its index files, and of the memory of its unwritten entries.
 //!
-//! It guards the index files and the exact producer snapshots: only the holder of the [`IndexLock`] writes them. That is the task that
-//! closes segments, a shutdown, or a reader that has rebuilt an index. Truncation, compaction, a move and the removal take the lock
-//! to keep those out. Any reader may report what it has found.
+//! It guards the index files and the exact producer snapshots: only the holder of the [`IndexLock`] writes them, or moves entries between
+//! them and memory (`state/index.rs`). Any reader may report what it has found.
 //!
 //! Invariant: a segment's files are unknown, known or corrupt. Corrupt ones are not opened again before they are rebuilt.
-//! Lock order: the flush lock or the rebuild lock, then the index lock.
+//! See the [lock order](crate::lock_order).
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use thalweg_engine_format::unit::Offset;
-use thalweg_engine_io::reactor::sync::{OwnedPermit, Semaphore};
+use thalweg_engine_io::id::PartitionId;
 
 use super::cache::{IndexCache, IndexCharge};
 use super::reader::{IndexFile, StoredIndex};
+use crate::lock_order::{Held, Lock, OrderedLock};
 use crate::log::Segment;
 use crate::log::segment::Segments;
 
 pub(crate) struct Indexer {
-    lock: Semaphore,
-    rebuild_lock: Semaphore,
+    lock: OrderedLock,
+    rebuild_lock: OrderedLock,
     /// The files of each segment, by base offset, unless they are unknown.
     files: RefCell<BTreeMap<Offset, Files>>,
     /// The memory of the entries of open and of closed segments.
@@ -38,12 +38,13 @@ enum Files {
 
 /// The proof that nobody else writes the log's index files.
 pub(crate) struct IndexLock {
-    _permit: OwnedPermit,
+    _permit: Held,
 }
 
 impl Indexer {
-    pub fn new(cache: &Rc<IndexCache>, is_active_indexed: bool) -> Indexer {
-        let [lock, rebuild_lock] = [1, 1].map(Semaphore::new);
+    pub fn new(log: PartitionId, cache: &Rc<IndexCache>, is_active_indexed: bool) -> Indexer {
+        let [lock, rebuild_lock] =
+            [Lock::Index, Lock::Rebuild].map(|lock| OrderedLock::new(lock, Some(log), 1));
         let [open_entries, closed_entries] = [cache, cache].map(IndexCharge::new);
         let (files, is_active_indexed) = (RefCell::default(), Cell::new(is_active_indexed));
         Indexer { lock, rebuild_lock, files, open_entries, closed_entries, is_active_indexed }
@@ -54,17 +55,13 @@ impl Indexer {
     }
 
     /// Serializes rebuilds, which take the index lock only to store their result.
-    pub(super) async fn lock_rebuilds(&self) -> OwnedPermit {
+    pub(super) async fn lock_rebuilds(&self) -> Held {
         self.rebuild_lock.acquire(1).await
     }
 
     /// Takes both locks, unless an index is being written or rebuilt.
-    pub(super) fn try_lock_all(&self) -> Option<(OwnedPermit, IndexLock)> {
-        self.rebuild_lock.try_acquire(1).zip(self.lock.try_acquire(1).map(|_permit| IndexLock { _permit }))
-    }
-
-    pub fn is_locked(&self) -> bool {
-        self.lock.available() == 0
+    pub(super) fn try_lock_all(&self) -> Option<(Held, IndexLock)> {
+        self.rebuild_lock.try_acquire().zip(self.lock.try_acquire().map(|_permit| IndexLock { _permit }))
     }
 
     /// Whether the active segment's index files are complete and durable up to the position at which the log was opened.
@@ -159,6 +156,8 @@ impl Indexer {
 mod tests {
     use super::*;
 
+    const LOG: PartitionId = PartitionId { topic: uuid::Uuid::nil(), index: 0 };
+
     fn stored(version: u64) -> StoredIndex {
         let file = IndexFile { version, bytes: 0 };
         StoredIndex { offsets: file, times: file, max_timestamp: None, is_verified: false }
@@ -166,7 +165,7 @@ mod tests {
 
     #[test]
     fn corrupt_files_are_not_opened_before_their_rebuild() {
-        let indexer = Indexer::new(&IndexCache::new(1 << 20), true);
+        let indexer = Indexer::new(LOG, &IndexCache::new(1 << 20), true);
         indexer.note_files(Offset::ZERO, Some(stored(1)));
         assert!(indexer.distrust(Offset::ZERO, stored(1).offsets));
         indexer.reopen_below(Offset::new(10));
@@ -177,7 +176,7 @@ mod tests {
 
     #[test]
     fn a_finding_about_replaced_files_is_ignored() {
-        let indexer = Indexer::new(&IndexCache::new(1 << 20), true);
+        let indexer = Indexer::new(LOG, &IndexCache::new(1 << 20), true);
         indexer.note_files(Offset::ZERO, Some(stored(2)));
         assert!(!indexer.distrust(Offset::ZERO, stored(1).offsets));
         assert_eq!(indexer.known(Offset::ZERO), Some(stored(2)));
@@ -185,7 +184,7 @@ mod tests {
 
     #[test]
     fn unsynced_files_of_an_open_segment_are_not_opened() {
-        let indexer = Indexer::new(&IndexCache::new(1 << 20), true);
+        let indexer = Indexer::new(LOG, &IndexCache::new(1 << 20), true);
         assert!(indexer.may_open(Offset::ZERO, false));
         indexer.note_unsynced_write();
         assert!(!indexer.may_open(Offset::ZERO, false) && indexer.may_open(Offset::ZERO, true));

@@ -51,7 +51,7 @@ impl<'l> SegmentIndex<'l> {
     /// The byte position in the segment at which a search for `offset` starts.
     pub async fn position_hint(&self, offset: Offset) -> Result<u64, ReadError> {
         let Self { log, segment } = *self;
-        let in_memory = || log.state.borrow().segments.find(segment.base_offset)?.position_hint(offset.get());
+        let in_memory = || log.state().segments().find(segment.base_offset)?.position_hint(offset.get());
         let mut position = in_memory().unwrap_or(0);
         if position == 0 {
             position = match self.stored_or_rebuilt().await? {
@@ -78,7 +78,7 @@ impl<'l> SegmentIndex<'l> {
             None => Some(0),
         };
         let (timestamp, mut reached) = (entry.map_or(-1, |entry| entry.timestamp), 0);
-        let end = log.state.borrow().stored_bytes(segment);
+        let end = log.state().stored_bytes(segment);
         let last = self.stored_position(stored, Offset::MAX).await?;
         let mut is_max_timestamp = true;
         for start in start.into_iter().chain([last]) {
@@ -106,7 +106,7 @@ impl<'l> SegmentIndex<'l> {
     pub async fn whole(&self) -> Result<IndexBytes, ReadError> {
         let Self { log, segment } = *self;
         let stored = self.stored_or_rebuilt().await?;
-        let is_all = log.state.borrow().stored_bytes(segment) == segment.valid;
+        let is_all = log.state().stored_bytes(segment) == segment.valid;
         if let Some(stored) = stored.filter(|_| is_all) {
             let read = async |kind: FileKind, file: IndexFile| {
                 let bytes = read_file(&log.io, &log.files.path_of(kind, segment.base_offset)).await;
@@ -125,17 +125,14 @@ impl<'l> SegmentIndex<'l> {
     fn stored_or_rebuilt(&self) -> Boxed<'_, Result<Option<StoredIndex>, ReadError>> {
         let Self { log, segment } = *self;
         Box::pin(async move {
-            if log.state.borrow().stored_bytes(segment) == 0 {
+            if log.state().stored_bytes(segment) == 0 {
                 return Ok(None);
             }
             if let Some(stored) = log.indexer.known(segment.base_offset) {
                 return Ok(Some(stored));
             }
             self.complete(Purpose::Read).await?;
-            Ok(log
-                .indexer
-                .known(segment.base_offset)
-                .filter(|_| log.state.borrow().stored_bytes(segment) > 0))
+            Ok(log.indexer.known(segment.base_offset).filter(|_| log.state().stored_bytes(segment) > 0))
         })
     }
 
@@ -145,7 +142,8 @@ impl<'l> SegmentIndex<'l> {
         let base_offset = segment.base_offset;
         let view = || {
             let state = log.state.borrow();
-            let is_closed = state.segments.find(base_offset).is_some_and(|s| matches!(s.index, Index::Files));
+            let is_closed =
+                state.segments().find(base_offset).is_some_and(|s| matches!(s.index(), Index::Files));
             (
                 log.indexer.known(base_offset),
                 log.indexer.may_open(base_offset, is_closed),
@@ -262,8 +260,7 @@ pub(crate) async fn time_hints(
             None => index.rebuild().await,
         }
     }
-    if let Some(Index::Memory { bytes, .. }) = log.state.borrow().segments.find(base_offset).map(|s| &s.index)
-    {
+    if let Some(Index::Memory { bytes, .. }) = log.state().segments().find(base_offset).map(|s| s.index()) {
         // Find the greatest entry strictly below the timestamp. All records before an entry have at most
         // its timestamp.
         let times =
@@ -280,10 +277,9 @@ pub(crate) fn max_timestamp(
     base_offset: Offset,
 ) -> Boxed<'_, Result<Option<TimestampOffset>, ReadError>> {
     Box::pin(async move {
-        let known =
-            || log.state.borrow().segments.find(base_offset).and_then(|segment| segment.max_timestamp);
+        let known = || log.state().segments().find(base_offset).and_then(|segment| segment.max_timestamp());
         let is_closed = |state: &LogState| {
-            state.segments.find(base_offset).is_some_and(|segment| matches!(segment.index, Index::Files))
+            state.segments().find(base_offset).is_some_and(|segment| matches!(segment.index(), Index::Files))
         };
         if known().is_some() && log.with_state(is_closed) {
             return Ok(known());
@@ -301,10 +297,8 @@ pub(crate) fn max_timestamp(
         }
         let max = later(stored.and_then(|stored| stored.max_timestamp), known());
         // A segment that was truncated or replaced meanwhile has other records.
-        if segment.content == log.files.content()
-            && let Some(segment) = log.state.borrow_mut().segments.find_mut(base_offset)
-        {
-            (segment.max_timestamp, segment.untimed) = (max, max.is_none());
+        if segment.content == log.files.content() {
+            log.state.borrow_mut().note_max_timestamp(base_offset, max);
         }
         Ok(max)
     })
@@ -343,37 +337,24 @@ pub(super) fn distrust(log: &Log, base_offset: Offset, file: IndexFile) {
 
 /// Prepends rebuilt entries to those in memory. For a closed segment they are written to its files, or
 /// stay in memory if that fails.
-async fn install(log: &Rc<Log>, lock: &IndexLock, base_offset: Offset, mut front: IndexBytes) {
-    let is_closed = {
-        let (options, mut state) = (log.options(), log.state.borrow_mut());
-        log.indexer.note_rebuilt(base_offset, lock);
-        let Some(segment) = state.segments.find_mut(base_offset) else { return };
-        let mut known = None;
-        if let Index::Memory { bytes, indexer, .. } = &segment.index {
-            let last = TimeIndexView::new(base_offset.get(), &front.time_index).last();
-            front.offset_index.extend_from_slice(&bytes.offset_index);
-            front.time_index.extend_from_slice(entries_after(base_offset, &bytes.time_index, last));
-            known = indexer.max_timestamp();
-        }
-        segment.index_from(&options, Some(front));
-        segment.max_timestamp = later(segment.max_timestamp, known);
-        if let (Index::Memory { indexer, .. }, Some(max)) = (&mut segment.index, segment.max_timestamp) {
-            indexer.note_max(max);
-        }
-        segment.phase == Phase::Closed
-    };
-    if is_closed && let Err(failure) = IndexWrite::of(log, base_offset, WriteReason::Closed).run().await {
+async fn install(log: &Rc<Log>, lock: &IndexLock, base_offset: Offset, front: IndexBytes) {
+    log.indexer.note_rebuilt(base_offset, lock);
+    log.state.borrow_mut().prepend_index(lock, base_offset, front);
+    let Some(phase) = log.state().segments().find(base_offset).map(|segment| segment.phase()) else { return };
+    if phase == Phase::Closed
+        && let Err(failure) = IndexWrite::of(log, lock, base_offset, WriteReason::Closed).run().await
+    {
         tracing::warn!("Failed to write the index of {}, segment {base_offset}: {failure}", log.name);
     }
-    log.indexer.count_all_entries(&log.state.borrow().segments);
+    log.indexer.count_all_entries(log.state().segments());
 }
 
 impl LogState {
     /// The length of the segment's prefix whose index entries are not in memory.
     fn stored_bytes(&self, segment: &ColdSegment) -> u64 {
-        self.segments.find(segment.base_offset).map_or(0, |segment| match segment.index {
-            Index::Memory { complete_from, .. } => complete_from,
-            Index::Files => segment.bytes,
+        self.segments().find(segment.base_offset).map_or(0, |segment| match segment.index() {
+            Index::Memory { complete_from, .. } => *complete_from,
+            Index::Files => segment.bytes(),
         })
     }
 }

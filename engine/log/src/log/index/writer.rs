@@ -19,9 +19,10 @@ use thalweg_engine_io::io::OpenMode;
 use thalweg_engine_io::reactor::{Boxed, Io};
 use thalweg_engine_io::small_file::{create_with, read_file, rename_into_place, replace_file, unlink};
 
+use super::IndexLock;
 use super::reader::{IndexFile, StoredIndex};
 use super::search::{SegmentIndex, later};
-use crate::log::{Index, Log, Phase, Segment};
+use crate::log::{Log, Phase};
 
 const KINDS: [FileKind; 2] = [FileKind::Index, FileKind::TimeIndex];
 
@@ -49,60 +50,54 @@ impl WriteReason {
 /// # Errors
 /// The first failed write. Its entries stay in memory.
 pub async fn spill_indexes(log: &Rc<Log>) -> Result<(), IoFailure> {
-    let Some(_permits) = log.indexer.try_lock_all() else {
+    let Some((_rebuilds, lock)) = log.indexer.try_lock_all() else {
         return Ok(());
     };
     let held: Vec<(Offset, Phase)> = log.with_state(|state| {
-        let held = state.segments.iter().filter(|segment| segment.created && segment.memory_bytes() > 0);
-        held.map(|segment| (segment.base(), segment.phase)).collect()
+        let held = state.segments().iter().filter(|segment| segment.created() && segment.memory_bytes() > 0);
+        held.map(|segment| (segment.base(), segment.phase())).collect()
     });
     for (base_offset, phase) in held {
         let reason = if phase == Phase::Closed { WriteReason::Closed } else { WriteReason::Spill };
-        IndexWrite::of(log, base_offset, reason).run().await?;
+        IndexWrite::of(log, &lock, base_offset, reason).run().await?;
     }
-    log.indexer.count_all_entries(&log.state.borrow().segments);
+    log.indexer.count_all_entries(log.state().segments());
     Ok(())
 }
 
 /// One write of a segment's entries from memory to its files.
 pub(crate) struct IndexWrite<'l> {
     log: &'l Rc<Log>,
+    lock: &'l IndexLock,
     base_offset: Offset,
     reason: WriteReason,
 }
 
 impl<'l> IndexWrite<'l> {
-    pub fn of(log: &'l Rc<Log>, base_offset: Offset, reason: WriteReason) -> IndexWrite<'l> {
-        IndexWrite { log, base_offset, reason }
+    pub fn of(
+        log: &'l Rc<Log>,
+        lock: &'l IndexLock,
+        base_offset: Offset,
+        reason: WriteReason,
+    ) -> IndexWrite<'l> {
+        IndexWrite { log, lock, base_offset, reason }
     }
 
-    /// Writes a segment's in-memory index entries. The caller holds the index lock. If the earlier entries are
+    /// Writes a segment's in-memory index entries. If the earlier entries are
     /// unknown, the segment is left without index files: Thalweg and Kafka both rebuild them.
     pub fn run(&self) -> Boxed<'_, Result<(), IoFailure>> {
-        let Self { log, base_offset, reason } = *self;
+        let Self { log, lock, base_offset, reason } = *self;
         Box::pin(async move {
-            debug_assert!(log.indexer.is_locked(), "an index is written without the index lock");
             let Some(segment) = log.cold_segment(base_offset).filter(|_| !log.is_removed()) else {
                 return Ok(());
             };
             let before = SegmentIndex::of(log, &segment).stored().await?;
-            let (entries, complete_from, reached) = {
-                let mut state = log.state.borrow_mut();
-                let Some(Segment {
-                    index: Index::Memory { indexer, bytes, complete_from },
-                    bytes: reached,
-                    ..
-                }) = state.segments.find_mut(base_offset)
-                else {
-                    return Ok(());
-                };
-                // Ignore a full index: missing entries only make a lookup scan more.
-                let _ = indexer.finish(bytes);
-                (bytes.clone(), *complete_from, *reached)
+            let Some(unwritten) = log.state.borrow_mut().begin_index_write(lock, base_offset) else {
+                return Ok(());
             };
             let stored = match before {
-                _ if complete_from == 0 => Some(self.create(&entries).await?),
-                Some(before) => self.extend(before, &entries).await?,
+                _ if unwritten.covers.start == 0 => Some(self.create(&unwritten.entries).await?),
+                Some(before) => self.extend(before, &unwritten.entries).await?,
                 None => None,
             };
             if reason == WriteReason::Spill {
@@ -112,16 +107,15 @@ impl<'l> IndexWrite<'l> {
                 self.remove().await?;
             }
             let state = &mut *log.state.borrow_mut();
-            let Some(segment) = state.segments.find_mut(base_offset) else { return Ok(()) };
+            if !state.has_segment(base_offset) {
+                return Ok(());
+            }
             if reason.is_final() {
                 // The greatest timestamp seen since startup may not cover the whole segment, so keep only a verified one.
                 let verified = stored.filter(|stored| stored.is_verified);
-                (segment.index, segment.max_timestamp) =
-                    (Index::Files, verified.and_then(|s| s.max_timestamp));
-            } else if let Index::Memory { bytes, complete_from, .. } = &mut segment.index {
-                bytes.offset_index = bytes.offset_index[entries.offset_index.len()..].to_vec();
-                bytes.time_index = bytes.time_index[entries.time_index.len()..].to_vec();
-                *complete_from = reached;
+                state.drop_index(lock, base_offset, verified.and_then(|stored| stored.max_timestamp));
+            } else {
+                state.note_index_written(lock, base_offset, &unwritten);
             }
             log.indexer.note_files(base_offset, stored);
             Ok(())
@@ -130,8 +124,8 @@ impl<'l> IndexWrite<'l> {
 
     /// Leaves a segment that is being closed without index files, also after a failed [`run`](Self::run). A reader rebuilds them.
     pub async fn omit(&self) -> Result<(), IoFailure> {
-        let Self { log, base_offset, reason } = *self;
-        debug_assert!(log.indexer.is_locked() && reason == WriteReason::Closing);
+        let Self { log, lock, base_offset, reason } = *self;
+        debug_assert!(reason == WriteReason::Closing);
         if log.is_removed() {
             return Ok(());
         }
@@ -139,15 +133,15 @@ impl<'l> IndexWrite<'l> {
             unlink(&log.io, &log.files.path_of(kind, base_offset).with_added_extension("tmp")).await?;
         }
         self.remove().await?;
-        if let Some(segment) = log.state.borrow_mut().segments.find_mut(base_offset) {
-            (segment.index, segment.max_timestamp) = (Index::Files, None);
+        if log.state().has_segment(base_offset) {
+            log.state.borrow_mut().drop_index(lock, base_offset, None);
             log.indexer.note_files(base_offset, None);
         }
         Ok(())
     }
 
     async fn create(&self, entries: &IndexBytes) -> Result<StoredIndex, IoFailure> {
-        let Self { log, base_offset, reason } = *self;
+        let Self { log, base_offset, reason, .. } = *self;
         for (kind, content) in KINDS.into_iter().zip([&entries.offset_index, &entries.time_index]) {
             let (path, bytes) = (log.files.path_of(kind, base_offset), Bytes::copy_from_slice(content));
             if reason.is_final() {
@@ -177,7 +171,7 @@ impl<'l> IndexWrite<'l> {
         before: StoredIndex,
         entries: &IndexBytes,
     ) -> Result<Option<StoredIndex>, IoFailure> {
-        let Self { log, base_offset, reason } = *self;
+        let Self { log, base_offset, reason, .. } = *self;
         let bytes_max = log.options().index_limits().index_bytes_max;
         let room = |file: IndexFile, entry: usize| bytes_max.saturating_sub(file.bytes) / entry * entry;
         let offsets = &entries.offset_index;
@@ -232,7 +226,7 @@ impl<'l> IndexWrite<'l> {
             WriteReason::Spill | WriteReason::Closing => Ok(()),
             WriteReason::Closed => log.files.sync_directory().await,
             WriteReason::Shutdown => {
-                log.state.borrow_mut().unsynced.note_name();
+                log.state.borrow_mut().note_new_name();
                 Ok(())
             }
         }
@@ -274,7 +268,7 @@ async fn write_entries(
 
 /// The time entries that are later than `last`. The others were created without knowing the segment's earlier
 /// timestamps.
-pub(super) fn entries_after(base_offset: Offset, times: &[u8], last: Option<TimestampOffset>) -> &[u8] {
+pub(crate) fn entries_after(base_offset: Offset, times: &[u8], last: Option<TimestampOffset>) -> &[u8] {
     let is_earlier = |entry: &TimestampOffset| last.is_some_and(|last| entry.timestamp <= last.timestamp);
     &times[TimeIndexView::new(base_offset.get(), times).iter().take_while(is_earlier).count()
         * time_index::ENTRY_BYTES..]

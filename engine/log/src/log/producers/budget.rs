@@ -13,8 +13,6 @@ use thalweg_engine_io::io::Monotonic;
 use super::LogProducers;
 use crate::bounds::{PRODUCER_STATE_BYTES, REFUSED_PRODUCER_WINDOW};
 
-use crate::log::LogState;
-
 /// The memory that producer state takes, and its limit.
 #[derive(Debug)]
 pub struct ProducerBudget {
@@ -98,13 +96,10 @@ impl LogProducers {
     pub fn release_charge(&mut self) {
         self.charge = None;
     }
-}
 
-impl LogState {
-    pub fn charge_producers_to(&mut self, budget: &Arc<ProducerBudget>) {
-        self.producers.charge =
-            Some(ProducerCharge { budget: Arc::clone(budget), entries: 0, refused_at: None });
-        self.producers.recharge();
+    pub fn charge_to(&mut self, budget: &Arc<ProducerBudget>) {
+        self.charge = Some(ProducerCharge { budget: Arc::clone(budget), entries: 0, refused_at: None });
+        self.recharge();
     }
 }
 

@@ -72,17 +72,17 @@ impl LogProducers {
 impl Log {
     /// The aborted transactions that have records in a range of offsets.
     pub fn aborted_in(&self, offsets: Range<Offset>) -> Vec<AbortedTransaction> {
-        self.state.borrow().producers.transactions.aborted_in(Offset::bare(offsets))
+        self.state().producers().transactions.aborted_in(Offset::bare(offsets))
     }
 
     /// The first offset of a producer's open transaction.
     pub fn open_transaction_offset(&self, producer_id: i64) -> Option<Offset> {
-        self.state.borrow().producers.transactions.of_producer(producer_id).map(Offset::new)
+        self.state().producers().transactions.of_producer(producer_id).map(Offset::new)
     }
 
     /// The producers whose state is kept, in order of their ids.
     pub fn active_producers(&self) -> Vec<ProducerEntry> {
-        self.state.borrow().producers.table.entries().into_iter().cloned().collect()
+        self.state().producers().table.entries().into_iter().cloned().collect()
     }
 
     /// Returns the verification guard with which the batch may start a transaction once the coordinator has agreed, or None if
@@ -97,13 +97,13 @@ impl Log {
         claim: &ProducerSequence,
         bumps_epoch: bool,
     ) -> Result<Option<VerificationGuard>, Rejection> {
-        self.state.borrow_mut().producers.begin_verification(claim, bumps_epoch, self.io.wall_clock_ms())
+        self.state.borrow_mut().begin_verification(claim, bumps_epoch, self.io.wall_clock_ms())
     }
 
     /// Issues a verification guard. Call it before verifying with the coordinator that the partition is in
     /// the producer's transaction. None if that transaction is already open in this log, so that no
     /// verification is needed.
     pub fn verification_guard(&self, producer_id: i64) -> Option<VerificationGuard> {
-        self.state.borrow().producers.verification_guard(producer_id)
+        self.state().producers().verification_guard(producer_id)
     }
 }

@@ -36,13 +36,14 @@ pub(crate) struct RebuiltProducers {
 
 /// Reads the producer state at `end` that a truncation cannot derive from memory. The caller holds the append lock.
 pub(crate) async fn rebuild_producers(log: &Rc<Log>, end: Offset) -> Result<RebuiltProducers, ReadError> {
-    let has_none = log.with_state(|state| state.producers.is_empty());
+    let has_none = log.with_state(|state| state.producers().is_empty());
     if has_none || Canary::ProducerStateNotRebuilt.is_active() {
         return Ok(RebuiltProducers::default());
     }
     let mut affected = BTreeMap::new();
     visit(log, end..log.offsets().end(), |batch, produced| {
-        let producers = &log.state.borrow().producers;
+        let state = log.state();
+        let producers = state.producers();
         if !producers.is_empty_abort(batch, produced) {
             affected
                 .entry(batch.producer_id())

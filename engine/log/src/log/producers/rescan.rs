@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use thalweg_engine_format::format::transaction_index::AbortedTransaction;
+use thalweg_engine_format::state::ProducerState;
 use thalweg_engine_format::state::seed::LogSeed;
 use thalweg_engine_format::state::{EpochHistory, OpenTransaction, Producers, Transactions};
 use thalweg_engine_format::unit::Offset;
@@ -35,7 +36,7 @@ impl Rescan {
     pub async fn run(self, log: &Log) -> Result<Option<Offset>, IoFailure> {
         let Rescan { from, producers, open } = self;
         // If the log could not be flushed, its last batches are only in memory, and the scan misses them.
-        let written = log.state.borrow().offsets.written().end();
+        let written = log.state().offsets().written().end();
         let has_producers = producers.is_some() && written == log.offsets().end();
         let (producers, transactions) =
             (producers.unwrap_or_default(), Transactions::recovered(open, [], []));
@@ -79,15 +80,10 @@ impl Rescan {
             .into_iter()
             .filter(|aborted| !(kept_end..written).contains(&Offset::new(aborted.last_offset)));
         let aborted = kept.chain(found.transactions.markers_in(from.get()..i64::MAX));
-        {
-            let state = &mut *log.state.borrow_mut();
-            if has_producers {
-                found.producers.merge_missing(std::mem::take(&mut state.producers.table));
-                (state.producers.table, state.producers.transactions) = (found.producers, found.transactions);
-            }
-            state.producers.transactions.replace_aborted(aborted);
-            state.producers.transactions.trim(state.local_start().get());
-        }
+        let found = ProducerState { producers: found.producers, transactions: found.transactions };
+        let lock = log.appender.lock().await;
+        log.state.borrow_mut().restore_producers(&lock, has_producers.then_some(found), aborted);
+        drop(lock);
         if let Err(failure) = TransactionIndexes::of(log).replace_all().await {
             tracing::warn!(
                 "Failed to write the transaction indexes of {}: {failure}. The checkpoint keeps their entries",
@@ -168,7 +164,9 @@ pub async fn rebuild_epochs(log: &Rc<Log>, earlier: Option<&EpochHistory>) -> Re
     let found = |earlier| if log.size_bytes() == 0 { earlier } else { &epochs };
     let confirmed = earlier
         .and_then(|earlier| confirm(earlier, found(earlier), log.local_start().get()..log.end().get()));
-    log.state.borrow_mut().epochs = confirmed.unwrap_or_else(|| epochs.with_exact_from(log.end().get()));
+    let epochs = confirmed.unwrap_or_else(|| epochs.with_exact_from(log.end().get()));
+    let lock = log.appender.lock().await;
+    log.state.borrow_mut().restore_epochs(&lock, epochs);
     Ok(())
 }
 
@@ -205,13 +203,13 @@ impl LogState {
 
     /// Bytes of all segments but the active one.
     pub fn closed_bytes(&self) -> u64 {
-        self.segments.bytes() - self.active().bytes
+        self.segments().bytes() - self.active().bytes()
     }
 
     /// Whether there is any sign that a transactional producer has written to the log.
     pub fn has_transactions(&self) -> bool {
-        !self.producers.transactions.is_empty()
-            || self.producers.table.entries().iter().any(|entry| entry.marker.is_some())
+        !self.producers().transactions.is_empty()
+            || self.producers().table.entries().iter().any(|entry| entry.marker.is_some())
     }
 }
 

@@ -36,7 +36,7 @@ pub(crate) fn write_if_changed<'a>(
 impl LogState {
     /// Encodes the producer snapshot at `offset`.
     pub(crate) fn producer_snapshot(&self, offset: Offset) -> Vec<u8> {
-        let current = || self.producers.snapshot(offset);
+        let current = || self.producers().snapshot(offset);
         self.rolled_snapshot(offset).unwrap_or_else(current)
     }
 }

@@ -26,10 +26,10 @@ impl<'l> TransactionIndexes<'l> {
     /// durable, because later checkpoints omit these transactions.
     pub async fn write(&self, segment: Range<Offset>) -> Result<(), IoFailure> {
         let log = self.log;
-        let aborted = log.state.borrow().producers.transactions.markers_in(Offset::bare(segment.clone()));
+        let aborted = log.state().producers().transactions.markers_in(Offset::bare(segment.clone()));
         let path = log.files.path_of(FileKind::TransactionIndex, segment.start);
         replace_file(&log.io, &path, transaction_index::encode(&aborted).into()).await?;
-        log.state.borrow_mut().producers.transactions.mark_indexed(&Offset::bare(segment));
+        log.state.borrow_mut().note_aborted_indexed(segment);
         Ok(())
     }
 
@@ -39,8 +39,8 @@ impl<'l> TransactionIndexes<'l> {
         let log = self.log;
         let segments = {
             let state = log.state.borrow();
-            let unstored = state.producers.transactions.unindexed(i64::MAX);
-            let bases = state.segments.iter().map(|segment| segment.base());
+            let unstored = state.producers().transactions.unindexed(i64::MAX);
+            let bases = state.segments().iter().map(|segment| segment.base());
             let ends = bases.clone().skip(1).chain([Offset::MAX]);
             let has_any = |range: &Range<Offset>| {
                 unstored.iter().any(|aborted| range.contains(&Offset::new(aborted.last_offset)))

@@ -10,7 +10,7 @@ use crate::log::Origin;
 
 impl LogProducers {
     /// None if the transaction is open in the batch's epoch. Otherwise it remembers the batch's sequence.
-    pub(super) fn begin_verification(
+    pub(crate) fn begin_verification(
         &mut self,
         claim: &ProducerSequence,
         bumps_epoch: bool,

@@ -81,7 +81,7 @@ pub(crate) fn lost_file(log: &Log, failure: &IoFailure) -> Option<Corruption> {
         }
         _ => return None,
     };
-    let base = base_offset_of(&failure.path).filter(|base| log.state().segments.find(*base).is_some())?;
+    let base = base_offset_of(&failure.path).filter(|base| log.state().segments().find(*base).is_some())?;
     (failure.path == log.files.path_of(FileKind::Log, base) && log.volume().failure().is_none())
         .then(|| Corruption::of_file(failure.path.clone(), what.to_owned()))
 }
@@ -103,13 +103,13 @@ pub(super) fn note_gap(log: &Log, segment: &ColdSegment, offsets: Range<Offset>)
 
 impl LogState {
     pub(crate) fn may_be_compacted(&self) -> bool {
-        self.options.compact || self.cleaned() > Offset::ZERO
+        self.options().compact || self.cleaned() > Offset::ZERO
     }
 
     /// Whether the segment before `base_offset` must end there. Only compaction leaves a gap between two segments that this engine
     /// has written. A Kafka follower also rolls at the gaps that it copies.
     pub(crate) fn is_contiguous_up_to(&self, base_offset: Offset) -> bool {
-        !self.may_be_compacted() && base_offset.get() > self.epochs.exact_from()
+        !self.may_be_compacted() && base_offset.get() > self.epochs().exact_from()
     }
 }
 

@@ -95,7 +95,7 @@ impl<'l> FileFetch<'l> {
     fn candidate(&self) -> Option<Candidate> {
         let Self { log, request, isolation } = *self;
         if request.max_bytes < SEND_FILE_BYTES_MIN
-            || request.start() >= log.state.borrow().offsets.written().end()
+            || request.start() >= log.state.borrow().offsets().written().end()
         {
             return None;
         }
@@ -131,7 +131,7 @@ impl<'l> FileFetch<'l> {
             let Some(range) = range else { return Ok(None) };
             (slice.total_bytes, slice.next_offset) = (slice.total_bytes + added.0, added.1.get());
             log.cold.count_fetched(range.bytes(), 0);
-            log.appender.count_read(isolation, slice.total_bytes);
+            log.traffic.count_read(isolation, slice.total_bytes);
             Ok(Some((slice, range)))
         })
     }

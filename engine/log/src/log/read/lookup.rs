@@ -40,7 +40,7 @@ impl<'l> TimestampLookup<'l> {
 
     /// The first record at or after the timestamp, or without one, the record with the greatest.
     pub async fn find(&self, timestamp_ms: Option<i64>) -> Result<Option<TimestampedOffset>, ReadError> {
-        let first_segment = || self.log.state().segments.first().map(Segment::base);
+        let first_segment = || self.log.state().segments().first().map(Segment::base);
         loop {
             let first = first_segment();
             let found = match timestamp_ms {
@@ -174,6 +174,6 @@ fn unreadable(log: &Log, offset: Offset, what: &str) -> ReadError {
 
 impl LogState {
     pub fn segment_bases(&self) -> Vec<Offset> {
-        self.segments.iter().map(|segment| segment.base()).collect()
+        self.segments().iter().map(|segment| segment.base()).collect()
     }
 }

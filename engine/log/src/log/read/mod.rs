@@ -33,7 +33,6 @@ use self::slice::{Isolation, LogSlice, Read, ReadRequest, attempt};
 use self::walk::Resumption;
 use super::{Log, LogState};
 use crate::bounds::{READER_FORGOTTEN_AFTER, READER_LAGGING_FOR, READER_SILENT_AFTER};
-use crate::log::Segment;
 use crate::log::cold::ColdSegment;
 
 /// The recent activity of a log's consumers and followers.
@@ -89,7 +88,7 @@ impl Log {
         isolation: Isolation,
     ) -> Result<LogSlice, ReadError> {
         let slice = Read::below(self, &request, isolation, Offset::MAX).run().await?;
-        self.appender.count_read(isolation, slice.total_bytes);
+        self.traffic.count_read(isolation, slice.total_bytes);
         Ok(slice)
     }
 
@@ -100,7 +99,7 @@ impl Log {
         if offset >= end {
             return Some(0);
         }
-        state.tail.bytes_from(offset, end)
+        state.tail().bytes_from(offset, end)
     }
 
     /// Runs a read of segment files, and retries it if they changed meanwhile.
@@ -118,7 +117,8 @@ impl Log {
     /// The on-disk part of the segment that would hold `offset`.
     pub(crate) fn cold_segment(&self, offset: Offset) -> Option<ColdSegment> {
         let state = self.state.borrow();
-        let Segment { base_offset, bytes, .. } = *state.segments.starting_at(offset).first()?;
+        let segment = state.segments().starting_at(offset).first()?;
+        let (base_offset, bytes) = (segment.base_offset(), segment.bytes());
         let (path, valid) = (
             self.files.path_of(FileKind::Log, Offset::new(base_offset)),
             state.written_bytes(Offset::new(base_offset), bytes),
@@ -186,6 +186,6 @@ impl Log {
 
 impl LogState {
     fn is_in_tail(&self, offset: Offset) -> bool {
-        self.tail.reaches(offset)
+        self.tail().reaches(offset)
     }
 }

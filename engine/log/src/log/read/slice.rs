@@ -182,7 +182,7 @@ impl<'l> Read<'l> {
         if request.start() >= visible_end {
             return Ok(Some(slice));
         }
-        let tail = state.tail.read(
+        let tail = state.tail().read(
             Offset::new(request.offset),
             visible_end,
             request.max_bytes,
@@ -222,7 +222,7 @@ impl<'l> Read<'l> {
                     }
                 }
                 // This segment has nothing at or above the offset, so continue with the next segment or the tail.
-                let next = log.state.borrow().segments.base_after(segment.base_offset);
+                let next = log.state.borrow().segments().base_after(segment.base_offset);
                 let missing =
                     || damage(&segment, segment.valid, offset, "expected a record batch, found none");
                 let next = next.ok_or_else(missing)?;
@@ -250,7 +250,7 @@ impl<'l> Read<'l> {
         let bytes = if pace.is_active(now) { in_segment().min(wanted) } else { 0 };
         if !request.at_least_one && pace.is_saturated(now) {
             let since = deferred_since.get().unwrap_or(now);
-            if now.since(since) < max_deferral(bytes, log.state.borrow().tail.growth_rate(now)) {
+            if now.since(since) < max_deferral(bytes, log.state.borrow().tail().growth_rate(now)) {
                 deferred_since.set(Some(since));
                 return None;
             }
@@ -266,7 +266,7 @@ impl<'l> Read<'l> {
         if request.once || isolation == Isolation::Replica {
             return Duration::ZERO;
         }
-        max_delay(log.state.borrow().tail.growth_rate(log.io.cached_now()))
+        max_delay(log.state.borrow().tail().growth_rate(log.io.cached_now()))
     }
 
     /// Collects whole batches from `first` on, up to the request's limits or the end of the segment's written data.
@@ -367,13 +367,13 @@ impl LogState {
     /// The offset after the last batch that a segment's file can hold. No CRC covers a base offset, so this
     /// bound detects a corrupt one.
     pub(crate) fn cold_end(&self, base_offset: Offset) -> Offset {
-        let next = self.segments.base_after(base_offset).unwrap_or(self.end());
-        let written = self.offsets.written();
+        let next = self.segments().base_after(base_offset).unwrap_or(self.end());
+        let written = self.offsets().written();
         if written.base() == base_offset { next.min(written.end()) } else { next }
     }
 
     pub(crate) fn is_closed(&self, base_offset: Offset) -> bool {
-        self.segments.find(base_offset).is_some_and(|segment| segment.phase != Phase::Active)
+        self.segments().find(base_offset).is_some_and(|segment| segment.phase() != Phase::Active)
     }
 
     fn empty_slice(&self, offset: Offset, isolation: Isolation) -> LogSlice {
@@ -390,9 +390,9 @@ impl LogState {
     /// How many of a segment's `bytes` are in its file: all of an earlier segment, and up to the written
     /// position of the current one.
     pub(crate) fn written_bytes(&self, base_offset: Offset, bytes: u64) -> u64 {
-        match self.offsets.written().base().cmp(&base_offset) {
+        match self.offsets().written().base().cmp(&base_offset) {
             std::cmp::Ordering::Greater => bytes,
-            std::cmp::Ordering::Equal => self.offsets.written().position,
+            std::cmp::Ordering::Equal => self.offsets().written().position,
             std::cmp::Ordering::Less => 0,
         }
     }

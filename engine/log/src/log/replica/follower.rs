@@ -102,7 +102,7 @@ impl Log {
             if is_behind_wide_gap(self.offsets().end(), last_offset) {
                 cross_gap(self, &lock, base_offset).await?;
             }
-            if self.state_mut().should_leave_journal() {
+            if self.state.borrow_mut().should_leave_journal() {
                 lock = self.leave_journal(lock).await;
             }
             let admitted = admission.admit(batch.len()).await?;
@@ -116,18 +116,18 @@ impl Log {
             let produced = copied.view().and_then(|view| Produced::of(&view));
             let (epoch, now_ms) = (copied.header.leader_epoch, self.io.wall_clock_ms());
             let new_batch = NewBatch { batch, place, epoch, produced, now_ms };
-            last = self.add(new_batch, |_| (), admitted).or(last);
+            last = self.add(&lock, new_batch, |_| (), admitted).or(last);
         }
         drop(lock);
         if let Some(last) = last {
             last.done().await?;
         }
-        if has_gaps && self.state.borrow().needs_gapless_segments() {
+        if has_gaps && self.state().needs_gapless_segments() {
             // When recovery scans the segments, it would mistake an offset gap for lost data, so checkpoint
             // past the gap.
             let lock = self.appender.lock().await;
             let reached = self.flush_and_sync().await?;
-            self.state_mut().note_synced(reached);
+            self.note_synced(reached);
             drop(lock);
             Box::pin(self.volume().try_state_stored()).await?;
         }
@@ -167,6 +167,6 @@ fn checked(bytes: &[u8], end: Offset) -> Result<Option<StoredBatch<'_>>, String>
 impl LogState {
     /// Whether recovery may have to scan the segments for data that neither checkpoint nor journals cover.
     fn needs_gapless_segments(&self) -> bool {
-        self.journal.lane() == Lane::Cached || self.needs_segment_scan()
+        self.journal().lane() == Lane::Cached || self.needs_segment_scan()
     }
 }

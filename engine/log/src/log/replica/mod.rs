@@ -13,7 +13,6 @@ use thalweg_engine_format::unit::Offset;
 use thalweg_protocol::batch::MAGIC;
 
 use super::{Isolation, Log, LogState};
-use crate::canary::Canary;
 
 pub use role::LogRole;
 pub(crate) use role::Replica;
@@ -26,11 +25,9 @@ impl Log {
         self.replica.begin_epoch(epoch, leads);
         self.set_replicated(Offset::UNKNOWN);
         if leads {
-            let mut state = self.state.borrow_mut();
-            let end = state.end();
-            state.epochs.assign(epoch, end.get());
+            self.state.borrow_mut().begin_epoch(epoch);
         } else if !self.is_emptied() {
-            self.state_mut().forget_empty_epoch();
+            self.state.borrow_mut().forget_empty_epoch();
         }
         self.progress.announce_role(&self.state(), self.role());
     }
@@ -44,8 +41,7 @@ impl Log {
     /// Gives an [emptied](Self::is_emptied) log that has no epoch that of a leader whose log ends at the same offset.
     pub fn note_epoch_if_emptied(&self, leader_epoch: i32) {
         if self.last_epoch() < 0 && self.is_emptied() {
-            let end = self.end().get();
-            self.state_mut().epochs.assign(leader_epoch, end);
+            self.state.borrow_mut().begin_epoch(leader_epoch);
             self.volume().checkpoints.has_synced_logs.set(true);
         }
     }
@@ -65,8 +61,7 @@ impl Log {
     /// durable as the topic requires.
     pub fn set_external_high_watermark(&self, is_external: bool) {
         let mut state = self.state.borrow_mut();
-        if state.offsets.set_external(is_external) {
-            state.settle_transactions();
+        if state.set_external_high_watermark(is_external) {
             self.announce_progress(&state);
         }
     }
@@ -74,8 +69,7 @@ impl Log {
     /// Advances the high watermark to `offset`, as far as this replica has the records.
     pub fn advance_high_watermark(&self, offset: Offset) {
         let mut state = self.state.borrow_mut();
-        if state.offsets.advance_high_watermark(offset) {
-            state.settle_transactions();
+        if state.advance_high_watermark(offset) {
             self.announce_progress(&state);
         }
     }
@@ -84,14 +78,14 @@ impl Log {
     /// find where its log diverges from the leader's.
     pub fn end_offset_for_epoch(&self, epoch: i32) -> EpochEnd {
         let state = self.state.borrow();
-        let current = state.epochs.latest().unwrap_or(-1).max(epoch);
+        let current = state.epochs().latest().unwrap_or(-1).max(epoch);
         // Pass a later epoch as the current one, so that this replica's latest epoch also gets an end offset.
-        state.epochs.end_of(epoch, current.saturating_add(1), state.end().get())
+        state.epochs().end_of(epoch, current.saturating_add(1), state.end().get())
     }
 
     /// The latest epoch in the leader epoch cache; -1 if the cache is empty.
     pub fn last_epoch(&self) -> i32 {
-        self.state.borrow().epochs.latest().unwrap_or(-1)
+        self.state().epochs().latest().unwrap_or(-1)
     }
 
     /// The log end offset when this process opened or created the log. None if recovery could not restore the whole log.
@@ -108,12 +102,12 @@ impl Log {
     /// The end offset of `epoch`, for an OffsetForLeaderEpoch response.
     pub fn epoch_end(&self, epoch: i32) -> EpochEnd {
         let state = self.state.borrow();
-        state.epochs.end_of(epoch, self.leader_epoch(), state.visible_end(Isolation::Replica).get())
+        state.epochs().end_of(epoch, self.leader_epoch(), state.visible_end(Isolation::Replica).get())
     }
 
     /// The leader epoch in which `offset` was written; -1 if unknown.
     pub fn epoch_of(&self, offset: Offset) -> i32 {
-        self.state.borrow().epochs.at(offset.get())
+        self.state().epochs().at(offset.get())
     }
 
     /// On the leader: sets whether followers may fetch new batches before they are committed here. Batches
@@ -126,14 +120,15 @@ impl Log {
     /// advances to it as they are committed here. A lower offset replaces a higher one, since a replica may
     /// have joined the ISR.
     pub fn set_replicated(&self, offset: Offset) {
-        self.state.borrow_mut().offsets.set_replicated(offset);
+        self.state.borrow_mut().set_replicated(offset);
         self.advance_high_watermark(offset);
     }
 
     /// Waits until everything that followers can fetch now is committed. False if the log closes or its directory fails first.
     pub async fn wait_for_early_batches(&self) -> bool {
-        let fetchable = self.state.borrow().offsets.fetchable();
-        let is_committed = |state: &LogState| state.offsets.committed() >= fetchable.min(state.offsets.end());
+        let fetchable = self.state().offsets().fetchable();
+        let is_committed =
+            |state: &LogState| state.offsets().committed() >= fetchable.min(state.offsets().end());
         self.wait_until(|state| is_committed(state) || self.volume().failure().is_some()).await;
         self.with_state(is_committed)
     }
@@ -152,16 +147,8 @@ impl LogState {
         if !range.contains(&first) || !range.contains(&last) {
             return Err(format!("batch offsets {first} to {last} are outside the expected range {range:?}"));
         }
-        let expected = self.epochs.exactly_at(first.get());
+        let expected = self.epochs().exactly_at(first.get());
         let other = expected.filter(|epoch| header.format == MAGIC && *epoch != leader_epoch);
         other.map_or(Ok(()), |epoch| Err(format!("batch has leader epoch {leader_epoch}, expected {epoch}")))
-    }
-
-    /// Drops an epoch in which this broker led and wrote nothing. No other log has it, so every leader would answer a fetch in
-    /// it with a divergence that no truncation removes.
-    pub(super) fn forget_empty_epoch(&mut self) {
-        if !Canary::EmptyEpochKept.is_active() {
-            self.epochs.truncate_from_end(self.end().get());
-        }
     }
 }

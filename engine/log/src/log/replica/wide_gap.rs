@@ -7,15 +7,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine_format::state::LogPosition;
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::{AppendError, IoFailure};
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_journal::bounds::JOURNAL_RETRY_MS;
 
 use crate::log::flush::segment_file::SegmentFile;
-use crate::log::tail::eviction::drop_front;
-use crate::log::{AppendLock, Log, Segment};
+use crate::log::{AppendLock, Log};
 
 /// Whether `last_offset` would overflow the relative offsets of a segment that begins at the log end offset `end`.
 pub(super) fn is_behind_wide_gap(end: Offset, last_offset: Offset) -> bool {
@@ -25,7 +23,7 @@ pub(super) fn is_behind_wide_gap(end: Offset, last_offset: Offset) -> bool {
 /// Advances the log end offset to `base_offset`.
 pub(super) fn cross_gap<'a>(
     log: &'a Rc<Log>,
-    _: &'a AppendLock,
+    lock: &'a AppendLock,
     base_offset: Offset,
 ) -> Boxed<'a, Result<(), AppendError>> {
     Box::pin(async move {
@@ -33,8 +31,8 @@ pub(super) fn cross_gap<'a>(
         log.wait_committed(log.offsets().end() - 1).await?;
         log.wait_direct().await;
         let reached = log.flush_and_sync().await?;
-        log.state_mut().note_synced(reached);
-        roll_to(log, base_offset).await?;
+        log.note_synced(reached);
+        roll_to(log, lock, base_offset).await?;
         // The roll cannot be undone, so retry. Without the checkpoint, recovery would find offsets missing
         // before the next commit.
         while let Err(failure) = checkpoint_end(log).await {
@@ -48,25 +46,19 @@ pub(super) fn cross_gap<'a>(
 }
 
 /// Rolls a new segment at `base_offset`. The whole log must be in synced segments.
-async fn roll_to(log: &Log, base_offset: Offset) -> Result<(), AppendError> {
-    let _lock = log.flusher.lock().await;
+async fn roll_to(log: &Log, appends: &AppendLock, base_offset: Offset) -> Result<(), AppendError> {
+    let files = log.flusher.lock().await;
     log.state().check_appendable()?;
     // An empty segment gets a file too: it may be the one that holds the log start offset.
-    if let Some(empty) = log.with_state(|state| (!state.active().created).then(|| state.active().base())) {
-        SegmentFile::of(log, empty).open_or_create().await?;
+    if let Some(empty) = log.with_state(|state| (!state.active().created()).then(|| state.active().base())) {
+        SegmentFile::of(log, empty).open_or_create(&files).await?;
     }
-    let state = &mut *log.state.borrow_mut();
-    while drop_front(log, state) {}
-    state.tail.forget_carry();
-    state.segments.roll(Segment::new(base_offset.get(), &state.options, log.io.random()));
-    state.offsets.append(base_offset);
-    state.offsets.commit(base_offset);
-    state.offsets.write(LogPosition::start_of(base_offset));
+    log.state.borrow_mut().skip_to((appends, &files), log, base_offset);
     Ok(())
 }
 
 async fn checkpoint_end(log: &Rc<Log>) -> Result<(), IoFailure> {
     let reached = log.flush_and_sync().await?;
-    log.state_mut().note_synced(reached);
+    log.note_synced(reached);
     log.volume().try_state_stored().await
 }

@@ -28,7 +28,7 @@ impl Segments {
     pub(crate) fn must_leave_linked_segment(&self) -> bool {
         self.linked_end.is_some_and(|end| {
             let active = self.active();
-            end.position > 0 && (end.base(), end.position) == (active.base(), active.bytes)
+            end.position > 0 && (end.base(), end.position) == (active.base(), active.bytes())
         })
     }
 }

@@ -9,6 +9,7 @@ use thalweg_engine_format::options::LogOptions;
 use thalweg_engine_format::state::LogPosition;
 use thalweg_engine_format::state::seed::LogSeed;
 use thalweg_engine_format::unit::Offset;
+use thalweg_engine_io::io::{Monotonic, PAGE_BYTES};
 
 use super::{Phase, Segment};
 
@@ -48,10 +49,6 @@ impl Segments {
         self.list.get_mut(at)
     }
 
-    pub fn iter_mut(&mut self) -> impl Iterator<Item = &mut Segment> {
-        self.list.iter_mut()
-    }
-
     /// The segment that would hold `offset`, and all later ones.
     pub fn starting_at(&self, offset: Offset) -> &[Segment] {
         &self.list[self.index_after(offset).saturating_sub(1)..]
@@ -68,16 +65,16 @@ impl Segments {
 
     /// The active segment and the segments that are not closed yet.
     pub fn open(&self) -> &[Segment] {
-        let open = self.iter().rev().take_while(|segment| segment.phase != Phase::Closed).count();
+        let open = self.iter().rev().take_while(|segment| segment.phase() != Phase::Closed).count();
         &self.list[self.len() - open..]
     }
 
     pub fn bytes(&self) -> u64 {
-        self.iter().map(|segment| segment.bytes).sum()
+        self.iter().map(|segment| segment.bytes()).sum()
     }
 
     pub fn roll(&mut self, next: Segment) {
-        self.active_mut().phase = Phase::Closing;
+        self.active_mut().note_rolled();
         self.list.push(next);
         debug_assert!(self.open().is_sorted_by_key(|it| it.base()), "segments are out of order");
     }
@@ -92,12 +89,21 @@ impl Segments {
     pub fn replace(&mut self, count: usize, cleaned: Segment) {
         let from = self.partition_point(|segment| segment.base() < cleaned.base());
         let mut replaced = self.list.splice(from..from + count, [cleaned]);
-        assert!(replaced.all(|segment| segment.phase == Phase::Closed), "compaction of an open segment");
+        assert!(replaced.all(|segment| segment.phase() == Phase::Closed), "compaction of an open segment");
     }
 
-    /// Removes and returns the segments after the one at `base_offset`, which the caller reopens.
-    pub fn split_after(&mut self, base_offset: Offset) -> Vec<Segment> {
-        self.list.split_off(self.index_after(base_offset))
+    /// Makes the segment of `at` the active one, and shortens it to there. Returns the segments after it.
+    pub fn truncate_to(&mut self, at: LogPosition, options: &LogOptions, now: Monotonic) -> Vec<Segment> {
+        let gone = self.list.split_off(self.index_after(at.base()));
+        self.active_mut().truncate(at.position, options, now);
+        gone
+    }
+
+    /// Records that the files are copies, which have no preallocated space.
+    pub fn note_copied(&mut self) {
+        for segment in self.list.iter_mut().filter(|segment| segment.phase() != Phase::Closed) {
+            segment.note_allocated(segment.bytes().next_multiple_of(PAGE_BYTES as u64));
+        }
     }
 
     /// Replaces all segments, and returns them.

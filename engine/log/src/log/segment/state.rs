@@ -1,12 +1,18 @@
-//! The in-memory state of one segment: its base offset, size and index.
+//! The in-memory state of one segment: its base offset, size and index. Only [`LogState`](crate::log::LogState) can reach one to change it.
 
-use crate::bounds::{EARLY_ROLL_SHARE, ROLL_DELAY_MS_MAX};
+use std::ops::Range;
+
 use thalweg_engine_format::format::index::OffsetIndexView;
 use thalweg_engine_format::format::segment_index::{BatchSpan, IndexBytes, SegmentIndexer};
 use thalweg_engine_format::format::time_index::{TimeIndexView, TimestampOffset};
 use thalweg_engine_format::options::LogOptions;
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::io::Monotonic;
+
+use crate::bounds::{EARLY_ROLL_SHARE, ROLL_DELAY_MS_MAX};
+use crate::log::CleanedSegment;
+use crate::log::index::search::later;
+use crate::log::index::writer::entries_after;
 
 /// How urgently a segment has to be rolled, in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,32 +48,73 @@ pub enum Index {
     Files,
 }
 
+/// A copy of the index entries in memory.
+pub struct UnwrittenIndex {
+    pub entries: IndexBytes,
+    /// The bytes of the segment that they cover.
+    pub covers: Range<u64>,
+}
+
 /// A contiguous part of a log in one file.
 #[derive(Debug)]
 pub struct Segment {
-    pub base_offset: i64,
+    base_offset: i64,
     /// Bytes appended so far, whether on disk yet or not.
-    pub bytes: u64,
-    pub phase: Phase,
-    pub index: Index,
+    bytes: u64,
+    phase: Phase,
+    index: Index,
     /// The allocated size of the file, in bytes.
-    pub allocated: u64,
+    allocated: u64,
     /// Whether the file exists.
-    pub created: bool,
+    created: bool,
     /// The timestamp of the first batch in milliseconds; -1 if it has none. None if it has not been read yet.
-    pub first_timestamp_ms: Option<i64>,
+    first_timestamp_ms: Option<i64>,
     /// The greatest timestamp and its offset. None if it has not been read from disk yet, or no record has a timestamp.
-    pub max_timestamp: Option<TimestampOffset>,
-    /// Whether a lookup has established that no record has a timestamp.
-    pub untimed: bool,
+    max_timestamp: Option<TimestampOffset>,
+
     /// When the first batch was appended, or when this process loaded the segment.
-    pub started: Option<Monotonic>,
+    started: Option<Monotonic>,
     /// A random number that selects this segment's jitter within `segment.jitter.ms`.
-    pub jitter: u64,
+    jitter: u64,
 }
 
 impl Segment {
-    #[inline]
+    pub fn base_offset(&self) -> i64 {
+        self.base_offset
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub fn phase(&self) -> Phase {
+        self.phase
+    }
+
+    pub fn index(&self) -> &Index {
+        &self.index
+    }
+
+    pub fn allocated(&self) -> u64 {
+        self.allocated
+    }
+
+    pub fn created(&self) -> bool {
+        self.created
+    }
+
+    pub fn first_timestamp_ms(&self) -> Option<i64> {
+        self.first_timestamp_ms
+    }
+
+    pub fn max_timestamp(&self) -> Option<TimestampOffset> {
+        self.max_timestamp
+    }
+
+    pub fn started(&self) -> Option<Monotonic> {
+        self.started
+    }
+
     pub fn base(&self) -> Offset {
         Offset::new(self.base_offset)
     }
@@ -80,7 +127,7 @@ impl Segment {
     }
 
     /// A closed segment that was loaded from disk, whose file has no preallocated space.
-    pub fn recovered(base_offset: i64, bytes: u64) -> Segment {
+    pub(super) fn recovered(base_offset: i64, bytes: u64) -> Segment {
         Segment {
             base_offset,
             bytes,
@@ -90,35 +137,110 @@ impl Segment {
             created: true,
             first_timestamp_ms: None,
             max_timestamp: None,
-            untimed: false,
+
             started: None,
             jitter: 0,
         }
     }
 
-    /// Makes a closed segment the active one. New index entries are kept in memory.
-    pub fn reopen(&mut self, options: &LogOptions) {
-        self.phase = Phase::Active;
-        self.index_from(options, None);
+    /// The closed segment that compaction has written.
+    pub fn compacted(cleaned: &CleanedSegment) -> Segment {
+        Segment {
+            max_timestamp: cleaned.max_timestamp,
+            ..Segment::recovered(cleaned.base_offset.get(), cleaned.bytes)
+        }
     }
 
-    /// Switches to an in-memory index. It covers the whole segment if `indexed` has the existing entries, and
-    /// otherwise only later appends.
-    pub fn index_from(&mut self, options: &LogOptions, indexed: Option<IndexBytes>) {
-        let (indexer, bytes, complete_from) = match indexed {
-            Some(bytes) => {
-                let offsets = OffsetIndexView::new(self.base_offset, &bytes.offset_index);
-                let times = TimeIndexView::new(self.base_offset, &bytes.time_index);
-                (SegmentIndexer::resume(&offsets, &times, options.index_limits()), bytes, 0)
-            }
-            None => (
-                SegmentIndexer::new(self.base_offset, options.index_limits()),
-                IndexBytes::default(),
-                self.bytes,
-            ),
-        };
-        self.max_timestamp = indexer.max_timestamp();
-        self.index = Index::Memory { indexer: Box::new(indexer), bytes, complete_from };
+    /// Makes a closed segment the active one. The index in memory covers only later appends.
+    pub(super) fn reopen(&mut self, options: &LogOptions) {
+        let indexer = Box::new(SegmentIndexer::new(self.base_offset, options.index_limits()));
+        (self.phase, self.max_timestamp) = (Phase::Active, indexer.max_timestamp());
+        self.index = Index::Memory { indexer, bytes: IndexBytes::default(), complete_from: self.bytes };
+    }
+
+    /// Starts the clock of the segment that is active when its log is opened.
+    pub fn resume(&mut self, jitter: u64, now: Monotonic) {
+        (self.jitter, self.started) = (jitter, (self.bytes > 0).then_some(now));
+    }
+
+    /// Shortens the segment to `bytes` and makes it the active one. It forgets what it knew of the removed batches.
+    pub(super) fn truncate(&mut self, bytes: u64, options: &LogOptions, now: Monotonic) {
+        (self.bytes, self.allocated) = (bytes, bytes);
+        self.reopen(options);
+        self.max_timestamp = None;
+        if bytes == 0 {
+            (self.first_timestamp_ms, self.started) = (None, None);
+        } else {
+            self.started.get_or_insert(now);
+        }
+    }
+
+    pub fn note_created(&mut self) {
+        self.created = true;
+    }
+
+    pub fn note_allocated(&mut self, bytes: u64) {
+        self.allocated = bytes;
+    }
+
+    pub(super) fn note_rolled(&mut self) {
+        self.phase = Phase::Closing;
+    }
+
+    pub fn note_trimmed(&mut self) {
+        (self.phase, self.allocated) = (Phase::Whole, self.bytes);
+    }
+
+    pub fn note_closed(&mut self) {
+        self.phase = Phase::Closed;
+    }
+
+    /// Takes a timestamp from the file, unless the segment was emptied or has learned it during the read.
+    pub fn note_first_timestamp(&mut self, first_ms: Option<i64>) {
+        if self.bytes > 0 {
+            self.first_timestamp_ms = self.first_timestamp_ms.or(first_ms);
+        }
+    }
+
+    pub fn note_max_timestamp(&mut self, max: Option<TimestampOffset>) {
+        self.max_timestamp = max;
+    }
+
+    pub fn begin_index_write(&mut self) -> Option<UnwrittenIndex> {
+        let Index::Memory { indexer, bytes, complete_from } = &mut self.index else { return None };
+        // Ignore a full index: missing entries only make a lookup scan more.
+        let _ = indexer.finish(bytes);
+        Some(UnwrittenIndex { entries: bytes.clone(), covers: *complete_from..self.bytes })
+    }
+
+    pub fn note_index_written(&mut self, UnwrittenIndex { entries, covers }: &UnwrittenIndex) {
+        if let Index::Memory { bytes, complete_from, .. } = &mut self.index {
+            bytes.offset_index = bytes.offset_index[entries.offset_index.len()..].to_vec();
+            bytes.time_index = bytes.time_index[entries.time_index.len()..].to_vec();
+            *complete_from = covers.end;
+        }
+    }
+
+    pub fn drop_index(&mut self, max: Option<TimestampOffset>) {
+        (self.index, self.max_timestamp) = (Index::Files, max);
+    }
+
+    pub fn prepend_index(&mut self, options: &LogOptions, mut front: IndexBytes) {
+        let mut known = None;
+        if let Index::Memory { bytes, indexer, .. } = &self.index {
+            let last = TimeIndexView::new(self.base_offset, &front.time_index).last();
+            front.offset_index.extend_from_slice(&bytes.offset_index);
+            front.time_index.extend_from_slice(entries_after(self.base(), &bytes.time_index, last));
+            known = indexer.max_timestamp();
+        }
+        let offsets = OffsetIndexView::new(self.base_offset, &front.offset_index);
+        let times = TimeIndexView::new(self.base_offset, &front.time_index);
+        let mut indexer = Box::new(SegmentIndexer::resume(&offsets, &times, options.index_limits()));
+        self.max_timestamp = later(indexer.max_timestamp(), known);
+        if let Some(max) = self.max_timestamp {
+            indexer.note_max(max);
+        }
+        self.index = Index::Memory { indexer, bytes: front, complete_from: 0 };
     }
 
     /// Records that a batch of `total` bytes was appended.

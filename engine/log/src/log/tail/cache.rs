@@ -218,13 +218,13 @@ impl TailCache {
     }
 
     /// The chunk size of a log that is written slowly. It shrinks to one page if there are thousands of them.
-    pub(super) fn chunk_bytes_min(&self) -> usize {
+    pub(crate) fn chunk_bytes_min(&self) -> usize {
         let share = self.bytes_max / SLOW_CHUNKS_SHARE / self.holders.get().max(1);
         1 << share.clamp(PAGE_BYTES, CHUNK_BYTES_MIN).ilog2()
     }
 
     /// The maximum size of a log's next chunk, chosen so that the open chunks of all logs fit the budget.
-    pub(super) fn chunk_bytes_max(&self) -> usize {
+    pub(crate) fn chunk_bytes_max(&self) -> usize {
         let least = if self.is_full() { CHUNK_BYTES_MIN } else { CHUNK_SHARE_MIN };
         let share = (self.bytes_max / self.holders.get().max(1)).clamp(least, CHUNK_BYTES_MAX);
         1 << share.ilog2()
@@ -237,13 +237,13 @@ impl TailCache {
     }
 
     /// Accounts for further memory of a chunk. The marks of tiny batches take up to two thirds as much as the batches.
-    pub(super) fn grown(&self, share: &TailShare, bytes: usize) {
+    pub(crate) fn grown(&self, share: &TailShare, bytes: usize) {
         self.bytes.set(self.bytes.get() + bytes);
         share.bytes.set(share.bytes.get() + bytes);
     }
 
     /// Registers a log that has opened its first chunk, so that `trim` visits it.
-    pub(super) fn track(&self, id: PartitionId) {
+    pub(crate) fn track(&self, id: PartitionId) {
         self.tracked.borrow_mut().insert(id);
     }
 
@@ -271,7 +271,7 @@ impl TailCache {
     }
 
     /// Accounts for an evicted chunk. `was_last` means that its log has none left.
-    pub(super) fn dropped(&self, share: &TailShare, bytes: usize, was_last: bool) {
+    pub(crate) fn dropped(&self, share: &TailShare, bytes: usize, was_last: bool) {
         let before = (self.is_full(), self.is_full_for(share));
         self.bytes.set(self.bytes.get().saturating_sub(bytes));
         share.bytes.set(share.bytes.get().saturating_sub(bytes));

@@ -1,85 +1,41 @@
-//! Opens and evicts a log's chunks, and accounts for them in the shard's cache.
+//! Decides which of a log's chunks are evicted, and reads back the page that the next one needs.
 
 use std::rc::Rc;
 
 use thalweg_engine_format::unit::{Offset, Position};
 use thalweg_engine_io::error::AppendError;
 
-use super::{Chunk, ChunkRequest};
+use super::Chunk;
 use crate::bounds::{CHUNK_BYTES_MIN, CHUNK_IDLE_MS};
 use crate::log::append::Admission;
 use crate::log::flush::segment_file::SegmentFile;
 use crate::log::read::damage::lost_file;
 use crate::log::{Log, LogState};
 
-/// Makes room for the batch in the open chunk, and rolls the segment if that is due. Returns the first
-/// offset of the chunk that was sealed, if any.
-pub(crate) fn make_room(
-    log: &Log,
-    state: &mut LogState,
-    bytes: usize,
-    last_offset: Offset,
-    timestamp_ms: i64,
-) -> Option<Offset> {
-    let now = log.io.cached_now();
-    let need = state.roll_need(bytes, last_offset, timestamp_ms, now);
-    if log.tails.admits_roll(need, &mut state.roll_round, now) {
-        state.roll(log.io.random());
-    }
-    if state.tail.has_room(state.active().base(), bytes) {
-        if let grown @ 1.. = state.tail.reserve_mark() {
-            log.tails.grown(&log.volume().tails, grown);
-        }
-        return None;
-    }
-    let sealed = state.tail.chunks().back().map(Chunk::first_offset);
-    let bytes = ChunkRequest {
-        bytes,
-        chunk_bytes_min: log.tails.chunk_bytes_min(),
-        chunk_bytes_max: log.tails.chunk_bytes_max(),
-    };
-    state.tail.open(state.end_position(), bytes, now);
-    let opened = state.tail.chunks().back().map_or(0, Chunk::capacity) + state.tail.reserve_mark();
-    let is_first = state.tail.chunks().len() == 1;
-    log.tails.opened(&log.volume().tails, opened, is_first);
-    if is_first {
-        log.tails.track(log.id());
-    }
-    sealed
-}
-
 /// Evicts the oldest chunk if it is completely written to its segment. Returns whether it was evicted.
 pub(crate) fn drop_oldest_chunk(log: &Log) -> bool {
     let mut state = log.state.borrow_mut();
-    let written = state.offsets.written_end();
+    let written = state.offsets().written_end();
     let droppable = |chunk: &Chunk| chunk.sealed && chunk.is_written() && chunk.end_offset <= written;
-    state.tail.chunks().front().is_some_and(droppable) && drop_front(log, &mut state)
-}
-
-pub(crate) fn drop_front(log: &Log, state: &mut LogState) -> bool {
-    let Some(chunk) = state.tail.chunks_mut().pop_front() else { return false };
-    log.tails.dropped(&log.volume().tails, chunk.memory_bytes(), state.tail.chunks().is_empty());
-    state.journal.note_evicted(&chunk, &state.offsets);
-    true
+    state.tail().chunks().front().is_some_and(droppable) && state.evict_front(log)
 }
 
 /// Reads the active segment's last partial page, with which the next chunk must start.
 pub(crate) async fn load_carry(log: &Rc<Log>) -> Result<(), AppendError> {
-    let _lock = log.flusher.lock().await;
+    let lock = log.flusher.lock().await;
     log.state().check_appendable()?;
     let at = log.with_state(LogState::end_position);
     let page = SegmentFile::of(log, at.base()).page_before(Position::new(at.position)).await;
     let page =
         page.map_err(|failure| lost_file(log, &failure).map_or(AppendError::Io(failure), Into::into))?;
-    log.state.borrow_mut().tail.set_carry(at, page);
+    log.state.borrow_mut().set_carry(&lock, at, page);
     Ok(())
 }
 
 /// Whether the oldest chunk in memory is sealed and starts at or before `first_offset`.
 pub(super) fn holds_chunk(log: &Log, first_offset: Offset) -> bool {
-    log.state
-        .borrow()
-        .tail
+    log.state()
+        .tail()
         .chunks()
         .front()
         .is_some_and(|chunk| chunk.sealed && chunk.first_offset() <= first_offset)
@@ -90,11 +46,11 @@ pub(super) fn drop_idle_chunks(log: &Log) {
     let now = log.io.now();
     let mut state = log.state.borrow_mut();
     loop {
-        let (synced, end) = (state.offsets.synced_end(), state.offsets.end());
+        let (synced, end) = (state.offsets().synced_end(), state.offsets().end());
         let idle = |chunk: &Chunk| now.since(chunk.touched).as_millis() >= u128::from(CHUNK_IDLE_MS);
         let droppable =
             |chunk: &Chunk| idle(chunk) && chunk.end_offset <= synced && (chunk.sealed || synced == end);
-        if !state.tail.chunks().front().is_some_and(droppable) || !drop_front(log, &mut state) {
+        if !state.tail().chunks().front().is_some_and(droppable) || !state.evict_front(log) {
             return;
         }
     }
@@ -104,7 +60,7 @@ pub(super) fn drop_idle_chunks(log: &Log) {
 /// from backpressure does not count, because its flushes may never catch up.
 pub(super) fn has_large_last_chunk(log: &Log) -> bool {
     let is_large = |state: &LogState| {
-        let chunks = state.tail.chunks();
+        let chunks = state.tail().chunks();
         chunks.len() == 1 && chunks[0].capacity() > CHUNK_BYTES_MIN
     };
     log.with_state(is_large)
@@ -113,20 +69,18 @@ pub(super) fn has_large_last_chunk(log: &Log) -> bool {
         && !log.is_removed()
 }
 
-/// Evicts the whole tail if it is committed and written, and returns whether it did. The last partial page stays in
-/// memory, so the next append does not wait for a read.
+/// Evicts the whole tail if it is committed and written, and returns whether it did.
 pub(super) fn evict_tail(log: &Log) -> bool {
     let state = &mut *log.state.borrow_mut();
-    if !state.offsets.is_flushed() {
+    if !state.offsets().is_flushed() {
         return false;
     }
-    state.tail.keep_last_page(state.offsets.written());
-    while drop_front(log, state) {}
+    state.evict_written_tail(log, state.offsets().written());
     true
 }
 
 impl LogState {
     pub fn has_tail(&self) -> bool {
-        !self.tail.chunks().is_empty()
+        !self.tail().chunks().is_empty()
     }
 }

@@ -91,19 +91,17 @@ impl<'l> ExactSnapshots<'l> {
 
     /// Lists the snapshots up to offset `end` that were taken at a roll, once they are written. The caller
     /// holds the index lock.
-    pub async fn list_rolled(&self, end: Offset) -> Result<(), IoFailure> {
+    pub async fn list_rolled(&self, lock: &IndexLock, end: Offset) -> Result<(), IoFailure> {
         let log = self.log;
         let written: Vec<(Offset, u32)> = log.with_state(|state| {
-            let rolled = state.tier.iter().flat_map(|tier| &tier.rolled);
+            let rolled = state.tier().into_iter().flat_map(|tier| &tier.rolled);
             rolled.filter(|(at, _)| *at <= end).map(|(at, bytes)| (*at, crc32c(bytes))).collect()
         });
         if written.is_empty() {
             return Ok(());
         }
         self.change_list(|list| list.extend(written)).await?;
-        if let Some(tier) = &mut log.state.borrow_mut().tier {
-            tier.rolled.retain(|(offset, _)| *offset > end);
-        }
+        log.state.borrow_mut().forget_rolled_snapshots(lock, end);
         Ok(())
     }
 
@@ -147,7 +145,7 @@ impl<'l> ExactSnapshots<'l> {
 /// # Errors
 /// If the log is truncated or removed meanwhile, or a shortage prevents a read that may succeed later.
 pub(super) async fn exact_snapshot(log: &Rc<Log>, end: Offset) -> Result<Vec<u8>, ReadError> {
-    if log.with_state(|state| state.producers.is_empty()) {
+    if log.with_state(|state| state.producers().is_empty()) {
         return Ok(snapshot::encode(&[]));
     }
     let content = log.files.content();
@@ -198,7 +196,7 @@ async fn next_snapshot(
     // Without this, expired producers would be handed on from snapshot to snapshot for ever.
     log.with_state(|now| {
         let is_open = |id| state.transactions.of_producer(id).is_some();
-        state.producers.forget(|id| now.producers.table.epoch(id).is_none() && !is_open(id));
+        state.producers.forget(|id| now.producers().table.epoch(id).is_none() && !is_open(id));
     });
     let bytes = state.encode(segment.end);
     let stored = shielded(log, "producer snapshot", async move |log| {
@@ -226,17 +224,9 @@ async fn replay_segment(log: &Rc<Log>, base: Offset, state: &mut ProducerState) 
 }
 
 impl LogState {
-    /// Takes the snapshot at the log end offset, where the active segment is about to end.
-    pub(crate) fn take_snapshot_for_roll(&mut self) {
-        if let Some(tier) = &mut self.tier {
-            let end = self.offsets.end();
-            tier.rolled.push((end, self.producers.snapshot(end)));
-        }
-    }
-
     /// The snapshot that a roll has taken at `offset`.
     pub(crate) fn rolled_snapshot(&self, offset: Offset) -> Option<Vec<u8>> {
-        let rolled = &self.tier.as_ref()?.rolled;
+        let rolled = &self.tier()?.rolled;
         rolled.iter().find(|(at, _)| *at == offset).map(|(_, bytes)| bytes.clone())
     }
 }

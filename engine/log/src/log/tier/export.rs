@@ -75,8 +75,8 @@ impl SegmentExport {
         let index = SegmentIndex::of(log, &cursor.segment).whole().await?;
         let producer_snapshot = exact_snapshot(log, Offset::new(segment.next_offset)).await?.into();
         let state = log.state.borrow();
-        let aborted = state.producers.transactions.markers_in(base_offset.get()..segment.next_offset);
-        let mut history = state.epochs.clone();
+        let aborted = state.producers().transactions.markers_in(base_offset.get()..segment.next_offset);
+        let mut history = state.epochs().clone();
         history.truncate_from_end(segment.next_offset);
         let indexes = SegmentIndexes {
             offset: index.offset_index.into(),
@@ -148,7 +148,7 @@ impl SegmentCursor {
         let log = &self.log;
         log.io.yield_in_background().await;
         // Like a consumer's, these reads yield to producers, and still outpace the log's growth.
-        let growth_rate = log.state.borrow().tail.growth_rate(log.io.cached_now());
+        let growth_rate = log.state().tail().growth_rate(log.io.cached_now());
         let segment = ColdSegment { max_delay: max_delay(growth_rate), ..self.segment.clone() };
         if let Some(first) = header_at(log, &segment, self.position).await? {
             let request = ReadRequest::scan(first.base_offset, bytes_max);
@@ -181,9 +181,9 @@ pub(super) async fn add_timestamp(
 pub(super) async fn checkpoint_closed_segments(log: &Rc<Log>) -> Result<(), IoFailure> {
     let (end, offsets) = log.with_state(|state| {
         let stable = state.visible_end(Isolation::Committed);
-        let is_due = |pair: &&[Segment]| pair[0].phase == Phase::Closed && pair[1].base() <= stable;
+        let is_due = |pair: &&[Segment]| pair[0].phase() == Phase::Closed && pair[1].base() <= stable;
         let last = state.local_segments().windows(2).rfind(is_due);
-        (last.map_or(i64::MIN, |pair| pair[1].base_offset), state.offsets)
+        (last.map_or(i64::MIN, |pair| pair[1].base_offset()), *state.offsets())
     });
     let volume = log.volume();
     if Offset::new(end) <= offsets.checkpointed().end()
@@ -196,7 +196,7 @@ pub(super) async fn checkpoint_closed_segments(log: &Rc<Log>) -> Result<(), IoFa
         // A checkpoint does not sync a log without `durability=disk`.
         let synced = shielded(log, "flush for an upload", async |log| {
             let _ = log.write_out(Goal::Committed).await?;
-            log.sync_in_background().await.map(|reached| log.state_mut().note_synced(reached))
+            log.sync_in_background().await.map(|reached| log.note_synced(reached))
         });
         synced.await?;
     }
@@ -208,21 +208,21 @@ pub(super) async fn checkpoint_closed_segments(log: &Rc<Log>) -> Result<(), IoFa
 impl LogState {
     /// The segments without those below the local start, whose deletion is pending.
     pub(crate) fn local_segments(&self) -> &[Segment] {
-        self.segments.starting_at(self.local_start())
+        self.segments().starting_at(self.local_start())
     }
 
     /// Describes the local segments, without their timestamps.
     pub(super) fn describe_segments(&self) -> Vec<LocalSegment> {
         let segments = self.local_segments();
         let ends = segments.iter().skip(1).map(|next| next.base()).chain([self.end()]);
-        let settled = self.visible_end(Isolation::Committed).min(self.offsets.checkpointed().end());
+        let settled = self.visible_end(Isolation::Committed).min(self.offsets().checkpointed().end());
         let describe = |(segment, next_offset): (&Segment, Offset)| LocalSegment {
-            base_offset: segment.base_offset,
+            base_offset: segment.base_offset(),
             next_offset: next_offset.get(),
-            bytes: segment.bytes,
+            bytes: segment.bytes(),
             max_timestamp_ms: -1,
-            is_active: segment.phase == Phase::Active,
-            is_uploadable: segment.phase == Phase::Closed && next_offset <= settled,
+            is_active: segment.phase() == Phase::Active,
+            is_uploadable: segment.phase() == Phase::Closed && next_offset <= settled,
         };
         segments.iter().zip(ends).map(describe).collect()
     }

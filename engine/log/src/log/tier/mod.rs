@@ -26,8 +26,8 @@ use thalweg_engine_io::small_file::replace_file;
 
 use self::export::{LocalSegment, SegmentExport, add_timestamp, checkpoint_closed_segments};
 use super::cold::throttle::max_delay;
-use super::flush::FlushLock;
 use super::flush::segment_file::SegmentFile;
+use super::state::FlushLock;
 use super::{Log, LogState};
 use crate::bounds::COLD_WAIT_MAX;
 use crate::log::files::retention::WriteTimes;
@@ -44,8 +44,8 @@ pub struct Tiering {
 /// What a log knows only while its topic is tiered. None of it is stored.
 #[derive(Default)]
 pub(crate) struct TieringState {
-    tiering: Option<Tiering>,
-    uploaded_end: Option<Offset>,
+    pub tiering: Option<Tiering>,
+    pub uploaded_end: Option<Offset>,
     /// The producer snapshots at the ends of the segments that are rolled but not closed yet, by offset.
     pub rolled: Vec<(Offset, Vec<u8>)>,
 }
@@ -53,19 +53,19 @@ pub(crate) struct TieringState {
 impl Log {
     /// The lowest offset on disk. It is above the [log start](Self::log_start) if older records are only in remote storage.
     pub fn local_start(&self) -> Offset {
-        self.state.borrow().local_start()
+        self.state().local_start()
     }
 
     /// Whether `offset` is only in remote storage. A read of it fails with [`ReadError::OutOfRange`].
     pub fn is_remote(&self, offset: Offset) -> bool {
-        let offsets = &self.state.borrow().offsets;
+        let offsets = self.offsets();
         (offsets.log_start()..offsets.local_start()).contains(&offset)
     }
 
     /// Delays a read of `bytes` from the remote part while the shard has producers, like a cold read from the disk.
     pub async fn throttle_remote_read(&self, bytes: usize) {
         let now = self.io.now();
-        let per_chunk = max_delay(self.state.borrow().tail.growth_rate(now));
+        let per_chunk = max_delay(self.state().tail().growth_rate(now));
         let max_delay = per_chunk.mul_f64(bytes as f64 / COLD_CHUNK_BYTES as f64).min(COLD_WAIT_MAX);
         self.cold.throttle(bytes, max_delay).await;
     }
@@ -74,32 +74,28 @@ impl Log {
     /// the [uploaded end](Self::set_uploaded_end), and move only the local start. While it is off, a log with a remote part
     /// has no retention.
     pub fn set_tiering(&self, tiering: Option<Tiering>) {
-        let state = &mut *self.state.borrow_mut();
-        match tiering {
-            Some(_) => state.tier.get_or_insert_default().tiering = tiering,
-            None => state.tier = None,
-        }
+        self.state.borrow_mut().set_tiering(tiering);
     }
 
     /// What [`set_tiering`](Self::set_tiering) has set.
     pub fn tiering(&self) -> Option<Tiering> {
-        self.state.borrow().tiering()
+        self.state().tiering()
     }
 
     /// Declares that remote storage durably has every offset of this log's history from the log start up to `end`
     /// (exclusive). A restart, a truncation, a move to another log directory and the end of tiering discard that.
     pub fn set_uploaded_end(&self, end: Offset) {
-        self.state.borrow_mut().tier.get_or_insert_default().uploaded_end = Some(end);
+        self.state.borrow_mut().set_uploaded_end(end);
     }
 
     /// What [`set_uploaded_end`](Self::set_uploaded_end) has set, unless it was discarded since.
     pub fn uploaded_end(&self) -> Option<Offset> {
-        self.state.borrow().tier.as_ref()?.uploaded_end
+        self.state().tier()?.uploaded_end
     }
 
     /// The leader epoch cache. It reaches back to the log start.
     pub fn epoch_history(&self) -> EpochHistory {
-        self.state.borrow().epochs.clone()
+        self.state().epochs().clone()
     }
 
     /// The segments on disk, oldest first. If a closed segment lacks only a checkpoint to be uploadable, this
@@ -177,38 +173,36 @@ pub(super) async fn prepare_local_start(log: &Rc<Log>, start: Offset) -> Result<
 
 /// Stores what a recovery without a checkpoint needs: the leader epochs of the remote part, and a segment
 /// whose name keeps the log end offset.
-pub(super) async fn describe_local_start(log: &Log, _: &FlushLock, start: Offset) -> Result<(), IoFailure> {
+pub(super) async fn describe_local_start(
+    log: &Log,
+    lock: &FlushLock,
+    start: Offset,
+) -> Result<(), IoFailure> {
     let directory = log.directory();
-    if log.with_state(|state| state.active().base() == start && !state.active().created) {
-        SegmentFile::of(log, start).open_or_create().await?;
+    if log.with_state(|state| state.active().base() == start && !state.active().created()) {
+        SegmentFile::of(log, start).open_or_create(lock).await?;
     }
-    let epochs = log.with_state(|state| state.epochs.encode());
+    let epochs = log.with_state(|state| state.epochs().encode());
     replace_file(&log.io, &directory.join(epoch_checkpoint::FILE_NAME), epochs.into()).await
 }
 
 impl LogState {
     /// Whether the log has a remote part or is to get one.
     pub fn is_tiered(&self) -> bool {
-        self.tiering().is_some() || self.offsets.remote_start().is_some()
+        self.tiering().is_some() || self.offsets().remote_start().is_some()
     }
 
     pub(super) fn tiering(&self) -> Option<Tiering> {
-        self.tier.as_ref()?.tiering
+        self.tier()?.tiering
     }
 
     /// Whether remote storage has all records below `offset`.
     pub(super) fn is_uploaded_below(&self, offset: Offset) -> bool {
-        self.tier.as_ref().and_then(|tier| tier.uploaded_end).is_some_and(|end| offset <= end)
-    }
-
-    pub(super) fn forget_uploaded_end(&mut self) {
-        if let Some(tier) = &mut self.tier {
-            tier.uploaded_end = None;
-        }
+        self.tier().and_then(|tier| tier.uploaded_end).is_some_and(|end| offset <= end)
     }
 
     /// The leader epoch cache for a checkpoint or a seed, which carries the start of the remote part.
-    pub fn stored_epochs(&self) -> EpochHistory {
-        self.epochs.clone().with_remote_start(self.offsets.remote_start().map(Offset::get))
+    pub(crate) fn stored_epochs(&self) -> EpochHistory {
+        self.epochs().clone().with_remote_start(self.offsets().remote_start().map(Offset::get))
     }
 }

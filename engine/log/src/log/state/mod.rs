@@ -1,10 +1,26 @@
-//! The owners that an append, a flush or a truncation changes in one step. They share one `RefCell`, which is never held across a yield.
+//! The part of a log that an append, a flush or a truncation changes in one step. It is in one `RefCell`, which is never held across a yield.
+//!
+//! Any module may read it. Only the methods in these files change it, and each takes the proof of the locks that it needs:
+//!
+//! | file | changes | lock |
+//! |---|---|---|
+//! | `appender` | the log end, and what describes the batches up to there | append |
+//! | `flusher` | what the segment files have | flush |
+//! | `index` | which index entries are in memory | index |
+//! | `progress` | how far records are committed, replicated, synced and checkpointed | none |
+//! | `upkeep` | settings, rolls, the log start, evictions and findings | none |
+
+mod appender;
+mod flusher;
+mod index;
+mod progress;
+mod upkeep;
 
 use std::sync::Arc;
 
 use thalweg_engine_format::options::LogOptions;
 use thalweg_engine_format::state::seed::LogSeed;
-use thalweg_engine_format::state::{EpochHistory, LogPosition, ProducerState, Producers};
+use thalweg_engine_format::state::{EpochHistory, LogPosition, ProducerState};
 use thalweg_engine_format::unit::{Offset, Position};
 use thalweg_engine_io::error::ReadError;
 use thalweg_engine_io::io::Monotonic;
@@ -23,21 +39,25 @@ use super::tier::TieringState;
 use super::{Isolation, Segment};
 use crate::volume::Volume;
 
-pub struct LogState {
-    pub(super) options: Arc<LogOptions>,
-    pub(super) status: Status,
-    pub(super) offsets: LogOffsets,
-    pub(super) segments: Segments,
-    pub(super) tail: Tail,
-    pub(super) unsynced: Unsynced,
+pub use appender::AppendLock;
+pub(crate) use appender::Appender;
+pub(crate) use flusher::{FlushLock, Flusher, Queue};
 
-    pub(super) journal: JournalPosition,
-    pub(super) producers: LogProducers,
-    pub(super) epochs: EpochHistory,
-    pub(super) history: History,
-    pub(super) tier: Option<Box<TieringState>>,
+pub struct LogState {
+    options: Arc<LogOptions>,
+    status: Status,
+    offsets: LogOffsets,
+    segments: Segments,
+    tail: Tail,
+    unsynced: Unsynced,
+
+    journal: JournalPosition,
+    producers: LogProducers,
+    epochs: EpochHistory,
+    history: History,
+    tier: Option<Box<TieringState>>,
     /// The round in which the log had its last turn to roll; see `TailCache::admits_roll`.
-    pub(super) roll_round: u64,
+    roll_round: u64,
 }
 
 impl LogState {
@@ -48,14 +68,15 @@ impl LogState {
         options: Arc<LogOptions>,
     ) -> LogState {
         let mut segments = Segments::recovered(&seed, &options);
-        let (active, io) = (segments.active_mut(), volume.io());
-        (active.jitter, active.started) = (io.random(), (active.bytes > 0).then(|| io.now()));
+        let io = volume.io();
+        segments.active_mut().resume(io.random(), io.now());
+        let active = segments.active();
         let end =
-            LogPosition { segment: active.base_offset, position: active.bytes, offset: seed.end_offset };
+            LogPosition { segment: active.base_offset(), position: active.bytes(), offset: seed.end_offset };
         let mut unsynced = Unsynced::default();
         if end.position > 0 {
             unsynced.note_trimmed(end.base());
-        } else if active.created {
+        } else if active.created() {
             // The process that created the file may have been killed before it synced the directory.
             unsynced.note_name();
         }
@@ -100,13 +121,65 @@ impl LogState {
         unstable.map_or(high_watermark, |first| Offset::new(first).max(log_start).min(high_watermark))
     }
 
+    /// Does nothing if the segment at `base` has left the log.
+    fn change_segment(&mut self, base: Offset, change: impl FnOnce(&mut Segment)) {
+        if let Some(segment) = self.segments.find_mut(base) {
+            change(segment);
+        }
+    }
+
     /// Updates the transaction state after the high watermark may have advanced.
-    pub(super) fn settle_transactions(&mut self) {
+    fn settle_transactions(&mut self) {
         self.producers.transactions.advance_high_watermark(self.high_watermark().get());
     }
 
-    pub fn producers(&self) -> &Producers {
-        &self.producers.table
+    pub(super) fn options(&self) -> &Arc<LogOptions> {
+        &self.options
+    }
+
+    pub(super) fn status(&self) -> &Status {
+        &self.status
+    }
+
+    pub(super) fn offsets(&self) -> &LogOffsets {
+        &self.offsets
+    }
+
+    pub(super) fn segments(&self) -> &Segments {
+        &self.segments
+    }
+
+    pub(super) fn tail(&self) -> &Tail {
+        &self.tail
+    }
+
+    pub(super) fn unsynced(&self) -> &Unsynced {
+        &self.unsynced
+    }
+
+    pub(super) fn journal(&self) -> &JournalPosition {
+        &self.journal
+    }
+
+    pub(super) fn producers(&self) -> &LogProducers {
+        &self.producers
+    }
+
+    pub(super) fn history(&self) -> &History {
+        &self.history
+    }
+
+    pub(super) fn tier(&self) -> Option<&TieringState> {
+        self.tier.as_deref()
+    }
+
+    /// The number of producers whose state is kept.
+    pub fn producer_count(&self) -> usize {
+        self.producers.table.count()
+    }
+
+    pub fn has_producers(&self) -> bool {
+        !self.producers.table.is_empty()
     }
 
     pub fn epochs(&self) -> &EpochHistory {
@@ -137,7 +210,7 @@ impl LogState {
     }
 
     pub(super) fn end_position(&self) -> LogPosition {
-        LogPosition::new(self.active().base(), Position::new(self.active().bytes), self.offsets.end())
+        LogPosition::new(self.active().base(), Position::new(self.active().bytes()), self.offsets.end())
     }
 
     /// The first dirty offset: the log is compacted below it.
@@ -176,12 +249,5 @@ impl LogState {
         } else {
             self.active().roll_need(&self.options, bytes, last_offset.get(), timestamp_ms, now)
         }
-    }
-
-    /// Closes the active segment and starts the next at the end of the log. `random` picks its jitter.
-    pub(super) fn roll(&mut self, random: u64) {
-        self.tail.seal();
-        self.take_snapshot_for_roll();
-        self.segments.roll(Segment::new(self.end().get(), &self.options, random));
     }
 }
