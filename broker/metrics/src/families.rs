@@ -169,12 +169,12 @@ fn logs(out: &mut Exposition, view: &View<'_>) {
     let mut family = out.family(
         Kind::Counter,
         "thalweg_cache_reads_total",
-        "Segment reads by lagging consumers, served from the cache (hit) or from the file (miss).",
+        "Reads of segments, from the page cache (hit) or from the disk (miss).",
     );
     family.sample(&[("outcome", "hit")], view.sum(|sample| sample.cache_hits_and_misses.0));
     family.sample(&[("outcome", "miss")], view.sum(|sample| sample.cache_hits_and_misses.1));
     let read = view.sum(|sample| sample.cold.read_bytes);
-    out.counter("thalweg_segment_read_bytes_total", "Bytes read from segments into the cache.", read);
+    out.counter("thalweg_segment_read_bytes_total", "Bytes read from segments into memory.", read);
     let validated = view.sum(|sample| sample.cold.validated_bytes);
     out.counter("thalweg_segment_validated_bytes_total", "Bytes of those whose CRC was checked.", validated);
     let mut family = out.family(

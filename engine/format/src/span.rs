@@ -39,6 +39,10 @@ impl Span {
         self.position..self.end()
     }
 
+    pub fn end_boundary(&self) -> Boundary {
+        Boundary { position: self.end(), offset: self.next_offset }
+    }
+
     /// Merges this span with `next`, if they are adjacent, have the same leader epoch and fit `bytes_max` together.
     fn joined(&self, next: &Span, bytes_max: usize) -> Option<Span> {
         let bytes = self.bytes.checked_add(next.bytes).filter(|bytes| *bytes as usize <= bytes_max)?;
@@ -50,6 +54,13 @@ impl Span {
             ..*self
         })
     }
+}
+
+/// A position in a segment at which a batch begins, and the lowest offset that this batch can have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Boundary {
+    pub position: u64,
+    pub offset: Offset,
 }
 
 /// The limits on the spans that one fetch may return.
@@ -94,6 +105,22 @@ impl Spans {
     /// The first contiguous run of spans that overlaps the range. It may be empty, or extend beyond the range.
     pub fn first_run_within(&self, range: &Range<u64>) -> Range<u64> {
         runs(self.within(range)).next().unwrap_or(0..0)
+    }
+
+    /// The start of the span that contains `offset`, or else the end of the span that ends with it.
+    pub fn boundary_before(&self, offset: Offset) -> Option<Boundary> {
+        let span = self.0[..self.0.partition_point(|span| span.base_offset <= offset)].last()?;
+        if offset < span.next_offset {
+            return Some(Boundary { position: span.position, offset: span.base_offset });
+        }
+        (offset == span.next_offset).then(|| span.end_boundary())
+    }
+
+    /// The first batch at or after `from` that no span covers. The search stops once it has reached position `end`.
+    pub fn skip(&self, from: Boundary, end: u64) -> Boundary {
+        let pass =
+            |at: Boundary, span: &Span| if span.position <= at.position { span.end_boundary() } else { at };
+        self.within(&(from.position..end)).iter().fold(from, pass)
     }
 
     /// Removes the spans within the range that are not `wanted`. Returns whether there were any.
@@ -205,6 +232,14 @@ mod tests {
     #[test]
     fn the_rest_of_a_partly_fetched_span_counts_against_the_size_limit() {
         assert_eq!(batches(&spans(0..8), 10, Limit { bytes_max: 5 * BATCH, ..NO_LIMIT }), Some(2..4));
+    }
+
+    #[test]
+    fn skipping_from_an_offset_stops_at_the_first_batch_that_no_span_covers() {
+        let spans = spans([0, 1, 2, 3, 5, 6]);
+        let gap = Boundary { position: 4 * BATCH as u64, offset: Offset::new(39) };
+        let skip = |offset| spans.boundary_before(Offset::new(offset)).map(|from| spans.skip(from, u64::MAX));
+        assert_eq!([0, 25, 39, 45].map(skip), [Some(gap), Some(gap), Some(gap), None]);
     }
 
     #[test]

@@ -171,6 +171,6 @@ pub(crate) const REVALIDATIONS_MAX: usize = 2;
 /// Stored batches that a shard holds decompressed, to read their records. That work needs only the core, so more would not be faster.
 pub(crate) const STORED_DECOMPRESSIONS_MAX: usize = 1;
 
-/// Bytes of one cold chunk, the unit of reading and caching segments.
+/// Bytes of one cold chunk, the largest single read of a segment.
 pub const COLD_CHUNK_BYTES: usize = 256 << 10;
 const _: () = assert!(COLD_CHUNK_BYTES.is_multiple_of(PAGE_BYTES));

@@ -194,7 +194,7 @@ pub const SEND_FILE_STEP_BYTES: u64 = 1 << 20;
 /// The bytes of a file range that a connection holds in memory at a time, if the range has left the page cache.
 pub const EVICTED_PIECE_BYTES: usize = 64 << 10;
 
-/// Spans take at most the cold cache's size divided by this. A gigabyte of segments needs 0.7 to 1.3 MB.
+/// Spans take at most half of a shard's part of `cache.bytes`, divided by this. A gigabyte of segments needs 0.7 to 1.3 MB.
 pub const SPAN_MEMORY_SHARE: usize = 8;
 
 /// Cached bytes are validated again after this long. Expired spans are removed every `SPAN_EXPIRY_INTERVAL`.
@@ -204,7 +204,7 @@ pub const SPAN_EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 /// While producers are active, bytes read from the page cache count toward the cold read throttle divided by this.
 pub const CACHED_READ_COST_SHARE: usize = 4;
 
-/// How far a file range may be ahead of its slot in that throttle. The ranges of one response are sent together, so a wait between
+/// How far a file range or a copy of trusted bytes may be ahead of its slot in that throttle. The ranges of one response are sent together, so a wait between
 /// them would spread no work, and would slow a consumer that is far below the limit.
 pub(crate) const FILE_RANGE_BURST: Duration = Duration::from_millis(4);
 
@@ -238,24 +238,26 @@ pub const READER_SILENT_AFTER: Duration = Duration::from_millis(100);
 pub const READER_FORGOTTEN_AFTER: Duration = Duration::from_secs(3600);
 
 /// Readers per log whose segment position is remembered between their reads. Further readers search the index.
-pub const READ_ENDS_MAX: usize = 8;
+pub const READ_ENDS_MAX: usize = 32;
 
-/// Initial size of a shard's cold cache, bytes. It grows when readers request chunks that it has evicted.
-pub const COLD_CACHE_FIRST_BYTES: usize = 16 << 20;
+/// How far batches are read and validated ahead of a reader that moves forward. A larger batch is left to its reader.
+pub const READ_AHEAD_BYTES: usize = 1 << 20;
 
-/// Cold chunks read ahead of a reader that moves forward.
-pub const READ_AHEAD_CHUNKS: u64 = 4;
+/// The tasks that read ahead, per shard and directory. Each holds one batch and two chunks at most.
+pub const READ_AHEADS_MAX: usize = 8;
 
-/// A cold chunk remembers the CRC check of batches from this size on, which takes at most 3 % of its size. Checking a smaller
-/// batch again is as cheap as looking it up.
-pub const VALIDATED_BATCH_BYTES_MIN: usize = 256;
+/// From this size on, copying half a batch in vain costs more than one more read.
+pub const LONG_BATCH_BYTES: usize = 64 << 10;
+
+/// The first read of a search for a batch: twice the default of `index.interval.bytes`. Each further read doubles, up to a chunk.
+pub const SEARCH_READ_BYTES: u64 = 8 << 10;
 
 /// Minimum and maximum number of idle segment files kept open per shard and directory. Between them, the
 /// number is a share of the process's open file limit.
 pub const OPEN_SEGMENTS_MIN: usize = 64;
 pub const OPEN_SEGMENTS_MAX: usize = 4096;
 
-/// Cached index blocks may take the size of a shard's cold cache divided by the first value, and unwritten
+/// Cached index blocks may take half of a shard's part of `cache.bytes`, divided by the first value, and unwritten
 /// index entries that size divided by the second.
 pub const INDEX_BLOCKS_SHARE: usize = 8;
 pub const INDEX_ENTRIES_SHARE: usize = 4;

@@ -81,7 +81,7 @@ impl Options {
         Options { batch_bytes_max, ..self }
     }
 
-    /// The limit on the memory for recent records, read-ahead and indexes, for all shards together. At least 16 MiB.
+    /// The limit on the memory for recent records and indexes, for all shards together. At least 16 MiB.
     /// Default: 256 MiB.
     ///
     /// ```

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use thalweg_engine_core::bounds::{
-    CACHED_READ_COST_SHARE, COLD_CACHE_FIRST_BYTES, COLD_CHUNK_BYTES, COLD_READ_SLOW, COLD_READS_IDLE_AFTER,
-    COLD_READS_MAX, LARGE_BATCH_BYTES, LARGE_BATCHES_BYTES_MAX,
+    CACHED_READ_COST_SHARE, COLD_CHUNK_BYTES, COLD_READ_SLOW, COLD_READS_IDLE_AFTER, COLD_READS_MAX,
+    LARGE_BATCH_BYTES, LARGE_BATCHES_BYTES_MAX, READ_AHEAD_BYTES,
 };
 use thalweg_engine_core::error::ReadError;
 use thalweg_engine_core::id::PartitionId;
@@ -31,7 +31,6 @@ fn with_old_records(cold_read_rate: Option<u64>) -> (Server, PartitionId) {
     with_cache(cold_read_rate, CACHE_BYTES)
 }
 
-/// Half of the cache is available for cold reads.
 fn with_cache(cold_read_rate: Option<u64>, cache_bytes: usize) -> (Server, PartitionId) {
     // A slow commit would interrupt the producers, and with them the throttling.
     let world = SimWorld::new(SimOptions { slow: 0.0, ..SimOptions::new(1) });
@@ -158,11 +157,11 @@ fn each_of_many_cold_readers_reads_faster_than_its_log_grows() {
     assert!(got > 2.0, "{got}");
 }
 
-/// Batches must not be fetched from the cache again after their validation: evicted ones would be reread from
-/// disk and served unchecked.
+/// Batches must not be read again after their validation: evicted ones would come from the disk and be served unchecked.
 #[test]
-fn only_validated_bytes_are_served_even_with_a_tiny_cache() {
+fn a_read_serves_the_very_bytes_that_it_has_validated() {
     let (server, id) = with_old_records(None);
+    server.runner.world().drop_page_cache();
     let log = server.log(id).unwrap();
     let request = ReadRequest { offset: 0, max_bytes: 2 * CACHE_BYTES, at_least_one: true, once: false };
     let reading = server.runner.io(0).spawn("reader", async move { log.read(request).await });
@@ -174,42 +173,32 @@ fn only_validated_bytes_are_served_even_with_a_tiny_cache() {
     assert!(batches.iter().all(|batch| BatchView::parse(batch).unwrap().crc_ok()));
 }
 
-#[test]
-fn the_cache_grows_only_for_repeated_reads_of_data_that_fits_in_it() {
-    let log_bytes = BATCHES as usize * BATCH_BYTES;
-    for (cache_bytes, is_of_use) in [(4 * log_bytes, true), (log_bytes, false)] {
-        let (server, id) = with_cache(None, cache_bytes);
-        let storage = server.storage_of(id);
-        let read_all = || {
-            server.runner.world().drop_page_cache();
-            let before = storage.cache_hits_and_misses().1;
-            assert_eq!(server.read_all(id).unwrap().unwrap().len() as u64, BATCHES);
-            // Rounding down excludes the few cached index blocks.
-            (
-                storage.cache_bytes() / COLD_CHUNK_BYTES * COLD_CHUNK_BYTES,
-                storage.cache_hits_and_misses().1 - before,
-            )
-        };
-        assert_eq!(read_all().0, COLD_CACHE_FIRST_BYTES);
-        let [.., (bytes, misses)] = [(); 4].map(|()| read_all());
-        assert_eq!(
-            (bytes > COLD_CACHE_FIRST_BYTES, misses == 0),
-            (is_of_use, is_of_use),
-            "{bytes}, {misses}"
-        );
-    }
-}
-
 /// A replay with TLS spent two fifths of its CPU time on filling a cache whose contents the page cache had too.
 #[test]
-fn the_cache_keeps_no_copies_of_validated_pages() {
+fn replays_keep_no_records_in_memory_and_validate_them_once() {
     let (server, id) = with_cache(None, 4 * BATCHES as usize * BATCH_BYTES);
     let storage = server.storage_of(id);
-    for _ in 0..4 {
-        assert_eq!(server.read_all(id).unwrap().unwrap().len() as u64, BATCHES);
-    }
-    assert!(storage.cache_bytes() < COLD_CACHE_FIRST_BYTES + COLD_CHUNK_BYTES);
-    assert!(storage.cold_totals().validated_bytes < 2 * BATCHES * BATCH_BYTES as u64);
+    let before = storage.cold_totals().validated_bytes;
+    let [log_bytes, ..] = [(); 3].map(|()| server.run(id, read_to_end(&server, id, 0, 1 << 20)).unwrap());
+    assert!(storage.cache_bytes() < COLD_CHUNK_BYTES);
+    assert_eq!(storage.cold_totals().validated_bytes - before, log_bytes as u64);
+}
+
+#[test]
+fn a_reader_that_continues_finds_its_next_batches_validated() {
+    let (server, id) = with_old_records(None);
+    server.runner.world().drop_page_cache();
+    let read = |offset| {
+        let (log, request) =
+            (server.log(id).unwrap(), ReadRequest { offset, max_bytes: 1, at_least_one: true, once: false });
+        server.run(id, async move { log.read(request).await }).unwrap().unwrap();
+    };
+    (0..2).for_each(read);
+    server.runner.run_for(READ_FOR).unwrap();
+    server.runner.world().inject(Fault::stall(2 * READ_FOR).on(OpKind::Read));
+    let began = server.runner.io(0).now();
+    (2..2 + (READ_AHEAD_BYTES / BATCH_BYTES) as i64 - 1).for_each(read);
+    assert!(server.runner.io(0).now().since(began) < READ_FOR, "the reader has waited for the disk");
 }
 
 /// Starts a task that reads from `offset` to the end of the log, and returns the number of bytes read.
@@ -227,8 +216,9 @@ fn read_to_end(server: &Server, id: PartitionId, mut offset: i64, max_bytes: usi
 }
 
 #[test]
-fn readers_of_the_same_range_share_one_disk_read_and_one_checksum_pass() {
+fn readers_of_the_same_range_share_one_checksum_pass() {
     let (server, id) = with_cache(None, 256 << 20);
+    server.runner.world().drop_page_cache();
     let first = BATCHES as i64 - 100;
     let readers =
         [(first + 41, 1), (first, 1 << 20), (first, 1 << 20), (first + 1, 300_000), (first + 7, 8 << 20)];
@@ -237,14 +227,9 @@ fn readers_of_the_same_range_share_one_disk_read_and_one_checksum_pass() {
     server.run(id, read_to_end(&server, id, first + 3, 1 << 20)).unwrap();
     let totals = server.storage_of(id).cold_totals();
     assert_eq!(totals.validated_bytes, range_bytes as u64);
-    // The range begins within a chunk.
-    assert!(
-        (range_bytes..range_bytes + 2 * COLD_CHUNK_BYTES).contains(&(totals.read_bytes as usize)),
-        "{totals:?}"
-    );
 }
 
-/// A batch spans two chunks. The first stays in the cache, validated; the second is evicted, and corrupted on disk.
+/// A validated batch is evicted and corrupted on the disk. The read of an earlier batch brings it back.
 #[test]
 fn a_batch_is_validated_again_if_any_part_of_it_is_read_again() {
     let (server, id) = with_old_records(None);
@@ -254,18 +239,42 @@ fn a_batch_is_validated_again_if_any_part_of_it_is_read_again() {
         server.run(id, async move { log.read(request).await }).unwrap()
     };
     let spanning = (COLD_CHUNK_BYTES / BATCH_BYTES) as i64;
-    read(spanning).unwrap();
+    (0..=spanning).for_each(|offset| drop(read(offset).unwrap()));
+    server.runner.run_for(READ_FOR).unwrap();
     server
         .runner
         .world()
         .corrupt("/data/topic1-0/00000000000000000000.log", COLD_CHUNK_BYTES as u64 + 10, 1)
         .unwrap();
-    assert!(BatchView::parse(&read(spanning).unwrap().bytes.concat()).unwrap().crc_ok(), "from memory");
-    for offset in (100..BATCHES as i64).step_by(2) {
-        read(offset).unwrap();
-        read(0).unwrap();
-    }
+    read(0).unwrap();
     assert!(matches!(read(spanning), Err(ReadError::Corrupt(_))));
+}
+
+/// A slow read has the start of a batch in its buffer. Then that page is evicted and damaged, and another read brings it back.
+#[test]
+fn a_batch_whose_pages_were_replaced_during_its_validation_gets_no_span() {
+    let (server, id) = with_old_records(None);
+    let (world, storage) = (server.runner.world(), server.storage_of(id));
+    let read = |offset, max_bytes, once| {
+        let (log, request) =
+            (server.log(id).unwrap(), ReadRequest { offset, max_bytes, at_least_one: true, once });
+        server.runner.io(0).spawn("reader", async move { log.read(request).await })
+    };
+    // The slow read continues here, so it needs no search.
+    server.run(id, read(0, 1, true)).unwrap().unwrap();
+    let before = storage.cold_totals().validated_bytes;
+    world.inject(Fault::stall(READ_FOR).on(OpKind::Read).path(".log").nth(2));
+    let slow = read(1, 3 * BATCH_BYTES + 1_000, false);
+    server.runner.run_for(READ_FOR / 2).unwrap();
+    assert_eq!(
+        (storage.cold_totals().validated_bytes - before) / BATCH_BYTES as u64,
+        2,
+        "batch 3 is incomplete"
+    );
+    world.corrupt("/data/topic1-0/00000000000000000000.log", 3 * BATCH_BYTES as u64 + 10_000, 1).unwrap();
+    server.run(id, read(0, 1, true)).unwrap().unwrap();
+    assert_eq!(server.run(id, slow).unwrap().unwrap().next_offset, 4);
+    assert!(matches!(server.run(id, read(3, 1, false)).unwrap(), Err(ReadError::Corrupt(_))));
 }
 
 /// A read has seen the next batch's header. Before the reader continues, that batch's base offset, which no
@@ -281,7 +290,6 @@ fn a_reader_that_continues_does_not_trust_the_header_at_its_position() {
     let position = read(0).unwrap().total_bytes as u64;
     server.runner.world().corrupt("/data/topic1-0/00000000000000000000.log", position + 7, 1).unwrap();
     server.runner.world().drop_page_cache();
-    server.run(id, read_to_end(&server, id, 100, 1 << 20)).unwrap();
     assert!(matches!(read(1), Err(ReadError::Corrupt(_))));
 }
 
@@ -292,6 +300,7 @@ fn many_readers(server: &Server, id: PartitionId) -> Vec<Task<usize>> {
 
 /// The most operations in flight during a replay.
 fn replay_depth(server: &Server, id: PartitionId) -> usize {
+    server.runner.world().drop_page_cache();
     let (readers, mut depth) = (many_readers(server, id), 0);
     let is_done = || {
         depth = depth.max(server.runner.io(server.owning_shard(id)).operations_in_flight());
@@ -325,11 +334,10 @@ fn a_replay_has_many_reads_in_flight_only_on_a_fast_disk_that_no_shard_appends_t
     assert!(replay_depth(&server, id) <= 2 * COLD_READS_MAX, "the disk is slow");
 }
 
-/// A reader has located a large batch and waits for memory. Meanwhile the header's chunk is evicted, and its
-/// CRC field is corrupted.
+/// A reader has located a large batch and waits for memory. Meanwhile the CRC field of its header is corrupted.
 #[test]
 fn a_header_that_is_damaged_after_it_was_found_is_not_served() {
-    let (server, id) = with_old_records(None);
+    let (server, _) = with_old_records(None);
     let (large, batch) = (create(&server, 2), sized(0, LARGE_BATCH_BYTES + 1));
     let message_bytes_max = u32::try_from(batch.len()).unwrap();
     server.set_options(large, LogOptions { message_bytes_max, retention_ms: None, ..LogOptions::default() });
@@ -347,7 +355,6 @@ fn a_header_that_is_damaged_after_it_was_found_is_not_served() {
     let held: Vec<_> = (0..fitting).map(|_| server.run(large, read()).unwrap().unwrap()).collect();
     let waiting = read();
     server.runner.run_for(READ_FOR).unwrap();
-    server.run(id, read_to_end(&server, id, 0, 1 << 20)).unwrap();
     assert!(!waiting.is_finished());
     server.runner.world().corrupt("/data/topic2-0/00000000000000000000.log", 20, 1).unwrap();
     drop(held);

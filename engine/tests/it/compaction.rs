@@ -210,7 +210,7 @@ fn read_somewhere(machine: &mut Machine) {
     assert!(slice.next_offset > offset || offset == machine.end, "a read at {offset} does not move on");
 }
 
-/// Runs a random history that uses the cold cache, the indexes and timestamp lookups throughout.
+/// Runs a random history that uses cold reads, the indexes and timestamp lookups throughout.
 fn live(seed: u64) -> usize {
     let mut machine = Machine::new(SimOptions::varied(seed), compacted(), engine_options(1));
     if machine.prng.chance(0.3) {

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::canary::Canary;
+use nix::errno::Errno;
 use thalweg_engine_core::bounds::{COLD_CHUNK_BYTES, READER_SILENT_AFTER, SPAN_LIFETIME};
 use thalweg_engine_core::error::ReadError;
 use thalweg_engine_core::id::PartitionId;
@@ -15,7 +16,7 @@ use thalweg_engine_core::log::{
 use thalweg_engine_core::reactor::Task;
 use thalweg_engine_core::runtime::EngineOptions;
 use thalweg_engine_core::unit::Offset;
-use thalweg_engine_sim::{Prng, SimClient, SimOptions, SimWorld};
+use thalweg_engine_sim::{Fault, OpKind, Prng, SimClient, SimOptions, SimWorld};
 use thalweg_protocol::batch::BatchBuilder;
 
 use crate::faults::{append, create};
@@ -197,15 +198,13 @@ fn a_fetch_from_any_offset_starts_with_its_batch() {
 
 #[test]
 fn records_from_the_disk_are_validated_once_and_then_sent_from_the_page_cache() {
-    let mut rig = Rig::usual();
-    // With a smaller cache, read-ahead data is evicted before its use, and read again from the page cache.
-    rig.options.cache_bytes = 32 << 20;
-    let rig = rig.restarted();
+    let rig = Rig::usual().restarted();
     rig.world().drop_page_cache();
     let (before, (first, _), once) = (rig.totals(), rig.consume(0), rig.totals());
     let bytes = first.len() as u64;
     assert_eq!(once.validated_bytes - before.validated_bytes, bytes);
     assert!(once.fetched_from_disk_bytes.min(once.sent_from_file_bytes) > bytes * 9 / 10, "{once:?}");
+    assert!(once.read_bytes - before.read_bytes < bytes * 105 / 100, "{once:?}");
     assert!(rig.consume(0).0 == first);
     let twice = rig.totals();
     assert_eq!(
@@ -213,6 +212,37 @@ fn records_from_the_disk_are_validated_once_and_then_sent_from_the_page_cache() 
         (once.validated_bytes, once.fetched_from_disk_bytes)
     );
     assert!(twice.sent_from_file_bytes - once.sent_from_file_bytes > bytes * 9 / 10, "{twice:?}");
+}
+
+#[test]
+fn a_small_fetch_copies_only_its_own_bytes_and_rarely_needs_a_worker() {
+    let rig = Rig::usual().restarted();
+    rig.world().drop_page_cache();
+    let storage = rig.server.storage_of(rig.id);
+    let replay = || {
+        let (log, before) = (rig.log(), rig.totals());
+        let fetches = async move {
+            for offset in 0..BATCHES {
+                // The second request is what a fetch has left for its next partition.
+                for (offset, max_bytes, at_least_one) in [(offset, 21_000, true), (offset + 1, 900, false)] {
+                    let request = ReadRequest { offset, max_bytes, at_least_one, once: false };
+                    let slice = log.fetch(request, Isolation::Uncommitted).await.unwrap().0;
+                    assert_eq!(slice.next_offset, offset + i64::from(at_least_one));
+                }
+            }
+        };
+        rig.server.run(rig.id, fetches).unwrap();
+        let (after, bytes) = (rig.totals(), BATCHES as f64 * VALUE_BYTES as f64);
+        [after.read_bytes - before.read_bytes, after.validated_bytes - before.validated_bytes]
+            .map(|count| count as f64 / bytes)
+    };
+    let [read, validated] = replay();
+    assert!(read < 2.5 && (1.0..1.01).contains(&validated), "{read} and {validated}");
+    let misses = storage.cache_hits_and_misses().1;
+    assert!(misses < BATCHES as u64 / 8, "{misses}");
+    rig.world().inject(Fault::error(Errno::EIO).on(OpKind::Read).path(".log"));
+    let [read, validated] = replay();
+    assert!(read < 1.1 && validated < 0.001, "{read} and {validated}");
 }
 
 #[test]

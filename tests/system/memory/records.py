@@ -20,18 +20,18 @@ def evict_segments(trial: Trial) -> None:
             os.posix_fadvise(segment.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
-@check("recent records and read-ahead", "write buffers and free memory")
-def a_log_far_above_the_cache_is_written_and_read_again(trial: Trial, cache: Row, buffers: Row) -> float:
+@check("recent records", "reading old records")
+def a_log_far_above_the_cache_is_written_and_read_again(trial: Trial, cache: Row, reading: Row) -> float:
     trial.start({"cache.bytes": 64 * MIB, "socket.zero.copy.enable": "false"})
     trial.create(1)
     trial.produce(batch(500_000), times=400)
-    # A re-read of 20 MB that have left the page cache lets the read-ahead grow.
+    # A broker that kept what is read from the disk twice would grow.
     for batches in (40, 400):
         evict_segments(trial)
         for offset in range(batches):
             expect(wire.fetch(trial.client, TOPIC, offset, bytes_max=1)[2], f"offset {offset} was not returned")
-    expect(trial.growth() > cache.setting(trial.settings) * 3 / 4, "the cache did not fill")
-    return trial.for_writing() + trial.for_cache() - buffers.size()
+    expect(trial.growth() > cache.factor() * cache.setting(trial.settings) * 3 / 4, "the cache did not fill")
+    return trial.for_writing() + reading.size()
 
 
 @check("unflushed records and latest batches")

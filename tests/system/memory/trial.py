@@ -156,8 +156,8 @@ class Trial:
         return TABLE["write buffers and free memory"].size()
 
     def for_cache(self) -> float:
-        """What the manual allows for either recent records or read-ahead, with the buffers."""
-        cache = TABLE["recent records and read-ahead"]
+        """What the manual allows for recent records, with the buffers."""
+        cache = TABLE["recent records"]
         return cache.factor() * cache.setting(self.settings) + self.for_buffers()
 
     def for_writing(self, partitions: int = 1) -> float:

@@ -87,7 +87,7 @@ pub struct BrokerConfig {
     /// `producer.state.bytes`: the memory limit for the partitions' producer state. None (-1) means a fraction of the memory.
     pub producer_state_bytes: Option<usize>,
     pub provided: provided::Provided,
-    /// `cache.bytes`: the engine's memory limit for tails and read-ahead, summed over all shards.
+    /// `cache.bytes`: the engine's memory limit for tails, indexes and spans, summed over all shards.
     pub cache_bytes: u64,
     /// `cold.read.bytes.per.second`; None for no limit (-1).
     pub cold_read_rate: Option<u64>,

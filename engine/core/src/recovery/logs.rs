@@ -14,7 +14,7 @@ use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::error::Corruption;
 use thalweg_engine_io::id::PartitionId;
 use thalweg_engine_journal::disk::FailedMark;
-use thalweg_engine_log::log::{ColdCache, Log, TailCache};
+use thalweg_engine_log::log::{ColdReader, Log, TailCache};
 use thalweg_engine_log::volume::{Volume, VolumeSeed};
 
 use super::RecoveryOptions;
@@ -33,7 +33,7 @@ pub(super) struct Logs {
     leader_epoch: i32,
     options: Arc<LogOptions>,
     volume: Rc<Volume>,
-    cold: Rc<ColdCache>,
+    cold: Rc<ColdReader>,
     tails: Rc<TailCache>,
 }
 
@@ -83,7 +83,7 @@ impl Logs {
             by_id: BTreeMap::new(),
             leader_epoch: dir.past.checkpoints.leader_epoch,
             options: Arc::clone(&options.options),
-            cold: ColdCache::new(io, 16 << 20, RECOVERY_READS_MAX, None),
+            cold: ColdReader::new(io, 16 << 20, RECOVERY_READS_MAX, None),
             tails: TailCache::for_recovery(
                 count,
                 usize::try_from(options.memory_bytes_max).unwrap_or(usize::MAX),

@@ -50,7 +50,7 @@ pub struct EngineOptions {
     pub direct_bytes_min: u64,
     /// Whether logs that bypass the journal share their syncs.
     pub shared_syncs: SharedSyncs,
-    /// Memory for tail chunks and cold chunks of all shards together, bytes.
+    /// Memory for tails, indexes and spans of all shards together, bytes.
     pub cache_bytes: u64,
     /// Throttle for a shard's cold reads for consumers while it receives appends, bytes per second. None: unlimited.
     pub cold_read_rate: Option<u64>,

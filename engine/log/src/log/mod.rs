@@ -9,7 +9,7 @@
 //! | `append`, `producers` | admission and offset assignment; sequence numbers and transactions |
 //! | `tail`, `commit` | the newest batches in memory; what they need of the journal |
 //! | `flush`, `segment`, `index` | writes and syncs; the list of segments; their indexes |
-//! | `read`, `cold`, `watch` | reads; the shard's cache below the tails; those who wait |
+//! | `read`, `cold`, `watch` | reads; the shard's reads of segments, and their spans; those who wait |
 //! | `files`, `history`, `tier` | retention, swaps and moves; truncations; the remote part |
 //! | `replica` | the role and the leader epoch |
 //!
@@ -44,7 +44,7 @@ pub use append::pending::PendingAppend;
 pub use append::produce::{Appended, Origin};
 pub use append::replay::{Replayed, replay_into_segments, write_full_chunks, write_tail};
 pub use append::traffic::Traffic;
-pub use cold::{ColdCache, ColdTotals};
+pub use cold::{ColdReader, ColdTotals};
 pub use commit::spill::{resume_after_spill, spill_in_recovery, spill_unflushed};
 pub use commit::tombstone::leave_tombstone;
 pub use files::backup::{CommittedCut, LogCut};

@@ -22,7 +22,7 @@ use super::state::{Appender, Flusher};
 use super::status::Status;
 use super::tail::Tail;
 use super::watch::Progress;
-use super::{ColdCache, Isolation, LogState, Segment, TailCache};
+use super::{ColdReader, Isolation, LogState, Segment, TailCache};
 use crate::log::Traffic;
 use crate::log::prefetch::{Upcoming, prefetch_append, prefetch_read};
 use crate::log::watch::LogWatch;
@@ -33,7 +33,7 @@ pub struct Log {
     pub(super) id: PartitionId,
     pub(super) name: TopicPartition,
     pub(super) io: Io,
-    pub(super) cold: Rc<ColdCache>,
+    pub(super) cold: Rc<ColdReader>,
     pub(super) tails: Rc<TailCache>,
     pub(super) state: RefCell<LogState>,
     pub(super) appender: Appender,
@@ -54,7 +54,7 @@ impl Log {
     pub fn open(
         mut seed: LogSeed,
         volume: Rc<Volume>,
-        cold: Rc<ColdCache>,
+        cold: Rc<ColdReader>,
         tails: Rc<TailCache>,
         options: Arc<LogOptions>,
         leader_epoch: i32,

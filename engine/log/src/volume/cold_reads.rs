@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use thalweg_engine_io::reactor::sync::{OwnedPermit, Semaphore};
 
-use crate::bounds::{COLD_READ_SLOW, COLD_READS_IDLE_FACTOR};
+use crate::bounds::{COLD_READ_SLOW, COLD_READS_IDLE_FACTOR, READ_AHEADS_MAX};
 
 /// The adaptive limit on a shard's cold reads in one log directory.
 pub(crate) struct ColdReads {
@@ -18,6 +18,7 @@ pub(crate) struct ColdReads {
     /// The permits that a read takes in an idle directory. While producers are active, it takes
     /// [`COLD_READS_IDLE_FACTOR`].
     idle_cost: Cell<usize>,
+    read_aheads: Semaphore,
 }
 
 impl ColdReads {
@@ -28,6 +29,7 @@ impl ColdReads {
             permits: Semaphore::new(permits_max),
             permits_max,
             idle_cost: Cell::new(COLD_READS_IDLE_FACTOR),
+            read_aheads: Semaphore::new(READ_AHEADS_MAX),
         }
     }
 
@@ -42,8 +44,9 @@ impl ColdReads {
         self.permits.acquire(COLD_READS_IDLE_FACTOR).await
     }
 
-    pub fn is_mostly_free(&self) -> bool {
-        self.permits.available() > self.permits_max / 2
+    /// A permit for a task that reads ahead, unless half of the reads are in use.
+    pub fn try_read_ahead(&self) -> Option<OwnedPermit> {
+        self.read_aheads.try_acquire(1).filter(|_| self.permits.available() > self.permits_max / 2)
     }
 
     pub fn note_latency(&self, latency: Duration) {

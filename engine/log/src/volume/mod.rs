@@ -113,7 +113,7 @@ pub struct Volume {
     pub writes: Semaphore,
     /// Limits the writes of full chunks while flushes are throttled. None in recovery, which is not throttled.
     paced_writes: Option<Semaphore>,
-    /// Limits the segment reads in flight. The cold cache sets the limit.
+    /// Limits the segment reads in flight. The `ColdReader` sets the limit.
     pub(crate) cold_reads: OnceCell<ColdReads>,
     /// Limits the segments that are being closed in the background.
     pub(crate) closings: Semaphore,

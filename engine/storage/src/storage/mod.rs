@@ -34,7 +34,7 @@ use thalweg_engine_io::id::{PartitionId, ShardId};
 use thalweg_engine_io::reactor::Io;
 use thalweg_engine_io::reactor::sync::Semaphore;
 use thalweg_engine_journal::journal::FirstFile;
-use thalweg_engine_log::log::{ColdCache, ColdTotals, Log, ProducerBudget, TailCache};
+use thalweg_engine_log::log::{ColdReader, ColdTotals, Log, ProducerBudget, TailCache};
 use thalweg_engine_log::volume::{SharedSyncs, Volume, VolumeLimits, VolumeSeed, open_segments_max};
 
 use crate::bounds::OTHER_FILES_SHARE;
@@ -78,7 +78,7 @@ pub struct Storage {
     leader_epoch: i32,
     in_cluster: bool,
     volumes: Vec<Rc<Volume>>,
-    cold: Rc<ColdCache>,
+    cold: Rc<ColdReader>,
     logs: RefCell<LogTable>,
     producer_budget: RefCell<Option<Arc<ProducerBudget>>>,
     tails: Rc<TailCache>,
@@ -130,7 +130,7 @@ impl Storage {
     ) -> Result<Rc<Storage>, IoFailure> {
         let volumes = open_volumes(io, &seed, first_file).await?;
         let cold =
-            ColdCache::new(io, seed.cache_bytes / 2, crate::bounds::COLD_READS_MAX, seed.cold_read_rate);
+            ColdReader::new(io, seed.cache_bytes / 2, crate::bounds::COLD_READS_MAX, seed.cold_read_rate);
         let storage = Rc::new(Storage {
             io: io.clone(),
             shard: seed.shard,
@@ -231,12 +231,12 @@ impl Storage {
         open_files_max.saturating_sub(files).max(open_files_max / OTHER_FILES_SHARE)
     }
 
-    /// The memory used by tails, the cold cache and indexes, in bytes.
+    /// The memory used by tails, spans and indexes, in bytes.
     pub fn cache_bytes(&self) -> usize {
         self.tails.memory_bytes() + self.cold.memory_bytes()
     }
 
-    /// The cold cache's hits and misses.
+    /// The reads of segments that the page cache has served, and those that went to the disk.
     pub fn cache_hits_and_misses(&self) -> (u64, u64) {
         self.cold.hits_and_misses()
     }

@@ -4,6 +4,7 @@
 //! The kernel does not report evictions, so trust is checked where it could go wrong:
 //! - Bytes are used only while they are cached.
 //! - Before a worker reads, the spans that its readahead can reach are dropped unless they are cached.
+//! - A read adds spans only if nothing was revoked since it began. Until then, its claimed bytes are checked like spans.
 //! - The shard copies trusted bytes itself, and revokes all spans of the segment if that has started readahead.
 //! - A [`FileRange`](crate::log::FileRange) that starts readahead or has to be read again, on whichever shard, revokes all spans of its segment.
 //!
@@ -15,13 +16,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use thalweg_engine_format::span::{Limit, Span, Spans, runs};
+use thalweg_engine_format::span::{Boundary, Limit, Span, Spans, runs};
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
 use thalweg_engine_io::io::Monotonic;
 use thalweg_engine_io::reactor::File;
 
-use crate::bounds::{KERNEL_READAHEAD_BYTES_MAX, SPAN_EXPIRY_INTERVAL, SPAN_LIFETIME};
+use crate::bounds::{KERNEL_READAHEAD_BYTES_MAX, READ_ENDS_MAX, SPAN_EXPIRY_INTERVAL, SPAN_LIFETIME};
 use crate::canary::Canary;
 
 /// The log's cache key, and a segment's base offset.
@@ -48,15 +49,15 @@ impl Trust {
 struct Segment {
     spans: Spans,
     trust: Trust,
-    /// The range that a sequential reader is loading from disk. Readahead makes it look cached before the
-    /// reader gets there.
-    missing: Range<u64>,
+    /// The ranges that sequential readers are loading from disk, oldest first. Readahead makes them look cached before the
+    /// readers get there.
+    missing: Vec<Range<u64>>,
     used: Monotonic,
-    /// Whether the trust was revoked and no batch has been added since.
-    is_revoked: bool,
-    /// Batches that were copied from the page cache before this time cannot become spans, because the pages
-    /// may have changed.
-    copies_count_from: Monotonic,
+    /// The bytes that were validated ahead of their readers, and the part of them that came from the disk.
+    unserved_bytes: usize,
+    unserved_disk_bytes: usize,
+    /// Where the latest read-ahead began.
+    read_ahead_from: Option<u64>,
 }
 
 impl Drop for Segment {
@@ -68,7 +69,9 @@ impl Drop for Segment {
 
 impl Segment {
     fn memory_bytes(&self) -> usize {
-        2 * size_of::<Segment>() + self.spans.memory_bytes()
+        2 * size_of::<Segment>()
+            + self.spans.memory_bytes()
+            + self.missing.capacity() * size_of::<Range<u64>>()
     }
 
     /// Drops the spans within the range that are not wholly cached.
@@ -89,21 +92,28 @@ impl Segment {
         }
     }
 
+    fn is_missing(&self, range: &Range<u64>) -> bool {
+        self.missing.iter().any(|missing| overlap(missing, range))
+    }
+
     /// Whether the bytes of this read come from the disk.
     fn follow_misses(&mut self, file: &File, read: &Range<u64>, is_cached: bool, end: u64) -> bool {
-        if is_cached && !self.missing.contains(&read.start) {
+        if is_cached && !self.is_missing(read) {
             return false;
         }
-        let known =
-            if self.missing.contains(&read.start) { self.missing.end.max(read.end) } else { read.end };
-        self.missing = read.end..known;
-        while self.missing.end < end.min(read.end + KERNEL_READAHEAD_BYTES_MAX) {
-            let next = self.missing.end..end.min(self.missing.end + COLD_CHUNK_BYTES as u64);
+        let (mut before, mut after) = (read.start..read.start, read.end..read.end);
+        for known in self.missing.extract_if(.., |missing| overlap(missing, read)) {
+            (before.start, after.end) = (before.start.min(known.start), after.end.max(known.end));
+        }
+        while after.end < end.min(read.end + KERNEL_READAHEAD_BYTES_MAX) {
+            let next = after.end..end.min(after.end + COLD_CHUNK_BYTES as u64);
             if file.is_cached(next.clone()) {
                 break;
             }
-            self.missing.end = next.end;
+            after.end = next.end;
         }
+        self.missing.extend([before, after].into_iter().filter(|range| !range.is_empty()));
+        self.missing.drain(..self.missing.len().saturating_sub(READ_ENDS_MAX));
         true
     }
 }
@@ -113,6 +123,8 @@ pub(super) struct ReadOrigin {
     /// The batches within this range need no validation.
     pub trusted: Range<u64>,
     pub is_disk: bool,
+    /// None if the segment has no entry.
+    pub trust: Option<Trust>,
 }
 
 /// The trusted spans of one shard, by segment.
@@ -137,14 +149,15 @@ impl TrustedSpans {
         if !segment.trust.holds() {
             // Keep the shared counter, so that earlier file ranges can still revoke the trust.
             segment.trust.seen = segment.trust.revocations.load(Ordering::SeqCst);
-            (segment.spans, segment.is_revoked) = (Spans::default(), true);
+            segment.spans = Spans::default();
         }
         let result = change(segment);
         self.bytes.set(self.bytes.get() - before + segment.memory_bytes());
         Some(result)
     }
 
-    fn touch(&self, key: SegmentKey, now: Monotonic) {
+    /// Creates the segment's entry if it has none, and marks it as used.
+    pub(super) fn touch(&self, key: SegmentKey, now: Monotonic) {
         if self.bytes.get() > self.bytes_max {
             self.drop_least_used();
         }
@@ -171,19 +184,51 @@ impl TrustedSpans {
         self.bytes.set(segments.values().map(Segment::memory_bytes).sum());
     }
 
-    /// Adds batches that were just written through the page cache, or validated after a read from it.
+    /// Adds batches that were just written through the page cache.
     pub fn add(&self, key: SegmentKey, batches: impl IntoIterator<Item = Span>, now: Monotonic) {
         self.touch(key, now);
+        self.with(key, |segment| batches.into_iter().for_each(|batch| segment.spans.add(batch)));
+    }
+
+    /// Adds batches that were validated after a read from the page cache, unless the `trust` of that read was revoked.
+    pub fn add_validated(&self, key: SegmentKey, batches: impl Iterator<Item = Span>, trust: &Trust) {
         self.with(key, |segment| {
-            if std::mem::take(&mut segment.is_revoked) {
-                segment.copies_count_from = now;
+            if trust.holds() {
+                batches.for_each(|batch| segment.spans.add(batch));
             }
-            let from = segment.copies_count_from;
-            batches
-                .into_iter()
-                .filter(|batch| batch.since >= from)
-                .for_each(|batch| segment.spans.add(batch));
         });
+    }
+
+    pub(super) fn revoke(&self, key: SegmentKey) {
+        self.with(key, |segment| segment.trust.revoke());
+    }
+
+    /// Records that `bytes` were validated for a consumer or follower.
+    pub fn note_validated(&self, key: SegmentKey, bytes: usize, disk_bytes: usize) {
+        self.with(key, |segment| {
+            segment.unserved_bytes += bytes;
+            segment.unserved_disk_bytes += disk_bytes;
+        });
+    }
+
+    pub(super) fn unserved_bytes(&self, key: SegmentKey) -> usize {
+        self.segments.borrow().get(&key).map_or(0, |segment| segment.unserved_bytes)
+    }
+
+    /// Records that `bytes` are served, and returns how many of them count as read from the disk. Each byte counts only once.
+    pub fn note_served(&self, key: SegmentKey, bytes: usize) -> usize {
+        let take = |segment: &mut Segment| {
+            let disk_bytes = segment.unserved_disk_bytes.min(bytes);
+            segment.unserved_bytes = segment.unserved_bytes.saturating_sub(bytes);
+            segment.unserved_disk_bytes -= disk_bytes;
+            disk_bytes
+        };
+        self.with(key, take).unwrap_or(0)
+    }
+
+    /// Records that a read-ahead begins at `position`. False if the previous one did too: it still runs, or cannot get further.
+    pub fn begin_read_ahead(&self, key: SegmentKey, position: u64) -> bool {
+        self.with(key, |segment| segment.read_ahead_from.replace(position) != Some(position)).unwrap_or(false)
     }
 
     /// Drops the spans from `position` on, after a direct write there.
@@ -197,12 +242,22 @@ impl TrustedSpans {
         self.bytes.set(self.bytes.get().saturating_sub(gone));
     }
 
-    /// The run of spans that contains the whole range, if there is one. The caller checks that it is cached.
-    pub(super) fn covering(&self, key: SegmentKey, range: &Range<u64>) -> Option<(Range<u64>, Trust)> {
+    /// The run of spans that contains the first byte of the range, if there is one. The caller checks that it is cached.
+    pub(super) fn run_at(&self, key: SegmentKey, range: &Range<u64>) -> Option<(Range<u64>, Trust)> {
         self.with(key, |segment| {
             let run = segment.spans.first_run_within(range);
-            contains(&run, range).then(|| (run, segment.trust.clone()))
+            run.contains(&range.start).then(|| (run, segment.trust.clone()))
         })?
+    }
+
+    /// See [`Spans::boundary_before`].
+    pub fn boundary_before(&self, key: SegmentKey, offset: Offset) -> Option<Boundary> {
+        self.with(key, |segment| segment.spans.boundary_before(offset))?
+    }
+
+    /// See [`Spans::skip`].
+    pub fn skip(&self, key: SegmentKey, from: Boundary, end: u64) -> Boundary {
+        self.with(key, |segment| segment.spans.skip(from, end)).unwrap_or(from)
     }
 
     /// Must be called right before a worker reads a segment through the page cache. `end` is the segment's written size.
@@ -225,14 +280,15 @@ impl TrustedSpans {
             }
             let trusted = segment.spans.first_run_within(&read);
             let is_known = is_cached && contains(&trusted, &read);
-            ReadOrigin { is_disk: !is_known && segment.follow_misses(file, &read, is_cached, end), trusted }
+            let is_disk = !is_known && segment.follow_misses(file, &read, is_cached, end);
+            ReadOrigin { trusted, is_disk, trust: Some(segment.trust.clone()) }
         });
-        origin.unwrap_or(ReadOrigin { trusted: 0..0, is_disk: false })
+        origin.unwrap_or(ReadOrigin { trusted: 0..0, is_disk: false, trust: None })
     }
 
-    /// Whether this byte is cached, if at all, only because the kernel has just read ahead.
-    pub fn is_missing(&self, key: SegmentKey, position: u64) -> bool {
-        self.segments.borrow().get(&key).is_some_and(|segment| segment.missing.contains(&position))
+    /// Whether these bytes are cached, if at all, only because the kernel has just read ahead.
+    pub fn is_missing(&self, key: SegmentKey, range: &Range<u64>) -> bool {
+        self.segments.borrow().get(&key).is_some_and(|segment| segment.is_missing(range))
     }
 
     /// See [`Spans::run_from`]. The caller checks that the run is cached.
@@ -258,6 +314,10 @@ impl TrustedSpans {
     }
 }
 
-pub(super) fn contains(outer: &Range<u64>, inner: &Range<u64>) -> bool {
+fn overlap(one: &Range<u64>, other: &Range<u64>) -> bool {
+    one.start < other.end && other.start < one.end
+}
+
+pub(crate) fn contains(outer: &Range<u64>, inner: &Range<u64>) -> bool {
     outer.start <= inner.start && inner.end <= outer.end
 }

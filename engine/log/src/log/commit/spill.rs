@@ -26,8 +26,9 @@ use thalweg_engine_journal::journal::spill::{SpillFileId, SpillWriter};
 use super::{JournalPosition, gap_between};
 use crate::log::files::deletion::unlink_all;
 use crate::log::offsets::LogOffsets;
-use crate::log::read::slice::{Read, joined};
 use crate::log::state::FlushLock;
+use crate::log::read::cold_read::ColdRead;
+use crate::log::read::slice::joined;
 use crate::log::status::Status;
 use crate::log::{Isolation, Log, LogState, ReadRequest};
 
@@ -173,7 +174,7 @@ async fn unsynced_from(log: &Rc<Log>, offset: Offset, end: Offset) -> Result<Byt
     }
     let request = ReadRequest::scan(offset, COMMIT_BYTES_MAX);
     let slice = log
-        .consistent(async || Read::below(log, &request, Isolation::Replica, Offset::MAX).in_segments().await)
+        .consistent(async || ColdRead::below(log, &request, Isolation::Replica, Offset::MAX).read().await)
         .await?;
     Ok(joined(slice.bytes))
 }

@@ -21,9 +21,9 @@ use thalweg_engine_journal::disk::DiskSpace;
 
 use super::relocation::Relocation;
 use crate::lock_order::{Held, Lock, OrderedLock};
-use crate::log::ColdCache;
 use crate::log::index::IndexLock;
 use crate::log::state::FlushLock;
+use crate::log::ColdReader;
 use crate::volume::Volume;
 
 /// A backup takes all. Compaction takes one, so that it excludes a backup but not retention.
@@ -33,7 +33,7 @@ pub struct Files {
     location: RefCell<LogLocation>,
     /// The move to another log directory, if one is in progress.
     relocation: RefCell<Option<Rc<Relocation>>>,
-    /// This log's key in the cold cache, independent of the directory name. It changes when segments are
+    /// This log's key among the shard's spans, independent of the directory name. It changes when segments are
     /// replaced, which invalidates all cached data.
     content: Cell<u64>,
     swap: RefCell<Swap>,
@@ -139,13 +139,13 @@ impl Files {
         self.relocation.replace(relocation);
     }
 
-    /// The key of the files' present content, in the shard's cache of segment data.
+    /// The key of the files' present content, among the shard's spans.
     pub(crate) fn content(&self) -> u64 {
         self.content.get()
     }
 
-    /// Drops all that the shard has cached or validated of the files, because they change. Reads in progress start again.
-    pub(crate) fn invalidate(&self, cache: &ColdCache) {
+    /// Drops all that the shard has validated of the files, because they change. Reads in progress start again.
+    pub(crate) fn invalidate(&self, cache: &ColdReader) {
         cache.forget(self.content.replace(cache.new_key()), None);
     }
 

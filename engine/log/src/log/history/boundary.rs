@@ -8,7 +8,7 @@ use thalweg_engine_io::error::ReadError;
 
 use crate::log::Log;
 use crate::log::read::seek::Seek;
-use crate::log::read::slice::header_at;
+use crate::log::read::window::SegmentWindow;
 
 /// The end of the last batch that is entirely below `offset`. That is below `offset` if a gap follows the
 /// batch: a log must not end in a gap, because a fetch from there would find no batch.
@@ -41,11 +41,13 @@ async fn has_batch_at(log: &Rc<Log>, offset: Offset) -> Result<bool, ReadError> 
 async fn end_below(log: &Rc<Log>, offset: Offset, inside: Offset) -> Result<LogPosition, ReadError> {
     let Some(segment) = log.cold_segment(inside) else { return Err(ReadError::Removed) };
     let mut at = LogPosition::start_of(segment.base_offset);
-    while let Some(found) = header_at(log, &segment, at.position).await?
+    let mut window = SegmentWindow::new(log, &segment, 0);
+    while let Some(found) = window.header(at.position).await?
         && found.last_offset < offset
     {
         at.position += found.total as u64;
         at.offset = found.last_offset.next().get();
+        window.advance_to(at.position);
     }
     Ok(at)
 }

@@ -29,7 +29,7 @@ struct Blocks {
 }
 
 impl IndexCache {
-    /// Creates a cache whose limits are fractions of the cold cache's `bytes_max`.
+    /// Creates a cache whose limits are fractions of `bytes_max`.
     pub fn new(bytes_max: usize) -> Rc<IndexCache> {
         Rc::new(IndexCache {
             blocks: RefCell::default(),

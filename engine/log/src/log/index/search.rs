@@ -13,7 +13,6 @@ use thalweg_engine_format::format::segment_index::{BatchSpan, IndexBytes, Segmen
 use thalweg_engine_format::format::time_index::{TimeIndexView, TimestampOffset};
 use thalweg_engine_format::format::{index, time_index};
 use thalweg_engine_format::unit::Offset;
-use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
 use thalweg_engine_io::error::{IoFailure, ReadError};
 use thalweg_engine_io::reactor::Boxed;
 use thalweg_engine_io::small_file::read_file;
@@ -83,7 +82,7 @@ impl<'l> SegmentIndex<'l> {
         let mut is_max_timestamp = true;
         for start in start.into_iter().chain([last]) {
             let mut walk = Walk::new(log, segment, start.max(reached));
-            let (first, end) = (walk.chunk(), end.min(walk.position + TIME_INDEX_VERIFIED_BYTES));
+            let end = end.min(walk.position + TIME_INDEX_VERIFIED_BYTES);
             while is_max_timestamp && walk.position < end {
                 match walk.next().await? {
                     Some(Step::Batch(found)) => is_max_timestamp = found.max_timestamp <= timestamp,
@@ -92,7 +91,6 @@ impl<'l> SegmentIndex<'l> {
                 }
             }
             reached = walk.position;
-            log.cold.evict(segment, first.saturating_sub(1)..walk.chunk() + 2);
         }
         // Evict the index blocks: retention runs this check once on every log, and must not fill the cache of
         // an idle broker.
@@ -220,7 +218,7 @@ impl<'l> SegmentIndex<'l> {
         let Self { log, segment } = *self;
         let mut indexer = SegmentIndexer::new(segment.base_offset.get(), log.options().index_limits());
         let mut bytes = IndexBytes::default();
-        let (mut walk, mut chunk) = (Walk::new(log, segment, 0), 0);
+        let mut walk = Walk::new(log, segment, 0);
         while walk.position < to {
             if purpose == Purpose::Background && log.state().is_closing() {
                 return Ok(None);
@@ -232,12 +230,7 @@ impl<'l> SegmentIndex<'l> {
                 // If the index is full, later batches are found by scanning from the last entry.
                 let _ = indexer.append(span, &mut bytes);
             }
-            if walk.chunk() > chunk {
-                log.cold.evict_and_read_ahead(segment, chunk..walk.chunk());
-                chunk = walk.chunk();
-            }
         }
-        log.cold.evict(segment, chunk..to.div_ceil(COLD_CHUNK_BYTES as u64));
         let _ = indexer.finish(&mut bytes);
         Ok(Some(bytes))
     }

@@ -1,6 +1,6 @@
 //! Where a log's latest reads from segments ended, so that a reader that continues there needs no index lookup.
 //!
-//! An entry is only a hint: the search still reads the header at its position.
+//! An entry is only a hint: a read that returns the batch still reads its header.
 
 use std::cell::RefCell;
 
@@ -12,19 +12,19 @@ use thalweg_engine_format::unit::Offset;
 /// The log's cache key, a segment's base offset, and the base offset of a batch in it.
 type Key = (u64, Offset, Offset);
 
-/// The batches at which recent reads ended, each with its byte position, oldest first.
+/// The batches at which recent reads ended, each with its byte position and size, oldest first.
 #[derive(Default)]
-pub(super) struct ReadEnds(RefCell<Vec<(Key, u64)>>);
+pub(super) struct ReadEnds(RefCell<Vec<(Key, (u64, usize))>>);
 
 fn key(segment: &ColdSegment, offset: Offset) -> Key {
     (segment.content, segment.base_offset, offset)
 }
 
 impl ReadEnds {
-    /// The position of the batch that begins with `offset`.
-    pub fn position(&self, segment: &ColdSegment, offset: Offset) -> Option<u64> {
+    /// The position and size of the batch that begins with `offset`.
+    pub fn batch_at(&self, segment: &ColdSegment, offset: Offset) -> Option<(u64, usize)> {
         let wanted = key(segment, offset);
-        self.0.borrow().iter().find(|(key, _)| *key == wanted).map(|(_, position)| *position)
+        self.0.borrow().iter().find(|(key, _)| *key == wanted).map(|(_, batch)| *batch)
     }
 
     /// Records that a read from `offset` ended before the batch `next`.
@@ -34,6 +34,6 @@ impl ReadEnds {
         if let Some(replaced) = own.or((ends.len() == READ_ENDS_MAX).then_some(0)) {
             ends.remove(replaced);
         }
-        ends.push((key(segment, next.base_offset), next.position));
+        ends.push((key(segment, next.base_offset), (next.position, next.total)));
     }
 }

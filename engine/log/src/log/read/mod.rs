@@ -1,11 +1,11 @@
-//! Reading: serves batches from the tail, and from segments through the cold cache.
+//! Reading: serves batches from the tail, and from segments through the page cache (`cold_read`).
 //!
 //! Invariant: the reader's state consists of hints, whose loss costs only time. A read takes no lock unless it rebuilds an index. It
 //! starts again if the files change under it (`Log::consistent`).
 
+pub(super) mod cold_read;
 pub(super) mod damage;
 mod ends;
-mod fetch;
 pub(super) mod file_range;
 pub(super) mod large;
 pub(super) mod lookup;
@@ -24,9 +24,9 @@ use thalweg_engine_io::error::ReadError;
 use thalweg_engine_io::io::Monotonic;
 use thalweg_engine_io::reactor::Boxed;
 
+use self::cold_read::ColdRead;
 use self::damage::Findings;
 use self::ends::ReadEnds;
-use self::fetch::FileFetch;
 use self::file_range::FileRange;
 use self::lookup::{TimestampLookup, TimestampedOffset};
 use self::slice::{Isolation, LogSlice, Read, ReadRequest, attempt};
@@ -144,7 +144,15 @@ impl Log {
         request: ReadRequest,
         isolation: Isolation,
     ) -> Result<(LogSlice, Option<FileRange>), ReadError> {
-        FileFetch::of(self, &request, isolation).run().await
+        let cold = ColdRead::below(self, &request, isolation, Offset::MAX);
+        // Boxed, because a fetch moves this future for each partition, and most read the tail.
+        if cold.allows_file_range()
+            && let Some((slice, range)) = Box::pin(cold.file_range()).await?
+        {
+            self.appender.count_read(isolation, slice.total_bytes);
+            return Ok((slice, Some(range)));
+        }
+        Ok((self.read_isolated(request, isolation).await?, None))
     }
 
     /// The first record with a timestamp at or after `timestamp_ms`, in offset

@@ -56,14 +56,6 @@ impl<'l> Seek<'l> {
     /// Finds the first batch whose last offset is at or above `offset`. None if the segment has no such batch.
     pub async fn batch_with(&self, offset: Offset) -> Result<Option<BatchLocation>, ReadError> {
         let Self { log, segment } = *self;
-        if let Some(position) = log.reader.ends.position(segment, offset) {
-            match header_at(log, segment, position).await {
-                Ok(Some(found)) if found.base_offset == offset => return Ok(Some(found)),
-                // The data was corrupted since the previous read. The full search determines the extent.
-                Ok(_) | Err(ReadError::Corrupt(_)) => (),
-                Err(error) => return Err(error),
-            }
-        }
         let hint = SegmentIndex::of(log, segment).position_hint(offset).await?;
         let search = self.search_from_hint(hint, offset).await?;
         if let Some(skipped) = search.skipped.filter(|_| !search.contains(offset)) {
@@ -180,9 +172,11 @@ impl<'l> Seek<'l> {
     async fn search_from(&self, start: u64, offset: Offset) -> Result<Search, ReadError> {
         let Self { log, segment } = *self;
         let mut skipped: Option<BatchLocation> = None;
+        let mut window = SegmentWindow::new(log, segment, start);
         loop {
             let position = skipped.map_or(start, |skipped| skipped.end());
-            match header_at(log, segment, position).await? {
+            window.advance_to(position);
+            match window.header(position).await? {
                 Some(found) if skipped.is_some_and(|skipped| found.base_offset <= skipped.last_offset) => {
                     return Err(damage(segment, position, found.base_offset, OFFSETS_GO_BACK));
                 }

@@ -1,27 +1,19 @@
-//! Serves reads: from the tail's chunks without a copy, and from segments through the cold cache.
+//! A read's request and result, and the choice of its source: the tail's chunks, without a copy, or a [`ColdRead`] below them.
 //!
-//! A read returns whole batches, starting with the one that contains the requested offset. Batches from a
-//! segment are validated (`window`): each header against its neighbours and, unless the batch is `trusted`,
-//! the content against its CRC.
-//! Corrupt data is reported with file, position and offset, and never served.
+//! A read returns whole batches, starting with the one that contains the requested offset.
 
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use thalweg_engine_format::state::LogPosition;
 use thalweg_engine_format::unit::Offset;
-use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
 use thalweg_engine_io::error::{IoFailure, ReadError};
 use thalweg_engine_io::io::PAGE_BYTES;
-use thalweg_engine_io::reactor::Boxed;
 
-use super::damage::{attributed, damage, log_once, note_gap};
-use super::seek::Seek;
+use super::cold_read::ColdRead;
+use super::damage::{attributed, log_once};
 use super::window::{BatchLocation, SegmentWindow};
-use crate::bounds::LARGE_BATCH_BYTES;
 use crate::log::cold::ColdSegment;
-use crate::log::cold::throttle::{AdmittedRead, max_deferral, max_delay};
 use crate::log::{Log, LogState, Phase};
 
 /// The isolation level, which determines the records that a reader sees.
@@ -45,7 +37,7 @@ pub struct ReadRequest {
     pub max_bytes: usize,
     /// Return the first batch whole even if it is larger (KIP-74). Without it, a throttled read may return nothing.
     pub at_least_one: bool,
-    /// Whether this is a one-time scan. Its chunks are then evicted from the cold cache as soon as they are read.
+    /// Whether this is a one-time scan. It then computes every CRC, adds no spans, and is not throttled.
     pub once: bool,
 }
 
@@ -122,21 +114,6 @@ pub(crate) async fn header_at(
     SegmentWindow::new(log, segment, position).header(position).await
 }
 
-/// What is known of the offsets in the header of a read's first batch.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Offsets {
-    Unchecked,
-    /// They continue those of the batch before it.
-    Validated,
-}
-
-impl Offsets {
-    /// Whether the check of `first` has failed only because of the header after it.
-    fn excuses(self, error: &ReadError, first: &BatchLocation) -> bool {
-        self == Offsets::Validated && matches!(error, ReadError::Corrupt(at) if at.position > first.position)
-    }
-}
-
 /// One read, of the batches below offset `end`.
 pub(crate) struct Read<'l> {
     log: &'l Rc<Log>,
@@ -152,14 +129,15 @@ impl<'l> Read<'l> {
 
     /// Reads from the tail, or else from the segments.
     pub async fn run(&self) -> Result<LogSlice, ReadError> {
-        let Self { log, request, isolation, .. } = *self;
+        let Self { log, request, isolation, end } = *self;
         let slice = loop {
             log.state().check_readable()?;
             if let Some(slice) = self.in_tail()? {
                 break slice;
             }
             // Boxed, because a fetch moves this future for each partition, and most read the tail.
-            let cold = Box::pin(attempt(log, async || self.in_segments().await));
+            let cold =
+                Box::pin(attempt(log, async || ColdRead::below(log, request, isolation, end).read().await));
             if let Some(slice) = cold.await? {
                 break slice;
             }
@@ -171,7 +149,8 @@ impl<'l> Read<'l> {
         Ok(slice)
     }
 
-    fn in_tail(&self) -> Result<Option<LogSlice>, ReadError> {
+    /// None if the offset is below the tail.
+    pub(super) fn in_tail(&self) -> Result<Option<LogSlice>, ReadError> {
         let Self { log, request, isolation, end } = *self;
         let state = log.state.borrow();
         if request.start() < state.local_start() || request.start() > state.end() {
@@ -199,160 +178,6 @@ impl<'l> Read<'l> {
         }
         Ok(Some(slice))
     }
-
-    pub fn in_segments(&self) -> Boxed<'_, Result<LogSlice, ReadError>> {
-        let Self { log, request, .. } = *self;
-        Box::pin(async move {
-            let mut offset = request.start();
-            let Some(_admitted) = self.admit() else {
-                return Ok(log.state.borrow().empty_slice(offset, self.isolation));
-            };
-            loop {
-                let Some(segment) = log.cold_segment(offset) else { return Err(ReadError::Removed) };
-                let segment = ColdSegment { max_delay: self.max_delay(), ..segment };
-                let start = Seek::of(log, &segment).batch_with(offset).await?;
-                if let Some(first) = start {
-                    match self.collect(&segment, first).await {
-                        Err(ReadError::Corrupt(_)) => (),
-                        collected => return collected,
-                    }
-                    // No CRC covers offsets, so this may be the wrong batch, or its successor may be the corrupt one.
-                    if let Some(first) = Seek::of(log, &segment).validated_batch_with(offset).await? {
-                        return Box::pin(self.collect_from(&segment, first, Offsets::Validated)).await;
-                    }
-                }
-                // This segment has nothing at or above the offset, so continue with the next segment or the tail.
-                let next = log.state.borrow().segments().base_after(segment.base_offset);
-                let missing =
-                    || damage(&segment, segment.valid, offset, "expected a record batch, found none");
-                let next = next.ok_or_else(missing)?;
-                note_gap(log, &segment, offset..next);
-                offset = offset.max(next);
-                let again = ReadRequest { offset: offset.get(), ..*request };
-                if let Some(slice) = (Read { request: &again, ..*self }).in_tail()? {
-                    return Ok(slice);
-                }
-            }
-        })
-    }
-
-    /// Counts a consumer's read against the throttle. None if it has to be left to a later fetch: the reads of a fetch run
-    /// concurrently and each waits only briefly, so together they would exceed the rate.
-    fn admit(&self) -> Option<AdmittedRead<'l>> {
-        let Self { log, request, .. } = *self;
-        let (pace, deferred_since, now) = (&log.cold.pace, &log.reader.deferred_since, log.io.cached_now());
-        if self.max_delay().is_zero() {
-            return Some(pace.admit(0));
-        }
-        let in_segment = || log.cold_segment(request.start()).map_or(0, |segment| segment.valid);
-        // However small a read is, it loads a whole chunk.
-        let wanted = request.max_bytes.max(COLD_CHUNK_BYTES) as u64;
-        let bytes = if pace.is_active(now) { in_segment().min(wanted) } else { 0 };
-        if !request.at_least_one && pace.is_saturated(now) {
-            let since = deferred_since.get().unwrap_or(now);
-            if now.since(since) < max_deferral(bytes, log.state.borrow().tail().growth_rate(now)) {
-                deferred_since.set(Some(since));
-                return None;
-            }
-        }
-        deferred_since.set(None);
-        Some(pace.admit(bytes))
-    }
-
-    /// The maximum throttle delay per chunk. Only consumers are throttled here: followers have their own
-    /// limits, and clients wait for the broker's internal reads.
-    pub fn max_delay(&self) -> Duration {
-        let Self { log, request, isolation, .. } = *self;
-        if request.once || isolation == Isolation::Replica {
-            return Duration::ZERO;
-        }
-        max_delay(log.state.borrow().tail().growth_rate(log.io.cached_now()))
-    }
-
-    /// Collects whole batches from `first` on, up to the request's limits or the end of the segment's written data.
-    pub async fn collect(&self, segment: &ColdSegment, first: BatchLocation) -> Result<LogSlice, ReadError> {
-        self.collect_from(segment, first, Offsets::Unchecked).await
-    }
-
-    async fn collect_from(
-        &self,
-        segment: &ColdSegment,
-        first: BatchLocation,
-        offsets: Offsets,
-    ) -> Result<LogSlice, ReadError> {
-        let Self { log, request, isolation, end } = *self;
-        let mut slice = log.state.borrow().empty_slice(request.start(), isolation);
-        let visible_end = end.min(Offset::new(slice.visible_end));
-        // With an end offset, the caller sends the rest with sendfile, so there is no need to read ahead.
-        let reads_on = end == Offset::MAX;
-        let mut window = SegmentWindow::new(log, segment, first.position).for_request(request);
-        let mut next = Some(first);
-        let mut reached = first.position;
-        while let Some(found) = next.filter(|found| found.last_offset < visible_end) {
-            let fits = slice.total_bytes + found.total <= request.max_bytes;
-            let forced = request.at_least_one && slice.total_bytes == 0;
-            if !fits && !forced {
-                break;
-            }
-            if found.total > LARGE_BATCH_BYTES {
-                if slice.total_bytes > 0 {
-                    break;
-                }
-                return self.collect_large(segment, &found, offsets, slice).await;
-            }
-            next = match window.check(&found).await {
-                Ok(following) => following,
-                // Serve the valid batches before the corrupt one. The next read reports the error.
-                Err(_) if slice.total_bytes > 0 => break,
-                Err(error) if offsets.excuses(&error, &found) => None,
-                Err(error) => return Err(error),
-            };
-            slice.total_bytes += found.total;
-            slice.next_offset = found.last_offset.next().get();
-            reached = found.end();
-        }
-        if reached == first.position {
-            return Ok(slice);
-        }
-        if let Some(next) = next.filter(|next| next.base_offset == Offset::new(slice.next_offset)) {
-            log.reader.ends.advance(segment, request.start(), &next);
-        }
-        slice.bytes = window.into_slices(first.position..reached);
-        let chunks = first.position / COLD_CHUNK_BYTES as u64..reached / COLD_CHUNK_BYTES as u64;
-        if request.once {
-            log.cold.evict_and_read_ahead(segment, chunks);
-        } else if reads_on {
-            log.cold.read_ahead(segment, chunks.end);
-            log.cold.evict_copies(segment, chunks);
-        }
-        Ok(slice)
-    }
-
-    /// Reads one large batch and returns it in `slice`.
-    async fn collect_large(
-        &self,
-        segment: &ColdSegment,
-        found: &BatchLocation,
-        offsets: Offsets,
-        slice: LogSlice,
-    ) -> Result<LogSlice, ReadError> {
-        let Self { log, request, .. } = *self;
-        let room = log.cold.large.room_for(&log.io, found.total).await?;
-        let mut window = SegmentWindow::new(log, segment, found.position).for_request(request);
-        if let Err(error) = window.check(found).await
-            && !offsets.excuses(&error, found)
-        {
-            return Err(error);
-        }
-        let parts = window.into_slices(found.position..found.end());
-
-        Ok(LogSlice {
-            bytes: room.hold_for(parts),
-            total_bytes: found.total,
-            next_offset: found.last_offset.next().get(),
-            ..slice
-        })
-    }
 }
 
 /// Joins the parts of a batch, and copies only if it spans chunks.
@@ -376,7 +201,7 @@ impl LogState {
         self.segments().find(base_offset).is_some_and(|segment| segment.phase() != Phase::Active)
     }
 
-    fn empty_slice(&self, offset: Offset, isolation: Isolation) -> LogSlice {
+    pub(super) fn empty_slice(&self, offset: Offset, isolation: Isolation) -> LogSlice {
         LogSlice {
             log_start: self.log_start().get(),
             high_watermark: self.high_watermark().get(),

@@ -8,7 +8,6 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use thalweg_engine_format::unit::Offset;
-use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
 use thalweg_engine_io::error::{Corruption, ReadError};
 use thalweg_engine_journal::segment_scan::SegmentScan;
 
@@ -57,16 +56,18 @@ pub(crate) struct Walk<'a> {
     pub position: u64,
     /// The offset after the last batch.
     end: Offset,
+    window: SegmentWindow<'a>,
 }
 
 impl<'a> Walk<'a> {
     pub fn new(log: &'a Rc<Log>, segment: &'a ColdSegment, position: u64) -> Walk<'a> {
-        Walk { log, segment, position, end: segment.base_offset }
-    }
-
-    /// The index of the cold chunk that the walk has reached.
-    pub fn chunk(&self) -> u64 {
-        self.position / COLD_CHUNK_BYTES as u64
+        Walk {
+            log,
+            segment,
+            position,
+            end: segment.base_offset,
+            window: SegmentWindow::new(log, segment, position),
+        }
     }
 
     /// The next batch or corrupt range. None at the end of the segment.
@@ -103,9 +104,9 @@ impl<'a> Walk<'a> {
     }
 
     /// Validates the batch at the current position. None if there are only zeros.
-    async fn sound_batch(&self) -> Result<Option<BatchLocation>, ReadError> {
-        let mut window = SegmentWindow::new(self.log, self.segment, self.position);
-        let Some(found) = window.header(self.position).await? else { return Ok(None) };
+    async fn sound_batch(&mut self) -> Result<Option<BatchLocation>, ReadError> {
+        self.window.advance_to(self.position);
+        let Some(found) = self.window.header(self.position).await? else { return Ok(None) };
         if found.base_offset < self.end {
             return Err(damage(self.segment, self.position, found.base_offset, OFFSETS_GO_BACK));
         }
@@ -120,7 +121,7 @@ impl<'a> Walk<'a> {
             }
             return Ok(Some(found));
         }
-        match window.check(&found).await {
+        match self.window.check(&found).await {
             // This batch continues the previous one, so the wrong offsets are those of the next batch.
             Err(ReadError::Corrupt(at)) if at.position > self.position && found.base_offset == self.end => (),
             checked => drop(checked?),
@@ -129,7 +130,7 @@ impl<'a> Walk<'a> {
     }
 
     async fn resumption(&self) -> Result<Resumption, ReadError> {
-        let Walk { log, segment, position, end } = *self;
+        let Walk { log, segment, position, end, .. } = *self;
         let key = (segment.content, segment.base_offset, segment.valid, position);
         if let Some(known) = log.reader.last_damage.get().filter(|known| known.key == key) {
             return Ok(known);

@@ -1,27 +1,27 @@
-//! A window of a segment in memory, which grows from a first batch as it is read. It decodes headers and
-//! validates batches.
+//! The buffers of one read: a window of a segment, which grows from a first batch as it is read. It decodes headers and
+//! validates batches. The window of a fetch adds spans for them.
 //!
-//! Invariant: it holds on to every chunk that it has read, so it returns the very memory that was validated,
-//! even if the cache has evicted it meanwhile. Each chunk is looked up in the cache once, however many
-//! batches it has.
+//! Invariant: a validation applies to one read only, because a disk can return different bytes the second time. So the window
+//! returns the very memory that it has validated.
 
 use std::ops::Range;
 
 use bytes::Bytes;
 use thalweg_engine_format::batch::BatchHeader;
-use thalweg_engine_format::span::Span;
+use thalweg_engine_format::span::{Boundary, Span};
 use thalweg_engine_format::unit::Offset;
 use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
 use thalweg_engine_io::error::ReadError;
+use thalweg_engine_io::io::Monotonic;
 use thalweg_protocol::batch::HEADER_BYTES;
 
 use super::slice::OFFSETS_GO_BACK;
-use crate::bounds::SPAN_EXPIRY_INTERVAL;
-use crate::log::cold::ColdSegment;
-use crate::log::cold::chunk::ColdChunk;
+use crate::bounds::{LONG_BATCH_BYTES, SEARCH_READ_BYTES};
+use crate::log::Log;
+use crate::log::cold::trusted::{Trust, contains};
+use crate::log::cold::{ColdSegment, Piece};
 use crate::log::read::damage::damage;
 use crate::log::read::slice::failed_sync;
-use crate::log::{Log, ReadRequest};
 
 const CHUNK_BYTES: u64 = COLD_CHUNK_BYTES as u64;
 
@@ -41,38 +41,88 @@ impl BatchLocation {
     pub fn end(&self) -> u64 {
         self.position + self.total as u64
     }
+
+    pub fn boundary(&self) -> Boundary {
+        Boundary { position: self.position, offset: self.base_offset }
+    }
+
+    /// The position after the next batch's header, which the check of this batch reads.
+    fn checked_end(&self) -> u64 {
+        self.end() + HEADER_BYTES as u64
+    }
 }
 
-/// A window of consecutive cold chunks of one segment.
-pub(super) struct SegmentWindow<'a> {
+/// Consecutive pieces of one segment.
+pub(crate) struct SegmentWindow<'a> {
     log: &'a Log,
     segment: &'a ColdSegment,
-    /// Index of the first chunk.
-    first: u64,
-    /// The chunks read so far. All are full, except for the segment's last.
-    chunks: Vec<ColdChunk>,
+    pieces: Vec<Piece<'a>>,
+    /// The position after the last piece.
+    end: u64,
+    /// How far the caller expects to read.
+    wanted_end: u64,
+    /// The least size of the next read of a search, which does not know how far it will get.
+    search_bytes: u64,
+    /// A read of long batches stops here, because a part of the next one would be read in vain.
+    long_batch_end: u64,
     /// Whether the read is for a consumer or follower.
     is_fetch: bool,
-    /// For a fetch: the batches that it has validated and that are also in the page cache.
-    validated: Vec<Span>,
+    validated: Validated,
+}
+
+/// The batches that a fetch has validated since it last waited.
+#[derive(Default)]
+struct Validated {
+    /// Those that the page cache has too.
+    spans: Vec<Span>,
+    /// The trust under which the first of those was read.
+    trust: Option<Trust>,
+    bytes: usize,
+    disk_bytes: usize,
+    /// The position after the last batch that was checked.
+    end: u64,
 }
 
 impl<'a> SegmentWindow<'a> {
-    /// Creates an empty window. Only data from `position` on may be read through it.
+    /// Creates an empty window for a search. Only data from `position` on may be read through it.
     pub fn new(log: &'a Log, segment: &'a ColdSegment, position: u64) -> SegmentWindow<'a> {
         SegmentWindow {
             log,
             segment,
-            first: position / CHUNK_BYTES,
-            chunks: Vec::new(),
+            pieces: Vec::new(),
+            end: position,
+            wanted_end: position,
+            search_bytes: SEARCH_READ_BYTES,
+            long_batch_end: 0,
             is_fetch: false,
-            validated: Vec::new(),
+            validated: Validated::default(),
         }
     }
 
-    /// A fetch skips the CRC of trusted bytes. The broker's own reads, such as those of compaction, do not.
-    pub fn for_request(self, request: &ReadRequest) -> SegmentWindow<'a> {
-        SegmentWindow { is_fetch: !request.once, ..self }
+    /// Prepares a new window for `bytes` of batches. A fetch skips the CRC of trusted bytes. The broker's own reads, such as those
+    /// of compaction, do not.
+    pub(super) fn for_batches(mut self, bytes: usize, is_fetch: bool) -> SegmentWindow<'a> {
+        self.wanted_end = self.end.saturating_add(bytes.saturating_add(HEADER_BYTES) as u64);
+        (self.search_bytes, self.is_fetch) = (0, is_fetch);
+        self
+    }
+
+    /// If the first batch is long, expects the others to be as long.
+    pub(super) fn beginning_with(mut self, first_bytes: usize) -> SegmentWindow<'a> {
+        if first_bytes >= LONG_BATCH_BYTES {
+            let bytes = self.wanted_end - self.end - HEADER_BYTES as u64;
+            self.long_batch_end = self.wanted_end - bytes % first_bytes as u64;
+        }
+        self
+    }
+
+    /// Frees the pieces before `position`, which must not decrease.
+    pub fn advance_to(&mut self, position: u64) {
+        if self.pieces.first().is_some_and(|piece| piece.end() <= position) {
+            self.add_spans();
+            self.pieces.retain(|piece| piece.end() > position);
+        }
+        self.end = self.end.max(position);
     }
 
     /// The header at `position`, validated as far as possible without its body. None at the end of the
@@ -84,8 +134,8 @@ impl<'a> SegmentWindow<'a> {
         let end = self.segment.valid.min(position + HEADER_BYTES as u64);
         self.load_up_to(end).await?;
         let (mut header, mut len) = ([0; HEADER_BYTES], 0);
-        for (chunk, within) in self.pieces(position..end) {
-            header[len..len + within.len()].copy_from_slice(&chunk.bytes[within.clone()]);
+        for (piece, within) in self.pieces(position..end) {
+            header[len..len + within.len()].copy_from_slice(&piece.bytes[within.clone()]);
             len += within.len();
         }
         self.decode(position, &header[..len])
@@ -119,13 +169,17 @@ impl<'a> SegmentWindow<'a> {
     /// that header, or None if the segment ends or the header is corrupt; the read of the next batch reports
     /// that.
     pub async fn check(&mut self, found: &BatchLocation) -> Result<Option<BatchLocation>, ReadError> {
-        if self.chunks.is_empty() {
+        self.wanted_end = self.wanted_end.max(found.checked_end());
+        if found.total > COLD_CHUNK_BYTES / 2 {
+            self.long_batch_end = found.checked_end();
+        }
+        if self.pieces.is_empty() {
             self.confirm_header(found).await?;
         }
         self.load_up_to(found.end()).await?;
         let range = found.position..found.end();
         let is_trusted =
-            self.is_fetch && self.pieces(range.clone()).all(|(chunk, _)| chunk.is_trusted(&range));
+            self.is_fetch && self.pieces(range.clone()).all(|(piece, _)| contains(&piece.trusted, &range));
         if !is_trusted {
             self.check_crc(found)?;
         }
@@ -133,17 +187,20 @@ impl<'a> SegmentWindow<'a> {
         if let Some(next) = following.filter(|next| next.base_offset <= found.last_offset) {
             return Err(damage(self.segment, next.position, next.base_offset, OFFSETS_GO_BACK));
         }
-        if self.is_fetch
-            && !is_trusted
-            && let Some(Some(copied)) = self.pieces(range).map(|(chunk, _)| chunk.copied()).min()
-        {
-            self.validated.push(Span::of_batch(found.position, &found.header, copied));
+        if self.is_fetch && !is_trusted {
+            self.note_validated(found);
         }
+        self.validated.end = found.end();
         Ok(following)
     }
 
-    /// Reads the first header again, because its chunk may have been reloaded since the seek and no CRC
-    /// covers the start of a header.
+    /// Whether the batch needs validation, and the window has all that this takes.
+    pub(super) fn can_validate_without_reading(&self, found: &BatchLocation) -> bool {
+        found.checked_end().min(self.segment.valid) <= self.end
+            && self.pieces.last().is_some_and(|piece| piece.source.is_some())
+    }
+
+    /// Reads the first header again, because another window has found it and no CRC covers the start of a header.
     async fn confirm_header(&mut self, found: &BatchLocation) -> Result<(), ReadError> {
         if self.header(found.position).await?.is_some_and(|again| again.header == found.header) {
             return Ok(());
@@ -152,57 +209,91 @@ impl<'a> SegmentWindow<'a> {
         Err(damage(self.segment, found.position, found.base_offset, what))
     }
 
-    /// Computes the CRC, unless another reader has done so on the same memory.
     fn check_crc(&self, found: &BatchLocation) -> Result<(), ReadError> {
-        let pieces = || self.pieces(found.position..found.end());
-        if pieces().all(|(chunk, _)| chunk.is_validated(found.position, found.total)) {
-            return Ok(());
-        }
         let mut checksum = found.header.checksum();
-        pieces().for_each(|(chunk, within)| checksum.add(&chunk.bytes[within]));
+        self.pieces(found.position..found.end())
+            .for_each(|(piece, within)| checksum.add(&piece.bytes[within]));
         self.log.cold.count_validated(found.total);
         let (crc, expected) = (checksum.value(), found.header.crc);
         if crc != expected {
             let what = format!("batch CRC {crc:#010x}, expected {expected:#010x}");
             return Err(damage(self.segment, found.position, found.base_offset, &what));
         }
-        pieces().for_each(|(chunk, _)| chunk.mark_validated(found.position, found.total));
         Ok(())
     }
 
-    /// Returns validated batches as slices of the chunks, without a copy.
-    pub fn into_slices(mut self, range: Range<u64>) -> Vec<Bytes> {
-        let Log { cold, io, .. } = self.log;
-        if self.is_fetch {
-            let from_disk =
-                self.pieces(range.clone()).map(|(chunk, within)| chunk.take_disk_bytes(within.len()));
-            cold.count_fetched((range.end - range.start) as usize, from_disk.sum());
-        }
-        let is_recent = |chunk: &ColdChunk| {
-            chunk.copied().is_some_and(|at| io.cached_now().since(at) < SPAN_EXPIRY_INTERVAL)
+    fn note_validated(&mut self, found: &BatchLocation) {
+        let pieces = || self.pieces(found.position..found.end()).map(|(piece, _)| piece);
+        let is_disk = pieces().any(|piece| piece.is_disk);
+        let cached_since = |piece: &Piece<'_>| -> Option<Monotonic> {
+            piece.source.as_ref().filter(|source| source.trust.holds()).map(|source| source.since)
         };
-        if !self.validated.is_empty() && self.chunks.iter().all(is_recent) {
-            cold.trusted.add(self.segment.key(), std::mem::take(&mut self.validated), io.cached_now());
+        if let Some(Some(since)) = pieces().map(cached_since).min() {
+            if self.validated.trust.is_none() {
+                let trust =
+                    pieces().find_map(|piece| piece.source.as_ref()).map(|source| source.trust.clone());
+                self.validated.trust = trust;
+            }
+            self.validated.spans.push(Span::of_batch(found.position, &found.header, since));
         }
-        self.pieces(range).map(|(chunk, within)| chunk.bytes.slice(within)).collect()
+        self.validated.bytes += found.total;
+        self.validated.disk_bytes += if is_disk { found.total } else { 0 };
     }
 
-    /// Loads the chunks up to position `end`, which must be within the segment's written data.
+    /// Adds the spans of the validated batches, and releases the claims on their pieces. This runs before every wait, during which
+    /// the pages could change.
+    fn add_spans(&mut self) {
+        let (trusted, key) = (&self.log.cold.trusted, self.segment.key());
+        let Validated { spans, trust, bytes, disk_bytes, end } = &mut self.validated;
+        if let Some(trust) = trust.take() {
+            trusted.add_validated(key, spans.drain(..), &trust);
+        }
+        if *bytes > 0 {
+            trusted.note_validated(key, std::mem::take(bytes), std::mem::take(disk_bytes));
+        }
+        self.pieces.iter_mut().take_while(|piece| piece.end() <= *end).for_each(|piece| piece.source = None);
+    }
+
+    /// Returns validated batches as slices of the pieces, without a copy.
+    pub(super) fn into_slices(mut self, range: Range<u64>) -> Vec<Bytes> {
+        if self.is_fetch {
+            self.add_spans();
+            let (cold, bytes) = (&self.log.cold, (range.end - range.start) as usize);
+            cold.count_fetched(bytes, cold.trusted.note_served(self.segment.key(), bytes));
+        }
+        self.pieces(range).map(|(piece, within)| piece.bytes.slice(within)).collect()
+    }
+
+    /// Reads up to position `end` at least, which must be within the segment's written data.
     async fn load_up_to(&mut self, end: u64) -> Result<(), ReadError> {
         debug_assert!(end <= self.segment.valid, "a walk past the end of a segment");
-        for index in self.first + self.chunks.len() as u64..end.div_ceil(CHUNK_BYTES) {
-            self.chunks.push(self.log.cold.chunk(self.segment, index).await?);
+        while self.end < end {
+            self.add_spans();
+            let mut limit = self.segment.valid.min(self.end + CHUNK_BYTES);
+            if self.long_batch_end >= end {
+                limit = limit.min(self.long_batch_end);
+            }
+            let wanted = self.end..limit.min(end.max(self.wanted_end).max(self.end + self.search_bytes));
+            let piece = self.log.cold.read(self.segment, wanted, self.is_fetch.then_some(limit)).await?;
+            (self.end, self.search_bytes) = (piece.end(), CHUNK_BYTES.min(2 * self.search_bytes));
+            self.pieces.push(piece);
         }
         Ok(())
     }
 
-    /// The chunks that overlap `range`, each with the overlapping part.
-    fn pieces(&self, range: Range<u64>) -> impl Iterator<Item = (&ColdChunk, Range<usize>)> {
-        let end = if range.is_empty() { 0 } else { range.end.div_ceil(CHUNK_BYTES) };
-        (range.start / CHUNK_BYTES..end).map(move |index| {
+    /// The pieces that overlap `range`, each with the overlapping part.
+    fn pieces(&self, range: Range<u64>) -> impl Iterator<Item = (&Piece<'a>, Range<usize>)> {
+        let first = self.pieces.partition_point(|piece| piece.end() <= range.start);
+        self.pieces[first..].iter().take_while(move |piece| piece.position < range.end).map(move |piece| {
             let within =
-                |position: u64| position.saturating_sub(index * CHUNK_BYTES).min(CHUNK_BYTES) as usize;
-            (&self.chunks[(index - self.first) as usize], within(range.start)..within(range.end))
+                |position: u64| (position.clamp(piece.position, piece.end()) - piece.position) as usize;
+            (piece, within(range.start)..within(range.end))
         })
+    }
+}
+
+impl Drop for SegmentWindow<'_> {
+    fn drop(&mut self) {
+        self.add_spans();
     }
 }

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use thalweg_engine_format::format::transaction_index;
 use thalweg_engine_format::state::EpochStart;
 use thalweg_engine_format::unit::Offset;
-use thalweg_engine_io::bounds::COLD_CHUNK_BYTES;
 use thalweg_engine_io::error::{IoFailure, ReadError};
 
 use super::exact_snapshot::exact_snapshot;
@@ -17,9 +16,10 @@ use crate::log::cold::ColdSegment;
 use crate::log::cold::throttle::max_delay;
 use crate::log::files::retention::WriteTimes;
 use crate::log::index::search::{SegmentIndex, max_timestamp};
+use crate::log::read::cold_read::ColdRead;
 use crate::log::read::damage::damage;
 use crate::log::read::seek::Seek;
-use crate::log::read::slice::{Read, header_at};
+use crate::log::read::slice::header_at;
 use crate::log::shield::shielded;
 use crate::log::tier::check_unchanged;
 use crate::log::{Goal, Isolation, Log, LogState, Phase, ReadRequest, Segment};
@@ -137,10 +137,6 @@ impl SegmentCursor {
         check_unchanged(&self.log, content, base_offset)?;
         let batches = read?;
         self.position += batches.iter().map(|part| part.len() as u64).sum::<u64>();
-        if self.position >= self.bytes {
-            let last = self.bytes / COLD_CHUNK_BYTES as u64;
-            self.log.cold.evict(&self.segment, last..last + 1);
-        }
         Ok(batches)
     }
 
@@ -152,7 +148,7 @@ impl SegmentCursor {
         let segment = ColdSegment { max_delay: max_delay(growth_rate), ..self.segment.clone() };
         if let Some(first) = header_at(log, &segment, self.position).await? {
             let request = ReadRequest::scan(first.base_offset, bytes_max);
-            let slice = Read::below(log, &request, Isolation::Replica, self.next_offset)
+            let slice = ColdRead::below(log, &request, Isolation::Replica, self.next_offset)
                 .collect(&segment, first)
                 .await?;
             if slice.total_bytes > 0 {
