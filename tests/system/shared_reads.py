@@ -56,7 +56,7 @@ def fill(server: Server, batch: bytes) -> None:
     server.start()
 
 
-def check(server: Server, metrics_port: int) -> None:
+def check(server: Server, metrics_port: int, has_sendfile: bool) -> None:
     batch = wire.batch([bytes(range(250)) * 200])
     fill(server, batch)
     before = totals(metrics_port)
@@ -71,8 +71,9 @@ def check(server: Server, metrics_port: int) -> None:
         time.sleep(0.1)
     read, validated, fetched = (int(now - then) for now, then in zip(after, before, strict=True))
     summary = f"{fetched} bytes fetched from a log of {len(logs[0])}: {read} read and {validated} validated"
-    # A consumer may copy a chunk from the page cache again just as another releases it. Without sharing, both would be `fetched`.
-    if not len(logs[0]) <= validated < 1.5 * len(logs[0]) or not validated <= read < fetched:
+    # Without sendfile, each consumer also copies its own bytes from the page cache. Without sharing, `validated` would be `fetched`.
+    copied = 0 if has_sendfile else fetched
+    if not len(logs[0]) <= validated < 1.2 * len(logs[0]) or not validated <= read < copied + 2 * len(logs[0]):
         raise HarnessError(summary)
     print(f"ok   {summary}")
 
@@ -101,7 +102,7 @@ def run(*, zero_copy: bool) -> int:
         server = Server(Path(home, "data"), Path(home, "server.log"), settings)
         try:
             server.start()
-            check(server, metrics_port)
+            check(server, metrics_port, has_sendfile=zero_copy)
             check_zero_copy(server, metrics_port, zero_copy)
         except HarnessError as error:
             print(f"FAIL {error}\n{server.log.read_text(encoding='utf-8')}")
