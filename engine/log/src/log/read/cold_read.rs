@@ -70,7 +70,7 @@ impl<'l> ColdRead<'l> {
 
     /// Whether the request is large enough for sendfile, and its first batch is in a file. That batch may be in the tail too.
     pub fn allows_file_range(&self) -> bool {
-        let (offsets, start) = (&self.log.state.borrow().offsets, self.request.start());
+        let (offsets, start) = (&self.log.state.borrow().offsets(), self.request.start());
         self.request.max_bytes >= SEND_FILE_BYTES_MIN
             && (offsets.local_start()..offsets.written().end()).contains(&start)
     }
@@ -172,7 +172,7 @@ impl<'l> ColdRead<'l> {
                     return Ok(slice);
                 }
                 // This segment has nothing at or above the offset, so continue with the next segment or the tail.
-                let next = log.state.borrow().segments.base_after(segment.base_offset);
+                let next = log.state.borrow().segments().base_after(segment.base_offset);
                 let missing =
                     || damage(&segment, segment.valid, offset, "expected a record batch, found none");
                 let next = next.ok_or_else(missing)?;
@@ -349,7 +349,7 @@ impl<'l> ColdRead<'l> {
         let bytes = if pace.is_active(now) { in_segment().min(wanted) } else { 0 };
         if !request.at_least_one && pace.is_saturated(now) {
             let since = deferred_since.get().unwrap_or(now);
-            if now.since(since) < max_deferral(bytes, log.state.borrow().tail.growth_rate(now)) {
+            if now.since(since) < max_deferral(bytes, log.state.borrow().tail().growth_rate(now)) {
                 deferred_since.set(Some(since));
                 return None;
             }
@@ -365,7 +365,7 @@ impl<'l> ColdRead<'l> {
         if request.once || isolation == Isolation::Replica {
             return Duration::ZERO;
         }
-        max_delay(log.state.borrow().tail.growth_rate(log.io.cached_now()))
+        max_delay(log.state.borrow().tail().growth_rate(log.io.cached_now()))
     }
 
     fn segment(&self, offset: Offset) -> Option<ColdSegment> {
