@@ -159,6 +159,6 @@ impl Log {
             let segment = self.cold_segment(offset).ok_or(ReadError::Removed)?;
             Seek::of(self, &segment).after_damage(offset).await
         };
-        Ok(self.consistent(search).await?)
+        self.consistent(search).await
     }
 }
