@@ -26,9 +26,9 @@ use thalweg_engine_journal::journal::spill::{SpillFileId, SpillWriter};
 use super::{JournalPosition, gap_between};
 use crate::log::files::deletion::unlink_all;
 use crate::log::offsets::LogOffsets;
-use crate::log::state::FlushLock;
 use crate::log::read::cold_read::ColdRead;
 use crate::log::read::slice::joined;
+use crate::log::state::FlushLock;
 use crate::log::status::Status;
 use crate::log::{Isolation, Log, LogState, ReadRequest};
 

@@ -21,9 +21,9 @@ use thalweg_engine_journal::disk::DiskSpace;
 
 use super::relocation::Relocation;
 use crate::lock_order::{Held, Lock, OrderedLock};
+use crate::log::ColdReader;
 use crate::log::index::IndexLock;
 use crate::log::state::FlushLock;
-use crate::log::ColdReader;
 use crate::volume::Volume;
 
 /// A backup takes all. Compaction takes one, so that it excludes a backup but not retention.

@@ -70,7 +70,7 @@ impl<'l> ColdRead<'l> {
 
     /// Whether the request is large enough for sendfile, and its first batch is in a file. That batch may be in the tail too.
     pub fn allows_file_range(&self) -> bool {
-        let (offsets, start) = (&self.log.state.borrow().offsets(), self.request.start());
+        let (offsets, start) = (self.log.offsets(), self.request.start());
         self.request.max_bytes >= SEND_FILE_BYTES_MIN
             && (offsets.local_start()..offsets.written().end()).contains(&start)
     }

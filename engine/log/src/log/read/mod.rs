@@ -149,7 +149,7 @@ impl Log {
         if cold.allows_file_range()
             && let Some((slice, range)) = Box::pin(cold.file_range()).await?
         {
-            self.appender.count_read(isolation, slice.total_bytes);
+            self.traffic.count_read(isolation, slice.total_bytes);
             return Ok((slice, Some(range)));
         }
         Ok((self.read_isolated(request, isolation).await?, None))
