@@ -197,7 +197,7 @@ impl LogState {
         if written.base() == base_offset { next.min(written.end()) } else { next }
     }
 
-    pub(crate) fn is_closed(&self, base_offset: Offset) -> bool {
+    pub(crate) fn is_rolled(&self, base_offset: Offset) -> bool {
         self.segments().find(base_offset).is_some_and(|segment| segment.phase() != Phase::Active)
     }
 

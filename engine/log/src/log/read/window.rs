@@ -147,7 +147,7 @@ impl<'a> SegmentWindow<'a> {
         let header = match BatchHeader::decode(header) {
             Ok(header) => header,
             // Zeros are either preallocated space or corruption. Only a `Walk` can distinguish them.
-            Err(_) if header.iter().all(|byte| *byte == 0) && log.state().is_closed(segment.base_offset) => {
+            Err(_) if header.iter().all(|byte| *byte == 0) && log.state().is_rolled(segment.base_offset) => {
                 let failure = failed_sync(log, segment.base_offset, position);
                 return failure.map_or(Ok(None), |failure| Err(failure.into()));
             }

@@ -1,11 +1,12 @@
 //! The owner of a log's append lock, and every change that needs that lock.
 //!
-//! The lock guards the log end: the end offset, the batches up to there in the tail and in the active segment's size, their producers
-//! and leader epochs, and the journal lane that takes the next one. [`LogState`]'s fields are private, and only the methods in this file
-//! move the end. Each takes an [`AppendLock`], so its callers are all who may do that, recovery included.
+//! The lock guards the log end: the end offset, the batches that enter the tail (the newest batches, in memory) and the active segment's
+//! size, their producers and leader epochs, and the lane (the synced or the cached journal) that takes the next one. [`LogState`]'s fields
+//! are private, and only the methods in this file move the end.
+//! Each takes an [`AppendLock`], so its callers are all who may do that, recovery included.
 //!
 //! What adds or removes no record at the end needs no lock, and is in `upkeep`: the active segment can be rolled, an epoch without records
-//! can begin or go, and what describes idle producers or deleted records can be forgotten.
+//! can begin or go, and what describes idle producers or deleted records can be forgotten. Written batches leave the tail without it too.
 //!
 //! The lock is granted in the order of the first polls, which is therefore the order of the offsets. It is the first in the
 //! [lock order](crate::lock_order).
@@ -50,7 +51,8 @@ pub(crate) struct Appender {
     must_switch_lane: Cell<bool>,
 }
 
-/// The proof that nobody else appends to the log that it was taken from, or truncates it.
+/// The proof that nobody else appends to the log that it was taken from, or truncates it. The type does not say which log that is,
+/// so a caller must hold the lock of each log that it changes.
 pub struct AppendLock {
     _permit: Held,
 }
@@ -110,7 +112,7 @@ impl Appender {
         !self.awaits_options.get()
     }
 
-    /// Records that the log has its topic's options, and whether they promise more than its latest batches have got.
+    /// Records that the log has its topic's options, and whether they require a more durable lane than its latest batches took.
     pub fn note_options(&self, must_switch_lane: bool) {
         self.awaits_options.set(false);
         self.must_switch_lane.set(must_switch_lane);

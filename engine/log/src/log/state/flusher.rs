@@ -6,7 +6,8 @@
 //! task that only deletes or renames files takes the lock to keep writes out.
 //!
 //! The methods are in this file, except for the three that also need the append lock: `skip_to`, `truncate` and `note_moved`. Without the
-//! lock, closed segments can leave the front of the log, and the written position then leaves them too. No write concerns those.
+//! lock, completely written segments can leave the front of the list in memory, which may advance the written position. Their files are
+//! renamed under the lock, and unlinked without it.
 //!
 //! The flags need no lock. See the [lock order](crate::lock_order).
 

@@ -62,7 +62,7 @@ impl LogState {
         }
     }
 
-    /// Closes the active segment and starts the next at the end of the log. `random` picks its jitter.
+    /// Ends the active segment and starts the next at the end of the log. `random` picks its jitter.
     pub(crate) fn roll(&mut self, random: u64) {
         let end = self.end();
         self.tail.seal();
