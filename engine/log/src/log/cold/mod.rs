@@ -30,9 +30,7 @@ use self::throttle::ColdThrottle;
 use self::trusted::{SegmentKey, Trust, TrustedSpans};
 use super::index::cache::IndexCache;
 use super::read::large::LargeBatches;
-use crate::bounds::{
-    CACHED_READ_COST_SHARE, FILE_RANGE_BURST, KERNEL_READAHEAD_BYTES_MAX, SPAN_MEMORY_SHARE,
-};
+use crate::bounds::{CACHED_READ_COST_SHARE, FILE_RANGE_BURST, SPAN_MEMORY_SHARE};
 use crate::canary::Canary;
 use crate::volume::{ColdReads, Volume};
 
@@ -150,7 +148,7 @@ impl ColdReader {
         validates_to: Option<u64>,
     ) -> Result<Piece<'_>, IoFailure> {
         loop {
-            if let Some(piece) = self.copy_trusted(segment, &wanted).await? {
+            if let Some(piece) = self.copy_trusted(segment, &wanted, validates_to.is_some()).await? {
                 return Ok(piece);
             }
             let (range, claim) = match validates_to {
@@ -174,11 +172,12 @@ impl ColdReader {
         &self,
         segment: &ColdSegment,
         wanted: &Range<u64>,
+        is_fetch: bool,
     ) -> Result<Option<Piece<'_>>, IoFailure> {
         let Some((run, _)) = self.trusted.run_at(segment.key(), wanted) else { return Ok(None) };
         let range = wanted.start..wanted.end.min(run.end);
         let (driver, bytes) = (self.io.driver(), (range.end - range.start) as usize);
-        self.throttle_cached(segment, bytes).await;
+        self.throttle_cached(segment, bytes, is_fetch).await;
         if self.copied_bytes.replace(self.copied_bytes.get() + bytes) >= COLD_CHUNK_BYTES {
             self.copied_bytes.set(bytes);
             self.io.yield_now().await;
@@ -239,8 +238,7 @@ impl ColdReader {
 
     /// The kernel's readahead for `read` may replace evicted pages that another read is about to add spans for.
     fn revoke_evicted_claims(&self, key: SegmentKey, file: &File, read: &Range<u64>) {
-        let reach = read.start..read.end + KERNEL_READAHEAD_BYTES_MAX;
-        if self.claims.any_read_within(key, reach, |range| !file.is_cached(range))
+        if self.claims.any_read_within(key, trusted::reach(read), |range| !file.is_cached(range))
             && !Canary::EvictedPagesTrusted.is_active()
         {
             self.trusted.revoke(key);
@@ -288,9 +286,10 @@ impl ColdReader {
     }
 
     /// As [`throttle`](Self::throttle), for trusted bytes that are copied or sent from their file. Those that were validated ahead of
-    /// their reader have been throttled then.
-    pub(super) async fn throttle_cached(&self, segment: &ColdSegment, bytes: usize) {
-        if !self.pace.is_active(self.io.cached_now()) || self.trusted.unserved_bytes(segment.key()) >= bytes {
+    /// a fetch have been throttled then.
+    pub(super) async fn throttle_cached(&self, segment: &ColdSegment, bytes: usize, is_fetch: bool) {
+        let is_paid = || is_fetch && self.trusted.unserved_bytes(segment.key()) >= bytes;
+        if !self.pace.is_active(self.io.cached_now()) || is_paid() {
             return;
         }
         let wait = self.pace.reserve_slot(bytes / CACHED_READ_COST_SHARE, segment.max_delay, self.io.now());

@@ -276,7 +276,7 @@ impl TrustedSpans {
         let origin = self.with(key, |segment| {
             // Check before a read of cached pages too, because one may carry the kernel's readahead mark.
             if !Canary::EvictedPagesTrusted.is_active() {
-                segment.drop_evicted(file, &(read.start..read.end + KERNEL_READAHEAD_BYTES_MAX));
+                segment.drop_evicted(file, &reach(&read));
             }
             let trusted = segment.spans.first_run_within(&read);
             let is_known = is_cached && contains(&trusted, &read);
@@ -314,10 +314,26 @@ impl TrustedSpans {
     }
 }
 
+/// The bytes that the kernel may load from the disk for a read. It loads whole pages, so those include bytes before the read.
+pub(super) fn reach(read: &Range<u64>) -> Range<u64> {
+    read.start - read.start % COLD_CHUNK_BYTES as u64..read.end + KERNEL_READAHEAD_BYTES_MAX
+}
+
 fn overlap(one: &Range<u64>, other: &Range<u64>) -> bool {
     one.start < other.end && other.start < one.end
 }
 
 pub(crate) fn contains(outer: &Range<u64>, inner: &Range<u64>) -> bool {
     outer.start <= inner.start && inner.end <= outer.end
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_reaches_the_span_that_ends_within_its_first_page() {
+        let (span, read) = (300_000..400_100, 400_100..500_000);
+        assert!(!overlap(&span, &read) && overlap(&span, &reach(&read)));
+    }
 }

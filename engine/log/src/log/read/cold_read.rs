@@ -5,10 +5,12 @@
 //!
 //! - [`ColdRead::file_range`], without TLS. It validates the requested batches that no span covers, which adds spans. It returns
 //!   those spans as a [`FileRange`] for sendfile.
-//! - [`ColdRead::read`], with TLS, for few bytes, and whenever there is no range. It finds the first batch, fills buffers of its own
-//!   (a [`SegmentWindow`]), validates what no span covers, adds spans, and returns the buffers. The broker's own scans go this way too.
+//! - [`ColdRead::read`], with TLS, below [`SEND_FILE_BYTES_MIN`], and whenever there is no range. It finds the first batch, fills buffers
+//!   of its own (a [`SegmentWindow`]), validates what no span covers, adds spans, and returns the buffers. The shard itself copies cached
+//!   bytes that spans cover, and a worker thread reads all others. The broker's own scans go this way too, but check every CRC and add no spans.
 //!
-//! Both then [read ahead](ColdRead::read_ahead): a task validates the next batches and drops its buffers, so the next Fetch finds spans.
+//! After a range, and after a Fetch that continues where an earlier read has ended, a task [reads ahead](ColdRead::read_ahead). It validates
+//! the next batches and drops its buffers, so the next Fetch finds spans.
 //! While producers write, a consumer's read is [admitted](ColdRead::admit) as a whole, and each of its pieces is throttled.
 //!
 //! Invariants:
@@ -98,7 +100,7 @@ impl<'l> ColdRead<'l> {
         };
         let Ok(file) = segment.volume.files.open_to_read(&segment.path).await else { return Ok(None) };
         if is_cold {
-            log.cold.throttle_cached(&segment, span.bytes as usize).await;
+            log.cold.throttle_cached(&segment, span.bytes as usize, true).await;
         }
         let mut slice = Read::below(log, request, isolation, prefix_end).run().await?;
         // After a batch from the tail, `next_offset` is the base offset of the next batch, even across an offset gap.
@@ -131,7 +133,10 @@ impl<'l> ColdRead<'l> {
         {
             return Ok(());
         }
+        let deferred_since = log.reader.deferred_since.get();
         let Some(_admitted) = self.admit() else { return Ok(()) };
+        // A deferral ends only when records are served. Otherwise the read that follows would begin a new one.
+        log.reader.deferred_since.set(deferred_since);
         let validate = async || {
             let from = match known {
                 Some(from) => Some(from),
@@ -153,6 +158,7 @@ impl<'l> ColdRead<'l> {
     fn note_sent(&self, segment: &ColdSegment, span: &Span) {
         let (cold, bytes) = (&self.log.cold, span.bytes as usize);
         self.log.files.note_sent_below(span.next_offset);
+        self.log.reader.deferred_since.set(None);
         cold.count_sent_from_file(bytes);
         cold.count_fetched(bytes, cold.trusted.note_served(segment.key(), bytes));
     }
