@@ -243,6 +243,12 @@ pub const READ_ENDS_MAX: usize = 32;
 /// How far batches are read and validated ahead of a reader that moves forward. A larger batch is left to its reader.
 pub const READ_AHEAD_BYTES: usize = 1 << 20;
 
+/// A fetch below [`SEND_FILE_BYTES_MIN`] copies so many trusted bytes, and leaves the rest to the next ones for this long. Those
+/// copies take at most the cache's size divided by the share.
+pub const COPY_AHEAD_BYTES: usize = 128 << 10;
+pub const COPY_AHEAD_IDLE_MAX: Duration = Duration::from_secs(1);
+pub const COPY_AHEAD_MEMORY_SHARE: usize = 8;
+
 /// The tasks that read ahead, per shard and directory. Each holds one batch and two chunks at most.
 pub const READ_AHEADS_MAX: usize = 8;
 

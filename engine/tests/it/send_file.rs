@@ -215,7 +215,7 @@ fn records_from_the_disk_are_validated_once_and_then_sent_from_the_page_cache() 
 }
 
 #[test]
-fn a_small_fetch_copies_only_its_own_bytes_and_rarely_needs_a_worker() {
+fn small_fetches_share_a_copy_and_rarely_need_a_worker() {
     let rig = Rig::usual().restarted();
     rig.world().drop_page_cache();
     let storage = rig.server.storage_of(rig.id);
@@ -241,8 +241,11 @@ fn a_small_fetch_copies_only_its_own_bytes_and_rarely_needs_a_worker() {
     let misses = storage.cache_hits_and_misses().1;
     assert!(misses < BATCHES as u64 / 8, "{misses}");
     rig.world().inject(Fault::error(Errno::EIO).on(OpKind::Read).path(".log"));
+    let copies = storage.cache_hits_and_misses().0;
     let [read, validated] = replay();
     assert!(read < 1.1 && validated < 0.001, "{read} and {validated}");
+    let copies = storage.cache_hits_and_misses().0 - copies;
+    assert!(copies < BATCHES as u64 / 4, "{copies}");
 }
 
 #[test]

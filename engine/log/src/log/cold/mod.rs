@@ -1,12 +1,14 @@
 //! Reads bytes of segments for all logs of a shard. [`ColdRead`](super::read::cold_read::ColdRead) decides which.
 //!
-//! It keeps no records: the page cache is the only cache below the tail, and each read gets a buffer of its own. It owns what the reads
+//! The page cache is the only cache below the tail, and each read gets a buffer of its own. It owns what the reads
 //! of a shard share:
 //! - `trusted`: the spans, which are the only record of what has been validated;
 //! - `claim`: the bytes that are being validated, so that readers of the same records wait for one read and one checksum pass;
+//! - `copies`: the next few fetches' bytes for readers with small fetches;
 //! - `throttle`, and each volume's read permits: they keep a replay from starving the journal of disk bandwidth.
 
 mod claim;
+mod copies;
 mod cpu_load;
 pub(super) mod throttle;
 pub(super) mod trusted;
@@ -26,11 +28,12 @@ use thalweg_engine_io::reactor::sync::OwnedPermit;
 use thalweg_engine_io::reactor::{File, Io};
 
 use self::claim::{Claim, Claims};
+use self::copies::Copies;
 use self::throttle::ColdThrottle;
 use self::trusted::{SegmentKey, Trust, TrustedSpans};
 use super::index::cache::IndexCache;
 use super::read::large::LargeBatches;
-use crate::bounds::{CACHED_READ_COST_SHARE, FILE_RANGE_BURST, SPAN_MEMORY_SHARE};
+use crate::bounds::{CACHED_READ_COST_SHARE, COPY_AHEAD_MEMORY_SHARE, FILE_RANGE_BURST, SPAN_MEMORY_SHARE};
 use crate::canary::Canary;
 use crate::volume::{ColdReads, Volume};
 
@@ -65,6 +68,7 @@ pub struct ColdReader {
     pub(super) large: LargeBatches,
     pub(super) trusted: TrustedSpans,
     pub(super) claims: Claims,
+    copies: Copies,
 }
 
 /// The part of a segment that can be read from its file.
@@ -117,7 +121,7 @@ pub(super) struct Source<'r> {
 }
 
 impl ColdReader {
-    /// Indexes and spans each get a share of `bytes_max`. `paced_rate` limits cold reads, in bytes per second, while producers are
+    /// Indexes, spans and copies each get a share of `bytes_max`. `paced_rate` limits cold reads, in bytes per second, while producers are
     /// active; None means no limit.
     pub fn new(io: &Io, bytes_max: usize, reads_max: usize, paced_rate: Option<u64>) -> Rc<ColdReader> {
         Rc::new(ColdReader {
@@ -133,6 +137,7 @@ impl ColdReader {
             large: LargeBatches::default(),
             trusted: TrustedSpans::new(bytes_max / SPAN_MEMORY_SHARE),
             claims: Claims::default(),
+            copies: Copies::new(bytes_max / COPY_AHEAD_MEMORY_SHARE),
         })
     }
 
@@ -164,6 +169,21 @@ impl ColdReader {
             };
             return Box::pin(self.read_in_worker(segment, range, claim)).await;
         }
+    }
+
+    /// As [`read`](Self::read) for a small fetch, from a longer copy that serves the next ones too. None if there is no such copy.
+    pub(super) async fn read_from_copy(
+        &self,
+        segment: &ColdSegment,
+        wanted: &Range<u64>,
+    ) -> Result<Option<Piece<'_>>, IoFailure> {
+        let key = segment.key();
+        if let Some(piece) = self.copies.take(key, wanted, self.io.cached_now()) {
+            return Ok(Some(piece));
+        }
+        let Some(extended) = self.copies.extend(key, wanted) else { return Ok(None) };
+        let copy = self.copy_trusted(segment, &extended, true).await?;
+        Ok(copy.map(|copy| self.copies.add(key, &copy, wanted, self.io.cached_now())))
     }
 
     /// None unless the first wanted bytes are trusted and cached. Other pages may still be on their way from the disk, although the
@@ -339,19 +359,21 @@ impl ColdReader {
         self.totals.borrow_mut().sent_from_file_bytes += bytes as u64;
     }
 
-    /// Bytes held by indexes and spans.
+    /// Bytes held by indexes, spans and copies.
     pub fn memory_bytes(&self) -> usize {
-        self.indexes.memory_bytes() + self.trusted.memory_bytes()
+        self.indexes.memory_bytes() + self.trusted.memory_bytes() + self.copies.memory_bytes()
     }
 
-    /// Periodic maintenance: expires spans.
+    /// Periodic maintenance: expires spans and copies.
     pub fn trim(&self) {
         self.trusted.expire(self.io.now());
+        self.copies.drop_idle(self.io.cached_now());
     }
 
-    /// Drops a log's spans, or only those of its segments below `before`.
+    /// Drops a log's spans and copies, or only those of its segments below `before`.
     pub(crate) fn forget(&self, log: u64, before: Option<Offset>) {
-        self.trusted
-            .forget((log, Offset::MIN)..before.map_or((log + 1, Offset::MIN), |before| (log, before)));
+        let segments = (log, Offset::MIN)..before.map_or((log + 1, Offset::MIN), |before| (log, before));
+        self.copies.forget(&segments);
+        self.trusted.forget(segments);
     }
 }

@@ -16,7 +16,7 @@ use thalweg_engine_io::io::Monotonic;
 use thalweg_protocol::batch::HEADER_BYTES;
 
 use super::slice::OFFSETS_GO_BACK;
-use crate::bounds::{LONG_BATCH_BYTES, SEARCH_READ_BYTES};
+use crate::bounds::{LONG_BATCH_BYTES, SEARCH_READ_BYTES, SEND_FILE_BYTES_MIN};
 use crate::log::Log;
 use crate::log::cold::trusted::{Trust, contains};
 use crate::log::cold::{ColdSegment, Piece};
@@ -67,6 +67,8 @@ pub(crate) struct SegmentWindow<'a> {
     long_batch_end: u64,
     /// Whether the read is for a consumer or follower.
     is_fetch: bool,
+    /// Whether it is for a fetch that is too small for sendfile.
+    is_small_fetch: bool,
     validated: Validated,
 }
 
@@ -95,6 +97,7 @@ impl<'a> SegmentWindow<'a> {
             search_bytes: SEARCH_READ_BYTES,
             long_batch_end: 0,
             is_fetch: false,
+            is_small_fetch: false,
             validated: Validated::default(),
         }
     }
@@ -104,6 +107,7 @@ impl<'a> SegmentWindow<'a> {
     pub(super) fn for_batches(mut self, bytes: usize, is_fetch: bool) -> SegmentWindow<'a> {
         self.wanted_end = self.end.saturating_add(bytes.saturating_add(HEADER_BYTES) as u64);
         (self.search_bytes, self.is_fetch) = (0, is_fetch);
+        self.is_small_fetch = is_fetch && bytes < SEND_FILE_BYTES_MIN;
         self
     }
 
@@ -274,7 +278,13 @@ impl<'a> SegmentWindow<'a> {
                 limit = limit.min(self.long_batch_end);
             }
             let wanted = self.end..limit.min(end.max(self.wanted_end).max(self.end + self.search_bytes));
-            let piece = self.log.cold.read(self.segment, wanted, self.is_fetch.then_some(limit)).await?;
+            let cold = &self.log.cold;
+            let copied =
+                if self.is_small_fetch { cold.read_from_copy(self.segment, &wanted).await? } else { None };
+            let piece = match copied {
+                Some(piece) => piece,
+                None => cold.read(self.segment, wanted, self.is_fetch.then_some(limit)).await?,
+            };
             (self.end, self.search_bytes) = (piece.end(), CHUNK_BYTES.min(2 * self.search_bytes));
             self.pieces.push(piece);
         }
