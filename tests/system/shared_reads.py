@@ -71,7 +71,7 @@ def check(server: Server, metrics_port: int, has_sendfile: bool) -> None:
         time.sleep(0.1)
     read, validated, fetched = (int(now - then) for now, then in zip(after, before, strict=True))
     summary = f"{fetched} bytes fetched from a log of {len(logs[0])}: {read} read and {validated} validated"
-    # Without sendfile, each consumer also copies its own bytes from the page cache. Without sharing, `validated` would be `fetched`.
+    # Without sendfile, each consumer also copies its own bytes. Without sharing, `validated` would be `fetched`.
     copied = 0 if has_sendfile else fetched
     if not len(logs[0]) <= validated < 1.2 * len(logs[0]) or not validated <= read < copied + 2 * len(logs[0]):
         raise HarnessError(summary)
