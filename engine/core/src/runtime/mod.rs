@@ -143,7 +143,7 @@ pub fn run_as<C: 'static>(
 pub struct RunMode {
     pub hosting: Hosting,
     pub handover: Handover,
-    /// Whether the program has tiered storage: see [`RecoveryMode`](crate::recovery::RecoveryMode).
+    /// Whether the program has tiered storage: see [`RecoveryMode`].
     pub is_tiered: bool,
     /// How a shard creates its first journal file.
     pub first_file: FirstFile,

@@ -2,7 +2,7 @@
 //! not match them.
 //!
 //! The file starts with a checkpoint of this one partition: its length (4 bytes), its bytes, and zeros up to a page boundary. The
-//! batches follow as in a [spill file](super::rest), but in journal order. It depends on no other file, gets its name once it is
+//! batches follow as in a [spill file](super::spill), but in journal order. It depends on no other file, gets its name once it is
 //! durable, and never changes, so any fault in it is corruption.
 
 use std::path::{Path, PathBuf};
