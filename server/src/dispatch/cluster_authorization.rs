@@ -126,14 +126,8 @@ mod tests {
     use super::*;
     use crate::api::APIS;
 
-    /// The APIs without an ACL check: those used before authentication, and those that a token's HMAC authorizes.
-    const OPEN: &[&str] = &[
-        "SaslHandshake",
-        "ApiVersions",
-        "SaslAuthenticate",
-        "RenewDelegationToken",
-        "ExpireDelegationToken",
-    ];
+    /// The APIs without an ACL check: those used before authentication, and the one that only a token's HMAC authorizes.
+    const OPEN: &[&str] = &["SaslHandshake", "ApiVersions", "SaslAuthenticate", "RenewDelegationToken"];
 
     #[test]
     fn every_api_checks_a_permission() {
