@@ -38,11 +38,11 @@ pub struct Malformed {
 /// If a setting has an invalid escape or invalid bytes. Comments are not checked. The message omits the
 /// value, as it may be a password.
 pub fn decode(bytes: &[u8]) -> Result<Vec<Property>, Malformed> {
-    parse(&match encoding_rs::Encoding::for_bom(bytes) {
-        Some((encoding, _)) => encoding.decode(bytes).0,
-        // The library's encoding with the label ISO-8859-1 is Windows-1252.
-        None => encoding_rs::mem::decode_latin1(bytes),
-    })
+    #[cfg(feature = "marks")]
+    if let Some((encoding, _)) = encoding_rs::Encoding::for_bom(bytes) {
+        return parse(&encoding.decode(bytes).0);
+    }
+    parse(&bytes.iter().copied().map(char::from).collect::<String>())
 }
 
 /// Like [`decode`], for text that the caller has decoded.

@@ -8,12 +8,14 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use nix::libc::{self, c_int};
-use rustix::fs::{AtFlags, StatxFlags, statx};
 
 use crate::io::{FileUsers, PathStatus, Symlink};
 
 /// From asm-generic/fcntl.h; the libc crate lacks it.
 const F_SETSIG: c_int = 10;
+/// From linux/fcntl.h and linux/stat.h; the libc crate lacks them, and statx(2), for musl.
+const AT_STATX_DONT_SYNC: c_int = 0x4000;
+const STATX_NLINK: u32 = 0x4;
 
 pub(super) fn list_links(dir: &Path) -> io::Result<Vec<Symlink>> {
     let mut links = Vec::new();
@@ -46,11 +48,24 @@ pub(super) fn file_users(file: &File) -> io::Result<FileUsers> {
 /// Asks for the cached link count only. fstat(2) may wait for the server of a network file system. It also reads the timestamps,
 /// after which Linux 6.13 and later update the inode with the next write.
 pub(super) fn is_unlinked(file: &File) -> bool {
-    match statx(file, c"", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::NLINK) {
-        Ok(status) => status.stx_mask & StatxFlags::NLINK.bits() != 0 && status.stx_nlink == 0,
+    // A `struct statx` has 256 bytes. Its first word is `stx_mask`, and its fifth is `stx_nlink`.
+    let (mut status, flags) = ([0u32; 64], libc::AT_EMPTY_PATH | AT_STATX_DONT_SYNC);
+    // SAFETY: the path is a C string, and the kernel writes no more than the 256 bytes of `status`.
+    let result = unsafe {
+        libc::syscall(
+            libc::SYS_statx,
+            file.as_raw_fd(),
+            c"".as_ptr(),
+            flags,
+            STATX_NLINK,
+            status.as_mut_ptr(),
+        )
+    };
+    if result < 0 {
         // A seccomp filter may forbid statx(2).
-        Err(_) => nix::sys::stat::fstat(file).is_ok_and(|status| status.st_nlink == 0),
+        return nix::sys::stat::fstat(file).is_ok_and(|status| status.st_nlink == 0);
     }
+    status[0] & STATX_NLINK != 0 && status[4] == 0
 }
 
 /// The kernel grants a write lease only to the sole descriptor of a file (fcntl(2)). The lease is released at once.
