@@ -1,8 +1,11 @@
 //! Refuses a start on the default log directory if the broker's data may be somewhere else, or if that directory has Kafka's data.
 //! It also refuses an empty start on a named directory after a move of the data that has gone wrong.
 //!
-//! It only lists directories. Data is never moved or adopted on a guess: the user names the directory.
+//! Data is never moved or adopted on a guess: the user names the directory. The check only reads. A broker that it has refused leaves
+//! a note of where the data was, because the next start may not see it any more: a reboot has emptied `/tmp`, or another user has moved it.
 
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
 use thalweg_config::{BrokerConfig, default_log_dir};
@@ -23,6 +26,9 @@ const USUAL_DIRS: [&str; 6] = [
 
 /// A file that Kafka writes in every log directory that it has run on.
 const KAFKA_CHECKPOINT: &str = "recovery-point-offset-checkpoint";
+
+/// The note of a refused start, beside the default directory. Its content is the path at which that start has found the data.
+const NOTE_NAME: &str = "data-was-found-at";
 
 /// Why the broker needs `log.dirs`.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -53,6 +59,12 @@ pub enum DefaultDirError {
          line with log.dirs={found}. To start without that data, name another directory"
     )]
     Moved { found: PathBuf, named: PathBuf },
+    #[error(
+        "log.dirs is not set, and the data that an earlier start found in {found} is neither there nor in the default directory \
+         {default}. If it was moved to another place, such as the home directory of root, move it to {default} and give it to this \
+         user. To start without that data, delete {note}"
+    )]
+    Gone { found: PathBuf, default: PathBuf, note: PathBuf },
 }
 
 /// Which program has last been given a directory.
@@ -91,7 +103,47 @@ pub(crate) fn check(config: &BrokerConfig) -> Result<(), DefaultDirError> {
     }
     let may_replace_kafka = config.is_kraft_node || config.properties.get("zookeeper.connect").is_some();
     let kafkas = may_replace_kafka.then_some(Path::new(KAFKAS_DEFAULT));
-    check_among(&config.log_dirs[0], &USUAL_DIRS.map(Path::new), kafkas)
+    check_among(&config.log_dirs[0], &USUAL_DIRS.map(Path::new), kafkas)?;
+    check_arrived(&config.log_dirs[0])
+}
+
+impl DefaultDirError {
+    /// Records where the data is, for the next start. Without the note, that start is only checked less.
+    pub fn leave_note(&self) {
+        if let DefaultDirError::Elsewhere { found, default } = self
+            && let Some(parent) = default.parent()
+        {
+            let path = found.as_os_str().as_encoded_bytes();
+            let _ = std::fs::create_dir_all(parent).and_then(|()| std::fs::write(note_of(default), path));
+        }
+    }
+}
+
+/// Removes the note of a refused start if a broker now starts on `dirs`, and they include one of the two places in question.
+pub fn settle_note(dirs: &[PathBuf]) {
+    settle_note_of(&default_log_dir(), dirs);
+}
+
+fn settle_note_of(default: &Path, dirs: &[PathBuf]) {
+    if noted(default).is_some_and(|found| dirs.iter().any(|dir| *dir == found || dir == default)) {
+        // A note that stays is obeyed only while the default directory has no data.
+        let _ = std::fs::remove_file(note_of(default));
+    }
+}
+
+fn note_of(default: &Path) -> PathBuf {
+    default.with_file_name(NOTE_NAME)
+}
+
+fn noted(default: &Path) -> Option<PathBuf> {
+    Some(OsString::from_vec(std::fs::read(note_of(default)).ok()?).into())
+}
+
+fn check_arrived(default: &Path) -> Result<(), DefaultDirError> {
+    let Some(found) = noted(default).filter(|_| Content::of(default) != Content::Thalweg) else {
+        return Ok(());
+    };
+    Err(DefaultDirError::Gone { found, default: default.to_owned(), note: note_of(default) })
 }
 
 /// The usual directories from which an upgrade moves the data.
@@ -243,6 +295,42 @@ mod tests {
         assert_eq!(check_named(&home.path().join("other"), &default), Ok(()));
         let moved = DefaultDirError::Moved { found: default.clone(), named: named.to_owned() };
         assert_eq!(check_named(named, &default), Err(moved));
+    }
+
+    /// The default directory of a user whose start has been refused, and the place of the data, which is then taken away.
+    fn refused_and_taken_away(home: &Path) -> (PathBuf, PathBuf) {
+        let (default, former) = (home.join("thalweg/data"), directory(THALWEG));
+        check_among(&default, &[former.path()], None).unwrap_err().leave_note();
+        (default, former.path().to_owned())
+    }
+
+    #[test]
+    fn data_that_vanishes_after_a_refused_start_is_not_replaced_by_an_empty_start() {
+        let home = directory(&[]);
+        let (default, found) = refused_and_taken_away(home.path());
+        assert_eq!(check_among(&default, &[&found], None), Ok(()));
+        let note = home.path().join("thalweg/data-was-found-at");
+        assert_eq!(
+            check_arrived(&default),
+            Err(DefaultDirError::Gone { found, default: default.clone(), note })
+        );
+        fill(&default, THALWEG);
+        assert_eq!(check_arrived(&default), Ok(()));
+    }
+
+    #[test]
+    fn only_a_start_on_the_found_or_the_default_directory_settles_the_note() {
+        for (dir, is_settled) in [("other", false), ("found", true), ("default", true)] {
+            let home = directory(&[]);
+            let (default, found) = refused_and_taken_away(home.path());
+            let dir = match dir {
+                "found" => found,
+                "default" => default.clone(),
+                other => home.path().join(other),
+            };
+            settle_note_of(&default, &[dir]);
+            assert_eq!(check_arrived(&default).is_ok(), is_settled);
+        }
     }
 
     #[test]

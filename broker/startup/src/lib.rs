@@ -5,8 +5,8 @@
 //! doctor:  Configuration::load -> dry_run: inspects the directories -> check
 //! ```
 //!
-//! Invariants: only [`take_dirs`] writes anything, and only it and [`temporary_dir::protect`] lock. A new reason to refuse a start belongs in [`check()`], or in what it
-//! calls. This crate names no control plane.
+//! Invariants: only [`take_dirs`] changes a log directory, and only it and [`temporary_dir::protect`] lock. [`check()`] writes nothing. A new reason to
+//! refuse a start belongs there, or in what it calls. This crate names no control plane.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
@@ -26,7 +26,7 @@ pub mod temporary_dir;
 
 pub use check::{Checked, Start, check, context};
 pub use configuration::{Configuration, Sources};
-pub use default_dir::DefaultDirError;
+pub use default_dir::{DefaultDirError, settle_note};
 pub use dry_run::{DryRun, dry_run};
 pub use error::StartupError;
 pub use listeners::{ListenerSecurity, LoadError, Setup, name_listeners};

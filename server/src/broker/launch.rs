@@ -6,7 +6,7 @@ use thalweg_engine_core::permissions;
 use thalweg_engine_core::runtime::Hosting;
 use thalweg_lifecycle::backup::BackupRequests;
 use thalweg_lifecycle::{Selector, StopRequest};
-use thalweg_startup::{Configuration, Start, take_dirs, temporary_dir};
+use thalweg_startup::{Configuration, Start, StartupError, settle_note, take_dirs, temporary_dir};
 
 use super::host::Readiness;
 use super::{BrokerError, serve};
@@ -33,7 +33,11 @@ impl Launch<'_> {
             if checked.as_ref().is_err_and(|error| error.event() == Some("log_dir_not_mounted")) {
                 locks.iter_mut().for_each(DirLock::keep_dirs);
             }
+            if let Err(StartupError::DefaultDir(refusal)) = &checked {
+                refusal.leave_note();
+            }
             let Some(broker) = checked? else { return Ok(()) };
+            settle_note(&dirs);
             locks.iter_mut().for_each(DirLock::keep_file);
             dirs.iter().for_each(|dir| permissions::restrict(dir));
             let temporary = dirs.iter().filter_map(|dir| Some((dir, temporary_dir::warning(dir)?)));
