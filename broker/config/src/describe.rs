@@ -73,17 +73,22 @@ pub struct Described {
 impl Described {
     /// Describes a cluster-wide setting that is in no key table and is not a secret.
     pub fn cluster_default(name: String, value: &str) -> Described {
-        let (value, source) = (Some(value.to_owned()), ConfigSource::DynamicDefaultBroker);
-        let synonyms = vec![Synonym { name: name.clone(), value: value.clone(), source }];
-        let kind = Kind::String.code();
+        let stored =
+            Synonym { name, value: Some(value.to_owned()), source: ConfigSource::DynamicDefaultBroker };
+        Described::stored(stored, None, Kind::String)
+    }
+
+    /// Describes a stored setting that is no secret, with the value `in_force` and possibly one that it overrides.
+    fn stored(in_force: Synonym, overridden: Option<Synonym>, kind: Kind) -> Described {
+        let Synonym { name, value, source } = in_force.clone();
         Described {
             name,
             value,
             source,
             read_only: false,
             sensitive: false,
-            synonyms,
-            kind,
+            synonyms: Vec::from_iter([in_force].into_iter().chain(overridden)),
+            kind: kind.code(),
             documentation: None,
         }
     }
@@ -272,21 +277,9 @@ fn misplaced_topic_key(config: &BrokerConfig, name: &str) -> Option<Described> {
         (ConfigSource::DynamicBroker, config.unusable.broker.get(name)),
         (ConfigSource::DynamicDefaultBroker, config.unusable.cluster.get(name)),
     ];
-    let synonyms =
+    let mut synonyms =
         stored.into_iter().filter_map(|(source, value)| Some(synonym(key, value?.clone(), source)));
-    let synonyms = Vec::from_iter(synonyms);
-    let Synonym { name, value, source } = synonyms.first()?.clone();
-    let kind = key.kind.code();
-    Some(Described {
-        name,
-        value,
-        source,
-        read_only: false,
-        sensitive: false,
-        synonyms,
-        kind,
-        documentation: None,
-    })
+    Some(Described::stored(synonyms.next()?, synonyms.next(), key.kind))
 }
 
 /// A key with a listener's prefix has the type of `key`, and that key as its synonym.
