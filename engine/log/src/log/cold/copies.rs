@@ -62,7 +62,7 @@ impl Copies {
     }
 
     pub fn forget(&self, segments: &Range<SegmentKey>) {
-        self.kept.borrow_mut().retain(|(segment, _), _| !segments.contains(segment));
+        self.kept.borrow_mut().extract_if((segments.start, 0)..(segments.end, 0), |_, _| true).for_each(drop);
     }
 
     pub fn drop_idle(&self, now: Monotonic) {
