@@ -58,6 +58,11 @@ pub enum ClusterError {
     )]
     AddressTaken { address: String, by: i32 },
     #[error(
+        "this broker advertises a loopback address to other brokers, but broker {other} is on another machine ({}) and cannot reach \
+         that. Set listeners to an address of this machine, such as listeners=PLAINTEXT://:9092", host.escape_debug()
+    )]
+    Loopback { other: i32, host: String },
+    #[error(
         "`thalweg migrate --execute` has not finished writing to the metadata store. Run it again with the same files"
     )]
     Staged,

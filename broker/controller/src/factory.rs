@@ -52,7 +52,7 @@ impl ControlPlaneFactory for ZooKeeperFactory {
         with_reactor(context.config.io_driver, async |io| {
             preview::check_no_duplicates(io, &context.identity.dirs).await?;
             let check = async {
-                options.check(io, &config.cluster, &addresses(config)).await?;
+                options.check(io, &config.cluster, &addresses(config), is_on_loopback(config)).await?;
                 check_authorizer(io, &options, config).await
             };
             Ok(context.stop.unless_requested(check).await.unwrap_or(Ok(()))?)
@@ -95,4 +95,12 @@ fn addresses(config: &BrokerConfig) -> Vec<(String, u16)> {
         Some((host?, [port, listener.bind.port()].into_iter().find(|port| *port != 0)?))
     });
     known.collect()
+}
+
+fn is_on_loopback(config: &BrokerConfig) -> bool {
+    let advertised = config.listeners[config.inter_broker_listener].advertised.as_ref();
+    advertised.and_then(|(host, _)| host.as_deref()).is_some_and(|host| {
+        host.eq_ignore_ascii_case("localhost")
+            || host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
+    })
 }

@@ -3,6 +3,8 @@
 //!
 //! Invariant: the checks only read, in ZooKeeper and in the log directories.
 
+use std::io::ErrorKind;
+use std::net::{ToSocketAddrs, UdpSocket};
 use std::sync::Arc;
 
 use thalweg_config::ClusterConfig;
@@ -41,7 +43,8 @@ pub struct JoinOptions {
 }
 
 impl JoinOptions {
-    /// Checks, in a separate session, that this broker may join with these advertised addresses (host and port).
+    /// Checks, in a separate session, that this broker may join with these advertised addresses (host and port). `is_on_loopback`: it
+    /// advertises a loopback address to other brokers.
     ///
     /// # Errors
     /// [`ClusterError`]. If ZooKeeper is unreachable, the call fails only after `zookeeper.connection.timeout.ms`.
@@ -50,11 +53,15 @@ impl JoinOptions {
         io: &Io,
         config: &ClusterConfig,
         addresses: &[(String, u16)],
+        is_on_loopback: bool,
     ) -> Result<(), ClusterError> {
         let left_behind = self.store.load().await.map(|credentials| credentials.id);
         let zk = self.connect_read_only(io, config).await?;
-        let checked =
+        let mut checked =
             await_no_conflict(io, &zk, self.broker_id, |owner| Some(owner) == left_behind, addresses).await;
+        if checked.is_ok() && is_on_loopback {
+            checked = check_all_are_here(&zk, self.broker_id).await;
+        }
         close(io, &zk).await;
         checked
     }
@@ -240,23 +247,55 @@ pub(super) async fn await_no_conflict(
     Ok(())
 }
 
+/// A broker that has a session.
+struct Registered {
+    id: i32,
+    session: i64,
+    /// None if it cannot be read.
+    node: Option<BrokerNode>,
+}
+
+async fn registered(zk: &Session) -> Result<Vec<Registered>, StoreError> {
+    let names = match zk.with_retries(|zk| zk.children(path::BROKERS, false)).await {
+        Err(StoreError::NoNode) => Vec::new(),
+        names => names?,
+    };
+    let mut all = Vec::new();
+    for id in names.iter().filter_map(|name| name.parse::<i32>().ok()) {
+        let path = path::broker(id);
+        let Some((data, stat)) = zk.with_retries(|zk| zk.get(&path, false)).await? else { continue };
+        all.push(Registered { id, session: stat.owner, node: node::read(&path, &data).ok() });
+    }
+    Ok(all)
+}
+
+/// Refuses a broker on loopback if another one is on another machine, and so would reach itself at that address. It blocks for DNS.
+async fn check_all_are_here(zk: &Session, own: Option<i32>) -> Result<(), ClusterError> {
+    // None if the name does not resolve. Only this machine's addresses can be bound.
+    let is_here = |host: &str| {
+        let mut addresses = (host, 0).to_socket_addrs().ok()?;
+        let is_foreign = |error: std::io::Error| error.kind() == ErrorKind::AddrNotAvailable;
+        Some(addresses.any(|address| !UdpSocket::bind(address).is_err_and(is_foreign)))
+    };
+    for Registered { id, node, .. } in registered(zk).await?.into_iter().filter(|it| Some(it.id) != own) {
+        let hosts = Vec::from_iter(node.into_iter().flat_map(|node| node.endpoints()).map(|at| at.host));
+        if let Some(host) = hosts.first().filter(|_| hosts.iter().all(|host| is_here(host) == Some(false))) {
+            return Err(ClusterError::Loopback { other: id, host: host.clone() });
+        }
+    }
+    Ok(())
+}
+
 async fn find_conflict(
     zk: &Session,
     id: Option<i32>,
     is_own: &impl Fn(i64) -> bool,
     addresses: &[(String, u16)],
 ) -> Result<Option<ClusterError>, StoreError> {
-    let names = match zk.with_retries(|zk| zk.children(path::BROKERS, false)).await {
-        Err(StoreError::NoNode) => Vec::new(),
-        names => names?,
-    };
-    for other in names.iter().filter_map(|name| name.parse::<i32>().ok()) {
-        let path = path::broker(other);
-        let Some((data, stat)) = zk.with_retries(|zk| zk.get(&path, false)).await? else { continue };
-        let endpoints =
-            node::read::<BrokerNode>(&path, &data).map(|node| node.endpoints()).unwrap_or_default();
+    for Registered { id: other, session, node } in registered(zk).await? {
+        let endpoints = node.map(|node| node.endpoints()).unwrap_or_default();
         // A dry run beside the running broker has no id, and knows that broker's registration by its session.
-        if id.is_none_or(|id| id == other) && is_own(stat.owner) {
+        if id.is_none_or(|id| id == other) && is_own(session) {
             continue;
         }
         if Some(other) == id {

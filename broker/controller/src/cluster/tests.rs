@@ -76,6 +76,24 @@ fn broker() -> BrokerNode {
     BrokerNode::new(&[endpoint], None, 1)
 }
 
+/// The other broker would reach itself at that address. 192.0.2.0/24 is reserved for documentation, so no machine has it.
+#[test]
+fn a_broker_on_loopback_does_not_join_one_on_another_machine() {
+    let rig = Rig::new(1);
+    let io = rig.runner.io(0).clone();
+    rig.run(async move {
+        let (listener, protocol) = ("PLAINTEXT".into(), Protocol::Plaintext);
+        let endpoint = AdvertisedListener { listener, protocol, host: "192.0.2.7".into(), port: 9092 };
+        let remote = Cluster::join(&io, &config(), member(Some(3), None, None)).await.unwrap();
+        remote.register(BrokerNode::new(&[endpoint], None, 1)).await;
+        let check = async |is_on_loopback| {
+            member(Some(4), None, None).check(&io, &config(), &[], is_on_loopback).await
+        };
+        assert!(matches!(check(true).await, Err(ClusterError::Loopback { other: 3, .. })));
+        assert!(check(false).await.is_ok());
+    });
+}
+
 #[test]
 fn the_first_broker_sets_the_cluster_id_and_broker_ids_are_generated() {
     let rig = Rig::new(1);
@@ -121,7 +139,10 @@ fn a_member_writes_nothing_to_a_zookeeper_without_its_cluster() {
             store: SessionStore::Memory(Arc::clone(&stored)),
             ..member(Some(3), Some("ours"), None)
         };
-        assert!(matches!(member.check(&io, &config(), &[]).await, Err(ClusterError::NoCluster { .. })));
+        assert!(matches!(
+            member.check(&io, &config(), &[], false).await,
+            Err(ClusterError::NoCluster { .. })
+        ));
         assert!(matches!(Cluster::join(&io, &config(), member).await, Err(ClusterError::NoCluster { .. })));
         assert!(server.tree.borrow().children("/").is_empty() && stored.lock().unwrap().is_none());
     });
@@ -154,7 +175,9 @@ fn an_id_or_an_address_is_refused_while_its_broker_runs_and_free_once_that_has_g
         running.register(broker()).await;
         let (epoch, own) = (running.broker_epoch(), running.zk.credentials());
         let check = async |id, port, left| {
-            member(id, Some("proposed"), left).check(&io, &config(), &[("127.0.0.1".to_owned(), port)]).await
+            member(id, Some("proposed"), left)
+                .check(&io, &config(), &[("127.0.0.1".to_owned(), port)], true)
+                .await
         };
         assert!(matches!(check(Some(3), 1, None).await, Err(ClusterError::IdTaken { id: 3, .. })));
         assert!(matches!(check(Some(4), 9092, None).await, Err(ClusterError::AddressTaken { by: 3, .. })));

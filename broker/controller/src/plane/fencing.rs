@@ -1,4 +1,4 @@
-//! Rejects the requests of a controller that has been replaced, and requests for an earlier registration of this broker.
+//! Rejects the requests of a controller that has been replaced, and requests for another registration than this broker's.
 
 use std::rc::Rc;
 use std::sync::atomic::{AtomicI32, Ordering};
@@ -56,7 +56,9 @@ pub(super) async fn check(
             _ => -1,
         }
     });
-    if broker_epoch >= 0 && ours.await.is_ok_and(|ours| broker_epoch < ours) {
+    // Kafka accepts a later epoch, which its broker may not have learned yet. Here that is another broker's request, whose advertised
+    // address leads to this one. Its StopReplica would delete this broker's logs.
+    if broker_epoch >= 0 && ours.await.is_ok_and(|ours| ours >= 0 && broker_epoch != ours) {
         return Err(ResponseError::StaleBrokerEpoch);
     }
     member.ensemble.epochs.check(controller_epoch)

@@ -54,14 +54,15 @@ fn a_leader_resigns_when_the_metadata_has_another_one_in_a_later_epoch() {
 }
 
 #[test]
-fn a_stale_controller_or_broker_epoch_is_refused_and_a_newer_broker_epoch_is_not() {
+fn a_stale_controller_epoch_and_any_other_broker_epoch_are_refused() {
     run(async |broker| {
         let request = |controller_epoch, broker_epochs_ahead: i64, state| LeaderAndIsrRequest {
             controller_epoch,
             broker_epoch: broker.broker_epoch() + broker_epochs_ahead,
             ..broker.leader_and_isr(state)
         };
-        assert_eq!(broker.send_leader_and_isr(&request(3, 1, leader(5, &[1]))).await, Ok(()));
+        assert_eq!(broker.send_leader_and_isr(&request(3, 0, leader(5, &[1]))).await, Ok(()));
+        assert_eq!(broker.send_leader_and_isr(&request(3, 1, follower(6))).await, Err(StaleBrokerEpoch));
         assert_eq!(broker.send_leader_and_isr(&request(2, 0, follower(6))).await, Err(StaleControllerEpoch));
         assert_eq!(broker.send_leader_and_isr(&request(3, -1, follower(6))).await, Err(StaleBrokerEpoch));
         assert!(broker.is_leader());

@@ -46,8 +46,11 @@ fn a_stale_controller_or_broker_epoch_deletes_nothing() {
         let current = broker.stop_replica(TOPIC_DELETED, true);
         let request = StopReplicaRequest { controller_epoch: 0, ..current.clone() };
         assert_eq!(broker.send_stop_replica(&request).await, Err(StaleControllerEpoch));
-        let request = StopReplicaRequest { broker_epoch: current.broker_epoch - 1, ..current };
-        assert_eq!(broker.send_stop_replica(&request).await, Err(StaleBrokerEpoch));
+        // A later epoch is that of another broker, whose advertised address leads here.
+        for broker_epoch in [current.broker_epoch - 1, current.broker_epoch + 1] {
+            let request = StopReplicaRequest { broker_epoch, ..current.clone() };
+            assert_eq!(broker.send_stop_replica(&request).await, Err(StaleBrokerEpoch));
+        }
         assert!(broker.is_leader() && has_directory(&broker));
     });
 }
