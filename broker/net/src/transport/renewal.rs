@@ -40,6 +40,8 @@ pub(crate) struct Reloadable<T, S = TlsSettings> {
     certificate: ArcSwap<Vec<u8>>,
     /// The modification times of the files that the current value was built from.
     written: Mutex<Vec<Option<SystemTime>>>,
+    /// The files and the error of the last reload that has failed, which is logged only once.
+    failed: Mutex<Option<(Vec<Option<SystemTime>>, String)>>,
 }
 
 impl<T, S: Stores> Reloadable<T, S> {
@@ -55,7 +57,8 @@ impl<T, S: Stores> Reloadable<T, S> {
         let written = Mutex::new(written(&settings));
         let made = make(&settings).map_err(|error| TlsError::Config(format!("{what}: {error}")))?;
         let certificate = ArcSwap::new(certificate(&settings));
-        Ok(Reloadable { what, settings, make, current: ArcSwap::from_pointee(made), certificate, written })
+        let (current, failed) = (ArcSwap::from_pointee(made), Mutex::default());
+        Ok(Reloadable { what, settings, make, current, certificate, written, failed })
     }
 
     pub(crate) fn certificate(&self) -> Arc<Vec<u8>> {
@@ -66,25 +69,33 @@ impl<T, S: Stores> Reloadable<T, S> {
         self.current.load_full()
     }
 
-    /// Reloads the files if they have changed. If they cannot be used, the current value stays.
+    /// Reloads the files if they have changed. If they cannot be used, the current value stays, and the next call tries again: a
+    /// repair of their permissions changes no modification time.
     pub(crate) fn refresh(&self) {
         let now = written(&self.settings);
         let mut known = self.written.lock().unwrap_or_else(PoisonError::into_inner);
         if *known == now {
             return;
         }
-        *known = now;
         match (self.make)(&self.settings) {
             Ok(made) => {
+                *known = now;
                 self.current.store(Arc::new(made));
                 self.certificate.store(certificate(&self.settings));
                 tracing::info!("{}: reloaded the TLS certificates", self.what);
             }
-            Err(error) => tracing::error!(
-                event = "tls_reload_failed",
-                "{}: failed to reload the TLS certificates, so the old ones stay in use: {error}",
-                self.what
-            ),
+            Err(error) => {
+                let failure = (now, error.to_string());
+                let before =
+                    self.failed.lock().unwrap_or_else(PoisonError::into_inner).replace(failure.clone());
+                if before != Some(failure) {
+                    tracing::error!(
+                        event = "tls_reload_failed",
+                        "{}: failed to reload the TLS certificates, so the old ones stay in use: {error}",
+                        self.what
+                    );
+                }
+            }
         }
     }
 }
@@ -104,4 +115,40 @@ fn written(settings: &impl Stores) -> Vec<Option<SystemTime>> {
     let stores = settings.stores().into_iter().flatten();
     let written = |path: PathBuf| std::fs::metadata(path).and_then(|file| file.modified()).ok();
     stores.filter_map(path).map(written).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    /// Settings without files, whose value can be built unless they are marked as unreadable.
+    struct Flaky {
+        is_unreadable: Cell<bool>,
+        version: Cell<u32>,
+    }
+
+    impl Stores for Flaky {
+        fn stores(&self) -> [Option<&Store>; 2] {
+            [None, None]
+        }
+    }
+
+    #[test]
+    fn a_reload_that_has_failed_is_tried_again_although_the_files_are_not_written_again() {
+        let make = |it: &Flaky| match it.is_unreadable.get() {
+            true => Err(TlsError::Config("permission denied".to_owned())),
+            false => Ok(it.version.get()),
+        };
+        let settings = Flaky { is_unreadable: Cell::new(false), version: Cell::new(1) };
+        let value = Reloadable::new("test".to_owned(), settings, make).unwrap();
+        value.written.lock().unwrap().push(Some(SystemTime::UNIX_EPOCH));
+        value.settings.version.set(2);
+        for (is_unreadable, version) in [(true, 1), (false, 2)] {
+            value.settings.is_unreadable.set(is_unreadable);
+            value.refresh();
+            assert_eq!(*value.current(), version);
+        }
+    }
 }
