@@ -146,6 +146,7 @@ fn recover(dirs: &[PathBuf]) -> std::result::Result<(), String> {
     let options = EngineOptions {
         dirs: dirs.to_vec(),
         shards: 1,
+        journals: 1,
         journal_bytes_max: config.journal_bytes,
         write_behind_bytes: None,
         direct_bytes_min: u64::MAX,

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::Path;
 
 use thalweg_engine_core::format::meta_properties::{self, FILE_NAME, MetaProperties};
@@ -35,15 +35,25 @@ pub(super) fn create(dir: &Path) -> io::Result<()> {
     File::open(parent)?.sync_all()
 }
 
-/// Creates a file with the permissions `mode`, durably. After a crash it is complete or missing.
+/// Creates a file with the permissions `mode`, durably. After a crash it is complete or missing. Root gives it to the owner of
+/// the directory, whose broker has to read it.
 ///
 /// # Errors
 /// If the file already exists, or on an I/O error.
 pub(super) fn write_new(dir: &Path, name: &str, content: &[u8], mode: u32) -> io::Result<()> {
     let (path, beside) = (dir.join(name), dir.join(format!("{name}.{}.tmp", uuid::Uuid::new_v4().simple())));
     let mut file = File::options().write(true).create_new(true).mode(mode).open(&beside)?;
-    let placed =
-        file.write_all(content).and_then(|()| file.sync_all()).and_then(|()| move_into_place(&beside, &path));
+    let mut place = || {
+        if file.metadata()?.uid() == 0 {
+            let owner = fs::metadata(dir)?;
+            // Root may have no such right in a container or on NFS, and is the broker's user there.
+            let _given = fchown(&file, Some(owner.uid()), Some(owner.gid()));
+        }
+        file.write_all(content)?;
+        file.sync_all()?;
+        move_into_place(&beside, &path)
+    };
+    let placed = place();
     // Ignore errors: the temporary file is gone if it was renamed, and harmless otherwise.
     let _removed = fs::remove_file(&beside);
     placed.and_then(|()| File::open(dir)?.sync_all())

@@ -8,6 +8,7 @@ use std::io::{ErrorKind, Write};
 use thalweg_config::BrokerConfig;
 use thalweg_config::initial_users::{self, FILE_NAME};
 use thalweg_control_planes::CONTROL_PLANES;
+use thalweg_engine_core::dir_lock::{DirLock, LockError};
 use thalweg_lifecycle::{FormatItem, check_format};
 
 use super::node::{self, Node};
@@ -34,15 +35,22 @@ pub(super) fn run(options: &Parsed, config: &BrokerConfig, out: &mut dyn Write) 
             dir.display()
         )));
     }
+    // Beside a running broker, the file would wait for a restart, and then undo every change of these users since.
+    let _stopped = DirLock::acquire(dir).map_err(|error| match error {
+        LockError::Taken { .. } => {
+            Failure::message(format!("A broker is using {}. Stop it first.", dir.display()))
+        }
+        error => Failure::message(format!("{error}. Run this command as the broker's user.")),
+    })?;
     let path = dir.join(FILE_NAME);
     directory::write_new(dir, FILE_NAME, initial_users::encode(&users).as_bytes(), 0o600).map_err(|error| {
         Failure::message(match error.kind() {
             ErrorKind::AlreadyExists => format!(
-                "{} holds credentials that the broker has not applied yet. Restart the broker first, or remove that file.",
+                "{} holds credentials that the broker has not applied yet. Start the broker first, or remove that file.",
                 path.display()
             ),
             _ => format!("Failed to write {}: {error}. Run this command as the broker's user.", path.display()),
         })
     })?;
-    Ok(writeln!(out, "Wrote {}. Restart the broker to apply the credentials.", path.display())?)
+    Ok(writeln!(out, "Wrote {}. Start the broker to apply the credentials.", path.display())?)
 }

@@ -199,7 +199,14 @@ fn set_scram_leaves_credentials_only_for_a_formatted_standalone_broker() {
     node.run(KRAFT, "~/a,~/b", "format -s -t mine");
     assert!(set(BROKER).starts_with("! set-scram is only for a standalone broker"));
     assert!(set("zookeeper.connect=localhost:2181\n").contains("kafka-configs.sh --zookeeper"));
-    assert_eq!(set(KRAFT), "Wrote ~/a/thalweg.users. Restart the broker to apply the credentials.\n");
+    let running = thalweg_engine_core::dir_lock::DirLock::acquire(&node.path("a")).unwrap();
+    assert!(set(KRAFT).starts_with("! A broker is using ~/a. Stop it first."));
+    drop(running);
+    // Only root can give the directory away.
+    let _given = std::os::unix::fs::chown(node.path("a"), Some(4242), Some(4242));
+    assert_eq!(set(KRAFT), "Wrote ~/a/thalweg.users. Start the broker to apply the credentials.\n");
+    let owner = |path| std::os::unix::fs::MetadataExt::uid(&fs::metadata(node.path(path)).unwrap());
+    assert_eq!(owner("a/thalweg.users"), owner("a"));
     let stored = initial_users::decode(&fs::read(node.path("a/thalweg.users")).unwrap()).unwrap();
     assert_eq!(Vec::from_iter(stored.iter().map(|user| user.name.as_str())), ["admin"]);
     assert!(set(KRAFT).starts_with("! ~/a/thalweg.users holds credentials"));

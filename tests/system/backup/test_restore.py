@@ -102,6 +102,20 @@ class Restore(Case):
         self.assertEqual(access(), ["User:alice", "SCRAM-SHA-256"])
         self.assertIn("Repeat every revocation", self.restore(self.server("new")))
 
+    def test_a_restore_keeps_the_listener_settings_and_a_password_that_waits_for_the_next_start(self) -> None:
+        own = ("--entity-type", "brokers", "--entity-name", "0")
+        key = "listener.name.plaintext.ssl.cipher.suites"
+        self.admin("configs", "--alter", *own, "--add-config", f"{key}=TLS_AES_128_GCM_SHA256")
+        self.backup(self.broker)
+        self.admin("configs", "--alter", *own, "--add-config", f"{key}=TLS_AES_256_GCM_SHA384")
+        self.broker.stop()
+        pending = self.home / "one/thalweg.users"
+        pending.touch()
+        self.assertIn(f"the setting {key} was set", self.restore(self.broker, "--overwrite"))
+        self.assertTrue(pending.exists())
+        self.broker.start()
+        self.assertIn(f"{key}=TLS_AES_256_GCM_SHA384", self.admin("configs", "--describe", *own))
+
     def test_a_restore_after_a_crash_revives_no_password_unless_the_user_asks(self) -> None:
         self.admin("configs", "--alter", "--user", "alice", "--add-config", "SCRAM-SHA-256=[password=secret]")
         self.backup(self.broker)

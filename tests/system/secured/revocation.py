@@ -45,9 +45,9 @@ class Rig:
             "num.shards": 2,
         })
 
-    def storage(self, *words: str, password: str) -> None:
-        expect(run(program("thalweg"), "storage", *words, "--config", self.home / "server.properties",
-                   "--add-scram-file", "/dev/stdin", feed=f"{SCRAM}=[name=admin,password={password}]"))
+    def storage(self, *words: str, password: str) -> tuple[int, str]:
+        return run(program("thalweg"), "storage", *words, "--config", self.home / "server.properties",
+                   "--add-scram-file", "/dev/stdin", feed=f"{SCRAM}=[name=admin,password={password}]")
 
     def command(self, name: str, settings: str, option: str = "--command-config") -> list[str]:
         config = self.home / f"{name}.properties"
@@ -103,7 +103,7 @@ def a_token_ends_by_a_super_user_or_with_its_owner(rig: Rig) -> None:
 def check(home: Path) -> None:
     home.mkdir()
     rig = Rig(home)
-    rig.storage("format", "--cluster-id", "revocation", password="first")
+    expect(rig.storage("format", "--cluster-id", "revocation", password="first"))
     with rig.server.running():
         expect(rig.tool("topics", ADMIN, "--create", "--topic", TOPIC))
         expect(rig.tool("acls", ADMIN, "--add", "--allow-principal", "User:app", "--producer", "--topic", TOPIC))
@@ -113,8 +113,9 @@ def check(home: Path) -> None:
         expect(rig.delete("admin"), "set a new one", fails=True)
         rig.set_password("admin", "lost")
         expect(rig.tool("topics", login("admin", "lost"), "--list"), TOPIC)
-        rig.storage("set-scram", password="recovered")
+        expect(rig.storage("set-scram", password="recovered"), "Stop it first", fails=True)
         rig.server.stop()
+        expect(rig.storage("set-scram", password="recovered"))
         rig.server.serve()
         expect(rig.tool("topics", login("admin", "recovered"), "--list"), TOPIC)
         expect(rig.tool("topics", login("admin", "lost"), "--list"), "Authentication failed", fails=True)

@@ -1,11 +1,13 @@
-//! Keeps a broker's present ACLs, SCRAM credentials and delegation tokens across a full restore, so that nothing that was revoked
-//! since the backup is valid again. The changes are appended to the restored metadata log as one batch.
+//! Keeps a broker's present ACLs, SCRAM credentials, delegation tokens and listener settings across a full restore, so that nothing that
+//! was revoked since the backup is valid again. The changes are appended to the restored metadata log as one batch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use thalweg_config::BrokerConfig;
-use thalweg_engine_core::format::metadata_record::{MetadataRecord, RemoveDelegationTokenRecord};
+use thalweg_config::{BrokerConfig, is_listener_setting};
+use thalweg_engine_core::format::metadata_record::{
+    ConfigRecord, MetadataRecord, RemoveDelegationTokenRecord,
+};
 use thalweg_metadata::acl::{Binding, acl_entry, acl_removal};
 use thalweg_metadata::{METADATA_LOG, METADATA_TOPIC, MetadataImage, user_record};
 use thalweg_protocol::batch::BatchBuilder;
@@ -83,7 +85,8 @@ pub(super) fn changes(
         }
         let has_any = backup.acls().iter().next().is_some()
             || backup.users().next().is_some()
-            || backup.tokens().iter().next().is_some();
+            || backup.tokens().iter().next().is_some()
+            || !listener_settings(&backup).is_empty();
         if is_unreadable && (has_any || config.is_some_and(|config| config.authorizer.is_some())) {
             return Err(Failure::message(
                 "The broker's present ACLs, credentials and delegation tokens cannot be read, because it was not shut down cleanly, \
@@ -96,24 +99,28 @@ pub(super) fn changes(
                       newer ones that could be read. Repeat every revocation since the backup before clients connect.";
         return Ok(Changes { batch: Vec::new(), report: has_any.then(|| report.to_owned()) });
     };
-    let (names, records): (Vec<_>, Vec<_>) =
-        [acls(&backup, &present), users(&backup, &present), tokens(&backup, &present)]
-            .concat()
-            .into_iter()
-            .unzip();
+    let (names, records): (Vec<_>, Vec<_>) = [
+        acls(&backup, &present),
+        users(&backup, &present),
+        tokens(&backup, &present),
+        listeners(&backup, &present),
+    ]
+    .concat()
+    .into_iter()
+    .unzip();
     if records.is_empty() {
         return Ok(Changes::default());
     }
     if descent == Descent::Parted {
         return Err(Failure::message(format!(
-            "The ACLs, credentials or delegation tokens in the log directories differ from the backup's, and either may be newer, \
+            "The ACLs, credentials, tokens or listener settings in the log directories differ from the backup's, and either may be newer, \
              because the directories have had changes of their own. Seen from this backup: {}. On a spare machine, add \
              --restore-access to get those of the backup. If these directories have served since the backup, add --keep-access.",
             listed(&names)
         )));
     }
     let report = format!(
-        "The broker keeps its present ACLs, credentials and delegation tokens, which differ from the backup's: {}. To get those of \
+        "The broker keeps its present ACLs, credentials, tokens and listener settings, which differ from the backup's: {}. To get those of \
          the backup, restore again with --restore-access.",
         listed(&names)
     );
@@ -207,6 +214,24 @@ fn tokens(backup: &MetadataImage, present: &MetadataImage) -> Vec<Change> {
             }),
         )
         .collect()
+}
+
+/// The stored settings of the broker's listeners, which name its certificate and may list its PLAIN users.
+fn listener_settings(image: &MetadataImage) -> BTreeMap<&String, &String> {
+    let all = image.config.dynamic.broker.iter().chain(&image.config.unusable.broker);
+    all.filter(|(name, _)| is_listener_setting(name)).collect()
+}
+
+fn listeners(backup: &MetadataImage, present: &MetadataImage) -> Vec<Change> {
+    let [old, new] = [backup, present].map(listener_settings);
+    let change = |name: &&String| {
+        let value = new.get(name).map(|value| (*value).clone());
+        let said = format!("the setting {name} was {}", if value.is_some() { "set" } else { "removed" });
+        let (resource_type, resource_name) = (ConfigRecord::BROKER, backup.broker.id.to_string());
+        (said, ConfigRecord { resource_type, resource_name, name: (*name).clone(), value }.into())
+    };
+    let names = BTreeSet::from_iter(old.keys().chain(new.keys()));
+    names.into_iter().filter(|name| old.get(*name) != new.get(*name)).map(change).collect()
 }
 
 fn encode(records: &[MetadataRecord]) -> Result<Vec<u8>> {

@@ -72,7 +72,7 @@ const SPEC: Spec = Spec {
         flag("overwrite", "Replace existing data. It is moved aside, not deleted."),
         flag(
             "restore-access",
-            "Restore the backup's ACLs, credentials and delegation tokens, instead of keeping those that the broker has.",
+            "Restore the backup's ACLs, credentials, tokens and listener settings, instead of keeping those that the broker has.",
         ),
         flag(
             "keep-access",
@@ -192,7 +192,8 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<()> {
         };
         reports.extend(changes.report);
         let identity_access = Access::at(&library::reference_file(&from))?;
-        restore_all(source, &changes.batch, &mut target, identity_access, &mut copier)?
+        let access_changes = (!options.has("restore-access")).then_some(&changes.batch[..]);
+        restore_all(source, access_changes, &mut target, identity_access, &mut copier)?
     } else {
         topics::restore(
             source,
@@ -291,7 +292,7 @@ fn read_backup(from: &Path, is_wanted: impl Fn(&str) -> bool) -> Result<(Source,
 /// backup's `meta.properties`.
 fn restore_all(
     mut source: Source,
-    access_changes: &[u8],
+    access_changes: Option<&[u8]>,
     target: &mut Target,
     identity_access: Access,
     copier: &mut Copier,
@@ -304,6 +305,10 @@ fn restore_all(
     target.check_may_replace(
         existing.iter().find(|path| !path.ends_with(meta_properties::FILE_NAME)).map(|path| path.display()),
     )?;
+    // Passwords that wait for the next start are newer than any in the backup.
+    existing
+        .retain(|path| access_changes.is_none() || !path.ends_with(thalweg_config::initial_users::FILE_NAME));
+    let access_changes = access_changes.unwrap_or_default();
     match transactions::abort_open(&mut source.partitions) {
         Err(failure) if copier.ignores_damage() => {
             tell!("{} Open transactions are left to time out.", failure.text())
