@@ -16,7 +16,7 @@ use thalweg_tiered::service::SharedTier;
 use crate::configuration::Configuration;
 use crate::error::StartupError;
 use crate::listeners::{LoadError, Setup, name_listeners};
-use crate::{default_dir, migration};
+use crate::migration;
 
 /// The start that is to be checked.
 #[derive(Clone, Copy)]
@@ -53,7 +53,6 @@ pub fn check(
     on_selected: impl FnOnce(&BrokerContext, &SelectedDriver),
 ) -> Result<Checked, StartupError> {
     let mut config = start.configuration.config.clone();
-    default_dir::check(&config)?;
     let mut identity = identity::read(&config, start.dirs)?;
     if let Some(wanted) = &start.configuration.cluster_id {
         identity = identity.with_cluster_id(wanted.clone())?;

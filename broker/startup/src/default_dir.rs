@@ -14,13 +14,16 @@ use thalweg_engine_core::format::meta_properties;
 /// The default of Kafka, and of Thalweg 0.4.0 and its sample file.
 const KAFKAS_DEFAULT: &str = "/tmp/kafka-logs";
 
+/// The directory of the packages, which messages advise too.
+const LASTING_DIR: &str = "/var/lib/thalweg/data";
+
 /// Where a broker's data is if a default, a sample file, a package or a command of the manual has chosen the place, in any release.
 const USUAL_DIRS: [&str; 6] = [
     KAFKAS_DEFAULT,
     "/tmp/kraft-combined-logs",
     "/tmp/thalweg",
     "/var/lib/thalweg",
-    "/var/lib/thalweg/data",
+    LASTING_DIR,
     "/var/tmp/records",
 ];
 
@@ -34,10 +37,10 @@ const NOTE_NAME: &str = "data-was-found-at";
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DefaultDirError {
     #[error(
-        "log.dirs is not set, and this user has no home directory for the default. Add a line such as \
-         log.dirs=/var/lib/thalweg/data to server.properties"
+        "log.dirs is not set, and this user has no home directory for the default. Add a line such as log.dirs={0} to \
+         server.properties"
     )]
-    NoHome,
+    NoHome(PathBuf),
     #[error(
         "log.dirs is not set, and {found} holds a broker's data, and is not the default directory {default}. To serve that data, \
          add the line log.dirs={found} to server.properties, or move the directory as \"The data directory\" in \
@@ -45,8 +48,9 @@ pub enum DefaultDirError {
     )]
     Elsewhere { found: PathBuf, default: PathBuf },
     #[error(
-        "log.dirs is not set, and both {found} and the default directory {default} hold a broker's data. See which has your topics, \
-         and add the line log.dirs={default} or log.dirs={found} to server.properties"
+        "log.dirs is not set, and both {found} and the default directory {default} hold a broker's data. If a move was \
+         interrupted, either may have only a part of the records, so compare their sizes with du. Then add the line log.dirs={found} \
+         or log.dirs={default} to server.properties"
     )]
     Both { found: PathBuf, default: PathBuf },
     #[error(
@@ -54,6 +58,11 @@ pub enum DefaultDirError {
          add the line log.dirs={0} to server.properties"
     )]
     Kafkas(PathBuf),
+    #[error(
+        "log.dirs is not set, and {found} may hold a broker's data, but this user cannot read it. To serve that data, give it to this \
+         user, and add the line log.dirs={found} to server.properties. To start without it, add the line log.dirs={default}"
+    )]
+    Unreadable { found: PathBuf, default: PathBuf },
     #[error(
         "log.dirs names {named}, which has no data, while {found} holds a broker's data. If you have moved it there, replace that \
          line with log.dirs={found}. To start without that data, name another directory"
@@ -94,7 +103,12 @@ impl Content {
     }
 }
 
-pub(crate) fn check(config: &BrokerConfig) -> Result<(), DefaultDirError> {
+/// Checks that the broker would not start without its data. It comes before the directories are created, which may fail for a reason
+/// that sends the user elsewhere.
+///
+/// # Errors
+/// Where the data may be, and the line to add.
+pub fn check_data_place(config: &BrokerConfig) -> Result<(), DefaultDirError> {
     if config.properties.names_log_dirs() {
         return match &config.log_dirs[..] {
             [named] => check_named(named, &default_log_dir()),
@@ -104,6 +118,7 @@ pub(crate) fn check(config: &BrokerConfig) -> Result<(), DefaultDirError> {
     let may_replace_kafka = config.is_kraft_node || config.properties.get("zookeeper.connect").is_some();
     let kafkas = may_replace_kafka.then_some(Path::new(KAFKAS_DEFAULT));
     check_among(&config.log_dirs[0], &USUAL_DIRS.map(Path::new), kafkas)?;
+    check_readable(&config.log_dirs[0], temporary_dirs())?;
     check_arrived(&config.log_dirs[0])
 }
 
@@ -139,6 +154,18 @@ fn noted(default: &Path) -> Option<PathBuf> {
     Some(OsString::from_vec(std::fs::read(note_of(default)).ok()?).into())
 }
 
+fn check_readable<'p>(
+    default: &Path,
+    mut former: impl Iterator<Item = &'p Path>,
+) -> Result<(), DefaultDirError> {
+    let is_closed =
+        |dir: &&Path| dir.read_dir().is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied);
+    let found = former.find(is_closed).filter(|_| Content::of(default) != Content::Thalweg);
+    found.map_or(Ok(()), |found| {
+        Err(DefaultDirError::Unreadable { found: found.to_owned(), default: default.to_owned() })
+    })
+}
+
 fn check_arrived(default: &Path) -> Result<(), DefaultDirError> {
     let Some(found) = noted(default).filter(|_| Content::of(default) != Content::Thalweg) else {
         return Ok(());
@@ -169,7 +196,9 @@ fn check_named(named: &Path, default: &Path) -> Result<(), DefaultDirError> {
     }
     let mut places = Vec::from_iter(moved_into(named));
     if temporary_dirs().any(|former| former == named) {
-        places.extend(near(default).chain([default.to_owned()]));
+        places.extend(
+            [default, Path::new(LASTING_DIR)].into_iter().flat_map(|dir| near(dir).chain([dir.to_owned()])),
+        );
     }
     let found = places.into_iter().find(|dir| Content::of(dir) == Content::Thalweg);
     found.map_or(Ok(()), |found| Err(DefaultDirError::Moved { found, named: named.to_owned() }))
@@ -178,7 +207,8 @@ fn check_named(named: &Path, default: &Path) -> Result<(), DefaultDirError> {
 /// `kafkas` is where Kafka would have kept its data with the same file, if that file can be Kafka's.
 fn check_among(default: &Path, usual: &[&Path], kafkas: Option<&Path>) -> Result<(), DefaultDirError> {
     if default.is_relative() {
-        return Err(DefaultDirError::NoHome);
+        let found = usual.iter().find(|dir| Content::of(dir) == Content::Thalweg);
+        return Err(DefaultDirError::NoHome(found.map_or(LASTING_DIR.into(), |dir| dir.to_path_buf())));
     }
     let content = Content::of(default);
     if content == Content::Kafka {
@@ -335,6 +365,11 @@ mod tests {
 
     #[test]
     fn a_user_without_a_home_directory_must_name_a_log_directory() {
-        assert_eq!(check_among(Path::new("~/data"), &[], None), Err(DefaultDirError::NoHome));
+        let (default, former) = (Path::new("~/data"), directory(THALWEG));
+        assert_eq!(check_among(default, &[], None), Err(DefaultDirError::NoHome(LASTING_DIR.into())));
+        assert_eq!(
+            check_among(default, &[former.path()], None),
+            Err(DefaultDirError::NoHome(former.path().into()))
+        );
     }
 }

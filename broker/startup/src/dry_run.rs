@@ -5,6 +5,7 @@ use thalweg_lifecycle::{Selector, StopRequest};
 
 use crate::check::{Checked, Start, check};
 use crate::configuration::Configuration;
+use crate::default_dir::check_data_place;
 use crate::error::StartupError;
 use crate::listeners::{LoadError, Setup};
 use crate::log_dirs;
@@ -31,6 +32,7 @@ pub fn dry_run(
     control_planes: &[Selector],
     stop: &StopRequest,
 ) -> Result<DryRun, StartupError> {
+    check_data_place(&configuration.config)?;
     let (dirs, is_running) = log_dirs::inspect(&configuration.config.log_dirs)?;
     let start = Start { configuration, control_planes, dirs: &dirs, is_restart: is_running, stop };
     let run = || {

@@ -1,7 +1,7 @@
 //! A broker's start up to recovery. The server and `thalweg doctor` both run it, so they refuse the same configurations.
 //!
 //! ```text
-//! server:  Configuration::load -> take_dirs (creates and locks) -> check -> recovery
+//! server:  Configuration::load -> check_data_place -> take_dirs (creates and locks) -> check -> recovery
 //! doctor:  Configuration::load -> dry_run: inspects the directories -> check
 //! ```
 //!
@@ -26,7 +26,7 @@ pub mod temporary_dir;
 
 pub use check::{Checked, Start, check, context};
 pub use configuration::{Configuration, Sources};
-pub use default_dir::{DefaultDirError, settle_note};
+pub use default_dir::{DefaultDirError, check_data_place, settle_note};
 pub use dry_run::{DryRun, dry_run};
 pub use error::StartupError;
 pub use listeners::{ListenerSecurity, LoadError, Setup, name_listeners};

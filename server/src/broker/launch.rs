@@ -6,7 +6,10 @@ use thalweg_engine_core::permissions;
 use thalweg_engine_core::runtime::Hosting;
 use thalweg_lifecycle::backup::BackupRequests;
 use thalweg_lifecycle::{Selector, StopRequest};
-use thalweg_startup::{Configuration, Start, StartupError, settle_note, take_dirs, temporary_dir};
+use thalweg_startup::{
+    Configuration, DefaultDirError, Start, StartupError, check_data_place, settle_note, take_dirs,
+    temporary_dir,
+};
 
 use super::host::Readiness;
 use super::{BrokerError, serve};
@@ -24,6 +27,9 @@ impl Launch<'_> {
     /// Runs the broker, and blocks until it has shut down.
     pub(super) fn run(self, configuration: &Configuration) -> Result<(), BrokerError> {
         let serve = || -> Result<(), BrokerError> {
+            check_data_place(&configuration.config)
+                .inspect_err(DefaultDirError::leave_note)
+                .map_err(StartupError::from)?;
             // The locks are held to the end: the engine must close every file before another broker may start.
             let (dirs, mut locks) = take_dirs(&configuration.config.log_dirs)?;
             let Launch { control_planes, hosting, stop, backups, readiness } = self;
@@ -32,9 +38,6 @@ impl Launch<'_> {
             // This error tells the operator to copy a file into the empty directory, so the directory must stay.
             if checked.as_ref().is_err_and(|error| error.event() == Some("log_dir_not_mounted")) {
                 locks.iter_mut().for_each(DirLock::keep_dirs);
-            }
-            if let Err(StartupError::DefaultDir(refusal)) = &checked {
-                refusal.leave_note();
             }
             let Some(broker) = checked? else { return Ok(()) };
             settle_note(&dirs);
