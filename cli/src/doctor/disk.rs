@@ -12,6 +12,7 @@ use nix::sys::statfs::{
 };
 use nix::sys::statvfs::statvfs;
 use thalweg_engine_core::bounds::DISK_RESERVE_BYTES;
+use thalweg_engine_core::disk::reserve_bytes_of;
 use thalweg_startup::temporary_dir;
 
 use super::Finding::{self, Advice, Fault, Good};
@@ -90,9 +91,10 @@ fn room(dir: &Path, existing_dir: &Path) -> Option<Finding> {
     let found = statvfs(existing_dir).ok().filter(|found| found.blocks() > 0)?;
     let free = found.blocks_available() as u64 * found.fragment_size() as u64;
     let (shown, text) = (dir.display(), size(free));
+    let reserve = reserve_bytes_of(found.blocks() as u64 * found.fragment_size() as u64);
     Some(match free {
-        free if free < DISK_RESERVE_BYTES => {
-            Fault(format!("{shown} has {text} free: appends are rejected below {}", size(DISK_RESERVE_BYTES)))
+        free if free < reserve => {
+            Fault(format!("{shown} has {text} free: appends are rejected below {}", size(reserve)))
         }
         free if free < 16 * DISK_RESERVE_BYTES => Advice(format!("{shown} has {text} free")),
         _ => Good(format!("{shown} has {text} free")),

@@ -48,6 +48,9 @@ pub const WRITE_BACK_QUEUED: Duration = Duration::from_millis(200);
 /// than that, so the state expires only if no write is left to retry.
 pub const DISK_FULL_FOR: Duration = Duration::from_millis(3 * CHECKPOINT_EVERY_MS);
 
+/// While appends are rejected for lack of space, retention checks and the deletion of files wait at most this long.
+pub const SHORT_DISK_DELAY: Duration = Duration::from_secs(5);
+
 /// The cached journal does not start to overflow if less than the write-behind limit divided by this is left:
 /// then the disk is too slow, and producers need backpressure.
 pub const WRITE_BEHIND_EXHAUSTED_SHARE: usize = 8;

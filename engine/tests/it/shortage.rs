@@ -133,6 +133,27 @@ fn records_can_be_deleted_on_a_disk_that_others_filled() {
     assert!(segments() < before / 2, "{} of {before} segments are left", segments());
 }
 
+/// With the default intervals it would take six minutes, and producers give up after two.
+#[test]
+fn a_shorter_retention_frees_a_full_disk_within_seconds() {
+    let world = SimWorld::new(SimOptions { disk_bytes: 1 << 30, ..SimOptions::new(3) });
+    let options = EngineOptions { retention_check_interval: Duration::from_secs(300), ..engine_options(1) };
+    let server = Server::start(&world, &options);
+    let id = create(&server, 1);
+    (1..=800).for_each(|number| assert!(append(&server, id, numbered(number, 50_000)).is_ok()));
+    server.runner.run_for(Duration::from_secs(2)).unwrap();
+    let (free, total) = server.runner.io(0).driver().disk_space("/data".as_ref()).unwrap();
+    world.set_disk_bytes(total - free);
+    server.runner.run_for(Duration::from_secs(1)).unwrap();
+    assert!(matches!(append(&server, id, numbered(801, 50_000)), Err(AppendError::NoSpace { .. })));
+    server.set_options(
+        id,
+        LogOptions { retention_bytes: Some(100_000), file_delete_delay_ms: 60_000, ..small_options() },
+    );
+    server.runner.run_for(Duration::from_secs(20)).unwrap();
+    append(&server, id, numbered(801, 50_000)).unwrap();
+}
+
 /// Records written to a removed directory could never be recovered.
 #[test]
 fn nothing_is_acknowledged_in_a_directory_that_was_removed() {

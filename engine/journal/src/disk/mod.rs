@@ -21,6 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 pub use delay::{DelayCause, DelayTotals, Delays};
 pub use discard::{Discarder, settled_users};
@@ -41,7 +42,7 @@ pub use write_behind::WriteBehind;
 use crate::bounds::{
     COLD_READS_IDLE_AFTER, DISCARD_URGENT_SHARE, DISK_CREDIT_BYTES_MAX, DISK_CREDIT_SHARE, DISK_FULL_FOR,
     DISK_LOW_BYTES, DISK_RESERVE_BYTES, DISK_SPACE_EVERY_MS, DISK_SPACE_EVERY_MS_WHEN_LOW,
-    DISK_SPACE_TIMEOUT,
+    DISK_SPACE_TIMEOUT, SHORT_DISK_DELAY,
 };
 
 /// The assumed size of a file system that reports none, such as ramfs and some FUSE file systems. Only a failed write shows that it
@@ -84,6 +85,11 @@ impl ProducerActivity {
     pub fn is_active(&self, now: Monotonic) -> bool {
         now.0 < self.0.load(Ordering::Relaxed)
     }
+}
+
+/// The free space below which appends are rejected. A small disk keeps a smaller reserve.
+pub fn reserve_bytes_of(total_bytes: u64) -> u64 {
+    DISK_RESERVE_BYTES.min(total_bytes / 50)
 }
 
 /// How much of a disk's reserve an append may use.
@@ -251,6 +257,18 @@ impl DiskSpace {
         }
     }
 
+    /// Waits for `delay`, but only briefly while appends are rejected for lack of space. Producers would time out before a deletion
+    /// frees any.
+    pub async fn sleep_unless_short(&self, delay: Duration) {
+        let end = self.io.now().after(delay);
+        loop {
+            self.io.sleep_until(end.min(self.io.now().after(SHORT_DISK_DELAY))).await;
+            if self.io.now() >= end || self.check().is_err() {
+                return;
+            }
+        }
+    }
+
     /// Whether `bytes` more fit without using the reserve.
     pub fn fits_above_reserve(&self, bytes: u64) -> bool {
         self.check().is_ok() && self.spare_bytes() >= bytes
@@ -269,9 +287,8 @@ impl DiskSpace {
         self.free_bytes.get().saturating_sub(self.account.ledger.claimed().saturating_sub(covered))
     }
 
-    /// A small disk keeps a smaller reserve.
     fn reserve_bytes(&self) -> u64 {
-        DISK_RESERVE_BYTES.min(self.total_bytes.get() / 50)
+        reserve_bytes_of(self.total_bytes.get())
     }
 
     /// Free and total bytes of the file system in the last sample; None if that query failed, or it reports no size.

@@ -85,7 +85,7 @@ impl Storage {
     /// a hung disk must not let the others fill up.
     async fn retain_periodically(self: Rc<Self>, volume: Rc<Volume>) {
         while !self.closing.get() {
-            self.io.sleep(self.retention_check_interval).await;
+            volume.disk_space.sleep_unless_short(self.retention_check_interval).await;
             let logs = self.logs_of(&volume);
             let mut unfinished = Vec::new();
             for log in logs.iter().take_while(|_| !self.closing.get()) {

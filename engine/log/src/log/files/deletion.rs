@@ -165,7 +165,7 @@ async fn delete_files(log: &Rc<Log>, gone: PendingDeletion, delay: Duration) {
         log.volume().checkpoints.stale.set(true);
     }
     drop(deleting);
-    log.io.sleep(delay).await;
+    log.files.disk_space().sleep_unless_short(delay).await;
     if !log.is_removed() {
         unlink_all(&log.volume().discarder, renamed).await;
     }
