@@ -420,7 +420,7 @@ mod tests {
         assert_eq!(config.log_dirs, [std::env::home_dir().unwrap().join(".local/share/thalweg/data")]);
         assert_eq!(config.listeners[0].bind.port(), 9092);
         assert_eq!((config.request_bytes_max, config.socket_backlog), (104_857_600, 50));
-        assert_eq!(config.socket_send_buffer_bytes, Some(102_400));
+        assert_eq!(config.socket_send_buffer_bytes, None);
         assert_eq!(config.connections_idle_max, Some(Duration::from_secs(600)));
         assert_eq!(*config.topic_defaults.log, thalweg_engine_core::log::LogOptions::default());
     }
@@ -431,7 +431,7 @@ mod tests {
             ("broker.id", "0"),
             ("num.network.threads", "3"),
             ("num.io.threads", "8"),
-            ("socket.send.buffer.bytes", "-1"),
+            ("socket.send.buffer.bytes", "102400"),
             ("log.dirs", "/a,/b"),
             ("num.partitions", "3"),
             ("log.flush.interval.messages", "10000"),
@@ -442,7 +442,7 @@ mod tests {
             ("zookeeper.connect", "localhost:2181"),
         ]);
         assert_eq!((config.broker_id, config.shards, config.partitions_default), (Some(0), 4, 3));
-        assert_eq!(config.socket_send_buffer_bytes, None);
+        assert_eq!(config.socket_send_buffer_bytes, Some(102_400));
         let log = &config.topic_defaults.log;
         assert_eq!((log.flush_messages, log.flush_ms), (10_000, 1_000));
         assert_eq!((log.retention_ms, log.retention_bytes), (Some(3_600_000), Some(1 << 30)));
