@@ -12,6 +12,13 @@ pub const TASK_POLLS_PER_TURN_MAX: usize = 256;
 /// completions are handled in between.
 pub const TURN_TIME_MAX: Duration = Duration::from_millis(3);
 
+/// How long a shard does the work of sleeping ones at the end of a turn. Its own I/O waits meanwhile.
+pub(crate) const VISITS_TIME_MAX: Duration = Duration::from_micros(500);
+
+/// A shard visits no other while its thread has used more than this share of a core, in the last interval.
+pub(crate) const HOST_BUSY_SHARE: f64 = 0.6;
+pub(crate) const HOST_LOAD_INTERVAL: Duration = Duration::from_millis(10);
+
 /// Deferred tasks run at the latest after other tasks have had this many consecutive turns, or this much time.
 pub(crate) const DEFERRED_SKIPPED_TURNS_MAX: u32 = 8;
 pub(crate) const DEFERRED_SKIPPED_TIME_MAX: Duration = Duration::from_micros(500);

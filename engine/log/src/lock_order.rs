@@ -6,10 +6,10 @@
 //! One task may poll several futures, which the assertion cannot tell apart. So it compares only the locks of one log, and only while
 //! the wanted lock is free: otherwise its holder may be another of those futures.
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
 use thalweg_engine_io::id::PartitionId;
@@ -45,8 +45,18 @@ const ASSERTED: usize = cfg!(debug_assertions) as usize;
 type Place = (Lock, Option<PartitionId>);
 
 thread_local! {
-    /// How many permits each task holds in each place. The address of its waker identifies a task.
-    static HELD: RefCell<BTreeMap<(usize, Place), usize>> = const { RefCell::new(BTreeMap::new()) };
+    /// The permits that were taken on this thread. Another thread may return them, if it runs the shard at that time.
+    static HELD: Arc<Holdings> = Arc::default();
+}
+
+/// How many permits each task holds in each place. The address of its waker identifies a task.
+#[derive(Default)]
+struct Holdings(Mutex<BTreeMap<(usize, Place), usize>>);
+
+impl Holdings {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<(usize, Place), usize>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// A semaphore with a place in the order.
@@ -122,7 +132,8 @@ impl Held {
 
 fn assert_order(task: &Waker, (wanted, log): Place) {
     let task = task.data().addr();
-    let later = HELD.with_borrow(|held| {
+    let later = HELD.with(|held| {
+        let held = held.lock();
         let places = held.range((task, (Lock::Append, None))..(task + 1, (Lock::Append, None))).rev();
         let mut later = places.map(|((_, place), _)| *place).take_while(|(lock, _)| *lock > wanted);
         later.find(|(_, other)| log.zip(*other).is_none_or(|(log, other)| log == other))
@@ -136,24 +147,25 @@ fn assert_order(task: &Waker, (wanted, log): Place) {
 struct Holder {
     task: Waker,
     place: Place,
+    holdings: Arc<Holdings>,
 }
 
 impl Holder {
     fn new(task: &Waker, place: Place) -> Holder {
         let task = task.clone();
-        HELD.with_borrow_mut(|held| *held.entry((task.data().addr(), place)).or_default() += 1);
-        Holder { task, place }
+        let holdings = HELD.with(Arc::clone);
+        *holdings.lock().entry((task.data().addr(), place)).or_default() += 1;
+        Holder { task, place, holdings }
     }
 }
 
 impl Drop for Holder {
     fn drop(&mut self) {
         let key = (self.task.data().addr(), self.place);
-        HELD.with_borrow_mut(|held| {
-            if let Some(count @ 2..) = held.remove(&key) {
-                held.insert(key, count - 1);
-            }
-        });
+        let mut held = self.holdings.lock();
+        if let Some(count @ 2..) = held.remove(&key) {
+            held.insert(key, count - 1);
+        }
     }
 }
 
@@ -188,6 +200,6 @@ mod tests {
     fn released_locks_and_those_of_other_logs_do_not_count() {
         drop([take(Lock::Flush, Some(0)), take(Lock::Index, Some(0))]);
         let held = [take(Lock::Index, Some(1)), take(Lock::Append, Some(0))];
-        assert_eq!(HELD.with_borrow(BTreeMap::len), held.len());
+        assert_eq!(HELD.with(|held| held.lock().len()), held.len());
     }
 }

@@ -119,6 +119,7 @@ pub(super) fn run(broker: Arc<BrokerInstance>, backups: BackupRequests) -> Resul
     let Some(driver) = &broker.driver else { unreachable!("`check` has selected the driver") };
     let mut mode = RunMode::new(broker.hosting, broker.handover());
     mode.is_tiered = broker.context.config.tiered.config().is_some();
+    mode.lends_shards = true;
     runtime::run_mode(
         mode,
         driver,

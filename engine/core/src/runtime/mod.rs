@@ -147,12 +147,15 @@ pub struct RunMode {
     pub is_tiered: bool,
     /// How a shard creates its first journal file.
     pub first_file: FirstFile,
+    /// Whether a shard's thread may run the tasks of sleeping shards, which must then obey [`Io::with_lending`]. It has no effect if the
+    /// engine is embedded.
+    pub lends_shards: bool,
 }
 
 impl RunMode {
     /// A program without tiered storage.
     pub fn new(hosting: Hosting, handover: Handover) -> RunMode {
-        RunMode { hosting, handover, is_tiered: false, first_file: hosting.first_file() }
+        RunMode { hosting, handover, is_tiered: false, first_file: hosting.first_file(), lends_shards: false }
     }
 }
 
@@ -180,6 +183,7 @@ pub fn run_mode<C: 'static>(
         main,
         hosting,
         first_file: mode.first_file,
+        is_lent: mode.lends_shards && hosting == Hosting::Dedicated && options.shards > 1,
         halt: Halt::for_shards(options.shards),
     });
     let cores = Cores::claim(usize::from(options.shards), hosting);
@@ -378,6 +382,7 @@ struct ShardCode<Make, Attach, Main> {
     main: Main,
     hosting: Hosting,
     first_file: FirstFile,
+    is_lent: bool,
     halt: Halt,
 }
 
@@ -390,7 +395,7 @@ fn run_shard<C: 'static>(
     code: &ShardCode<impl Fn(ShardContext) -> C, impl Fn(&C, Mesh<C>), impl AsyncFn(Rc<C>)>,
 ) -> Result<Option<CleanStop>, StartError> {
     let failed = |error| StartError::Io(IoFailure::new("run", "the I/O driver", error));
-    let io = Io::new(driver().map_err(failed)?);
+    let io = driver().map(if code.is_lent { Io::with_lending } else { Io::new }).map_err(failed)?;
     let (id, shards, is_embedded) = (seed.shard, seed.shards, code.hosting == Hosting::Embedded);
     if is_embedded {
         // The prefault thread has the lowest priority, so a shutdown could not wait for it.

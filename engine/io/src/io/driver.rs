@@ -348,6 +348,30 @@ pub trait Driver {
     /// Only if the driver itself is broken. The shard cannot continue then.
     fn turn(&self, park: Park, completions: &mut Vec<Completion>) -> io::Result<()>;
 
+    /// Like [`turn`](Self::turn). If the thread sleeps, it does so in a function that it passes to `around`. That function uses nothing
+    /// that the driver's other methods change, so another thread may call those meanwhile, except the turns.
+    ///
+    /// # Errors
+    /// As `turn`.
+    fn turn_around_sleep(
+        &self,
+        park: Park,
+        completions: &mut Vec<Completion>,
+        _around: &dyn Fn(&mut dyn FnMut()),
+    ) -> io::Result<()> {
+        self.turn(park, completions)
+    }
+
+    /// Whether anything was submitted or cancelled since the last turn began, so that it needs another.
+    fn has_unstarted(&self) -> bool {
+        true
+    }
+
+    /// The CPU time of the calling thread.
+    fn thread_cpu(&self) -> Duration {
+        Duration::ZERO
+    }
+
     fn now(&self) -> Monotonic;
 
     /// The total time that this thread has been runnable without getting a CPU. Zero if that is unknown.

@@ -2,7 +2,7 @@
 //!
 //! One turn of the event loop runs a bounded number of ready tasks, lets the driver submit and wait, delivers
 //! completions, and fires timers. Tasks start in the order in which they were woken. Everything here belongs
-//! to the thread that created it; other threads use only wakers and the mesh's queues.
+//! to the thread that created it; other threads use only wakers and the mesh's queues, unless a sleeping shard is lent to them (`lending`).
 //!
 //! A panic in a task is not caught: it unwinds out of [`Io::step`] and ends the shard, because state shared
 //! by tasks may be half changed.
@@ -13,6 +13,9 @@
 mod activity;
 mod deferred;
 mod file;
+mod lending;
+#[cfg(test)]
+mod lending_tests;
 mod mailbox;
 #[cfg(test)]
 mod mailbox_tests;

@@ -100,7 +100,11 @@ impl RunQueue {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.ready().is_empty() && !self.root_woken.load(Ordering::Acquire)
+        self.ready().is_empty() && !self.is_root_woken()
+    }
+
+    pub(super) fn is_root_woken(&self) -> bool {
+        self.root_woken.load(Ordering::Acquire)
     }
 
     pub(super) fn take_root_woken(&self) -> bool {

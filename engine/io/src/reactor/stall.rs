@@ -29,6 +29,8 @@ pub(super) struct StallDetector {
     may_block: bool,
     seen: Cell<Stalls>,
     busy: Cell<Duration>,
+    /// Total time in which the thread ran the tasks of other shards.
+    visits: Cell<Duration>,
     /// The time of the last sample, and the thread's total wait for a CPU at that moment.
     last_sample: Cell<(Monotonic, Duration)>,
     /// When a stall was last logged, and [`Stalls::over_warn`] at that moment.
@@ -52,8 +54,17 @@ impl StallDetector {
     /// Ends a loop turn whose task polls lasted `took`.
     #[inline]
     pub(super) fn end_turn(&self, took: Duration, driver: &dyn Driver) {
-        self.busy.set(self.busy.get() + took);
+        self.add_busy(took);
         self.observe("turn", took, driver);
+    }
+
+    #[inline]
+    pub(super) fn add_busy(&self, took: Duration) {
+        self.busy.set(self.busy.get() + took);
+    }
+
+    pub(super) fn add_visits(&self, took: Duration) {
+        self.visits.set(self.visits.get() + took);
     }
 
     /// Checks one task poll or loop turn for a stall.
@@ -98,7 +109,7 @@ impl StallDetector {
 
     /// See [`Activity::occupied`](super::Activity::occupied). A task that waits for a CPU counts twice.
     pub(super) fn occupied(&self) -> Duration {
-        self.busy.get() + self.last_sample.get().1
+        self.busy.get() + self.visits.get() + self.last_sample.get().1
     }
 
     pub(super) fn seen(&self) -> Stalls {

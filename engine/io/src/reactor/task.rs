@@ -61,7 +61,10 @@ impl Tasks {
         };
         let queue = Arc::clone(queue);
         let schedule = move |runnable| queue.push(runnable);
-        let (runnable, task) = Builder::new().metadata(TaskName(name)).spawn_local(|_| member, schedule);
+        let builder = Builder::new().metadata(TaskName(name));
+        // SAFETY: the future is `'static`. `schedule` only queues it, and it is polled and dropped only by the thread that runs its
+        // reactor at the time. That may be a host (`lending`), which `spawn_local` would refuse.
+        let (runnable, task) = unsafe { builder.spawn_unchecked(|_| member, schedule) };
         entry.insert(runnable.waker());
         drop(live);
         runnable.schedule();

@@ -13,6 +13,7 @@ use std::time::Duration;
 use async_task::Runnable;
 
 use super::deferred::Deferred;
+use super::lending::{Door, Guest, Host, Round, Runner};
 use super::op::Operations;
 use super::queue::{Gate, Root, RunQueue};
 use super::stall::{StallDetector, Stalls};
@@ -21,7 +22,7 @@ use super::task::{Task, TaskName, Tasks};
 use super::timer::{Elapsed, Sleep, Timers};
 use crate::bounds::{
     DEFERRED_PER_TURN_MAX, REVALIDATIONS_MAX, STORED_DECOMPRESSIONS_MAX, TASK_POLLS_PER_TURN_MAX,
-    TURN_TIME_MAX,
+    TURN_TIME_MAX, VISITS_TIME_MAX,
 };
 use crate::io::{Completion, Driver, Monotonic, Park, ZeroCopyStats};
 
@@ -65,6 +66,10 @@ struct Reactor {
     stepping: Cell<bool>,
     /// The most recent clock reading.
     last_now: Cell<Monotonic>,
+    /// None unless the shard is lent while it sleeps, and visits others.
+    lending: Option<(Arc<Door>, Host)>,
+    /// When the current sleep ends at the latest.
+    park: Cell<Park>,
 }
 
 impl Drop for Reactor {
@@ -101,17 +106,24 @@ impl Io {
 
     /// A reactor over `driver`, on the calling thread.
     pub fn new(driver: Rc<dyn Driver>) -> Io {
-        Io::with_detector(driver, StallDetector::default())
+        Io::with_detector(driver, StallDetector::default(), false)
+    }
+
+    /// A reactor whose tasks other such reactors run while its own thread sleeps, and that runs theirs. Those tasks must keep nothing
+    /// across an `await` that belongs to a thread, such as an `Rc` from a `thread_local!`, and a panic in one must end the process.
+    pub fn with_lending(driver: Rc<dyn Driver>) -> Io {
+        Io::with_detector(driver, StallDetector::default(), true)
     }
 
     /// A reactor for work outside the shards, such as recovery. It serves no client, so its tasks may block
     /// the thread, and it reports no stalls.
     pub fn without_stall_detection(driver: Rc<dyn Driver>) -> Io {
-        Io::with_detector(driver, StallDetector::disabled())
+        Io::with_detector(driver, StallDetector::disabled(), false)
     }
 
-    fn with_detector(driver: Rc<dyn Driver>, stalls: StallDetector) -> Io {
-        let gate = Arc::new(Gate::new(driver.doorbell()));
+    fn with_detector(driver: Rc<dyn Driver>, stalls: StallDetector, is_lent: bool) -> Io {
+        let door = is_lent.then(|| Door::new(driver.doorbell()));
+        let gate = door.as_ref().map_or_else(|| Arc::new(Gate::new(driver.doorbell())), |door| door.gate());
         Io(Rc::new(Reactor {
             queue: Arc::new(RunQueue::new(Arc::clone(&gate))),
             gate,
@@ -131,6 +143,8 @@ impl Io {
             zero_copy: Rc::default(),
             stepping: Cell::new(false),
             last_now: Cell::new(Monotonic(0)),
+            lending: door.map(|door| (door, Host::default())),
+            park: Cell::new(Park::Poll),
         }))
     }
 
@@ -172,20 +186,45 @@ impl Io {
         let _stepping = Stepping::enter(&self.0.stepping);
         let started = self.now();
         self.0.stalls.begin_turn(started, &*self.0.driver);
+        let round = self.lending().and_then(|(_, host)| host.begin_round(started, &*self.0.driver));
         let mut progress = self.drain_inboxes();
-        let ran = self.run_deferred(started, self.run_ready(started, Ran { at: started, polls: 0 }));
+        let ran = self.run_ready(self.runner(), started.after(TURN_TIME_MAX), Ran { at: started, polls: 0 });
+        let ran = self.run_deferred(started, ran);
         progress |= ran.polls > 0 || self.has_deferred();
         self.0.stalls.end_turn(ran.at.since(started), &*self.0.driver);
+        self.send_messages(round);
         progress |= self.drive(park)?;
         Ok(progress)
     }
 
+    pub(super) fn lending(&self) -> Option<&(Arc<Door>, Host)> {
+        self.0.lending.as_ref()
+    }
+
+    fn runner(&self) -> Runner<'_> {
+        Runner { driver: &*self.0.driver, stalls: &self.0.stalls }
+    }
+
+    /// Delivers the messages of this turn. In a `round`, it also does the work that they and the turn's wake-ups bring to sleeping shards.
+    fn send_messages(&self, round: Option<Round<'_>>) {
+        self.0.inboxes.borrow().iter().for_each(|inbox| inbox.flush());
+        if let Some(round) = round {
+            round.visit_all(self.runner(), VISITS_TIME_MAX);
+        }
+    }
+
+    fn turn_driver(&self, park: Park, completions: &mut Vec<Completion>) -> io::Result<()> {
+        let Some((door, _)) = self.lending() else { return self.0.driver.turn(park, completions) };
+        self.0.park.set(park);
+        // SAFETY: the driver promises the first condition, and no caller up to `step` borrows a cell of the reactor.
+        self.0.driver.turn_around_sleep(park, completions, &|sleep| unsafe { door.lend(self, sleep) })
+    }
+
     /// The I/O phase of a turn: submits operations, waits, delivers completions and fires timers.
     fn drive(&self, park: Park) -> io::Result<bool> {
-        self.0.inboxes.borrow().iter().for_each(|inbox| inbox.flush());
         let park = self.park_for(park);
         let mut completions = self.0.completions.take();
-        let mut turned = self.0.driver.turn(park, &mut completions);
+        let mut turned = self.turn_driver(park, &mut completions);
         if self.0.has_background.take() && turned.is_ok() && self.0.driver.yield_to_write() {
             turned = self.0.driver.turn(Park::Poll, &mut completions);
         }
@@ -210,18 +249,11 @@ impl Io {
 
     /// How long the driver may wait, given the pending work and the next timer.
     fn park_for(&self, park: Park) -> Park {
-        let busy = |reactor: &Reactor| {
-            !reactor.batch.borrow().is_empty()
-                || !reactor.yielded.borrow().is_empty()
-                || !reactor.deferred.is_empty()
-                || !reactor.queue.is_empty()
-                || reactor.inboxes.borrow().iter().any(|inbox| !inbox.is_empty())
-        };
         if park == Park::Poll {
             return Park::Poll;
         }
         self.0.gate.announce_park();
-        if busy(&self.0) {
+        if self.has_work_left() || self.has_new_work() {
             self.0.gate.awake();
             return Park::Poll;
         }
@@ -232,6 +264,15 @@ impl Io {
         }
     }
 
+    /// Whether the last turn has left tasks for the next.
+    fn has_work_left(&self) -> bool {
+        !self.0.batch.borrow().is_empty() || !self.0.yielded.borrow().is_empty() || self.has_deferred()
+    }
+
+    fn has_new_work(&self) -> bool {
+        !self.0.queue.is_empty() || self.0.inboxes.borrow().iter().any(|inbox| !inbox.is_empty())
+    }
+
     fn drain_inboxes(&self) -> bool {
         let inboxes = self.0.inboxes.borrow();
         inboxes.iter().fold(false, |any, inbox| Rc::clone(inbox).drain() | any)
@@ -239,14 +280,13 @@ impl Io {
 
     /// Polls ready tasks until none is left, or the turn's budget of polls or time is used up. It polls at
     /// least one ready task.
-    fn run_ready(&self, started: Monotonic, mut ran: Ran) -> Ran {
-        while ran.polls < TASK_POLLS_PER_TURN_MAX && (ran.polls == 0 || ran.at.since(started) < TURN_TIME_MAX)
-        {
+    fn run_ready(&self, runner: Runner<'_>, until: Monotonic, mut ran: Ran) -> Ran {
+        while ran.polls < TASK_POLLS_PER_TURN_MAX && (ran.polls == 0 || ran.at < until) {
             let Some(task) = self.next_ready() else { break };
             let TaskName(name) = *task.metadata();
             task.run();
             let now = self.now();
-            self.0.stalls.observe(name, now.since(ran.at), &*self.0.driver);
+            runner.stalls.observe(name, now.since(ran.at), runner.driver);
             ran = Ran { at: now, polls: ran.polls + 1 };
         }
         ran
@@ -265,7 +305,7 @@ impl Io {
             if !self.0.deferred.resume_one() {
                 break;
             }
-            ran = self.run_ready(started, ran);
+            ran = self.run_ready(self.runner(), started.after(TURN_TIME_MAX), ran);
             if ran.at >= until {
                 break;
             }
@@ -417,6 +457,34 @@ impl Io {
 
     pub(super) fn gate(&self) -> &Arc<Gate> {
         &self.0.gate
+    }
+}
+
+impl Guest for Io {
+    fn be_visited(&self, host: Runner<'_>, until: Monotonic) -> bool {
+        self.0.gate.awake();
+        let started = self.now();
+        self.drain_inboxes();
+        let ran = self.run_ready(host, until, Ran { at: started, polls: 0 });
+        self.0.stalls.add_busy(ran.at.since(started));
+        self.send_messages(None);
+        let has_earlier_timer = self.0.timers.next().is_some_and(|next| match self.0.park.get() {
+            Park::Until(end) => next < end,
+            Park::Forever | Park::Poll => true,
+        });
+        if has_earlier_timer
+            || self.has_work_left()
+            || self.0.queue.is_root_woken()
+            || self.0.driver.has_unstarted()
+        {
+            return true;
+        }
+        // The shard goes back to sleep as in `park_for`. Work that has arrived meanwhile gets a visit of its own.
+        self.0.gate.announce_park();
+        if self.has_new_work() {
+            self.0.gate.wake_if_parked();
+        }
+        false
     }
 }
 

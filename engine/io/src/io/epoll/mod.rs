@@ -11,6 +11,7 @@ mod socket;
 
 use std::io;
 use std::os::fd::{IntoRawFd, RawFd};
+use std::rc::Rc;
 use std::sync::Arc;
 
 use foldhash::HashMap;
@@ -19,7 +20,7 @@ use nix::errno::Errno;
 use self::poller::Poller;
 use self::socket::Socket;
 use super::kernel::KernelDriver;
-use super::kernel::backend::Backend;
+use super::kernel::backend::{Backend, Sleeper};
 use super::kernel::blocking;
 use super::kernel::doorbell::EventDoorbell;
 use super::kernel::isolation::Ready;
@@ -31,7 +32,7 @@ pub type EpollDriver = KernelDriver<Epoll>;
 
 /// The epoll backend of one driver.
 pub struct Epoll {
-    poller: Poller,
+    poller: Rc<Poller>,
     sockets: HashMap<RawFd, Socket>,
     /// The descriptor of each operation, by the index of its id.
     descriptors: Vec<RawFd>,
@@ -102,12 +103,14 @@ impl Epoll {
 }
 
 impl Backend for Epoll {
+    type Sleeper = Rc<Poller>;
+
     /// Busy polling could take the core from the I/O thread that a commit waits for.
     const POLLS_BESIDE_THREADS: bool = false;
 
     fn new(_: &Capabilities, doorbell: &Arc<EventDoorbell>) -> io::Result<Epoll> {
         Ok(Epoll {
-            poller: Poller::new(doorbell.descriptor())?,
+            poller: Rc::new(Poller::new(doorbell.descriptor())?),
             sockets: HashMap::default(),
             descriptors: Vec::new(),
             due: Vec::new(),
@@ -165,25 +168,34 @@ impl Backend for Epoll {
         !self.ended.is_empty()
     }
 
-    fn enter(&mut self, park: Park) -> io::Result<()> {
-        let park = if self.ended.is_empty() { park } else { Park::Poll };
-        for (descriptor, events) in self.poller.wait(park)? {
+    fn poll(&mut self) -> io::Result<()> {
+        self.poller.sleep(Park::Poll)?;
+        self.wake_up();
+        Ok(())
+    }
+
+    fn sleeper(&mut self) -> io::Result<Option<Rc<Poller>>> {
+        if self.ended.is_empty() { Ok(Some(Rc::clone(&self.poller))) } else { self.poll().map(|()| None) }
+    }
+
+    /// An event may be that of a socket which a visit has closed meanwhile. It then costs its successor one attempt.
+    fn wake_up(&mut self) {
+        self.poller.take_events(|descriptor, events| {
             if let Some(socket) = self.sockets.get_mut(&descriptor) {
                 socket.note(events);
                 self.due.push(descriptor);
             }
-        }
+        });
         self.run_due();
-        Ok(())
     }
 
     fn has_work(&mut self) -> bool {
         // `collect` reports the error.
-        !self.ended.is_empty() || self.enter(Park::Poll).is_err() || !self.ended.is_empty()
+        !self.ended.is_empty() || self.poll().is_err() || !self.ended.is_empty()
     }
 
     fn collect(&mut self) -> io::Result<()> {
-        if self.ended.is_empty() { self.enter(Park::Poll) } else { Ok(()) }
+        if self.ended.is_empty() { self.poll() } else { Ok(()) }
     }
 
     fn reap(&mut self, completions: &mut Vec<Completion>) {

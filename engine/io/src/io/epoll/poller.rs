@@ -4,8 +4,10 @@
 //! The timer is set again only for an earlier deadline or after it has fired, so most waits start no timer. Everything is
 //! edge-triggered, so neither the timer nor the doorbell is ever read.
 
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
+use std::rc::Rc;
 use std::time::Duration;
 
 use nix::errno::Errno;
@@ -13,18 +15,21 @@ use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTime
 use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
 
 use crate::bounds::EPOLL_EVENTS_MAX;
+use crate::io::kernel::backend::Sleeper;
 use crate::io::kernel::blocking::monotonic;
 use crate::io::{Monotonic, Park};
 
 const SOCKET_EVENTS: EpollFlags =
     EpollFlags::EPOLLIN.union(EpollFlags::EPOLLOUT).union(EpollFlags::EPOLLRDHUP).union(EpollFlags::EPOLLPRI);
 
-pub(super) struct Poller {
+pub struct Poller {
     epoll: Epoll,
     timer: TimerFd,
-    /// The timer's deadline. None once its event has been received.
-    timer_deadline: Option<Monotonic>,
-    events: Vec<EpollEvent>,
+    /// The timer's deadline. None once its event has been received. Only the driver's own thread uses this and the next two.
+    timer_deadline: Cell<Option<Monotonic>>,
+    events: RefCell<Vec<EpollEvent>>,
+    /// How many of `events` the last wait has filled.
+    count: Cell<usize>,
 }
 
 impl Poller {
@@ -32,8 +37,9 @@ impl Poller {
         let poller = Poller {
             epoll: Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?,
             timer: TimerFd::new(ClockId::CLOCK_MONOTONIC, TimerFlags::TFD_CLOEXEC)?,
-            timer_deadline: None,
-            events: vec![EpollEvent::empty(); EPOLL_EVENTS_MAX],
+            timer_deadline: Cell::new(None),
+            events: RefCell::new(vec![EpollEvent::empty(); EPOLL_EVENTS_MAX]),
+            count: Cell::new(0),
         };
         poller.watch(doorbell, EpollFlags::EPOLLIN)?;
         poller.watch(poller.timer.as_fd().as_raw_fd(), EpollFlags::EPOLLIN)?;
@@ -54,40 +60,49 @@ impl Poller {
         debug_assert_eq!(removed, Ok(()), "a registered socket was closed without its driver");
     }
 
-    /// Waits as `park` allows. Returns the descriptors that have events, the doorbell and the timer included.
-    pub fn wait(&mut self, park: Park) -> io::Result<impl Iterator<Item = (RawFd, EpollFlags)>> {
-        let timer = self.timer.as_fd().as_raw_fd() as u64;
+    /// Passes on the descriptors that had events in the last sleep, the doorbell and the timer included.
+    pub fn take_events(&self, mut take: impl FnMut(RawFd, EpollFlags)) {
+        self.events.borrow()[..self.count.take()]
+            .iter()
+            .for_each(|event| take(event.data() as RawFd, event.events()));
+    }
+
+    /// Makes sure that the timer fires no later than the end of `park`.
+    fn timeout_for(&self, park: Park) -> io::Result<EpollTimeout> {
+        if has_passed(park) {
+            return Ok(EpollTimeout::ZERO);
+        }
+        if let Park::Until(deadline) = park
+            && self.timer_deadline.get().is_none_or(|set| deadline < set)
+        {
+            let expiration = Expiration::OneShot(Duration::from_nanos(deadline.0).into());
+            self.timer.set(expiration, TimerSetTimeFlags::TFD_TIMER_ABSTIME)?;
+            self.timer_deadline.set(Some(deadline));
+        }
+        Ok(EpollTimeout::NONE)
+    }
+}
+
+impl Sleeper for Rc<Poller> {
+    fn sleep(&self, park: Park) -> io::Result<()> {
+        let (timer, mut events) = (self.timer.as_fd().as_raw_fd() as u64, self.events.borrow_mut());
         let count = loop {
             let timeout = self.timeout_for(park)?;
-            let count = match self.epoll.wait(&mut self.events, timeout) {
+            let count = match self.epoll.wait(&mut events, timeout) {
                 Err(Errno::EINTR) => continue,
                 count => count?,
             };
-            if !self.events[..count].iter().any(|event| event.data() == timer) {
+            if !events[..count].iter().any(|event| event.data() == timer) {
                 break count;
             }
-            self.timer_deadline = None;
+            self.timer_deadline.set(None);
             // If only the timer fired, it may have been set for an earlier wait.
             if count > 1 || timeout == EpollTimeout::ZERO || has_passed(park) {
                 break count;
             }
         };
-        Ok(self.events[..count].iter().map(|event| (event.data() as RawFd, event.events())))
-    }
-
-    /// Makes sure that the timer fires no later than the end of `park`.
-    fn timeout_for(&mut self, park: Park) -> io::Result<EpollTimeout> {
-        if has_passed(park) {
-            return Ok(EpollTimeout::ZERO);
-        }
-        if let Park::Until(deadline) = park
-            && self.timer_deadline.is_none_or(|set| deadline < set)
-        {
-            let expiration = Expiration::OneShot(Duration::from_nanos(deadline.0).into());
-            self.timer.set(expiration, TimerSetTimeFlags::TFD_TIMER_ABSTIME)?;
-            self.timer_deadline = Some(deadline);
-        }
-        Ok(EpollTimeout::NONE)
+        self.count.set(count);
+        Ok(())
     }
 }
 

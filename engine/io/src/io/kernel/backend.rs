@@ -7,15 +7,23 @@ use super::doorbell::EventDoorbell;
 use super::isolation::Ready;
 use crate::io::{Capabilities, Completion, ListenerId, Op, OpId, Park, PinnedBuffers, SocketId};
 
-/// A kernel interface that starts operations and waits for them. A turn is `prepare`, `enter` and `reap`.
+/// The sleep of a turn. It uses nothing that the methods of its backend change.
+pub trait Sleeper {
+    /// Waits as `park` allows for an operation to end, or for the doorbell.
+    fn sleep(&self, park: Park) -> io::Result<()>;
+}
+
+/// A kernel interface that starts operations and waits for them. A turn is `prepare`, then `poll` or a sleep, and `reap`.
 pub trait Backend: Sized + 'static {
+    type Sleeper: Sleeper;
+
     /// Whether the shard may busy-poll while other threads perform its file operations.
     const POLLS_BESIDE_THREADS: bool;
 
     /// See [`Driver::has_zero_copy`](crate::io::Driver::has_zero_copy).
     const HAS_ZERO_COPY: bool = false;
 
-    /// Creates the backend. A write to the doorbell's descriptor must end any wait in `enter`.
+    /// Creates the backend. A write to the doorbell's descriptor must end any sleep.
     fn new(capabilities: &Capabilities, doorbell: &Arc<EventDoorbell>) -> io::Result<Self>;
 
     /// Submits an operation on a socket or listener.
@@ -55,15 +63,21 @@ pub trait Backend: Sized + 'static {
     /// Begins a turn. Returns whether an operation has ended already, so that the turn must not wait.
     fn prepare(&mut self) -> bool;
 
-    /// Starts what is queued, and waits as `park` allows.
-    fn enter(&mut self, park: Park) -> io::Result<()>;
+    /// Starts what is queued, and does not wait.
+    fn poll(&mut self) -> io::Result<()>;
+
+    /// What starts the queued operations and sleeps. None if there is something to reap already; it has polled then.
+    fn sleeper(&mut self) -> io::Result<Option<Self::Sleeper>>;
+
+    /// Takes note of what has ended the sleep.
+    fn wake_up(&mut self) {}
 
     /// Whether there is something to reap after `collect`. Never waits.
     fn has_work(&mut self) -> bool;
 
     /// Makes the completions that `has_work` has detected available to `reap`.
     fn collect(&mut self) -> io::Result<()> {
-        self.enter(Park::Poll)
+        self.poll()
     }
 
     /// Appends the operations that have ended.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::backend::Backend;
+use super::backend::{Backend, Sleeper};
 use super::blocking::{self, monotonic};
 use super::busy_poll::BusyPoll;
 use super::contention::SchedulingMode;
@@ -19,7 +19,7 @@ use super::isolation::{Class, Isolation};
 use super::offload::Offload;
 use super::scheduling::Scheduling;
 use crate::bounds::{UNPOLLED_WRITE_BYTES, WRITE_YIELDS_MAX};
-use crate::io::{Capabilities, Completion, FileId, Op, OpId, Outcome, Park, SocketId, abandoned};
+use crate::io::{Capabilities, Completion, FileId, Monotonic, Op, OpId, Outcome, Park, SocketId, abandoned};
 
 /// How long dropping a driver waits for the kernel; what is still in flight then is leaked, not freed.
 const DROP_WAIT: Duration = Duration::from_secs(30);
@@ -33,6 +33,11 @@ pub(super) struct EventLoop<B: Backend> {
     pub scheduling: Scheduling,
     /// The latest buffered write while it is in flight, and how often the CPU was yielded to it.
     buffered_write: Option<(OpId, u32)>,
+    /// See [`Driver::has_unstarted`](crate::io::Driver::has_unstarted).
+    pub has_unstarted: bool,
+    /// Whoever uses the driver now is another thread.
+    pub is_asleep: bool,
+    wait_began: Monotonic,
 }
 
 impl<B: Backend> EventLoop<B> {
@@ -46,6 +51,9 @@ impl<B: Backend> EventLoop<B> {
             busy_poll: BusyPoll::new(Duration::ZERO),
             scheduling: Scheduling::new(),
             buffered_write: None,
+            has_unstarted: false,
+            is_asleep: false,
+            wait_began: Monotonic(0),
         })
     }
 
@@ -81,18 +89,49 @@ impl<B: Backend> EventLoop<B> {
         write.map(|(_, yields)| *yields += 1).is_some()
     }
 
-    pub fn turn(&mut self, park: Park, completions: &mut Vec<Completion>) -> io::Result<()> {
+    /// Starts the submitted operations. If the thread has to wait, it busy-polls first if that is likely to pay off, and then returns
+    /// the sleep, which [`end_sleep`](Self::end_sleep) must follow.
+    pub fn begin_turn(&mut self, park: Park) -> io::Result<Option<B::Sleeper>> {
+        self.has_unstarted = false;
         self.scheduling.adapt(monotonic);
         // Files first: the disk works while the sockets are served.
         self.offload.wake_threads();
-        let park = if self.backend.prepare() { Park::Poll } else { park };
-        let entered = if park == Park::Poll { self.backend.enter(park) } else { self.wait(park) };
-        self.reap(completions);
-        entered
+        if self.backend.prepare() || park == Park::Poll {
+            return self.backend.poll().map(|()| None);
+        }
+        self.wait_began = monotonic();
+        let found = self.scheduling.scheduling_mode() == SchedulingMode::Pinned
+            && (B::POLLS_BESIDE_THREADS || self.offload.in_flight() == 0)
+            && self.busy_poll.should_poll(self.wait_began, || self.scheduling.times().waited)
+            && self.poll_for_work(park)?;
+        let sleeper = if found { self.backend.collect().map(|()| None)? } else { self.begin_sleep()? };
+        if sleeper.is_none() {
+            self.busy_poll.waited(monotonic().since(self.wait_began));
+        }
+        Ok(sleeper)
+    }
+
+    fn begin_sleep(&mut self) -> io::Result<Option<B::Sleeper>> {
+        if !self.doorbell.park() {
+            return self.backend.poll().map(|()| None);
+        }
+        let sleeper = self.backend.sleeper();
+        self.is_asleep = matches!(sleeper, Ok(Some(_)));
+        if !self.is_asleep {
+            self.doorbell.unpark();
+        }
+        sleeper
+    }
+
+    pub fn end_sleep(&mut self) {
+        self.is_asleep = false;
+        self.doorbell.unpark();
+        self.backend.wake_up();
+        self.busy_poll.waited(monotonic().since(self.wait_began));
     }
 
     /// Collects the completions, and starts the operations that were queued behind them.
-    fn reap(&mut self, completions: &mut Vec<Completion>) {
+    pub fn reap(&mut self, completions: &mut Vec<Completion>) {
         let before = completions.len();
         self.backend.reap(completions);
         while let Some(returned) = self.backend.take_returned() {
@@ -106,30 +145,9 @@ impl<B: Backend> EventLoop<B> {
         self.start_ready();
     }
 
-    /// Waits for a completion, the doorbell, or the end of `park`. It busy-polls first if that is likely to pay off.
-    fn wait(&mut self, park: Park) -> io::Result<()> {
-        let begun = monotonic();
-        let found = self.scheduling.scheduling_mode() == SchedulingMode::Pinned
-            && (B::POLLS_BESIDE_THREADS || self.offload.in_flight() == 0)
-            && self.busy_poll.should_poll(begun, || self.scheduling.times().waited)
-            && self.poll_for_work(park)?;
-        let entered = if found { self.backend.collect() } else { self.sleep(park) };
-        self.busy_poll.waited(monotonic().since(begun));
-        entered
-    }
-
-    fn sleep(&mut self, park: Park) -> io::Result<()> {
-        if !self.doorbell.park() {
-            return self.backend.enter(Park::Poll);
-        }
-        let entered = self.backend.enter(park);
-        self.doorbell.unpark();
-        entered
-    }
-
     /// Submits, and busy-polls for work. Returns whether there is any.
     fn poll_for_work(&mut self, park: Park) -> io::Result<bool> {
-        self.backend.enter(Park::Poll)?;
+        self.backend.poll()?;
         let deadline = match park {
             Park::Until(deadline) => Some(deadline),
             Park::Poll | Park::Forever => None,
@@ -142,16 +160,19 @@ impl<B: Backend> EventLoop<B> {
     fn drain(&mut self) -> io::Result<bool> {
         let deadline = Instant::now() + DROP_WAIT;
         let mut completions = Vec::new();
-        self.backend.enter(Park::Poll)?;
+        self.backend.poll()?;
         self.backend.cancel_all();
         while self.is_busy() && Instant::now() < deadline {
             self.offload.wake_threads();
             // The wait is short because the ring's read of the doorbell is cancelled, so pool threads cannot wake it.
-            self.sleep(Park::Until(monotonic().after(Duration::from_millis(1))))?;
+            if let Some(sleeper) = self.begin_sleep()? {
+                sleeper.sleep(Park::Until(monotonic().after(Duration::from_millis(1))))?;
+                self.end_sleep();
+            }
             self.reap(&mut completions);
             completions.drain(..).for_each(close_opened);
         }
-        self.backend.enter(Park::Poll)?;
+        self.backend.poll()?;
         Ok(!self.is_busy())
     }
 

@@ -22,7 +22,7 @@ mod pool;
 mod scheduling;
 mod send_file;
 
-use std::cell::RefCell;
+use std::cell::{RefCell, RefMut};
 use std::io;
 use std::net::SocketAddr;
 use std::ops::Range;
@@ -34,7 +34,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use nix::time::{ClockId, clock_gettime};
 
-use self::backend::Backend;
+use self::backend::{Backend, Sleeper};
 use self::busy_poll::BusyPoll;
 use self::contention::SchedulingMode;
 use self::event_loop::EventLoop;
@@ -108,12 +108,19 @@ impl<B: Backend> KernelDriver<B> {
         }
     }
 
+    /// The event loop, for a change that takes effect in its next turn.
+    fn for_next_turn(&self) -> RefMut<'_, EventLoop<B>> {
+        let mut event_loop = self.event_loop.borrow_mut();
+        event_loop.has_unstarted = true;
+        event_loop
+    }
+
     fn query<T: Send + 'static>(
         &self,
         path: &Path,
         call: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
     ) -> Query<T> {
-        let (mut event_loop, owned) = (self.event_loop.borrow_mut(), path.to_path_buf());
+        let (mut event_loop, owned) = (self.for_next_turn(), path.to_path_buf());
         let directory = event_loop.isolation.directory_of(path);
         event_loop.offload.query(directory, move || call(&owned))
     }
@@ -124,11 +131,11 @@ impl<B: Backend> Driver for KernelDriver<B> {
         if let Op::CloseFile { file } = &op {
             self.mapped.borrow_mut().unmap(*file);
         }
-        self.event_loop.borrow_mut().submit(id, op);
+        self.for_next_turn().submit(id, op);
     }
 
     fn submit_gathered(&self, id: OpId, file: FileId, offset: u64, parts: Vec<Bytes>) {
-        self.event_loop.borrow_mut().submit_gathered(id, file, offset, parts);
+        self.for_next_turn().submit_gathered(id, file, offset, parts);
     }
 
     fn has_zero_copy(&self) -> bool {
@@ -136,11 +143,11 @@ impl<B: Backend> Driver for KernelDriver<B> {
     }
 
     fn submit_zero_copy(&self, id: OpId, socket: SocketId, buffers: PinnedBuffers) {
-        self.event_loop.borrow_mut().backend.submit_zero_copy(id, socket, buffers);
+        self.for_next_turn().backend.submit_zero_copy(id, socket, buffers);
     }
 
     fn submit_writable(&self, id: OpId, socket: SocketId) {
-        self.event_loop.borrow_mut().backend.submit_writable(id, socket);
+        self.for_next_turn().backend.submit_writable(id, socket);
     }
 
     fn is_cached(&self, file: FileId, range: Range<u64>) -> bool {
@@ -173,11 +180,38 @@ impl<B: Backend> Driver for KernelDriver<B> {
     }
 
     fn cancel(&self, id: OpId) {
-        self.event_loop.borrow_mut().backend.cancel(id);
+        self.for_next_turn().backend.cancel(id);
     }
 
     fn turn(&self, park: Park, completions: &mut Vec<Completion>) -> io::Result<()> {
-        self.event_loop.borrow_mut().turn(park, completions)
+        self.turn_around_sleep(park, completions, &|sleep| sleep())
+    }
+
+    fn turn_around_sleep(
+        &self,
+        park: Park,
+        completions: &mut Vec<Completion>,
+        around: &dyn Fn(&mut dyn FnMut()),
+    ) -> io::Result<()> {
+        let sleeper = self.event_loop.borrow_mut().begin_turn(park);
+        let turned = sleeper.and_then(|sleeper| {
+            let mut slept = Ok(());
+            if let Some(sleeper) = sleeper {
+                around(&mut || slept = sleeper.sleep(park));
+                self.event_loop.borrow_mut().end_sleep();
+            }
+            slept
+        });
+        self.event_loop.borrow_mut().reap(completions);
+        turned
+    }
+
+    fn has_unstarted(&self) -> bool {
+        self.event_loop.borrow().has_unstarted
+    }
+
+    fn thread_cpu(&self) -> Duration {
+        clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from).unwrap_or_default()
     }
 
     fn now(&self) -> Monotonic {
@@ -202,7 +236,8 @@ impl<B: Backend> Driver for KernelDriver<B> {
     }
 
     fn is_cpu_contended(&self) -> bool {
-        self.event_loop.borrow().scheduling.scheduling_mode() == SchedulingMode::Yielding
+        let event_loop = self.event_loop.borrow();
+        !event_loop.is_asleep && event_loop.scheduling.scheduling_mode() == SchedulingMode::Yielding
     }
 
     fn yield_cpu(&self) {
@@ -234,13 +269,13 @@ impl<B: Backend> Driver for KernelDriver<B> {
     }
 
     fn close_listener(&self, listener: ListenerId) {
-        self.event_loop.borrow_mut().backend.cancel_accepts(listener);
+        self.for_next_turn().backend.cancel_accepts(listener);
         blocking::shut_down(listener.0);
         blocking::close(listener.0);
     }
 
     fn release_socket(&self, socket: SocketId) {
-        self.event_loop.borrow_mut().backend.release_socket(socket);
+        self.for_next_turn().backend.release_socket(socket);
     }
 
     fn offer_tls(&self, socket: SocketId) -> io::Result<()> {
@@ -248,7 +283,7 @@ impl<B: Backend> Driver for KernelDriver<B> {
     }
 
     fn encrypt(&self, socket: SocketId, sends: &TlsKey, receives: &TlsKey) -> io::Result<()> {
-        self.event_loop.borrow_mut().backend.note_encrypted(socket);
+        self.for_next_turn().backend.note_encrypted(socket);
         tls::encrypt(&blocking::connection(socket), sends, receives)
     }
 

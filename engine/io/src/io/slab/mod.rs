@@ -54,6 +54,8 @@ struct State {
     /// Bytes that were allocated from the heap instead, since the pool was last empty.
     declined_bytes: usize,
     may_prefault: bool,
+    /// A region was taken since the last trim.
+    was_used: bool,
 }
 
 /// Tracks how many idle slabs were not needed recently.
@@ -143,6 +145,7 @@ impl Pool {
         mut state: MutexGuard<'_, State>,
         bytes: usize,
     ) -> Option<(NonNull<u8>, PoolSlot)> {
+        state.was_used = true;
         let class = class_of(bytes);
         let slab = match state.partial[class].last() {
             Some(slab) => *slab,
@@ -166,6 +169,8 @@ impl Pool {
     /// used ones qualify too. Call it periodically.
     pub(super) fn trim(&self, is_shard_idle: bool) {
         let mut state = self.state();
+        // The thread of a shard without records may be appending for the shards that it visits.
+        let is_shard_idle = !std::mem::take(&mut state.was_used) && is_shard_idle;
         let idle = state.idle.len();
         let surplus = state.demand.trim(idle, is_shard_idle);
         // The oldest slabs are released, because the others are more likely to be in the CPU's caches.
@@ -294,6 +299,7 @@ mod tests {
             assert!(region.is_some() && pool.take_if_busy(BYTES).is_some());
             drop(region);
             pool.trim(true);
+            pool.trim(true);
         }
     }
 
@@ -337,6 +343,14 @@ mod tests {
         let (_, slot) = take(&pool, PAGE_BYTES).unwrap();
         std::thread::scope(|scope| scope.spawn(move || drop(slot)).join()).unwrap();
         assert_eq!((slabs(&pool), pool.state().idle.len()), (0, 1));
+    }
+
+    #[test]
+    fn the_pool_of_an_idle_shard_keeps_its_slabs_while_its_thread_uses_them_for_other_shards() {
+        let pool = Pool::new();
+        drop(take(&pool, PAGE_BYTES));
+        pool.trim(true);
+        assert_eq!(pool.state().idle.len(), 1);
         pool.trim(true);
         assert!(pool.state().idle.is_empty());
     }

@@ -19,7 +19,7 @@ use io_uring::{opcode, squeue};
 use nix::libc;
 
 pub(super) use self::ring::RingMode;
-use self::ring::{Finished, Ring};
+use self::ring::{Finished, Ring, RingSleeper};
 use self::slot::{InFlight, Retry, Slot, Step};
 use self::worker::FirstWorker;
 use self::zero_copy::ZeroCopySends;
@@ -31,7 +31,7 @@ use super::kernel::file_call::c_path;
 use super::kernel::isolation::{Class, Ready, Request};
 use super::kernel::message::Message;
 use super::probe::{self, Capabilities};
-use super::{Buffer, Completion, ListenerId, Op, OpId, Outcome, Park, PinnedBuffers, SocketId};
+use super::{Buffer, Completion, ListenerId, Op, OpId, Outcome, PinnedBuffers, SocketId};
 use crate::bounds::{SEND_HEADERS_KEPT_MAX, SOCKET_RETRIES_MAX};
 
 /// A flag in the user data of the driver's internal entries, which belong to no operation.
@@ -202,6 +202,8 @@ impl Uring {
 }
 
 impl Backend for Uring {
+    type Sleeper = RingSleeper;
+
     const POLLS_BESIDE_THREADS: bool = true;
     const HAS_ZERO_COPY: bool = true;
 
@@ -300,8 +302,12 @@ impl Backend for Uring {
         !self.ended.is_empty()
     }
 
-    fn enter(&mut self, park: Park) -> io::Result<()> {
-        self.ring.enter(park, blocking::monotonic)
+    fn poll(&mut self) -> io::Result<()> {
+        self.ring.poll()
+    }
+
+    fn sleeper(&mut self) -> io::Result<Option<RingSleeper>> {
+        self.ring.sleeper()
     }
 
     fn has_work(&mut self) -> bool {

@@ -4,17 +4,26 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::rc::Rc;
 
 use io_uring::types::{SubmitArgs, Timespec};
-use io_uring::{IoUring, squeue};
+use io_uring::{CompletionQueue, EnterFlags, IoUring, SubmissionQueue, squeue};
 use nix::libc;
 
 use crate::bounds::{COMPLETION_ENTRIES, RING_SHORTAGE_PAUSE, SUBMISSION_ENTRIES};
-use crate::io::{Monotonic, Park};
+use crate::io::Park;
+use crate::io::kernel::backend::Sleeper;
+use crate::io::kernel::blocking::monotonic;
 
 pub(super) struct Ring {
-    uring: IoUring,
+    uring: Rc<IoUring>,
     backlog: VecDeque<squeue::Entry>,
+}
+
+/// One `io_uring_enter` that waits. Entries that another thread queues meanwhile stay for the next one.
+pub struct RingSleeper {
+    uring: Rc<IoUring>,
+    entries: u32,
 }
 
 /// One finished entry: its user data and result.
@@ -65,7 +74,7 @@ impl RingMode {
 impl Ring {
     pub(super) fn new() -> io::Result<Ring> {
         let (uring, _) = RingMode::best(SUBMISSION_ENTRIES, COMPLETION_ENTRIES)?;
-        Ok(Ring { uring, backlog: VecDeque::new() })
+        Ok(Ring { uring: Rc::new(uring), backlog: VecDeque::new() })
     }
 
     /// Lets this many blocking calls run at a time (Linux 5.15). The kernel's default is four per CPU.
@@ -73,7 +82,7 @@ impl Ring {
         self.uring.submitter().register_iowq_max_workers(&mut [workers, 0])
     }
 
-    /// Queues an entry; the kernel sees it in the next [`Ring::enter`].
+    /// Queues an entry; the kernel sees it in the next turn.
     ///
     /// # Safety
     /// The memory that the entry points to stays valid and untouched until the entry has finished.
@@ -82,7 +91,7 @@ impl Ring {
         let entry = super::tests::inject_fault(&self.uring, entry);
         if self.backlog.is_empty() {
             // SAFETY: as promised by the caller.
-            let pushed = unsafe { self.uring.submission().push(&entry) };
+            let pushed = unsafe { self.submission().push(&entry) };
             if pushed.is_ok() {
                 return;
             }
@@ -92,73 +101,108 @@ impl Ring {
 
     /// Moves entries from the backlog into the submission queue, as far as they fit. Returns whether some are left.
     fn refill(&mut self) -> bool {
-        let mut queue = self.uring.submission();
-        while let Some(entry) = self.backlog.front() {
+        while let Some(entry) = self.backlog.pop_front() {
             // SAFETY: the caller of `push` has promised that the entry's memory stays valid.
-            if unsafe { queue.push(entry) }.is_err() {
+            if unsafe { self.submission().push(&entry) }.is_err() {
+                self.backlog.push_front(entry);
                 return true;
             }
-            self.backlog.pop_front();
         }
         false
     }
 
-    /// Submits everything that is queued, and waits as `park` allows for one entry to finish.
-    pub(super) fn enter(&mut self, park: Park, now: impl Fn() -> Monotonic) -> io::Result<()> {
-        while self.refill() {
-            self.call(Park::Poll, &now)?;
-            // The kernel accepts no more for now, so the caller reaps completions and enters again.
-            if !self.uring.completion().is_empty() || self.uring.submission().is_full() {
-                return Ok(());
-            }
-        }
-        self.call(park, &now)
+    /// Submits everything that is queued, and does not wait.
+    pub(super) fn poll(&mut self) -> io::Result<()> {
+        if self.submit_backlog()? { self.submit() } else { Ok(()) }
     }
 
-    fn call(&mut self, park: Park, now: impl Fn() -> Monotonic) -> io::Result<()> {
-        if park == Park::Poll && self.is_quiet() {
+    /// What submits everything that is queued, and waits for one entry to finish. None if the caller has to reap first.
+    pub(super) fn sleeper(&mut self) -> io::Result<Option<RingSleeper>> {
+        if !self.submit_backlog()? {
+            return Ok(None);
+        }
+        if !self.completion().is_empty() {
+            return self.submit().map(|()| None);
+        }
+        let entries = self.submission().len() as u32;
+        Ok(Some(RingSleeper { uring: Rc::clone(&self.uring), entries }))
+    }
+
+    /// Submits until the rest fits into the submission queue. Returns false if the kernel accepts no more for now, so that the caller
+    /// reaps completions and enters again.
+    fn submit_backlog(&mut self) -> io::Result<bool> {
+        while self.refill() {
+            self.submit()?;
+            if !self.completion().is_empty() || self.submission().is_full() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    fn submit(&mut self) -> io::Result<()> {
+        if self.is_quiet() {
             return Ok(());
         }
-        let ready = !self.uring.completion().is_empty();
-        let submitter = self.uring.submitter();
-        let entered = match park {
-            Park::Poll => submitter.submit(),
-            _ if ready => submitter.submit(),
-            Park::Forever => submitter.submit_and_wait(1),
-            Park::Until(deadline) => {
-                let timeout = Timespec::from(deadline.since(now()));
-                submitter.submit_with_args(1, &SubmitArgs::new().timespec(&timeout))
-            }
-        };
-        match entered {
-            Ok(_) => Ok(()),
-            Err(error) => match error.raw_os_error() {
-                // The kernel lacks memory for requests, and nothing reports when it has some again.
-                Some(libc::EAGAIN) if !ready => {
-                    std::thread::sleep(RING_SHORTAGE_PAUSE);
-                    Ok(())
-                }
-                // A signal arrived, the wait timed out, or completions have to be reaped first. The next turn retries.
-                Some(libc::EINTR | libc::ETIME | libc::EBUSY | libc::EAGAIN) => Ok(()),
-                _ => Err(error),
-            },
-        }
+        let is_ready = !self.completion().is_empty();
+        tolerate(self.uring.submit(), is_ready)
+    }
+
+    fn submission(&mut self) -> SubmissionQueue<'_> {
+        // SAFETY: the result borrows the ring mutably, and a sleeper uses neither queue. So no other one exists.
+        unsafe { self.uring.submission_shared() }
+    }
+
+    fn completion(&mut self) -> CompletionQueue<'_> {
+        // SAFETY: as for the submission queue.
+        unsafe { self.uring.completion_shared() }
     }
 
     /// Whether `io_uring_enter` can be skipped: there is nothing to submit, and no completion work is pending.
     fn is_quiet(&mut self) -> bool {
         let deferred = self.uring.params().is_setup_single_issuer();
-        let queue = self.uring.submission();
+        let queue = self.submission();
         queue.is_empty() && deferred && !queue.taskrun() && !queue.cq_overflow()
     }
 
-    /// Whether the next [`enter`](Self::enter) would find a completion.
+    /// Whether the next [`poll`](Self::poll) would find a completion.
     pub(super) fn has_work(&mut self) -> bool {
-        !self.uring.completion().is_empty() || self.uring.submission().taskrun()
+        !self.completion().is_empty() || self.submission().taskrun()
     }
 
     pub(super) fn next_finished(&mut self) -> Option<Finished> {
-        let entry = self.uring.completion().next()?;
+        let entry = self.completion().next()?;
         Some(Finished { user_data: entry.user_data(), result: entry.result(), flags: entry.flags() })
+    }
+}
+
+impl Sleeper for RingSleeper {
+    fn sleep(&self, park: Park) -> io::Result<()> {
+        let timeout = match park {
+            Park::Until(deadline) => Some(Timespec::from(deadline.since(monotonic()))),
+            Park::Poll => Some(Timespec::new()),
+            Park::Forever => None,
+        };
+        let arguments =
+            timeout.as_ref().map_or(SubmitArgs::new(), |timeout| SubmitArgs::new().timespec(timeout));
+        let flags = (EnterFlags::GETEVENTS | EnterFlags::EXT_ARG).bits();
+        // SAFETY: with EXT_ARG the argument is a `struct io_uring_getevents_arg`, which `SubmitArgs` wraps. Unlike the safe calls,
+        // this one does not read the submission queue's tail, which another thread may be writing.
+        tolerate(unsafe { self.uring.submitter().enter(self.entries, 1, flags, Some(&arguments)) }, false)
+    }
+}
+
+/// Ignores the errors of `io_uring_enter` after which the next turn tries again. `is_ready`: there is a completion to reap.
+fn tolerate(entered: io::Result<usize>, is_ready: bool) -> io::Result<()> {
+    let Err(error) = entered else { return Ok(()) };
+    match error.raw_os_error() {
+        // The kernel lacks memory for requests, and nothing reports when it has some again.
+        Some(libc::EAGAIN) if !is_ready => {
+            std::thread::sleep(RING_SHORTAGE_PAUSE);
+            Ok(())
+        }
+        // A signal arrived, the wait timed out, or completions have to be reaped first.
+        Some(libc::EINTR | libc::ETIME | libc::EBUSY | libc::EAGAIN) => Ok(()),
+        _ => Err(error),
     }
 }
